@@ -160,7 +160,7 @@ pub(crate) fn spend(work: usize) -> Result<(), Stopped> {
     update(|state| state.check_time(work))
 }
 
-/// Charges output that stays allocated until the call is answered.
+/// Charges output that stays allocated until the call has replied.
 pub(crate) fn retain(bytes: usize) -> Result<(), Stopped> {
     update(|state| {
         state.usage.output_bytes = state.usage.output_bytes.saturating_add(bytes);

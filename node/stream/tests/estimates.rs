@@ -1,4 +1,4 @@
-//! What `used_memory` and MEMORY USAGE are made of is near the truth: memory that the machine tells, held against what the
+//! Compares the machine's memory estimates, on which `used_memory` and MEMORY USAGE are based, with what the
 //! allocator counts.
 
 mod counting;
@@ -81,11 +81,11 @@ fn rpush(key: String, len: usize) -> Command {
     }
 }
 
-/// One test, since the counter is the process'.
+/// This is a single test, because the allocation counter is shared by the whole process.
 #[test]
 fn memory_estimates_are_close_to_measured_allocations() {
     const MANY: u64 = 60_000;
-    // In no order, as most keys and members come.
+    // Insert in random order, as most keys and members are.
     let mixed = |n: u64| n * 7_919 % 1_000_003;
     type Make = Box<dyn Fn(u64) -> Command>;
     let shapes: Vec<(&str, Make)> = vec![

@@ -28,7 +28,7 @@ fn filled(fields: usize, value_len: usize, entries: u64) -> Machine {
     machine
 }
 
-/// One test, since the counter is the process'.
+/// This is a single test, because the allocation counter is shared by the whole process.
 #[test]
 fn entries_pending_rows_and_small_keys_use_little_memory() {
     for (fields, value_len, bytes_max) in [(1, 10, 22.0), (5, 10, 72.0), (1, 200, 224.0)] {
@@ -64,7 +64,7 @@ fn entries_pending_rows_and_small_keys_use_little_memory() {
     assert!(each <= 32.0, "{each:.1} B a pending entry");
     let estimate = (machine.stats().memory_bytes - estimated_before) as f64 / ENTRIES as f64;
     assert!((0.8..1.25).contains(&(estimate / each)), "estimated {estimate:.1} B, counted {each:.1} B");
-    // Acknowledged in turn, except every tenth, the list packs together again.
+    // After all but every tenth entry are acknowledged, the chunks of the pending list merge again.
     for at in 0..ENTRIES {
         let id = EntryId::new(1_700_000_000_000 + at / 3, at % 3);
         if at % 10 != 0 {
@@ -80,8 +80,9 @@ fn entries_pending_rows_and_small_keys_use_little_memory() {
     let each = (live() - before) / (ENTRIES / 10) as f64;
     println!("{each:.1} B a pending entry among acknowledged ones");
     assert!(each <= 64.0, "{each:.1} B a pending entry among acknowledged ones");
-    // Keys with a value of ten bytes, or of ten such members, beside what Redis takes: string and sorted set as 7.0 tells it,
-    // set and list by the size of the listpacks that they are since 7.2.
+    // Compares keys that hold ten bytes, or ten such members, with their size in Redis. The figures for the string
+    // and the sorted set are those that 7.0 reports. Those for the set and the list are the sizes of their listpacks
+    // since 7.2.
     for (name, members, redis) in
         [("string", 1, 91.0), ("set", 10, 204.0), ("sorted set", 10, 240.0), ("list", 10, 204.0)]
     {
@@ -89,7 +90,8 @@ fn entries_pending_rows_and_small_keys_use_little_memory() {
         let mut machine = filled(1, 10, 0);
         const KEYS: u64 = 6000;
         for n in 0..KEYS * members {
-            // All in one slot: what a slot takes by itself is shared by many keys where there are many.
+            // All keys are in one slot, so that the overhead of a slot is spread over many keys, as in a large data
+            // set.
             let key = Bytes::from(format!("{{a}}:{:06}", n % KEYS * 7919 % 6007));
             let value = Bytes::from(format!("{:010}", n / KEYS));
             let keys = vec![key.clone()];

@@ -1,4 +1,4 @@
-//! The engine can name no clock, socket, thread or random source, and depends on nothing that can.
+//! Checks that the state machine cannot use a clock, socket, thread or random source, and has no dependency that can.
 #![expect(clippy::disallowed_methods, reason = "the test writes a snippet for the compiler")]
 
 use std::collections::BTreeSet;

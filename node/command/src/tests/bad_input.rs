@@ -120,7 +120,7 @@ fn every_command_on_keys_has_an_example_of_bad_input() {
     let named: Vec<String> =
         examples().map(|line| line.split(' ').next().unwrap_or_default().to_lowercase()).collect();
     for row in table::rows() {
-        // A pop might wait for ever.
+        // A blocking pop might never return.
         let exempt = ["migrate", "flushall", "flushdb", "wait", "waitaof"].contains(&row.name)
             || row.is(table::BLOCKING) && row.group != "stream";
         let has_keys =

@@ -23,7 +23,8 @@ pub enum ListEdit {
     Push { end: End, elements: Vec<Bytes>, only_if_present: bool },
     /// LPOP, RPOP. Returns the element, or with a count a list of them.
     Pop { end: End, count: Option<u64> },
-    /// BLPOP, BRPOP; with a count LMPOP, BLMPOP. Returns the first key that holds a list, and what was taken from there.
+    /// BLPOP and BRPOP or, with a count, LMPOP and BLMPOP. Returns the first key that holds a list, and the elements
+    /// popped from it.
     PopAny { end: End, count: Option<u64> },
     /// LMOVE, BLMOVE, RPOPLPUSH, BRPOPLPUSH. Returns the element.
     Move { from: End, to: End },

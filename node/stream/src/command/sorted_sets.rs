@@ -20,8 +20,8 @@ pub enum SortedSetEdit {
     RemoveSpan(Span),
     /// ZPOPMIN and ZPOPMAX. Without a count: the member and its score, without a pair around them.
     Pop { end: ScoreEnd, count: Option<u64> },
-    /// ZMPOP, BZMPOP: from the first key that has members. Returns the key and what was taken, or a nil array. Without a
-    /// count, BZPOPMIN and BZPOPMAX: the key, the member and its score.
+    /// ZMPOP and BZMPOP pop from the first key that has members, and return the key and those members, or a nil
+    /// array. Without a count, this is BZPOPMIN or BZPOPMAX, which return the key, the member and its score.
     PopFirst { end: ScoreEnd, count: Option<u64> },
     /// ZRANGESTORE. Stores a range of the second key at the first, and returns its number of members.
     StoreRange(MemberRange),

@@ -1,4 +1,4 @@
-//! Checks and trial runs that tell the server whether, when and how to run a write.
+//! Checks and speculative execution, by which the server decides whether, when and how to run a write.
 //!
 //! They read the state or change a clone of it. Unlike apply, they may therefore depend on a node's configuration.
 

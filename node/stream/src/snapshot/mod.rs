@@ -416,7 +416,8 @@ impl Snapshot {
         Step::record(IIDS, At::Iids { key, after: Some(name.clone()), from })
     }
 
-    /// Writes the next block of a stream, or a whole extent in a linked snapshot. An unreadable block ends the snapshot.
+    /// Writes the next block of a stream, or a whole extent in a linked snapshot. An unreadable block ends the
+    /// snapshot early.
     fn write_block(&mut self, key: Key, after: Option<EntryId>) -> Step {
         let stream = find_stream(&self.machine, &key);
         let Some((block, open)) = stream.and_then(|stream| block_after(&stream.entries, after)) else {

@@ -1,4 +1,4 @@
-//! Tells how a standby's copy relates to the primary's state, and keeps the primary's time on the standby.
+//! Determines how a standby's copy relates to the primary's state, and keeps the primary's time on the standby.
 
 use super::{assign, refused};
 use crate::base::SlotSet;

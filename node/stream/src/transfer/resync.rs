@@ -126,7 +126,7 @@ impl Inventory {
         &self.keys
     }
 
-    /// Its keys, to be freed where nobody waits.
+    /// Turns its keys into garbage, to be freed in the background.
     pub fn into_keys(self) -> Slice {
         self.keys
     }

@@ -29,7 +29,7 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Bytes.
+/// The number of bytes that are currently allocated.
 pub(crate) fn live() -> f64 {
     LIVE.load(Ordering::Relaxed) as f64
 }

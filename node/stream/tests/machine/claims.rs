@@ -112,7 +112,7 @@ fn the_limits_of_a_read_apply_across_all_its_streams() {
         let reply = shard.run(Command::XreadgroupWithin { read, claim_min_idle_ms: None, limits });
         (reply.matches("-1 f").count(), shard.ask(xpending("{s}2", "g")).starts_with("[0 "))
     };
-    // What was not answered is not pending, and its stream was not looked at.
+    // Entries that were not returned are not pending, and their stream was not read.
     assert_eq!(deliver(Some(2), None), (2, true));
     assert_eq!(deliver(None, Some(1)), (1, true));
     assert_eq!(deliver(None, Some(150)), (2, false));

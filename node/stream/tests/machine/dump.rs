@@ -1,4 +1,5 @@
-//! DUMP and RESTORE: payloads of other servers mean here what they meant there, and ours hold all that they can.
+//! DUMP and RESTORE: payloads from other servers restore to the same values, and Weir's own keep all that the format
+//! can hold.
 
 use crate::random::any_command;
 use crate::support::*;
@@ -307,7 +308,7 @@ fn a_corrupted_payload_is_rejected() {
     assert_eq!(load_dump(&unsummed(b"\xf8\x01x", 10)), Err(DumpError::Value));
 }
 
-/// Sums of zero are not looked at, so these get to the parsers.
+/// A checksum of zero is not verified, so these payloads reach the parsers.
 #[test]
 fn damaged_payloads_are_rejected_or_harmless() {
     let (mut taken, mut refused) = (0, 0);
@@ -318,7 +319,7 @@ fn damaged_payloads_are_rejected_or_harmless() {
             bytes[sum..].fill(0);
             match load_dump(&bytes) {
                 Ok(value) => {
-                    // What is taken can be applied.
+                    // A payload that was accepted must also apply without a panic.
                     let restore = Command::Restore { key: key("k"), value, ends: None, replace: true };
                     let mut shard = Shard::new();
                     assert_eq!(shard.run(restore), "OK", "{name}");
@@ -331,7 +332,7 @@ fn damaged_payloads_are_rejected_or_harmless() {
                 Err(_) => refused += 1,
             }
         };
-        // Of the many payloads of collections a few places each will do.
+        // There are many payloads of collections, so a few positions in each are enough.
         let places = if name.starts_with("str") { 300 } else { 60 };
         for at in (0..end).step_by(1 + end / places) {
             for bits in [1, 0x80, 0xff] {

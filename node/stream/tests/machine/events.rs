@@ -1,5 +1,4 @@
-//! What the machine tells of keys, to whoever wants to know. That it is what Redis tells is compared from outside
-//! (`tests/compat/differential --events`).
+//! Keyspace notifications. `tests/compat/differential --events` compares them with those of Redis.
 
 use crate::support::*;
 use weir_stream::*;

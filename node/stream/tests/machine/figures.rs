@@ -1,4 +1,4 @@
-//! What metrics and doctors are told of streams, groups and consumers.
+//! The statistics of streams, groups and consumers that metrics and `weir doctor` use.
 
 use crate::support::*;
 use weir_stream::*;
@@ -33,7 +33,7 @@ fn the_lag_is_counted_where_xinfo_does_not_know_it() {
     assert_eq!(group(&shard).lag, Some(377));
     read(&mut shard, 377);
     assert_eq!(group(&shard).lag, Some(0));
-    // A group that was put somewhere by hand, with a hole behind it.
+    // A group whose cursor was set explicitly, in a stream with a deleted entry.
     let middle = GroupChange::SetId { at: GroupStart::Id(id("250-0")), entries_read: None };
     shard.run(xgroup("s", "g", middle));
     assert!(shard.ask(xinfo_groups("s")).ends_with("lag=nil}]"));
@@ -64,7 +64,7 @@ fn pending_entries_are_counted_by_age_and_consumers_report_their_times() {
     shard.wait_ms(60_000);
     read(&mut shard, 5);
     assert_eq!(group(&shard).pending_older, [4, 1, 0, 0]);
-    // What was given back has no age.
+    // A released entry has no age.
     shard.run(Command::Xnack(xnack("s", "g", NackMode::Fail, "1-1 2-1")));
     assert_eq!(group(&shard).pending_older, [2, 0, 0, 0]);
     let seen_ms = shard.now_ms;

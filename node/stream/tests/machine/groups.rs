@@ -181,7 +181,7 @@ fn the_reported_lag_is_exact_or_nil() {
     shard.run(read_one());
     shard.run(read_one());
     assert_eq!(lag(&shard), "entries-read=5 lag=0");
-    // A tombstone behind does not matter.
+    // A deleted entry before the cursor does not matter.
     shard.run(xadd("s", "6-1", "f v"));
     assert_eq!(lag(&shard), "entries-read=5 lag=1");
     // Trimmed past the cursor: what is left is what is ahead.
@@ -209,7 +209,7 @@ fn idle_restarts_with_every_attempt_and_inactive_only_with_a_delivery() {
     shard.wait_ms(5);
     shard.run(xack("s", "g", "1-1"));
     assert_eq!(consumers(&shard), "[{name=c pending=0 idle=5 inactive=15}]");
-    // A reader that goes on waiting is seen; one that was woken for nothing is not.
+    // A reader that stays blocked updates its seen time, but one that is woken and finds nothing does not.
     let woken = Xreadgroup { woken: true, ..xreadgroup_call("g", "c", "s", ">") };
     assert_eq!(shard.run(Command::Xreadgroup(woken)), "nil-array");
     assert_eq!(consumers(&shard), "[{name=c pending=0 idle=5 inactive=15}]");

@@ -1,4 +1,4 @@
-//! Hashes, and fields that end by themselves.
+//! Hashes, and the expiry of their fields.
 
 use crate::support::*;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ fn due(shard: &Shard) -> Vec<Key> {
     shard.machine.due_keys(shard.now_ms, 100)
 }
 
-/// Fields with their values and ends.
+/// Fields with their values and deadlines.
 pub(crate) fn shown(shard: &Shard, name: &str) -> String {
     let ask = |query| shard.machine.query_as_logged(0, &hash(name, query));
     let Reply::Map(pairs) = ask(HashQuery::All) else { return "no hash".into() };
@@ -77,7 +77,7 @@ fn fields_expire_through_the_log_and_the_last_one_deletes_the_key() {
     shard.run(hpexpire("h", "c", 100));
     shard.wait_ms(200);
     assert_eq!(shard.ask(Query::Scan { cursor: 0, count: 10 }), "[0]", "all that it has is due");
-    // A command on the key comes after what is due, too.
+    // A command on the key also expires its fields first.
     assert_eq!(shard.run(hset("h", "d 4")), "1");
     assert_eq!(shard.ask(all("h")), "{d=4}");
     shard.run(hpexpire("h", "d", 5));
@@ -233,7 +233,7 @@ fn himport_replaces_a_hash_but_no_other_type() {
     assert_eq!(shard.ask(Query::Get { key: key("s") }), "x");
 }
 
-/// What a hash is: values and ends by field.
+/// The model of a hash: the value and deadline of each field.
 type Model = BTreeMap<Bytes, (Bytes, Option<u64>)>;
 
 fn any_edit() -> impl Strategy<Value = HashEdit> {
@@ -307,7 +307,7 @@ fn apply_to_model(model: &mut Model, edit: &HashEdit, now_ms: u64) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// Whatever is done to it, in one run or many, and on a replica that got it as a snapshot.
+    /// Covers hashes of one run and of many, and a replica that was restored from a snapshot.
     #[test]
     fn hash_edits_match_the_model(
         steps in prop::collection::vec((any_edit(), 0..4u64), 1..120),

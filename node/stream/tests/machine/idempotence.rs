@@ -1,4 +1,4 @@
-//! Idempotent adds: a retry is answered with the first id and does nothing else.
+//! Idempotent adds: a retry returns the original ID, and has no other effect.
 
 use crate::support::*;
 use proptest::prelude::*;
@@ -205,8 +205,8 @@ fn a_snapshot_and_a_log_entry_of_version_1_are_read() {
     let mut now = Vec::new();
     shard.machine.snapshot().next_chunk(usize::MAX, &mut now);
     assert_eq!(now[8], 6);
-    // As version 1 wrote it: no versions behind the records of shard, string and stream. All numbers here take one
-    // byte.
+    // Snapshot version 1 has no key versions at the end of the shard, string and stream records. All numbers here
+    // take one byte.
     let mut bytes = b"WEIRSHRD\x01".to_vec();
     let mut records = &now[9..];
     while let [tag, len, rest @ ..] = records {
@@ -230,8 +230,8 @@ fn a_snapshot_and_a_log_entry_of_version_1_are_read() {
 /// All adds ever, in order, with their producer, name, time and id.
 type Model = Vec<(u8, u8, u64, EntryId)>;
 
-/// What the model says was answered before: the latest add of that name, if it is young enough and among the last
-/// `maxsize` of its producer.
+/// The ID that a duplicate should get: that of the latest add with the same idempotent ID, if it has not expired and
+/// is among its producer's last `maxsize`.
 fn known(
     model: &Model,
     producer: u8,
@@ -283,7 +283,7 @@ proptest! {
                         None => {
                             let new = id(&reply);
                             prop_assert!(names.insert(new, (producer, iid)).is_none(), "{} twice", new);
-                            // An add that is too old stands at its new place alone.
+                            // An expired add that is repeated keeps only its new record.
                             model.retain(|(p, i, ..)| (*p, *i) != (producer, iid));
                             model.push((producer, iid, shard.now_ms, new));
                             length += 1;

@@ -23,7 +23,7 @@ fn an_expired_key_is_deleted_through_the_log_and_never_just_hidden() {
     assert_eq!(shard.woken(), ["s"]);
     assert_eq!(shard.ask(xlen("s")), "0");
     assert_eq!(shard.machine.next_due_ms(), None);
-    // What is not due at the stamp stays, whoever proposed it.
+    // A key that has not expired by the batch's time stays, even if the command names it.
     shard.run(xadd("s", "1-1", "f v"));
     shard.run(Command::ExpireDue { keys: vec![key("s")] });
     assert_eq!(shard.ask(xlen("s")), "1");

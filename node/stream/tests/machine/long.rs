@@ -1,4 +1,4 @@
-//! Which reads the server answers apart from others.
+//! Which reads count as long, so that the server runs them separately.
 
 use super::support::{Shard, id, words};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! What the machine promises, asked from outside: commands in, replies and effects out.
+//! Tests the machine through its public interface: commands go in, and replies and effects come out.
 
 mod bits;
 mod claims;

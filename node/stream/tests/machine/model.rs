@@ -47,7 +47,7 @@ impl ModelStream {
         if refs == Refs::Delete {
             self.drop_references(id);
         }
-        // Held is also what no entry has yet, as in Redis.
+        // As in Redis, an ID that has no entry yet also counts as held.
         if refs == Refs::Acked && self.is_held(id) {
             return 2;
         }
@@ -57,7 +57,8 @@ impl ModelStream {
 
 type Model = BTreeMap<Key, ModelStream>;
 
-/// Approximate trims depend on blocks, which the model has none of: there the machine says how many went.
+/// Approximate trims depend on blocks, which the model lacks, so it takes the number of removed entries from the
+/// machine.
 fn trim(stream: &mut ModelStream, trim: &Trim, refs: Refs, removed: u64) {
     let gone: Vec<EntryId> = match trim.to {
         to if refs == Refs::Acked => {
@@ -92,7 +93,7 @@ fn apply(model: &mut Model, now_ms: u64, command: &Command, reply: &Reply, lengt
     };
     match command {
         Command::Xadd(add) => {
-            // Which id it became is the reply's to say; that it was above the last one is checked here.
+            // The model takes the new ID from the reply, and checks that it is above the last one.
             let Reply::Id(id) = reply else { return };
             let stream = model.entry(add.key.clone()).or_default();
             if matches!(add.id, AddId::Once(_)) && *id <= stream.last_id {
@@ -304,7 +305,7 @@ fn xreadgroup(
                         break;
                     }
                     let row = group.pending.get_mut(&id).unwrap();
-                    // What was given back counts as delivered at the beginning of time.
+                    // A released entry is reported as if it had been delivered at time 0.
                     let idle = if owned { now_ms - delivered } else { now_ms };
                     let fields = &stream.entries[&id];
                     parts.push(format!("{} idle {idle} after {}", show_entry(id, fields), row.2));

@@ -1,4 +1,4 @@
-//! Random commands over a few keys, groups and ids, so that they meet.
+//! Generates random commands over a few keys, groups and IDs, so that they interact.
 
 use crate::sets::any_set_edit;
 use bytes::Bytes;
@@ -94,12 +94,12 @@ fn any_list_edit() -> impl Strategy<Value = Command> {
         1 => (-3..3i64, element()).prop_map(|(count, element)| ListEdit::Remove { count, element }),
         1 => (-20..20i64, any::<i64>()).prop_map(|(start, end)| ListEdit::Trim { start, end }),
     ];
-    // Keys of their own, or streams would hardly come to be.
+    // These use separate keys, or streams would rarely be created.
     let key = || (0..3u8).prop_map(|n| Bytes::from(format!("l{n}")));
     (key(), key(), edit).prop_map(|(key, other, edit)| Command::EditList { keys: vec![key, other], edit })
 }
 
-/// Their fields end at once or beyond the test.
+/// Their fields expire either at once or after the test.
 fn any_hash_edit() -> impl Strategy<Value = HashEdit> {
     let field =
         || prop::sample::select(vec!["f", "g", "1"]).prop_map(|name| Bytes::from_static(name.as_bytes()));
@@ -255,7 +255,7 @@ pub(crate) fn any_stream_command() -> impl Strategy<Value = Command> {
 }
 
 fn any_sorted_set_edit() -> impl Strategy<Value = Command> {
-    // Keys of their own, or streams would hardly come to be.
+    // These use separate keys, or streams would rarely be created.
     let key = || (0..3u8).prop_map(|n| Bytes::from(format!("z{n}")));
     let member = || (0..60u8).prop_map(|n| Bytes::from(format!("member-{n}")));
     let score = || prop_oneof![9 => (-9..9i8).prop_map(f64::from), 1 => Just(f64::INFINITY), 1 => Just(f64::NEG_INFINITY)];

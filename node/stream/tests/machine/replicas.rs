@@ -38,8 +38,8 @@ fn asked(machine: &Machine, now_ms: u64, name: &Key) -> Vec<Reply> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
-    /// One replica answers clients, one does not, one was restored from a snapshot half way, one had a frozen
-    /// copy taken of it now and then: all end in the same state, and so do the copies stay as they were.
+    /// One replica builds replies, one does not, one is restored from a snapshot halfway, and one is cloned now and
+    /// then. All must end in the same state, and the clones must stay unchanged.
     #[test]
     fn replicas_agree_with_or_without_replies_and_snapshots(
         steps in prop::collection::vec((any_command(), -1..3i64), 1..300),

@@ -1,4 +1,4 @@
-//! Bounds that a stream keeps by itself: XCFGSET with RETAIN-MAXLEN, RETAIN-DURATION and RETAIN-BYTES.
+//! Retention limits: XCFGSET with RETAIN-MAXLEN, RETAIN-DURATION and RETAIN-BYTES.
 
 use crate::support::*;
 use weir_stream::*;
@@ -12,7 +12,7 @@ fn length(shard: &Shard, stream: &str) -> u64 {
     stats.into_iter().find(|(name, _)| name == stream).map_or(0, |(_, stats)| stats.length)
 }
 
-/// What a leader does between commands.
+/// Expires the keys that are due, as a leader does between commands.
 fn delete_due(shard: &mut Shard) -> usize {
     let keys = shard.machine.due_keys(shard.now_ms, 10);
     let due = keys.len();

@@ -1,12 +1,12 @@
-//! What a script tried on a copy of the state is what happens when it counts.
+//! A script that commits has the same effect as its speculative run on a copy of the state.
 
 use crate::random::any_command;
 use crate::support::*;
 use proptest::prelude::*;
 use weir_stream::*;
 
-/// Tries all commands, lets `meanwhile` happen, and makes the trial count. Answers what the trial was told and whether it
-/// counted.
+/// Runs the commands speculatively, applies `meanwhile`, and then tries to commit. Returns the replies that the trial
+/// got, and whether it committed.
 fn script(shard: &mut Shard, writes: Vec<Command>, meanwhile: Vec<Command>) -> (Vec<String>, bool) {
     let mut trial = Trial::new(shard.machine.clone(), shard.now_ms);
     let told = writes.into_iter().map(|command| show(&trial.write(command))).collect();
@@ -100,7 +100,8 @@ fn apply_removes_the_members_that_a_script_popped() {
     assert_eq!(shard.ask(Query::Sets { keys: vec![key("u")], query: has }), "[0 0 0 0 0]");
 }
 
-/// Commands that name keys and may stand in a transaction. What draws has a test of its own: it would draw again.
+/// Commands that name keys and are allowed in a transaction. Random commands have their own test, because they would
+/// choose differently when repeated.
 fn is_for_scripts(command: &Command) -> bool {
     let draws = matches!(command, Command::EditSet { edit: SetEdit::Pop { .. }, .. });
     command.keys().next().is_some()
@@ -111,8 +112,8 @@ fn is_for_scripts(command: &Command) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// Whoever else changed something: if the script counts, it would be told the same if it ran now, and it leaves what a
-    /// transaction of its commands leaves.
+    /// Whatever other clients have changed, a script that commits would get the same replies if it ran now, and
+    /// leaves the same state as a transaction of its commands.
     #[test]
     fn a_committed_script_saw_the_replies_that_apply_gives(
         before in prop::collection::vec(any_command(), 0..30),

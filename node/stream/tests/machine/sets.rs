@@ -1,4 +1,4 @@
-//! Sets: what random commands against a real server cannot tell.
+//! The properties of sets that a comparison with a Redis server cannot check.
 
 use crate::support::*;
 use bytes::Bytes;

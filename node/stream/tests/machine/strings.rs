@@ -173,7 +173,7 @@ fn a_copy_is_complete_and_independent_of_its_source() {
     assert_eq!(shard.machine.stats(), Stats::default());
 }
 
-/// One whole iteration; the most keys that one call answered.
+/// Runs a whole SCAN iteration. Also returns the largest number of keys in one reply.
 fn scan_all(shard: &Shard, count: u64, mut between: impl FnMut(usize)) -> (Vec<String>, usize) {
     let (mut keys, mut cursor, mut most) = (Vec::new(), 0, 0);
     for at in 0.. {
@@ -233,6 +233,6 @@ fn a_scan_pages_through_one_slot_and_omits_expired_keys() {
     shard.run(pexpire("{tag}7", 10));
     shard.wait_ms(10);
     assert_eq!(scan_all(&shard, 1_000, |_| {}).0.len(), 6_399);
-    // Where a key stands never changes: cursors are handed out to clients.
+    // A key's position must never change, because clients hold cursors.
     assert_eq!(scan_position(b"foo"), 3_428_952_205_398_467_999);
 }

@@ -1,4 +1,4 @@
-//! Short ways to say commands and to read replies.
+//! Helpers that build commands and format replies.
 
 use bytes::Bytes;
 use weir_stream::*;

@@ -1,4 +1,4 @@
-//! WATCH: the version of a key rises with what counts as a change of it, and with nothing else.
+//! WATCH: the version of a key increases exactly when the key changes.
 
 use crate::support::*;
 use weir_stream::*;
