@@ -1,5 +1,6 @@
 //! The addresses that a node listens on, and the host that it gives to clients.
 
+use crate::error::AddressError;
 use crate::schema::{Config, ConfigError};
 use crate::value::split_list;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,19 +17,21 @@ pub struct BindAddress {
 
 /// Parses `bind` or `admin-bind`.
 pub fn parse_bind(list: &str) -> Result<Vec<BindAddress>, String> {
+    bind_addresses(list).map_err(|error| error.to_string())
+}
+
+fn bind_addresses(list: &str) -> Result<Vec<BindAddress>, AddressError> {
     let parse = |entry: &str| {
         let (host, port) = parse_host(entry.strip_prefix('-').unwrap_or(entry))?;
         Some(BindAddress { host, port, optional: entry.starts_with('-') })
     };
     let entries: Option<Vec<_>> = split_list(list).map(parse).collect();
-    entries
-        .filter(|entries| !entries.is_empty())
-        .ok_or_else(|| format!("{list} is not an address to listen on, such as 127.0.0.1 or 0.0.0.0"))
+    entries.filter(|entries| !entries.is_empty()).ok_or_else(|| AddressError::MalformedBind(list.to_owned()))
 }
 
 /// A host at which this machine reaches a listener on `bind`. Prefers 127.0.0.1.
 pub fn local_host(bind: &str) -> String {
-    let entries = parse_bind(bind).unwrap_or_default();
+    let entries = bind_addresses(bind).unwrap_or_default();
     let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
     match entries.iter().min_by_key(|entry| entry.optional) {
         Some(entry) if !covers(&entries, loopback) => entry.host.clone(),
@@ -53,13 +56,14 @@ pub fn unbracketed(host: &str) -> &str {
 
 /// The host in `bind` that other machines are most likely to reach. `None` if `bind` has a wildcard.
 pub fn bound_host(bind: &str) -> Option<String> {
-    let entries = parse_bind(bind).ok().filter(|all| !all.iter().any(|entry| is_wildcard(&entry.host)))?;
+    let entries =
+        bind_addresses(bind).ok().filter(|all| !all.iter().any(|entry| is_wildcard(&entry.host)))?;
     entries.into_iter().min_by_key(|entry| (is_loopback(&entry.host), entry.optional)).map(|entry| entry.host)
 }
 
 /// Whether a listener on `bind` is known not to accept connections to `host`. Names are not resolved.
 pub fn excludes(bind: &str, host: &str) -> bool {
-    let entries = parse_bind(bind).unwrap_or_default();
+    let entries = bind_addresses(bind).unwrap_or_default();
     entries.iter().all(|entry| entry.host.parse::<IpAddr>().is_ok())
         && unbracketed(host).parse().is_ok_and(|ip: IpAddr| !ip.is_unspecified() && !covers(&entries, ip))
 }
@@ -142,7 +146,7 @@ impl Config {
 }
 
 fn check_bind(key: &str, list: &str, port_key: &str, port: u16) -> Result<Vec<BindAddress>, ConfigError> {
-    let entries = parse_bind(list).map_err(|what| ConfigError(format!("--{key} {what}")))?;
+    let entries = bind_addresses(list).map_err(|what| ConfigError(format!("--{key} {what}")))?;
     match entries.iter().filter_map(|entry| entry.port).find(|given| *given != port) {
         Some(given) => {
             Err(ConfigError(format!("--{key} {list} does not set a port: add --{port_key} {given}")))

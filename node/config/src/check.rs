@@ -68,7 +68,7 @@ impl Config {
                 self.plain_database
             ));
         }
-        self.check_optional_ports().or_else(fail)?;
+        self.check_optional_ports()?;
         if ![0, 1, 3, 5].contains(&self.replicas) {
             return fail(format!(
                 "replicas = {} is not supported: choose 1, 3 or 5, or 0 for the default",
@@ -224,7 +224,8 @@ impl Config {
         }
     }
 
-    fn check_optional_ports(&self) -> Result<(), String> {
+    fn check_optional_ports(&self) -> Result<(), ConfigError> {
+        let fail = |text: String| Err(ConfigError(text));
         let mut taken = vec![
             self.port,
             self.tls_port,
@@ -238,20 +239,20 @@ impl Config {
             ("sentinel-port", self.sentinel_port),
         ] {
             if port != 0 && taken.contains(&port) {
-                return Err(format!(
+                return fail(format!(
                     "{key} {port} conflicts with another port of this node; choose a different one"
                 ));
             }
             taken.push(port);
         }
         if self.replica_port != 0 && self.tls_port == self.port {
-            return Err(
+            return fail(
                 "replica-port is unencrypted, but the client port accepts only TLS; use tls-replica-port"
                     .into(),
             );
         }
         if self.tls_replica_port != 0 && self.tls_port == 0 {
-            return Err("tls-replica-port needs tls-port; set it, or use replica-port".into());
+            return fail("tls-replica-port needs tls-port; set it, or use replica-port".into());
         }
         Ok(())
     }

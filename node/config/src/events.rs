@@ -1,5 +1,6 @@
 //! The `notify-keyspace-events` setting.
 
+use crate::error::EventClassError;
 use serde::Deserialize;
 use weir_stream::EventClass;
 
@@ -27,10 +28,10 @@ const BY_KEY: u32 = 1 << CLASSES.len();
 const BY_EVENT: u32 = BY_KEY << 1;
 /// `A`: the classes before `n`.
 const ALL: u32 = (1 << 11) - 1;
-/// What Redis has besides.
+/// The letters of the classes that Redis has and Weir does not support.
 const ABSENT: &str = "mSTIV";
 
-/// What is told, as bits.
+/// The event classes and channels for which notifications are published, as a bit set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Chosen(pub u32);
@@ -50,25 +51,31 @@ impl Chosen {
     pub fn by_event(self) -> bool {
         self.0 & BY_EVENT != 0
     }
+
+    /// Parses the letters of the setting.
+    pub(crate) fn parse(text: &str) -> Result<Chosen, EventClassError> {
+        let mut bits = 0;
+        for letter in text.chars() {
+            bits |= match letter {
+                'A' => ALL,
+                'K' => BY_KEY,
+                'E' => BY_EVENT,
+                _ => match CLASSES.iter().position(|(known, _)| *known == letter) {
+                    Some(at) => 1 << at,
+                    None if ABSENT.contains(letter) => return Err(EventClassError::Unsupported(letter)),
+                    None => return Err(EventClassError::Unknown),
+                },
+            };
+        }
+        Ok(Chosen(bits))
+    }
 }
 
 impl TryFrom<String> for Chosen {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let bit = |letter| match letter {
-            'A' => Ok(ALL),
-            'K' => Ok(BY_KEY),
-            'E' => Ok(BY_EVENT),
-            _ => match CLASSES.iter().position(|(known, _)| *known == letter) {
-                Some(at) => Ok(1 << at),
-                None if ABSENT.contains(letter) => {
-                    Err(format!("the event class '{letter}' is not supported"))
-                }
-                None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.".to_owned()),
-            },
-        };
-        text.chars().map(bit).try_fold(0, |all, bit| Ok(all | bit?)).map(Chosen)
+        Chosen::parse(&text).map_err(|error| error.to_string())
     }
 }
 

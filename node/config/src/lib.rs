@@ -9,6 +9,7 @@ pub mod address;
 mod check;
 pub mod descriptors;
 pub mod environment;
+mod error;
 pub mod events;
 mod log_filter;
 mod manual;

@@ -1,18 +1,19 @@
 //! The `log` setting. `tracing` reads an unknown word as a module name and then logs nothing else, so the filter
 //! is normalized first.
 
-const LEVELS: &str = "the levels are off, error, warn, info, debug and trace";
+use crate::error::{LOG_LEVELS, ValueError};
+
 /// Prefixes of the crates that log.
 const MODULES: [&str; 8] = ["weir", "openraft", "h2", "hyper", "tower", "tonic", "tokio", "rustls"];
 
 /// Returns a filter that begins with a default level and uses only the level names of `tracing`.
-pub(crate) fn normalize(filter: &str, warnings: &mut Vec<String>) -> Result<String, String> {
+pub(crate) fn normalize(filter: &str, warnings: &mut Vec<String>) -> Result<String, ValueError> {
     let is_module = |name: &str| MODULES.iter().any(|prefix| name.starts_with(prefix));
     let (mut default, mut modules) = ("info", String::new());
     for directive in filter.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
         let (module, level) = match (directive.rsplit_once('='), level(directive)) {
             (Some((module, name)), _) => {
-                (module.trim(), level(name).ok_or_else(|| format!("unknown log level `{name}`; {LEVELS}"))?)
+                (module.trim(), level(name).ok_or_else(|| ValueError::UnknownLogLevel(name.to_owned()))?)
             }
             (None, Some(level)) => {
                 default = level;
@@ -20,7 +21,7 @@ pub(crate) fn normalize(filter: &str, warnings: &mut Vec<String>) -> Result<Stri
             }
             (None, None) if is_module(directive) => (directive, "trace"),
             (None, None) => {
-                warnings.push(format!("ignoring unknown log level `{directive}`; {LEVELS}"));
+                warnings.push(format!("ignoring unknown log level `{directive}`; {LOG_LEVELS}"));
                 continue;
             }
         };

@@ -1,6 +1,7 @@
 //! The `cluster` and `join` lists. Hosts keep their spelling, because nodes store the list and compare it.
 
-use crate::ports::{PEER_PORT_OFFSET, PORT_MAX};
+use crate::error::AddressError;
+use crate::ports::PEER_PORT_OFFSET;
 use serde::Deserialize;
 
 /// One node in the `cluster` list.
@@ -30,14 +31,18 @@ impl std::fmt::Display for Member {
 /// `n1=HOST:PORT,n2=HOST:PORT`. White space and semicolons also separate members.
 ///
 /// # Errors
-/// What is wrong with which part.
+/// A message that names the first malformed member.
 pub fn parse_members(text: &str) -> Result<Vec<Member>, String> {
+    parse_member_list(text).map_err(|error| error.to_string())
+}
+
+fn parse_member_list(text: &str) -> Result<Vec<Member>, AddressError> {
     let text = text.split('=').map(str::trim).collect::<Vec<_>>().join("=");
     crate::value::split_list(&text).map(parse_member).collect()
 }
 
-fn parse_member(part: &str) -> Result<Member, String> {
-    let wrong = || format!("`{part}` is not NAME=HOST:PORT");
+fn parse_member(part: &str) -> Result<Member, AddressError> {
+    let wrong = || AddressError::MalformedMember(part.to_owned());
     let (name, addr) = part.split_once('=').ok_or_else(wrong)?;
     let (host, port) = addr.rsplit_once(':').ok_or_else(wrong)?;
     if !is_name(name) || host.is_empty() {
@@ -46,7 +51,7 @@ fn parse_member(part: &str) -> Result<Member, String> {
     let port = match port.parse() {
         Ok(port) => port,
         Err(_) if !port.is_empty() && port.bytes().all(|digit| digit.is_ascii_digit()) => {
-            return Err(format!("port of {part} is out of range; choose 1..={PORT_MAX}"));
+            return Err(AddressError::MemberPortOutOfRange(part.to_owned()));
         }
         Err(_) => return Err(wrong()),
     };
@@ -73,9 +78,9 @@ impl std::fmt::Display for Seed {
     }
 }
 
-fn parse_seed(part: &str) -> Result<Seed, String> {
+fn parse_seed(part: &str) -> Result<Seed, AddressError> {
     if part.contains('@') {
-        return Err("write HOST:PORT, and set credentials in cluster-secret or requirepass".to_owned());
+        return Err(AddressError::CredentialsInSeed);
     }
     let address = part.split_once("://").map_or(part, |(_, rest)| rest).trim_end_matches('/');
     let seed = address.rsplit_once(':').and_then(|(host, port)| {
@@ -83,7 +88,7 @@ fn parse_seed(part: &str) -> Result<Seed, String> {
         let valid = ipv6.map_or_else(|| is_name(host), |ip| ip.parse::<std::net::Ipv6Addr>().is_ok());
         Some(Seed { host: host.to_owned(), port: port.parse().ok().filter(|port| valid && *port != 0)? })
     });
-    seed.ok_or_else(|| format!("`{part}` is not HOST:PORT"))
+    seed.ok_or_else(|| AddressError::MalformedSeed(part.to_owned()))
 }
 
 pub(crate) fn seed_list<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Seed>, D::Error> {
@@ -95,5 +100,5 @@ pub(crate) fn member_list<'de, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<Member>, D::Error> {
     let text = String::deserialize(deserializer)?;
-    parse_members(&text).map_err(serde::de::Error::custom)
+    parse_member_list(&text).map_err(serde::de::Error::custom)
 }

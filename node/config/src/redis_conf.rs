@@ -1,5 +1,6 @@
 //! A `redis.conf` as settings of Weir: what `weir config --redis-conf FILE` prints.
 
+use crate::error::DirectiveError;
 use crate::manual::manual;
 use crate::manual::{Setting, nearest_key};
 use crate::schema::{Config, ConfigError};
@@ -93,8 +94,8 @@ enum Line {
 }
 
 impl Output {
-    fn add(&mut self, line: &str) -> Result<(), String> {
-        let words = weir_resp::split_line(line.as_bytes()).ok_or("unbalanced quotes")?;
+    fn add(&mut self, line: &str) -> Result<(), DirectiveError> {
+        let words = weir_resp::split_line(line.as_bytes()).ok_or(DirectiveError::UnbalancedQuotes)?;
         let mut words: Vec<String> =
             words.iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
         // A comment may follow the first value, which may itself begin with `#`.
@@ -104,23 +105,21 @@ impl Output {
         let Some((name, values)) = words.split_first() else { return Ok(()) };
         let name = name.to_ascii_lowercase();
         if let Some(stray) = name.chars().find(|c| !c.is_ascii_alphanumeric() && !"-_.".contains(*c)) {
-            return Err(format!(
-                "unexpected {stray:?} in a directive's name; write the name, a space and the value"
-            ));
+            return Err(DirectiveError::UnexpectedCharacter(stray));
         }
         let Some((setting, text)) = meaning(&name, values) else {
             self.leave_out(&name, values, line);
             return Ok(());
         };
         if text.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(format!("the value of {name} is not UTF-8"));
+            return Err(DirectiveError::NotUtf8 { name });
         }
-        let default: Value = setting.default.parse().map_err(|e: toml::de::Error| e.to_string())?;
+        let default: Value = setting.default.parse().map_err(DirectiveError::InvalidDefault)?;
         if values.is_empty() || values.len() > 1 && default.is_str() && name != "bind" {
-            return Err(format!("{name} takes one value; put it in quotes if it contains spaces"));
+            return Err(DirectiveError::WrongValueCount { name });
         }
         let value = value::convert(setting.key, &default, &text.as_str().into(), &mut self.warnings)
-            .map_err(|_| format!("`{text}` is not a valid value for {name}"))?;
+            .map_err(|_| DirectiveError::InvalidValue { name: name.clone(), value: text })?;
         match &*name {
             "tls-replication" => self.tls_replication = value == true.into(),
             _ => self.set(setting.key, value),

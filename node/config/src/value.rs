@@ -1,5 +1,6 @@
 //! Converts one value, from any source, to the type of its setting.
 
+use crate::error::ValueError;
 use crate::log_filter;
 use crate::units::Unit;
 use toml::Value;
@@ -10,7 +11,7 @@ pub(crate) fn convert(
     default: &Value,
     given: &Value,
     warnings: &mut Vec<String>,
-) -> Result<Value, String> {
+) -> Result<Value, ValueError> {
     let is_choice = matches!(key, "tls-auth-clients" | "enable-debug-command");
     let is_list = matches!(key, "cluster" | "join" | "bind" | "admin-bind");
     let text = match given {
@@ -20,7 +21,7 @@ pub(crate) fn convert(
         Value::Array(items) if is_list && items.iter().all(Value::is_str) => {
             items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(",")
         }
-        _ => return Err(format!("expected {}, found {}", default.type_str(), given.type_str())),
+        _ => return Err(ValueError::WrongType { expected: default.type_str(), found: given.type_str() }),
     };
     Ok(match key {
         // An unset variable in a template must not turn it on.
@@ -51,20 +52,20 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-fn boolean(text: &str, warnings: &mut Vec<String>) -> Result<bool, String> {
+fn boolean(text: &str, warnings: &mut Vec<String>) -> Result<bool, ValueError> {
     if text.is_empty() {
         warnings.push("an empty value means true; write true or false".to_owned());
         return Ok(true);
     }
-    parse_bool(text).ok_or_else(|| format!("expected true or false, found `{text}`"))
+    parse_bool(text).ok_or_else(|| ValueError::NotBoolean(text.to_owned()))
 }
 
-fn number(key: &str, text: &str, warnings: &mut Vec<String>) -> Result<i64, String> {
+fn number(key: &str, text: &str, warnings: &mut Vec<String>) -> Result<i64, ValueError> {
     let unit = Unit::of(key);
-    let mismatch = format!("expected {}, found `{text}`", unit.expected());
+    let mismatch = ValueError::NotNumber { expected: unit.expected(), found: text.to_owned() };
     match (unit.parse(text), Unit::Bytes.parse(text)) {
         (Some(value), _) if value < 0 && key != "slowlog-log-slower-than" => {
-            Err(format!("expected 0 or more, found `{text}`"))
+            Err(ValueError::Negative(text.to_owned()))
         }
         (Some(value), _) => Ok(value),
         // Version 0.1.0 accepts a size suffix on every whole number, and such settings must still start.

@@ -1,34 +1,39 @@
-//! CONFIG REWRITE: puts settings into the file that the node was started with, and leaves all else there as it is.
+//! CONFIG REWRITE: updates settings in the file that the node was started with, and keeps the rest of its text.
 
+use crate::error::RewriteError;
 use crate::sources::{first_line, quote_bare_booleans};
 use parking_lot::Mutex;
 use std::path::Path;
 use weir_env::Disk;
 
-/// Writes these values, as TOML spells them, into the file: afterwards, and after a crash, it is the old one or the new
-/// one. Blocks on the disk.
+/// Writes `values`, which are in TOML syntax, into the file. The update is atomic: a crash leaves either the old file or
+/// the new one. Blocks on disk IO.
 ///
 /// # Errors
-/// The file cannot be read or written, or is no settings file any more.
+/// The file cannot be read or written, or is no longer valid TOML.
 pub fn rewrite(disk: &dyn Disk, path: &Path, values: &[(&str, String)]) -> Result<(), String> {
+    rewrite_file(disk, path, values).map_err(|error| error.to_string())
+}
+
+fn rewrite_file(disk: &dyn Disk, path: &Path, values: &[(&str, String)]) -> Result<(), RewriteError> {
     // Nodes of one process may share a file.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock();
-    // A directory has to be named to be synced.
+    // The parent directory must be synced, and a bare file name does not name one.
     let path =
         &if path.parent() == Some(Path::new("")) { Path::new(".").join(path) } else { path.to_owned() };
-    let old = disk.read(path).map_err(|e| e.to_string())?;
-    let old = String::from_utf8(old).map_err(|_| "the file is not UTF-8; save it as UTF-8")?;
+    let old = disk.read(path)?;
+    let old = String::from_utf8(old).map_err(|_| RewriteError::NotUtf8)?;
     let new = with_values(&quote_bare_booleans(&old), values)?;
     if new == old {
         return Ok(());
     }
-    disk.write_atomic(path, new.as_bytes()).map_err(|e| e.to_string())
+    Ok(disk.write_atomic(path, new.as_bytes())?)
 }
 
-/// The text with these values in their places; those that had none come to the end.
-fn with_values(text: &str, values: &[(&str, String)]) -> Result<String, String> {
-    let table = toml::de::DeTable::parse(text).map_err(|e| first_line(e.message()))?;
+/// Returns `text` with `values` replaced in place. Keys that are not in the text yet are appended.
+fn with_values(text: &str, values: &[(&str, String)]) -> Result<String, RewriteError> {
+    let table = toml::de::DeTable::parse(text).map_err(|e| RewriteError::NotToml(first_line(e.message())))?;
     let place = |wanted: &str| {
         let found = table.get_ref().iter().find(|(key, _)| key.get_ref() == wanted);
         found.map(|(_, value)| value.span())
@@ -37,7 +42,7 @@ fn with_values(text: &str, values: &[(&str, String)]) -> Result<String, String> 
         values.iter().map(|(key, value)| (place(key), key, value)).partition(|(place, ..)| place.is_some());
     there.sort_by_key(|(place, ..)| place.as_ref().map(|place| place.start));
     let mut new = text.to_owned();
-    // From the last on, so that the places before it stay right.
+    // Replace from the end, so that the offsets of earlier values stay valid.
     for (place, _, value) in there.into_iter().rev() {
         new.replace_range(place.unwrap_or_default(), value);
     }
@@ -57,7 +62,7 @@ mod tests {
     use weir_env::Env;
 
     #[test]
-    fn values_change_in_their_places_and_all_else_stays() {
+    fn values_are_replaced_in_place_and_other_text_is_kept() {
         let text =
             "# mine\nport = 7001 # clients\n\n\"timeout\" = 5 # seconds\nmaxmemory = \"2gb\"\n# the end";
         let values = [("maxmemory", "7"), ("timeout", "30"), ("protected-mode", "false")];
@@ -69,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_keeps_its_rights() {
+    fn the_file_keeps_its_permissions() {
         use std::os::unix::fs::PermissionsExt;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("weir.toml");

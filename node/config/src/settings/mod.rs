@@ -6,6 +6,7 @@ pub mod file;
 pub use file::rewrite;
 
 use crate::descriptors::Budget;
+use crate::error::SetError;
 use crate::events::Chosen;
 use crate::schema::Config;
 use crate::units::Unit;
@@ -16,11 +17,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use weir_stream::{Database, StreamSettings};
 
-/// One value, read by whoever needs it at that moment.
+/// The current value of one setting. Users read it each time they need it, and so see changes at once.
 #[derive(Debug, Clone)]
 pub struct Setting {
     value: Arc<AtomicI64>,
-    /// By CONFIG SET.
+    /// Whether CONFIG SET has changed the value.
     changed: Arc<AtomicBool>,
     /// From the flags, the environment or the file.
     initial: i64,
@@ -34,11 +35,11 @@ impl Setting {
     pub fn get(&self) -> i64 {
         self.value.load(Relaxed)
     }
-    /// The value of one that is not negative.
+    /// The value as a size. A negative value becomes 0.
     pub fn size(&self) -> usize {
         usize::try_from(self.get()).unwrap_or(0)
     }
-    /// Of yes and no.
+    /// The value of a yes/no setting.
     pub fn on(&self) -> bool {
         self.get() != 0
     }
@@ -134,9 +135,9 @@ settings! {
     timeout = "timeout", Number, 0..=2_147_483_647, Cluster;
     /// Idle seconds before TCP keepalive probes, for new connections; 0 = never.
     tcp_keepalive = "tcp-keepalive", Number, 0..=2_147_483_647, Cluster;
-    /// Bytes of answers that wait.
+    /// The most bytes of unsent replies per connection.
     client_output_buffer_limit = "client-output-buffer-limit", Memory, 1..=i64::MAX, Node;
-    /// Bytes of input that wait.
+    /// The most bytes of unprocessed input per connection.
     client_query_buffer_limit = "client-query-buffer-limit", Memory, 1..=i64::MAX, Node;
     /// Bytes of messages that wait for a subscriber.
     pubsub_output_buffer_limit = "pubsub-output-buffer-limit", Memory, 1..=i64::MAX, Node;
@@ -146,7 +147,7 @@ settings! {
     subscriptions_max = "subscriptions-max", Number, 1..=i64::MAX, Node;
     /// Keys and prefixes that are tracked for client-side caching; 0 = no limit.
     tracking_table_max_keys = "tracking-table-max-keys", Number, 0..=i64::MAX, Node;
-    /// What is told of keys.
+    /// The keyspace events that are published.
     notify_keyspace_events = "notify-keyspace-events", Events, 0..=i64::MAX, Cluster;
     /// The database that number 0 stands for on the plain port.
     plain_database = "plain-database", Number, 0..=15, Cluster;
@@ -178,7 +179,7 @@ settings! {
     metrics_streams_max = "metrics-streams-max", Number, 0..=i64::MAX, Node;
     /// Largest forward clock step, in milliseconds, that cluster time follows at once.
     clock_step_ms_max = "clock-step-ms-max", Number, 0..=i64::MAX, Cluster;
-    /// Without a password nobody is let in from elsewhere.
+    /// Whether clients on other machines are refused while no password is set.
     protected_mode = "protected-mode", YesNo, 0..=1, Node;
 }
 
@@ -190,7 +191,7 @@ macro_rules! as_setting {
     ($($kind:ty),*) => {
         $(impl AsSetting for $kind {
             fn as_setting(&self) -> i64 {
-                // What does not fit is above all that can be reached.
+                // A limit that exceeds `i64` can never be reached, so saturating does not change its effect.
                 #[allow(clippy::unnecessary_fallible_conversions, reason = "one text for all kinds")]
                 i64::try_from(*self).unwrap_or(i64::MAX)
             }
@@ -206,12 +207,12 @@ impl AsSetting for Chosen {
     }
 }
 
-/// A value that may be put in place.
+/// A validated value that has not been applied yet.
 #[derive(Debug)]
 pub struct Checked<'a>(&'a Setting, i64, Form);
 
 impl Checked<'_> {
-    /// Puts it in place.
+    /// Makes this the setting's current value.
     pub fn apply(&self) {
         self.0.set(self.1);
     }
@@ -223,33 +224,36 @@ impl Checked<'_> {
 }
 
 impl Settings {
-    /// Reads a value for a key; `None` if the key cannot be changed.
+    /// Parses and validates a new value for `key`. Returns `None` if the key cannot be changed at run time.
     ///
     /// # Errors
-    /// What is wrong with the value, in the words of Redis.
+    /// The message with which Redis rejects such a value.
     pub fn check(&self, key: &str, text: &str) -> Option<Result<Checked<'_>, String>> {
         let (setting, form, range) = self.find(key)?;
+        let value = self.parse_value(key, text, form, range);
+        Some(value.map(|value| Checked(setting, value, form)).map_err(|error| error.to_string()))
+    }
+
+    fn parse_value(
+        &self,
+        key: &str,
+        text: &str,
+        form: Form,
+        range: RangeInclusive<i64>,
+    ) -> Result<i64, SetError> {
         let value = match form {
-            Form::YesNo => {
-                parse_bool(text).map(i64::from).ok_or_else(|| "argument must be 'yes' or 'no'".to_owned())
-            }
-            Form::Memory => {
-                let bytes = Unit::Bytes.parse(text).filter(|bytes| *bytes >= 0);
-                bytes.ok_or_else(|| "argument must be a memory value".to_owned())
-            }
-            Form::Events => Chosen::try_from(text.to_owned()).map(|chosen| chosen.as_setting()),
-            Form::Number => Unit::of(key)
-                .parse(text)
-                .ok_or_else(|| "argument couldn't be parsed into an integer".to_owned()),
+            Form::YesNo => i64::from(parse_bool(text).ok_or(SetError::NotYesOrNo)?),
+            Form::Memory => Unit::Bytes.parse(text).filter(|bytes| *bytes >= 0).ok_or(SetError::NotMemory)?,
+            Form::Events => Chosen::parse(text)?.as_setting(),
+            Form::Number => Unit::of(key).parse(text).ok_or(SetError::NotInteger)?,
         };
-        Some(value.and_then(|value| match range.contains(&value) {
-            true if key == "maxclients" && value > self.clients_max => Err(format!(
-                "The operating system is not able to handle the specified number of clients, try with {}",
-                self.clients_max
-            )),
-            true => Ok(Checked(setting, value, form)),
-            false => Err(format!("argument must be between {} and {} inclusive", range.start(), range.end())),
-        }))
+        if !range.contains(&value) {
+            return Err(SetError::OutOfRange { min: *range.start(), max: *range.end() });
+        }
+        if key == "maxclients" && value > self.clients_max {
+            return Err(SetError::TooManyClients { max: self.clients_max });
+        }
+        Ok(value)
     }
 
     /// What stream commands have to carry through the log. The initial block limits must be those of the shards.
@@ -296,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_checked_before_they_are_put_in_place() {
+    fn values_are_checked_before_they_are_applied() {
         let settings = Settings::new(&Config::default());
         let wrong = |key, text| settings.check(key, text).unwrap().unwrap_err();
         assert_eq!(wrong("maxmemory", "abc"), "argument must be a memory value");
