@@ -1,7 +1,7 @@
-//! What tests may change about the world of a real process, by environment variables.
+//! Environment variables with which tests change the clock, the disk and the behaviour of a real process.
 //!
-//! Builds without debug assertions, release builds among them, have none of this and refuse to run when one is set:
-//! a test that believes in a hook that is not there would prove nothing.
+//! Builds without debug assertions, including release builds, have no hooks and refuse to start if one is set. A test
+//! that relied on a missing hook would prove nothing.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,47 +32,62 @@ pub struct Hooks {
     stream_cache_bytes: Option<u64>,
 }
 
+/// Why a `WEIR_TEST_...` variable is rejected.
+#[derive(Debug, thiserror::Error)]
+enum HookError {
+    #[error(
+        "{name} is a test hook and this build has none; unset it, or use a build with debug assertions (cargo \
+         profile dev or ci)"
+    )]
+    CompiledOut { name: String },
+    #[error("{name} needs Linux")]
+    NeedsLinux { name: String },
+    #[error("{name}={value}: expected forgetful or torn")]
+    UnknownDisk { name: String, value: String },
+    #[error("{name}={value}: expected a number of bytes")]
+    NotBytes { name: String, value: String },
+    #[error("{name}={value}: expected one of {}", Bug::ALL.map(|(known, _)| known).join(", "))]
+    UnknownBug { name: String, value: String },
+    #[error("{name}={value}: the hooks are WEIR_TEST_CLOCK, WEIR_TEST_DISK, WEIR_TEST_CACHE, WEIR_TEST_BUG")]
+    UnknownHook { name: String, value: String },
+}
+
 impl Hooks {
-    /// Reads them from the variables of a process.
+    /// Reads the hooks from the environment variables of a process.
     ///
     /// # Errors
-    /// One is set in a build that has none, or is not known, or has a value that is not.
+    /// A hook is unknown, has an invalid value, or is set in a build without hooks.
     pub fn of(variables: impl Iterator<Item = (String, String)>) -> Result<Hooks, String> {
         let mut hooks = Hooks::default();
         for (name, value) in variables.filter(|(name, _)| name.starts_with(PREFIX)) {
-            if !cfg!(debug_assertions) {
-                return Err(format!(
-                    "{name} is a test hook and this build has none; unset it, or use a build with \
-                     debug assertions (cargo profile dev or ci)"
-                ));
-            }
-            match (name.as_str(), value.as_str()) {
-                ("WEIR_TEST_CLOCK", file) if !file.is_empty() => hooks.clock = Some(file.into()),
-                ("WEIR_TEST_DISK", _) if !cfg!(target_os = "linux") => {
-                    return Err(format!("{name} needs Linux"));
-                }
-                ("WEIR_TEST_DISK", "forgetful") => hooks.disk = Some(false),
-                ("WEIR_TEST_DISK", "torn") => hooks.disk = Some(true),
-                ("WEIR_TEST_DISK", _) => return Err(format!("{name}={value}: expected forgetful or torn")),
-                ("WEIR_TEST_CACHE", bytes) => {
-                    let bytes =
-                        bytes.parse().map_err(|_| format!("{name}={value}: expected a number of bytes"))?;
-                    hooks.stream_cache_bytes = Some(bytes);
-                }
-                ("WEIR_TEST_BUG", bug) => {
-                    let known = || Bug::ALL.map(|(name, _)| name).join(", ");
-                    let bug = Bug::ALL.iter().find(|(name, _)| *name == bug);
-                    hooks.bug =
-                        Some(bug.ok_or_else(|| format!("{name}={value}: expected one of {}", known()))?.1);
-                }
-                _ => {
-                    return Err(format!(
-                        "{name}={value}: the hooks are WEIR_TEST_CLOCK, WEIR_TEST_DISK, WEIR_TEST_CACHE, WEIR_TEST_BUG"
-                    ));
-                }
-            }
+            hooks.set(name, value).map_err(|error| error.to_string())?;
         }
         Ok(hooks)
+    }
+
+    fn set(&mut self, name: String, value: String) -> Result<(), HookError> {
+        if !cfg!(debug_assertions) {
+            return Err(HookError::CompiledOut { name });
+        }
+        match (name.as_str(), value.as_str()) {
+            ("WEIR_TEST_CLOCK", file) if !file.is_empty() => self.clock = Some(file.into()),
+            ("WEIR_TEST_DISK", _) if !cfg!(target_os = "linux") => {
+                return Err(HookError::NeedsLinux { name });
+            }
+            ("WEIR_TEST_DISK", "forgetful") => self.disk = Some(false),
+            ("WEIR_TEST_DISK", "torn") => self.disk = Some(true),
+            ("WEIR_TEST_DISK", _) => return Err(HookError::UnknownDisk { name, value }),
+            ("WEIR_TEST_CACHE", bytes) => match bytes.parse() {
+                Ok(bytes) => self.stream_cache_bytes = Some(bytes),
+                Err(_) => return Err(HookError::NotBytes { name, value }),
+            },
+            ("WEIR_TEST_BUG", wanted) => match Bug::ALL.iter().find(|(known, _)| *known == wanted) {
+                Some((_, bug)) => self.bug = Some(*bug),
+                None => return Err(HookError::UnknownBug { name, value }),
+            },
+            _ => return Err(HookError::UnknownHook { name, value }),
+        }
+        Ok(())
     }
 
     /// Whether any is set.
@@ -142,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn other_variables_are_no_hooks_and_an_unknown_hook_is_refused() {
+    fn other_variables_are_ignored_and_an_unknown_hook_is_rejected() {
         assert_eq!(hooks(&[("WEIR_PORT", "7001"), ("HOME", "/")]), Ok(Hooks::default()));
         for (name, value) in [
             ("WEIR_TEST_X", "1"),
