@@ -121,20 +121,33 @@ impl Functions {
     }
 }
 
-/// Whether libraries can stand beside each other.
+/// Why a set of libraries cannot be stored. The texts are complete error replies.
+#[derive(Debug, thiserror::Error)]
+enum LibrariesError {
+    #[error("ERR libraries of functions have at most {BYTES_MAX} bytes in all")]
+    TooLarge,
+    #[error("ERR Function {0} already exists")]
+    DuplicateFunction(String),
+}
+
+/// Checks that these libraries can be loaded together.
 ///
 /// # Errors
-/// The error line for two functions of one name, whatever its case, or for too many bytes.
+/// The error reply if two functions have the same name, ignoring case, or if the libraries are too large.
 pub fn check(libraries: &Libraries) -> Result<(), String> {
+    validate(libraries).map_err(|error| error.to_string())
+}
+
+fn validate(libraries: &Libraries) -> Result<(), LibrariesError> {
     let bytes: usize = libraries.values().map(|library| library.text.len()).sum();
     if bytes > BYTES_MAX {
-        return Err(format!("ERR libraries of functions have at most {BYTES_MAX} bytes in all"));
+        return Err(LibrariesError::TooLarge);
     }
     let mut names: Vec<_> =
         libraries.values().flat_map(|library| &library.functions).map(|function| &function.name).collect();
     names.sort_by_key(|name| name.to_ascii_lowercase());
     match names.windows(2).find(|pair| pair[0].eq_ignore_ascii_case(pair[1])) {
-        Some(pair) => Err(format!("ERR Function {} already exists", pair[0])),
+        Some(pair) => Err(LibrariesError::DuplicateFunction(pair[0].clone())),
         None => Ok(()),
     }
 }

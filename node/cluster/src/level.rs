@@ -11,6 +11,19 @@ use weir_stream::{Format, Rules};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
+/// A feature needs a higher format level than the cluster has.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{} needs format level {}, but the cluster is at level {level}: upgrade every node, then run `weir upgrade \
+     finalize`",
+    .feature.description(),
+    .feature.level()
+)]
+pub(crate) struct LevelTooLow {
+    feature: Feature,
+    level: Level,
+}
+
 impl Level {
     /// The formats of release 0.1.0.
     pub const FIRST: Level = Level(1);
@@ -32,15 +45,12 @@ impl Level {
     /// # Errors
     /// A message that names the level and the command that raises it.
     pub fn require(self, feature: Feature) -> Result<(), String> {
-        if self.has(feature) {
-            return Ok(());
-        }
-        Err(format!(
-            "{} needs format level {}, but the cluster is at level {self}: upgrade every node, then run \
-             `weir upgrade finalize`",
-            feature.description(),
-            feature.level()
-        ))
+        self.ensure(feature).map_err(|error| error.to_string())
+    }
+
+    /// As [`Level::require`], with a typed error.
+    pub(crate) fn ensure(self, feature: Feature) -> Result<(), LevelTooLow> {
+        if self.has(feature) { Ok(()) } else { Err(LevelTooLow { feature, level: self }) }
     }
 
     /// Checks that a cluster at this level may log or forward a command or query of this format.

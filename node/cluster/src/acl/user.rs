@@ -52,19 +52,45 @@ pub struct KeyPattern {
     pub write: bool,
 }
 
-/// Why a rule is refused, in the words of Redis.
+/// The text of an error about one rule. No function returns it; the name is kept because it was released.
+#[doc(hidden)]
 pub type RuleError = &'static str;
 
-const SYNTAX: RuleError = "Syntax error";
-const UNKNOWN: RuleError = "Unknown command or category name in ACL";
-const AFTER_ALL_KEYS: RuleError = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does \
-     not have any effect. Try 'resetkeys' to start with an empty list of patterns";
-const AFTER_ALL_CHANNELS: RuleError = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid \
-     and does not have any effect. Try 'resetchannels' to start with an empty list of channels";
-const NO_SUCH_PASSWORD: RuleError = "The password you are trying to remove from the user does not exist";
-const BAD_HASH: RuleError = "The password hash must be exactly 64 characters and contain only lowercase \
-     hexadecimal characters";
-const FIRST_ARG_OF_SUB: RuleError = "Allowing first-arg of a subcommand is not supported";
+/// Why one rule of ACL SETUSER is rejected. The texts are those of Redis.
+#[derive(Debug, thiserror::Error)]
+enum InvalidRule {
+    #[error("Syntax error")]
+    Syntax,
+    #[error("Unknown command or category name in ACL")]
+    UnknownName,
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any \
+         effect. Try 'resetkeys' to start with an empty list of patterns"
+    )]
+    PatternAfterAllKeys,
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
+         effect. Try 'resetchannels' to start with an empty list of channels"
+    )]
+    PatternAfterAllChannels,
+    #[error("The password you are trying to remove from the user does not exist")]
+    NoSuchPassword,
+    #[error(
+        "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
+    )]
+    MalformedHash,
+    #[error("Allowing first-arg of a subcommand is not supported")]
+    FirstArgumentOfSubcommand,
+}
+
+/// Why the rules of an ACL SETUSER command are rejected. The texts are those of Redis.
+#[derive(Debug, thiserror::Error)]
+enum SetUserError {
+    #[error("Error in ACL SETUSER modifier '{rule}': {reason}")]
+    InvalidRule { rule: String, reason: InvalidRule },
+    #[error("Unmatched parenthesis in acl selector starting at '{start}'.")]
+    UnmatchedParenthesis { start: String },
+}
 
 /// SHA-256 of a password as 64 hex digits.
 pub fn hash(password: &[u8]) -> String {
@@ -102,7 +128,7 @@ impl User {
     /// Whether this password lets it in.
     pub fn lets_in(&self, password: &[u8]) -> bool {
         let given = hash(password);
-        // All are looked at, so that the time does not tell which.
+        // Compare with every password, so that the timing does not reveal which one matched.
         let known = self.passwords.iter().fold(false, |found, known| found | same_hash(known, &given));
         self.enabled && (self.nopass || known)
     }
@@ -112,16 +138,21 @@ impl User {
     /// # Errors
     /// The full text after `ERR `, in the words of Redis.
     pub fn with_rules(&self, rules: &[&[u8]]) -> Result<User, String> {
+        self.apply_all(rules).map_err(|error| error.to_string())
+    }
+
+    fn apply_all(&self, rules: &[&[u8]]) -> Result<User, SetUserError> {
         let mut user = self.clone();
         for rule in joined_selectors(rules)? {
-            user.apply(&rule).map_err(|why| {
-                format!("Error in ACL SETUSER modifier '{}': {why}", String::from_utf8_lossy(&rule))
+            user.apply(&rule).map_err(|reason| SetUserError::InvalidRule {
+                rule: String::from_utf8_lossy(&rule).into_owned(),
+                reason,
             })?;
         }
         Ok(user)
     }
 
-    fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
+    fn apply(&mut self, rule: &[u8]) -> Result<(), InvalidRule> {
         let word = rule.to_ascii_lowercase();
         match (word.as_slice(), rule) {
             (b"", _) => {}
@@ -162,8 +193,8 @@ impl User {
         self.nopass = false;
     }
 
-    fn remove_password(&mut self, hash: &str) -> Result<(), RuleError> {
-        let at = self.passwords.iter().position(|known| known == hash).ok_or(NO_SUCH_PASSWORD)?;
+    fn remove_password(&mut self, hash: &str) -> Result<(), InvalidRule> {
+        let at = self.passwords.iter().position(|known| known == hash).ok_or(InvalidRule::NoSuchPassword)?;
         self.passwords.remove(at);
         Ok(())
     }
@@ -203,7 +234,7 @@ impl Default for User {
 }
 
 impl Selector {
-    fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
+    fn apply(&mut self, rule: &[u8]) -> Result<(), InvalidRule> {
         let word = rule.to_ascii_lowercase();
         match (word.as_slice(), rule) {
             (b"allkeys" | b"~*", _) => {
@@ -233,19 +264,19 @@ impl Selector {
             (_, [b'~' | b'%', ..]) => self.add_keys(rule)?,
             (_, [b'&', pattern @ ..]) => self.add_channels(pattern)?,
             (_, [sign @ (b'+' | b'-'), name @ ..]) => self.add_command(*sign == b'+', name)?,
-            _ => return Err(SYNTAX),
+            _ => return Err(InvalidRule::Syntax),
         }
         Ok(())
     }
 
-    fn add_keys(&mut self, rule: &[u8]) -> Result<(), RuleError> {
+    fn add_keys(&mut self, rule: &[u8]) -> Result<(), InvalidRule> {
         if self.all_keys {
-            return Err(AFTER_ALL_KEYS);
+            return Err(InvalidRule::PatternAfterAllKeys);
         }
         let (access, pattern) = match rule {
             [b'~', pattern @ ..] => (&b"RW"[..], pattern),
             _ => {
-                let at = rule.iter().position(|b| *b == b'~').ok_or(SYNTAX)?;
+                let at = rule.iter().position(|b| *b == b'~').ok_or(InvalidRule::Syntax)?;
                 (&rule[1..at], &rule[at + 1..])
             }
         };
@@ -253,10 +284,10 @@ impl Selector {
             b"RW" | b"WR" => (true, true),
             b"R" => (true, false),
             b"W" => (false, true),
-            _ => return Err(SYNTAX),
+            _ => return Err(InvalidRule::Syntax),
         };
         if has_spaces(pattern) {
-            return Err(SYNTAX);
+            return Err(InvalidRule::Syntax);
         }
         match self.keys.iter_mut().find(|known| known.pattern == pattern) {
             Some(known) => {
@@ -268,12 +299,12 @@ impl Selector {
         Ok(())
     }
 
-    fn add_channels(&mut self, pattern: &[u8]) -> Result<(), RuleError> {
+    fn add_channels(&mut self, pattern: &[u8]) -> Result<(), InvalidRule> {
         if self.all_channels {
-            return Err(AFTER_ALL_CHANNELS);
+            return Err(InvalidRule::PatternAfterAllChannels);
         }
         if has_spaces(pattern) {
-            return Err(SYNTAX);
+            return Err(InvalidRule::Syntax);
         }
         if !self.channels.iter().any(|known| known == pattern) {
             self.channels.push(pattern.to_vec());
@@ -281,27 +312,27 @@ impl Selector {
         Ok(())
     }
 
-    fn add_command(&mut self, allow: bool, name: &[u8]) -> Result<(), RuleError> {
-        let name = String::from_utf8(name.to_ascii_lowercase()).map_err(|_| UNKNOWN)?;
+    fn add_command(&mut self, allow: bool, name: &[u8]) -> Result<(), InvalidRule> {
+        let name = String::from_utf8(name.to_ascii_lowercase()).map_err(|_| InvalidRule::UnknownName)?;
         if name.starts_with('@') {
             if !facts::CATEGORIES.contains(&name.as_str()) {
-                return Err(UNKNOWN);
+                return Err(InvalidRule::UnknownName);
             }
         } else if allow && let Some((command, sub)) = name.rsplit_once('|') {
             if !is_command(command) {
-                return Err(UNKNOWN);
+                return Err(InvalidRule::UnknownName);
             }
             if command.contains('|') {
-                return Err(FIRST_ARG_OF_SUB);
+                return Err(InvalidRule::FirstArgumentOfSubcommand);
             }
             if sub.is_empty() {
-                return Err(SYNTAX);
+                return Err(InvalidRule::Syntax);
             }
             if facts::has_subcommands(command) && !is_command(&name) {
-                return Err(UNKNOWN);
+                return Err(InvalidRule::UnknownName);
             }
         } else if !is_command(&name) {
-            return Err(UNKNOWN);
+            return Err(InvalidRule::UnknownName);
         }
         // A later rule about the same, or about the whole command, makes an earlier one void.
         self.rules.retain(|rule| {
@@ -364,13 +395,13 @@ impl Selector {
     }
 }
 
-fn checked_hash(hash: &[u8]) -> Result<String, RuleError> {
+fn checked_hash(hash: &[u8]) -> Result<String, InvalidRule> {
     let valid = hash.len() == 64 && hash.iter().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    if valid { Ok(String::from_utf8_lossy(hash).into_owned()) } else { Err(BAD_HASH) }
+    if valid { Ok(String::from_utf8_lossy(hash).into_owned()) } else { Err(InvalidRule::MalformedHash) }
 }
 
-/// A selector may be spread over several arguments; here each is one.
-fn joined_selectors(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
+/// Joins the arguments of each parenthesized selector into one rule. Other rules are returned unchanged.
+fn joined_selectors(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, SetUserError> {
     let mut joined: Vec<Vec<u8>> = Vec::with_capacity(rules.len());
     let mut open: Option<(Vec<u8>, &[u8])> = None;
     for rule in rules {
@@ -391,10 +422,9 @@ fn joined_selectors(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
         }
     }
     match open {
-        Some((_, start)) => Err(format!(
-            "Unmatched parenthesis in acl selector starting at '{}'.",
-            String::from_utf8_lossy(start)
-        )),
+        Some((_, start)) => {
+            Err(SetUserError::UnmatchedParenthesis { start: String::from_utf8_lossy(start).into_owned() })
+        }
         None => Ok(joined),
     }
 }
@@ -435,13 +465,21 @@ mod tests {
                 "(~x +get )",
                 "off sanitize-payload resetchannels -@all (~x resetchannels -@all +get)".to_owned(),
             ),
-            ("~* ~a", format!("Error in ACL SETUSER modifier '~a': {AFTER_ALL_KEYS}")),
-            ("+nosuch", format!("Error in ACL SETUSER modifier '+nosuch': {UNKNOWN}")),
-            ("+@nosuch", format!("Error in ACL SETUSER modifier '+@nosuch': {UNKNOWN}")),
-            ("+client|nosuch", format!("Error in ACL SETUSER modifier '+client|nosuch': {UNKNOWN}")),
-            ("+client|id|x", format!("Error in ACL SETUSER modifier '+client|id|x': {FIRST_ARG_OF_SUB}")),
-            ("#abc", format!("Error in ACL SETUSER modifier '#abc': {BAD_HASH}")),
-            ("<abc", format!("Error in ACL SETUSER modifier '<abc': {NO_SUCH_PASSWORD}")),
+            ("~* ~a", format!("Error in ACL SETUSER modifier '~a': {InvalidRule::PatternAfterAllKeys}")),
+            ("+nosuch", format!("Error in ACL SETUSER modifier '+nosuch': {InvalidRule::UnknownName}")),
+            ("+@nosuch", format!("Error in ACL SETUSER modifier '+@nosuch': {InvalidRule::UnknownName}")),
+            (
+                "+client|nosuch",
+                format!("Error in ACL SETUSER modifier '+client|nosuch': {InvalidRule::UnknownName}"),
+            ),
+            (
+                "+client|id|x",
+                format!(
+                    "Error in ACL SETUSER modifier '+client|id|x': {InvalidRule::FirstArgumentOfSubcommand}"
+                ),
+            ),
+            ("#abc", format!("Error in ACL SETUSER modifier '#abc': {InvalidRule::MalformedHash}")),
+            ("<abc", format!("Error in ACL SETUSER modifier '<abc': {InvalidRule::NoSuchPassword}")),
             ("%X~a", "Error in ACL SETUSER modifier '%X~a': Syntax error".to_owned()),
             ("nonsense", "Error in ACL SETUSER modifier 'nonsense': Syntax error".to_owned()),
         ] {

@@ -13,7 +13,7 @@ pub mod settings;
 use crate::acl::directory::{UserChange, Users};
 use crate::functions::{Functions, FunctionsChange};
 use crate::ids::ShardId;
-use crate::level::{Feature, Level};
+use crate::level::{Feature, Level, LevelTooLow};
 use crate::scripts::{Library, LibraryChange};
 use archive::{Archive, ArchiveChange};
 use membership::{Change, Edit, Membership, NodeDetails};
@@ -290,28 +290,36 @@ impl MetaCommand {
     /// # Errors
     /// Some node of that cluster might be unable to read the bytes.
     pub fn encode_at(&self, level: Level) -> Result<Vec<u8>, String> {
+        self.encode_for_level(level).map_err(|error| error.to_string())
+    }
+
+    fn encode_for_level(&self, level: Level) -> Result<Vec<u8>, EncodeError> {
         let bytes = self.encode();
         match bytes[0] {
             ..=VERSION_FUNCTIONS => {}
-            VERSION_MEMBERSHIP => level.require(Feature::Membership)?,
-            VERSION_DATA_MOVEMENT => level.require(Feature::DataMovement)?,
-            VERSION_LEVEL_4 => level.require(Feature::OneServer)?,
-            VERSION_PAIRING => level.require(Feature::Standby)?,
-            VERSION_PAIR_HISTORY => level.require(Feature::Level8)?,
-            other => return Err(format!("no format level has version {other} of the cluster map")),
+            VERSION_MEMBERSHIP => level.ensure(Feature::Membership)?,
+            VERSION_DATA_MOVEMENT => level.ensure(Feature::DataMovement)?,
+            VERSION_LEVEL_4 => level.ensure(Feature::OneServer)?,
+            VERSION_PAIRING => level.ensure(Feature::Standby)?,
+            VERSION_PAIR_HISTORY => level.ensure(Feature::Level8)?,
+            other => return Err(EncodeError::VersionWithoutLevel(other)),
         }
         Ok(bytes)
     }
 
-    /// From the log.
+    /// Decodes a command from a log entry.
     ///
     /// # Errors
-    /// Another version, or bytes that are no command.
+    /// The version is unknown, or the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Result<MetaCommand, String> {
+        Self::from_bytes(bytes).map_err(|error| error.to_string())
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Result<MetaCommand, DecodeError> {
         let (version, body) = versioned(bytes)?;
-        let (mut command, rest) = postcard::take_from_bytes(body).map_err(unreadable)?;
+        let (mut command, rest) = postcard::take_from_bytes(body).map_err(DecodeError::Malformed)?;
         if let (VERSION_PAIR_HISTORY, MetaCommand::ChangePairing(change)) = (version, &mut command) {
-            change.pairing.clock_start = postcard::from_bytes(rest).map_err(unreadable)?;
+            change.pairing.clock_start = postcard::from_bytes(rest).map_err(DecodeError::Malformed)?;
         }
         Ok(command)
     }
@@ -356,18 +364,22 @@ pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
 /// The reverse of [`encode_map`].
 ///
 /// # Errors
-/// Another version, or bytes that are no map.
+/// The version is unknown, or the bytes are malformed.
 pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
-    fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, String> {
+    map_from_bytes(bytes).map_err(|error| error.to_string())
+}
+
+fn map_from_bytes(bytes: &[u8]) -> Result<ClusterMap, DecodeError> {
+    fn take<'a, T: Deserialize<'a>>(rest: &mut &'a [u8]) -> Result<T, DecodeError> {
         let value;
-        (value, *rest) = postcard::take_from_bytes(rest).map_err(unreadable)?;
+        (value, *rest) = postcard::take_from_bytes(rest).map_err(DecodeError::Malformed)?;
         Ok(value)
     }
     let (version, mut rest) = versioned(bytes)?;
     let intact =
         || bytes.split_last_chunk().is_some_and(|(map, crc)| crc32c::crc32c(map).to_le_bytes() == *crc);
     if version >= VERSION_MEMBERSHIP && !intact() {
-        return Err("cluster map is unreadable: checksum mismatch".to_owned());
+        return Err(DecodeError::ChecksumMismatch);
     }
     let mut map: ClusterMap = take(&mut rest)?;
     if version >= VERSION_MORE {
@@ -401,7 +413,7 @@ pub fn decode_map(bytes: &[u8]) -> Result<ClusterMap, String> {
         Arc::make_mut(&mut map.users).displaced = take(&mut rest)?;
     }
     if !rest.is_empty() && version < VERSION_MEMBERSHIP {
-        return Err("cluster map is unreadable: trailing bytes".to_owned());
+        return Err(DecodeError::TrailingBytes);
     }
     Ok(map)
 }
@@ -415,18 +427,36 @@ fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     bytes
 }
 
-fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), String> {
+fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), DecodeError> {
     match bytes.split_first() {
         Some((&version @ VERSION..=VERSION_PAIR_HISTORY, body)) => Ok((version, body)),
-        Some((other, _)) => Err(format!(
-            "cluster map has format version {other}, this build reads {VERSION_PAIR_HISTORY}: upgrade this node"
-        )),
-        None => Err("cluster map is empty".to_owned()),
+        Some((other, _)) => Err(DecodeError::UnknownVersion(*other)),
+        None => Err(DecodeError::Empty),
     }
 }
 
-fn unreadable(error: postcard::Error) -> String {
-    format!("cluster map is unreadable: {error}")
+/// Why a command cannot be written to the log of a cluster at a given level.
+#[derive(Debug, thiserror::Error)]
+enum EncodeError {
+    #[error(transparent)]
+    LevelTooLow(#[from] LevelTooLow),
+    #[error("no format level has version {0} of the cluster map")]
+    VersionWithoutLevel(u8),
+}
+
+/// Why the bytes of a map or a command cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+enum DecodeError {
+    #[error("cluster map is empty")]
+    Empty,
+    #[error("cluster map has format version {0}, this build reads {VERSION_PAIR_HISTORY}: upgrade this node")]
+    UnknownVersion(u8),
+    #[error("cluster map is unreadable: checksum mismatch")]
+    ChecksumMismatch,
+    #[error("cluster map is unreadable: trailing bytes")]
+    TrailingBytes,
+    #[error("cluster map is unreadable: {0}")]
+    Malformed(postcard::Error),
 }
 
 /// Applies the meta log. Publishes every new map.
