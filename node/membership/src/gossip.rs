@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use weir_cluster::admission::Refusal;
 use weir_cluster::level::Feature;
 use weir_cluster::local::Contact;
 use weir_cluster::map::membership::NodeState;
@@ -39,8 +40,18 @@ enum Message {
     Members(String, Vec<Contact>),
 }
 
-pub(crate) fn answer(context: &Context, from: &CallFrom, payload: &[u8]) -> Result<Bytes, String> {
-    match decode(payload).map_err(|error| error.to_string())? {
+/// Why a gossip call is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GossipError {
+    #[error("{0}")]
+    Malformed(Refusal),
+    #[error("not a member of this cluster")]
+    NotMember,
+}
+
+/// Handles [`Rpc::Gossip`].
+pub(crate) fn serve(context: &Context, from: &CallFrom, payload: &[u8]) -> Result<Bytes, GossipError> {
+    match decode(payload).map_err(GossipError::Malformed)? {
         Message::Members(cluster_id, members) => {
             let last = last_known(context);
             // Until authentication is enforced, any caller counts as admitted.
@@ -52,7 +63,7 @@ pub(crate) fn answer(context: &Context, from: &CallFrom, payload: &[u8]) -> Resu
             }
             Ok(Bytes::new())
         }
-        _ if !from.verified => Err("not a member of this cluster".to_owned()),
+        _ if !from.verified => Err(GossipError::NotMember),
         Message::Here(address) => {
             address.into_iter().for_each(|address| context.peers.set_addr(from.node, address));
             Ok(encode(&context.map().membership.version))

@@ -92,7 +92,9 @@ impl Service {
         Box::pin(async move {
             let malformed = |error: Refusal| error.to_string();
             match rpc {
-                Rpc::Gossip => gossip::answer(&self.cluster, &from, &payload),
+                Rpc::Gossip => {
+                    gossip::serve(&self.cluster, &from, &payload).map_err(|error| error.to_string())
+                }
                 Rpc::Join => {
                     let request = Request::Join(decode(&payload).map_err(malformed)?);
                     let reply: JoinReply = self.cluster.call_leader(request).await;

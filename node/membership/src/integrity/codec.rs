@@ -12,12 +12,21 @@ pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     postcard::to_extend(value, vec![VERSION]).expect("plain data always encodes").into()
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     match bytes.split_first() {
-        Some((&VERSION, rest)) => {
-            postcard::from_bytes(rest).map_err(|error| format!("malformed data: {error}"))
-        }
-        Some((version, _)) => Err(format!("unknown format version {version}")),
-        None => Err("no data".to_owned()),
+        Some((&VERSION, rest)) => postcard::from_bytes(rest).map_err(DecodeError::Malformed),
+        Some((version, _)) => Err(DecodeError::UnknownVersion(*version)),
+        None => Err(DecodeError::Empty),
     }
+}
+
+/// Why a message or file cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error("no data")]
+    Empty,
+    #[error("unknown format version {0}")]
+    UnknownVersion(u8),
+    #[error("malformed data: {0}")]
+    Malformed(postcard::Error),
 }

@@ -2,7 +2,7 @@
 
 use super::report::{MigrationProgress, Replica, Report, Reporter};
 use super::summary::summarize;
-use super::survey::Survey;
+use super::survey::{ReportError, Survey};
 use crate::context::QUICK;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use weir_cluster::ShardId;
 use weir_cluster::rpc::Rpc;
 use weir_env::BoxFuture;
 use weir_env::time::{Instant, sleep, timeout};
-use weir_raft::{Error, NodeId, RemoteLog};
+use weir_raft::{Error, NodeId, RemoteError, RemoteLog};
 use weir_store::GroupId;
 
 /// How long a node may take to reply, and a replica to reach its target. Slow disks and links extend it.
@@ -55,13 +55,12 @@ async fn poll(local: &Reporter<'_>, survey: &mut Survey, patience: Duration) {
     let nodes: Vec<_> = nodes.filter(|node| !survey.reports.contains_key(node)).collect();
     let replies = join_all(nodes.iter().map(|node| timeout(patience, ask(local, *node)))).await;
     for (node, reply) in nodes.into_iter().zip(replies) {
-        let silent = |_| Err(format!("no reply within {} s", patience.as_secs()));
-        survey.reports.insert(node, reply.unwrap_or_else(silent));
+        survey.reports.insert(node, reply.unwrap_or(Err(ReportError::Timeout(patience))));
     }
     survey.set_targets();
 }
 
-async fn ask(local: &Reporter<'_>, node: NodeId) -> Result<Report, String> {
+async fn ask(local: &Reporter<'_>, node: NodeId) -> Result<Report, ReportError> {
     if node == local.peers.me() {
         return Ok(local.report().await);
     }
@@ -72,17 +71,17 @@ async fn ask(local: &Reporter<'_>, node: NodeId) -> Result<Report, String> {
         reply => reply,
     };
     match reply {
-        Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| format!("unreadable report: {error}")),
+        Ok(bytes) => serde_json::from_slice(&bytes).map_err(ReportError::Unreadable),
         Err(Error::Remote { reason, .. }) if Rpc::is_unknown_call(&reason) => {
             Ok(ask_first_release(local, node).await)
         }
-        Err(
-            Error::Unreachable { reason, .. }
-            | Error::NotConnected { reason, .. }
-            | Error::Refused { reason, .. }
-            | Error::Remote { reason, .. },
-        ) => Err(reason),
-        Err(error) => Err(error.to_string()),
+        Err(Error::Unreachable { reason, .. } | Error::NotConnected { reason, .. }) => {
+            Err(ReportError::Unreachable(reason))
+        }
+        Err(Error::Refused { reason, .. } | Error::Remote { reason, .. }) => {
+            Err(ReportError::Rejected(RemoteError(reason)))
+        }
+        Err(error) => Err(ReportError::Call(error)),
     }
 }
 

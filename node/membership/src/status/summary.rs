@@ -110,7 +110,7 @@ fn node(survey: &Survey, entry: &NodeEntry, shards: &[GroupStatus]) -> NodeStatu
             membership::NodeState::Removing => NodeState::Removing,
         },
         up: report.is_some(),
-        error: survey.reports.get(&number).and_then(|reply| reply.as_ref().err().cloned()),
+        error: survey.reports.get(&number).and_then(|reply| reply.as_ref().err().map(ToString::to_string)),
         version: report.and_then(|report| report.vitals.version.clone()),
         level_max: report.map(|report| report.level_max.0),
         epoch: report.and_then(|report| report.epoch),

@@ -6,16 +6,35 @@
 use super::report::{Replica, Report};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use weir_cluster::map::ClusterMap;
-use weir_raft::NodeId;
+use weir_raft::{NodeId, RemoteError};
 use weir_store::GroupId;
+
+/// Why there is no report from a node. The status shows the text next to the node's name.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReportError {
+    #[error("no reply within {} s", .0.as_secs())]
+    Timeout(Duration),
+    /// The connection failed, for this reason.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The node refused the call, or replied with an error.
+    #[error(transparent)]
+    Rejected(RemoteError),
+    /// Any other failure of the call.
+    #[error(transparent)]
+    Call(weir_raft::Error),
+    #[error("unreadable report: {0}")]
+    Unreadable(serde_json::Error),
+}
 
 #[derive(Default)]
 pub(super) struct Survey {
     pub(super) me: NodeId,
     pub(super) map: Arc<ClusterMap>,
     /// Each node's latest report, or why there is none.
-    pub(super) reports: BTreeMap<NodeId, Result<Report, String>>,
+    pub(super) reports: BTreeMap<NodeId, Result<Report, ReportError>>,
     /// By group number.
     pub(super) targets: BTreeMap<u32, u64>,
 }

@@ -2,7 +2,7 @@
 
 use super::report::{Replica, Report};
 use super::summary::summarize;
-use super::survey::Survey;
+use super::survey::{ReportError, Survey};
 use std::sync::Arc;
 use weir_admin::{Resources, Status};
 use weir_cluster::level::Level;
@@ -26,6 +26,10 @@ fn healthy() -> Survey {
     }
     survey.set_targets();
     survey
+}
+
+fn refused() -> ReportError {
+    ReportError::Unreachable("refused".to_owned())
 }
 
 fn report(survey: &mut Survey, node: NodeId) -> &mut Report {
@@ -59,7 +63,7 @@ fn a_follower_needs_only_what_was_committed_when_the_request_arrived() {
 #[test]
 fn a_leader_without_followers_does_not_count() {
     let mut survey = healthy();
-    survey.reports.extend([2, 3].map(|node| (node, Err("refused".to_owned()))));
+    survey.reports.extend([2, 3].map(|node| (node, Err(refused()))));
     let status = summarize(&survey);
     assert_eq!(status.shards[0].leader, None);
     assert_eq!(verdict(&status), (false, vec!["n4"], vec!["no-quorum", "node-down", "node-down"]));
@@ -68,7 +72,7 @@ fn a_leader_without_followers_does_not_count() {
 #[test]
 fn a_dead_spare_is_only_a_warning() {
     let mut survey = healthy();
-    survey.reports.insert(4, Err("refused".to_owned()));
+    survey.reports.insert(4, Err(refused()));
     assert_eq!(verdict(&summarize(&survey)), (true, vec!["n1", "n2", "n3"], vec!["node-down"]));
 }
 
@@ -98,7 +102,7 @@ fn a_move_reports_its_progress_and_its_obstacle() {
     assert_eq!((moving.percent, &*moving.waiting_for), (40, "n4 to receive a snapshot (4 of 8 MiB)"));
     assert_eq!(serde_json::from_slice::<Status>(&serde_json::to_vec(&status).unwrap()).unwrap(), status);
 
-    survey.reports.insert(4, Err("refused".to_owned()));
+    survey.reports.insert(4, Err(refused()));
     let stalled = &summarize(&survey).operations[0];
     assert!(stalled.blocked && stalled.waiting_for.contains("weir node remove n4"), "{stalled:?}");
 }

@@ -7,7 +7,7 @@
 mod hasher;
 mod report;
 
-use crate::integrity::codec;
+use crate::integrity::codec::{self, DecodeError};
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use hasher::Hasher;
@@ -59,6 +59,28 @@ struct Prepared {
     index: u64,
     /// For a leader that has restarted since.
     previous: Option<Report>,
+}
+
+/// Why a comparison, or one node's part in it, failed.
+#[derive(Debug, thiserror::Error)]
+enum CompareError {
+    /// Holds the message of [`Level::require`](weir_cluster::level::Level::require).
+    #[error("{0}")]
+    LevelTooLow(String),
+    #[error("the shard has no leader; see `weir status`")]
+    NoLeader,
+    #[error("the shard's leader has changed or has no majority; see `weir status`")]
+    Deposed,
+    #[error("this node has no replica of the shard")]
+    NoReplica,
+    #[error("the replica has stopped")]
+    ReplicaStopped,
+    #[error("the replica has no checkpoint at that index")]
+    NoCheckpoint,
+    #[error(transparent)]
+    Call(#[from] weir_raft::Error),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
 }
 
 /// Compares replica checksums, periodically and on demand.
@@ -142,20 +164,25 @@ impl Checksums {
     /// # Errors
     /// The request is malformed, or this node cannot take part.
     pub fn serve<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
+        Box::pin(async move { self.handle(payload).await.map_err(|error| error.to_string()) })
+    }
+
+    /// The future is boxed because a comparison sends requests to this node too, which makes the call recursive.
+    fn handle<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, CompareError>> {
         Box::pin(async move {
             let (shard, request): (ShardId, Request) = codec::decode(payload)?;
-            self.topology.map().level().require(Feature::Checksums)?;
+            self.topology.map().level().require(Feature::Checksums).map_err(CompareError::LevelTooLow)?;
             Ok(match request {
                 Request::Compare => codec::encode(&self.compare(shard).await?),
                 Request::Prepare => {
-                    let replica = self.shards.get(shard).ok_or("this node has no replica of the shard")?;
-                    let index = self.hasher.prepare(&replica).ok_or("the replica has stopped")?;
+                    let replica = self.shards.get(shard).ok_or(CompareError::NoReplica)?;
+                    let index = self.hasher.prepare(&replica).ok_or(CompareError::ReplicaStopped)?;
                     codec::encode(&Prepared { index, previous: self.latest(shard) })
                 }
                 Request::Hash(index) | Request::Fingerprint(index) => {
                     let fingerprint = matches!(request, Request::Fingerprint(_));
                     let checksum = self.hasher.checksum(shard, index, fingerprint).await;
-                    codec::encode(&checksum.ok_or("the replica has no checkpoint at that index")?)
+                    codec::encode(&checksum.ok_or(CompareError::NoCheckpoint)?)
                 }
                 Request::Publish(report) => {
                     self.accept(shard, report);
@@ -175,7 +202,7 @@ impl Checksums {
                 {
                     tracing::debug!(
                         target: "weir_integrity::checksums",
-                        shard = shard.0, error, "checksum comparison abandoned"
+                        shard = shard.0, error = error.to_string(), "checksum comparison abandoned"
                     );
                 }
             }
@@ -201,21 +228,21 @@ impl Checksums {
             || !self.interval.is_zero() && age >= self.interval && voters.len() > 1
     }
 
-    async fn ask_leader(&self, shard: ShardId) -> Result<Report, String> {
+    async fn ask_leader(&self, shard: ShardId) -> Result<Report, CompareError> {
         let leader = self.topology.view().live_leader(shard).map(|leader| leader.number);
-        self.call(leader.ok_or("the shard has no leader; see `weir status`")?, shard, Request::Compare).await
+        self.call(leader.ok_or(CompareError::NoLeader)?, shard, Request::Compare).await
     }
 
-    async fn compare(&self, shard: ShardId) -> Result<Report, String> {
-        const DEPOSED: &str = "the shard's leader has changed or has no majority; see `weir status`";
+    async fn compare(&self, shard: ShardId) -> Result<Report, CompareError> {
         let _leading = self.leading.lock().await;
-        let replica = self.shards.get(shard).filter(|replica| replica.serving()).ok_or(DEPOSED)?;
+        let replica =
+            self.shards.get(shard).filter(|replica| replica.serving()).ok_or(CompareError::Deposed)?;
         let voters = self.voters(shard);
         let prepared: BTreeMap<_, Prepared> = self.call_all(voters.clone(), shard, Request::Prepare).await;
-        let mut index = prepared.values().map(|voter| voter.index).max().ok_or(DEPOSED)?;
+        let mut index = prepared.values().map(|voter| voter.index).max().ok_or(CompareError::Deposed)?;
         if prepared.values().any(|voter| voter.index != index) {
-            replica.propose_marker(Nonce(self.env.rng.u64())).await.map_err(|_| DEPOSED)?;
-            index = self.hasher.find_marker(shard, index).await.ok_or(DEPOSED)?;
+            replica.propose_marker(Nonce(self.env.rng.u64())).await.map_err(|_| CompareError::Deposed)?;
+            index = self.hasher.find_marker(shard, index).await.ok_or(CompareError::Deposed)?;
         }
         let ready = prepared.keys().copied().collect();
         let has_cold_blocks = self.topology.map().level().has(Feature::ColdStreams);
@@ -249,7 +276,7 @@ impl Checksums {
         reports.insert(shard, (report, Instant::now()));
     }
 
-    fn verdict(&self, shard: ShardId, result: Result<Report, String>) -> Verdict {
+    fn verdict(&self, shard: ShardId, result: Result<Report, CompareError>) -> Verdict {
         let map = self.topology.map();
         let names = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| map.name_of(*node)).collect();
         match result {
@@ -264,7 +291,7 @@ impl Checksums {
             Err(error) => Verdict {
                 shard: shard.0,
                 alarm: self.latest(shard).and_then(|report| report.alarm(shard, &map)),
-                error: Some(error),
+                error: Some(error.to_string()),
                 ..Verdict::default()
             },
         }
@@ -295,18 +322,17 @@ impl Checksums {
         to: NodeId,
         shard: ShardId,
         request: Request,
-    ) -> Result<T, String> {
+    ) -> Result<T, CompareError> {
         let timeout = match request {
             Request::Compare | Request::Hash(_) | Request::Fingerprint(_) => HASH_TIMEOUT,
             Request::Prepare | Request::Publish(_) => CALL_TIMEOUT,
         };
         let payload = codec::encode(&(shard, request));
         let reply = if to == self.peers.me() {
-            self.serve(&payload).await?
+            self.handle(&payload).await?
         } else {
-            let reply = self.peers.call_work(to, Rpc::Checksum.number(), payload, timeout).await;
-            reply.map_err(|error| error.to_string())?
+            self.peers.call_work(to, Rpc::Checksum.number(), payload, timeout).await?
         };
-        codec::decode(&reply)
+        Ok(codec::decode(&reply)?)
     }
 }

@@ -4,7 +4,7 @@
 
 use super::evidence::Evidence;
 use super::history::History;
-use crate::integrity::codec;
+use crate::integrity::codec::{self, DecodeError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +34,7 @@ impl Record {
                 Err(error) => {
                     tracing::warn!(
                         target: "weir_integrity::witness::file",
-                        ?path, error, "cannot read the rollback evidence; collecting it again"
+                        ?path, error = error.to_string(), "cannot read the rollback evidence; collecting it again"
                     )
                 }
             }
@@ -48,10 +48,21 @@ impl Record {
     }
 }
 
-fn read(disk: &dyn Disk, path: &Path) -> Result<Record, String> {
-    let bytes = disk.read(path).map_err(|error| error.to_string())?;
+/// Why the file cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("checksum mismatch")]
+    ChecksumMismatch,
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+}
+
+fn read(disk: &dyn Disk, path: &Path) -> Result<Record, ReadError> {
+    let bytes = disk.read(path)?;
     match bytes.split_first_chunk() {
-        Some((crc, body)) if u32::from_le_bytes(*crc) == crc32c::crc32c(body) => codec::decode(body),
-        _ => Err("checksum mismatch".to_owned()),
+        Some((crc, body)) if u32::from_le_bytes(*crc) == crc32c::crc32c(body) => Ok(codec::decode(body)?),
+        _ => Err(ReadError::ChecksumMismatch),
     }
 }

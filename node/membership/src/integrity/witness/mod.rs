@@ -138,7 +138,7 @@ impl Witness {
     /// # Errors
     /// The request is malformed, or this node is fenced.
     pub fn serve(&self, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
-        let Request { seen } = codec::decode(payload)?;
+        let Request { seen } = codec::decode(payload).map_err(|error| error.to_string())?;
         self.check_mark(from, seen);
         if let Some(message) = self.fenced.get() {
             return Err(message.clone());
