@@ -1,4 +1,4 @@
-//! From records back to the groups' states.
+//! Rebuilds the state of each group from the records of the WAL.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,28 +6,68 @@ use crate::group::{Location, Written};
 use crate::position::{GroupId, LogPosition};
 use crate::record::{FLAG_PURGED, Kind, Record, decode_last, owned, record_bytes};
 
+/// The records have valid checksums, but do not describe a consistent log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplayError {
+    #[error("log index overflow in group {0}")]
+    IndexOverflow(GroupId),
+    #[error("the segment number is too large")]
+    SegmentNumberTooLarge,
+    #[error("the file is too large")]
+    FileTooLarge,
+    #[error("the record is too large")]
+    RecordTooLarge,
+    #[error("found entry {found} of group {group}, expected entry {expected}")]
+    OutOfOrder { group: GroupId, found: u64, expected: u64 },
+    /// The state at the head of a segment differs from the result of replaying the earlier segments.
+    #[error(
+        "group {group} should be at {last:?}, purged up to {purged:?}, but is at {replayed_last:?}, purged up to \
+         {replayed_purged:?}"
+    )]
+    HeadMismatch {
+        group: GroupId,
+        last: Option<LogPosition>,
+        purged: Option<LogPosition>,
+        replayed_last: Option<LogPosition>,
+        replayed_purged: Option<LogPosition>,
+    },
+    #[error("group {group} cannot have {count} entries")]
+    TooManyEntries { group: GroupId, count: u64 },
+    #[error(
+        "{count} entries of group {group} between {first} and {last} are missing: a segment file was removed"
+    )]
+    MissingEntries { group: GroupId, count: usize, first: u64, last: u64 },
+}
+
+/// Lets [`Error::corrupt`](crate::Error::corrupt) take the error as its description.
+impl From<ReplayError> for String {
+    fn from(error: ReplayError) -> String {
+        error.to_string()
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
     groups: BTreeMap<GroupId, Written>,
-    /// Whether the last thing that happened was an orderly end.
+    /// Whether the last record marks a clean shutdown.
     pub(crate) clean: bool,
 }
 
 impl Replay {
-    /// Applies the next record of `segment`. `Err` says what does not fit.
-    pub(crate) fn apply(&mut self, segment: u64, record: &Record<'_>) -> Result<(), String> {
+    /// Applies the next record of `segment`.
+    pub(crate) fn apply(&mut self, segment: u64, record: &Record<'_>) -> Result<(), ReplayError> {
         self.clean = record.kind == Kind::Closed;
         let id = record.group;
         let index = record.position.index;
         if index == u64::MAX {
-            return Err(no_next(id));
+            return Err(ReplayError::IndexOverflow(id));
         }
-        let location = || -> Result<Location, String> {
+        let location = || -> Result<Location, ReplayError> {
             Ok(Location {
                 term: record.position.term,
-                segment: u32::try_from(segment).map_err(|_| "the segment number is too large".to_owned())?,
-                offset: u32::try_from(record.offset).map_err(|_| "the file is too large".to_owned())?,
-                len: u32::try_from(record.data.len()).map_err(|_| "the record is too large".to_owned())?,
+                segment: u32::try_from(segment).map_err(|_| ReplayError::SegmentNumberTooLarge)?,
+                offset: u32::try_from(record.offset).map_err(|_| ReplayError::FileTooLarge)?,
+                len: u32::try_from(record.data.len()).map_err(|_| ReplayError::RecordTooLarge)?,
             })
         };
         match record.kind {
@@ -35,9 +75,7 @@ impl Replay {
             Kind::Entry => {
                 let location = location()?;
                 let appended = self.groups.entry(id).or_default().append(index, location);
-                appended.map_err(|expected| {
-                    format!("found entry {index} of group {id}, expected entry {expected}")
-                })?;
+                appended.map_err(|expected| ReplayError::OutOfOrder { group: id, found: index, expected })?;
             }
             Kind::Moved => {
                 let location = location()?;
@@ -55,25 +93,31 @@ impl Replay {
         Ok(())
     }
 
-    /// The state of a group at the head of a segment: the start for one not seen before, else a check.
-    fn head(&mut self, id: GroupId, record: &Record<'_>) -> Result<(), String> {
+    /// Applies a group's state from the head of a segment. A new group starts from that state, and a known group must
+    /// already match it.
+    fn head(&mut self, id: GroupId, record: &Record<'_>) -> Result<(), ReplayError> {
         let purged = (record.flags & FLAG_PURGED != 0).then_some(record.position);
         let last = decode_last(record.flags, record.data);
         if let Some(known) = self.groups.get(&id) {
             let index = |position: Option<LogPosition>| position.map(|position| position.index);
             if known.purged != purged || index(known.last) != index(last) {
-                return Err(format!(
-                    "group {id} should be at {last:?}, purged up to {purged:?}, but is at {:?}, purged up to {:?}",
-                    known.last, known.purged
-                ));
+                return Err(ReplayError::HeadMismatch {
+                    group: id,
+                    last,
+                    purged,
+                    replayed_last: known.last,
+                    replayed_purged: known.purged,
+                });
             }
             return Ok(());
         }
         let first = purged.map_or(record.position.index, |purged| purged.index + 1);
-        let next = last.map_or(Some(first), |last| last.index.checked_add(1)).ok_or_else(|| no_next(id))?;
-        // These entries are in segments that are gone: copies have to follow, or a cut or purge of them.
+        let next = last
+            .map_or(Some(first), |last| last.index.checked_add(1))
+            .ok_or(ReplayError::IndexOverflow(id))?;
+        // These entries were in segments that have been deleted. Later records must copy, truncate or purge them.
         let unknown = Location { term: 0, segment: 0, offset: 0, len: 0 };
-        let too_many = |count: u64| format!("group {id} cannot have {count} entries");
+        let too_many = |count: u64| ReplayError::TooManyEntries { group: id, count };
         let count = next.saturating_sub(first);
         let room = usize::try_from(count).map_err(|_| too_many(count))?;
         let mut locations = VecDeque::new();
@@ -83,8 +127,8 @@ impl Replay {
         Ok(())
     }
 
-    /// The groups, once all records are applied. `Err` says which entries are nowhere.
-    pub(crate) fn finish(mut self) -> Result<BTreeMap<GroupId, Written>, String> {
+    /// Returns the state of each group after the last record. Fails if a live entry is in no segment.
+    pub(crate) fn finish(mut self) -> Result<BTreeMap<GroupId, Written>, ReplayError> {
         for (id, written) in &mut self.groups {
             let lost: Vec<u64> = written
                 .locations
@@ -94,13 +138,15 @@ impl Replay {
                 .map(|(i, _)| written.first + i as u64)
                 .collect();
             if let (Some(first), Some(last)) = (lost.first(), lost.last()) {
-                return Err(format!(
-                    "{} entries of group {id} between {first} and {last} are missing: a segment file was removed",
-                    lost.len()
-                ));
+                return Err(ReplayError::MissingEntries {
+                    group: *id,
+                    count: lost.len(),
+                    first: *first,
+                    last: *last,
+                });
             }
             if let Some(back) = written.locations.back() {
-                // Its term may have been unknown when the log was cut to it.
+                // The last entry's term may have been unknown when the log was truncated to it.
                 written.last =
                     Some(LogPosition::new(back.term, written.first + written.locations.len() as u64 - 1));
             } else {
@@ -109,10 +155,6 @@ impl Replay {
         }
         Ok(self.groups)
     }
-}
-
-fn no_next(id: GroupId) -> String {
-    format!("log index overflow in group {id}")
 }
 
 /// Bytes of live records by segment.
@@ -129,8 +171,8 @@ mod tests {
     use super::*;
     use crate::record::{FLAG_LAST, encode_last};
 
-    /// Records that no writer writes, with checksums that are right.
-    fn replayed(records: &[(Kind, u64, &[u8])]) -> Result<BTreeMap<GroupId, Written>, String> {
+    /// Replays made-up records, as if their checksums had been verified.
+    fn replayed(records: &[(Kind, u64, &[u8])]) -> Result<BTreeMap<GroupId, Written>, ReplayError> {
         let mut replay = Replay::default();
         for (kind, index, data) in records {
             let position = LogPosition::new(1, *index);
@@ -142,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_nothing_can_follow_is_damage() {
+    fn an_index_that_would_overflow_is_corruption() {
         assert!(replayed(&[(Kind::Entry, u64::MAX, &[])]).is_err());
         assert!(replayed(&[(Kind::Truncate, u64::MAX, &[])]).is_err());
         for last in [u64::MAX, u64::MAX - 1] {
@@ -152,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_purged_stays_purged() {
+    fn a_later_purge_does_not_lower_the_purged_index() {
         let groups = replayed(&[(Kind::Purge, 18, &[]), (Kind::Purge, 0, &[])]).unwrap();
         assert_eq!(groups[&GroupId(1)].purged, Some(LogPosition::new(1, 18)));
     }
