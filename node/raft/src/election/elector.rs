@@ -232,7 +232,7 @@ impl Elector {
 
     /// Handles a pre-vote request. Changes neither the term nor the vote.
     pub(crate) async fn pre_vote(&self, request: VoteRequest) -> Result<VoteResponse, Status> {
-        self.lost_tail.may_elect(request.last_log_id.as_ref()).map_err(Status::unavailable)?;
+        self.lost_tail.may_elect(request.last_log_id.as_ref()).map_err(unavailable)?;
         if self.lease.vote() != self.lease.durable_vote() {
             // openraft handles nothing while it saves a vote. The new term is not revealed before it is durable.
             return Ok(VoteResponse::new(Vote::new(0, 0), None, false));
@@ -250,7 +250,7 @@ impl Elector {
 
     /// Handles a vote request.
     pub(crate) async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, Status> {
-        self.lost_tail.may_elect(request.last_log_id.as_ref()).map_err(Status::unavailable)?;
+        self.lost_tail.may_elect(request.last_log_id.as_ref()).map_err(unavailable)?;
         let current = self.ballot().await.map_err(unavailable)?.vote;
         let has_expired = !self.leads() && self.lease.leader_until() < Some(Instant::now());
         let released = (request.is_transfer || has_expired).then_some(current);

@@ -71,6 +71,17 @@ impl Standing {
     }
 }
 
+/// Why this replica must not help to elect a candidate.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VoteRestriction {
+    #[error("the candidate lacks a committed membership change")]
+    MembershipChangeMissing,
+    #[error("node {me} may have lost log entries, and another replica has a longer log")]
+    LongerLogExists { me: NodeId },
+    #[error("node {me} may have lost log entries, and not all voters have reported their progress")]
+    ProgressUnknown { me: NodeId },
+}
+
 /// Whether this replica's log may lack entries that it had confirmed, and what it may do meanwhile.
 pub(crate) struct LostTail {
     me: NodeId,
@@ -94,23 +105,17 @@ impl LostTail {
     }
 
     /// Whether this replica may help to elect a leader whose log ends with `last`, itself included.
-    pub(crate) fn may_elect(&self, last: Option<&LogId>) -> Result<(), String> {
+    pub(crate) fn may_elect(&self, last: Option<&LogId>) -> Result<(), VoteRestriction> {
         if last < self.required.as_ref() {
-            return Err("the candidate lacks a committed membership change".to_owned());
+            return Err(VoteRestriction::MembershipChangeMissing);
         }
         if !*self.lost.borrow() {
             return Ok(());
         }
         match &*self.floor.lock() {
             Some(floor) if last >= floor.as_ref() => Ok(()),
-            Some(_) => Err(format!(
-                "node {} may have lost log entries, and another replica has a longer log",
-                self.me
-            )),
-            None => Err(format!(
-                "node {} may have lost log entries, and not all voters have reported their progress",
-                self.me
-            )),
+            Some(_) => Err(VoteRestriction::LongerLogExists { me: self.me }),
+            None => Err(VoteRestriction::ProgressUnknown { me: self.me }),
         }
     }
 

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use weir_env::Env;
 use weir_store::{BlockAddress, SnapshotStore};
 
-use crate::snapshot::codec::Decoder;
+use crate::snapshot::codec::{Decoder, RestoreError};
 use crate::snapshot::file::{Label, Origin, SnapshotFile, Writing};
 use crate::snapshot::offload::Offload;
 use crate::snapshot::policy::Compaction;
@@ -60,9 +60,9 @@ impl Linked {
             {
                 let bytes = records.partial.split_to(address.len as usize);
                 if !address.matches(&bytes) {
-                    return Err("received a corrupt record".to_owned());
+                    return Err(RestoreError::CorruptRecord);
                 }
-                sink.supply(*address, files.append(&bytes, file_bytes).map_err(|error| error.to_string())?);
+                sink.supply(*address, files.append(&bytes, file_bytes)?);
                 records.stored += 1;
             }
             Ok(records)
@@ -74,7 +74,8 @@ impl Linked {
     /// Returns a page of the wanted addresses from position `from` on. It is empty after the last.
     pub(crate) async fn wanted(mut self, env: &Env, from: u64) -> io::Result<(Self, Vec<BlockAddress>)> {
         if self.records.is_none() {
-            let (decoder, wanted) = self.decoder.run(env, |sink| sink.missing()).await?;
+            let (decoder, wanted) =
+                self.decoder.run(env, |sink| sink.missing().map_err(RestoreError::Decode)).await?;
             self.decoder = decoder;
             self.records = Some(Records { wanted, stored: 0, partial: BytesMut::new() });
         }

@@ -19,6 +19,14 @@ const ANNOUNCED_FOR: Duration = Duration::from_secs(10);
 /// Its first heartbeat may be answered before it has said so.
 const SILENT_FOR: Duration = Duration::from_secs(2);
 
+/// A follower no longer has an entry that it acknowledged, and has not announced a power loss that explains it.
+#[derive(Debug, thiserror::Error)]
+#[error("node {peer} no longer has entry {index}, which it acknowledged")]
+pub(crate) struct UnexplainedLoss {
+    peer: NodeId,
+    index: u64,
+}
+
 /// One group's followers, as its replica on this node sees them.
 pub(crate) struct Reversions {
     group: GroupId,
@@ -63,7 +71,7 @@ impl Reversions {
 
     /// The follower's log does not hold `confirmed`, which it had confirmed to this leader. `Err`: its answer must
     /// not be believed.
-    pub(crate) fn check(&self, peer: NodeId, confirmed: &LogId) -> Result<(), String> {
+    pub(crate) fn check(&self, peer: NodeId, confirmed: &LogId) -> Result<(), UnexplainedLoss> {
         let mut peers = self.peers.lock();
         let seen = peers.entry(peer).or_default();
         let known = seen.announced.is_some_and(|at| at.elapsed() < ANNOUNCED_FOR);
@@ -83,7 +91,7 @@ impl Reversions {
                  directory aside and start it with --replace; see docs/failures.md"
             );
         }
-        Err(format!("node {peer} no longer has entry {}, which it acknowledged", confirmed.index))
+        Err(UnexplainedLoss { peer, index: confirmed.index })
     }
 
     /// Whether an operator was told about the follower.

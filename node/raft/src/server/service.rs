@@ -26,7 +26,7 @@ use crate::transport::grpc::{
 use crate::transport::handler::{CallFrom, PeerHandler};
 use crate::transport::shared_calls;
 use crate::transport::watchdog::metered;
-use crate::{Group, Peers};
+use crate::{Group, NodeId, Peers};
 
 /// The largest request of a caller that is not a member.
 const ADMISSION_BYTES_MAX: usize = 1 << 20;
@@ -35,9 +35,29 @@ const BOOTSTRAP_KIND: u16 = 1;
 /// Rejected connections are logged at most this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-const NOT_A_MEMBER: &str = "the caller has not authenticated as a member";
 const PROTECTED: &str = "protected mode refuses nodes from other machines because the cluster has no credential: set \
                          cluster-secret or a password on every node, or turn protected-mode off";
+
+/// Why a call does not count as coming from another member of this cluster and addressed to this node.
+#[derive(Debug, thiserror::Error)]
+enum VerifyError {
+    #[error("the caller has not authenticated as a member")]
+    NotMember,
+    #[error("this is cluster {ours}, not {requested}")]
+    WrongCluster { ours: String, requested: String },
+    #[error("this is node {me}, not {requested}")]
+    WrongReceiver { me: NodeId, requested: String },
+    #[error("the caller claims to be this node, {me}")]
+    ClaimsOwnNumber { me: NodeId },
+    #[error("the caller is not the node {from} of this cluster")]
+    WrongIdentity { from: NodeId },
+}
+
+impl From<VerifyError> for Status {
+    fn from(error: VerifyError) -> Status {
+        Status::permission_denied(error.to_string())
+    }
+}
 
 pub(super) struct PeerService {
     pub(super) peers: Peers,
@@ -88,12 +108,12 @@ impl PeerService {
 
     /// The group a verified call is meant for.
     fn group(&self, caller: &Caller, headers: &HeaderMap) -> Result<Group, Status> {
-        self.verify(caller, headers).map_err(Status::permission_denied)?;
+        self.verify(caller, headers)?;
         let id = number(headers, HEADER_GROUP).ok_or_else(|| Status::not_found(NO_GROUP))?;
         self.groups.get(GroupId(id as u32)).ok_or_else(|| Status::not_found(NO_GROUP))
     }
 
-    fn verify(&self, caller: &Caller, headers: &HeaderMap) -> Result<(), String> {
+    fn verify(&self, caller: &Caller, headers: &HeaderMap) -> Result<(), VerifyError> {
         let from = number(headers, HEADER_FROM).unwrap_or_default();
         let authentic = match caller {
             Caller::Keyed(node, _) => *node == from,
@@ -101,23 +121,26 @@ impl PeerService {
             Caller::Plaintext => !self.peers.access().is_removed(from),
         };
         if !authentic || !self.peers.access().may_serve(caller) {
-            return Err(NOT_A_MEMBER.to_owned());
+            return Err(VerifyError::NotMember);
         }
         let identity = self.peers.identity();
         let cluster = text(headers, HEADER_CLUSTER);
         if cluster != identity.cluster_id || cluster.is_empty() {
-            return Err(format!("this is cluster {}, not {cluster}", identity.cluster_id));
+            return Err(VerifyError::WrongCluster {
+                ours: identity.cluster_id,
+                requested: cluster.to_owned(),
+            });
         }
         let me = self.peers.me();
         if number(headers, HEADER_TO) != Some(me) {
-            return Err(format!("this is node {me}, not {}", text(headers, HEADER_TO)));
+            return Err(VerifyError::WrongReceiver { me, requested: text(headers, HEADER_TO).to_owned() });
         }
         if from == me {
-            return Err(format!("the caller claims to be this node, {me}"));
+            return Err(VerifyError::ClaimsOwnNumber { me });
         }
         match self.peers.node_hex(from) {
             Some(known) if known != text(headers, HEADER_FROM_HEX) => {
-                Err(format!("the caller is not the node {from} of this cluster"))
+                Err(VerifyError::WrongIdentity { from })
             }
             _ => Ok(()),
         }
@@ -136,7 +159,7 @@ impl PeerService {
     /// Only for members.
     async fn shared_calls(&self, caller: &Caller, request: Request<Body>) -> Response<Body> {
         if let Err(reason) = self.verify(caller, request.headers()) {
-            return Status::permission_denied(reason).into_http();
+            return Status::from(reason).into_http();
         }
         let from = self.identify(caller, request.headers(), true);
         let serve = tower::service_fn(|request: tonic::Request<Streaming<Bytes>>| {
@@ -154,7 +177,7 @@ impl PeerService {
         if headers.contains_key(HEADER_TO)
             && let Err(reason) = verified
         {
-            return Status::permission_denied(reason).into_http();
+            return Status::from(reason).into_http();
         }
         let kind = number(headers, HEADER_KIND).unwrap_or_default() as u16;
         let mut server = server();

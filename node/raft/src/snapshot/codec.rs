@@ -56,6 +56,19 @@ pub(crate) async fn off_thread<R: Send + 'static>(
     result.await.map_err(|_| weir_store::Error::Closed)
 }
 
+/// Why a snapshot cannot be restored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    /// The [`SnapshotSink`] rejected the snapshot's bytes, with this message.
+    #[error("{0}")]
+    Decode(String),
+    #[error("received a corrupt record")]
+    CorruptRecord,
+    /// A received record could not be written to a block file.
+    #[error(transparent)]
+    StoreRecord(#[from] weir_store::Error),
+}
+
 /// Feeds a [`SnapshotSink`]. Dropping it frees the decoded state without stalling other tasks.
 pub(crate) struct Decoder(Option<Box<dyn SnapshotSink>>);
 
@@ -66,18 +79,20 @@ impl Decoder {
 
     /// Decodes the next chunk.
     pub(crate) async fn push(self, env: &Env, chunk: Bytes) -> io::Result<Self> {
-        Ok(self.run(env, move |sink| sink.chunk(&chunk)).await?.0)
+        Ok(self.run(env, move |sink| sink.chunk(&chunk).map_err(RestoreError::Decode)).await?.0)
     }
 
     /// Calls the sink off the runtime's threads.
     pub(crate) async fn run<R: Send + 'static>(
         self,
         env: &Env,
-        call: impl FnOnce(&mut dyn SnapshotSink) -> Result<R, String> + Send + 'static,
+        call: impl FnOnce(&mut dyn SnapshotSink) -> Result<R, RestoreError> + Send + 'static,
     ) -> io::Result<(Self, R)> {
         let mut sink = self.into_sink();
         let called = off_thread(env, move || call(&mut *sink).map(|result| (Self::new(sink), result))).await;
-        called.map_err(io::Error::other)?.map_err(|what| io::Error::new(io::ErrorKind::InvalidData, what))
+        called
+            .map_err(io::Error::other)?
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
     }
 
     pub(crate) fn into_sink(mut self) -> Box<dyn SnapshotSink> {

@@ -366,9 +366,8 @@ impl Peers {
                 _ => connection.call(timeout, bytes, call).await,
             };
             answer.map_err(|error| match error {
-                Error::Invalid(reason) if reason == NO_GROUP => {
-                    Error::NoGroup { peer: to.to_string(), group: group.0 }
-                }
+                // The transport returns `Invalid` only for an unknown group; see `refusal`.
+                Error::Invalid(_) => Error::NoGroup { peer: to.to_string(), group: group.0 },
                 other => other,
             })
         })

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use openraft::errors::NodeNotFound;
 use openraft::raft::{
     SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
@@ -25,7 +26,16 @@ pub(crate) trait Mirror: Sized {
 
     fn to_form(&self) -> Self::Form;
 
-    fn from_form(form: Self::Form) -> Result<Self, String>;
+    fn from_form(form: Self::Form) -> Result<Self, FormError>;
+}
+
+/// A serialized form was decoded, but is not a valid value of openraft's type.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FormError {
+    #[error("the vote names no node")]
+    VoteWithoutNode,
+    #[error(transparent)]
+    VoterWithoutAddress(#[from] NodeNotFound<NodeId>),
 }
 
 type Form<T> = <T as Mirror>::Form;
@@ -35,7 +45,7 @@ pub(crate) fn encode(value: &impl Mirror) -> Bytes {
 }
 
 pub(crate) fn decode<T: Mirror>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    T::from_form(wire::from_bytes(what, bytes)?).map_err(|why| DecodeError::Malformed(what, why))
+    T::from_form(wire::from_bytes(what, bytes)?).map_err(|why| DecodeError::Malformed(what, why.to_string()))
 }
 
 pub(crate) fn serialize<T: Mirror, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
@@ -53,7 +63,7 @@ impl Mirror for Option<LogId> {
         self.map(|id| (id.leader_id.term, id.index))
     }
 
-    fn from_form(form: Self::Form) -> Result<Self, String> {
+    fn from_form(form: Self::Form) -> Result<Self, FormError> {
         Ok(form.map(|(term, index)| log_id(LogPosition { term, index })))
     }
 }
@@ -65,8 +75,8 @@ impl Mirror for Vote {
         (self.leader_id.term, Some(self.leader_id.voted_for), self.committed)
     }
 
-    fn from_form((term, node, committed): Self::Form) -> Result<Self, String> {
-        Ok(Vote { committed, ..Vote::new(term, node.ok_or("the vote names no node")?) })
+    fn from_form((term, node, committed): Self::Form) -> Result<Self, FormError> {
+        Ok(Vote { committed, ..Vote::new(term, node.ok_or(FormError::VoteWithoutNode)?) })
     }
 }
 
@@ -77,10 +87,10 @@ impl Mirror for Membership<NodeId, BasicNode> {
         (self.get_joint_config().clone(), self.nodes().map(|(id, node)| (*id, node.addr.clone())).collect())
     }
 
-    fn from_form((voters, addresses): Self::Form) -> Result<Self, String> {
+    fn from_form((voters, addresses): Self::Form) -> Result<Self, FormError> {
         let nodes: BTreeMap<_, _> =
             addresses.into_iter().map(|(id, addr)| (id, BasicNode::new(addr))).collect();
-        Membership::new(voters, nodes).map_err(|error| error.to_string())
+        Ok(Membership::new(voters, nodes)?)
     }
 }
 
@@ -93,7 +103,7 @@ impl Mirror for SnapshotMeta {
         (self.last_log_id.to_form(), stored.log_id().to_form(), stored.membership().to_form(), String::new())
     }
 
-    fn from_form((last, changed_at, membership, _): Self::Form) -> Result<Self, String> {
+    fn from_form((last, changed_at, membership, _): Self::Form) -> Result<Self, FormError> {
         let last_membership =
             StoredMembership::new(Mirror::from_form(changed_at)?, Mirror::from_form(membership)?);
         Ok(SnapshotMeta { last_log_id: Mirror::from_form(last)?, last_membership })
@@ -107,7 +117,7 @@ impl Mirror for SnapshotResponse<TypeConfig> {
         self.vote.to_form()
     }
 
-    fn from_form(vote: Self::Form) -> Result<Self, String> {
+    fn from_form(vote: Self::Form) -> Result<Self, FormError> {
         Vote::from_form(vote).map(Self::new)
     }
 }
@@ -119,7 +129,7 @@ impl Mirror for VoteRequest {
         (self.vote.to_form(), self.last_log_id.to_form(), self.is_transfer)
     }
 
-    fn from_form((vote, last, is_transfer): Self::Form) -> Result<Self, String> {
+    fn from_form((vote, last, is_transfer): Self::Form) -> Result<Self, FormError> {
         Ok(Self { vote: Vote::from_form(vote)?, last_log_id: Mirror::from_form(last)?, is_transfer })
     }
 }
@@ -131,7 +141,7 @@ impl Mirror for VoteResponse<TypeConfig> {
         (self.vote.to_form(), self.vote_granted, self.last_log_id.to_form())
     }
 
-    fn from_form((vote, granted, last): Self::Form) -> Result<Self, String> {
+    fn from_form((vote, granted, last): Self::Form) -> Result<Self, FormError> {
         Ok(Self::new(Vote::from_form(vote)?, Mirror::from_form(last)?, granted))
     }
 }
@@ -143,7 +153,7 @@ impl Mirror for TransferLeaderRequest<TypeConfig> {
         (self.from_leader().to_form(), *self.to_node_id(), self.last_log_id().copied().to_form())
     }
 
-    fn from_form((from, to, last): Self::Form) -> Result<Self, String> {
+    fn from_form((from, to, last): Self::Form) -> Result<Self, FormError> {
         Ok(Self::new(Vote::from_form(from)?, to, Mirror::from_form(last)?))
     }
 }
@@ -169,7 +179,7 @@ impl Mirror for TransferLeaderResponse<TypeConfig> {
         })
     }
 
-    fn from_form(form: Self::Form) -> Result<Self, String> {
+    fn from_form(form: Self::Form) -> Result<Self, FormError> {
         Ok(match form {
             Ok(()) => Ok(()),
             Err(TransferRejection::VoteChanged(expected, actual)) => Err(TransferLeaderError::VoteChanged {
