@@ -28,6 +28,7 @@ pub mod manifest;
 mod messages;
 mod operations;
 pub mod placement;
+mod planted;
 mod reconcile;
 pub mod recover;
 mod resharding;

@@ -4,13 +4,13 @@
 
 use crate::context::{Cluster, QUICK, SLOW};
 use crate::messages::Request;
+use crate::planted;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use weir_cluster::ids::META;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::map::membership::Floor;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, timeout};
 use weir_raft::{Group, NodeId, Roster};
 use weir_store::GroupId;
@@ -121,7 +121,7 @@ impl Reconciler<'_> {
     async fn run(&self, offered: &mut u64) -> Option<()> {
         let (id, me) = (self.group.id(), self.cluster.me());
         let first = self.group.roster().await.ok()?;
-        if planted(Bug::AbandonedJoint) && first.configs.len() > 1 {
+        if planted::abandons_joint_configuration(&first) {
             return None;
         }
         // An earlier leader may have followed a newer goal than this node knows. Within one term that cannot happen.
@@ -155,12 +155,13 @@ impl Reconciler<'_> {
                     self.commit(&roster, roster.configs.clone(), learners).await?;
                 }
                 Step::EnterJoint(voters) => {
-                    let wait = if planted(Bug::EarlyPromotion) { Duration::ZERO } else { lag };
+                    let wait = planted::promotion_wait(lag);
                     let replies = self.probe(&voters, version, wait).await;
                     let suffice = |nodes: Nodes| {
                         nodes.len() * 2 > voters.len() && (&voters & &roster.learners).is_subset(&nodes)
                     };
-                    if suffice(caught_up(&replies)) || planted(Bug::EarlyPromotion) {
+                    let ready = suffice(caught_up(&replies));
+                    if planted::ready_for_promotion(ready) {
                         let learners = &roster.learners - &voters;
                         self.commit(&roster, vec![roster.configs[0].clone(), voters], learners).await?;
                     } else if suffice(replies.into_keys().collect()) {

@@ -21,6 +21,7 @@
 //! | `status`, `error` | [`GroupStatus`] and [`Error`] |
 //! | `protocol` | openraft's type parameters; stored and sent bytes |
 //! | `proposal` | tracks each proposal until its outcome is known |
+//! | `planted` | hooks for the bugs that tests plant |
 //!
 //! The body of an `async fn` is compiled again in each crate that awaits it. Some functions therefore return a
 //! boxed future and are `#[inline(never)]`, which keeps the code of tonic and openraft in this crate.
@@ -33,6 +34,7 @@ mod error;
 mod group;
 mod log;
 pub mod offline;
+mod planted;
 mod proposal;
 mod protocol;
 mod replication;

@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use weir_env::planted::{Bug, planted};
 use weir_env::{Disk, File, OpenMode};
 
 use crate::error::Error;
+use crate::planted;
 use crate::snapshot_file::SYNC_BYTES;
 
 const DIRECTORY: &str = "blocks";
@@ -434,6 +434,8 @@ impl BlockFiles {
 
 /// Whether nothing but `owners` parts of [`BlockFiles`] refers to the file.
 fn is_unused(file: &Arc<BlockFile>, owners: usize) -> bool {
+    if planted::ignores_snapshot_references() && file.referenced.load(Relaxed) == 0 {
+        return true;
+    }
     Arc::strong_count(file) == owners
-        || planted(Bug::DeleteReferencedFile) && file.referenced.load(Relaxed) == 0
 }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use weir_env::planted::{Bug, planted};
 
+use crate::planted;
 use crate::position::GroupId;
 
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
@@ -24,7 +24,7 @@ pub(crate) const FREE_BYTES_MAX: u64 = 1 << 56;
 
 /// The size of new segments: about a 64th of `capacity`. Rounding keeps it stable, so that files can be recycled.
 pub(crate) fn segment_bytes(configured: u64, capacity: u64) -> u64 {
-    if planted(Bug::IgnoreFreeSpace) {
+    if planted::ignores_free_space() {
         return configured;
     }
     configured.min((capacity / 96).next_power_of_two().max(SEGMENT_BYTES_MIN))
@@ -120,7 +120,10 @@ pub(crate) struct Budget {
 impl Budget {
     /// Whether any group takes part. Otherwise the log's user purges on its own schedule.
     pub(crate) fn is_active(&self) -> bool {
-        !self.accounts.is_empty() && !planted(Bug::IgnoreFreeSpace)
+        if planted::ignores_free_space() {
+            return false;
+        }
+        !self.accounts.is_empty()
     }
 
     pub(crate) fn register(&mut self, id: GroupId) -> Arc<Notify> {

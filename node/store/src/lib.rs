@@ -22,6 +22,7 @@ mod inspect;
 mod log;
 mod options;
 mod owner;
+mod planted;
 mod position;
 mod queue;
 mod read;

@@ -20,8 +20,8 @@
 //! checksum, and numbers are never given twice. A batch counts whole or not at all.
 
 use bytes::Bytes;
-use weir_env::planted::{Bug, planted};
 
+use crate::planted;
 use crate::position::{GroupId, LogPosition};
 
 /// The version of everything in a segment file.
@@ -170,7 +170,8 @@ fn record_crc(generation: u64, record: &[u8]) -> u32 {
 pub(crate) fn decode_record(bytes: &[u8], generation: u64, offset: u64) -> Option<Record<'_>> {
     let len = u32_at(bytes.get(..RECORD_HEADER_BYTES)?, 4) as usize;
     let whole = bytes.get(..RECORD_HEADER_BYTES.checked_add(len)?)?;
-    if record_crc(generation, whole) != u32_at(whole, 0) && !planted(Bug::TornTail) {
+    let is_intact = record_crc(generation, whole) == u32_at(whole, 0);
+    if !planted::checksum_matches(is_intact) {
         return None;
     }
     Some(Record {

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
-use weir_env::planted::{Bug, planted};
 use weir_env::{Disk, Env};
 
 use crate::block_files::{BlockAddress, BlockFiles};
 use crate::error::Error;
+use crate::planted;
 use crate::position::LogPosition;
 use crate::read::off_thread;
 use crate::record_reader::RecordReader;
@@ -258,7 +258,7 @@ impl Inner {
         let _publishing = self.publishing.lock();
         let from = self.dir.join(temp);
         disk.rename(&from, &self.dir.join(name(at))).map_err(|e| Error::io("rename", &from, e))?;
-        if !planted(Bug::UnsyncedManifest) {
+        if !planted::skips_snapshot_dir_sync() {
             disk.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))?;
         }
         let mut older = self.positions()?;

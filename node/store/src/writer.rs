@@ -13,13 +13,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use weir_env::planted::{Bug, planted};
 use weir_env::{File, Next, WriterLoop};
 
 use self::reclaim::Reclaim;
 use crate::error::Error;
 use crate::group::{Group, Location};
 use crate::options::Durability;
+use crate::planted;
 use crate::position::{GroupId, LogPosition};
 use crate::queue::{Gate, Op, Shared};
 use crate::record::{
@@ -413,7 +413,7 @@ impl Writer {
         for (path, mut file) in self.unsynced.drain(..) {
             file.sync_data().map_err(|e| Error::io("sync", &path, e))?;
         }
-        if !planted(Bug::NoSync) {
+        if !planted::skips_wal_sync() {
             self.tail.file.sync_data().map_err(|e| Error::io("sync", &self.tail.path, e))?;
         }
         let now = clock.mono();

@@ -2,12 +2,12 @@
 
 use crate::draft::Draft;
 use crate::placement::{Effort, group_list};
+use crate::planted;
 use crate::survey::Survey;
 use weir_cluster::admission::{JoinMode, JoinRequest, Location, Refusal};
 use weir_cluster::ids::META;
 use weir_cluster::map::membership::{Edit, NodeDetails, NodeState};
 use weir_cluster::map::{ClusterMap, NodeEntry};
-use weir_env::planted::{Bug, planted};
 
 /// Every node talks to every other.
 const NODES_MAX: usize = 256;
@@ -97,7 +97,7 @@ fn replace(
     }
     let mut draft =
         Draft::new(map, format!("{name} is replaced: node {} becomes node {}", old.number, node.number));
-    if planted(Bug::ReusedRaftId) {
+    if planted::reuses_raft_id() {
         draft.edit(Edit::put(NodeEntry { number: old.number, ..node }));
         return Ok(draft);
     }

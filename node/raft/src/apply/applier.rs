@@ -10,11 +10,11 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use weir_env::Env;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_store::SnapshotStore;
 
 use crate::apply::machine::{Committed, SharedMachine};
+use crate::planted;
 use crate::proposal::{Fate, Nonce, Waiting};
 use crate::protocol::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
 use crate::protocol::wire;
@@ -56,9 +56,8 @@ impl Applier {
     ) -> Result<Self, weir_store::Error> {
         let current = SnapshotFile::latest(&snapshots).await?.map(SnapshotFile::retaining_files);
         *compaction.files.lock() = current.iter().map(|file| file.files.clone()).next().unwrap_or_default();
-        // Files that were written after that snapshot, before the log rebuilds them. No record exists yet, so the planted
-        // bug would delete every file and be trivial to find.
-        if !planted(Bug::DeleteReferencedFile) {
+        // Delete the block files that were written after that snapshot. Replaying the log writes their data again.
+        if !planted::skips_sweep_at_start() {
             sweep(&env, snapshots.blocks()).await;
         }
         Ok(Self {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 
+use crate::planted;
 use crate::protocol::types::Vote;
 use crate::transport::latency::{Path, excess};
 use crate::{NodeId, Peers, RaftTimings};
@@ -202,11 +202,11 @@ impl Lease {
     /// A leader that reaches only a minority stops renewing that minority's leases, so that it can help to elect
     /// another leader. The leader keeps trying the other followers, and resumes when enough of them reply.
     pub(crate) fn withholds_heartbeats(&self, to: NodeId) -> bool {
+        if planted::never_withholds_heartbeats() {
+            return false;
+        }
         let state = self.state.lock();
         let reachable = state.voters.iter().filter(|voter| !state.unreachable.contains(voter)).count();
-        reachable * 2 <= state.voters.len()
-            && state.voters.contains(&to)
-            && !state.unreachable.contains(&to)
-            && !planted(Bug::FixedTimeouts)
+        reachable * 2 <= state.voters.len() && state.voters.contains(&to) && !state.unreachable.contains(&to)
     }
 }

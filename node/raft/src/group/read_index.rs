@@ -16,6 +16,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::NodeId;
 use crate::apply::Raft;
 use crate::election::lease::Lease;
+use crate::planted;
 use crate::replication::late_acks::LateAcks;
 
 /// Why a read cannot be served here.
@@ -95,7 +96,7 @@ impl ReadIndex {
             let answer = tokio::select! {
                 biased;
                 answer = round(&raft, lease.quorum_timeout()) => answer,
-                index = late_acks.read_index(&raft), if LateAcks::is_planted() => Ok(index),
+                index = late_acks.read_index(&raft), if planted::credits_late_acks() => Ok(index),
             };
             for asker in asking {
                 let _ = asker.send(answer.clone());

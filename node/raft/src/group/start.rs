@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_env::{BoxFuture, Env};
 use weir_store::{GroupId, GroupLog, LogPosition, SnapshotStore};
@@ -24,6 +23,7 @@ use crate::group::publisher::Publisher;
 use crate::group::read_index::ReadIndex;
 use crate::log::compactor::Compactor;
 use crate::log::store::{LogStore, META_LOG};
+use crate::planted;
 use crate::proposal::Waiting;
 use crate::protocol::types::{Vote, log_id, why};
 use crate::protocol::{runtime, wire};
@@ -157,7 +157,7 @@ impl Group {
         let raft = Raft::new(me, Arc::new(config), network, log_store, applier)
             .await
             .map_err(|error| Error::Storage(why(&error)))?;
-        if planted(Bug::LeaderRestore) {
+        if planted::resumes_old_term() {
             resume_old_term(&raft, me, &lease, &log).await;
         }
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use weir_env::Env;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, sleep_until, timeout};
 use weir_store::{BlockFiles, GroupLog, Pressure};
 
 use crate::apply::Raft;
+use crate::planted;
 use crate::replication::pacing::Pacing;
 use crate::replication::pins::LogPins;
 use crate::snapshot::file::sweep;
@@ -95,7 +95,10 @@ impl Compactor {
     }
 
     fn has_shrunk(&self) -> bool {
-        self.shared.sizes.lock().has_shrunk(self.gain_min()) && !planted(Bug::IgnoreFreeSpace)
+        if planted::ignores_shrunk_state() {
+            return false;
+        }
+        self.shared.sizes.lock().has_shrunk(self.gain_min())
     }
 
     /// Freeing fewer bytes is not worth a snapshot.
@@ -185,12 +188,11 @@ impl Compactor {
         let affordable = self.shared.space.retention_bytes();
         let sizes = self.shared.sizes.lock();
         let tail = affordable.min(sizes.threshold_min / 4);
-        // A longer tail would cost a follower more than the snapshot does.
-        if forced && !planted(Bug::IgnoreFreeSpace) {
-            tail.min(sizes.snapshot + sizes.offloaded)
-        } else {
-            tail
+        if planted::keeps_full_log_tail() {
+            return tail;
         }
+        // A longer tail would cost a follower more than the snapshot does.
+        if forced { tail.min(sizes.snapshot + sizes.offloaded) } else { tail }
     }
 
     /// The index after which followers need the log, unless the log has outgrown the ceiling for pins.

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use futures_util::{FutureExt, Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_store::{GroupId, GroupLog};
 
 use crate::election::lease::Lease;
+use crate::planted;
 use crate::proposal::Waiting;
 use crate::protocol::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
 use crate::protocol::wire;
@@ -173,7 +173,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let began = Instant::now();
         self.pacing.hurry();
         self.lease.saving_vote(*vote);
-        if !planted(Bug::VoteInMemory) {
+        if !planted::skips_saving_vote() {
             self.log.save_vote(wire::encode_vote(vote)).await.map_err(failed)?;
         }
         self.lease.vote_saved(began);
@@ -251,10 +251,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        let last = self.log.state().last.filter(|_| planted(Bug::PurgeTooMuch));
+        let upto = planted::purge_position(position(&upto), &self.log);
         // Queued in order, but not awaited: openraft sends no heartbeats meanwhile. A purge that a crash undoes is
         // repeated at the next start, and a failed write stops the node through `Wal::failed`.
-        let purged = self.log.purge(last.unwrap_or_else(|| position(&upto)));
+        let purged = self.log.purge(upto);
         purged.now_or_never().unwrap_or(Ok(())).map_err(failed)
     }
 }

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 
 use crate::NodeId;
 use crate::apply::{Raft, inspect};
+use crate::planted;
 use crate::protocol::types::{AppendRequest, LogId};
 
 /// One group's wrongly dated acknowledgements.
@@ -26,19 +26,15 @@ struct Follower {
 }
 
 impl LateAcks {
-    pub(crate) fn is_planted() -> bool {
-        planted(Bug::LateAckConfirmsLeader)
-    }
-
     pub(super) fn empty_request(&self, to: NodeId, request: &AppendRequest) {
-        if Self::is_planted() {
+        if planted::credits_late_acks() {
             let produced = Some((request.prev_log_id, Instant::now()));
             self.0.send_modify(|followers| followers.entry(to).or_default().empty_request = produced);
         }
     }
 
     pub(super) fn acknowledged(&self, by: NodeId, matched: &LogId) {
-        if Self::is_planted() {
+        if planted::credits_late_acks() {
             self.0.send_modify(|followers| {
                 let follower = followers.entry(by).or_default();
                 if let Some((_, at)) = follower.empty_request.take_if(|(end, _)| *end <= Some(*matched)) {

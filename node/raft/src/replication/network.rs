@@ -17,12 +17,12 @@ use openraft::raft::{
 use openraft::{BasicNode, OptionalSend};
 use tokio::sync::mpsc;
 use tonic::Streaming;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_store::GroupId;
 
 use crate::election::lease::Lease;
 use crate::election::lost_tail::LostTail;
+use crate::planted;
 use crate::protocol::types::{AppendAnswer, AppendRequest, RpcError, TypeConfig, Vote, VoteRequest};
 use crate::protocol::wire::mirror::{self, Mirror};
 use crate::protocol::wire::{self};
@@ -114,8 +114,7 @@ struct BeatStream {
 
 impl Link {
     async fn call<Q: Mirror, A: Mirror>(&self, method: &'static str, question: &Q) -> Result<A, RpcError> {
-        let timeout =
-            if planted(Bug::FixedTimeouts) { self.lease.timings.election_min() } else { VOTE_TIMEOUT };
+        let timeout = planted::vote_timeout(VOTE_TIMEOUT, self.lease.timings.election_min());
         let answer = self
             .peers
             .group_call(self.to, self.group, method, mirror::encode(question), timeout)

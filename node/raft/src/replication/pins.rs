@@ -13,10 +13,10 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::NetworkError;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 
 use crate::NodeId;
+use crate::planted;
 use crate::protocol::types::{AppendAnswer, RpcError};
 
 /// A pin expires after this long without progress.
@@ -43,21 +43,24 @@ impl LogPins {
     /// The lowest live pin that is at least `floor`.
     pub(crate) fn lowest(&self, floor: u64) -> Option<u64> {
         let now = Instant::now();
+        if planted::ignores_log_pins() {
+            return None;
+        }
         let leases = self.leases.lock();
         let live = leases.values().filter(|lease| lease.until > now && lease.index >= floor);
-        live.map(|lease| lease.index).min().filter(|_| !planted(Bug::NoLogPin))
+        live.map(|lease| lease.index).min()
     }
 
     /// Ends the streams of followers that have not acknowledged `index`.
     pub(crate) fn evict(&self, index: u64) {
-        if !planted(Bug::NoLogPin) {
+        if !planted::ignores_log_pins() {
             self.evicted.send_replace(index);
         }
     }
 
     /// Ends transfers of snapshots older than `index`: the log no longer continues them.
     pub(crate) fn purged(&self, index: u64) {
-        if !planted(Bug::NoLogPin) {
+        if !planted::ignores_log_pins() {
             self.purged.send_replace(index);
         }
     }

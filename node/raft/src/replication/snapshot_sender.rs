@@ -18,10 +18,10 @@ use openraft::StorageError;
 use openraft::errors::{NetworkError, StreamingError};
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep};
 use weir_store::{BlockAddress, Error, GroupId, RecordReader, SnapshotReader};
 
+use crate::planted;
 use crate::protocol::types::{TypeConfig, Vote};
 use crate::protocol::wire;
 use crate::replication::pins::LogPin;
@@ -225,7 +225,7 @@ impl Transfer<'_> {
     /// Sends all pieces, of which the first is at `offset`, and returns the offset after the last.
     async fn send_pieces(&self, mut pieces: Pieces, mut offset: u64) -> Result<u64, Failure> {
         let mut in_flight = FuturesOrdered::new();
-        let mut window_max = if planted(Bug::NoLogPin) { 1 } else { WINDOW_MAX };
+        let mut window_max = planted::snapshot_window_max(WINDOW_MAX);
         let (mut window, mut fastest) = (1, Duration::MAX);
         loop {
             while in_flight.len() < window

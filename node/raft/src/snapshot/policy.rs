@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_store::{FileSet, GroupLog, GroupSpace};
 
+use crate::planted;
 use crate::snapshot::offload::Offload;
 
 /// A failed snapshot is retried after this long, or after another threshold's worth of log.
@@ -66,7 +66,8 @@ impl Sizes {
     }
 
     pub(crate) fn threshold(&self) -> u64 {
-        if planted(Bug::IgnoreFreeSpace) { self.threshold_min } else { self.threshold_min.max(self.snapshot) }
+        let threshold = self.threshold_min.max(self.snapshot);
+        planted::snapshot_threshold(threshold, self.threshold_min)
     }
 
     /// Whether the log has mostly been written to block files already. A snapshot is then cheap, and spares a restart

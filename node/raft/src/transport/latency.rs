@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, timeout_at};
 
+use crate::planted;
 use crate::transport::grpc::STREAM_WINDOW_BYTES;
 
 /// The configured timeouts already allow for a round trip or a sync of this length.
@@ -91,15 +91,12 @@ impl Floor {
 
 /// The part of a measured latency that the configured timeouts do not allow for.
 pub(crate) fn excess(measured: Duration) -> Duration {
-    if planted(Bug::FixedTimeouts) { Duration::ZERO } else { measured.saturating_sub(FAST).min(LATENCY_MAX) }
+    planted::latency_allowance(measured.saturating_sub(FAST).min(LATENCY_MAX))
 }
 
 /// The time that `bytes` take on the slowest supported link.
 pub(crate) fn transfer_time(bytes: usize) -> Duration {
-    if planted(Bug::FixedTimeouts) {
-        return Duration::ZERO;
-    }
-    Duration::from_millis(bytes as u64 * 1000 / RATE_MIN as u64)
+    planted::latency_allowance(Duration::from_millis(bytes as u64 * 1000 / RATE_MIN as u64))
 }
 
 /// The longest time until a receiver must send a flow-control update.

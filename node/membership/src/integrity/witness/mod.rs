@@ -9,6 +9,7 @@ mod history;
 mod replicas;
 
 use crate::integrity::codec;
+use crate::planted;
 use bytes::Bytes;
 use evidence::{Evidence, Incarnation};
 use file::Record;
@@ -26,7 +27,6 @@ use weir_cluster::identity::DataDir;
 use weir_cluster::level::Feature;
 use weir_cluster::local::Fence;
 use weir_cluster::rpc::Rpc;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, MissedTickBehavior, interval, timeout};
 use weir_env::{BoxFuture, Env};
 use weir_raft::{NodeId, Peers, Registry};
@@ -39,8 +39,6 @@ const GROUPS_MAX: usize = 4096;
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Evidence is written at most this often, and only if it has changed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Besides the bug that is about fencing, those whose effects a fence would hide from the checks under test.
-const DISABLED_BY: [Bug; 4] = [Bug::NoFence, Bug::VoteInMemory, Bug::NoSync, Bug::ReusedRaftId];
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -247,7 +245,7 @@ impl Witness {
 
     /// Not async, so that a cancelled call cannot leave the node half fenced.
     fn fence(&self, peer: NodeId, seen: &str) {
-        if DISABLED_BY.into_iter().any(planted) {
+        if planted::skips_fencing() {
             return;
         }
         self.fenced.get_or_init(|| {
