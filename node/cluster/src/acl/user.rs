@@ -444,7 +444,7 @@ mod tests {
     #[test]
     fn rules_are_told_as_redis_tells_them() {
         let secret = hash(b"secret");
-        for (rules, told) in [
+        for (rules, expected) in [
             ("on", "on sanitize-payload resetchannels -@all".to_owned()),
             ("on nopass ~* &* +@all", "on nopass sanitize-payload ~* &* +@all".to_owned()),
             (
@@ -465,30 +465,31 @@ mod tests {
                 "(~x +get )",
                 "off sanitize-payload resetchannels -@all (~x resetchannels -@all +get)".to_owned(),
             ),
-            ("~* ~a", format!("Error in ACL SETUSER modifier '~a': {InvalidRule::PatternAfterAllKeys}")),
-            ("+nosuch", format!("Error in ACL SETUSER modifier '+nosuch': {InvalidRule::UnknownName}")),
-            ("+@nosuch", format!("Error in ACL SETUSER modifier '+@nosuch': {InvalidRule::UnknownName}")),
+            ("~* ~a", format!("Error in ACL SETUSER modifier '~a': {}", InvalidRule::PatternAfterAllKeys)),
+            ("+nosuch", format!("Error in ACL SETUSER modifier '+nosuch': {}", InvalidRule::UnknownName)),
+            ("+@nosuch", format!("Error in ACL SETUSER modifier '+@nosuch': {}", InvalidRule::UnknownName)),
             (
                 "+client|nosuch",
-                format!("Error in ACL SETUSER modifier '+client|nosuch': {InvalidRule::UnknownName}"),
+                format!("Error in ACL SETUSER modifier '+client|nosuch': {}", InvalidRule::UnknownName),
             ),
             (
                 "+client|id|x",
                 format!(
-                    "Error in ACL SETUSER modifier '+client|id|x': {InvalidRule::FirstArgumentOfSubcommand}"
+                    "Error in ACL SETUSER modifier '+client|id|x': {}",
+                    InvalidRule::FirstArgumentOfSubcommand
                 ),
             ),
-            ("#abc", format!("Error in ACL SETUSER modifier '#abc': {InvalidRule::MalformedHash}")),
-            ("<abc", format!("Error in ACL SETUSER modifier '<abc': {InvalidRule::NoSuchPassword}")),
+            ("#abc", format!("Error in ACL SETUSER modifier '#abc': {}", InvalidRule::MalformedHash)),
+            ("<abc", format!("Error in ACL SETUSER modifier '<abc': {}", InvalidRule::NoSuchPassword)),
             ("%X~a", "Error in ACL SETUSER modifier '%X~a': Syntax error".to_owned()),
             ("nonsense", "Error in ACL SETUSER modifier 'nonsense': Syntax error".to_owned()),
         ] {
             // Flags come before passwords.
-            let told = told.replace(
+            let expected = expected.replace(
                 &format!("on #{secret} sanitize-payload"),
                 &format!("on sanitize-payload #{secret}"),
             );
-            assert_eq!(made(rules), told, "{rules}");
+            assert_eq!(made(rules), expected, "{rules}");
         }
     }
 
