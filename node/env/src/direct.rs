@@ -1,40 +1,46 @@
-//! Appends to a log with direct IO, which saves allocating a page, copying to it and writing it back.
+//! Appends to a log file with direct IO. This avoids the cost of the page cache: allocating a page, copying into it,
+//! and writing it back.
 //!
-//! Direct IO takes whole blocks, so each write repeats the start of the last one, byte for byte. Write-back from the page
-//! cache does the same, and so relies on the same property of the disk: a torn write leaves each sector old or new.
+//! Direct IO can only write whole blocks. When an append starts in the middle of a block, the bytes already in that
+//! block are therefore written again, unchanged. This is safe if a torn write leaves each sector with either its old or
+//! its new contents. Write-back from the page cache also rewrites whole blocks, and relies on the same property of the
+//! disk.
 
 use std::io;
 use std::path::Path;
 
 use crate::{Disk, File, OpenMode};
 
-/// The alignment of offsets, lengths and memory.
+/// Direct IO requires file offsets, lengths and buffer addresses to be multiples of this.
 const BLOCK: usize = 4096;
-/// The most bytes in one system call.
+/// The most bytes that one system call writes.
 const CHUNK: usize = 1 << 20;
 
 /// A file for [`Disk::open_log`] that writes whole blocks from aligned memory.
 pub struct DirectLog {
-    /// For everything but direct writes.
+    /// An ordinary handle of the file, used for everything except direct writes.
     buffered: Box<dyn File>,
-    /// `None` once the file system has refused a write.
+    /// The handle for direct writes. It becomes `None` if the file system rejects the alignment of a write.
     direct: Option<Box<dyn File>>,
-    /// A direct write must not extend the file.
+    /// The length of the file. Direct writes are padded to whole blocks, so they are used only where they cannot extend
+    /// the file.
     len: u64,
-    /// Its aligned part starts with the last partial block.
+    /// The write buffer, with room to align its start. Between writes, the aligned part begins with a copy of the last,
+    /// partly filled block.
     memory: Vec<u8>,
-    /// Where that block's contents end in the file.
+    /// The file offset at which the data of that cached block ends. `None` means that no block is cached.
     end: Option<u64>,
 }
 
 impl DirectLog {
-    /// Takes two handles of one file.
+    /// Combines an ordinary handle and a direct IO handle of the same file.
     pub(crate) fn wrap(buffered: Box<dyn File>, direct: Box<dyn File>) -> io::Result<Box<dyn File>> {
         let len = buffered.len()?;
         Ok(Box::new(DirectLog { buffered, direct: Some(direct), len, memory: Vec::new(), end: None }))
     }
 
-    /// Makes the same writes through an ordinary handle, so that a simulated disk can tear them.
+    /// Opens a log that makes the same block-aligned writes through an ordinary handle, so that a simulated disk can
+    /// tear them.
     pub fn emulate(disk: &dyn Disk, path: &Path) -> io::Result<Box<dyn File>> {
         DirectLog::wrap(disk.open(path, OpenMode::ReadWrite)?, disk.open(path, OpenMode::ReadWrite)?)
     }
@@ -74,7 +80,7 @@ impl File for DirectLog {
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
         if (offset + bytes.len() as u64).next_multiple_of(BLOCK as u64) <= self.len {
             match self.write_direct(bytes, offset) {
-                // EINVAL: this file system needs another alignment.
+                // EINVAL means that this file system needs a different alignment. Use buffered writes from now on.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.direct = None,
                 written => return written,
             }
@@ -134,7 +140,7 @@ mod tests {
         }
     }
 
-    /// A file system that opens a file for direct IO, and then fails each write.
+    /// A file that could be opened for direct IO, but fails every operation with the given error.
     struct Refusing(io::ErrorKind);
 
     impl File for Refusing {

@@ -1,54 +1,55 @@
-//! What can go wrong, sorted by what the caller can do about it.
+//! The error type of this crate.
 
 use crate::NodeId;
 
-/// Errors of the consensus adapter.
+/// Why an operation on a group, or a call to a peer, failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The peer could not be reached; the call may have been carried out if it was sent at all.
+    /// The connection failed during the call. The peer may or may not have handled the request.
     #[error("peer {peer} is unreachable: {reason}")]
     Unreachable {
-        /// Who was called: a node number, or an address before numbers are known.
+        /// The peer's node number, or its address if its number is not known yet.
         peer: String,
-        /// What the transport said.
+        /// The error message from the transport.
         reason: String,
     },
-    /// No connection to the peer could be made: nothing was sent.
+    /// No connection to the peer could be opened, so the request was not sent.
     #[error("peer {peer} is not connected: {reason}")]
     NotConnected {
-        /// Who was called.
+        /// The peer's node number or address.
         peer: String,
-        /// What the transport said.
+        /// The error message from the transport.
         reason: String,
     },
-    /// No answer in time; the call may have been carried out.
+    /// The peer did not reply in time. It may or may not have handled the request.
     #[error("peer {peer} did not reply within {millis} ms")]
     Timeout {
-        /// Who was called.
+        /// The peer's node number or address.
         peer: String,
-        /// How long was waited, in milliseconds.
+        /// How long the caller waited, in milliseconds.
         millis: u64,
     },
-    /// The peer refused the call because it is meant for another cluster or node, or authentication failed.
+    /// The peer rejected the call because it was addressed to another cluster or node, or because authentication
+    /// failed.
     #[error("peer {peer} rejected the request: {reason}")]
     Refused {
-        /// Who was called.
+        /// The peer's node number or address.
         peer: String,
-        /// The peer's words.
+        /// The error message from the peer.
         reason: String,
     },
-    /// The peer carried the call out and answered with an error.
+    /// The peer handled the request and replied with an error.
     #[error("peer {peer} returned an error: {reason}")]
     Remote {
-        /// Who was called.
+        /// The peer's node number or address.
         peer: String,
-        /// The peer's words.
+        /// The error message from the peer.
         reason: String,
     },
-    /// The peer does not have this group (yet).
+    /// The peer has no replica of this group. It may not have started one yet.
     #[error("peer {peer} has no group {group}")]
     NoGroup {
-        /// Who was called.
+        /// The peer's node number or address.
         peer: String,
         /// The group's number.
         group: u32,
@@ -56,10 +57,10 @@ pub enum Error {
     /// No address is known for the node.
     #[error("no address is known for node {0}")]
     NoAddress(NodeId),
-    /// This node does not lead the group.
+    /// This node is not the group's leader.
     #[error("not the leader")]
     NotLeader {
-        /// The node believed to lead.
+        /// The current leader, if this node knows one.
         leader: Option<NodeId>,
     },
     /// The group has stopped, on request or because its storage failed.
@@ -68,10 +69,10 @@ pub enum Error {
     /// Reading or writing the log or a snapshot failed.
     #[error("storage: {0}")]
     Storage(String),
-    /// The request cannot be carried out in this state; the text says why.
+    /// The request is not valid in the current state. The message gives the reason.
     #[error("{0}")]
     Invalid(String),
-    /// A peer that proved its pinned key says that this node is no longer a member. Nothing was sent.
+    /// An authenticated peer reports that this node is no longer a member of the cluster. The request was not sent.
     #[error("this node was removed from the cluster")]
     Removed,
 }

@@ -1,4 +1,5 @@
-//! Raft groups that replicate opaque batches, and the transport between nodes. No other crate sees openraft.
+//! Raft groups that replicate opaque batches, and the transport between nodes. This is the only crate that uses
+//! openraft.
 //!
 //! [`Group::start`] runs one replica. The caller proposes bytes and implements [`StateMachine`], which receives
 //! each committed entry once and in order. All groups of a node call other nodes through [`Peers`], and are reached
@@ -56,12 +57,12 @@ pub use proposal::{Fate, Nonce, PROPOSAL_BYTES_MAX, ProposeError};
 pub use protocol::runtime::seed_rng;
 pub use protocol::types::NodeId;
 
-// Implementing its state machine.
+// Implementing a group's state machine.
 pub use apply::machine::{Committed, StateMachine};
 pub use snapshot::codec::{SnapshotSink, SnapshotSource};
 pub use snapshot::offload::{Offload, OffloadSizes};
 
-// Observing it.
+// Observing a group.
 pub use apply::watermark::Watermark;
 pub use group::inspect::RemoteLog;
 pub use log::progress::ReplicaProgress;

@@ -18,34 +18,34 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use weir_store::LogPosition;
 
-/// Names one proposal inside the proposing process.
+/// Identifies one proposal within the process that made it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Nonce(pub u64);
 
 /// The outcome of a proposal that is not delivered to apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It is not in the log and never will be.
+    /// The proposal is rejected: it will never be committed.
     NotDone,
-    /// It may or may not have been applied, and this node cannot find out.
+    /// The proposal may or may not have been applied, and this node cannot find out.
     Unknown,
 }
 
 /// Why a proposal was rejected. It will never be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Another node leads, or nobody does.
+    /// This node is not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// The node believed to lead.
+        /// The current leader, if this node knows one.
         leader: Option<u64>,
     },
     /// The batch is larger than a log entry can be.
     #[error("proposal of {bytes} bytes exceeds the limit of {max}")]
     TooLarge {
-        /// The batch's size.
+        /// The size of the batch, in bytes.
         bytes: usize,
-        /// The bound, [`PROPOSAL_BYTES_MAX`].
+        /// The limit, [`PROPOSAL_BYTES_MAX`].
         max: usize,
     },
     /// The group has stopped, on request or because its storage failed.
@@ -53,13 +53,14 @@ pub enum ProposeError {
     Stopped,
 }
 
-/// Largest proposal, in bytes: it has to fit into one call of the log and one message to a peer.
+/// The size limit of a proposal, in bytes. A proposal must fit into one append to the WAL and one message to a peer.
 pub const PROPOSAL_BYTES_MAX: usize = 768 << 20;
 
 #[derive(Default)]
 struct Table {
     submitted: BTreeSet<Nonce>,
-    /// Keyed by (index, term): the order in which the log decides.
+    /// The appended proposals, keyed by (index, term), so that they are sorted in the order in which their outcomes
+    /// become known.
     appended: BTreeMap<(u64, u64), Nonce>,
     /// The term of the last applied entry. When it rises, pending proposals of older terms are rejected.
     applied_term: u64,
@@ -72,75 +73,76 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// The receiver yields proposals that were handed over and never appended.
+    /// Also returns a channel that yields each proposal that was submitted to openraft but never appended.
     pub(crate) fn new() -> (Arc<Self>, mpsc::UnboundedReceiver<Nonce>) {
         let (never_appended, receiver) = mpsc::unbounded_channel();
         (Arc::new(Self { table: Mutex::default(), never_appended }), receiver)
     }
 
-    /// Registers a proposal that is about to be handed over; the ticket travels with it.
+    /// Registers a proposal that is about to be submitted. The caller passes the ticket to openraft with the proposal.
     pub(crate) fn submit(self: &Arc<Self>, nonce: Nonce) -> Ticket {
         let fresh = self.table.lock().submitted.insert(nonce);
         assert!(fresh, "nonce {} proposed twice", nonce.0);
         Ticket { nonce, waiting: self.clone() }
     }
 
-    /// The log store is about to append the proposal at `at`.
+    /// Records that the log store is about to append the proposal at position `at`.
     pub(crate) fn appended(&self, nonce: Nonce, at: LogPosition) {
         let mut table = self.table.lock();
         table.submitted.remove(&nonce);
         table.appended.insert((at.index, at.term), nonce);
     }
 
-    /// Returns the local proposal that is being applied at `at`, and adds those that it rules out to `not_done`.
-    pub(crate) fn applied(&self, at: LogPosition, not_done: &mut Vec<Nonce>) -> Option<Nonce> {
+    /// Records that the entry at `at` is being applied, and returns its nonce if this process proposed it. Pending
+    /// proposals that can no longer be committed are added to `rejected`.
+    pub(crate) fn applied(&self, at: LogPosition, rejected: &mut Vec<Nonce>) -> Option<Nonce> {
         let mut table = self.table.lock();
         let newer_term = at.term > table.applied_term;
         table.applied_term = table.applied_term.max(at.term);
         if table.appended.is_empty() {
             return None;
         }
-        let done = table.appended.remove(&(at.index, at.term));
+        let applied = table.appended.remove(&(at.index, at.term));
         if newer_term {
-            // Everything at or above this index in an older term can no longer be committed.
+            // A proposal of an older term at or above this index can no longer be committed.
             table.appended.retain(|&(index, term), nonce| {
                 let ruled_out = index >= at.index && term < at.term;
                 if ruled_out {
-                    not_done.push(*nonce);
+                    rejected.push(*nonce);
                 }
                 !ruled_out
             });
         }
-        // Proposals at or below this index were overwritten.
+        // Any remaining proposal at or below this index was overwritten by another leader's entry.
         while let Some(entry) = table.appended.first_entry() {
             if entry.key().0 > at.index {
                 break;
             }
-            not_done.push(entry.remove());
+            rejected.push(entry.remove());
         }
-        done
+        applied
     }
 
-    /// Settles the proposals that an installed snapshot covers or rules out.
+    /// Removes the proposals that an installed snapshot covers or rules out, and returns their outcomes.
     pub(crate) fn covered_by_snapshot(&self, upto: LogPosition) -> Vec<(Nonce, Fate)> {
         let mut table = self.table.lock();
         table.applied_term = table.applied_term.max(upto.term);
-        let mut fates = Vec::new();
+        let mut outcomes = Vec::new();
         table.appended.retain(|&(index, term), nonce| {
             if index == upto.index && term != upto.term || index > upto.index && term < upto.term {
-                fates.push((*nonce, Fate::NotDone));
+                outcomes.push((*nonce, Fate::NotDone));
                 return false;
             }
             if index <= upto.index {
-                fates.push((*nonce, Fate::Unknown));
+                outcomes.push((*nonce, Fate::Unknown));
                 return false;
             }
             true
         });
-        fates
+        outcomes
     }
 
-    /// Settles the appended proposals of a stopped group.
+    /// Removes all appended proposals when the group stops. Their outcomes are unknown.
     pub(crate) fn drain(&self) -> Vec<(Nonce, Fate)> {
         let mut table = self.table.lock();
         let appended = std::mem::take(&mut table.appended);
@@ -153,7 +155,7 @@ impl Waiting {
         table.submitted.len() + table.appended.len()
     }
 
-    fn ticket_gone(&self, nonce: Nonce) {
+    fn ticket_dropped(&self, nonce: Nonce) {
         if self.table.lock().submitted.remove(&nonce) {
             let _ = self.never_appended.send(nonce);
         }
@@ -168,7 +170,7 @@ pub(crate) struct Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.waiting.ticket_gone(self.nonce);
+        self.waiting.ticket_dropped(self.nonce);
     }
 }
 
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_dropped_before_append_means_not_done() {
+    fn dropping_a_ticket_before_the_append_rejects_the_proposal() {
         let (waiting, mut never) = Waiting::new();
         drop(waiting.submit(Nonce(1)));
         assert_eq!(never.try_recv(), Ok(Nonce(1)));
@@ -199,46 +201,50 @@ mod tests {
     }
 
     #[test]
-    fn a_ticket_dropped_after_append_decides_nothing() {
+    fn dropping_a_ticket_after_the_append_leaves_the_proposal_pending() {
         let (waiting, mut never) = waiting(&[(1, 1, 5)]);
         assert!(never.try_recv().is_err());
         assert_eq!(waiting.len(), 1);
     }
 
     #[test]
-    fn the_same_position_is_done_and_another_term_there_is_not_done() {
+    fn a_proposal_is_applied_in_its_own_term_and_rejected_if_overwritten() {
         let (waiting, _never) = waiting(&[(1, 1, 5), (2, 1, 6)]);
-        let mut not_done = Vec::new();
-        assert_eq!(waiting.applied(at(1, 5), &mut not_done), Some(Nonce(1)));
-        assert_eq!(not_done, []);
-        assert_eq!(waiting.applied(at(2, 6), &mut not_done), None);
-        assert_eq!(not_done, [Nonce(2)]);
+        let mut rejected = Vec::new();
+        assert_eq!(waiting.applied(at(1, 5), &mut rejected), Some(Nonce(1)));
+        assert_eq!(rejected, []);
+        assert_eq!(waiting.applied(at(2, 6), &mut rejected), None);
+        assert_eq!(rejected, [Nonce(2)]);
     }
 
     #[test]
     fn an_entry_of_a_later_term_rules_out_all_older_proposals_above_it() {
         let (waiting, _never) = waiting(&[(1, 1, 7), (2, 1, 8), (3, 3, 9)]);
-        let mut not_done = Vec::new();
-        assert_eq!(waiting.applied(at(2, 5), &mut not_done), None);
-        assert_eq!(not_done, [Nonce(1), Nonce(2)]);
-        assert_eq!(waiting.applied(at(3, 9), &mut not_done), Some(Nonce(3)));
+        let mut rejected = Vec::new();
+        assert_eq!(waiting.applied(at(2, 5), &mut rejected), None);
+        assert_eq!(rejected, [Nonce(1), Nonce(2)]);
+        assert_eq!(waiting.applied(at(3, 9), &mut rejected), Some(Nonce(3)));
     }
 
     #[test]
-    fn a_proposal_cut_here_may_still_be_done() {
-        // Appended in term 1 and cut by a leader that died; another replica had it and now leads.
+    fn a_locally_truncated_proposal_may_still_be_applied() {
+        // The proposal was appended in term 1, and then truncated here by a leader that has since died. Another replica
+        // still had the entry, and is now the leader.
         let (waiting, _never) = waiting(&[(1, 1, 7)]);
-        let mut not_done = Vec::new();
-        assert_eq!(waiting.applied(at(1, 6), &mut not_done), None);
-        assert_eq!(waiting.applied(at(1, 7), &mut not_done), Some(Nonce(1)));
-        assert_eq!(not_done, []);
+        let mut rejected = Vec::new();
+        assert_eq!(waiting.applied(at(1, 6), &mut rejected), None);
+        assert_eq!(waiting.applied(at(1, 7), &mut rejected), Some(Nonce(1)));
+        assert_eq!(rejected, []);
     }
 
     #[test]
-    fn a_snapshot_leaves_what_it_covers_unknown() {
+    fn proposals_covered_by_a_snapshot_have_an_unknown_outcome() {
         let (waiting, _never) = waiting(&[(1, 1, 7), (2, 1, 9), (3, 1, 10)]);
-        let fates = waiting.covered_by_snapshot(at(2, 9));
-        assert_eq!(fates, [(Nonce(1), Fate::Unknown), (Nonce(2), Fate::NotDone), (Nonce(3), Fate::NotDone)]);
+        let outcomes = waiting.covered_by_snapshot(at(2, 9));
+        assert_eq!(
+            outcomes,
+            [(Nonce(1), Fate::Unknown), (Nonce(2), Fate::NotDone), (Nonce(3), Fate::NotDone)]
+        );
     }
 
     #[test]

@@ -1,16 +1,17 @@
-//! Durable bytes: the node's write-ahead log and its snapshots.
+//! The node's storage on disk: its write-ahead log (WAL), snapshots and block files.
 //!
-//! - [`Wal`]: one log a node, shared by all its Raft groups. One writer takes whatever the groups queued while the
-//!   last batch was being synced, writes it as one batch and syncs once. A group sees its part as a [`GroupLog`].
-//! - [`SnapshotStore`]: a directory of checksummed snapshots of one group, written aside and renamed into place.
+//! - [`Wal`]: one log per node, shared by all its Raft groups. A single writer takes everything that the groups queued
+//!   during the previous sync, writes it as one batch, and syncs once. A group accesses its own part as a [`GroupLog`].
+//! - [`SnapshotStore`]: a directory with the checksummed snapshots of one group. Each is written to a temporary file
+//!   and then renamed.
 //! - [`BlockFiles`]: the files with the cold data that a group's snapshots refer to.
 //! - [`GroupSpace`]: a group's account in the disk budget, which keeps room for snapshots and triggers compaction.
 //!
-//! What an answer stands for: `done` of [`GroupLog::append`] and the other calls' returns mean that the bytes survive
-//! a crash as far as the [`Durability`] says. Votes survive a power loss in every mode.
+//! When the `done` callback of [`GroupLog::append`] runs, or another write returns, the data is as durable as the
+//! configured [`Durability`] promises. Votes survive a power loss in every mode.
 //!
-//! Damage is never repaired here. A log or snapshot that does not hold what it once promised ends in
-//! [`Error::Corrupt`], and a write or sync that failed ends the whole log ([`Wal::failed`]): the process has to stop.
+//! This crate never repairs corruption. If a log or snapshot has lost data that was durable, the result is
+//! [`Error::Corrupt`]. A failed write or sync stops the whole WAL ([`Wal::failed`]), and the process must then exit.
 
 #![forbid(unsafe_code)]
 

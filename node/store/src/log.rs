@@ -1,3 +1,8 @@
+//! The handles through which Raft groups use the write-ahead log (WAL).
+//!
+//! A write updates the group's state in memory and queues an operation. The writer (`writer.rs`) then writes the
+//! operation to disk and completes it.
+
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,20 +26,23 @@ use crate::space::{DiskUsage, GroupSpace};
 use crate::stats::WalStats;
 use crate::writer::Writer;
 
-/// Most bytes that one call may append.
+/// The most bytes that one call may append.
 const APPEND_BYTES_MAX: u64 = 1 << 30;
 
-/// How often an append that waits for room asks for it.
-const ROOM_LOOK: Duration = Duration::from_millis(50);
+/// How often an append that is waiting for disk space tries again.
+const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The node's log. Clones share it; when the last one and the last [`GroupLog`] are gone, what is queued is still
-/// written and the writer ends, but only [`Wal::close`] leaves the note that it ended in order.
+/// The node's write-ahead log. Clones are handles to the same log.
+///
+/// When the last clone and the last [`GroupLog`] are dropped, the writer finishes the queued operations and exits. Only
+/// [`Wal::close`] also records a clean shutdown.
 #[derive(Clone)]
 pub struct Wal {
     handle: Arc<Handle>,
 }
 
-/// Ends the writer when nobody can hand it anything any more.
+/// The state behind every [`Wal`] and [`GroupLog`]. Dropping it stops the writer, since nothing can be queued after
+/// that.
 struct Handle {
     shared: Arc<Shared>,
     recovery: Recovery,
@@ -44,7 +52,7 @@ struct Handle {
 
 impl Handle {
     async fn sync(&self) -> Result<(), Error> {
-        let (done, synced) = answer();
+        let (done, synced) = completion_channel();
         {
             let mut queue = self.shared.queue.lock();
             queue.check_open()?;
@@ -67,12 +75,12 @@ impl Drop for Handle {
 }
 
 impl Wal {
-    /// Opens the log in `dir`, creating it if there is none, and starts its writer. Everything that it returns with
-    /// is on disk, whatever the mode.
+    /// Opens or creates the log in `dir`, and starts its writer. All recovered data is synced before this returns, in
+    /// every durability mode.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::Version`], [`Error::Missing`]: the node must not start. [`Error::Io`]: likewise,
-    /// with kind `ResourceBusy` when another process has the log open.
+    /// [`Error::Corrupt`], [`Error::Version`], [`Error::Missing`] or [`Error::Io`]. The node must not start after any
+    /// of them. An IO error of kind `ResourceBusy` means that another process has the log open.
     pub async fn open(env: &Env, dir: &Path, options: WalOptions) -> Result<Self, Error> {
         let job = {
             let (env, dir, options) = (env.clone(), dir.to_owned(), options);
@@ -83,31 +91,32 @@ impl Wal {
         let recovered = *shared.synced.lock();
         let writer = Writer::new(opened.shared, opened.tail, opened.segments, opened.lock);
         env.spawn.writer("wal", Box::new(writer), shared.wake.clone());
-        // The first step prepares the spare files.
+        // Wake the writer once, so that it prepares the spare segment files before the first append.
         shared.wake.wake();
         Ok(Self { handle: Arc::new(Handle { shared, recovery, recovered, owner }) })
     }
 
-    /// The node that the log in `dir` belongs to; `None` if there is no log.
+    /// Returns the node that owns the log in `dir`, or `None` if there is no log.
     pub fn owner(disk: &dyn Disk, dir: &Path) -> Result<Option<Owner>, Error> {
         Ok(OwnerFile::read(disk, dir, &Owner::default())?.map(OwnerFile::into_owner))
     }
 
-    /// The part of group `id`. A group needs no creating.
+    /// Returns the log of group `id`. A group is created implicitly on first use.
     pub fn group(&self, id: GroupId) -> GroupLog {
         GroupLog { group: self.handle.shared.group(id), handle: self.handle.clone() }
     }
 
-    /// The groups that were found at opening or used since, and not removed, in ascending order.
+    /// Returns the IDs of all groups in ascending order. These are the groups that were recovered or have been used
+    /// since, except for removed ones.
     pub fn groups(&self) -> Vec<GroupId> {
         self.handle.shared.groups().iter().map(|group| group.id).collect()
     }
 
-    /// Durably drops the entries of a stopped replica, its account in the disk budget and its lost-tail mark. Later
-    /// writes through any handle of the group fail with [`Error::Closed`].
+    /// Durably removes a stopped replica: its entries, its account in the disk budget, and the flag behind
+    /// [`GroupLog::tail_may_be_lost`]. Later writes through any handle of the group fail with [`Error::Closed`].
     ///
-    /// The ID must never be used again. While old segments mention the group, it reappears in [`Self::groups`] after a
-    /// restart, without entries. Repeat the call then, and after a dropped future.
+    /// The ID must never be used again. As long as old segments mention the group, it reappears in [`Self::groups`]
+    /// after a restart, without entries. In that case, or if the future was dropped, call this again.
     pub async fn remove_group(&self, id: GroupId) -> Result<(), Error> {
         let (log, shared) = (self.group(id), &self.handle.shared);
         {
@@ -126,42 +135,47 @@ impl Wal {
             budget.accounts.remove(&id);
             budget.stale = true;
         }
-        // Also syncs the purge.
+        // This clears the lost-tail flag, and also syncs the purge that was queued above.
         log.tail_restored().await?;
         shared.drop_group(id);
         Ok(())
     }
 
-    /// The segment and offset up to which the log is on disk. It never decreases, not even over a power loss.
+    /// Returns the segment number and offset up to which the log is synced. This position never decreases, not even
+    /// after a power loss.
     pub fn synced_position(&self) -> (u64, u64) {
         let FilePosition { segment, offset } = *self.handle.shared.synced.lock();
         (segment, offset)
     }
 
-    /// Where the log ended at opening. If that is below an earlier [`Self::synced_position`], the directory is an older
-    /// copy, or the disk has lost synced writes.
+    /// Returns the segment number and offset at which the log ended when it was opened. If that is before an earlier
+    /// [`Self::synced_position`], then the directory was replaced by an older copy, or the disk has lost synced writes.
     pub fn recovered_position(&self) -> (u64, u64) {
         (self.handle.recovered.segment, self.handle.recovered.offset)
     }
 
-    /// What opening found.
+    /// Returns a summary of the recovery that ran when the log was opened.
     pub fn recovery(&self) -> Recovery {
         self.handle.recovery.clone()
     }
 
-    /// Becomes an error once, when the log failed. The process has to stop then, with a non-zero status: nothing is
-    /// written any more, and trying again could take lost bytes for written ones.
+    /// Returns a receiver that gets the first error if the log fails.
+    ///
+    /// The process must then exit with a non-zero status. Nothing more is written, because a retried sync could report
+    /// success for data that was lost.
     pub fn failed(&self) -> watch::Receiver<Option<Error>> {
         self.handle.shared.failed.subscribe()
     }
 
-    /// True while the disk has only the reserve left. The server then refuses writes that need room, and hands
-    /// leadership over; appends go on until the reserve is really needed ([`Error::Full`]).
+    /// Returns a receiver whose value is true while only the reserved disk space is left.
+    ///
+    /// The server then rejects writes that need space, and transfers leadership to other nodes. Appends still succeed
+    /// until they would use up the space that is kept for votes and compaction, and then fail with [`Error::Full`].
     pub fn space_low(&self) -> watch::Receiver<bool> {
         self.handle.shared.space_low.subscribe()
     }
 
-    /// How the volume is used, as of the last measurement.
+    /// Returns the usage of the disk volume, as of the last measurement.
     pub fn disk_usage(&self) -> DiskUsage {
         let budget = self.handle.shared.budget.lock();
         DiskUsage {
@@ -183,7 +197,7 @@ impl Wal {
         self.handle.shared.is_volatile
     }
 
-    /// Counts and sizes.
+    /// Returns the log's counters and current sizes.
     pub fn stats(&self) -> WalStats {
         let shared = &self.handle.shared;
         let mut stats = shared.stats.lock().clone();
@@ -195,15 +209,15 @@ impl Wal {
         stats
     }
 
-    /// Returns once everything that was queued before is on disk, in every mode.
+    /// Returns once all operations queued before this call are synced, in every durability mode.
     pub async fn sync(&self) -> Result<(), Error> {
         self.handle.sync().await
     }
 
-    /// Writes and syncs what is queued, in every mode, notes that the log ended in order, and ends the writer. Later
-    /// calls on any handle get [`Error::Closed`].
+    /// Writes and syncs all queued operations, in every durability mode, then records a clean shutdown and stops the
+    /// writer. Later writes through any handle fail with [`Error::Closed`].
     pub async fn close(&self) -> Result<(), Error> {
-        let (done, closed) = answer();
+        let (done, closed) = completion_channel();
         {
             let mut queue = self.handle.shared.queue.lock();
             queue.check_open()?;
@@ -215,10 +229,11 @@ impl Wal {
     }
 }
 
-/// One group's part of the log. Clones share it.
+/// One group's part of the WAL. Clones are handles to the same group.
 ///
-/// Calls take effect in the order in which they are made, also when their futures are not awaited in that order or
-/// are dropped: a call is queued before it returns.
+/// Operations take effect in the order of the calls. A method queues its operation before it returns a future, so this
+/// holds even if the futures are awaited in another order or dropped. The `async` methods are the exception: they queue
+/// their operation when they are polled.
 #[derive(Clone)]
 pub struct GroupLog {
     group: Arc<Group>,
@@ -226,7 +241,7 @@ pub struct GroupLog {
 }
 
 impl GroupLog {
-    /// The group.
+    /// The group's ID.
     pub fn id(&self) -> GroupId {
         self.group.id
     }
@@ -236,62 +251,67 @@ impl GroupLog {
         GroupSpace::register(self.handle.shared.clone(), self.group.id)
     }
 
-    /// The size of a new WAL segment, which follows the size of the volume.
+    /// The size of a new WAL segment, which scales with the size of the disk volume.
     pub fn segment_bytes(&self) -> u64 {
         self.handle.shared.spares.segment_bytes()
     }
 
-    /// Stops the whole WAL, because another file of the group has lost writes that only a restart can rebuild.
+    /// Fails the whole WAL, which stops the node. Call this when another file of the group has lost writes that only a
+    /// restart can rebuild.
     pub fn fail(&self, error: Error) {
         self.handle.shared.fail(error);
     }
 
-    /// Free space that can be used without blocking a snapshot.
+    /// The free disk space that can be used while still leaving room for snapshots.
     pub fn spare_bytes(&self) -> u64 {
         self.handle.shared.budget.lock().slack().max(0) as u64
     }
 
-    /// Bytes that the group's entries take on disk.
+    /// The bytes that the group's entries occupy on disk.
     pub fn live_bytes(&self) -> u64 {
         self.group.state.lock().live_bytes
     }
 
-    /// The index to purge up to so that at most `bytes` of the entries up to `upto` remain. `None` if all of them fit.
+    /// Returns the index up to which the log must be purged so that the remaining entries up to `upto` occupy at most
+    /// `bytes`. Returns `None` if they already fit.
     pub fn index_before(&self, upto: u64, bytes: u64) -> Option<u64> {
         self.group.state.lock().index_before(upto, bytes)
     }
 
-    /// As [`Wal::sync`].
+    /// Syncs the whole WAL, like [`Wal::sync`].
     pub async fn sync(&self) -> Result<(), Error> {
         self.handle.sync().await
     }
 
-    /// Where the log stands, counting all calls made so far.
+    /// Returns the state of the group's log, including operations that are queued but not written yet.
     pub fn state(&self) -> LogState {
         self.group.state.lock().log_state()
     }
 
-    /// The last entry known to be on disk, which in mode `always` is the last one whose `done` was called. A cut of
-    /// the log lowers it.
+    /// Returns the last entry that is known to be synced. In durability mode `always`, that is the last entry whose
+    /// append has completed. Truncating the log can lower it.
     pub fn synced(&self) -> Option<LogPosition> {
         self.group.state.lock().synced
     }
 
-    /// Whether the mode lets entries be confirmed that a power loss takes.
+    /// Whether the durability mode acknowledges entries before they are synced, so that a power loss can lose them.
     pub fn may_lose_tail(&self) -> bool {
         self.handle.shared.options.durability != Durability::Always
     }
 
-    /// Whether entries that this group had confirmed may be missing: power failed in a mode that does not sync each
-    /// batch, and nothing has called [`Self::tail_restored`] since. It outlives restarts.
+    /// Whether this group may be missing entries that it had acknowledged.
+    ///
+    /// This becomes true after a power loss in a durability mode that does not sync every batch. It stays true, even
+    /// across restarts, until [`Self::tail_restored`] is called.
     pub fn tail_may_be_lost(&self) -> bool {
         self.handle.owner.lost(self.group.id)
     }
 
-    /// Notes that the log holds again all that the group had confirmed. Both are durable on return.
+    /// Records that the log again has all entries that the group had acknowledged. Both those entries and this record
+    /// are durable on return.
     ///
     /// # Errors
-    /// It could not be noted; the group counts as before.
+    /// The record could not be written, and [`Self::tail_may_be_lost`] is unchanged.
     pub async fn tail_restored(&self) -> Result<(), Error> {
         self.handle.sync().await?;
         let (handle, id) = (self.handle.clone(), self.group.id);
@@ -302,28 +322,30 @@ impl GroupLog {
         .await?
     }
 
-    /// Adds entries at the end. They are readable at once; `done` is called once they are safe as the mode says.
+    /// Appends entries to the log. They are readable immediately, and `done` is called once they are as durable as the
+    /// [`Durability`] mode promises.
     ///
     /// # Errors
-    /// Given to `done`, at once for those that change nothing: [`Error::Full`], [`Error::Order`] (the first index
-    /// does not follow the last, or there is a gap), [`Error::TooLarge`]. Any other means that the log has failed.
+    /// Errors are passed to `done`. These are reported immediately, and leave the log unchanged: [`Error::Full`],
+    /// [`Error::TooLarge`], and [`Error::Order`] if the indexes do not continue the log without a gap. Any other error
+    /// means that the log has failed or is closed.
     pub fn append(&self, entries: Vec<LogEntry>, done: Done) {
         if entries.is_empty() {
             return done(Ok(()));
         }
-        if let Err(refused) = self.queue_append(entries, false, done) {
-            return (refused.done)(Err(refused.error));
+        if let Err(rejected) = self.queue_append(entries, false, done) {
+            return (rejected.done)(Err(rejected.error));
         }
         self.handle.shared.wake.wake();
     }
 
-    /// As [`Self::append`], but where that says [`Error::Full`] this waits until there is room again. Nothing is
-    /// queued before. A dropped future may or may not have queued the entries.
+    /// Like [`Self::append`], but waits for disk space instead of failing with [`Error::Full`]. Nothing is queued while
+    /// it waits. If the future is dropped, the entries may or may not have been queued.
     pub async fn append_when_room(&self, entries: Vec<LogEntry>, done: Done) {
         self.queue_when_room(entries, false, done).await;
     }
 
-    /// As [`Self::append_when_room`], but the log is synced before `done` is called, in every mode.
+    /// Like [`Self::append_when_room`], but syncs the log before `done` is called, in every durability mode.
     pub async fn append_synced(&self, entries: Vec<LogEntry>, done: Done) {
         self.queue_when_room(entries, true, done).await;
     }
@@ -332,52 +354,52 @@ impl GroupLog {
         if entries.is_empty() {
             return done(Ok(()));
         }
-        let mut told = false;
+        let mut logged = false;
         loop {
-            let Err(refused) = self.queue_append(entries, sync, done) else {
+            let Err(rejected) = self.queue_append(entries, sync, done) else {
                 self.handle.shared.wake.wake();
-                if told {
+                if logged {
                     tracing::info!(group = self.group.id.0, "disk space is available for the WAL again");
                 }
                 return;
             };
-            if !matches!(refused.error, Error::Full { .. }) {
-                return (refused.done)(Err(refused.error));
+            if !matches!(rejected.error, Error::Full { .. }) {
+                return (rejected.done)(Err(rejected.error));
             }
-            if !told {
-                told = true;
+            if !logged {
+                logged = true;
                 tracing::error!(
                     group = self.group.id.0,
                     "{}; this replica is paused until space is available",
-                    refused.error
+                    rejected.error
                 );
             }
-            (entries, done) = (refused.entries, refused.done);
-            // The writer looks at the space from time to time.
-            weir_env::time::sleep(ROOM_LOOK).await;
+            (entries, done) = (rejected.entries, rejected.done);
+            // The writer measures the free space periodically, so a later attempt may succeed.
+            weir_env::time::sleep(SPACE_POLL_INTERVAL).await;
         }
     }
 
-    fn queue_append(&self, entries: Vec<LogEntry>, sync: bool, done: Done) -> Result<(), Refused> {
+    fn queue_append(&self, entries: Vec<LogEntry>, sync: bool, done: Done) -> Result<(), RejectedAppend> {
         let shared = &self.handle.shared;
         let bytes = append_bytes(&entries);
-        let refused = |entries, done, error| Err(Refused { entries, done, error });
+        let rejected = |entries, done, error| Err(RejectedAppend { entries, done, error });
         if bytes > APPEND_BYTES_MAX {
-            return refused(entries, done, Error::TooLarge { bytes, max: APPEND_BYTES_MAX });
+            return rejected(entries, done, Error::TooLarge { bytes, max: APPEND_BYTES_MAX });
         }
         let mut state = self.group.state.lock();
         if state.removed {
-            return refused(entries, done, Error::Closed);
+            return rejected(entries, done, Error::Closed);
         }
         if let Err(error) = state.logical.check_append(&entries) {
-            return refused(entries, done, error);
+            return rejected(entries, done, error);
         }
         let mut queue = shared.queue.lock();
         if let Err(error) = queue.check_open() {
-            return refused(entries, done, error);
+            return rejected(entries, done, error);
         }
         if !queue.check_room(bytes, shared.spares.segment_bytes() / 4 * 5) {
-            return refused(entries, done, Error::Full { dir: shared.dir.clone() });
+            return rejected(entries, done, Error::Full { dir: shared.dir.clone() });
         }
         let ticket = queue.ticket();
         state.logical.append(&entries, ticket);
@@ -387,16 +409,16 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Saves the vote; it survives a power loss in every mode before this answers.
+    /// Saves the group's vote. The future completes once the vote is synced, in every durability mode.
     pub fn save_vote(&self, vote: Bytes) -> impl Future<Output = Result<(), Error>> + Send + use<> {
-        let answered = self.queue(|state, done, group| {
+        let completion = self.queue(|state, done, group| {
             state.logical.vote = Some(vote.clone());
             Ok(Some(Op::Vote { group, vote, done }))
         });
-        async { answered?.wait().await }
+        async { completion?.wait().await }
     }
 
-    /// Saves a hint of what is committed. It goes to disk with the next batch and is never worth one of its own.
+    /// Saves the commit index as a hint. It is written with the next batch, and never causes a write of its own.
     pub fn save_committed(&self, hint: Bytes) {
         let mut state = self.group.state.lock();
         if state.removed {
@@ -406,40 +428,42 @@ impl GroupLog {
         self.handle.shared.queue.lock().hint(&self.group, hint);
     }
 
-    /// Drops the entries up to `index` from the cache, because nobody is expected to read them again. They stay
+    /// Drops the entries up to `index` from the cache, for when they are unlikely to be read again. They remain
     /// readable from disk.
     pub fn release_cached(&self, index: u64) {
         self.group.state.lock().release_recent(index);
     }
 
-    /// Cuts off all entries above `last_kept`; `None` cuts off all.
+    /// Removes all entries after the index `last_kept`. With `None`, removes all entries.
     ///
     /// # Errors
-    /// [`Error::Order`]: entries that should be kept are purged; nothing was done.
+    /// [`Error::Order`] if `last_kept` is below the purged index. The log is then unchanged.
     pub fn truncate_after(
         &self,
         last_kept: Option<u64>,
     ) -> impl Future<Output = Result<(), Error>> + Send + use<> {
-        let answered = self.queue(|state, done, group| {
+        let completion = self.queue(|state, done, group| {
             Ok(state.truncate(last_kept)?.then_some(Op::Truncate { group, last_kept, done }))
         });
-        async { answered?.wait().await }
+        async { completion?.wait().await }
     }
 
-    /// Drops all entries up to `upto`. It may lie beyond the last one (a snapshot was installed): the log is empty
-    /// then and goes on after it.
+    /// Removes all entries up to and including `upto`.
+    ///
+    /// After a snapshot has been installed, `upto` may be beyond the last entry. The log is then empty, and continues
+    /// at the index after `upto`.
     pub fn purge(&self, upto: LogPosition) -> impl Future<Output = Result<(), Error>> + Send + use<> {
-        let answered = self.queue(|state, done, group| {
+        let completion = self.queue(|state, done, group| {
             Ok(state.logical.purge(upto).then_some(Op::Purge { group, upto, done }))
         });
-        async { answered?.wait().await }
+        async { completion?.wait().await }
     }
 
-    /// The entries of `range` that exist, from its start on, as many as fit in `bytes_max` and at least one. Entries
-    /// in memory cost no waiting.
+    /// Returns the first entries of `range` that are in the log, up to a total of `bytes_max`. The first entry is
+    /// returned even if it is larger. If all are cached in memory, this completes without waiting.
     ///
     /// # Errors
-    /// [`Error::Corrupt`], [`Error::Io`]: the log is damaged and has failed.
+    /// [`Error::Corrupt`] or [`Error::Io`] if an entry cannot be read from disk. The whole WAL has then failed.
     pub async fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>, Error> {
         let planned = self.group.state.lock().plan_read(range.clone(), bytes_max);
         if planned.iter().all(|item| matches!(item, Planned::Memory(_))) {
@@ -459,12 +483,13 @@ impl GroupLog {
         .await?
     }
 
-    /// Changes the group's state and queues what the change needs, as one step.
+    /// Runs `change` on the group's state, and queues the operation that it returns. Both happen under the same locks,
+    /// so operations are written in the order of the changes.
     fn queue(
         &self,
         change: impl FnOnce(&mut crate::group::GroupState, Done, Arc<Group>) -> Result<Option<Op>, Error>,
-    ) -> Result<Answer, Error> {
-        let (done, answered) = answer();
+    ) -> Result<Completion, Error> {
+        let (done, completion) = completion_channel();
         let mut state = self.group.state.lock();
         let mut queue = self.handle.shared.queue.lock();
         queue.check_open()?;
@@ -477,34 +502,35 @@ impl GroupLog {
                 drop(queue);
                 drop(state);
                 self.handle.shared.wake.wake();
-                Ok(Answer(Some(answered)))
+                Ok(Completion(Some(completion)))
             }
-            None => Ok(Answer(None)),
+            None => Ok(Completion(None)),
         }
     }
 }
 
-/// An append that was not queued.
-struct Refused {
+/// An append that was not queued. It gives the entries and the callback back, so that the caller can retry.
+struct RejectedAppend {
     entries: Vec<LogEntry>,
     done: Done,
     error: Error,
 }
 
-/// What the writer will say; nothing to wait for when nothing changed.
-struct Answer(Option<oneshot::Receiver<Result<(), Error>>>);
+/// Receives the result of a queued operation from the writer. It holds `None` if the call changed nothing, and so
+/// queued nothing.
+struct Completion(Option<oneshot::Receiver<Result<(), Error>>>);
 
-impl Answer {
+impl Completion {
     async fn wait(self) -> Result<(), Error> {
         match self.0 {
-            Some(answered) => answered.await.map_err(|_| Error::Closed)?,
+            Some(completion) => completion.await.map_err(|_| Error::Closed)?,
             None => Ok(()),
         }
     }
 }
 
-fn answer() -> (Done, oneshot::Receiver<Result<(), Error>>) {
+fn completion_channel() -> (Done, oneshot::Receiver<Result<(), Error>>) {
     let (tx, rx) = oneshot::channel();
-    // The receiver may be gone: the call was made all the same.
+    // The caller may have dropped the receiver. The operation takes effect regardless.
     (Box::new(move |result| drop(tx.send(result))), rx)
 }

@@ -1,7 +1,10 @@
-//! The one writer of the log: group commit over all groups.
+//! The WAL's single writer, which performs group commit for all Raft groups.
 //!
-//! A step takes what is queued, lays it out as one batch, writes it with one call, syncs once, moves the groups'
-//! written state and answers the callers. Between batches it drops segments that nobody needs (`reclaim.rs`).
+//! Each step takes the queued operations, encodes them as one batch, and writes that with one call. It then updates
+//! each group's written state, syncs if the durability mode or an operation requires it, and completes the operations.
+//! Between batches, the writer deletes segments that are no longer needed (`writer/reclaim.rs`).
+//!
+//! The log is a sequence of segment files. The last one, to which batches are appended, is the *tail*.
 
 mod reclaim;
 
@@ -28,51 +31,54 @@ use crate::record::{
 };
 use crate::segment::{SEAL_BYTES, Tail, capacity_for};
 
-/// An idle writer says this long after its last sync how far the log is synced, so that later damage to the last
-/// batch is told from a write that was cut off. A shorter delay costs a queue with 100 jobs per second a write per job.
+/// How long after its last sync an idle writer appends a *marker*: an empty batch that records how far the log is
+/// synced. With the marker, recovery can distinguish later corruption of the last batch from a write that a crash
+/// interrupted. A shorter delay would cost one extra write per job in a queue with 100 jobs per second.
 pub(crate) const MARKER_DELAY: Duration = Duration::from_millis(30);
-/// The period of mode `everysec`.
+/// The interval between syncs in durability mode `everysec`.
 const EVERY_SEC: Duration = Duration::from_secs(1);
-/// Zero-filling the space of a larger batch costs more than it saves.
+/// Only batches below this size count towards how much of the next segment is filled with zeros in advance. For larger
+/// batches, that filling costs more than it saves in sync time.
 const SMALL_BATCH_BYTES: usize = 16 << 10;
-const NOWHERE: LogPosition = LogPosition { term: 0, index: 0 };
-/// Groups have no part in records about the log itself.
+const NO_POSITION: LogPosition = LogPosition { term: 0, index: 0 };
+/// The group ID in records that describe the WAL itself and belong to no group.
 const NO_GROUP: GroupId = GroupId(0);
 
-/// A segment that is not the tail, or the tail as far as it is counted.
+/// The size and usage of one segment file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SegmentInfo {
     pub(crate) capacity: u64,
-    /// Bytes of records of entries that are still there.
+    /// The bytes of the entry records in this segment that have not been purged, truncated or moved.
     pub(crate) live: u64,
 }
 
 pub(crate) struct Writer {
     pub(crate) shared: Arc<Shared>,
     pub(crate) tail: Tail,
-    /// All segments, the tail included.
+    /// All segments by number, including the tail.
     pub(crate) segments: BTreeMap<u64, SegmentInfo>,
-    /// How far the log is known to be on disk.
+    /// The position up to which the log is synced.
     pub(crate) synced: FilePosition,
-    /// Whether anything but a marker was written since.
+    /// Whether anything other than a marker has been written since the last sync.
     dirty: bool,
-    /// Former tails with bytes that are not synced. Not in mode `always`.
+    /// Earlier segments that still have unsynced bytes. The next sync covers them too.
     unsynced: Vec<(PathBuf, Box<dyn File>)>,
-    /// Groups with written entries that are not synced.
+    /// The groups whose log has changed since the last sync.
     touched: BTreeMap<GroupId, Arc<Group>>,
     last_sync: Duration,
-    /// How long the last write took. With direct IO, that is part of the time of its sync.
+    /// The duration of the last write. It is added to the reported sync time, because with direct IO the write does
+    /// part of the sync's work.
     last_write: Duration,
-    /// When the next marker is due, if there is something to say.
+    /// When the next marker is due. It is `None` unless there has been a sync since the last one was due.
     marker_due: Option<Duration>,
     buffer: BatchBuffer,
     ops: Vec<Op>,
     hints: Vec<(Arc<Group>, Bytes)>,
     reclaim: Reclaim,
-    /// When the volume was last measured on schedule.
+    /// The time of the last periodic measurement of the free disk space.
     pub(crate) measured: Option<Duration>,
     ended: bool,
-    /// Keeps other processes out.
+    /// The lock on the WAL's directory, which keeps other processes from opening it.
     lock: Option<Box<dyn Any + Send>>,
 }
 
@@ -123,7 +129,7 @@ impl Writer {
                 return Ok(Next::End);
             }
         } else if closing {
-            // Nobody is left to hand in more, or to hear that it ended.
+            // All handles were dropped without a close, so no more operations can arrive and no caller is waiting.
             self.shared.spares.wait_idle();
             self.ended = true;
             return Ok(Next::End);
@@ -142,14 +148,16 @@ impl Writer {
         Ok(Next::Wait(wait))
     }
 
-    /// Batches shrink with the segments, so that they fit into prepared files.
+    /// Returns the size limit of a batch. When a small disk volume reduces the segment size, the limit is reduced too,
+    /// so that a batch fits into a spare file.
     fn batch_bytes_max(&self) -> u64 {
         let (options, segment_bytes) = (&self.shared.options, self.shared.spares.segment_bytes());
         let configured = options.batch_bytes_max as u64;
         if segment_bytes < options.segment_bytes { configured.min(segment_bytes / 2) } else { configured }
     }
 
-    /// Writes the taken ops as one batch and answers them. `true`: one of them was the close.
+    /// Writes the operations in `self.ops` as one batch, and completes them. Returns `true` if one of them closed the
+    /// log.
     fn write_ops(&mut self) -> Result<bool, Error> {
         let mut ops = std::mem::take(&mut self.ops);
         let mut hints = std::mem::take(&mut self.hints);
@@ -161,7 +169,7 @@ impl Writer {
             }
         }
         if closes {
-            // The directory is free once the close is answered.
+            // Release the directory before the close completes, because the caller may then reopen it at once.
             self.shared.spares.wait_idle();
             self.lock = None;
         }
@@ -189,15 +197,15 @@ impl Writer {
                 }
             }
             for (group, hint) in hints {
-                self.buffer.push(Kind::Committed, 0, group.id, NOWHERE, hint);
+                self.buffer.push(Kind::Committed, 0, group.id, NO_POSITION, hint);
             }
-            // Recovery takes the log as closed only if this is its last record.
+            // This record must come last: only then does recovery treat the shutdown as clean.
             if ops.iter().any(|op| matches!(op, Op::Close { .. })) {
-                self.buffer.push(Kind::Closed, 0, NO_GROUP, NOWHERE, &[]);
+                self.buffer.push(Kind::Closed, 0, NO_GROUP, NO_POSITION, &[]);
             }
             self.write_batch()?;
             for (op, offset) in ops.iter().zip(offset_of_first) {
-                self.note_written(op, offset);
+                self.record_written(op, offset);
             }
             for (group, hint) in hints {
                 group.state.lock().written.committed = Some(hint.clone());
@@ -216,7 +224,7 @@ impl Writer {
         if must_sync { self.sync() } else { Ok(()) }
     }
 
-    /// Adds an op's records; returns where the first is.
+    /// Adds the records of an operation to the batch, and returns the file offset of the first one.
     fn lay_out(&mut self, op: &Op) -> u64 {
         let buffer = &mut self.buffer;
         match op {
@@ -228,21 +236,21 @@ impl Writer {
                 }
                 first.unwrap_or_default()
             }
-            Op::Vote { group, vote, .. } => buffer.push(Kind::Vote, 0, group.id, NOWHERE, vote),
+            Op::Vote { group, vote, .. } => buffer.push(Kind::Vote, 0, group.id, NO_POSITION, vote),
             Op::Truncate { group, last_kept, .. } => match last_kept {
                 Some(index) => {
                     buffer.push(Kind::Truncate, 0, group.id, LogPosition { term: 0, index: *index }, &[])
                 }
-                None => buffer.push(Kind::TruncateAll, 0, group.id, NOWHERE, &[]),
+                None => buffer.push(Kind::TruncateAll, 0, group.id, NO_POSITION, &[]),
             },
             Op::Purge { group, upto, .. } => buffer.push(Kind::Purge, 0, group.id, *upto, &[]),
-            // A close is laid out after the hints.
+            // A sync has no record. The record of a close is added by the caller, after the commit hints.
             Op::Sync { .. } | Op::Close { .. } => 0,
         }
     }
 
-    /// Moves the written state of an op's group past it.
-    fn note_written(&mut self, op: &Op, mut offset: u64) {
+    /// Updates a group's written state for an operation whose first record was written at `offset`.
+    fn record_written(&mut self, op: &Op, mut offset: u64) {
         let segments = &mut self.segments;
         let mut released = 0;
         let mut release = |location: Location| {
@@ -297,7 +305,8 @@ impl Writer {
         }
     }
 
-    /// Returns a file and its size if `payload` bytes of records do not fit in the tail. An error leaves the log intact.
+    /// Returns the path and capacity of a spare file if `payload` bytes of records do not fit into the tail, and
+    /// otherwise `None`. An error leaves the log intact.
     fn claim_space(&self, payload: u64) -> Result<Option<(PathBuf, u64)>, Error> {
         let head = self.head_bytes();
         let bytes = BATCH_HEADER_BYTES as u64 + payload + 8;
@@ -311,7 +320,8 @@ impl Writer {
         spare.map(Some).map_err(|e| Error::io("allocate a segment in", dir, e))
     }
 
-    /// Begins a batch in the space from [`Self::claim_space`]. A new segment starts with the groups' states.
+    /// Begins a batch, first switching to the spare file if [`Self::claim_space`] returned one. The first batch of a
+    /// segment starts with the state of every group.
     fn start_batch(&mut self, spare: Option<(PathBuf, u64)>) -> Result<(), Error> {
         if let Some((path, capacity)) = spare {
             self.roll(&path, capacity)?;
@@ -323,6 +333,7 @@ impl Writer {
         Ok(())
     }
 
+    /// Returns the size of the records that [`Self::lay_out_head`] would add.
     fn head_bytes(&self) -> u64 {
         let bytes_of = |data: &Option<Bytes>| data.as_ref().map_or(0, |data| record_bytes(data.len()));
         self.shared
@@ -335,7 +346,8 @@ impl Writer {
             .sum()
     }
 
-    /// Adds where every group stands, so that what older segments say about it is not needed.
+    /// Adds the state of every group to the batch: its purged and last positions, vote and commit hint. Recovery then
+    /// does not need older segments for that state, so they can be deleted.
     fn lay_out_head(&mut self) {
         for group in self.shared.groups() {
             let state = group.state.lock();
@@ -347,19 +359,19 @@ impl Writer {
             if written.last.is_some() {
                 flags |= FLAG_LAST;
             }
-            // Without a purge, the first index is what tells where the entries begin.
+            // If nothing has been purged yet, the record holds the index of the first entry instead.
             let purged = written.purged.unwrap_or(LogPosition { term: 0, index: written.first });
             self.buffer.push(Kind::Group, flags, group.id, purged, &encode_last(written.last));
             if let Some(vote) = &written.vote {
-                self.buffer.push(Kind::Vote, 0, group.id, NOWHERE, vote);
+                self.buffer.push(Kind::Vote, 0, group.id, NO_POSITION, vote);
             }
             if let Some(committed) = &written.committed {
-                self.buffer.push(Kind::Committed, 0, group.id, NOWHERE, committed);
+                self.buffer.push(Kind::Committed, 0, group.id, NO_POSITION, committed);
             }
         }
     }
 
-    /// Writes the batch in the buffer at the tail.
+    /// Appends the batch in the buffer to the tail segment.
     fn write_batch(&mut self) -> Result<(), Error> {
         let (bytes, start) = (self.buffer.finish(self.synced), self.shared.env.clock.mono());
         self.tail
@@ -387,7 +399,7 @@ impl Writer {
         self.buffer.push(kind, 0, group, at, data)
     }
 
-    /// Seals the tail and continues in `spare`.
+    /// Turns the file `spare` into the new tail segment, and ends the old tail with a seal record.
     fn roll(&mut self, spare: &Path, capacity: u64) -> Result<(), Error> {
         let Shared { env, dir, options, .. } = &*self.shared;
         let number = self.tail.number + 1;
@@ -395,7 +407,8 @@ impl Writer {
             Tail::create(&*env.disk, dir, spare, number, self.tail.end(), capacity, options.durability)?;
         self.segments.insert(number, SegmentInfo { capacity, live: 0 });
         let mut old = std::mem::replace(&mut self.tail, next);
-        // The next segment's name is on disk by now, so its absence would be a loss.
+        // The seal names the next segment. That segment's directory entry is synced by now, so recovery can treat a
+        // sealed segment without a successor as data loss.
         self.buffer.begin(old.end());
         self.buffer.push(Kind::Sealed, 0, NO_GROUP, LogPosition { term: 0, index: number }, &[]);
         let seal = self.buffer.finish(self.synced);
@@ -406,7 +419,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Puts on disk all that was written.
+    /// Syncs everything that has been written.
     pub(crate) fn sync(&mut self) -> Result<(), Error> {
         let clock = self.shared.env.clock.clone();
         let start = clock.mono();
@@ -425,7 +438,8 @@ impl Writer {
             state.synced = state.written.last;
         }
         self.synced = self.tail.end();
-        // Recovery discards a segment without batches, so a position in one would not survive a restart.
+        // Recovery discards a segment that has no batches. Do not publish a position in such a segment, because it
+        // would move backwards after a restart.
         if !self.tail.fresh {
             *self.shared.synced.lock() = self.synced;
         }
@@ -439,7 +453,8 @@ impl Writer {
         if self.dirty { self.sync() } else { Ok(()) }
     }
 
-    /// Mode `everysec`: syncs, or says how long that can wait.
+    /// In durability mode `everysec`, syncs if a sync is due. If one is needed but not due yet, returns the time until
+    /// then.
     fn sync_if_due(&mut self, now: Duration) -> Result<Option<Duration>, Error> {
         if self.shared.options.durability != Durability::EverySec || !self.dirty {
             return Ok(None);
@@ -452,14 +467,16 @@ impl Writer {
         Ok(None)
     }
 
-    /// Writes how far the log is synced if nothing else has said so in time. Needs no sync: it may be lost.
+    /// Writes a marker if one is due (see [`MARKER_DELAY`]), or returns the time until then. The marker is not synced,
+    /// because losing it does no harm.
     fn mark_if_due(&mut self, now: Duration) -> Result<Option<Duration>, Error> {
         let Some(due) = self.marker_due else { return Ok(None) };
         if now < due {
             return Ok(Some(due - now));
         }
         self.marker_due = None;
-        // Not in a segment that has no room left: its successor will say it. Not after unsynced bytes either.
+        // Skip the marker if there are unsynced writes, or if the tail has no batch yet or is full. The header of the
+        // next batch records the synced position anyway.
         if self.dirty || self.tail.fresh || !self.tail.fits(BATCH_HEADER_BYTES as u64) {
             return Ok(None);
         }
@@ -469,7 +486,7 @@ impl Writer {
         Ok(None)
     }
 
-    /// Tells callers how much room there is, and the counters.
+    /// Publishes the space that is left for appends, and updates the statistics.
     fn publish(&mut self) {
         let spares = &self.shared.spares;
         let room = self.tail.room() + spares.bytes().saturating_sub(spares.count() * (SEAL_BYTES + 4096));
@@ -508,7 +525,8 @@ impl WriterLoop for Writer {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        // A panic, or a crash in simulation: nobody may wait for a writer that is gone.
+        // After a panic or a simulated crash, operations may still be pending. Fail them, so that no caller waits
+        // forever.
         let error = Error::Closed;
         for op in self.ops.drain(..) {
             op.complete(Err(error.clone()));

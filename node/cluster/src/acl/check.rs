@@ -1,4 +1,6 @@
-//! A user against the command table of this build.
+//! Checks commands against a user's ACL rules.
+//!
+//! The cluster map stores the rules as text. Each node compiles them against the command table of its own build.
 
 use super::user::{KeyPattern, Selector, User};
 use bytes::Bytes;
@@ -8,70 +10,72 @@ use weir_command::table::{self, KeyUse, Keys, NO_AUTH, Row};
 use weir_command::{Request, facts};
 use weir_stream::glob;
 
-/// A user whose rules were worked out. Never changes: a change of the user makes a new one.
+/// A user with compiled rules. The value is immutable: when the user changes, a new one is built.
 #[derive(Debug)]
 pub struct Checked {
-    /// Its name.
+    /// The user's name.
     pub name: Bytes,
-    /// As it was agreed on.
+    /// The user as stored in the cluster map.
     pub user: User,
-    selectors: Vec<Worked>,
+    selectors: Vec<CompiledSelector>,
     may_all: bool,
 }
 
-/// One selector, worked out.
+/// The rules of one selector, compiled for fast checks.
 #[derive(Debug)]
-struct Worked {
+struct CompiledSelector {
     all_keys: bool,
     keys: Vec<KeyPattern>,
     all_channels: bool,
     channels: Vec<Vec<u8>>,
-    /// By number of the command's row.
+    /// Whether each command is allowed, indexed by the command's position in [`ALL`].
     commands: Vec<bool>,
-    /// What the first argument may be where the command is not allowed at large.
+    /// For commands that are not allowed in general, the first arguments with which they are allowed, as in
+    /// `+select|0`. The key is the command's position in [`ALL`].
     first_arguments: BTreeMap<usize, Vec<String>>,
 }
 
-/// What a call is refused for.
+/// The part of a command for which the user lacks permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
-    /// The command.
+    /// The user may not run the command at all.
     Command,
-    /// The key at this position.
+    /// The user may not access the key at this argument position.
     Key(usize),
-    /// The channel at this position.
+    /// The user may not access the channel at this argument position.
     Channel(usize),
 }
 
-/// What is done to a key.
+/// The permissions that a command needs on a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Need {
-    /// Its value, or something that tells of it, is answered.
+    /// The reply contains the key's value, or information derived from it.
     pub read: bool,
-    /// It is changed.
+    /// The command modifies the key.
     pub write: bool,
 }
 
 impl Checked {
-    /// Works out the rules of a user.
+    /// Compiles the rules of a user.
     pub fn new(name: Bytes, user: User) -> Checked {
-        let selectors: Vec<Worked> =
-            std::iter::once(&user.root).chain(&user.selectors).map(Worked::new).collect();
-        let may_all = selectors.iter().any(Worked::may_all);
+        let selectors: Vec<CompiledSelector> =
+            std::iter::once(&user.root).chain(&user.selectors).map(CompiledSelector::new).collect();
+        let may_all = selectors.iter().any(CompiledSelector::may_all);
         Checked { name, user, selectors, may_all }
     }
 
-    /// Whether nothing has to be checked.
+    /// Whether the user may use every command, key and channel, so that checks can be skipped.
     pub fn may_all(&self) -> bool {
         self.may_all
     }
 
-    /// Whether it may hear a channel, or subscribe to a pattern.
+    /// Whether the user may access the channel `name`. With `is_pattern`, `name` is a subscription pattern, which must
+    /// equal one of the user's channel patterns.
     pub fn may_hear(&self, name: &[u8], is_pattern: bool) -> bool {
         self.selectors.iter().any(|selector| selector.all_channels || selector.may_hear(name, is_pattern))
     }
 
-    /// Whether any of its key patterns allows reading `key`.
+    /// Whether any of the user's key patterns allows reading `key`.
     pub fn may_read_key(&self, key: &[u8]) -> bool {
         self.selectors.iter().any(|selector| {
             selector.all_keys
@@ -79,7 +83,8 @@ impl Checked {
         })
     }
 
-    /// The patterns of the keys that it may read with a command that does not name them. `None` allows all keys.
+    /// Returns the key patterns that limit what the user may read with the command `row`. This is for commands that
+    /// read keys without naming them. `None` means that all keys are allowed.
     pub fn readable_keys(&self, row: &'static Row) -> Option<Vec<&[u8]>> {
         let mut patterns = Vec::new();
         for selector in self.selectors.iter().filter(|selector| selector.may_run(row, &[])) {
@@ -91,10 +96,10 @@ impl Checked {
         Some(patterns)
     }
 
-    /// Whether it may run this call.
+    /// Checks that the user may run the command `row` with these arguments. One selector must allow all of it.
     ///
     /// # Errors
-    /// What it may not. Of several selectors the one that came furthest counts, as in Redis.
+    /// The permission that is missing. As in Redis, the error comes from the selector that passed the most checks.
     pub fn check(&self, row: &'static Row, args: &[Bytes]) -> Result<(), Denied> {
         if self.may_all {
             return Ok(());
@@ -110,8 +115,11 @@ impl Checked {
     }
 }
 
-/// Rules such as `+@all -acl -shutdown` may be older than `WEIR`, and must not let a user remove nodes. A category
-/// therefore grants the operator commands only to a user who could grant them anyway, with ACL SETUSER.
+/// Removes the operator commands from `commands`, unless the selector names them or may run ACL SETUSER.
+///
+/// Rules such as `+@all -acl -shutdown` may have been written before the `WEIR` command existed, and must not let a
+/// user remove nodes. A category therefore grants the operator commands only to a user who could obtain them anyway
+/// through ACL SETUSER.
 fn restrict_operator_commands(selector: &Selector, commands: &mut [bool]) {
     if ALL.iter().zip(&*commands).any(|(row, allowed)| *allowed && row.name == "acl|setuser") {
         return;
@@ -122,14 +130,14 @@ fn restrict_operator_commands(selector: &Selector, commands: &mut [bool]) {
     }
 }
 
-impl Worked {
-    fn new(selector: &Selector) -> Worked {
+impl CompiledSelector {
+    fn new(selector: &Selector) -> CompiledSelector {
         let mut commands = vec![selector.all_commands; ALL.len()];
         let mut first_arguments: BTreeMap<usize, Vec<String>> = BTreeMap::new();
         for rule in &selector.rules {
             let allow = rule.starts_with('+');
             let name = &rule[1..];
-            // A category says the same of all its commands, and a command of all its subcommands.
+            // A rule for a category applies to all commands in it, and a rule for a command to all its subcommands.
             let meant = |row: &Row| match name.starts_with('@') {
                 true => row.categories().contains(&name),
                 false => row.name == name,
@@ -138,7 +146,7 @@ impl Worked {
                 if !meant(row) {
                     continue;
                 }
-                // Subcommands stand right behind their command.
+                // In `ALL`, a command's subcommands directly follow it.
                 let end = at + 1 + row.subs.len();
                 commands[at..end].fill(allow);
                 first_arguments.retain(|number, _| !(at..end).contains(number));
@@ -151,7 +159,7 @@ impl Worked {
             }
         }
         restrict_operator_commands(selector, &mut commands);
-        Worked {
+        CompiledSelector {
             all_keys: selector.all_keys,
             keys: selector.keys.clone(),
             all_channels: selector.all_channels,
@@ -167,7 +175,8 @@ impl Worked {
 
     fn check(&self, row: &'static Row, args: &[Bytes]) -> Result<(), Denied> {
         let has_action = |action: &[u8]| args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(action));
-        // The reply of WEIR STATUS includes that of WEIR STANDBY STATUS.
+        // The reply of WEIR STATUS includes that of WEIR STANDBY STATUS, so permission for the first implies the
+        // second.
         let is_part_of_status = || {
             row.name == "weir|standby"
                 && has_action(b"STATUS")
@@ -176,7 +185,7 @@ impl Worked {
         if !row.is(NO_AUTH) && !self.may_run(row, args) && !is_part_of_status() {
             return Err(Denied::Command);
         }
-        // These read or write any key without naming it.
+        // These commands can read or write any key without naming it, so they need access to all keys.
         let copies_keys = || match row.name {
             "weir|export" | "weir|load" => true,
             "weir|backup" => has_action(b"START"),
@@ -188,7 +197,7 @@ impl Worked {
         }
         if !self.all_keys && row.has_keys() {
             for (ordinal, at) in row.key_positions(args).enumerate() {
-                if !self.may_touch(&args[at], need(row, args, ordinal)) {
+                if !self.may_access_key(&args[at], need(row, args, ordinal)) {
                     return Err(Denied::Key(at));
                 }
             }
@@ -219,7 +228,7 @@ impl Worked {
         self.commands.get(number).copied().unwrap_or(false) || by_first_argument().unwrap_or(false)
     }
 
-    fn may_touch(&self, key: &[u8], need: Need) -> bool {
+    fn may_access_key(&self, key: &[u8], need: Need) -> bool {
         self.keys.iter().any(|known| {
             (known.read || !need.read) && (known.write || !need.write) && glob::fits_key(&known.pattern, key)
         })
@@ -233,25 +242,27 @@ impl Worked {
     }
 }
 
-/// All rows, each before its subcommands.
+/// Every row of the command table. Each command is directly followed by its subcommands.
 static ALL: LazyLock<Vec<&'static Row>> = LazyLock::new(|| {
     table::rows().iter().flat_map(|row| std::iter::once(*row).chain(row.subs.iter())).collect()
 });
 
-/// Numbers of rows by their place in memory: rows are never copied.
+/// Maps the address of each row to its position in [`ALL`]. Rows are static and never copied, so an address identifies
+/// one.
 static NUMBERS: LazyLock<BTreeMap<usize, usize>> =
-    LazyLock::new(|| ALL.iter().enumerate().map(|(at, row)| (place(row), at)).collect());
+    LazyLock::new(|| ALL.iter().enumerate().map(|(at, row)| (address_of(row), at)).collect());
 
-fn place(row: &'static Row) -> usize {
+fn address_of(row: &'static Row) -> usize {
     std::ptr::from_ref(row) as usize
 }
 
-/// Larger than every number if the row is not in the table.
+/// Returns the row's position in [`ALL`], or `usize::MAX` if the row is not in the table.
 fn number_of(row: &'static Row) -> usize {
-    NUMBERS.get(&place(row)).copied().unwrap_or(usize::MAX)
+    NUMBERS.get(&address_of(row)).copied().unwrap_or(usize::MAX)
 }
 
-/// A pattern of SORT, by which it may read any key of its slot.
+/// Returns the position of the first BY or GET pattern of a SORT command that contains `*`. With such a pattern, SORT
+/// can read any key of its slot.
 fn read_by_pattern(row: &Row, args: &[Bytes]) -> Option<usize> {
     let mut options = table::sort_options(args).filter(|_| matches!(row.name, "sort" | "sort_ro"));
     let is_pattern = |at: usize| args.get(at).is_some_and(|pattern| pattern.contains(&b'*'));
@@ -259,15 +270,20 @@ fn read_by_pattern(row: &Row, args: &[Bytes]) -> Option<usize> {
     options.find(|at| reads(*at) && is_pattern(at + 1)).map(|at| at + 1)
 }
 
-/// What the call does to its key with this ordinal. A command that Redis does not know needs all that it might do.
+/// Returns the permissions that a command needs on one of its keys. `ordinal` counts the command's keys from 0.
+///
+/// Redis' key specifications decide where they exist. A command that only Weir has needs every permission that it might
+/// use.
 pub fn need(row: &Row, args: &[Bytes], ordinal: usize) -> Need {
     let Some(specified) = facts::of(row.name).map(|fact| &fact.keys).filter(|keys| !keys.is_empty()) else {
-        // These only write, like XADD. A policy copies entries, so it needs to read its stream but not its target.
+        // Like XADD, XSCHEDULE ADD and XSCHEDULE CANCEL need only write access. XGROUP POLICY copies entries to a
+        // dead-letter stream, so it needs read access to its own stream but not to that target.
         let only_writes =
             matches!((row.name, ordinal), ("xschedule|add" | "xschedule|cancel", _) | ("xgroup|policy", 1));
         return Need { read: !only_writes, write: row.key_use != KeyUse::Read };
     };
-    // All keys of a range share one specification. That of what SORT reads by patterns stands between those of its keys.
+    // All keys of a range share the last specification. SORT has an extra specification for the keys that its patterns
+    // read, between those of its source and its destination, so its ordinals are doubled.
     let at = if row.keys == Keys::Sorted { ordinal * 2 } else { ordinal };
     let flags = &specified[at.min(specified.len() - 1)];
     let has = |flag| flags.contains(&flag);
@@ -282,7 +298,7 @@ pub fn need(row: &Row, args: &[Bytes], ordinal: usize) -> Need {
     need
 }
 
-/// Positions of channels in a call, and whether each is a pattern.
+/// Returns the argument positions of a command's channels, and whether each is a pattern.
 fn channels(row: &Row, args: &[Bytes]) -> impl Iterator<Item = (usize, bool)> {
     let (range, is_pattern) = match row.name {
         "publish" | "spublish" => (1..2, false),
@@ -293,7 +309,8 @@ fn channels(row: &Row, args: &[Bytes]) -> impl Iterator<Item = (usize, bool)> {
     range.map(move |at| (at, is_pattern))
 }
 
-/// Whether keys that a parsed call names were all at the positions that were checked.
+/// Whether every key in `named`, which the parser found, is also at one of the argument positions that the ACL check
+/// covers.
 pub fn named_keys_were_checked<'a>(
     row: &Row,
     args: &[Bytes],
@@ -302,17 +319,18 @@ pub fn named_keys_were_checked<'a>(
     named.all(|key| row.key_positions(args).any(|at| args[at] == key))
 }
 
-/// The words of a refusal, without their prefix. `told` also names the key or channel, for DRYRUN.
-pub fn refusal(denied: Denied, user: &Checked, row: &Row, args: &[Bytes], told: bool) -> String {
+/// Returns the text of a permission error, without the `NOPERM` prefix. With `names_argument`, the text includes the
+/// key or channel, as in the reply of ACL DRYRUN.
+pub fn refusal(denied: Denied, user: &Checked, row: &Row, args: &[Bytes], names_argument: bool) -> String {
     let name = String::from_utf8_lossy(&user.name);
     let at = |at: usize| String::from_utf8_lossy(&args[at]).into_owned();
     match denied {
         Denied::Command => format!("User {name} has no permissions to run the '{}' command", row.name),
-        Denied::Key(key) if told => {
+        Denied::Key(key) if names_argument => {
             format!("User {name} has no permissions to access the '{}' key", at(key))
         }
         Denied::Key(_) => "No permissions to access a key".to_owned(),
-        Denied::Channel(channel) if told => {
+        Denied::Channel(channel) if names_argument => {
             format!("User {name} has no permissions to access the '{}' channel", at(channel))
         }
         Denied::Channel(_) => "No permissions to access a channel".to_owned(),

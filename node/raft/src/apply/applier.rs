@@ -1,6 +1,7 @@
 //! Implements openraft's state machine on top of [`StateMachine`](crate::StateMachine).
 //!
-//! All committed entries that are ready are applied as one batch, under one lock.
+//! Committed entries that can be read without waiting are applied together as one batch, so the state machine is locked
+//! once per batch.
 
 use std::io;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::{Peers, Watermark};
 const BATCH_BYTES_MAX: u64 = 256 << 10;
 const BATCH_ENTRIES_MAX: usize = 256;
 
-/// Feeds the machine from the log.
+/// Passes committed entries and installed snapshots to the state machine.
 pub(crate) struct Applier {
     peers: Peers,
     env: Env,
@@ -44,7 +45,7 @@ pub(crate) struct Applier {
 }
 
 impl Applier {
-    /// Opens the newest snapshot; openraft restores it before anything else.
+    /// Opens the newest stored snapshot. openraft installs that snapshot before it applies any entry.
     pub(crate) async fn open(
         peers: Peers,
         env: Env,
@@ -84,12 +85,13 @@ impl Applier {
         Ok(decoder)
     }
 
-    fn enter(&mut self, batch: Batch) -> io::Result<()> {
+    /// Reports the batch's rejected proposals, applies its entries, and advances the applied index.
+    fn apply_batch(&mut self, batch: Batch) -> io::Result<()> {
         let Some(last) = batch.last else { return Ok(()) };
         self.compaction.applying(last.index, batch.bytes);
         {
             let mut machine = self.machine.lock();
-            for nonce in batch.not_done {
+            for nonce in batch.rejected {
                 machine.settle(nonce, Fate::NotDone);
             }
             let began = Instant::now();
@@ -106,7 +108,8 @@ impl Applier {
     }
 }
 
-/// Skipping the entry would make the replicas diverge.
+/// Builds the error that stops a replica whose state machine cannot decode an entry. Skipping the entry instead would
+/// make the replicas diverge.
 fn unreadable((index, why): (u64, String)) -> io::Error {
     io::Error::other(format!(
         "cannot read log entry {index}: {why}. Keep the data directory, and start this node with the newest \
@@ -118,7 +121,7 @@ fn unreadable((index, why): (u64, String)) -> io::Error {
 struct Batch {
     entries: Vec<Committed>,
     responders: Vec<openraft::storage::ApplyResponder<TypeConfig>>,
-    not_done: Vec<Nonce>,
+    rejected: Vec<Nonce>,
     bytes: u64,
     last: Option<LogId>,
 }
@@ -141,7 +144,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             let next = match entries.next().now_or_never() {
                 Some(next) => next,
                 None => {
-                    self.enter(std::mem::take(&mut batch))?;
+                    self.apply_batch(std::mem::take(&mut batch))?;
                     entries.next().await
                 }
             };
@@ -149,7 +152,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             let (entry, responder) = next?;
             let at = position(&entry.log_id);
             batch.bytes += wire::entry_bytes(&entry);
-            let nonce = self.waiting.applied(at, &mut batch.not_done);
+            let nonce = self.waiting.applied(at, &mut batch.rejected);
             let payload = match entry.payload {
                 EntryPayload::Blank => None,
                 EntryPayload::Normal(proposal) => Some(proposal.payload),
@@ -162,18 +165,18 @@ impl RaftStateMachine<TypeConfig> for Applier {
             batch.responders.extend(responder);
             batch.last = Some(entry.log_id);
             if batch.bytes >= BATCH_BYTES_MAX || batch.entries.len() >= BATCH_ENTRIES_MAX {
-                self.enter(std::mem::take(&mut batch))?;
+                self.apply_batch(std::mem::take(&mut batch))?;
                 tokio::task::yield_now().await;
                 self.compaction.wait_for_memory().await;
             }
         }
-        self.enter(batch)?;
+        self.apply_batch(batch)?;
         self.compaction.wait_for_memory().await;
         Ok(())
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        // Before the first entry there is nothing to take.
+        // There is nothing to snapshot before the first entry has been applied.
         if self.last_applied.is_none() && !force {
             return None;
         }
@@ -219,8 +222,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let at = position(&last);
         {
             let mut machine = self.machine.lock();
-            for (nonce, fate) in self.waiting.covered_by_snapshot(at) {
-                machine.settle(nonce, fate);
+            for (nonce, outcome) in self.waiting.covered_by_snapshot(at) {
+                machine.settle(nonce, outcome);
             }
             weir_env::in_place(|| machine.finish_restore(sink, at))
                 .map_err(|what| io::Error::new(io::ErrorKind::InvalidData, what))?;

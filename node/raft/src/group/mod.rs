@@ -3,8 +3,9 @@
 //! [`start`] assembles the replica and spawns its tasks. Writes enter at [`Group::propose`], reads at
 //! [`read_index`], and membership changes at [`roster`]. [`publisher`] keeps [`GroupStatus`] current.
 //!
-//! A group runs until [`Group::shutdown`] or until its storage fails. [`GroupStatus::stopped`] then has the reason,
-//! reads and proposals are rejected, and every pending proposal is settled.
+//! A group runs until [`Group::shutdown`] is called or its storage fails. After that, [`GroupStatus::stopped`] holds
+//! the reason, new reads and proposals are rejected, and the outcome of every pending proposal is reported to the state
+//! machine.
 
 mod committed;
 mod config;
@@ -53,15 +54,15 @@ use crate::snapshot::policy::Compaction;
 use crate::transport::latency::{Path, within};
 use crate::{Error, GroupStatus, NodeId, Nonce, Peers, ProposeError, RaftTimings, ReadError, Watermark};
 
-/// Bytes of state that are written in the time in which one byte of log is applied.
+/// Writing this many bytes of a snapshot takes about as long as applying one byte of the log.
 const STATE_PER_LOG: u64 = 3;
 
-/// Numbers for metrics that [`GroupStatus`] does not hold.
+/// The metrics of a group that [`GroupStatus`] does not include.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupMetrics {
-    /// Pending proposals.
+    /// The number of proposals whose outcome is not known yet.
     pub waiting: usize,
-    /// The highest index on this node's disk.
+    /// The highest log index that is synced to this node's disk.
     pub durable: u64,
     /// The last applied index.
     pub applied: u64,
@@ -105,11 +106,11 @@ impl Group {
         self.0.id
     }
 
-    /// Bootstraps the group with `members` (node number to peer address). Every member may call this with the same
-    /// list. Does nothing if the group is already initialized.
+    /// Bootstraps the group with `members`, which maps node numbers to peer addresses. It is safe for every member to
+    /// call this with the same list. Does nothing if the group is already initialized.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when this node is not on the list, [`Error::Stopped`].
+    /// [`Error::Invalid`] if this node is not in the list, and [`Error::Stopped`] if the group has stopped.
     pub async fn initialize(&self, members: BTreeMap<NodeId, String>) -> Result<(), Error> {
         let members: BTreeMap<_, _> =
             members.into_iter().map(|(node, addr)| (node, BasicNode { addr })).collect();
@@ -122,9 +123,10 @@ impl Group {
 
     /// Proposes a batch without waiting for its commit.
     ///
-    /// One task per group calls this, and the order of calls is the order in the log. After `Ok`, the state machine
-    /// either applies the entry with this nonce or receives its [`Fate`](crate::Fate). If the future is dropped,
-    /// the batch may have been proposed, and its outcome is still reported.
+    /// Only one task per group calls this, so the order of calls is the order in the log. After `Ok`, the state machine
+    /// either applies the entry with this nonce, or is notified of another outcome through
+    /// [`StateMachine::settle`](crate::StateMachine::settle). If the future is dropped, the batch may have been
+    /// proposed, and in that case its outcome is still reported.
     ///
     /// # Errors
     /// The batch was not proposed, and no outcome is reported.
@@ -132,7 +134,8 @@ impl Group {
         self.propose_in(None, nonce, payload).await
     }
 
-    /// As [`Group::propose`]. With a `term`, the entry is appended in that term or not at all.
+    /// Like [`Group::propose`], but if `term` is given, the entry is appended only in that term. In any other term it
+    /// is rejected.
     ///
     /// # Errors
     /// As for [`Group::propose`].
@@ -156,7 +159,7 @@ impl Group {
         }
         let proposal = wire::proposal(payload, Some(nonce));
         let ticket = self.0.waiting.submit(nonce);
-        // If openraft has stopped, it drops the ticket, which settles the proposal.
+        // The result can be ignored: if openraft has stopped, it drops the ticket, which rejects the proposal.
         let _ = match term.map(crate::protocol::types::CommittedLeaderId::new) {
             Some(leader) => self.0.raft.write(proposal).responder(ticket).with_leader(leader).await,
             None => self.0.raft.client_write_ff(proposal, Some(ticket)).await,
@@ -168,42 +171,46 @@ impl Group {
     /// callers share one quorum round.
     ///
     /// # Errors
-    /// The leadership could not be proven; the read must not be answered here.
+    /// This node could not confirm that it is the leader, and must not serve the read.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
         self.0.reads.ask().await
     }
 
-    /// The group's state, published when it changes.
+    /// Returns a receiver that is updated whenever the group's status changes.
     pub fn status(&self) -> watch::Receiver<GroupStatus> {
         self.0.status.clone()
     }
 
-    /// The other voters and how far each has the log on its disk, as this leader knows it. Empty elsewhere.
+    /// On the leader, returns each other voter with its match index: the last entry that it has acknowledged. On other
+    /// replicas the list is empty.
     pub fn matched(&self) -> Vec<(NodeId, u64)> {
         self.0.matched.read().clone()
     }
 
-    /// A version that changes whenever [`Group::matched`] does. For a while after this call, all followers get every
-    /// entry at once.
+    /// Returns a counter that changes whenever the result of [`Group::matched`] does.
+    ///
+    /// The caller is presumably waiting for followers, so this also suspends pacing for a moment: all followers get
+    /// each entry without delay.
     pub fn matched_changed(&self) -> watch::Receiver<u64> {
         self.0.pacing.hurry();
         self.0.matched_version.clone()
     }
 
-    /// The highest index on this node's disk.
+    /// The highest log index that is synced to this node's disk.
     pub fn durable_index(&self) -> u64 {
         self.0.log.synced().map_or(0, |synced| synced.index)
     }
 
-    /// Asks the other voters, and counts those that have synced the entry at `index`. In durability mode `always`,
-    /// [`Group::matched`] gives the same result without a call.
+    /// Asks the other voters for their progress, and returns how many have synced the entry at `index`. In durability
+    /// mode `always`, [`Group::matched`] gives the same information without a network call.
     pub async fn synced_elsewhere(&self, index: u64) -> usize {
         let voters = self.0.status.borrow().voters.iter().copied().collect();
         let timeout = Duration::from_millis(self.0.timings.election_min_ms);
         self.0.lost_tail.synced_elsewhere(&self.0.peers, &voters, index, timeout).await
     }
 
-    /// Asks the leader for the last index of its log. `None` if no other node replies that it leads.
+    /// Asks the leader for the last index of its log. Returns `None` if no leader is known, this node is the leader, or
+    /// the leader does not confirm in time that it still leads.
     pub async fn leader_log_end(&self) -> Option<u64> {
         let leader = self.0.status.borrow().leader?;
         let timeout = Duration::from_millis(self.0.timings.election_min_ms);
@@ -212,19 +219,20 @@ impl Group {
         standing.last.filter(|_| standing.leads).map(|last| last.index)
     }
 
-    /// The last leader this replica accepted, and what was committed then; `None` since the start.
+    /// Returns when this replica last heard from a leader, and the highest commit index that a leader has announced.
+    /// Returns `None` if it has not heard from one since it started.
     pub fn leader_contact(&self) -> Option<crate::LeaderContact> {
         self.0.contact.last()
     }
 
-    /// Asks the leader to keep this replica's state close to its own for the next minute. Returns `false` if it had not
-    /// been asked, in which case the state may be a heartbeat or two behind.
+    /// Marks this replica as serving follower reads for the next minute, so that the leader keeps it closely up to
+    /// date. Returns `false` if it was not marked already, in which case its state may be a heartbeat or two behind.
     pub fn expect_readers(&self) -> bool {
         self.0.contact.expect_readers()
     }
 
-    /// Whether a power loss may have taken entries that this replica had confirmed. Until it is false again the
-    /// replica helps to elect only leaders that certainly have what is left of them.
+    /// Whether this replica may have lost acknowledged entries in a power loss. While this is true, the replica votes
+    /// only for candidates whose log is at least as up to date as that of every voter.
     pub fn tail_lost(&self) -> watch::Receiver<bool> {
         self.0.lost_tail.watch()
     }
@@ -242,7 +250,7 @@ impl Group {
     /// Handles a peer's request for this replica's progress.
     pub(crate) async fn standing(&self, question: Question) -> Result<Standing, Status> {
         self.0.reversions.announced(question.from, question.lost);
-        // The caller may be about to wait for the end of this log.
+        // The peer may be about to wait until it has caught up with this log, so stop delaying its entries.
         self.0.pacing.set_may_lag(question.from, false);
         Standing::of(&self.0.raft, &self.0.log).await.map_err(|error| Status::unavailable(error.to_string()))
     }
@@ -263,23 +271,24 @@ impl Group {
         *self.0.last_tick.lock()
     }
 
-    /// How long a commit may take at the measured latency and with the bytes now in flight. Zero for small
-    /// entries on a LAN with fast disks.
+    /// The extra time that a timeout should allow for a commit, given the measured latency and the bytes now in flight.
+    /// It is zero for small entries on a LAN with fast disks.
     pub fn commit_allowance(&self) -> Duration {
         self.lease().commit_latency() * 4 + self.lease().slowest(Path::backlog)
     }
 
-    /// The network's share of a commit: the round trip to the nearest majority, without queueing.
+    /// The part of a commit's latency that is due to the network: the round-trip time to the nearest majority, without
+    /// queueing delays.
     pub fn quorum_round_trip(&self) -> Duration {
         self.lease().quorum_round_trip()
     }
 
-    /// See [`Peers::next_tick`].
+    /// Returns the next tick of a periodic task, aligned so that tasks wake up together. See [`Peers::next_tick`].
     pub fn next_tick(&self, period: Duration) -> Instant {
         self.0.peers.next_tick(period)
     }
 
-    /// How far the machine has applied the log.
+    /// The index up to which the state machine has applied the log.
     pub fn applied(&self) -> &Watermark {
         &self.0.applied
     }
@@ -290,11 +299,12 @@ impl Group {
         term > 0 && term == self.0.status.borrow().term
     }
 
-    /// Hands leadership to `to` and returns once it leads.
+    /// Transfers leadership to the node `to`, and returns once that node is the leader.
     ///
     /// # Errors
-    /// [`Error::NotLeader`]; [`Error::Invalid`] when `to` is not a voter, reaches no quorum, or did not take
-    /// over within two election timeouts plus slack. A leader that tried accepts no proposals until the next election.
+    /// [`Error::NotLeader`] if this node is not the leader. [`Error::Invalid`] if `to` is not a voter, cannot reach a
+    /// quorum, or has not taken over after two election timeouts plus an allowance for latency. Once the transfer has
+    /// begun, this node accepts no proposals until the next election, even if the transfer fails.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), Error> {
         self.run_transfer(to).await
     }
@@ -339,34 +349,42 @@ impl Group {
         })
     }
 
-    /// Adds a node that receives the log without a vote. Returns once that is committed; it may still lag.
+    /// Adds a learner, which receives the log but does not vote. Returns once the membership change is committed, which
+    /// may be before the learner has caught up.
     ///
     /// # Errors
-    /// [`Error::NotLeader`], [`Error::Invalid`], [`Error::Stopped`].
+    /// [`Error::NotLeader`] if this node is not the leader, [`Error::Invalid`] if openraft rejects the change, and
+    /// [`Error::Stopped`] if the group has stopped.
     pub async fn add_learner(&self, node: NodeId, addr: String) -> Result<(), Error> {
         let added = self.0.raft.add_learner(node, BasicNode { addr }, false).await;
         added.map(drop).map_err(membership_error)
     }
 
-    /// Makes exactly these nodes the voters, by joint consensus. All must be members already; voters that
-    /// are left out go on as learners if `keep_as_learners`. Returns once the new membership is committed.
+    /// Replaces the set of voters through joint consensus, and returns once the new membership is committed.
+    ///
+    /// Each new voter must already be a voter or a learner. Former voters become learners if `keep_as_learners` is set,
+    /// and otherwise leave the group.
     ///
     /// # Errors
-    /// [`Error::NotLeader`], [`Error::Invalid`], [`Error::Stopped`].
+    /// [`Error::NotLeader`] if this node is not the leader, [`Error::Invalid`] if openraft rejects the change, and
+    /// [`Error::Stopped`] if the group has stopped.
     pub async fn change_voters(&self, voters: BTreeSet<NodeId>, keep_as_learners: bool) -> Result<(), Error> {
         let change = ChangeMembers::ReplaceAllVoters(voters);
         let changed = self.0.raft.change_membership(change, keep_as_learners).await;
         changed.map(drop).map_err(membership_error)
     }
 
-    /// Asks for a snapshot now. [`GroupStatus::snapshot`] rises when it is on disk.
+    /// Requests a snapshot without waiting for it. [`GroupStatus::snapshot`] advances once the snapshot is on disk.
     pub async fn trigger_snapshot(&self) {
-        // A stopped group takes none.
+        // The result is not awaited. A stopped group ignores the request.
         drop(self.0.compaction.request());
     }
 
-    /// Before a stop: takes a snapshot if the next start would apply more than `log_bytes_min` of log and writing all of the
-    /// state now is less work than that. Returns when it is on disk and the log behind it is purged.
+    /// Takes a snapshot before a shutdown, if that makes the next start faster.
+    ///
+    /// The snapshot is taken if the next start would replay at least `log_bytes_min` bytes of log, and writing the
+    /// whole state now is cheaper than that replay. Returns once the snapshot is on disk and the log that it covers is
+    /// purged.
     pub async fn shorten_start(&self, log_bytes_min: u64) {
         let behind = self.0.compaction.behind();
         let last = self.0.snapshots.latest().await.ok().flatten();
@@ -377,7 +395,7 @@ impl Group {
         self.save().await;
     }
 
-    /// Numbers for metrics.
+    /// Returns the group's current metrics.
     pub fn metrics(&self) -> GroupMetrics {
         GroupMetrics {
             waiting: self.0.waiting.len(),
@@ -386,16 +404,20 @@ impl Group {
         }
     }
 
-    /// Stops the group and settles its pending proposals. The log and the snapshots remain.
+    /// Stops the group and reports the outcomes of its pending proposals. The log and the snapshots stay on disk.
     pub async fn shutdown(&self) {
         let _ = self.0.raft.shutdown().await;
         for task in self.0.tasks.lock().drain(..) {
             task.abort();
         }
-        // The directory may be deleted, or opened by a new replica, once this returns.
+        // Close the block files now: once this returns, their directory may be deleted or opened by a new replica.
         weir_env::in_place(|| self.0.snapshots.blocks().close());
-        End { waiting: self.0.waiting.clone(), machine: self.0.machine.clone(), reads: self.0.reads.clone() }
-            .settle_all();
+        PendingRequests {
+            waiting: self.0.waiting.clone(),
+            machine: self.0.machine.clone(),
+            reads: self.0.reads.clone(),
+        }
+        .settle_all();
     }
 
     pub(crate) fn raft(&self) -> &Raft {
@@ -417,20 +439,20 @@ fn membership_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) 
     }
 }
 
-/// Settles pending reads and proposals when the group stops.
-struct End {
+/// The reads and proposals that still need an outcome when the group stops.
+struct PendingRequests {
     waiting: Arc<Waiting>,
     machine: SharedMachine,
     reads: Arc<ReadIndex>,
 }
 
-impl End {
+impl PendingRequests {
     fn settle_all(&self) {
         self.reads.stop();
-        let fates = self.waiting.drain();
+        let outcomes = self.waiting.drain();
         let mut machine = self.machine.lock();
-        for (nonce, fate) in fates {
-            machine.settle(nonce, fate);
+        for (nonce, outcome) in outcomes {
+            machine.settle(nonce, outcome);
         }
     }
 }

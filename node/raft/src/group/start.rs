@@ -12,7 +12,7 @@ use weir_env::{BoxFuture, Env};
 use weir_store::{GroupId, GroupLog, LogPosition, SnapshotStore};
 
 use super::config::config;
-use super::{End, Group, Inner};
+use super::{Group, Inner, PendingRequests};
 use crate::apply::Raft;
 use crate::apply::applier::Applier;
 use crate::apply::machine::SharedMachine;
@@ -176,7 +176,8 @@ impl Group {
             matched_version: matched_sender,
         };
         let spawn = |name, future| env.spawn.spawn(name, future);
-        let end = End { waiting: waiting.clone(), machine: machine.clone(), reads: reads.clone() };
+        let end =
+            PendingRequests { waiting: waiting.clone(), machine: machine.clone(), reads: reads.clone() };
         let (contact, last_tick) = (Arc::new(Contact::default()), Arc::new(Mutex::new(Instant::now())));
         let elector = Arc::new(Elector {
             group: id,

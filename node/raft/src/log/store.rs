@@ -1,7 +1,7 @@
-//! The consensus library's log over the node's shared log.
+//! Implements openraft's log storage on top of the WAL that all groups of the node share.
 //!
-//! Appends are queued and return at once; the writer completes them after the batch is durable. An entry
-//! is readable from the moment it is queued, so replication runs beside the sync.
+//! An append queues its entries and returns at once. The WAL writer runs its callback when the batch is durable. An
+//! entry is readable as soon as it is queued, so replication runs concurrently with the local sync.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -22,13 +22,14 @@ use crate::protocol::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
 use crate::protocol::wire;
 use crate::replication::pacing::Pacing;
 
-/// Bytes read from the log at once: for one message to a follower, or for one step of apply.
+/// The most bytes that one read of the log returns, for one message to a follower or one step of apply. A larger entry
+/// is read on its own.
 const READ_BYTES: usize = 1 << 20;
 
-/// Bytes handed to the log in one call, unless a single entry is larger.
+/// The most bytes that are passed to the WAL in one append. A larger entry is appended on its own.
 const APPEND_BYTES: usize = 64 << 20;
 
-/// Nodes delete replicas because of the meta group's entries, so those are synced in every durability mode.
+/// The log of the meta group. Its entries can make a node delete replicas, so they are synced in every durability mode.
 pub(crate) const META_LOG: GroupId = GroupId(0);
 
 #[derive(Clone)]
@@ -57,6 +58,7 @@ impl LogStore {
         Self { log, waiting, lease, pacing, always_synced, read_end: None }
     }
 
+    /// Returns the part of `range` that is in the log, as a start and an exclusive end.
     fn clip(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
@@ -70,8 +72,8 @@ impl LogStore {
         };
         let state = self.log.state();
         let first = state.purged.map_or(0, |purged| purged.index + 1);
-        let behind_last = state.last.map_or(0, |last| last.index + 1);
-        (start.max(first), end.min(behind_last))
+        let after_last = state.last.map_or(0, |last| last.index + 1);
+        (start.max(first), end.min(after_last))
     }
 
     async fn read(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -80,7 +82,7 @@ impl LogStore {
     }
 }
 
-/// One group's entries on the way to apply, read piece by piece.
+/// The state of a stream that reads a range of entries for apply, [`READ_BYTES`] at a time.
 struct Reading {
     store: LogStore,
     next: u64,
@@ -110,12 +112,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (next, behind_last) = self.clip(&range);
-        // What was committed and cannot be appended here, since the disk failed, is an error and not the end of the log.
+        let (next, after_last) = self.clip(&range);
+        // Do not clip an explicit end to the log. If a disk failure kept a committed entry from being appended here,
+        // apply must get an error and not mistake the gap for the end of the log.
         let end = match range.end_bound() {
             Bound::Included(end) => end + 1,
             Bound::Excluded(end) => *end,
-            Bound::Unbounded => behind_last,
+            Bound::Unbounded => after_last,
         };
         let reading = Reading { store: self.clone(), next, end, ready: VecDeque::new() };
         Box::pin(stream::try_unfold(reading, Reading::next))
@@ -138,9 +141,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(all)
     }
 
-    /// Replication reads here.
+    /// Reads the entries for the next message to a follower. Only replication calls this.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        // A new leader finds the end of a follower's log by binary search. One entry is enough for a step of it.
+        // A new leader finds the end of a follower's log by binary search, and each probe needs only one entry. A read
+        // counts as a probe if it neither continues the previous read nor reaches the end of the log.
         let is_probe =
             self.read_end != Some(start) && self.log.state().last.is_some_and(|last| end <= last.index);
         let entries = self.read(start, if is_probe { end.min(start + 1) } else { end }).await?;
@@ -180,7 +184,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Only a hint: it rides with the next batch and is never synced for its own sake.
+    /// Stores the commit index as a hint. It is written with the next batch, and never causes a write or sync of its
+    /// own.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some(committed) = committed {
             self.pacing.committed(committed.index);
@@ -193,7 +198,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let state = self.log.state();
         let Some(committed) = state.committed else { return Ok(None) };
         let committed = wire::decode_position(committed)?;
-        // The hint may have outlived a torn tail.
+        // Ignore a hint that points beyond the log, which can happen if a crash cut off the log's tail.
         Ok(state.last.filter(|last| last.index >= committed.index).map(|_| committed))
     }
 
@@ -206,7 +211,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (mut bytes, mut first_own) = (0, None);
         let mut sync = self.log.id() == META_LOG;
         for entry in entries {
-            // A replica that forgot a membership could count an outdated quorum.
+            // Always sync a membership change. A replica that lost one in a power loss could count votes against an
+            // outdated quorum.
             if matches!(entry.payload, EntryPayload::Membership(_)) {
                 sync = true;
                 self.pacing.hurry();
@@ -221,7 +227,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             let entry = wire::encode_entry(&entry);
             if bytes > 0 && bytes + entry.data.len() > APPEND_BYTES {
-                // A part that fails makes every later one fail, so only the last one has to tell.
+                // If one part fails, all later parts fail too, so only the last part needs a callback.
                 self.log.append_when_room(std::mem::take(&mut encoded), Box::new(|_| {})).await;
                 bytes = 0;
             }
@@ -230,7 +236,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let (local, began) = (self.lease.peers.local().clone(), Instant::now());
         let pacing = self.pacing.clone();
-        // A full disk holds this replica up, and it goes on when there is room: the library would stop for good.
+        // On a full disk, the appends below wait until there is space again. Returning an error instead would make
+        // openraft stop the group permanently.
         let done = Box::new(move |done: Result<(), weir_store::Error>| {
             match first_own.filter(|_| done.is_ok() && pacing.awaits_follower(began)) {
                 Some(first) => pacing.own_sync.ended(first, callback),
@@ -252,8 +259,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         let upto = planted::purge_position(position(&upto), &self.log);
-        // Queued in order, but not awaited: openraft sends no heartbeats meanwhile. A purge that a crash undoes is
-        // repeated at the next start, and a failed write stops the node through `Wal::failed`.
+        // The purge is queued in order but not awaited, because openraft sends no heartbeats while it waits. This is
+        // safe: a purge that is lost in a crash is repeated at the next start, and a failed write stops the node
+        // through `Wal::failed`.
         let purged = self.log.purge(upto);
         purged.now_or_never().unwrap_or(Ok(())).map_err(failed)
     }
@@ -285,11 +293,11 @@ mod tests {
         assert_eq!(indexes(store.limited_get_log_entries(5, 10).await.unwrap()), [5, 6, 7, 8, 9]);
         assert_eq!(indexes(store.try_get_log_entries(0..10).await.unwrap()), [5, 6, 7, 8, 9]);
 
-        // A probe in the middle of the log gets one entry, and a read that continues it gets all.
+        // A probe in the middle of the log gets one entry. A read that continues from there gets its whole range.
         assert_eq!(indexes(store.limited_get_log_entries(5, 8).await.unwrap()), [5]);
         assert_eq!(indexes(store.limited_get_log_entries(6, 9).await.unwrap()), [6, 7, 8]);
 
-        // Apply has to be told that something is missing.
+        // A stream for apply returns an error when it reaches a missing entry.
         let applied: Vec<_> = store.entries_stream(8..11).await.collect().await;
         assert_eq!(applied.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, true, false]);
         wal.close().await.unwrap();

@@ -1,4 +1,4 @@
-//! The leader's side of a stream of entries to one follower: when requests leave, and their replies.
+//! The leader's side of the append stream to one follower. It decides when each request is sent, and reads the replies.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -23,36 +23,41 @@ use crate::replication::pacing::{Pacing, weight};
 use crate::transport::latency::{Path, Sending, within};
 use crate::transport::peers::{self, rpc_error};
 
-/// A stream is given up when a request has had no reply for this long, plus the time that its bytes may need. The
-/// watchdog finds dead connections much earlier; this is for a peer that is alive and does not reply.
+/// A stream is closed when a request has had no reply for this long, plus the time needed to transfer the bytes in
+/// flight. The watchdog detects dead connections much earlier, so this timeout is for a peer that is alive but does not
+/// reply.
 const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A new commit index waits this long for entries to travel with. A heartbeat may announce it earlier.
+/// How long a request that carries only a new commit index is held back, so that the next entries can carry the index
+/// instead. A heartbeat may announce it earlier.
 const COMMIT_HOLD: Duration = Duration::from_millis(5);
-/// The same for a follower that may lag.
+/// Replaces [`COMMIT_HOLD`] for a follower that may lag because it serves no reads.
 const LONG_COMMIT_HOLD: Duration = Duration::from_millis(200);
-/// Such a follower gets the commit index once per this many bytes of entries, and so applies small ones in batches.
+/// A follower that may lag is sent the commit index only once per this many bytes of entries, so that it applies small
+/// entries in batches.
 const APPLY_BATCH_BYTES: usize = 4 << 10;
 
-/// Returns the messages to send, and a function that turns their replies into what openraft expects.
+/// Builds both halves of an append stream: the encoded requests to send, and a function that turns the follower's raw
+/// replies into the stream that openraft expects.
 pub(crate) fn split<S: Stream<Item = AppendRequest> + Send + Unpin + 'static>(
     first: AppendRequest,
     rest: S,
-    sent: Unanswered,
+    sent: InFlight,
     confirmed: Confirmed,
 ) -> (impl Stream<Item = Bytes> + Send, impl FnOnce(Streaming<Bytes>) -> Replies) {
     let (sent, (alive, ended), (rest, revoke)) = (Arc::new(sent), oneshot::channel(), revocable(rest));
     let requests = Requests::new(first, rest, ended, sent.clone());
-    let read = move |answers| {
-        let reading = Answers { answers, sent, confirmed, _alive: alive, _revoke: Box::new(revoke) };
-        stream::unfold(Some(reading), Answers::next).boxed()
+    let read = move |replies| {
+        let reading = ReplyReader { replies, sent, confirmed, _alive: alive, _revoke: Box::new(revoke) };
+        stream::unfold(Some(reading), ReplyReader::next).boxed()
     };
     (requests, read)
 }
 
 type Replies = stream::BoxStream<'static, Result<AppendAnswer, RpcError>>;
 
-/// Returns `input` and a guard whose drop destroys it, even if the transport has stopped polling because the peer
-/// reads nothing. See [`Requests`] for why it must not linger.
+/// Wraps `input` in a stream, and returns that with a guard. Dropping the guard drops `input`, even if the transport
+/// has stopped polling the stream because the peer is not reading. [`Requests`] explains why `input` must be dropped
+/// promptly.
 fn revocable<S: Stream + Send + Unpin>(input: S) -> (impl Stream<Item = S::Item> + Send + Unpin, impl Send) {
     let owner = Arc::new(Mutex::new(input));
     let input = Arc::downgrade(&owner);
@@ -63,7 +68,7 @@ fn revocable<S: Stream + Send + Unpin>(input: S) -> (impl Stream<Item = S::Item>
 }
 
 /// The requests of an append stream that have no reply yet.
-pub(crate) struct Unanswered {
+pub(crate) struct InFlight {
     to: NodeId,
     path: Arc<Path>,
     pacing: Arc<Pacing>,
@@ -76,41 +81,43 @@ struct SentEntries {
     is_spare: bool,
 }
 
-impl Unanswered {
+impl InFlight {
     pub(crate) fn new(to: NodeId, path: Arc<Path>, pacing: Arc<Pacing>, late_acks: Arc<LateAcks>) -> Self {
         Self { to, path, pacing, late_acks, requests: Mutex::default() }
     }
 }
 
-/// The requests of one append stream, encoded on the way out.
+/// The outgoing half of an append stream. It takes requests from openraft and yields them encoded.
 ///
-/// It ends as soon as the replies are no longer read. While openraft reads the log for the next request, it holds a
-/// lock inside the stream, so a stream left behind by a broken connection would block its successor.
+/// The stream ends as soon as its replies are no longer read. openraft holds a lock inside the input stream while it
+/// reads the log for the next request, so a stream left over from a broken connection would block the next stream to
+/// that follower.
 ///
-/// After each commit, openraft produces an empty request with the new commit index, which nobody waits for. Such a
-/// request is held for [`COMMIT_HOLD`], and dropped if a later one supersedes it.
+/// After each commit, openraft produces an empty request with the new commit index. No client waits for that request,
+/// so it is held for [`COMMIT_HOLD`], and dropped if a later request supersedes it.
 ///
-/// Holding, dropping and adding empty requests cannot make a proof of leadership look newer than it is. openraft dates
-/// an acknowledgement by the creation of the first request that ended at the acknowledged entry, and no request for
-/// that entry is sent before then.
+/// Holding, dropping or adding empty requests is safe for linearizable reads, because it cannot make a confirmation of
+/// leadership look more recent than it is. openraft dates an acknowledgement by the time at which it created the first
+/// request that ends at the acknowledged entry, and no request for that entry is sent before that time.
 struct Requests<S> {
     first: Option<AppendRequest>,
     rest: Option<S>,
     output_dropped: oneshot::Receiver<()>,
-    sent: Arc<Unanswered>,
-    /// With the start of the hold.
+    sent: Arc<InFlight>,
+    /// The empty request that is being held back, and the time at which the hold began.
     held: Option<(AppendRequest, Instant)>,
-    /// Bytes of entries sent since the last commit index.
+    /// The bytes of entries sent since a request with entries last carried the commit index.
     unannounced_bytes: usize,
-    /// Entries have been sent. No pause follows the first, because a probe's stream would stay open during it.
+    /// Whether this stream has already sent entries to a spare follower. The first such request is not followed by a
+    /// pause, because it may be a probe, and the pause would keep the probe's stream open.
     is_streaming: bool,
     is_paused: bool,
-    /// Ends the hold or the pause.
+    /// Fires when the current hold or pause is over.
     timer: Pin<Box<Sleep>>,
 }
 
 impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
-    fn new(first: AppendRequest, rest: S, ended: oneshot::Receiver<()>, sent: Arc<Unanswered>) -> Self {
+    fn new(first: AppendRequest, rest: S, ended: oneshot::Receiver<()>, sent: Arc<InFlight>) -> Self {
         Requests {
             first: Some(first),
             rest: Some(rest),
@@ -138,7 +145,8 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
         Poll::Ready(Some(message))
     }
 
-    /// Ready once the pause is over. openraft is not polled meanwhile, so its next request has all new entries.
+    /// Returns `Ready` once the pause is over. openraft is not polled during the pause, so its next request contains
+    /// all entries that were appended in the meantime.
     fn poll_pause(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while self.is_paused {
             match self.sent.pacing.paused_until(self.sent.to, Instant::now()) {
@@ -161,14 +169,15 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Requests<S> {
         self.held = Some((request, since));
     }
 
-    /// Removes the commit index from `request` until the follower has a batch to apply.
+    /// Removes the commit index from `request`, unless the follower has by now received [`APPLY_BATCH_BYTES`] of
+    /// entries to apply.
     fn defer_apply(&mut self, request: &mut AppendRequest) {
         self.unannounced_bytes += request.entries.iter().map(wire::entry_bytes).sum::<u64>() as usize;
         if self.unannounced_bytes >= APPLY_BATCH_BYTES {
             self.unannounced_bytes = 0;
             return;
         }
-        // openraft will not offer this index again.
+        // openraft will not produce this commit index again, so hold an empty request that delivers it later.
         self.hold(AppendRequest {
             vote: request.vote,
             prev_log_id: request.entries.last().map(|entry| entry.log_id),
@@ -193,7 +202,8 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for Requests<S> {
         ready!(this.poll_pause(cx));
         loop {
             let Some(rest) = &mut this.rest else { return Poll::Ready(None) };
-            // The first may be a probe, whose reply openraft needs before it sends anything else.
+            // The first request is never held. It may be a probe, and openraft sends nothing else until it has the
+            // reply.
             if let Some(first) = this.first.take() {
                 return this.send(&first);
             }
@@ -227,22 +237,24 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for Requests<S> {
     }
 }
 
-struct Answers {
-    answers: Streaming<Bytes>,
-    sent: Arc<Unanswered>,
+/// The incoming half of an append stream. It matches each reply with the oldest request in flight.
+struct ReplyReader {
+    replies: Streaming<Bytes>,
+    sent: Arc<InFlight>,
     confirmed: Confirmed,
-    /// Dropped with the answers; ends [`Requests`].
+    /// Dropping this sender ends the outgoing half, [`Requests`].
     _alive: oneshot::Sender<()>,
     _revoke: Box<dyn Send>,
 }
 
-impl Answers {
+impl ReplyReader {
     async fn next(this: Option<Self>) -> Option<(Result<AppendAnswer, RpcError>, Option<Self>)> {
         let mut this = this?;
         let message = loop {
-            // A request sent during this wait gets the whole of the next one.
+            // Time out only if a request was already in flight when the wait began. A request that is sent during this
+            // wait gets the full timeout in the next iteration.
             let waiting = !this.sent.requests.lock().is_empty();
-            match within(STREAM_IDLE_TIMEOUT, || this.sent.path.backlog(), this.answers.message()).await {
+            match within(STREAM_IDLE_TIMEOUT, || this.sent.path.backlog(), this.replies.message()).await {
                 Some(message) => break message,
                 None if waiting => {
                     let error = NetworkError::from_string("no reply on the append stream");
@@ -251,27 +263,27 @@ impl Answers {
                 None => {}
             }
         };
-        let answered = this.sent.requests.lock().pop_front();
-        if let Some((_, Some(SentEntries { at, is_spare }))) = answered {
+        let oldest = this.sent.requests.lock().pop_front();
+        if let Some((_, Some(SentEntries { at, is_spare }))) = oldest {
             this.sent.pacing.acknowledged(is_spare, at.elapsed());
         }
         match message {
             Ok(None) => None,
-            Ok(Some(answer)) => match wire::decode_append_answer(answer) {
-                Ok(answer) => match this.confirmed.check(answer) {
-                    Ok(answer) => {
-                        if let Ok(Some(matched)) = &answer {
+            Ok(Some(reply)) => match wire::decode_append_answer(reply) {
+                Ok(reply) => match this.confirmed.check(reply) {
+                    Ok(reply) => {
+                        if let Ok(Some(matched)) = &reply {
                             this.confirmed.acknowledged(matched);
                             this.sent.late_acks.acknowledged(this.sent.to, matched);
                             this.sent.pacing.own_sync.acknowledged(matched.index);
                         }
-                        Some((Ok(answer), Some(this)))
+                        Some((Ok(reply), Some(this)))
                     }
                     Err(error) => Some((Err(error), None)),
                 },
                 Err(error) => Some((Err(NetworkError::new(&error).into()), None)),
             },
-            Err(status) => Some((Err(rpc_error(peers::refusal("", &status))), None)),
+            Err(status) => Some((Err(rpc_error(peers::status_error("", &status))), None)),
         }
     }
 }
@@ -300,23 +312,23 @@ mod tests {
         }
     }
 
-    fn unanswered() -> Arc<Unanswered> {
+    fn in_flight() -> Arc<InFlight> {
         to_spare_follower(false)
     }
 
-    fn to_spare_follower(paced: bool) -> Arc<Unanswered> {
+    fn to_spare_follower(paced: bool) -> Arc<InFlight> {
         let peers = crate::Peers::new(weir_env::Env::system(), 1, crate::PeerIdentity::default());
         let lease = Arc::new(crate::election::lease::Lease::new(crate::RaftTimings::default(), peers));
         lease.set_voters(&[1, 2, 3]);
         let pacing = Pacing::new(weir_store::GroupId(1), paced, lease);
         pacing.acknowledged(true, Duration::from_micros(300));
-        Arc::new(Unanswered::new(2, Path::new("2".into(), Arc::default()), pacing, Arc::default()))
+        Arc::new(InFlight::new(2, Path::new("2".into(), Arc::default()), pacing, Arc::default()))
     }
 
-    /// (prev, commit, entries) of each message that goes out.
+    /// Returns the previous index, the commit index and the number of entries of each message that is sent.
     async fn sent(requests: Vec<AppendRequest>) -> Vec<(u64, u64, usize)> {
         let (alive, ended) = oneshot::channel();
-        let sent = unanswered();
+        let sent = in_flight();
         let mut rest = requests.into_iter();
         let stream = Requests::new(rest.next().unwrap(), stream::iter(rest), ended, sent.clone());
         let messages: Vec<_> = stream
@@ -324,7 +336,7 @@ mod tests {
             .map(|r| (r.prev_log_id.unwrap().index, r.leader_commit.unwrap().index, r.entries.len()))
             .collect()
             .await;
-        assert_eq!(sent.requests.lock().len(), messages.len(), "each message waits for its answer");
+        assert_eq!(sent.requests.lock().len(), messages.len(), "each message waits for its reply");
         drop(alive);
         messages
     }
@@ -337,9 +349,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_last_news_is_told_when_no_entries_follow() {
-        let news = vec![request(5, 5, 3), request(8, 6, 0), request(8, 7, 0), request(8, 8, 0)];
-        assert_eq!(sent(news).await, [(5, 5, 3), (8, 8, 0)]);
+    async fn only_the_latest_commit_index_is_sent_when_no_entries_follow() {
+        let update = vec![request(5, 5, 3), request(8, 6, 0), request(8, 7, 0), request(8, 8, 0)];
+        assert_eq!(sent(update).await, [(5, 5, 3), (8, 8, 0)]);
     }
 
     #[tokio::test]
@@ -358,15 +370,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn news_leave_by_themselves_while_the_stream_stays_open() {
+    async fn a_held_commit_index_is_sent_on_its_own_while_the_stream_stays_open() {
         let (sender, mut queue) = mpsc::unbounded_channel();
         let (_alive, ended) = oneshot::channel();
         let rest = stream::poll_fn(move |cx| queue.poll_recv(cx));
-        let mut stream = Requests::new(request(5, 5, 1), rest, ended, unanswered());
+        let mut stream = Requests::new(request(5, 5, 1), rest, ended, in_flight());
         sender.send(request(6, 6, 0)).expect("the stream is there");
         stream.next().await.expect("the first");
-        let news = wire::decode_append(stream.next().await.expect("the news")).expect("encoded here");
-        assert_eq!(news.leader_commit.map(|id| id.index), Some(6));
+        let update = wire::decode_append(stream.next().await.expect("the update")).expect("encoded here");
+        assert_eq!(update.leader_commit.map(|id| id.index), Some(6));
     }
 
     #[tokio::test(start_paused = true)]

@@ -26,7 +26,7 @@ use crate::planted;
 use crate::protocol::types::{AppendAnswer, AppendRequest, RpcError, TypeConfig, Vote, VoteRequest};
 use crate::protocol::wire::mirror::{self, Mirror};
 use crate::protocol::wire::{self};
-use crate::replication::append_stream::{self, Unanswered};
+use crate::replication::append_stream::{self, InFlight};
 use crate::replication::confirmed::Confirmed;
 use crate::replication::late_acks::LateAcks;
 use crate::replication::pacing::Pacing;
@@ -172,7 +172,7 @@ impl Link {
         let answer = match within(timeout, || self.path.reply_slack(), stream.answers.message()).await {
             Some(Ok(Some(answer))) => answer,
             Some(Ok(None)) => return Err(ended()),
-            Some(Err(status)) => return Err(rpc_error(peers::refusal(self.path.name(), &status))),
+            Some(Err(status)) => return Err(rpc_error(peers::status_error(self.path.name(), &status))),
             None => return Err(NetworkError::from_string("no reply to a heartbeat").into()),
         };
         self.path.replied(began);
@@ -203,8 +203,7 @@ impl NetStreamAppend<TypeConfig> for Link {
                 let answer = self.heartbeat(first).await?;
                 return Ok(Box::pin(stream::iter([Ok(answer)])) as Replies<'s>);
             }
-            let sent =
-                Unanswered::new(self.to, self.path.clone(), self.pacing.clone(), self.late_acks.clone());
+            let sent = InFlight::new(self.to, self.path.clone(), self.pacing.clone(), self.late_acks.clone());
             let (requests, read) = append_stream::split(first, input, sent, self.confirmed.clone());
             let answers = self
                 .peers

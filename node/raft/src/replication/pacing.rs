@@ -1,9 +1,11 @@
-//! Sends entries to the followers that a commit does not need in fewer, larger messages. See ADR 0037.
+//! Batches the entries for followers whose acknowledgement is not needed to commit. See ADR 0037.
 //!
-//! A majority commits an entry. The remaining followers are *spare*: after a message, their stream pauses and then sends
-//! what has accumulated, which saves a message, a sync and an acknowledgement per entry. The pause ends early if a commit
-//! is overdue, and pacing is suspended if it makes commits slower. A follower without readers *may lag*: its pauses are
-//! longer, and it learns the commit index later.
+//! An entry is committed once a majority has it. The followers that complete the leader's majority are *needed*, and
+//! the others are *spare*. After each message, the stream to a spare follower pauses, and then sends all entries that
+//! have accumulated. This saves a message, a sync and an acknowledgement per entry.
+//!
+//! A pause ends early if a commit is overdue, and pacing is suspended if it makes commits slower. A follower that
+//! serves no reads *may lag*: its pauses are longer, and it learns the commit index later.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};
@@ -24,52 +26,58 @@ use crate::replication::own_sync::OwnSync;
 
 /// The longest pause of a spare follower's stream.
 const PAUSE: Duration = Duration::from_millis(8);
-/// The same if the follower may lag.
+/// The longest pause if the follower may lag.
 const LONG_PAUSE: Duration = Duration::from_millis(50);
-/// A commit is overdue once the needed followers take unusually long, within these bounds.
+/// A commit is overdue when it takes much longer than the needed followers usually take to acknowledge. That threshold
+/// is clamped between this value and [`OVERDUE_MAX`].
 const OVERDUE_MIN: Duration = Duration::from_millis(2);
 const OVERDUE_MAX: Duration = Duration::from_millis(20);
-/// A pause ends once this much has accumulated.
+/// A pause ends once entries of this total [`weight`] have accumulated.
 const PAUSE_BYTES_MAX: usize = 128 << 10;
-/// No pause follows a message of this size: it has paid for itself, or the follower is catching up.
+/// No pause follows a message of at least this size. Either it is already a large batch, or the follower is catching
+/// up.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
-/// A follower whose fastest acknowledgements take this long is not paced.
+/// Streams are not paused if even the fastest recent acknowledgements of spare followers take this long.
 const SLOW_ACK: Duration = Duration::from_millis(4);
 /// The cost of pacing is assessed after this many commits of entries that were appended during a pause.
 const SAMPLES: u32 = 128;
 /// How long pacing is suspended when it slowed commits down.
 const SUSPENSION: Duration = Duration::from_secs(5);
-/// How long [`Pacing::hurry`] lasts.
+/// How long pacing stays off after a call to [`Pacing::hurry`].
 const HURRY: Duration = Duration::from_secs(1);
 
-/// The size that counts towards these limits: at least 1 KiB per entry.
+/// Returns the size with which entries count towards [`PAUSE_BYTES_MAX`] and [`MESSAGE_BYTES_MAX`]: their bytes, but at
+/// least 1 KiB per entry.
 pub(crate) fn weight(entries: usize, bytes: usize) -> usize {
     bytes.max(entries << 10)
 }
 
-/// Shared by a group's log store and its replication streams.
+/// The pacing state of one group, shared by its log store and its replication streams.
 pub(crate) struct Pacing {
     group: GroupId,
     enabled: bool,
     lease: Arc<Lease>,
     state: Mutex<State>,
-    /// Asks for the group's status to be published now.
+    /// Notified when [`Pacing::hurry`] turns pacing off, so that the group's status is published without delay.
     pub(crate) hurried: Notify,
     pub(crate) own_sync: OwnSync,
 }
 
 #[derive(Default)]
 struct State {
-    /// This node's uncommitted proposals: index, time of the append, and whether a stream was paused then.
+    /// This node's uncommitted proposals. Each has its index, the time of its append, and whether any stream was paused
+    /// at that time.
     uncommitted: VecDeque<(u64, Instant, bool)>,
     followers: BTreeMap<NodeId, Follower>,
     suspended_until: Option<Instant>,
     hurried_until: Option<Instant>,
-    /// The smoothed time until a needed follower acknowledges, and its deviation, as in RFC 6298.
+    /// The smoothed time that needed followers take to acknowledge, and its mean deviation. Both are estimated like
+    /// TCP's round-trip time (RFC 6298).
     needed_ack: Option<(Duration, Duration)>,
-    /// The recent minimum of that time for spare followers.
+    /// The shortest time that a spare follower has recently taken to acknowledge.
     spare_ack: Option<Duration>,
-    /// The minima since the last assessment. Load raises the averages, but hardly these.
+    /// The fastest acknowledgement by a spare follower, and below it the fastest commit, since the last
+    /// [`State::assess`] decision. Minima are compared because load raises the averages, but hardly affects the minima.
     fastest_ack: Option<Duration>,
     fastest_commit: Option<Duration>,
     samples: u32,
@@ -78,7 +86,7 @@ struct State {
 #[derive(Default)]
 struct Follower {
     may_lag: bool,
-    /// Of its stream.
+    /// Wakes the task that polls this follower's append stream.
     waker: Option<Waker>,
     pause: Option<Pause>,
 }
@@ -86,7 +94,8 @@ struct Follower {
 struct Pause {
     since: Instant,
     bytes: usize,
-    /// Wakes the stream when a commit is overdue. The commit drops it, so an entry that is on time wakes nothing.
+    /// A timer that wakes the stream when a commit is overdue. A commit cancels the timer, so an entry that commits on
+    /// time causes no wake-up.
     alarm: Option<Pin<Box<Sleep>>>,
 }
 
@@ -102,8 +111,10 @@ impl Pacing {
         })
     }
 
-    /// Whether a majority forms without `follower`. The needed followers are the live ones that campaign first when the leader
-    /// dies, so that the first candidate has the whole log.
+    /// Whether a majority can form without `follower`.
+    ///
+    /// The needed followers are the reachable ones that would campaign first if the leader died. That way, the first
+    /// candidate has the whole log.
     pub(crate) fn is_spare(&self, follower: NodeId) -> bool {
         self.enabled
             && self.lease.with_voters(|voters| {
@@ -115,7 +126,8 @@ impl Pacing {
             })
     }
 
-    /// Somebody is waiting for the progress of particular followers, or the leader or the members are changing.
+    /// Turns pacing off for [`HURRY`], and ends all pauses. Called when a task waits for the progress of particular
+    /// followers, and when the leader or the membership changes.
     pub(crate) fn hurry(&self) {
         let (mut state, now) = (self.state.lock(), Instant::now());
         if state.hurried_until.replace(now + HURRY) <= Some(now) {
@@ -125,7 +137,8 @@ impl Pacing {
         self.own_sync.report();
     }
 
-    /// Whether this node's proposals need a follower to commit, and nothing else waits for their sync.
+    /// Whether the leader may delay reporting its own sync until a follower acknowledges; see [`OwnSync`]. That
+    /// requires that a commit needs a follower anyway, and that pacing is on.
     pub(crate) fn awaits_follower(&self, now: Instant) -> bool {
         self.enabled && !self.is_hurried(now) && self.lease.with_voters(|voters| voters.len() > 1)
     }
@@ -134,7 +147,8 @@ impl Pacing {
         Some(now) < self.state.lock().hurried_until
     }
 
-    /// Records whether the follower has said that it has no readers.
+    /// Records whether the follower may lag, which it may if it has reported that it serves no reads. Withdrawing that
+    /// ends the follower's pause.
     pub(crate) fn set_may_lag(&self, follower: NodeId, may_lag: bool) {
         let mut state = self.state.lock();
         let follower = state.followers.entry(follower).or_default();
@@ -143,7 +157,8 @@ impl Pacing {
         }
     }
 
-    /// Whether the follower may lag. `waker` is woken when that ends, or when a pause ends early.
+    /// Returns whether the follower may lag. Also registers `waker`, which is woken when the follower may no longer
+    /// lag, or when its pause ends early.
     pub(crate) fn may_lag(&self, follower: NodeId, waker: &Waker, now: Instant) -> bool {
         let mut state = self.state.lock();
         let follower = state.followers.entry(follower).or_default();
@@ -151,7 +166,8 @@ impl Pacing {
         follower.may_lag && Some(now) >= state.hurried_until
     }
 
-    /// This node's proposal of `bytes` was appended at `index`.
+    /// Records that this node appended a proposal of `bytes` at `index`. Ends each pause that has now accumulated
+    /// [`PAUSE_BYTES_MAX`].
     pub(crate) fn appended(&self, index: u64, bytes: usize, now: Instant) {
         let (mut state, mut paused) = (self.state.lock(), false);
         for follower in state.followers.values_mut() {
@@ -176,7 +192,7 @@ impl Pacing {
         state.set_alarms();
     }
 
-    /// A follower acknowledged entries `took` after they were sent.
+    /// Records an acknowledgement that arrived `took` after its entries were sent.
     pub(crate) fn acknowledged(&self, is_spare: bool, took: Duration) {
         let mut state = self.state.lock();
         if is_spare {
@@ -189,7 +205,8 @@ impl Pacing {
         }
     }
 
-    /// Starts a pause after a message of `bytes` to a spare follower, if that pays.
+    /// Starts a pause after a message of `bytes` was sent to a spare follower, unless pacing is off or would not help.
+    /// Returns whether a pause started.
     pub(crate) fn pause(&self, follower: NodeId, bytes: usize, now: Instant) -> bool {
         let mut state = self.state.lock();
         let pauses = bytes < MESSAGE_BYTES_MAX
@@ -201,7 +218,7 @@ impl Pacing {
         pauses
     }
 
-    /// The latest end of the follower's pause. `None` if it is over.
+    /// Returns the time at which the follower's pause ends at the latest, or `None` if the pause is over.
     pub(crate) fn paused_until(&self, follower: NodeId, now: Instant) -> Option<Instant> {
         let mut state = self.state.lock();
         let follower = state.followers.get_mut(&follower)?;
@@ -222,7 +239,7 @@ impl Follower {
 }
 
 impl State {
-    /// Sets each pause's alarm for the oldest uncommitted entry.
+    /// Sets the alarm of each pause to the time at which the oldest uncommitted entry becomes overdue.
     fn set_alarms(&mut self) {
         let (mean, deviation) = self.needed_ack.unwrap_or_default();
         let patience = (mean * 2).max(mean + deviation * 4).clamp(OVERDUE_MIN, OVERDUE_MAX);
@@ -238,7 +255,8 @@ impl State {
         }
     }
 
-    /// Suspends pacing if a spare follower would have committed entries markedly faster than the needed ones did.
+    /// Records the commit latency of an entry that was appended during a pause. After every [`SAMPLES`] entries,
+    /// suspends pacing if a spare follower would have committed them much faster than the needed followers did.
     fn assess(&mut self, appended: Instant, now: Instant) {
         let took = now.saturating_duration_since(appended);
         let commit = self.fastest_commit.map_or(took, |fastest| fastest.min(took));
@@ -288,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_pause_ends_early_for_an_overdue_commit_a_reader_a_wait_or_its_size() {
+    async fn a_pause_ends_early_on_an_overdue_commit_a_full_batch_a_reader_or_a_hurry() {
         let paused = || {
             let (pacing, now) = (led_by_1(1, &[1, 2, 3]), Instant::now());
             assert!(!pacing.pause(2, 100, now), "nothing is measured yet");

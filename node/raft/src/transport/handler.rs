@@ -7,23 +7,26 @@ use crate::NodeId;
 /// Serves the calls made with [`Peers::call`](crate::Peers::call) and its variants.
 #[async_trait::async_trait]
 pub trait PeerHandler: Send + Sync + 'static {
-    /// Returns the reply or an error message. Also receives the calls of unverified callers.
+    /// Handles one call, and returns the reply or an error message for the caller.
+    ///
+    /// Calls from unverified callers arrive here too, so the handler must check [`CallFrom::verified`].
     async fn call(&self, from: CallFrom, kind: u16, payload: Bytes) -> Result<Bytes, String>;
 }
 
 /// The sender of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallFrom {
-    /// Whether cluster id, sender and receiver all match; only then the other fields can be trusted to
-    /// name a member of this cluster.
+    /// Whether the call's cluster ID, sender and receiver were all verified. Only then do the fields below reliably
+    /// identify a member of this cluster.
     pub verified: bool,
-    /// Whether the caller may bootstrap and join: it is a member, has proved a credential, or needs none.
+    /// Whether the caller may bootstrap or join. It may if it is a member, if it has authenticated with a credential,
+    /// or if no credential is required.
     pub admitted: bool,
-    /// The number the caller gives itself; 0 before it has one.
+    /// The node number that the caller claims. It is 0 if the caller has none yet.
     pub node: NodeId,
-    /// The identity the caller gives itself, 40 hex digits.
+    /// The node ID that the caller claims, as 40 hex digits.
     pub node_hex: String,
-    /// The cluster the caller belongs to; empty before it has one.
+    /// The cluster ID that the caller claims. It is empty if the caller has none yet.
     pub cluster_id: String,
 }
 

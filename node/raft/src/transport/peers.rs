@@ -1,9 +1,11 @@
-//! The outbound side of the peer protocol: up to four connections per peer, shared by all groups, so that a heartbeat does not
-//! queue behind a large entry or behind the work of clients.
+//! The client side of the peer protocol.
 //!
-//! gRPC over the node's [`weir_env::Net`]. Messages are raw bytes, so nothing is generated. Every call
-//! carries the cluster id, the sender and the receiver; the receiving side refuses what does not match.
-//! A connection is dialed when the first call needs it and dialed again by the next call after it broke.
+//! All groups share up to four connections per peer. Traffic is divided among them by kind, so that a heartbeat does
+//! not queue behind a large entry or a forwarded client command.
+//!
+//! The protocol is gRPC over the node's [`weir_env::Net`]. Messages are raw bytes, so there is no generated code. Every
+//! call names the cluster, the sender and the receiver, and the receiver rejects a call if any of them is wrong. A
+//! connection is opened by the first call that needs it. If it breaks, the next call opens a new one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,19 +36,19 @@ use crate::transport::shared_calls::PART_BYTES_MAX;
 use crate::transport::watchdog::metered;
 use crate::{Error, NodeId};
 
-/// A call up to this size may use the connection of heartbeats.
+/// A call with a payload up to this size may use the connection that carries heartbeats.
 const URGENT_BYTES_MAX: usize = 16 << 10;
 
-/// Who this node is to its peers.
+/// The identity that this node presents to its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PeerIdentity {
-    /// The cluster's id; empty before the cluster exists.
+    /// The cluster's ID. It is empty until the cluster has been bootstrapped.
     pub cluster_id: String,
-    /// This node's identity, 40 hex digits.
+    /// This node's unique ID, as 40 hex digits.
     pub node_hex: String,
 }
 
-/// Clients of all peers. Cheap to clone; all clones share the connections.
+/// Makes calls to the other nodes. Cloning is cheap, and all clones share the same connections.
 #[derive(Clone)]
 pub struct Peers(Arc<Inner>);
 
@@ -71,12 +73,12 @@ struct Peer {
     addr: RwLock<String>,
     hex: RwLock<Option<String>>,
     dialer: Dialer,
-    /// Indexed by [`Line`].
+    /// One connection per kind of traffic, indexed by [`Line`].
     connections: RwLock<[Option<Arc<Connection>>; 4]>,
 }
 
 impl Peers {
-    /// Nothing is dialed until the first call.
+    /// Creates a client for the node `me`. No connection is opened until the first call.
     pub fn new(env: Env, me: NodeId, identity: PeerIdentity) -> Self {
         let access = Arc::new(Access::default());
         access.set_me(me, &identity.cluster_id);
@@ -95,7 +97,8 @@ impl Peers {
         }))
     }
 
-    /// Clients of the same node that share no connection with these. Keys are shared; addresses are not copied.
+    /// Returns a client for the same node that shares no connections with this one. It shares the authentication keys,
+    /// but starts without any peer addresses.
     pub(crate) fn detached(&self) -> Self {
         Self::with_access(self.0.env.clone(), self.me(), self.identity(), self.0.access.clone())
     }
@@ -112,19 +115,19 @@ impl Peers {
         self.peer(to).dialer.path.clone()
     }
 
-    /// Returns once a connection to the peer has ended since the last call, as happens when its process exits. For one
-    /// caller per peer.
+    /// Waits until a connection to the peer closes, as happens when its process exits. Returns at once if one has
+    /// closed since the last call. Only one task per peer may wait here.
     pub async fn disconnected(&self, from: NodeId) {
         self.path(from).closed.notified().await;
     }
 
-    /// The measured round trip to a peer; zero before its first reply.
+    /// The measured round-trip time to a peer. It is zero until the peer's first reply.
     pub fn round_trip(&self, to: NodeId) -> Duration {
         self.path(to).round_trip()
     }
 
-    /// How much longer a WAL write and a round trip to the farthest peer take than on a LAN with fast disks.
-    /// Timeouts that wait for consensus add a multiple of it.
+    /// Returns how much longer a WAL write plus a round trip to the farthest reachable peer take than they would on a
+    /// LAN with fast disks. Timeouts that wait for consensus are extended by a multiple of this.
     pub fn extra_latency(&self) -> Duration {
         let peers = self.0.peers.read();
         let paths = peers.values().map(|peer| &peer.dialer.path).filter(|path| !path.is_down());
@@ -132,13 +135,13 @@ impl Peers {
         excess(farthest.unwrap_or_default()) + self.0.local.disk()
     }
 
-    /// When this was created.
+    /// The time at which this client was created.
     pub(crate) fn made(&self) -> Instant {
         self.0.made
     }
 
-    /// The next multiple of `period` since this was created. Periodic tasks that sleep until then share their wake-ups
-    /// with each other and with the heartbeats.
+    /// Returns the next instant that is a whole number of `period`s after this client was created. Periodic tasks that
+    /// sleep until such instants wake up together with each other and with the heartbeats, which saves wake-ups.
     pub fn next_tick(&self, period: Duration) -> Instant {
         self.tick_after(Instant::now(), period)
     }
@@ -148,7 +151,7 @@ impl Peers {
         self.0.made + Duration::from_nanos_u128((passed_ns / period_ns + 1) * period_ns)
     }
 
-    /// Replaces this node's number and identity, for when bootstrap has settled them.
+    /// Replaces this node's number and identity, once bootstrap has assigned them.
     pub fn set_me(&self, me: NodeId, identity: PeerIdentity) {
         self.0.access.set_me(me, &identity.cluster_id);
         *self.0.me.write() = Me { id: me, identity };
@@ -164,7 +167,7 @@ impl Peers {
         self.0.me.read().identity.clone()
     }
 
-    /// Sets where a node is reached (`host:port`). A changed address drops the old connection.
+    /// Sets the peer address of a node, as `host:port`. If the address has changed, the old connections are dropped.
     pub fn set_addr(&self, node: NodeId, addr: String) {
         let peer = self.peer(node);
         if *peer.addr.read() != addr {
@@ -173,51 +176,55 @@ impl Peers {
         }
     }
 
-    /// Sets the identity that calls of `node` must carry. Calls of a node without one are not checked for it.
+    /// Sets the node ID that incoming calls from `node` must carry. Until it is set, the ID in those calls is not
+    /// checked.
     pub fn set_node_hex(&self, node: NodeId, hex: String) {
         *self.peer(node).hex.write() = Some(hex);
     }
 
-    /// Gives this node its key and credentials. Without them it speaks only the plaintext protocol.
+    /// Sets this node's key and credentials. Without them, the node uses only the plaintext protocol.
     pub fn set_authenticator(&self, auth: Authenticator) {
         self.0.access.set_authenticator(auth);
     }
 
-    /// What [`Peers::set_authenticator`] has set.
+    /// Returns the authenticator that was set with [`Peers::set_authenticator`].
     pub fn authenticator(&self) -> Option<Arc<Authenticator>> {
         self.0.access.authenticator()
     }
 
-    /// Pins a member's public key. New calls to it are authenticated; open plaintext calls may finish.
+    /// Pins a member's public key, so that new calls to that member are authenticated. Plaintext calls that are already
+    /// in flight may finish.
     pub fn set_node_key(&self, node: NodeId, key: [u8; 32]) {
         self.0.access.pin(node, key);
     }
 
-    /// Forgets the keys of all numbers above `last`, and cuts their connections. They can be set again.
+    /// Unpins the keys of all nodes with a number above `last`, and closes their connections. The keys can be pinned
+    /// again later.
     pub fn forget_keys_above(&self, last: NodeId) {
         self.0.access.unpin_above(last);
     }
 
-    /// Stops accepting and dialing unauthenticated connections, and cuts the open ones. Cannot be undone.
+    /// Stops accepting and opening unauthenticated connections, and closes the existing ones. This cannot be undone.
     pub fn require_authentication(&self) {
         self.0.access.enforce();
     }
 
-    /// Forgets every node up to `last_number` that is not in `members`, and cuts its connections. Its calls fail with
-    /// [`Error::Removed`] from now on. Numbers are never reused, so an outdated list changes nothing.
+    /// Marks every node with a number up to `last_number` as removed unless it is in `members`, and closes its
+    /// connections. From then on, calls made by such a node fail with [`Error::Removed`]. Node numbers are never
+    /// reused, so passing an outdated list has no effect.
     pub fn retain_members(&self, members: &[NodeId], last_number: NodeId) {
         self.0.access.remove((1..=last_number).filter(|node| !members.contains(node)));
         self.0.peers.write().retain(|node, _| !self.0.access.is_removed(*node));
     }
 
-    /// Where a node is reached, if known.
+    /// Returns the peer address of a node, if it is known.
     pub fn addr(&self, node: NodeId) -> Option<String> {
         let peer = self.0.peers.read().get(&node).cloned()?;
         let addr = peer.addr.read().clone();
         (!addr.is_empty()).then_some(addr)
     }
 
-    /// Sets the address only where none is known.
+    /// Sets the peer address of a node, unless one is already known.
     pub(crate) fn suggest_addr(&self, node: NodeId, addr: &str) {
         if self.addr(node).is_none() {
             self.set_addr(node, addr.to_owned());
@@ -228,12 +235,14 @@ impl Peers {
         self.0.peers.read().get(&node).and_then(|peer| peer.hex.read().clone())
     }
 
-    /// Calls a peer's handler and returns its reply. `timeout` is extended by the measured latency of the path.
+    /// Calls a peer's [`PeerHandler`](crate::PeerHandler) and returns its reply. `timeout` is extended by the measured
+    /// latency to that peer.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] and [`Error::Timeout`] leave open whether the peer acted. After [`Error::NotConnected`],
-    /// [`Error::NoAddress`], [`Error::Refused`] and [`Error::Removed`] it did not;
-    /// after [`Error::Remote`] its handler returned an error.
+    /// - [`Error::Unreachable`], [`Error::Timeout`]: the peer may or may not have handled the call.
+    /// - [`Error::NotConnected`], [`Error::NoAddress`], [`Error::Refused`], [`Error::Removed`]: the peer did not handle
+    ///   it.
+    /// - [`Error::Remote`]: the peer's handler ran and returned an error.
     pub async fn call(
         &self,
         to: NodeId,
@@ -245,12 +254,13 @@ impl Peers {
         self.call_on(self.connection(to, line)?, Some(to), kind, payload, timeout).await
     }
 
-    /// As [`Peers::call`], for large or slow calls. They use a separate connection, so they delay neither
-    /// heartbeats nor entries. Dropping the future cancels the call on the peer. `timeout` counts only the time in
-    /// which nothing arrives from the peer.
+    /// Like [`Peers::call`], but for large or slow calls.
+    ///
+    /// These use a separate connection, so they delay neither heartbeats nor entries. Dropping the future cancels the
+    /// call on the peer. Only time during which nothing arrives from the peer counts towards `timeout`.
     ///
     /// # Errors
-    /// As [`Peers::call`].
+    /// The same as for [`Peers::call`].
     pub async fn call_work(
         &self,
         to: NodeId,
@@ -261,11 +271,12 @@ impl Peers {
         self.call_on(self.connection(to, Line::Work)?, Some(to), kind, payload, timeout).await
     }
 
-    /// As [`Peers::call_work`], at a fraction of the cost for small calls, which share a stream. The peer does not learn
-    /// that a call was dropped, so the call must end by itself.
+    /// Like [`Peers::call_work`], but much cheaper for small calls, because they share one gRPC stream.
+    ///
+    /// Dropping the future does not cancel the call on the peer, so use this only for calls that finish on their own.
     ///
     /// # Errors
-    /// As [`Peers::call`].
+    /// The same as for [`Peers::call`].
     pub async fn call_shared(
         &self,
         to: NodeId,
@@ -289,11 +300,11 @@ impl Peers {
         let (peers, channel) = (self.clone(), connection.channel.clone());
         let open = async move |calls| {
             let (mut request, peer, mut grpc) = (Request::new(calls), to.to_string(), client(channel));
-            peers.sign(&mut request, Some(to));
+            peers.add_identity_headers(&mut request, Some(to));
             grpc.ready().await.map_err(|error| unreachable(&peer, &error))?;
             let replies =
                 grpc.streaming(request, PathAndQuery::from_static(method::SHARED_CALLS), RawCodec).await;
-            Ok(replies.map_err(|status| refusal(&peer, &status))?.into_inner())
+            Ok(replies.map_err(|status| status_error(&peer, &status))?.into_inner())
         };
         let run = connection.shared.clone().run(connection.path().clone(), open);
         self.0.env.spawn.spawn("shared calls", Box::pin(run));
@@ -311,7 +322,7 @@ impl Peers {
         Box::pin(async move {
             let bytes = payload.len();
             let mut request = Request::new(payload);
-            self.sign(&mut request, to);
+            self.add_identity_headers(&mut request, to);
             put_number(&mut request, HEADER_KIND, u64::from(kind));
             let call = unary(connection.clone(), method::CALL, request);
             match connection.line {
@@ -321,11 +332,11 @@ impl Peers {
         })
     }
 
-    /// Calls the node at `addr` (`host:port`), before node numbers are known. Both sides prove a credential, and
-    /// the receiver decides which calls a non-member may make.
+    /// Calls the node at `addr` (`host:port`), for use before node numbers are known. Both sides authenticate with a
+    /// shared credential, and the receiver decides which calls a non-member may make.
     ///
     /// # Errors
-    /// As [`Peers::call`].
+    /// The same as for [`Peers::call`].
     pub async fn call_addr(
         &self,
         addr: &str,
@@ -339,12 +350,12 @@ impl Peers {
         self.call_on(connection, None, kind, payload, timeout).await
     }
 
-    /// Drops the connections made by address.
+    /// Drops the connections that [`Peers::call_addr`] opened.
     pub fn forget_addrs(&self) {
         self.0.by_addr.write().clear();
     }
 
-    /// One call of a group to the same group on a peer.
+    /// Sends one request to the replica of `group` on a peer, and returns its reply.
     #[inline(never)]
     pub(crate) fn group_call(
         &self,
@@ -357,23 +368,25 @@ impl Peers {
         Box::pin(async move {
             let (connection, bytes) = (self.connection(to, line_for(method))?, payload.len());
             let mut request = Request::new(payload);
-            self.sign(&mut request, Some(to));
+            self.add_identity_headers(&mut request, Some(to));
             put_number(&mut request, HEADER_GROUP, u64::from(group.0));
             let call = unary(connection.clone(), method, request);
-            // Others wait for a disk or for the work that they ask for.
-            let answer = match method {
+            // Only pre-votes and heartbeats measure the round-trip time. The other calls also wait for the peer's disk,
+            // or for the work that they request.
+            let reply = match method {
                 method::PRE_VOTE | method::BEAT => connection.round_trip(timeout, call).await,
                 _ => connection.call(timeout, bytes, call).await,
             };
-            answer.map_err(|error| match error {
-                // The transport returns `Invalid` only for an unknown group; see `refusal`.
+            reply.map_err(|error| match error {
+                // The transport returns `Invalid` only for an unknown group; see `status_error`.
                 Error::Invalid(_) => Error::NoGroup { peer: to.to_string(), group: group.0 },
                 other => other,
             })
         })
     }
 
-    /// Opens a stream of append requests of a group to a peer. `timeout` bounds the opening alone.
+    /// Opens a stream of append requests to the replica of `group` on a peer. `timeout` applies only to opening the
+    /// stream.
     pub(crate) async fn append_stream<S>(
         &self,
         to: NodeId,
@@ -388,14 +401,14 @@ impl Peers {
         let connection = self.connection(to, line_for(method))?;
         let timeout = timeout.min(connection.patience());
         let mut request = Request::new(input);
-        self.sign(&mut request, Some(to));
+        self.add_identity_headers(&mut request, Some(to));
         put_number(&mut request, HEADER_GROUP, u64::from(group.0));
         let peer = to.to_string();
         let mut grpc = client(connection.channel.clone());
         let open = async move {
             grpc.ready().await.map_err(|error| unreachable(&peer, &error))?;
             let path = PathAndQuery::from_static(method);
-            grpc.streaming(request, path, RawCodec).await.map_err(|status| refusal(&peer, &status))
+            grpc.streaming(request, path, RawCodec).await.map_err(|status| status_error(&peer, &status))
         };
         Ok(connection.round_trip(timeout, open).await?.into_inner())
     }
@@ -435,12 +448,13 @@ impl Peers {
             return Err(Error::NoAddress(to));
         }
         let slot = &mut peer.connections.write()[line as usize];
-        // Calls that are open on a suspect connection continue there: it may only be slow.
+        // Replace a connection that seems to be dead. Calls in flight keep using the old one, since it may only be
+        // slow.
         slot.take_if(|connection| !is_usable(connection));
         Ok(slot.get_or_insert_with(|| peer.dialer.lazy(addr, line, callee)).clone())
     }
 
-    fn sign<T>(&self, request: &mut Request<T>, to: Option<NodeId>) {
+    fn add_identity_headers<T>(&self, request: &mut Request<T>, to: Option<NodeId>) {
         let me = self.0.me.read().clone();
         put_text(request, HEADER_CLUSTER, &me.identity.cluster_id);
         put_number(request, HEADER_FROM, me.id);
@@ -451,7 +465,8 @@ impl Peers {
     }
 }
 
-/// Entries and snapshots have their own connections, so that small messages do not queue behind them.
+/// Chooses the connection for a method. Entries and snapshots each have their own, so that small messages do not queue
+/// behind them.
 fn line_for(method: &str) -> Line {
     match method {
         method::APPEND => Line::Bulk,
@@ -461,7 +476,8 @@ fn line_for(method: &str) -> Line {
 }
 
 fn put_text<T>(request: &mut Request<T>, header: &'static str, value: &str) {
-    // Ids are hex digits; anything else is left out and the receiver refuses the call.
+    // IDs consist of hex digits, which are valid in a header. An invalid value is omitted, and the receiver then
+    // rejects the call.
     if let Ok(value) = MetadataValue::try_from(value) {
         request.metadata_mut().insert(header, value);
     }
@@ -486,14 +502,14 @@ async fn unary(
     let mut grpc = client(connection.channel.clone().map_response(meter));
     grpc.ready().await.map_err(|error| unreachable(path.name(), &error))?;
     let response = grpc.unary(request, PathAndQuery::from_static(method), RawCodec).await;
-    Ok(response.map_err(|status| refusal(path.name(), &status))?.into_inner())
+    Ok(response.map_err(|status| status_error(path.name(), &status))?.into_inner())
 }
 
 fn unreachable(peer: &str, error: &dyn std::error::Error) -> Error {
     Error::Unreachable { peer: peer.to_owned(), reason: innermost(error) }
 }
 
-/// The last cause of an error chain: the one that names the address or the system error.
+/// Returns the message of an error's root cause, which is the one that names the address or the OS error.
 fn innermost(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
@@ -502,15 +518,18 @@ fn innermost(error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
+/// Converts the error of a call to the error type of openraft.
 pub(crate) fn rpc_error(error: Error) -> RpcError {
     match error {
-        // The request may have arrived; the next one tells.
+        // The peer may have received the request, so do not report it as unreachable. The next request will show
+        // whether it is.
         Error::Timeout { .. } | Error::Remote { .. } => NetworkError::new(&error).into(),
         _ => Unreachable::new(&error).into(),
     }
 }
 
-pub(crate) fn refusal(peer: &str, status: &Status) -> Error {
+/// Converts the gRPC status of a failed call to an [`Error`]. This is the only place that interprets a status.
+pub(crate) fn status_error(peer: &str, status: &Status) -> Error {
     let peer = peer.to_owned();
     let reason = status.message().to_owned();
     match status.code() {
