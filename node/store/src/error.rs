@@ -5,11 +5,11 @@ use std::sync::Arc;
 const REMEDY: &str = "To rebuild this node from the others, start it with --replace. If a majority is lost for \
     good, run `weir recover` on a surviving node. Do not restore an older copy; see docs/failures.md";
 
-/// Why bytes could not be kept or read.
+/// Why reading or writing the WAL, a snapshot or a block file failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The disk is full but for a reserve that is kept for votes, truncation and purging. Nothing was written or
-    /// queued; the log is as before. Try again when [`crate::Wal::space_low`] is false.
+    /// The disk is full, except for the space that is reserved for votes, truncation and purging. Nothing was written
+    /// or queued. Try again when [`crate::Wal::space_low`] is false.
     #[error(
         "disk full: only the reserve for votes and compaction is left in {dir}; enlarge the volume or \
      free space outside the data directory"
@@ -19,29 +19,29 @@ pub enum Error {
         dir: PathBuf,
     },
 
-    /// The system refused. From a write or a sync of the log this is final: the log has failed.
+    /// A system call failed. If it was a write or sync of the WAL, the WAL has failed permanently.
     #[error("cannot {what} {file}: {source}")]
     Io {
-        /// What was tried, as a verb.
+        /// The operation that failed, as a verb.
         what: &'static str,
-        /// Where.
+        /// The file or directory that the operation used.
         file: PathBuf,
-        /// What the system said.
+        /// The error from the operating system.
         source: Arc<io::Error>,
     },
 
-    /// Bytes that were once known to be on disk are not what they were. The node must not serve or vote.
+    /// Data that had been synced is corrupt or missing. The node must not serve clients or vote.
     #[error("{file} is damaged at byte {offset}: {what}. Check the disk. {REMEDY}")]
     Corrupt {
         /// The damaged file, or the directory when a file is missing.
         file: PathBuf,
-        /// Where in the file, in bytes.
+        /// The offset of the damage in the file, in bytes.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the damage.
         what: String,
     },
 
-    /// Written by a version of this program that knows another format.
+    /// The file was written by a version of Weir that uses a different format.
     #[error(
         "{file} has format version {found}, this build reads version {known}: run the version of weir \
          that wrote it"
@@ -49,20 +49,20 @@ pub enum Error {
     Version {
         /// The file.
         file: PathBuf,
-        /// The version that it says.
+        /// The format version in the file's header.
         found: u32,
-        /// The one version that this program reads and writes.
+        /// The only format version that this build reads and writes.
         known: u32,
     },
 
-    /// The directory should hold a log and does not.
+    /// The directory has no WAL, although the node has run before.
     #[error("{dir} holds no WAL, but this node has run before: check that its volume is mounted. {REMEDY}")]
     Missing {
         /// The log's directory.
         dir: PathBuf,
     },
 
-    /// The log begins behind an entry up to which there must be a snapshot, and there is none.
+    /// The start of the log was purged, but the snapshot that must cover it is missing.
     #[error(
         "{dir} holds no snapshot up to entry {index}, and the log up to that entry was compacted: check \
          that its volume is mounted. {REMEDY}"
@@ -70,11 +70,11 @@ pub enum Error {
     SnapshotMissing {
         /// The directory of the group's snapshots.
         dir: PathBuf,
-        /// The last entry that the log no longer has.
+        /// The index of the last purged entry.
         index: u64,
     },
 
-    /// The log of another node, or of this node in another cluster. It was left as it is.
+    /// The WAL belongs to another node, or to this node in another cluster. It was not modified.
     #[error(
         "{dir} holds the log of {found}, not that of {expected}: check --dir and the mounted \
          volumes. If this node's WAL is lost, start it with an empty --dir and --replace; see \
@@ -83,26 +83,27 @@ pub enum Error {
     Foreign {
         /// The log's directory.
         dir: PathBuf,
-        /// Whose it is.
+        /// The node that owns the WAL.
         found: String,
-        /// Who opened it.
+        /// The node that tried to open it.
         expected: String,
     },
 
-    /// A call that does not fit the log: a gap between indexes, or a cut below what was purged. Nothing was done.
+    /// The call is inconsistent with the log, such as an append that leaves a gap or a truncation below the purged
+    /// index. Nothing was changed.
     #[error("out of order: {0}")]
     Order(String),
 
-    /// More bytes than one batch can hold. Nothing was done.
+    /// The write is larger than one batch can hold. Nothing was changed.
     #[error("write too large: {bytes} bytes exceed the limit of {max}")]
     TooLarge {
-        /// What was asked for.
+        /// The size of the write, in bytes.
         bytes: u64,
-        /// The bound.
+        /// The limit, in bytes.
         max: u64,
     },
 
-    /// Another call's turn: the snapshot is being written already.
+    /// Another caller is already writing this snapshot.
     #[error("a snapshot is already being written to {file}")]
     Busy {
         /// The file being written.
@@ -135,7 +136,7 @@ impl Error {
         text.contains(REMEDY)
     }
 
-    /// Whether the system said that no space is left.
+    /// Whether the error was caused by a lack of disk space.
     pub fn is_full(&self) -> bool {
         match self {
             Self::Full { .. } => true,

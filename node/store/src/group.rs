@@ -1,8 +1,9 @@
-//! What the log knows of one group, on two timelines.
+//! The WAL's in-memory state of one group, in two versions.
 //!
-//! [`Logical`] is what callers see: a call changes it before its bytes are on disk. [`Written`] follows behind, moved
-//! by the writer alone as batches complete. Which files are needed is decided on `Written`, so that no file goes
-//! while the disk still believes in it. Entries between the two are held in memory.
+//! [`Logical`] is what callers see: a call changes it at once, before anything is written. [`Written`] describes the
+//! files, and only the writer updates it, as batches complete. Segments are deleted based on `Written`, so a segment is
+//! never deleted while recovery would still need it. Entries that are in `Logical` but not yet in `Written` are kept in
+//! memory.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -14,7 +15,7 @@ use crate::error::Error;
 use crate::position::{GroupId, LogEntry, LogPosition};
 use crate::record::record_bytes;
 
-/// Where a group's log stands.
+/// The current state of a group's log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogState {
     /// The last entry that was purged.
@@ -23,11 +24,11 @@ pub struct LogState {
     pub last: Option<LogPosition>,
     /// The vote last saved.
     pub vote: Option<Bytes>,
-    /// The last hint of what is committed. May be older than the one last saved.
+    /// The last commit hint. After a restart, it may be older than the last one that was saved.
     pub committed: Option<Bytes>,
 }
 
-/// One group. Lock order: a group's state, then the queue.
+/// One group of the WAL. Lock its state before the queue.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: GroupId,
@@ -38,7 +39,7 @@ pub(crate) struct Group {
 pub(crate) struct GroupState {
     pub(crate) logical: Logical,
     pub(crate) written: Written,
-    /// Appends with tickets up to this one are in `written`.
+    /// Each append gets an increasing ticket number. Appends up to this ticket are in `written`.
     pub(crate) written_ticket: u64,
     /// The last entry known to be on disk.
     pub(crate) synced: Option<LogPosition>,
@@ -95,7 +96,7 @@ impl GroupState {
         })
     }
 
-    /// Cuts off all entries above `last_kept`. `Ok(false)`: there were none.
+    /// Removes all entries after `last_kept`. Returns `Ok(false)` if there were none.
     pub(crate) fn truncate(&mut self, last_kept: Option<u64>) -> Result<bool, Error> {
         let logical = &self.logical;
         let Some(last) = logical.last else { return Ok(false) };
@@ -125,7 +126,8 @@ impl GroupState {
         Ok(true)
     }
 
-    /// What [`crate::GroupLog::read`] has to bring: memory first, the rest by location.
+    /// Lists the entries that [`crate::GroupLog::read`] returns. Cached entries are included directly, and the others
+    /// as locations on disk.
     pub(crate) fn plan_read(&self, range: Range<u64>, bytes_max: usize) -> Vec<Planned> {
         let logical = &self.logical;
         let start = range.start.max(logical.first);
@@ -152,8 +154,8 @@ impl GroupState {
         planned
     }
 
-    /// Forgets the oldest entries in memory until their bytes are at most `share`, but none that is not written.
-    /// Returns the bytes that were forgotten.
+    /// Evicts the oldest entries from memory until at most `share` bytes remain. Entries that are not written yet are
+    /// never evicted. Returns the number of bytes evicted.
     pub(crate) fn shrink_recent(&mut self, share: usize) -> usize {
         let before = self.logical.recent_bytes;
         while self.logical.recent_bytes > share
@@ -164,7 +166,7 @@ impl GroupState {
         before - self.logical.recent_bytes
     }
 
-    /// Forgets the written entries in memory up to `index`.
+    /// Evicts the entries up to `index` from memory, if they have been written.
     pub(crate) fn release_recent(&mut self, index: u64) {
         while self.logical.recent_first <= index
             && self.logical.recent.front().is_some_and(|oldest| oldest.ticket <= self.written_ticket)
@@ -190,7 +192,7 @@ pub(crate) struct Logical {
     first: u64,
     pub(crate) vote: Option<Bytes>,
     pub(crate) committed: Option<Bytes>,
-    /// The end of the log: all that is not written, and some that is.
+    /// The most recent entries: all that are not written yet, and a cache of some that are.
     recent: VecDeque<Recent>,
     recent_first: u64,
     recent_bytes: usize,
@@ -199,7 +201,7 @@ pub(crate) struct Logical {
 #[derive(Debug)]
 struct Recent {
     term: u64,
-    /// Which append brought it.
+    /// The ticket of the append that added this entry.
     ticket: u64,
     data: Bytes,
 }
@@ -243,7 +245,7 @@ impl Logical {
         }
     }
 
-    /// Drops entries up to `upto`, which may lie beyond the last one. `false`: they were dropped before.
+    /// Removes the entries up to `upto`, which may be beyond the last one. Returns `false` if they were already purged.
     pub(crate) fn purge(&mut self, upto: LogPosition) -> bool {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return false;
@@ -270,11 +272,11 @@ impl Logical {
     }
 }
 
-/// Where an entry's record is.
+/// The location of an entry's record on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) term: u64,
-    /// The segment's number; 0 while a replay has not met the record.
+    /// The segment's number. It is 0 during a replay until the record has been found.
     pub(crate) segment: u32,
     /// Where the record starts in the file.
     pub(crate) offset: u32,
@@ -288,7 +290,7 @@ impl Location {
     }
 }
 
-/// The group as the files say.
+/// The group as recorded in the segment files.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
     pub(crate) purged: Option<LogPosition>,
@@ -309,7 +311,7 @@ impl Written {
         self.locations.get(usize::try_from(index.checked_sub(self.first)?).ok()?).copied()
     }
 
-    /// Adds the next entry. `Err` is the index that belongs there.
+    /// Adds the next entry. If `index` is out of order, the error is the index that was expected.
     pub(crate) fn append(&mut self, index: u64, location: Location) -> Result<(), u64> {
         match self.last {
             Some(last) if last.index + 1 != index => return Err(last.index + 1),
@@ -321,7 +323,7 @@ impl Written {
         Ok(())
     }
 
-    /// Cuts off entries above `last_kept`; each is given to `released`.
+    /// Removes the entries after `last_kept`, and passes the location of each to `released`.
     pub(crate) fn truncate(&mut self, last_kept: Option<u64>, mut released: impl FnMut(Location)) {
         let next = last_kept.map_or(0, |kept| kept + 1);
         while self.first + self.locations.len() as u64 > next {
@@ -336,7 +338,7 @@ impl Written {
         }
     }
 
-    /// Drops entries up to `upto`; each is given to `released`.
+    /// Removes the entries up to `upto`, and passes the location of each to `released`.
     pub(crate) fn purge(&mut self, upto: LogPosition, mut released: impl FnMut(Location)) {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return;
@@ -353,7 +355,8 @@ impl Written {
         }
     }
 
-    /// Notes that the entry at `index` has been copied. Returns its old place, or `None` if it is no longer there.
+    /// Records that the entry at `index` has been copied to `to`. Returns its old location, or `None` if the entry has
+    /// been removed or replaced since.
     pub(crate) fn relocate(&mut self, index: u64, to: Location) -> Option<Location> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
         let slot = self.locations.get_mut(at)?;

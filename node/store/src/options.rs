@@ -1,16 +1,17 @@
-/// What has happened to a batch when its callers are told.
+/// How durable a write is when it is reported as complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// It is on disk. Survives power loss.
+    /// The write is synced, and survives a power loss.
     Always,
-    /// It was handed to the system, which is told to put it on disk once a second. Survives a crash of the process;
-    /// a power loss takes at most about the last second.
+    /// The write is in the page cache, and is synced once per second. It survives a crash of the process. A power loss
+    /// loses at most about the last second of writes.
     EverySec,
-    /// It was handed to the system, which puts it on disk when it likes. Survives a crash of the process.
+    /// The write is in the page cache, and the operating system decides when to flush it. It survives a crash of the
+    /// process.
     Os,
 }
 
-/// Whose log it is. A log is opened by its owner alone; what is empty is not compared.
+/// The node that owns a WAL. Only the owner may open it. An empty ID matches any other.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Owner {
     /// The node's name, for messages.
@@ -32,30 +33,30 @@ impl std::fmt::Display for Owner {
     }
 }
 
-/// How a [`crate::Wal`] is kept.
+/// The configuration of a [`crate::Wal`].
 #[derive(Debug, Clone)]
 pub struct WalOptions {
     /// Size of a segment file, in bytes; at most about a 64th of the available space. A single larger batch gets a larger file.
     pub segment_bytes: u64,
-    /// When callers are told.
+    /// How durable a write must be before it completes.
     pub durability: Durability,
-    /// Recent entries kept in memory for reading, in bytes over all groups. Entries that are not written yet are kept
-    /// in any case.
+    /// The size of the cache of recent entries, in bytes, shared by all groups. Entries that are not written yet stay
+    /// in memory even beyond this limit.
     pub cache_bytes: usize,
-    /// Most bytes that go into one write and sync, unless one call brings more.
+    /// The most bytes in one batch. A single larger append gets a batch of its own.
     pub batch_bytes_max: usize,
-    /// Segment files kept prepared, so that a full disk is met ahead of the writes that need the space. When no more
-    /// can be made, the last one is the reserve for votes, cuts and the next start.
+    /// How many segment files are allocated in advance, so that a full disk is noticed before a write needs the space.
+    /// When no more can be allocated, the last one is reserved for votes, truncations and the next start.
     pub spare_segments: usize,
     /// [`crate::Wal::space_low`] turns true when less than this many bytes would remain for the log after compaction.
     /// Without any [`crate::GroupSpace`], it is compared with the free space.
     pub reserve_bytes: u64,
-    /// Whether new segment files are filled with zeros ahead of use. A sync into space that was written before is
-    /// markedly cheaper than into space that was only claimed. Only in mode `always`.
+    /// Whether new segment files are filled with zeros before use. A sync is much cheaper in space that has been
+    /// written before than in space that was only allocated. This applies only in durability mode `always`.
     pub prefill: bool,
     /// Whether the directory must hold a log already ([`crate::Error::Missing`] otherwise).
     pub must_exist: bool,
-    /// Whose log it is.
+    /// The node that opens the WAL.
     pub owner: Owner,
 }
 

@@ -1,13 +1,13 @@
-//! Whose log this is, and what is known of power losses: the file `owner` beside the segments.
+//! The file `owner` next to the segments. It records which node owns the WAL, and which groups a power loss affected.
 //!
 //! ```text
 //! 0 magic "WEIROWN\n"   8 version u32   12 crc32c u32 of bytes 8..12 and all that follows   16 [`Record`], postcard
 //! ```
 //!
-//! The numbers are permanent, integers are little-endian. The file is there before the first segment is and is
-//! replaced as one step. In mode `always` it is written once and again only when the cluster gets its id; in the
-//! other modes at every start, before anything is appended, so that a start after a power loss is known for what it
-//! is even if that start loses power too.
+//! This layout must not change, and integers are little-endian. The file is created before the first segment, and is
+//! always replaced atomically. In durability mode `always`, it is written once, and again only when the cluster gets
+//! its ID. In the other modes it is written at every start, before anything is appended. A power loss is therefore
+//! remembered even if the power fails again during the next start.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -26,15 +26,15 @@ const MAGIC: [u8; 8] = *b"WEIROWN\n";
 const FORMAT_VERSION: u32 = 1;
 const HEADER_BYTES: usize = 16;
 
-/// Fields are permanent; new ones come with a new version.
+/// The contents of the file. Changing the fields requires a new format version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
     owner: Owner,
-    /// The run of the system in which the log was last opened.
+    /// The operating system's boot ID when the log was last opened.
     boot: String,
-    /// The segment in which it went on then: a log that ends before it lost something.
+    /// The tail segment that was created then. If the log ends before this segment, it has lost data.
     tail: u64,
-    /// Groups whose log may lack entries that they had confirmed.
+    /// The groups whose log may lack entries that they had acknowledged.
     lost: BTreeSet<u32>,
 }
 
@@ -42,22 +42,22 @@ struct Record {
 #[derive(Debug, Default)]
 pub(crate) struct OwnerFile(Mutex<Record>);
 
-/// What a start found in the log.
+/// What recovery found in the log.
 pub(crate) struct Found {
-    /// The log is not new.
+    /// Whether the log existed before this start.
     pub(crate) exists: bool,
-    /// Its last record says that it was closed in order.
+    /// Whether the last record marks a clean shutdown.
     pub(crate) closed: bool,
-    /// The segment in which it ends.
+    /// The segment in which the recovered log ends.
     pub(crate) end: u64,
     /// Groups that have ever voted or had entries.
     pub(crate) groups: BTreeSet<u32>,
-    /// The segment in which it goes on now.
+    /// The new tail segment.
     pub(crate) tail: u64,
 }
 
 impl OwnerFile {
-    /// Reads the file and refuses a log that belongs to somebody else. `None`: there is no file.
+    /// Reads the file, and fails if the log belongs to another node. Returns `None` if there is no file.
     pub(crate) fn read(disk: &dyn Disk, dir: &Path, owner: &Owner) -> Result<Option<Self>, Error> {
         let path = dir.join(FILE);
         if !disk.exists(&path) {
@@ -77,8 +77,8 @@ impl OwnerFile {
         self.0.into_inner().owner
     }
 
-    /// Notes a start. What is said afterwards by [`Self::lost`] survives a power loss. Answers whether the log ended
-    /// in order before.
+    /// Records a start, and returns whether the previous shutdown was clean. The flags that [`Self::lost`] reports are
+    /// durable on return.
     pub(crate) fn opened(
         &self,
         disk: &dyn Disk,
@@ -111,12 +111,12 @@ impl OwnerFile {
         Ok(clean)
     }
 
-    /// Whether the group's log may lack entries that it had confirmed.
+    /// Whether the group's log may lack entries that it had acknowledged.
     pub(crate) fn lost(&self, group: GroupId) -> bool {
         self.0.lock().lost.contains(&group.0)
     }
 
-    /// The group's log lacks nothing any more. Durable on return.
+    /// Records that the group's log is complete again. The change is durable on return.
     pub(crate) fn restored(&self, disk: &dyn Disk, dir: &Path, group: GroupId) -> Result<(), Error> {
         let mut record = self.0.lock();
         let mut next = record.clone();

@@ -12,7 +12,7 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// The place of a log entry: its index, and the term of the leader that wrote it.
+/// The position of a log entry: its index, and the term of the leader that created it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogPosition {
     /// The leader's term.
@@ -34,10 +34,10 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// One log entry. The log does not look into `data`.
+/// One log entry. The WAL treats `data` as opaque.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Its place.
+    /// The entry's term and index.
     pub position: LogPosition,
     /// Its contents.
     pub data: Bytes,

@@ -1,4 +1,4 @@
-//! What callers hand to the writer, and the state that both share.
+//! The queue of operations for the WAL writer, and the state that the writer shares with its callers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -20,8 +20,8 @@ use crate::record::{BATCH_HEADER_BYTES, FilePosition, record_bytes};
 use crate::spares::Spares;
 use crate::stats::WalStats;
 
-/// Told, on the writer's thread, that a call's bytes are as safe as the mode says, or that they may not be. Must not
-/// block.
+/// The completion callback of a write. `Ok` means that the data is as durable as the [`Durability`](crate::Durability)
+/// mode promises. It usually runs on the writer's thread, and must not block.
 pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
 pub(crate) enum Op {
@@ -34,7 +34,7 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    /// Bytes that its records will take.
+    /// The bytes that the operation's records will occupy in the WAL.
     pub(crate) fn bytes(&self) -> u64 {
         match self {
             Self::Append { entries, .. } => append_bytes(entries),
@@ -60,7 +60,7 @@ pub(crate) fn append_bytes(entries: &[LogEntry]) -> u64 {
     entries.iter().map(|entry| record_bytes(entry.data.len()) as u64).sum()
 }
 
-/// Whether new calls are taken.
+/// Whether the queue accepts new operations.
 #[derive(Debug)]
 pub(crate) enum Gate {
     Open,
@@ -72,12 +72,12 @@ pub(crate) struct Queue {
     pub(crate) gate: Gate,
     ops: VecDeque<Op>,
     bytes: u64,
-    /// Committed hints for the next batch, whatever brings it about.
+    /// The latest commit hint of each group. Hints wait here until some operation causes a batch to be written.
     hints: BTreeMap<GroupId, (Arc<Group>, Bytes)>,
     next_ticket: u64,
-    /// Bytes that can be written without asking the disk for more, as of the writer's last look.
+    /// The bytes that fit into files that are already allocated, as last published by the writer.
     pub(crate) room: u64,
-    /// Whether the disk gave no more when asked last.
+    /// Whether the last attempt to allocate a file failed for lack of space.
     pub(crate) disk_full: bool,
 }
 
@@ -90,7 +90,8 @@ impl Queue {
         }
     }
 
-    /// Whether there is room for `bytes` more of what can be refused.
+    /// Whether an append of `bytes` can be accepted. On a full disk, it must leave `reserve` bytes of allocated space
+    /// for the operations that cannot be rejected, such as votes.
     pub(crate) fn check_room(&self, bytes: u64, reserve: u64) -> bool {
         !self.disk_full || self.room >= self.bytes + bytes + BATCH_HEADER_BYTES as u64 + reserve
     }
@@ -109,7 +110,8 @@ impl Queue {
         self.hints.insert(group.id, (group.clone(), hint));
     }
 
-    /// Moves out the ops at the front, up to `bytes_max` but at least one, and with them all hints.
+    /// Moves operations from the front of the queue into `into`, up to `bytes_max` but at least one. If there were any,
+    /// it also takes all commit hints.
     pub(crate) fn take(&mut self, bytes_max: u64, into: &mut Vec<Op>, hints: &mut Vec<(Arc<Group>, Bytes)>) {
         let mut bytes = 0;
         while let Some(op) = self.ops.front() {
@@ -140,7 +142,7 @@ impl Queue {
     }
 }
 
-/// What the log's users, its writer and its helpers' jobs share.
+/// The state shared by the WAL's handles, its writer and its background jobs.
 pub(crate) struct Shared {
     pub(crate) env: Env,
     pub(crate) dir: PathBuf,
@@ -148,8 +150,8 @@ pub(crate) struct Shared {
     pub(crate) queue: Mutex<Queue>,
     pub(crate) wake: Arc<Wake>,
     groups: Mutex<BTreeMap<GroupId, Arc<Group>>>,
-    /// Groups dropped from `groups`, which is locked first. Old segments may still describe them, and a new group
-    /// with the same ID would contradict those in the next replay.
+    /// The IDs of removed groups. Lock `groups` before this. Old segments may still describe these groups, so a new
+    /// group with the same ID would contradict them in the next replay.
     removed: Mutex<BTreeSet<GroupId>>,
     /// The end of the last batch that is known to be on disk.
     pub(crate) synced: Mutex<FilePosition>,
@@ -157,10 +159,10 @@ pub(crate) struct Shared {
     cache_share: AtomicUsize,
     pub(crate) readers: Readers,
     pub(crate) spares: Spares,
-    /// Locked before any group's state.
+    /// Lock this before the state of any group.
     pub(crate) budget: Mutex<Budget>,
     pub(crate) budget_changed: Notify,
-    /// Orders the entries that wait for space.
+    /// Makes the entries that wait for disk space do so in order of arrival.
     pub(crate) admission: tokio::sync::Mutex<()>,
     pub(crate) stats: Mutex<WalStats>,
     /// Whether the tail is written with direct IO.
@@ -213,7 +215,7 @@ impl Shared {
         shared
     }
 
-    /// The group `id`, made on first use.
+    /// Returns the group `id`, creating it on first use.
     pub(crate) fn group(&self, id: GroupId) -> Arc<Group> {
         let empty = |removed| {
             Arc::new(Group { id, state: Mutex::new(GroupState { removed, ..GroupState::default() }) })
@@ -228,7 +230,7 @@ impl Shared {
         group
     }
 
-    /// Leaves the group out of future segment heads. Its purge must be on disk.
+    /// Omits the group from the heads of future segments. The purge of its entries must already be synced.
     pub(crate) fn drop_group(&self, id: GroupId) {
         let mut groups = self.groups.lock();
         groups.remove(&id);
@@ -250,7 +252,8 @@ impl Shared {
         self.cache_share.load(Ordering::Relaxed)
     }
 
-    /// Ends the log for good: what is queued and what comes later is answered with `error`. The first error stays.
+    /// Fails the WAL permanently. Queued operations complete with `error`, and later calls get the first error that was
+    /// passed here.
     pub(crate) fn fail(&self, error: Error) {
         let queued = {
             let mut queue = self.queue.lock();

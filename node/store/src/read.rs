@@ -15,13 +15,13 @@ use crate::position::{GroupId, LogEntry};
 use crate::record::{Kind, decode_record, owned, record_bytes};
 use crate::segment;
 
-/// Neighbours in a file are read with one call as long as the unwanted bytes between two stay below this.
+/// Records in the same file are read with one system call if the gap between them is at most this many bytes.
 const GAP_BYTES_MAX: u64 = 16 << 10;
 
 /// Most segment files kept open for reading.
 const OPEN_FILES_MAX: usize = 8;
 
-/// Runs `job` where it may block and brings back what it returns.
+/// Runs `job` on a thread that may block, and returns its result.
 pub(crate) async fn off_thread<R: Send + 'static>(
     env: &Env,
     name: &'static str,
@@ -47,7 +47,7 @@ impl Readers {
         self.dir.join(segment::name(u64::from(segment)))
     }
 
-    /// Closes a file that is about to go.
+    /// Closes a segment file that is about to be deleted.
     pub(crate) fn forget(&self, segment: u64) {
         if let Ok(segment) = u32::try_from(segment) {
             self.open.lock().remove(&segment);
@@ -135,8 +135,8 @@ fn run_length(planned: &[Planned]) -> usize {
     run
 }
 
-/// Reads the planned entries. A file may go between planning and reading, when its entries were purged or moved: a
-/// failed read counts only if the entry is still expected at that place.
+/// Reads the planned entries. A segment may be deleted between planning and reading, if its entries were purged or
+/// moved. A failed read is therefore planned again, and is an error only if the new plan is the same.
 pub(crate) fn read_planned(
     readers: &Readers,
     group: &Arc<Group>,

@@ -1,6 +1,6 @@
-//! The bytes of the log. Numbers here are permanent; all integers are little-endian.
+//! The on-disk format of the WAL. The numbers here must not change, and all integers are little-endian.
 //!
-//! A segment file `wal-<number, 16 hex digits>` is a header, then batches, then nothing that counts:
+//! A segment file `wal-<number, 16 hex digits>` has a header followed by batches. Any bytes after those are ignored.
 //!
 //! ```text
 //! segment header, 64 bytes
@@ -16,8 +16,9 @@
 //!   8 kind u8   9 flags u8   10 zeros u16   12 group u32    16 term u64   24 index u64   32 data
 //! ```
 //!
-//! Files are reused, so old bytes may follow the last batch. They never pass for new ones: the generation is in every
-//! checksum, and numbers are never given twice. A batch counts whole or not at all.
+//! Files are reused, so stale bytes may follow the last batch. They cannot be mistaken for new ones, because every
+//! checksum includes the segment's number, and numbers are never reused. Recovery accepts a batch entirely or not at
+//! all.
 
 use bytes::Bytes;
 
@@ -48,20 +49,21 @@ pub(crate) enum Kind {
     Entry = 1,
     /// The group's vote.
     Vote = 2,
-    /// The hint of what is committed.
+    /// The group's commit hint.
     Committed = 3,
-    /// Entries above `index` are cut off.
+    /// Truncates the entries after `index`.
     Truncate = 4,
-    /// All entries are cut off.
+    /// Truncates all entries.
     TruncateAll = 5,
-    /// Entries up to `index` are dropped.
+    /// Purges the entries up to `index`.
     Purge = 6,
-    /// At the head of a segment: where the group stood, so that older segments can go. `term` and `index` are what
-    /// was purged (flag 1: there is such a thing), the data is term and index of the last entry (flag 2).
+    /// A group's state at the start of a segment, which allows older segments to be deleted. `term` and `index` are the
+    /// purged position, if [`FLAG_PURGED`] is set. The data is the term and index of the last entry, if [`FLAG_LAST`]
+    /// is set.
     Group = 7,
-    /// A live entry, copied here so that its old segment can go.
+    /// A live entry that was copied here so that its old segment can be deleted.
     Moved = 8,
-    /// The log was closed in order; nothing follows unless it is opened again.
+    /// Marks a clean shutdown. No record follows until the log is opened again.
     Closed = 9,
     /// This segment ends here and the one with number `index` follows.
     Sealed = 10,
@@ -91,7 +93,7 @@ impl Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) number: u64,
-    /// Where the log continues from; segment 0 for the first one.
+    /// The end of the log in the previous segment. The segment number is 0 if there is none.
     pub(crate) previous: FilePosition,
     pub(crate) capacity: u64,
 }
@@ -107,7 +109,7 @@ impl SegmentHeader {
         self.encode_as(FORMAT_VERSION)
     }
 
-    /// As a program that knows another version would, as far as all versions agree.
+    /// Encodes the header with another format version, in the layout that all versions share.
     pub(crate) fn encode_as(&self, version: u32) -> [u8; SEGMENT_HEADER_BYTES as usize] {
         let mut out = [0; SEGMENT_HEADER_BYTES as usize];
         out[..8].copy_from_slice(&SEGMENT_MAGIC);
@@ -121,7 +123,8 @@ impl SegmentHeader {
         out
     }
 
-    /// Reads the header of segment `number`. One of another number is an older use of the same file.
+    /// Decodes the header of segment `number`. A header with another number is left over from an earlier use of the
+    /// file.
     pub(crate) fn decode(bytes: &[u8], number: u64) -> HeaderRead {
         if bytes.len() < SEGMENT_HEADER_BYTES as usize || bytes[..8] != SEGMENT_MAGIC {
             return HeaderRead::Damaged;
@@ -192,7 +195,7 @@ pub(crate) struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// The header at `offset` of a segment, if there is one that belongs there.
+    /// Decodes the batch header at `offset`, if it is valid and was written for this segment and offset.
     pub(crate) fn decode(segment: &[u8], generation: u64, offset: usize) -> Option<Self> {
         let bytes = segment.get(offset..offset.checked_add(BATCH_HEADER_BYTES)?)?;
         if bytes[..4] != BATCH_MAGIC
@@ -236,7 +239,7 @@ impl BatchHeader {
     }
 }
 
-/// A batch being put together, in a buffer that is used again for the next one.
+/// A batch that is being encoded. The buffer is reused for the next batch.
 #[derive(Debug, Default)]
 pub(crate) struct BatchBuffer {
     bytes: Vec<u8>,
@@ -253,7 +256,7 @@ impl BatchBuffer {
         self.start = start;
     }
 
-    /// Adds a record; returns where in the file it will be.
+    /// Adds a record, and returns the file offset that it will have.
     pub(crate) fn push(
         &mut self,
         kind: Kind,
@@ -296,7 +299,7 @@ impl BatchBuffer {
         &self.bytes
     }
 
-    /// Gives memory back after an unusually large batch.
+    /// Frees the buffer after an unusually large batch.
     pub(crate) fn shrink(&mut self, max: usize) {
         if self.bytes.capacity() > max {
             self.bytes = Vec::new();
@@ -327,7 +330,7 @@ pub(crate) fn decode_last(flags: u8, data: &[u8]) -> Option<LogPosition> {
     (flags & FLAG_LAST != 0 && data.len() == 16).then(|| LogPosition::new(u64_at(data, 0), u64_at(data, 8)))
 }
 
-/// Owns a copy of a record's data.
+/// Returns an owned copy of a record's data.
 pub(crate) fn owned(data: &[u8]) -> Bytes {
     Bytes::copy_from_slice(data)
 }

@@ -1,10 +1,11 @@
-//! Opening the log after whatever happened.
+//! Recovers the WAL at start-up, after a clean shutdown, a crash or a power loss.
 //!
-//! The log ends at the first batch that is not whole. Whether that is the torn end of an unfinished write or damage
-//! to something that was promised is told by the highest `synced_through` that any batch anywhere carries, also
-//! batches after the bad one: what lies below it was on disk once.
+//! The log ends at the first invalid batch. That batch is either a write that a crash interrupted, or synced data that
+//! has been corrupted. To distinguish them, recovery finds the highest `synced_through` position in any batch header,
+//! including those after the invalid batch. Everything before that position was once synced, so an invalid batch there
+//! is corruption.
 //!
-//! Whatever is kept is made safe before the log is used, and the log goes on in a new segment, so that the cut bytes
+//! The recovered data is synced before the log is used. The log then continues in a new segment, so the discarded bytes
 //! can never be read again.
 
 use std::any::Any;
@@ -32,22 +33,22 @@ use crate::segment::{self, SEAL_BYTES, Tail};
 use crate::spares::{self, Spares};
 use crate::writer::SegmentInfo;
 
-/// Unsynced bytes at the end that are written once more at opening. The system may hold bytes for clean that never
-/// reached the disk, if an earlier process died of a failed sync.
+/// Recovery rewrites the unsynced end of the log if it is at most this large. After a failed sync in an earlier
+/// process, the kernel may consider pages clean although they never reached the disk.
 const REWRITE_BYTES_MAX: u64 = 64 << 20;
 
 const ZEROS: [u8; 4096] = [0; 4096];
 
-/// What opening the log found.
+/// A summary of the recovery of the WAL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// Whether the log was new or had been closed in order. Otherwise the process died with it, or the machine.
+    /// Whether the log was new or had been shut down cleanly. If not, the process or the machine crashed.
     pub clean: bool,
-    /// Where an unfinished write was cut off: file and offset.
+    /// The file and offset at which an interrupted write was discarded.
     pub torn: Option<(PathBuf, u64)>,
     /// Segment files that were read.
     pub segments: u64,
-    /// Log entries found alive.
+    /// The number of live log entries that were recovered.
     pub entries: u64,
 }
 
@@ -65,19 +66,19 @@ struct Link {
     number: u64,
     path: PathBuf,
     len: u64,
-    /// `None`: it is damaged, or was never written.
+    /// `None` if the header is corrupt or was never written.
     header: Option<SegmentHeader>,
 }
 
-/// The files of the log, oldest first, and those that it left behind.
+/// The segment files of the log, oldest first, and the leftover files that are no longer part of it.
 struct Chain {
     links: Vec<Link>,
-    /// Cut off by an earlier recovery.
+    /// Segments that an earlier recovery discarded but did not get to delete.
     orphans: Vec<PathBuf>,
     highest: u64,
 }
 
-/// What the files hold.
+/// The result of reading all segments.
 struct Contents {
     replay: Replay,
     /// Where the log ends, and in which link.
@@ -88,7 +89,7 @@ struct Contents {
     /// Where the link before that one ends.
     previous_end: FilePosition,
     synced_through: FilePosition,
-    /// A write was cut off there.
+    /// Whether an interrupted write was found at `end`.
     torn: bool,
 }
 
@@ -118,7 +119,7 @@ pub(crate) fn open(env: &Env, dir: &Path, options: WalOptions) -> Result<Opened,
     let mut end = contents.end;
     let mut kept = if chain.links.is_empty() { 0 } else { contents.end_link + 1 };
     if kept > 0 && contents.end_batches == 0 && (kept > 1 || chain.links[0].header.is_none()) {
-        // Nothing was ever written there: the one before is the last.
+        // The last segment has no batches, so the log ends in the one before it.
         kept -= 1;
         end = contents.previous_end;
     }
@@ -246,7 +247,7 @@ fn read_header(disk: &dyn Disk, path: &Path, number: u64) -> Result<(u64, Option
     let file = disk.open(path, OpenMode::Read).map_err(|e| Error::io("open", path, e))?;
     let len = file.len().map_err(|e| Error::io("read", path, e))?;
     if len < SEGMENT_HEADER_BYTES {
-        // It got its length before its name.
+        // A segment file is allocated before it gets its name, so a crash cannot leave it this short.
         return Err(Error::corrupt(path, len, "the file is truncated"));
     }
     let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
@@ -260,7 +261,7 @@ fn read_header(disk: &dyn Disk, path: &Path, number: u64) -> Result<(u64, Option
     }
 }
 
-/// Replays the log up to its end, and decides what that end is.
+/// Replays the log up to its end, and checks that no synced data is missing after that.
 fn read_chain(disk: &dyn Disk, dir: &Path, links: &[Link]) -> Result<Contents, Error> {
     let mut contents = Contents {
         replay: Replay::default(),
@@ -272,7 +273,7 @@ fn read_chain(disk: &dyn Disk, dir: &Path, links: &[Link]) -> Result<Contents, E
         torn: false,
     };
     let mut damage: Option<(usize, u64, String)> = None;
-    // One for all: fresh memory for each would cost as much as reading.
+    // One buffer is reused for all segments, because allocating a new one would cost as much as the read.
     let mut bytes = Vec::new();
     for (i, link) in links.iter().enumerate() {
         let next = links.get(i + 1);
@@ -295,7 +296,8 @@ fn read_chain(disk: &dyn Disk, dir: &Path, links: &[Link]) -> Result<Contents, E
             && walked.sealed.is_none()
             && link.header.is_some_and(|header| link.len < header.capacity)
         {
-            // It got its length before anything was written to it.
+            // A segment file is allocated in full before anything is written to it, so a crash cannot leave it this
+            // short.
             return Err(Error::corrupt(&link.path, link.len, "the file is truncated"));
         }
         damage = walked.bad.map(|what| (i, walked.bad_at, what));
@@ -320,19 +322,19 @@ fn read_segment(disk: &dyn Disk, link: &Link, bytes: &mut Vec<u8>) -> io::Result
 }
 
 struct Walk {
-    /// Behind the last whole batch.
+    /// The offset after the last valid batch.
     end: u64,
     batches: u64,
-    /// What is wrong at `bad_at`, unless the end is where it has to be or could be.
+    /// What is wrong at `bad_at`. `None` if the segment ends normally.
     bad: Option<String>,
     bad_at: u64,
-    /// Something was written at the end that is not whole.
+    /// Whether an incomplete write follows the last valid batch.
     torn: bool,
     sealed: Option<u64>,
     synced_through: FilePosition,
 }
 
-/// Goes through the batches of a segment up to `limit`, or to the last whole one if there is none.
+/// Reads the batches of a segment up to the offset `limit`, or without a limit up to the last valid batch.
 fn walk(
     bytes: &[u8],
     link: &Link,
@@ -392,11 +394,11 @@ fn walk(
             at = header.end(at);
         }
     }
-    // What comes after may still tell how far the log had been on disk.
+    // Batch headers after the invalid one may still show how far the log had been synced.
     let mut from = (at + BATCH_ALIGN).min(bytes.len());
     while from < bytes.len() {
         let to = (from + 1).next_multiple_of(ZEROS.len()).min(bytes.len());
-        // Most of it was never written, and is passed quickly.
+        // Most of the remainder was never written, so skip blocks of zeros quickly.
         if bytes[from..to] != ZEROS[..to - from] {
             for at in (from..to).step_by(BATCH_ALIGN) {
                 if let Some(header) = BatchHeader::decode(bytes, number, at) {
@@ -414,7 +416,7 @@ fn walk(
     Ok(walk)
 }
 
-/// Makes sure that what was read is on disk, and not only in the system's memory.
+/// Syncs the recovered data, which may so far exist only in the page cache.
 fn make_safe(disk: &dyn Disk, links: &[Link], contents: &Contents) -> Result<(), Error> {
     let from = contents.synced_through;
     let kept = links.get(..=contents.end_link).unwrap_or_default();
@@ -442,7 +444,7 @@ fn make_safe(disk: &dyn Disk, links: &[Link], contents: &Contents) -> Result<(),
     Ok(())
 }
 
-/// Makes the segment in which the log goes on. Its header is on disk when this returns.
+/// Creates the new tail segment. Its header is synced on return.
 fn new_tail(
     disk: &dyn Disk,
     dir: &Path,
@@ -462,7 +464,7 @@ fn new_tail(
     Ok(tail)
 }
 
-/// Ends the former last segment where the log ended, and gives back what lies behind.
+/// Seals the previous tail at the end of the recovered log, and frees the rest of the file.
 fn seal(disk: &dyn Disk, last: &mut Link, end: FilePosition, next: u64) -> Result<(), Error> {
     let mut buffer = BatchBuffer::default();
     buffer.begin(end);

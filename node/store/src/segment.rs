@@ -1,4 +1,4 @@
-//! One file of the log, as the writer holds it.
+//! The names of segment files, and the tail segment to which the writer appends.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use crate::record::{
     BATCH_HEADER_BYTES, FilePosition, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader,
 };
 
-/// Room kept at the end of a segment for the note that it ends there.
+/// The space that is reserved at the end of a segment for its seal record.
 pub(crate) const SEAL_BYTES: u64 = (BATCH_HEADER_BYTES + RECORD_HEADER_BYTES) as u64;
 
 const PREFIX: &str = "wal-";
@@ -41,7 +41,8 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Makes the prepared file at `spare` into segment `number`. Its header is written but not synced; its name is.
+    /// Turns the spare file `spare` into segment `number`. On return, the new name is synced, and the header is written
+    /// but not synced.
     pub(crate) fn create(
         disk: &dyn Disk,
         dir: &Path,

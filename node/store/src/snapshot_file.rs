@@ -1,4 +1,4 @@
-//! The bytes of a snapshot file. Numbers here are permanent; all integers are little-endian.
+//! The on-disk format of a snapshot. The numbers here must not change, and all integers are little-endian.
 //!
 //! ```text
 //! header
@@ -23,11 +23,12 @@ const MAGIC: [u8; 8] = *b"WEIRSNP\n";
 const HEADER_BYTES: usize = 40;
 const CHUNK_HEADER_BYTES: usize = 8;
 const FOOTER_BYTES: usize = 24;
-/// Data bytes of a chunk: gathered to this, cut at this.
+/// The size of a chunk's data. Only the last chunk of a write is smaller.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
-/// Bytes of a chunk or a meta beyond which a length is taken for damage.
+/// A chunk or metadata length above this is treated as corruption.
 const LENGTH_MAX: u32 = 16 << 20;
-/// Written bytes are synced in pieces, so that the log's syncs never wait for a whole snapshot.
+/// A snapshot is synced after every this many bytes, so that the WAL's syncs never wait for a whole snapshot to be
+/// flushed.
 pub(crate) const SYNC_BYTES: u64 = 4 << 20;
 
 fn chunk_crc(number: u64, data: &[u8]) -> u32 {
@@ -67,7 +68,8 @@ impl FileWriter {
         Ok(writer)
     }
 
-    /// Goes on with a file that an earlier writer left, behind its last good chunk. `None`: it is of no use.
+    /// Reopens a file that an earlier writer left, and continues after its last valid chunk. Returns `None` if the file
+    /// is missing, unreadable or belongs to another snapshot.
     pub(crate) fn resume(
         disk: &dyn Disk,
         path: &Path,
@@ -108,7 +110,7 @@ impl FileWriter {
         Ok(())
     }
 
-    /// Ends the file and puts it on disk; it still has its temporary name.
+    /// Writes the footer and syncs the file, which keeps its temporary name.
     pub(crate) fn finish(mut self) -> Result<u64, Error> {
         let mut footer = [0; FOOTER_BYTES];
         footer[8..16].copy_from_slice(&self.chunks.to_le_bytes());
@@ -148,7 +150,7 @@ pub(crate) struct FileReader {
     file: Box<dyn File>,
     pub(crate) at: LogPosition,
     pub(crate) meta: Bytes,
-    /// Of the next chunk's header.
+    /// The file offset of the next chunk's header.
     offset: u64,
     chunks: u64,
     data_bytes: u64,
@@ -188,7 +190,7 @@ impl FileReader {
         })
     }
 
-    /// What the end of the file says about how much there is, if it is a good end.
+    /// Verifies the footer, and returns the size of the contents that it records.
     pub(crate) fn promised_bytes(&self) -> Result<u64, Error> {
         let len = self.file.len().map_err(|e| Error::io("read", &self.path, e))?;
         let start = len.saturating_sub(FOOTER_BYTES as u64);

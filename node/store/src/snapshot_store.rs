@@ -1,7 +1,8 @@
 //! The snapshots of one group, in a directory of their own.
 //!
-//! A snapshot is written under a temporary name, synced, and renamed; so a file with a final name is whole or damaged,
-//! never unfinished. The newest is the one that counts, older ones are removed when it is there.
+//! A snapshot is written under a temporary name, synced, and then renamed. A file with a final name is therefore never
+//! merely unfinished: it is complete or corrupt. Only the newest snapshot is used, and publishing it deletes the older
+//! ones.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,23 +23,24 @@ use crate::recover::create_dir;
 use crate::snapshot_file::{CHUNK_BYTES, FileReader, FileWriter};
 
 const PREFIX: &str = "snapshot-";
-/// The one that this node takes.
+/// The temporary name of a snapshot that this node is building.
 const TAKING: &str = "taking.tmp";
-/// The one that is sent to this node. Survives a restart, so that sending can go on.
+/// The temporary name of a snapshot that this node is receiving. It survives a restart, so that the transfer can
+/// resume.
 const RECEIVING: &str = "receiving.tmp";
 
-/// A whole snapshot.
+/// Describes a complete snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotInfo {
-    /// The last log entry that is in it.
+    /// The last log entry that the snapshot covers.
     pub at: LogPosition,
-    /// What its maker wanted to know about it, such as the membership.
+    /// The metadata that was stored with the snapshot, such as the membership.
     pub meta: Bytes,
     /// Bytes of its contents.
     pub bytes: u64,
 }
 
-/// The directory. Clones share it.
+/// The snapshot directory of one group. Clones are handles to the same directory.
 #[derive(Clone)]
 pub struct SnapshotStore {
     inner: Arc<Inner>,
@@ -50,12 +52,12 @@ struct Inner {
     blocks: BlockFiles,
     taking: AtomicBool,
     receiving: AtomicBool,
-    /// One at a time: two at once would remove the same older files.
+    /// Serializes publishing. Two concurrent calls would try to delete the same older files.
     publishing: Mutex<()>,
 }
 
 impl SnapshotStore {
-    /// Opens the directory, creating it if there is none, and removes what an interrupted taking left.
+    /// Opens or creates the directory, and deletes any snapshot that was being built when the process stopped.
     pub async fn open(env: &Env, dir: &Path) -> Result<Self, Error> {
         let store = Self::inspect(env, dir);
         store.run(|inner| inner.prepare()).await?;
@@ -85,7 +87,7 @@ impl SnapshotStore {
         &self.inner.blocks
     }
 
-    /// All whole snapshots, oldest first. Beginning and end of each are checked, not what lies between.
+    /// Returns all complete snapshots, oldest first. Only the header and footer of each are verified.
     ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Version`]: the node must not start.
@@ -93,7 +95,7 @@ impl SnapshotStore {
         self.run(|inner| inner.list()).await
     }
 
-    /// The newest whole snapshot.
+    /// Returns the newest complete snapshot.
     ///
     /// # Errors
     /// As [`Self::list`].
@@ -109,8 +111,8 @@ impl SnapshotStore {
         self.write(TAKING, at, meta, false).await
     }
 
-    /// Begins to receive a snapshot. If an earlier try left a part of the same one (same position, same meta), goes on
-    /// behind it: [`SnapshotWriter::bytes`] says where the sender has to start.
+    /// Begins to receive a snapshot. If an earlier attempt left part of a snapshot with the same position and metadata,
+    /// the transfer resumes after that part, at the offset that [`SnapshotWriter::bytes`] returns.
     ///
     /// # Errors
     /// [`Error::Busy`] while another one is being received.
@@ -202,12 +204,12 @@ impl Inner {
         create_dir(disk, &self.dir)?;
         self.remove(TAKING)?;
         self.blocks.scan()?;
-        // A process that died in the middle of publishing may have left a snapshot whose name is not on disk yet. The log
-        // goes on its account, so a power loss must not take it.
+        // A process that crashed while publishing may have left a snapshot whose name is not synced yet. The log will
+        // be purged because of that snapshot, so it must survive a power loss.
         disk.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))
     }
 
-    /// What is gone already is fine.
+    /// Deletes a file. It is no error if the file does not exist.
     fn remove(&self, name: &str) -> Result<(), Error> {
         let path = self.dir.join(name);
         match self.env.disk.remove_file(&path) {
@@ -216,8 +218,9 @@ impl Inner {
         }
     }
 
-    /// An unfinished file must not hold all the space that is left. A part of a received one is worth keeping where
-    /// there is room, since sending goes on behind it.
+    /// Cleans up after a failed write, and returns `error`. The unfinished file is deleted so that it does not hold the
+    /// remaining disk space. A partly received snapshot is kept unless the disk is full, because its transfer can
+    /// resume.
     fn give_up(&self, temp: &str, error: Error) -> Error {
         if (temp == TAKING || error.is_full())
             && let Err(error) = self.remove(temp)
@@ -252,7 +255,7 @@ impl Inner {
             .collect()
     }
 
-    /// Gives a synced file its name, and removes what it replaces.
+    /// Renames a synced temporary file to its final name, and deletes the older snapshots.
     fn publish(&self, temp: &str, at: LogPosition) -> Result<(), Error> {
         let disk: &dyn Disk = &*self.env.disk;
         let _publishing = self.publishing.lock();
@@ -295,22 +298,24 @@ impl Drop for Turn {
     }
 }
 
-/// A snapshot being written. Dropping it gives up: nothing counts, but what was received can be gone on with. After an
-/// error nothing of it is left on disk, unless it was being received and there is space.
+/// A snapshot that is being written.
+///
+/// Dropping the writer publishes nothing, but a partly received snapshot can be resumed. After an error the file is
+/// deleted, unless it was being received and the disk is not full.
 pub struct SnapshotWriter {
     turn: Turn,
     at: LogPosition,
     meta: Bytes,
-    /// `None` after a call was dropped before its end, or failed.
+    /// `None` after a call failed or its future was dropped.
     file: Option<FileWriter>,
     gathered: BytesMut,
     written: u64,
-    /// Bytes of contents, once all is on disk.
+    /// The size of the contents, once the file is sealed.
     sealed: Option<u64>,
 }
 
 impl SnapshotWriter {
-    /// The last log entry that is in it.
+    /// The last log entry that the snapshot covers.
     pub fn at(&self) -> LogPosition {
         self.at
     }
@@ -323,7 +328,7 @@ impl SnapshotWriter {
     /// Adds to the contents.
     ///
     /// # Errors
-    /// [`Error::Full`]: no space. After any error the writer is of no use.
+    /// [`Error::Full`] if the disk has no space. After any error, the writer cannot be used again.
     pub async fn push(&mut self, data: &[u8]) -> Result<(), Error> {
         self.gathered.extend_from_slice(data);
         if self.gathered.len() < CHUNK_BYTES {
@@ -334,8 +339,8 @@ impl SnapshotWriter {
         self.write(chunks).await
     }
 
-    /// Puts all of it on disk without making it count: what can fail for want of space is over then. Nothing can be
-    /// added any more.
+    /// Completes and syncs the file without publishing it. After this, nothing can be added, and no further disk space
+    /// is needed.
     ///
     /// # Errors
     /// As [`Self::push`].
@@ -355,8 +360,8 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Makes the snapshot count: once this returns it is on disk, it is [`SnapshotStore::latest`] unless there is a
-    /// newer one, and older ones are removed.
+    /// Publishes the snapshot. On return it is durable and older snapshots are deleted. It is the
+    /// [`SnapshotStore::latest`], unless a newer one exists.
     pub async fn finish(mut self) -> Result<SnapshotInfo, Error> {
         self.seal().await?;
         let bytes = self.sealed.ok_or(Error::Closed)?;
@@ -390,7 +395,7 @@ impl SnapshotWriter {
 /// A snapshot being read.
 pub struct SnapshotReader {
     env: Env,
-    /// `None` after a call was dropped before its end, or failed.
+    /// `None` after a call failed or its future was dropped.
     file: Option<FileReader>,
     /// The end of a chunk whose start was skipped.
     rest: Bytes,
@@ -404,10 +409,10 @@ impl Drop for SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Goes to byte `offset` of the contents. Only forward.
+    /// Skips forward to byte `offset` of the contents.
     ///
     /// # Errors
-    /// [`Error::Order`]: it lies behind, or beyond the end.
+    /// [`Error::Order`] if `offset` is before the current position or beyond the end.
     pub async fn skip_to(&mut self, offset: u64) -> Result<(), Error> {
         let behind =
             |at: u64| Error::Order(format!("cannot seek from byte {at} of the snapshot to {offset}"));
@@ -425,18 +430,18 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// What the snapshot's maker stored beside it.
+    /// The metadata that was stored with the snapshot.
     pub fn meta(&self) -> Result<&Bytes, Error> {
         Ok(&self.file.as_ref().ok_or(Error::Closed)?.meta)
     }
 
-    /// The byte of the contents that comes next.
+    /// The offset in the contents at which the next read starts.
     pub fn offset(&self) -> Result<u64, Error> {
         let file = self.file.as_ref().ok_or(Error::Closed)?;
         Ok(file.data_bytes() - self.rest.len() as u64)
     }
 
-    /// The next bytes, or `None` once all were there.
+    /// Returns the next chunk, or `None` at the end.
     ///
     /// # Errors
     /// [`Error::Corrupt`]: the file is damaged, also when it ends too early.

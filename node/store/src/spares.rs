@@ -1,4 +1,4 @@
-//! Prepared files: space that was claimed from the disk ahead of the writes that need it.
+//! Spare files: future WAL segments whose disk space is allocated before any write needs it.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,15 +14,15 @@ use crate::error::{Error, is_no_space};
 use crate::options::WalOptions;
 
 const PREFIX: &str = "spare-";
-/// A job fills this many bytes and syncs them. The log's own syncs wait for them, so they are few: four times as many
-/// show in the p99 of a write.
+/// Each job fills this many bytes with zeros and syncs them. The amount is small because the WAL's own syncs wait for
+/// it: four times as much is visible in the p99 latency of writes.
 pub(crate) const FILL_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Spare {
     path: PathBuf,
     len: u64,
-    /// Bytes at its start that were written before.
+    /// How many bytes at the start of the file have been written before.
     filled: u64,
 }
 
@@ -31,15 +31,15 @@ struct State {
     ready: VecDeque<Spare>,
     /// The size of the file that a job is filling, or 0.
     filling: u64,
-    /// A job that prepares is at work.
+    /// Whether a job that allocates or fills spare files is running.
     busy: bool,
     /// Bytes of the segments that a job is dropping, or 0.
     dropping: u64,
-    /// A snapshot is using the space of missing files.
+    /// Whether spare files were deleted to lend their space to a snapshot.
     lent: bool,
     /// The disk had no space for a missing file.
     no_space: bool,
-    /// Not to be tried again yet.
+    /// Whether allocation is paused because the disk was full.
     paused: bool,
     next_id: u64,
 }
@@ -58,10 +58,11 @@ struct Inner {
     idle: Condvar,
 }
 
-/// The right to run the one job. Given back when dropped, also if the job never runs.
+/// The permit to run the single job that prepares spare files. Dropping it releases the permit, even if the job never
+/// ran.
 pub(crate) struct JobTurn(Arc<Inner>);
 
-/// The right to drop segment files. Given back like [`JobTurn`].
+/// The permit to delete segment files. Dropping it releases the permit.
 pub(crate) struct DropTurn(Arc<Inner>);
 
 impl Drop for DropTurn {
@@ -85,7 +86,7 @@ impl Spares {
         self.inner.state.lock()
     }
 
-    /// Takes over spares that an earlier run left; those of another size are removed.
+    /// Adopts the spare files that an earlier process left. Files of the wrong size, and surplus ones, are deleted.
     pub(crate) fn adopt(
         disk: &dyn Disk,
         dir: &Path,
@@ -103,7 +104,7 @@ impl Spares {
             let fits = file.len().map_err(|e| Error::io("read", &path, e))? == options.segment_bytes
                 && state.ready.len() <= options.spare_segments;
             if fits {
-                // Whoever made it may have died before its length was on disk.
+                // The earlier process may have crashed before it synced the file's length.
                 file.sync_data().map_err(|e| Error::io("sync", &path, e))?;
             }
             drop(file);
@@ -118,8 +119,8 @@ impl Spares {
         Ok(spares)
     }
 
-    /// Does what needs a little space. On a full disk a prepared file makes room for it, and what is left of that for the
-    /// next segment.
+    /// Runs `act`, which needs a little disk space. If the disk is full, deletes one spare file and runs `act` again.
+    /// The rest of the freed space is left for the next segment.
     pub(crate) fn with_room<T>(
         &self,
         disk: &dyn Disk,
@@ -172,13 +173,13 @@ impl Spares {
         state.ready.iter().map(|spare| spare.len).sum::<u64>() + state.filling
     }
 
-    /// Files that can be taken without asking the disk.
+    /// The number of spare files that are already allocated.
     pub(crate) fn count(&self) -> u64 {
         let state = self.lock();
         state.ready.len() as u64 + u64::from(state.filling > 0)
     }
 
-    /// Whether the disk had no space for a missing file when asked last.
+    /// Whether the last attempt to allocate a missing spare file failed for lack of space.
     pub(crate) fn no_space(&self) -> bool {
         self.lock().no_space
     }
@@ -188,7 +189,7 @@ impl Spares {
         self.lock().paused = false;
     }
 
-    /// The right to run [`Self::run_job`], if it has something to do and nobody is at it.
+    /// Returns the permit to run [`Self::run_job`], if there is work to do and no job is running.
     pub(crate) fn claim_job(&self, wanted: usize, fill_upto: u64) -> Option<JobTurn> {
         let mut state = self.lock();
         let missing = state.ready.len() < wanted && !state.paused && !state.lent;
@@ -218,8 +219,8 @@ impl Spares {
         self.inner.idle.wait_while(&mut state, |state| state.busy || state.dropping > 0);
     }
 
-    /// The job: makes files until enough are ready, then fills a piece of the next one with zeros, unless that many
-    /// bytes of it are filled.
+    /// Allocates files until there are enough spares. Then fills another piece of the next one with zeros, unless
+    /// `fill_upto` bytes of it are already filled.
     pub(crate) fn run_job(
         &self,
         disk: &dyn Disk,
@@ -269,7 +270,7 @@ impl Spares {
         filled
     }
 
-    /// Takes out the next file, if fewer bytes of it are filled.
+    /// Takes the next spare file out of the list for filling, if fewer than `upto` of its bytes are filled.
     pub(crate) fn begin_filling(&self, upto: u64) -> Option<Spare> {
         let mut state = self.lock();
         let at = state.to_fill(upto)?;
@@ -277,16 +278,17 @@ impl Spares {
         state.ready.remove(at)
     }
 
-    /// Puts it back.
+    /// Returns the file from [`Self::begin_filling`] to the list.
     pub(crate) fn end_filling(&self, spare: Spare, wanted: usize) {
         let mut state = self.lock();
         state.filling = 0;
         state.ready.push_front(spare);
-        state.missing_none(wanted);
+        state.clear_no_space_if_complete(wanted);
     }
 
-    /// A prepared file, or one of `capacity` bytes made now. Waits for a job that has one in hand. On a full
-    /// disk it may be smaller, but not below `least`. Returns its size too.
+    /// Returns the path and size of a file for the next segment: a spare if there is one, or else a new file of
+    /// `capacity` bytes. If a job is working on the only spare, waits for it. On a full disk the file may be smaller,
+    /// but not below `least`.
     pub(crate) fn take(
         &self,
         disk: &dyn Disk,
@@ -316,8 +318,8 @@ impl Spares {
         }
     }
 
-    /// Makes a segment's file a spare if one is wanted and it has the size, otherwise removes it. Returns once that
-    /// survives a power loss.
+    /// Turns an obsolete segment into a spare file if one is needed and the size is right, and otherwise deletes it.
+    /// The change is durable on return.
     pub(crate) fn recycle(
         &self,
         disk: &dyn Disk,
@@ -339,7 +341,7 @@ impl Spares {
         let mut state = self.lock();
         if let Some(path) = spare {
             state.ready.push_back(Spare { path, len: capacity, filled: capacity });
-            state.missing_none(options.spare_segments);
+            state.clear_no_space_if_complete(options.spare_segments);
         }
         // Either way there is more space now.
         state.paused = false;
@@ -348,19 +350,19 @@ impl Spares {
 }
 
 impl State {
-    /// The file that becomes a segment next: of which most is filled.
+    /// The spare file that becomes the next segment: the one with the most bytes filled.
     fn next(&self) -> Option<usize> {
         (0..self.ready.len()).rev().max_by_key(|&at| self.ready[at].filled)
     }
 
-    /// The same, if a piece is missing to the wanted bytes.
+    /// Returns [`State::next`] if another piece of it can be filled without exceeding `upto`.
     fn to_fill(&self, upto: u64) -> Option<usize> {
         self.next().filter(|&at| self.ready[at].filled + FILL_BYTES <= upto.min(self.ready[at].len))
     }
 
-    /// To be called when a file was added. Nobody asks the disk for space again once no file is missing, so what it
-    /// said when one was is forgotten then, wherever the file came from.
-    fn missing_none(&mut self, wanted: usize) {
+    /// Clears `no_space` if no spare file is missing. Call this whenever a file is added. No allocation is attempted
+    /// while there are enough spares, so nothing else would clear the flag.
+    fn clear_no_space_if_complete(&mut self, wanted: usize) {
         self.no_space &= self.ready.len() + usize::from(self.filling > 0) < wanted;
     }
 
@@ -376,7 +378,7 @@ fn make(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<()> {
     let made = file.allocate(capacity).and_then(|()| file.sync_data());
     drop(file);
     if made.is_err() {
-        // What cannot be removed now is removed by the next start, which finds it too short.
+        // If this fails, the next start deletes the file because it is too short.
         let _ = disk.remove_file(path);
     }
     made

@@ -1,11 +1,11 @@
-/// Counts of durations by powers of two of a microsecond.
+/// A histogram of durations in microseconds, with one bucket per power of two.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram {
     /// `buckets[i]` counts durations below `2^i` microseconds and at least half of that; the last one counts the rest.
     pub buckets: [u64; Self::BUCKETS],
-    /// All that was counted.
+    /// The number of samples.
     pub count: u64,
-    /// Sum of all, in microseconds.
+    /// The sum of all samples, in microseconds.
     pub sum_us: u64,
     /// The longest, in microseconds.
     pub max_us: u64,
@@ -37,18 +37,18 @@ impl Histogram {
     }
 }
 
-/// What the log has done since it was opened, and where it stands.
+/// The WAL's counters since it was opened, and its current sizes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WalStats {
-    /// Time of each sync.
+    /// The duration of each sync.
     pub sync: Histogram,
     /// Batches written.
     pub batches: u64,
     /// Bytes written.
     pub bytes: u64,
-    /// Log entries written, without copies.
+    /// Log entries written, not counting those that were only moved.
     pub entries: u64,
-    /// Log entries copied to newer segments so that older ones could go.
+    /// Log entries copied to newer segments so that older ones could be deleted.
     pub entries_moved: u64,
     /// Segment files now, without spares.
     pub segments: u64,
@@ -56,7 +56,7 @@ pub struct WalStats {
     pub segment_bytes: u64,
     /// Bytes of records in them that are still needed.
     pub live_bytes: u64,
-    /// Prepared files.
+    /// Spare files that are allocated for future segments.
     pub spares: u64,
     /// Bytes queued and not yet written.
     pub queued_bytes: u64,

@@ -1,5 +1,5 @@
-//! What every disk under a [`Wal`] and a [`SnapshotStore`] has to give: the same checks run on the real disk and on
-//! simulated ones. Each check gets an empty directory and panics with what is wrong.
+//! The checks that a [`Wal`] and a [`SnapshotStore`] must pass on every disk, real or simulated. Each check gets an
+//! empty directory, and panics if it fails.
 
 use std::path::Path;
 
@@ -73,7 +73,7 @@ pub(crate) fn entries(group: GroupId, term: u64, first: u64, last: u64, len: usi
         .collect()
 }
 
-/// Queues entries; the receiver hears when they are safe.
+/// Queues entries. The receiver gets the result of the append.
 pub(crate) fn append(log: &GroupLog, entries: Vec<LogEntry>) -> oneshot::Receiver<Result<(), Error>> {
     let (tx, rx) = oneshot::channel();
     log.append(entries, Box::new(move |result| drop(tx.send(result))));
@@ -177,7 +177,7 @@ async fn votes_and_hints_are_there_after_reopening(env: &Env, dir: &Path) {
     log.save_committed(Bytes::from_static(b"hint"));
     log.save_vote(Bytes::from_static(b"second")).await.unwrap();
     wal.close().await.unwrap();
-    // Once more, so that they come from the head of a segment.
+    // Reopen twice, so that the second recovery reads the state from the head of a segment.
     for _ in 0..2 {
         let wal = open(env, dir).await;
         let log = wal.group(GroupId(1));
@@ -237,7 +237,7 @@ async fn an_idle_group_does_not_pin_the_disk(env: &Env, dir: &Path) {
         appended(&busy, 1, round * 20, round * 20 + 19).await;
         busy.purge(LogPosition::new(1, round * 20 + 15)).await.unwrap();
     }
-    // Giving back follows in steps of its own.
+    // The writer reclaims space in later steps.
     let mut stats = wal.stats();
     for _ in 0..5000 {
         if stats.segment_bytes <= 3 * stats.live_bytes + 5 * SEGMENT_BYTES {
@@ -290,7 +290,7 @@ pub(crate) fn segment_files(env: &Env, dir: &Path) -> Vec<std::path::PathBuf> {
     names.iter().filter(|name| crate::segment::number(name).is_some()).map(|name| dir.join(name)).collect()
 }
 
-/// Changes bytes of a file behind the log's back.
+/// Modifies a file directly, bypassing the WAL.
 pub(crate) fn overwrite(env: &Env, path: &Path, offset: u64, change: impl FnOnce(&mut [u8]), len: usize) {
     let mut file = env.disk.open(path, OpenMode::ReadWrite).expect("opened");
     let mut bytes = vec![0; len];
@@ -304,7 +304,7 @@ async fn damage_to_what_was_on_disk_is_refused(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let log = wal.group(GroupId(1));
     appended(&log, 1, 0, 9).await;
-    // An idle writer notes how far the log is on disk, so that its last batch counts too.
+    // Wait for the idle writer's marker, which records that the last batch was synced too.
     while wal.stats().batches < 2 {
         time::sleep(time::Duration::from_millis(1)).await;
     }

@@ -30,7 +30,7 @@ pub trait StateMachine: Send + 'static {
     /// Reports the outcome of a proposal that will not be delivered to `apply`.
     fn settle(&mut self, nonce: Nonce, fate: Fate);
 
-    /// A frozen view of the state, in constant time.
+    /// Returns an immutable view of the current state, in constant time.
     fn snapshot(&self) -> Box<dyn SnapshotSource>;
 
     /// An upper estimate of a snapshot's size, in constant time; that much disk space is kept free for it. With
@@ -53,21 +53,21 @@ pub trait StateMachine: Send + 'static {
     /// can be dropped unfinished.
     fn begin_restore(&mut self) -> Box<dyn SnapshotSink>;
 
-    /// Replaces the state by what `sink` received. `at` is the last entry it holds.
+    /// Replaces the state with the snapshot that `sink` received. `at` is the last entry that the snapshot covers.
     ///
     /// # Errors
-    /// The received bytes do not make a state; the replica stops.
+    /// The received bytes are not a valid state. The replica stops.
     fn finish_restore(&mut self, sink: Box<dyn SnapshotSink>, at: LogPosition) -> Result<(), String>;
 }
 
 /// A committed log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// Its place in the log.
+    /// The entry's term and index.
     pub position: LogPosition,
-    /// The proposed bytes; `None` for entries of consensus itself, which only move the position.
+    /// The proposed bytes. `None` for Raft's own entries, which only advance the applied position.
     pub payload: Option<Bytes>,
-    /// Set when this process proposed it and still waits for it.
+    /// The proposal's nonce, if this process proposed the entry and is waiting for its outcome.
     pub nonce: Option<Nonce>,
 }
 

@@ -1,10 +1,10 @@
-//! A position that only rises and can be awaited.
+//! A log index that only increases, and that tasks can wait for.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// A rising log index, shared. The end of its owner wakes all who wait.
+/// A shared log index that only increases. Clones refer to the same value.
 #[derive(Debug, Clone)]
 pub struct Watermark(Arc<watch::Sender<u64>>);
 
@@ -13,7 +13,7 @@ impl Watermark {
         Self(Arc::new(watch::Sender::new(start)))
     }
 
-    /// Where it stands.
+    /// The current index.
     pub fn get(&self) -> u64 {
         *self.0.borrow()
     }
@@ -27,14 +27,14 @@ impl Watermark {
         });
     }
 
-    /// Returns once it stands at `index` or above. A dropped future leaves nothing behind.
+    /// Waits until the watermark is at least `index`. Cancel safe.
     pub async fn reached(&self, index: u64) {
         let mut receiver = self.0.subscribe();
         // The sender lives in `self`, so this cannot end early.
         let _ = receiver.wait_for(|current| *current >= index).await;
     }
 
-    /// A receiver that sees every rise (the latest of them).
+    /// Returns a receiver that is notified of increases. A slow receiver sees only the latest value.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.0.subscribe()
     }

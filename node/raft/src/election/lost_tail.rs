@@ -1,12 +1,16 @@
-//! What a replica may do that lost the end of its log in a power loss (`docs/adr/0012-recovery-after-power-loss.md`).
+//! Restricts the votes of a replica that may have lost the tail of its log in a power loss
+//! (`docs/adr/0012-recovery-after-power-loss.md`).
 //!
-//! In the modes that do not sync each batch a replica confirms entries that a power loss takes from it. An entry
-//! that was committed by that confirmation may then be on fewer nodes than a majority, so a vote of this replica for
-//! a log without it could elect a leader that never had it. Until it is restored a replica therefore grants votes to
-//! such logs alone, and asks for votes with such a log alone, that reach as far as the longest log of all voters, as
-//! each of them told it after its start; before all of them have told it neither grants nor asks.
+//! In the durability modes that do not sync every batch, a replica acknowledges entries that a power loss can erase. An
+//! entry that was committed through such an acknowledgement may then exist on less than a majority, and this replica's
+//! vote could elect a leader that never had it.
 //!
-//! It is restored, for good, once its log holds what a leader of its term or a later one had when it was asked.
+//! After a power loss, the replica therefore asks all voters for the end of their logs. Until all have replied, it
+//! neither grants nor requests votes. After that, it supports only a candidate, including itself, whose log is at least
+//! as up to date as every voter's.
+//!
+//! The restriction is lifted once the replica has caught up: its log must contain the last entry that a leader
+//! reported, and that leader's term must be no older than the replica's own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,17 +29,17 @@ use crate::protocol::wire;
 use crate::transport::grpc::method;
 use crate::{Error, NodeId, Peers};
 
-/// Asks a replica of the same group how far it is. Positions of fields are permanent.
+/// Asks a replica of the same group for its progress. The order of the fields is part of the wire format.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct ProgressRequest {
     pub(crate) from: NodeId,
-    /// The asker's log may lack entries that it had confirmed.
+    /// Whether the sender's log may lack entries that it had acknowledged.
     pub(crate) lost: bool,
 }
 
-/// How far a replica is. Positions of fields are permanent.
+/// The vote and log positions of a replica. The order of the fields is part of the wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct PeerProgress {
     #[serde(with = "crate::protocol::wire::mirror")]
     pub(crate) vote: Vote,
     #[serde(with = "crate::protocol::wire::mirror")]
@@ -46,13 +50,13 @@ pub(crate) struct Standing {
     synced: Option<LogId>,
 }
 
-impl Standing {
+impl PeerProgress {
     /// Asks the replica on `node`. `None` if it does not reply in time.
     pub(crate) async fn fetch(
         peers: &Peers,
         node: NodeId,
         group: GroupId,
-        question: Question,
+        question: ProgressRequest,
         timeout: Duration,
     ) -> Option<Self> {
         let reply = peers.group_call(node, group, method::STANDING, wire::to_bytes(&question), timeout).await;
@@ -82,7 +86,7 @@ pub(crate) enum VoteRestriction {
     ProgressUnknown { me: NodeId },
 }
 
-/// Whether this replica's log may lack entries that it had confirmed, and what it may do meanwhile.
+/// Tracks whether this replica's log may lack entries that it had acknowledged, and restricts its votes while it may.
 pub(crate) struct LostTail {
     me: NodeId,
     group: GroupId,
@@ -90,7 +94,7 @@ pub(crate) struct LostTail {
     /// An entry that every leader must have: see [`crate::Group::start_above`].
     required: Option<LogId>,
     lost: watch::Sender<bool>,
-    /// The longest log of all voters, once each has told.
+    /// The end of the most up-to-date log among all voters. It is `None` until every voter has replied.
     floor: Mutex<Option<Option<LogId>>>,
 }
 
@@ -119,12 +123,13 @@ impl LostTail {
         }
     }
 
-    /// Asks the other voters until this replica is restored. `founders` are asked as long as it knows no voters.
+    /// Polls the other voters until this replica has caught up. While the log names no voters, it polls
+    /// `initial_voters`.
     pub(crate) async fn restore(
         self: Arc<Self>,
         raft: Raft,
         peers: Peers,
-        founders: BTreeSet<NodeId>,
+        initial_voters: BTreeSet<NodeId>,
         pause: Duration,
     ) {
         if !*self.lost.borrow() {
@@ -137,25 +142,25 @@ impl LostTail {
              replica catches up"
         );
         let term = term_of(&self.log);
-        // What a leader had when it was asked.
-        let mut wanted: Option<Standing> = None;
+        // The progress that a leader reported. This replica must catch up to it.
+        let mut wanted: Option<PeerProgress> = None;
         loop {
             let voters: BTreeSet<NodeId> = {
                 use openraft::async_runtime::watch::WatchReceiver;
                 raft.metrics().borrow_watched().membership_config.membership().voter_ids().collect()
             };
-            let voters = if voters.is_empty() { founders.clone() } else { voters };
-            let Ok(mine) = Standing::of(&raft, &self.log).await else { return };
-            let answers = self.ask(&peers, group, &voters, pause).await;
+            let voters = if voters.is_empty() { initial_voters.clone() } else { voters };
+            let Ok(mine) = PeerProgress::of(&raft, &self.log).await else { return };
+            let replies = self.ask(&peers, group, &voters, pause).await;
             let leader =
-                answers.iter().flatten().filter(|theirs| theirs.leads && theirs.vote.leader_id.term >= term);
+                replies.iter().flatten().filter(|theirs| theirs.leads && theirs.vote.leader_id.term >= term);
             if let Some(theirs) = leader.max_by_key(|theirs| theirs.vote.leader_id.term)
                 && wanted.is_none_or(|wanted| wanted.vote.leader_id.term < theirs.vote.leader_id.term)
             {
                 wanted = Some(*theirs);
             }
-            if voters.contains(&self.me) && answers.iter().all(Option::is_some) {
-                let longest = answers.iter().flatten().map(|theirs| theirs.last).max().flatten();
+            if voters.contains(&self.me) && replies.iter().all(Option::is_some) {
+                let longest = replies.iter().flatten().map(|theirs| theirs.last).max().flatten();
                 *self.floor.lock() = Some(longest.max(mine.last));
             }
             let caught_up = match wanted {
@@ -167,7 +172,7 @@ impl LostTail {
                     group = group.0,
                     "replica caught up after power loss; voting restrictions lifted"
                 );
-                // So that they need not wait to hear it.
+                // Notify the other voters now that the restriction is lifted.
                 self.ask(&peers, group, &voters, pause).await;
                 return;
             }
@@ -175,7 +180,8 @@ impl LostTail {
         }
     }
 
-    /// How many of the other `voters` have `index` on their disks, as far as they answer in time.
+    /// Returns how many of the other `voters` have synced the entry at `index`. Voters that do not reply in time are
+    /// not counted.
     #[inline(never)]
     pub(crate) fn synced_elsewhere<'a>(
         &'a self,
@@ -187,7 +193,7 @@ impl LostTail {
         Box::pin(async move {
             let mut count = 0;
             for theirs in self.ask(peers, self.group, voters, timeout).await.into_iter().flatten() {
-                // An entry of both logs stands for all before it.
+                // If both logs contain this entry, they also match in all earlier ones.
                 let synced = theirs.synced.filter(|synced| synced.index >= index);
                 count += usize::from(synced.is_some() && self.holds(synced).await);
             }
@@ -195,17 +201,17 @@ impl LostTail {
         })
     }
 
-    /// The standing of every other voter; `None` where it could not be learned.
+    /// Returns the progress of every other voter, with `None` for each one that did not reply.
     pub(crate) async fn ask(
         &self,
         peers: &Peers,
         group: GroupId,
         voters: &BTreeSet<NodeId>,
         timeout: Duration,
-    ) -> Vec<Option<Standing>> {
-        let question = Question { from: self.me, lost: *self.lost.borrow() };
+    ) -> Vec<Option<PeerProgress>> {
+        let question = ProgressRequest { from: self.me, lost: *self.lost.borrow() };
         let others = voters.iter().filter(|node| **node != self.me);
-        let calls = others.map(|node| Standing::fetch(peers, *node, group, question, timeout));
+        let calls = others.map(|node| PeerProgress::fetch(peers, *node, group, question, timeout));
         futures_util::future::join_all(calls).await
     }
 
@@ -222,7 +228,7 @@ impl LostTail {
         }
     }
 
-    /// Notes that nothing is missing any more, if that can be noted.
+    /// Durably records that the replica has caught up, and lifts the restriction. Returns `false` if the write fails.
     async fn is_restored(&self) -> bool {
         let noted = self.log.tail_restored().await;
         match &noted {

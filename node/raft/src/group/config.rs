@@ -19,19 +19,19 @@ pub(super) fn config(id: GroupId, timings: RaftTimings, may_lose_tail: bool) -> 
         heartbeat_interval: 60_000,
         election_timeout_min: NEVER_MS,
         election_timeout_max: NEVER_MS + 1,
-        // Only timeouts of ours bound a snapshot's transfer, chunk by chunk.
+        // Weir's own timeouts limit each step of a snapshot transfer, so this one is long.
         install_snapshot_timeout: 3_600_000,
         max_payload_entries: 1024,
         // Replication starts before the other work of the same turn.
         broadcast_submitted_on_append: Some(true),
-        // Snapshots and purging go by bytes, see `log/compactor.rs`.
+        // Weir triggers snapshots and purges itself, based on sizes in bytes; see `log/compactor.rs`.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         // A restarted leader would campaign at once and without a pre-vote, which can depose its successor.
         enable_leader_restore: Some(false),
-        // A replica that lost its log's tail in a power loss (possible in the modes that do not sync every
-        // batch) is sent that tail again; otherwise the leader would take it for replicated for ever. Who may
-        // claim that is decided in `replication/reversion.rs`.
+        // In the durability modes that do not sync every batch, a replica can lose the tail of its log in a power loss.
+        // The leader must then send that tail again, instead of treating it as replicated forever.
+        // `replication/reversion.rs` decides which followers may report such a loss.
         allow_log_reversion: Some(may_lose_tail),
         ..Config::default()
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use weir_store::GroupId;
 
 use super::Group;
-use crate::election::lost_tail::{Question, Standing};
+use crate::election::lost_tail::{PeerProgress, ProgressRequest};
 use crate::snapshot::file::SnapshotFile;
 use crate::{NodeId, Peers};
 
@@ -30,9 +30,9 @@ impl RemoteLog {
         timeout: Duration,
     ) -> Option<RemoteLog> {
         let lost = local.is_some_and(|local| *local.tail_lost().borrow());
-        let question = Question { from: peers.me(), lost };
-        let Standing { vote, last, leads, .. } =
-            Standing::fetch(peers, node, group, question, timeout).await?;
+        let question = ProgressRequest { from: peers.me(), lost };
+        let PeerProgress { vote, last, leads, .. } =
+            PeerProgress::fetch(peers, node, group, question, timeout).await?;
         let term = vote.leader_id.term;
         let matched = last.filter(|last| last.leader_id.term == term).map(|last| last.index);
         Some(RemoteLog { term, leads, matched })

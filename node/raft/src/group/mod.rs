@@ -40,7 +40,7 @@ use crate::apply::Raft;
 use crate::apply::machine::SharedMachine;
 use crate::election::elector::Elector;
 use crate::election::lease::Lease;
-use crate::election::lost_tail::{LostTail, Question, Standing};
+use crate::election::lost_tail::{LostTail, PeerProgress, ProgressRequest};
 use crate::group::read_index::ReadIndex;
 use crate::proposal::{PROPOSAL_BYTES_MAX, Waiting};
 use crate::protocol::types::TypeConfig;
@@ -248,11 +248,13 @@ impl Group {
     }
 
     /// Handles a peer's request for this replica's progress.
-    pub(crate) async fn standing(&self, question: Question) -> Result<Standing, Status> {
+    pub(crate) async fn standing(&self, question: ProgressRequest) -> Result<PeerProgress, Status> {
         self.0.reversions.announced(question.from, question.lost);
         // The peer may be about to wait until it has caught up with this log, so stop delaying its entries.
         self.0.pacing.set_may_lag(question.from, false);
-        Standing::of(&self.0.raft, &self.0.log).await.map_err(|error| Status::unavailable(error.to_string()))
+        PeerProgress::of(&self.0.raft, &self.0.log)
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))
     }
 
     pub(crate) fn contact(&self) -> &Contact {

@@ -11,7 +11,7 @@ use weir_env::time::{sleep, timeout};
 
 use super::Group;
 use crate::NodeId;
-use crate::election::lost_tail::{Question, Standing};
+use crate::election::lost_tail::{PeerProgress, ProgressRequest};
 
 /// How long another voter may take to show that it has the committed entries.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ impl Group {
                 .committed
                 .max(self.0.applied.get())
                 .max(self.leader_contact().map_or(0, |contact| contact.commit));
-            let question = Question { from: me, lost: *self.tail_lost().borrow() };
+            let question = ProgressRequest { from: me, lost: *self.tail_lost().borrow() };
             let check = |voter| async move {
                 if voter == me {
                     return (status.last_index.max(self.0.applied.get()).max(self.durable_index()) >= commit)
@@ -62,10 +62,10 @@ impl Group {
     }
 
     /// Waits until the log of `node` reaches `index` with an entry of its current leader. `None` if it does not reply.
-    async fn reaches(&self, node: NodeId, question: Question, index: u64) -> Option<()> {
+    async fn reaches(&self, node: NodeId, question: ProgressRequest, index: u64) -> Option<()> {
         loop {
-            let Standing { vote, last, .. } =
-                Standing::fetch(&self.0.peers, node, self.0.id, question, PATIENCE).await?;
+            let PeerProgress { vote, last, .. } =
+                PeerProgress::fetch(&self.0.peers, node, self.0.id, question, PATIENCE).await?;
             if last.is_some_and(|last| last.index >= index && last.leader_id.term == vote.leader_id.term) {
                 return Some(());
             }

@@ -19,7 +19,7 @@ use crate::{NodeId, Watermark};
 
 /// Progress is published at most this often; a change of leadership is never held back.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
-/// The same while somebody waits for the followers' progress.
+/// Replaces [`PUBLISH_INTERVAL`] while a task waits for the followers' progress.
 const HURRIED_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Keeps [`GroupStatus`] and the followers' progress up to date.
@@ -163,7 +163,8 @@ impl Publisher {
         }
     }
 
-    /// If an acknowledgement of this age still counts: the time until that has to be checked again.
+    /// Returns the time until a quorum's acknowledgement of this age must be checked again, or `None` if it has
+    /// expired.
     fn quorum_left(&self, age: Duration) -> Option<Duration> {
         let left = |timeout: Duration| timeout.checked_sub(age).filter(|left| !left.is_zero());
         left(self.lease.timings.election_max())
@@ -186,7 +187,7 @@ impl Publisher {
     }
 }
 
-/// What one publication saw.
+/// The state at the time of the last publication.
 struct Seen {
     leadership: Leadership,
     /// Only another term or leader can change the leadership.

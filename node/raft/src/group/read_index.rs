@@ -1,9 +1,9 @@
-//! Proof of leadership for reads: one quorum round shared by everyone who waits.
+//! Confirms leadership for linearizable reads, with one quorum round for all waiting readers.
 //!
-//! A caller that arrives while a round is under way waits for the next one: that round may have begun
-//! before a write which the caller already saw answered. A round fixes the commit index first and then
-//! hears from a quorum, so whoever waits until apply reaches the answer reads nothing older than what was
-//! committed when it asked. A node that cannot prove its leadership gives no answer but an error.
+//! A round first records the commit index, and then gets acknowledgements from a quorum. A reader that waits until that
+//! index is applied sees everything that was committed before its request. A reader that arrives during a round must
+//! wait for the next one, because the current round may have begun before a write that the reader has already seen
+//! acknowledged. If the node cannot confirm its leadership, the readers get an error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::replication::late_acks::LateAcks;
 /// Why a read cannot be served here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Another node leads, or nobody does.
+    /// This node is not the leader.
     #[error("not the leader")]
     NotLeader {
-        /// The node believed to lead.
+        /// The current leader, if this node knows one.
         leader: Option<NodeId>,
     },
     /// No quorum confirmed the leadership in time.
@@ -36,17 +36,17 @@ pub enum ReadError {
     Stopped,
 }
 
-type Answer = Result<u64, ReadError>;
+type ReadResult = Result<u64, ReadError>;
 
 #[derive(Default)]
 struct Waiters {
-    asking: Vec<oneshot::Sender<Answer>>,
+    readers: Vec<oneshot::Sender<ReadResult>>,
     stopped: bool,
     #[cfg(test)]
     rounds: usize,
 }
 
-/// The queue before the next round.
+/// The readers that are waiting for the next round.
 #[derive(Default)]
 pub(crate) struct ReadIndex {
     waiters: Mutex<Waiters>,
@@ -54,20 +54,20 @@ pub(crate) struct ReadIndex {
 }
 
 impl ReadIndex {
-    pub(crate) async fn ask(&self) -> Answer {
-        let (answer, told) = oneshot::channel();
+    pub(crate) async fn ask(&self) -> ReadResult {
+        let (result, receiver) = oneshot::channel();
         let first = {
             let mut waiters = self.waiters.lock();
             if waiters.stopped {
                 return Err(ReadError::Stopped);
             }
-            waiters.asking.push(answer);
-            waiters.asking.len() == 1
+            waiters.readers.push(result);
+            waiters.readers.len() == 1
         };
         if first {
             self.wake.notify_one();
         }
-        told.await.unwrap_or(Err(ReadError::Stopped))
+        receiver.await.unwrap_or(Err(ReadError::Stopped))
     }
 
     #[cfg(test)]
@@ -78,34 +78,34 @@ impl ReadIndex {
     pub(crate) fn stop(&self) {
         let mut waiters = self.waiters.lock();
         waiters.stopped = true;
-        waiters.asking.clear();
+        waiters.readers.clear();
     }
 
-    /// Runs the rounds, one at a time. Ends by being aborted with the group.
+    /// Runs one round at a time. The task is aborted when the group stops.
     pub(crate) async fn run(self: Arc<Self>, raft: Raft, lease: Arc<Lease>, late_acks: Arc<LateAcks>) {
         loop {
             self.wake.notified().await;
-            let asking = std::mem::take(&mut self.waiters.lock().asking);
-            if asking.is_empty() {
+            let readers = std::mem::take(&mut self.waiters.lock().readers);
+            if readers.is_empty() {
                 continue;
             }
             #[cfg(test)]
             {
                 self.waiters.lock().rounds += 1;
             }
-            let answer = tokio::select! {
+            let result = tokio::select! {
                 biased;
-                answer = round(&raft, lease.quorum_timeout()) => answer,
+                result = round(&raft, lease.quorum_timeout()) => result,
                 index = late_acks.read_index(&raft), if planted::credits_late_acks() => Ok(index),
             };
-            for asker in asking {
-                let _ = asker.send(answer.clone());
+            for reader in readers {
+                let _ = reader.send(result.clone());
             }
         }
     }
 }
 
-async fn round(raft: &Raft, timeout: Duration) -> Answer {
+async fn round(raft: &Raft, timeout: Duration) -> ReadResult {
     let option = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(timeout);
     match raft.get_read_linearizer(option).await {
         Ok(linearizer) => Ok(linearizer.read_log_id().index()),

@@ -40,34 +40,35 @@ use crate::snapshot::file::SnapshotFile;
 use crate::snapshot::policy::Compaction;
 use crate::{Error, Fate, GroupStatus, NodeId, Nonce, Peers, RaftTimings, StateMachine, Watermark};
 
-/// What a group is made of.
+/// The parameters for starting a group.
 pub struct GroupOptions {
     /// The group's number, the same on all nodes.
     pub id: GroupId,
-    /// This node.
+    /// This node's number.
     pub me: NodeId,
-    /// Elections.
+    /// The heartbeat interval and election timeouts.
     pub timings: RaftTimings,
     /// The group's part of the node's log.
     pub log: GroupLog,
     /// The group's snapshots.
     pub snapshots: SnapshotStore,
-    /// Clients of the other nodes.
+    /// The client for calls to other nodes.
     pub peers: Peers,
-    /// The edges of the process.
+    /// The clock, disk, randomness and task spawner.
     pub env: Env,
-    /// The replicated thing, empty.
+    /// The state machine, which must be empty.
     pub machine: Box<dyn StateMachine>,
-    /// The voters as they were founded, for as long as the log does not name any.
+    /// The group's initial voters. They are used only while the log contains no membership.
     pub founders: BTreeSet<NodeId>,
-    /// A snapshot is taken after this many bytes of log, or the size of the last snapshot if that is more, and
-    /// earlier when disk space is short. The log is then purged but for at most a quarter of this.
+    /// A snapshot is taken after this many bytes of log, or after as many as the last snapshot has if that is more. It
+    /// is taken earlier when disk space is short. The log is then purged, except for a tail of at most a quarter of
+    /// this size.
     pub snapshot_log_bytes: u64,
 }
 
 impl Group {
-    /// Restores the newest snapshot and the log behind it as far as it was known to be committed, and joins
-    /// the group's elections. A group that was never initialized waits for a leader to call.
+    /// Restores the newest snapshot, applies the later entries that are known to be committed, and starts taking part
+    /// in elections. A group that was never initialized waits until a leader contacts it.
     ///
     /// # Errors
     /// [`Error::Storage`]: the log or a snapshot cannot be read; this replica must not serve.
@@ -112,7 +113,8 @@ impl Group {
         }
         let (waiting, never_appended) = Waiting::new();
         let lease = Arc::new(Lease::new(timings, peers.clone()));
-        // Without syncs there is little to save, and every further copy counts.
+        // Pacing is off if the durability mode does not sync every batch. There would be few syncs to save, and each
+        // additional copy of an entry matters more.
         let pacing = Pacing::new(id, id != META_LOG && !log.may_lose_tail(), lease.clone());
         let log_store = LogStore::new(
             log.clone(),
@@ -235,7 +237,7 @@ impl Group {
             spawn("raft snapshots", Box::pin(compactor.run())),
             spawn("raft catch-up", Box::pin(catch_up.run())),
         ];
-        // Not among the tasks that shutdown aborts: they end by themselves, after openraft.
+        // Shutdown does not abort these tasks. They exit on their own after openraft has stopped.
         spawn("raft fates", Box::pin(settle_never_appended(never_appended, machine.clone())));
         let publish = publisher.run(raft.metrics(), raft.server_metrics());
         env.spawn.spawn(

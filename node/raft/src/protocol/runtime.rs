@@ -1,7 +1,6 @@
-//! The consensus library's runtime: tokio in everything but the random source.
+//! The async runtime for openraft: tokio, with a different random number generator.
 //!
-//! Election timeouts are drawn from a generator of ours, so that a simulation can seed it and get the
-//! same elections from the same seed.
+//! Weir supplies the generator for election timeouts, so that the simulator can seed it and reproduce elections.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -14,7 +13,7 @@ use openraft_rt_tokio::TokioRuntime;
 
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Where threads that nobody seeded start; set once from the node's random source.
+/// The seed for threads that were not seeded explicitly. It is set once, from the node's random source.
 static PROCESS_SEED: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
@@ -28,7 +27,7 @@ pub fn seed_rng(seed: u64) {
     STATE.with(|state| state.set(Some(seed)));
 }
 
-/// Gives unseeded threads an unpredictable start. Only the first call of a process counts.
+/// Sets the seed for threads that are not seeded explicitly. Only the first call in a process has an effect.
 pub(crate) fn seed_process(seed: u64) {
     let _ = PROCESS_SEED.compare_exchange(0, seed | 1, Ordering::Relaxed, Ordering::Relaxed);
 }

@@ -1,4 +1,4 @@
-//! Bytes of the log and of the peer protocol, in one place. Numbers here are permanent.
+//! The encoding of log entries and Raft messages. The numbers here must not change.
 //!
 //! A log entry is one kind byte and a body. Its position is not part of it: the log record and the
 //! append request carry that.
@@ -57,7 +57,7 @@ impl From<DecodeError> for std::io::Error {
 }
 
 pub(crate) fn to_bytes<T: Serialize>(value: &T) -> Bytes {
-    // Serializing our own types into memory has no failing path.
+    // Serializing these types into memory cannot fail.
     Bytes::from(postcard::to_allocvec(value).expect("own types serialize"))
 }
 
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_request_is_an_error_at_every_length() {
+    fn a_truncated_request_is_an_error_at_every_length() {
         let request = AppendEntriesRequest {
             vote: Vote::new(2, 1),
             prev_log_id: None,
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn the_error_for_a_newer_version_names_it() {
         let error = decode_append(Bytes::from_static(&[9])).unwrap_err();
         assert_eq!(error, DecodeError::Unknown("append version", 9));
         let entry = LogEntry { position: LogPosition { term: 1, index: 1 }, data: Bytes::from_static(&[7]) };
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_read_back() {
+    fn replies_round_trip() {
         for answer in [
             Ok(None),
             Ok(Some(id(3, 9))),

@@ -1,4 +1,4 @@
-//! Notices when a follower takes back entries that it had confirmed.
+//! Detects a follower that no longer has entries that it acknowledged.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::NodeId;
 use crate::protocol::types::{AppendAnswer, LogId, TypeConfig};
 use crate::replication::reversion::Reversions;
 
-/// What a follower confirmed to this leader.
+/// The last entry that a follower has acknowledged to this leader.
 #[derive(Clone)]
 pub(crate) struct Confirmed {
     to: NodeId,
@@ -31,7 +31,7 @@ impl Confirmed {
         self.reversions.acknowledged(self.to, matched);
     }
 
-    /// Lets an answer through unless it takes back what was confirmed.
+    /// Returns the reply unchanged, unless it shows an unexplained loss of acknowledged entries.
     pub(crate) fn check(&self, answer: AppendAnswer) -> Result<AppendAnswer, RPCError<TypeConfig>> {
         match &answer {
             Ok(matched) => {

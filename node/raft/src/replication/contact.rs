@@ -1,4 +1,4 @@
-//! When this replica last heard a leader that it follows: the age bound of follower reads.
+//! Tracks when this replica last heard from its leader, which bounds the staleness of follower reads.
 //!
 //! The arrival of a message says nothing about its age: it may have waited in the network, or in a socket while this
 //! process was paused. But a leader sends a heartbeat only after it has the reply to the previous one, so a heartbeat is
@@ -21,7 +21,7 @@ pub struct LeaderContact {
     pub commit: u64,
 }
 
-/// What a request says. Nothing is known yet about its sender's right to lead.
+/// The commit index and send time that a request implies, before its sender is accepted as the leader.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Claim {
     /// The request was sent after this time, if that is known.
@@ -38,7 +38,7 @@ impl Claim {
     }
 }
 
-/// Notes which claims this replica accepts.
+/// Records the claims that this replica has accepted.
 #[derive(Debug, Default)]
 pub(crate) struct Contact {
     /// The highest values of all accepted claims.

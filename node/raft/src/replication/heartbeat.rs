@@ -30,7 +30,7 @@ pub(crate) async fn send_heartbeats(
     loop {
         sleep_until(peers.next_tick(every)).await;
         *last_tick.lock() = Instant::now();
-        // No follower may be replying.
+        // Report the leader's own sync at each tick, in case no follower is acknowledging.
         pacing.own_sync.report();
         let is_leader = status.borrow().is_leader;
         if is_leader && raft.trigger().heartbeat().await.is_err() {

@@ -123,7 +123,7 @@ impl Link {
         mirror::decode("answer", &answer).map_err(|error| NetworkError::new(&error).into())
     }
 
-    /// A replica that lost its log's tail asks for no votes that it would not grant.
+    /// Fails if this replica would not grant the vote that it is about to request; see [`LostTail::may_elect`].
     fn may_ask(&self, request: &VoteRequest) -> Result<(), RpcError> {
         let may = self.lost_tail.may_elect(request.last_log_id.as_ref());
         may.map_err(|why| NetworkError::from_string(why).into())

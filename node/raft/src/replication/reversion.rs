@@ -1,8 +1,9 @@
-//! Followers whose log no longer holds what they confirmed to this leader.
+//! Handles followers whose log no longer has entries that they acknowledged to this leader.
 //!
-//! A replica that knows that a power loss may have taken its log's tail says so (`election/lost_tail.rs`) and is sent it
-//! again. From any other the leader takes no such answer: its disk has lost what it said was safe, or its directory
-//! was replaced by an older copy, and what was committed by its word may be on too few nodes.
+//! A replica that may have lost the tail of its log in a power loss announces that (`election/lost_tail.rs`), and the
+//! leader sends it the entries again. The leader does not accept such a loss from any other follower. Either that
+//! follower's disk has lost synced writes, or its directory was replaced by an older copy, and entries that were
+//! committed through its acknowledgement may now be on too few nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +15,11 @@ use weir_store::{GroupId, LogPosition};
 use crate::NodeId;
 use crate::protocol::types::{LogId, position};
 
-/// A replica that lost its tail says so more often than this until it is restored.
+/// How long an announcement is valid. A replica that lost its tail repeats it more often than this until it has caught
+/// up.
 const ANNOUNCED_FOR: Duration = Duration::from_secs(10);
-/// Its first heartbeat may be answered before it has said so.
+/// How long the leader waits before it logs an error. A follower may reply to its first heartbeat before it has
+/// announced its loss.
 const SILENT_FOR: Duration = Duration::from_secs(2);
 
 /// A follower no longer has an entry that it acknowledged, and has not announced a power loss that explains it.
@@ -30,10 +33,11 @@ pub(crate) struct UnexplainedLoss {
 /// One group's followers, as its replica on this node sees them.
 pub(crate) struct Reversions {
     group: GroupId,
-    /// The mode lets a power loss take what was confirmed.
+    /// Whether the durability mode allows a power loss to erase acknowledged entries.
     possible: bool,
     peers: Mutex<BTreeMap<NodeId, Seen>>,
-    /// Outlives leadership, as evidence of a rollback.
+    /// The highest entry that each follower has acknowledged. It is kept after this node stops leading, as evidence for
+    /// detecting a rollback.
     acknowledged: Mutex<BTreeMap<NodeId, LogPosition>>,
 }
 
@@ -41,7 +45,7 @@ pub(crate) struct Reversions {
 struct Seen {
     announced: Option<Instant>,
     refused_since: Option<Instant>,
-    told: bool,
+    logged: bool,
 }
 
 impl Reversions {
@@ -63,14 +67,14 @@ impl Reversions {
         self.acknowledged.lock().get(&peer).copied()
     }
 
-    /// A follower says whether it lost its tail.
+    /// Records a follower's announcement of whether it may have lost its tail.
     pub(crate) fn announced(&self, peer: NodeId, lost: bool) {
         let announced = lost.then(Instant::now);
         self.peers.lock().insert(peer, Seen { announced, ..Seen::default() });
     }
 
-    /// The follower's log does not hold `confirmed`, which it had confirmed to this leader. `Err`: its answer must
-    /// not be believed.
+    /// Decides whether to accept that a follower lacks the entry `confirmed`, which it had acknowledged to this leader.
+    /// On an error, the follower's reply must be discarded.
     pub(crate) fn check(&self, peer: NodeId, confirmed: &LogId) -> Result<(), UnexplainedLoss> {
         let mut peers = self.peers.lock();
         let seen = peers.entry(peer).or_default();
@@ -79,8 +83,8 @@ impl Reversions {
             return Ok(());
         }
         let since = *seen.refused_since.get_or_insert_with(Instant::now);
-        if !seen.told && (!self.possible || since.elapsed() > SILENT_FOR) {
-            seen.told = true;
+        if !seen.logged && (!self.possible || since.elapsed() > SILENT_FOR) {
+            seen.logged = true;
             tracing::error!(
                 group = self.group.0,
                 node = peer,
@@ -94,10 +98,10 @@ impl Reversions {
         Err(UnexplainedLoss { peer, index: confirmed.index })
     }
 
-    /// Whether an operator was told about the follower.
+    /// Whether the error about this follower has been logged.
     #[cfg(test)]
-    pub(crate) fn told(&self, peer: NodeId) -> bool {
-        self.peers.lock().get(&peer).is_some_and(|seen| seen.told)
+    pub(crate) fn logged(&self, peer: NodeId) -> bool {
+        self.peers.lock().get(&peer).is_some_and(|seen| seen.logged)
     }
 }
 
@@ -107,7 +111,7 @@ mod tests {
     use crate::protocol::types::log_id;
 
     #[test]
-    fn only_a_follower_that_said_so_in_a_mode_that_allows_it_may_go_back() {
+    fn a_follower_may_lose_entries_only_if_it_announced_that_and_the_mode_allows_it() {
         let entry = log_id(LogPosition::new(1, 7));
         let weak = Reversions::new(GroupId(1), true);
         assert!(weak.check(2, &entry).is_err());

@@ -126,7 +126,8 @@ impl Receiver {
                 let restored = self.compaction.restored_bytes.load(Ordering::Relaxed);
                 return Ok(wire::to_bytes(&Answer::Next(restored)));
             }
-            // Pieces of a window may overtake each other. One that waits in vain is sent again.
+            // Concurrent pieces may arrive out of order, so wait for the earlier ones. If that times out, the sender
+            // repeats this piece.
             let _ = timeout(STALL_TIMEOUT / 2, self.next.subscribe().wait_for(|next| *next >= offset)).await;
         }
         let answer = self.step(raft, header, data).await;
@@ -137,8 +138,8 @@ impl Receiver {
     }
 
     async fn step(&self, raft: &Raft, header: Header, data: Bytes) -> Result<Answer, Status> {
-        // Taken out: a call that fails or is dropped leaves nothing half done in the slot. What is on disk
-        // is found again by the next beginning.
+        // The transfer is taken out of the slot, so that a failed or cancelled call leaves no half-updated state there.
+        // The next `Begin` step finds the data on disk again.
         let mut slot = self.incoming.lock().await;
         let incoming = slot.take_if(|incoming| incoming.origin() == header.origin);
         let mut page = None;
@@ -222,7 +223,8 @@ impl Receiver {
         }
     }
 
-    /// Puts everything on disk: an installation that finds no space would stop the replica.
+    /// Syncs the whole snapshot before it is installed, because running out of space during the installation would stop
+    /// the replica.
     async fn seal(&self, incoming: Incoming) -> Result<(Writing, Option<Decoder>), Status> {
         match incoming {
             Incoming::Whole(mut writing, decoder) => {

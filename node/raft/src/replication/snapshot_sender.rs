@@ -1,8 +1,8 @@
-//! A snapshot on its way to a follower that lags too far behind.
+//! Sends a snapshot to a follower that is too far behind to catch up from the log.
 //!
-//! The leader names the snapshot first; the follower answers how many bytes of exactly that one it already
-//! holds, so a transfer that broke goes on where it stopped, also after the follower was restarted. Each
-//! piece carries its checksum. The last step makes the follower install the snapshot.
+//! The leader first identifies the snapshot, and the follower replies with how many bytes of that snapshot it already
+//! has. An interrupted transfer therefore resumes where it stopped, even after the follower restarts. Each piece
+//! carries a checksum. The last step makes the follower install the snapshot.
 //!
 //! Several pieces are in flight at once. A receiver that cannot reorder them ignores an early piece and names the
 //! offset it wants; the sender then repeats that piece and continues one at a time.
@@ -39,7 +39,8 @@ const COMPARE_TIMEOUT: Duration = Duration::from_secs(1800);
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 /// An empty piece at this offset asks how many bytes the receiver has installed.
 pub(crate) const PROBE_OFFSET: u64 = u64::MAX;
-/// The error for a piece outside a transfer. Receivers that do not know probes reply to them with it.
+/// The status message for a piece that belongs to no transfer. It is part of the protocol: older receivers, which do
+/// not know probes, reply to a probe with it.
 pub(crate) const NO_TRANSFER: &str = "no such transfer";
 /// Most pieces in flight: 8 MiB.
 const WINDOW_MAX: usize = 32;
@@ -52,7 +53,7 @@ pub(crate) enum Step {
     Begin(Label),
     /// One piece, whose bytes follow this header.
     Piece { offset: u64, crc32c: u32 },
-    /// These are all the bytes: install.
+    /// Installs the snapshot, which has this many bytes in total.
     Install { bytes: u64 },
     /// Names a linked snapshot. This and the next step need format level 5.
     BeginLinked(Label),
@@ -70,7 +71,7 @@ pub(crate) struct Header {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// Go on with this byte.
+    /// The offset at which the sender should continue.
     Next(u64),
     /// The snapshot is installed, or the vote was too old for it.
     Installed(#[serde(with = "crate::protocol::wire::mirror")] SnapshotResponse<TypeConfig>),
@@ -108,7 +109,7 @@ fn unreadable(error: Error) -> StreamingError<TypeConfig> {
                 std::io::Error::other(error),
             ))
         }
-        // A newer snapshot may have removed this one; the library asks for the newest and tries again.
+        // A newer snapshot may have replaced this one. openraft then fetches the newest and tries again.
         other => NetworkError::new(&other).into(),
     }
 }
@@ -256,7 +257,7 @@ impl Transfer<'_> {
             let probe = Step::Piece { offset: PROBE_OFFSET, crc32c: crc32c::crc32c(&[]) };
             match self.call(probe, &[], STALL_TIMEOUT).await {
                 Ok(reply) if reply != last_reply => last_reply = reply,
-                // This receiver can only show that it is alive.
+                // An older receiver cannot report its progress, but this reply shows that it is alive.
                 Err(crate::Error::Remote { reason, .. }) if reason == NO_TRANSFER => {}
                 _ => continue,
             }

@@ -29,7 +29,7 @@ pub(super) enum UnaryMethod {
     PreVote,
     Transfer,
     Snapshot,
-    Standing,
+    PeerProgress,
 }
 
 impl UnaryMethod {
@@ -39,7 +39,7 @@ impl UnaryMethod {
             method::PRE_VOTE => Self::PreVote,
             method::TRANSFER => Self::Transfer,
             method::SNAPSHOT => Self::Snapshot,
-            method::STANDING => Self::Standing,
+            method::STANDING => Self::PeerProgress,
             _ => return None,
         })
     }
@@ -70,7 +70,7 @@ async fn answer(group: Group, method: UnaryMethod, payload: Bytes) -> Result<Byt
             mirror::encode(&elector.transfer(request).await?)
         }
         UnaryMethod::Snapshot => group.receive_snapshot(payload).await?,
-        UnaryMethod::Standing => {
+        UnaryMethod::PeerProgress => {
             let question = wire::from_bytes("replica progress request", &payload).map_err(malformed)?;
             wire::to_bytes(&group.standing(question).await?)
         }

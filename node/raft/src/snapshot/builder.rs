@@ -17,7 +17,7 @@ pub(crate) struct Builder {
     pub(crate) env: Env,
     /// Bytes of applied log that the view covers.
     pub(crate) covered: u64,
-    /// Taken out by the one build; the lock only makes the builder shareable.
+    /// The build takes the source out. The lock exists only so that the builder can be shared between threads.
     pub(crate) source: Mutex<Source>,
     pub(crate) label: Label,
     pub(crate) snapshots: SnapshotStore,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use weir_env::Env;
 use weir_store::{BlockAddress, BlockRecord, FileSet};
 
-/// A frozen state on its way out.
+/// Encodes an immutable view of a state as a snapshot.
 pub trait SnapshotSource: Send {
     /// Appends the next piece to `out`; `false` when that was the last. A piece is small enough not to
     /// hold up other tasks.
@@ -19,19 +19,19 @@ pub trait SnapshotSource: Send {
     }
 }
 
-/// A state on its way in.
+/// Decodes a snapshot into a state.
 pub trait SnapshotSink: Send + Any {
-    /// Takes the next piece. Pieces may be cut elsewhere than they were written.
+    /// Decodes the next piece. Its boundaries may differ from those of the pieces that were encoded.
     ///
     /// # Errors
-    /// The bytes are not a state of this program.
+    /// The bytes are not a snapshot that this version can read.
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), String>;
 
     /// For a sink from [`Offload::begin_receive`](crate::Offload::begin_receive), after the last piece: the sender's
     /// records that this replica has no copy of.
     ///
     /// # Errors
-    /// The pieces do not make a state.
+    /// The pieces do not form a complete state.
     fn missing(&mut self) -> Result<Vec<BlockAddress>, String> {
         Ok(Vec::new())
     }

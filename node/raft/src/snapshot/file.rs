@@ -53,7 +53,7 @@ pub(crate) enum SnapshotData {
 
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// A whole snapshot on disk. It may be gone when opened: a newer one removes it.
+/// A complete snapshot on disk. Opening it can fail, because publishing a newer snapshot deletes it.
 #[derive(Clone)]
 pub(crate) struct SnapshotFile {
     store: SnapshotStore,
@@ -111,7 +111,7 @@ impl SnapshotFile {
         let Some(purged) = purged else { return Ok(()) };
         match store.latest().await? {
             Some(newest) if newest.at.index >= purged.index => Ok(()),
-            // The log is purged only behind a snapshot on disk.
+            // The log is purged only up to a durable snapshot, so that snapshot must have been lost.
             _ => Err(Error::SnapshotMissing { dir: store.dir().to_owned(), index: purged.index }),
         }
     }
@@ -127,7 +127,7 @@ impl SnapshotFile {
         Ok(Writing { store: store.clone(), writer, label, list, files })
     }
 
-    /// Begins to write a copy of another node's snapshot, or goes on with one. `files` must be durable.
+    /// Begins or resumes writing a copy of another node's snapshot. `files` must be durable.
     pub(crate) async fn receive(
         store: &SnapshotStore,
         label: Label,

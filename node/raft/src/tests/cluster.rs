@@ -36,7 +36,7 @@ pub(super) fn fresh_nonce() -> u64 {
     NONCE.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Answers every call with its own payload and the caller's number.
+/// Replies to every call with its payload and the caller's number.
 struct Echo;
 
 #[async_trait::async_trait]
@@ -95,7 +95,7 @@ impl Node {
         assert!(purged.is_ok(), "node {} never purged its log: {:?}", self.id, self.status());
     }
 
-    /// Proposes and answers the nonce.
+    /// Proposes `payload` and returns its nonce.
     pub(super) async fn propose(&self, payload: impl Into<Bytes>) -> Result<u64, ProposeError> {
         let nonce = fresh_nonce();
         self.group.propose(Nonce(nonce), payload.into()).await?;
@@ -248,7 +248,7 @@ impl Cluster {
         self.nodes.insert(id, node);
     }
 
-    /// Stops a node in order, keeping its directory.
+    /// Stops a node cleanly, keeping its directory.
     pub(super) async fn stop(&mut self, id: u64) -> ListView {
         let mut node = self.nodes.remove(&id).unwrap();
         drop(node.stop.take());
@@ -258,12 +258,12 @@ impl Cluster {
         node.list.clone()
     }
 
-    /// Keeps what the node's directory holds now for [`Cluster::lose_power`].
+    /// Saves a copy of the node's directory for [`Cluster::lose_power`].
     pub(super) fn note_disk(&self, id: u64) {
         copy_dir(&self.dir(id), &self.noted(id));
     }
 
-    /// Ends a node without a word; its directory goes back to what was noted.
+    /// Crashes a node, and resets its directory to the saved copy.
     pub(super) async fn lose_power(&mut self, id: u64) {
         let mut node = self.nodes.remove(&id).unwrap();
         drop(node.stop.take());
@@ -272,7 +272,7 @@ impl Cluster {
         drop(node);
         let log = self.dir(id).join("log");
         while Env::system().disk.lock_dir(&log).is_err() {
-            // The writer is still at it.
+            // The WAL writer has not exited yet.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let disk = Env::system().disk;
@@ -303,7 +303,7 @@ impl Cluster {
         self.leader_among(&ids).await
     }
 
-    /// As [`Cluster::leader`], looking at these nodes alone.
+    /// Like [`Cluster::leader`], but considers only these nodes.
     pub(super) async fn leader_among(&self, ids: &[u64]) -> &Node {
         let search = async {
             loop {
@@ -356,7 +356,7 @@ fn copy_dir(from: &Path, to: &Path) {
         if from.is_dir() {
             copy_dir(&from, &to);
         } else if let Ok(bytes) = disk.read(&from) {
-            // Files that hold nothing yet come and go meanwhile.
+            // Empty files may be created and deleted during the copy.
             disk.open(&to, OpenMode::CreateNew).unwrap().write_at(&bytes, 0).unwrap();
         }
     }

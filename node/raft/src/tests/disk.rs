@@ -1,4 +1,4 @@
-//! The real disk, with syncs that can be held up and no room for snapshots when told so.
+//! Wraps the real disk, so that a test can block syncs or simulate a lack of space.
 
 use std::any::Any;
 use std::io;
@@ -15,12 +15,12 @@ struct Gate {
     opened: Condvar,
     /// Snapshots being taken do not fit.
     no_room: AtomicBool,
-    /// Snapshots begun to be taken.
+    /// The number of snapshots that were started.
     takes: AtomicU64,
     syncs: AtomicU64,
-    /// Times that power failed.
+    /// The number of simulated power losses.
     boots: AtomicU64,
-    /// No file gets space any more.
+    /// Whether allocating space for a file fails.
     full: AtomicBool,
 }
 
@@ -46,12 +46,12 @@ impl SlowDisk {
         self.gate.opened.notify_all();
     }
 
-    /// From now on a snapshot being taken finds room for its header alone, or for all.
+    /// Sets whether a snapshot that is being built runs out of space after its header.
     pub(super) fn refuse_snapshots(&self, refuse: bool) {
         self.gate.no_room.store(refuse, Ordering::Relaxed);
     }
 
-    /// From now on there is no space for new files, or there is.
+    /// Sets whether allocating space for new files fails.
     pub(super) fn fill(&self, full: bool) {
         self.gate.full.store(full, Ordering::Relaxed);
     }
@@ -65,7 +65,7 @@ impl SlowDisk {
         self.gate.syncs.load(Ordering::Relaxed)
     }
 
-    /// How many snapshots were begun to be taken.
+    /// Returns the number of snapshots that were started.
     pub(super) fn takes(&self) -> u64 {
         self.gate.takes.load(Ordering::Relaxed)
     }

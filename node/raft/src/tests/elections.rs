@@ -91,7 +91,7 @@ async fn leadership_moves_to_the_node_that_was_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_a_quorum_says_so_and_the_others_go_on() {
+async fn a_leader_without_a_quorum_reports_it_and_the_others_continue() {
     let cluster = Cluster::start().await;
     let old = cluster.leader().await;
     cluster.net.isolate(old.id, &[1, 2, 3], Cut::Silence);
@@ -154,7 +154,7 @@ async fn a_large_entry_does_not_hold_up_heartbeats() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_holds_a_replica_up_until_there_is_room() {
+async fn a_full_disk_pauses_a_replica_until_space_is_freed() {
     let cluster = Cluster::start().await;
     let full = cluster.leader().await.id;
     let (node, pause) = (&cluster.nodes[&full], || tokio::time::sleep(Duration::from_millis(10)));

@@ -1,4 +1,4 @@
-//! The simplest replicated thing: a list of everything that was applied.
+//! A minimal state machine: a list of all applied payloads.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use weir_store::LogPosition;
 
 use crate::{Committed, Fate, Nonce, SnapshotSink, SnapshotSource, StateMachine};
 
-/// What became of a proposal.
+/// The outcome of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Outcome {
     Done(LogPosition),

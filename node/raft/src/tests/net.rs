@@ -19,7 +19,7 @@ use weir_env::{BoxStream, Listener, Net, Stream};
 pub(super) enum Cut {
     /// Connections break and new ones are refused, as when a process has died.
     Reset,
-    /// Nothing arrives and nothing is told, as when a cable is pulled.
+    /// Packets are dropped without any error, as when a cable is pulled.
     Silence,
 }
 
@@ -27,10 +27,10 @@ pub(super) enum Cut {
 struct Links {
     nodes: BTreeMap<String, u64>,
     cuts: BTreeMap<(u64, u64), Cut>,
-    /// Connections of cut links end for good, even if the link is mended.
+    /// Connections over a cut link stay broken, even after the link is restored.
     version: u64,
     limits: BTreeSet<u64>,
-    /// Nodes whose connections stand still once they have carried much.
+    /// The nodes whose connections stall after carrying a megabyte.
     stalls: BTreeSet<u64>,
 }
 
@@ -81,7 +81,7 @@ impl Loopback {
         self.changed.send_replace(links.version);
     }
 
-    /// From now on each connection that `node` dials stands still once it has carried a megabyte, or goes on.
+    /// Sets whether each connection that `node` opens stalls after carrying a megabyte.
     pub(super) fn stall_large(&self, node: u64, stall: bool) {
         let mut links = self.links.lock();
         if stall {

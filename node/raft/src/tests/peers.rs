@@ -8,7 +8,7 @@ use crate::{Error, PeerIdentity, Peers};
 
 const SHORT: Duration = Duration::from_secs(5);
 
-/// A caller beside the cluster that claims what it is told to claim.
+/// Returns a client outside the cluster that claims the given identity.
 fn stranger(cluster: &Cluster, me: u64, cluster_id: &str, node_hex: String) -> Peers {
     let peers = Peers::new(cluster.env(me), me, PeerIdentity { cluster_id: cluster_id.to_owned(), node_hex });
     for id in 1..=3 {
@@ -18,7 +18,7 @@ fn stranger(cluster: &Cluster, me: u64, cluster_id: &str, node_hex: String) -> P
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_reaches_the_handler_and_its_answer_comes_back() {
+async fn a_call_reaches_the_handler_and_returns_its_reply() {
     let cluster = Cluster::start().await;
     let answer = cluster.nodes[&1].peers.call(2, 7, Bytes::from_static(b"hello"), SHORT).await.unwrap();
     assert_eq!(answer, "true 1 7 hello");
@@ -62,7 +62,7 @@ async fn a_wiped_node_under_its_old_number_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_is_not_there_is_named() {
+async fn a_call_to_an_unknown_group_names_the_group() {
     let cluster = Cluster::start().await;
     let peers = &cluster.nodes[&1].peers;
     let error =
@@ -71,7 +71,7 @@ async fn a_group_that_is_not_there_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_address_is_told_in_a_moment_and_got_nothing() {
+async fn a_call_to_a_dead_address_fails_quickly_as_not_sent() {
     let cluster = Cluster::start().await;
     let error = cluster.nodes[&1].peers.call_addr("127.0.0.1:1", 1, Bytes::new(), SHORT).await.unwrap_err();
     assert!(matches!(error, Error::NotConnected { .. }), "{error}");
@@ -81,12 +81,13 @@ async fn a_dead_address_is_told_in_a_moment_and_got_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_call_that_cannot_have_left_is_told_not_connected() {
+async fn only_a_call_that_was_never_sent_fails_as_not_connected() {
     let cluster = Cluster::start().await;
     let listener = weir_env::Env::system().net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let peers = stranger(&cluster, 9, CLUSTER, format!("{:040x}", 9));
     peers.set_addr(1, listener.local_addr().unwrap().to_string());
-    // Breaks each connection once all of a request may have been read. A call that still finds the one before makes none.
+    // Breaks each connection after the whole request may have been read. A call that still uses the previous connection
+    // does not open a new one.
     let silent = async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();

@@ -12,7 +12,7 @@ fn weak() -> Settings {
     Settings { durability: Durability::Os, ..Settings::default() }
 }
 
-/// Proposes until so many items were answered in all.
+/// Proposes items until `to` have been acknowledged in total.
 async fn fill(cluster: &Cluster, leader: u64, from: usize, to: usize) {
     for number in from..to {
         let nonce = cluster.nodes[&leader].propose(format!("item {number}")).await.unwrap();
@@ -29,10 +29,10 @@ async fn wait_restored(cluster: &Cluster) {
     }
 }
 
-/// The leader and one follower confirm entries; the follower loses them with its power, the leader stops. The other
-/// two are a majority, and none of them has what was answered.
+/// The leader and one follower acknowledge entries. The follower then loses them in a power loss, and the leader stops.
+/// The two remaining nodes are a majority, but neither has the acknowledged entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_majority_that_lost_answered_entries_elects_nobody() {
+async fn a_majority_that_lost_acknowledged_entries_elects_no_leader() {
     let mut cluster = Cluster::start_with(weak()).await;
     let leader = cluster.leader().await.id;
     let (unlucky, late) = (cluster.others(leader)[0], cluster.others(leader)[1]);
@@ -47,7 +47,7 @@ async fn a_majority_that_lost_answered_entries_elects_nobody() {
     cluster.net.mend();
     cluster.restart(unlucky, ListView::new()).await;
     assert!(*cluster.nodes[&unlucky].group.tail_lost().borrow());
-    // Four of the longest election timeouts, in which any pair of whole replicas elects a leader.
+    // Wait for four maximum election timeouts, in which any two intact replicas would elect a leader.
     let end = tokio::time::Instant::now() + 4 * weak().timings.election_max();
     while tokio::time::Instant::now() < end {
         for id in [unlucky, late] {
@@ -83,13 +83,13 @@ async fn a_replica_that_was_caught_up_votes_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_power_loss_of_all_the_longest_log_that_is_left_goes_on() {
+async fn after_all_nodes_lose_power_the_longest_remaining_log_wins() {
     let mut cluster = Cluster::start_with(weak()).await;
     let leader = cluster.leader().await.id;
     for (id, upto) in [(1, 5), (2, 10), (3, 15)] {
         fill(&cluster, leader, upto - 5, upto).await;
         cluster.wait_items(upto).await;
-        // What it holds from now on goes.
+        // Everything that the node writes after this is lost.
         cluster.note_disk(id);
     }
     fill(&cluster, leader, 15, 20).await;
@@ -114,7 +114,7 @@ async fn after_a_power_loss_of_all_the_longest_log_that_is_left_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_voter_goes_on_with_what_is_left() {
+async fn a_single_voter_continues_with_its_remaining_log() {
     let mut cluster = Cluster::start_with(Settings { nodes: 1, ..weak() }).await;
     fill(&cluster, 1, 0, 5).await;
     cluster.note_disk(1);
@@ -126,9 +126,10 @@ async fn a_lone_voter_goes_on_with_what_is_left() {
     wait_restored(&cluster).await;
 }
 
-/// In mode `always` no power loss explains it: the follower is sent nothing more, and the others go on.
+/// In durability mode `always`, a power loss cannot explain lost entries. Replication to that follower stops, and the
+/// other nodes continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn in_mode_always_a_follower_that_takes_back_its_word_is_refused() {
+async fn in_mode_always_a_follower_that_lost_acknowledged_entries_is_refused() {
     let mut cluster = Cluster::start_with(Settings { durability: Durability::Always, ..weak() }).await;
     let leader = cluster.leader().await.id;
     let unlucky = cluster.others(leader)[0];
@@ -138,7 +139,7 @@ async fn in_mode_always_a_follower_that_takes_back_its_word_is_refused() {
     cluster.lose_power(unlucky).await;
     cluster.restart(unlucky, ListView::new()).await;
     let refused = async {
-        while !cluster.nodes[&leader].group.reversions().told(unlucky) {
+        while !cluster.nodes[&leader].group.reversions().logged(unlucky) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

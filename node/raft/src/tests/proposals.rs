@@ -39,7 +39,7 @@ async fn a_follower_refuses_and_names_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn matched_tells_of_the_other_voters_alone() {
+async fn matched_lists_only_the_other_voters() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let nonce = leader.propose("x").await.unwrap();
@@ -57,10 +57,10 @@ async fn matched_tells_of_the_other_voters_alone() {
     assert_eq!(cluster.follower().await.group.matched(), []);
 }
 
-/// The leader is cut off with batches in its log that nobody else has. The others elect another leader,
-/// whose entries take their places: not done, told on the old leader once it hears of them.
+/// The leader is isolated with entries that no other node has. The others elect a new leader, whose entries take those
+/// indexes. The old leader rejects its proposals once it receives the new entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_of_an_isolated_leader_ends_as_not_done() {
+async fn a_proposal_of_an_isolated_leader_is_rejected() {
     let cluster = Cluster::start().await;
     let old = cluster.leader().await;
     let kept = old.propose("kept").await.unwrap();
@@ -86,10 +86,10 @@ async fn a_proposal_of_an_isolated_leader_ends_as_not_done() {
     cluster.wait_items(2).await;
 }
 
-/// As above, but the batches had reached a majority before the cut: they are done, and the old leader,
-/// now a follower, tells so.
+/// Here the entries reached a majority before the leader was isolated. They are committed, and the old leader reports
+/// them as applied after it has become a follower.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_that_outlives_its_leader_is_done() {
+async fn a_replicated_proposal_is_applied_after_its_leader_is_deposed() {
     let mut cluster = Cluster::start().await;
     let old = cluster.leader().await;
     let others: Vec<u64> = (1..=3).filter(|id| *id != old.id).collect();
@@ -97,7 +97,7 @@ async fn a_proposal_that_outlives_its_leader_is_done() {
     for number in 0..200 {
         nonces.push(old.propose(format!("item {number}")).await.unwrap());
     }
-    // Cut in the middle of the work: each one ends as one of the two, and the log decides which.
+    // Isolate the leader while proposals are in flight. Each is then either applied or rejected, as the log decides.
     cluster.net.isolate(old.id, &[1, 2, 3], Cut::Reset);
     cluster.leader_among(&others).await;
     cluster.net.mend();
@@ -110,7 +110,7 @@ async fn a_proposal_that_outlives_its_leader_is_done() {
         }
     }
     cluster.wait_items(done).await;
-    // Items carry their number in order; what is done is a prefix.
+    // Items are numbered in order, so the applied ones must be a prefix.
     for (number, item) in cluster.nodes[&old_id].list.items().iter().enumerate() {
         assert_eq!(*item, format!("item {number}"));
     }

@@ -6,7 +6,7 @@ use super::net::Cut;
 use crate::ReadError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_point_covers_every_write_answered_before() {
+async fn a_read_index_covers_every_earlier_acknowledged_write() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     for number in 0..50 {
@@ -37,17 +37,17 @@ async fn many_readers_share_rounds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_gives_no_read_point() {
+async fn a_follower_returns_no_read_index() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await.id;
     let follower = cluster.follower().await;
     assert_eq!(follower.group.read_index().await, Err(ReadError::NotLeader { leader: Some(leader) }));
 }
 
-/// Cut off in silence, a leader still believes to lead; it cannot prove it and gives no read point, before
-/// and after the others have moved on.
+/// A silently isolated leader still believes that it leads, but cannot confirm it. It returns no read index, either
+/// before or after the others elect a new leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deposed_leader_gives_no_read_point() {
+async fn a_deposed_leader_returns_no_read_index() {
     for how in [Cut::Silence, Cut::Reset] {
         let cluster = Cluster::start().await;
         let old = cluster.leader().await;
@@ -62,8 +62,8 @@ async fn a_deposed_leader_gives_no_read_point() {
     }
 }
 
-/// Both followers sit on a sync that does not end. Nothing commits, but the leader still leads: it proves
-/// so again and again for much longer than an election timeout, and its reads are served.
+/// Both followers are stuck in a sync, so nothing commits. The leader still confirms its leadership and serves reads,
+/// for much longer than an election timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_disk_neither_deposes_the_leader_nor_holds_up_reads() {
     let cluster = Cluster::start().await;
@@ -90,7 +90,7 @@ async fn a_slow_disk_neither_deposes_the_leader_nor_holds_up_reads() {
     assert_eq!(cluster.leader().await.status().term, term);
 }
 
-/// Nothing is written, but heartbeats go on: a follower keeps hearing its leader.
+/// Heartbeats continue without writes, so a follower keeps hearing from its leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_of_an_idle_leader_keeps_hearing_it() {
     let cluster = Cluster::start().await;

@@ -50,7 +50,7 @@ async fn the_log_is_purged_by_bytes_and_a_restart_reads_snapshot_and_tail() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn before_a_stop_a_snapshot_takes_the_place_of_a_long_log() {
+async fn a_snapshot_replaces_a_long_log_before_shutdown() {
     let mut cluster =
         Cluster::start_with(Settings { snapshot_log_bytes: 1 << 20, ..Settings::default() }).await;
     let leader = cluster.leader().await.id;
@@ -86,14 +86,14 @@ async fn a_follower_that_lags_too_far_gets_a_snapshot() {
     cluster.restart(lagging, list).await;
     cluster.wait_items(300).await;
     assert_eq!(cluster.nodes[&lagging].list.read(|state| state.restores), 1);
-    // It goes on with the log from there.
+    // The follower then continues from the log.
     fill(&cluster, leader, 10, 10).await;
     cluster.wait_items(310).await;
 }
 
 /// The connection breaks in the middle of a transfer; the follower keeps the chunks it has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broken_transfer_goes_on_where_it_stopped() {
+async fn an_interrupted_transfer_resumes_where_it_stopped() {
     let settings = Settings { snapshot_log_bytes: 2 << 20, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await;
     let lagging = cluster.follower().await.id;
@@ -107,14 +107,15 @@ async fn a_broken_transfer_goes_on_where_it_stopped() {
     cluster.restart(lagging, list).await;
     cluster.wait_items(600).await;
     let after = cluster.net.bytes_after_break().expect("the transfer was cut once");
-    // Beside the rest of the snapshot up to 2 MiB of log follow it.
+    // Up to 2 MiB of log are sent in addition to the rest of the snapshot.
     assert!(after < whole - (1 << 20), "{after} bytes after the break: {whole} were sent again");
     assert_eq!(cluster.nodes[&lagging].list.read(|state| state.restores), 1);
 }
 
-/// What the isolated leader proposed lies inside the snapshot it is sent: nobody can tell any more.
+/// The snapshot that the isolated leader receives covers the indexes of its proposals, so it cannot learn their
+/// outcomes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_proposal_inside_an_installed_snapshot_is_never_called_done() {
+async fn a_proposal_covered_by_an_installed_snapshot_is_never_reported_as_applied() {
     let cluster = Cluster::start_with(small_log()).await;
     let old = cluster.leader().await;
     cluster.net.isolate(old.id, &[1, 2, 3], Cut::Reset);
@@ -129,10 +130,10 @@ async fn a_proposal_inside_an_installed_snapshot_is_never_called_done() {
     cluster.wait_items(300).await;
 }
 
-/// A sender of an old term is refused. Its snapshot must not count on disk either: after a crash it would
-/// meet a log that was never cut to fit it.
+/// A snapshot from an old term is rejected, and must not be published on disk either. After a crash, it would conflict
+/// with a log that was never truncated to match it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_snapshot_leaves_nothing_that_counts() {
+async fn a_rejected_snapshot_is_not_published() {
     let cluster = Cluster::start().await;
     let to = cluster.leader().await.id;
     let from = cluster.follower().await;
@@ -154,10 +155,10 @@ async fn a_refused_snapshot_leaves_nothing_that_counts() {
     cluster.wait_items(1).await;
 }
 
-/// No snapshot stands yet and none fits: the group goes on with its whole log, tries now and then, and takes one when
-/// there is room.
+/// The first snapshot does not fit on the disk. The group continues with its whole log, retries periodically, and takes
+/// the snapshot once there is space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_first_snapshot_that_does_not_fit_stops_nobody() {
+async fn a_first_snapshot_that_does_not_fit_does_not_stop_the_group() {
     let cluster = Cluster::start_with(small_log()).await;
     for disk in cluster.disks.values() {
         disk.refuse_snapshots(true);

@@ -1,4 +1,4 @@
-//! Tells a dead peer connection from a slow one by the bytes that arrive on it.
+//! Distinguishes a dead peer connection from a slow one by the bytes that arrive on it.
 //!
 //! HTTP/2 pings make an idle connection carry traffic, but their fixed timeout is not used: on a slow link a ping
 //! queues behind megabytes of entries.

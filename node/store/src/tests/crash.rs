@@ -1,5 +1,5 @@
-//! A workload is cut at every operation on the disk, with and without loss of what was not synced; what is there after
-//! opening must be what the calls say, up to some call, and at least up to the last one that was answered.
+//! Crashes a workload at every disk operation, with and without losing unsynced data. The recovered state must match a
+//! prefix of the calls that includes every acknowledged one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -26,7 +26,7 @@ pub(super) fn options(durability: Durability) -> WalOptions {
     }
 }
 
-/// What a group should be.
+/// The expected state of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct GroupModel {
     pub(super) purged: Option<LogPosition>,
@@ -75,7 +75,7 @@ fn vote_bytes(vote: u64) -> Bytes {
     Bytes::copy_from_slice(&vote.to_le_bytes())
 }
 
-/// Calls drawn from a seed: three groups, one of them idle after its start.
+/// Generates calls from a seed, for three groups. One of them is idle after its first calls.
 fn draw_calls(seed: u64, count: usize) -> Vec<Call> {
     let mut dice = Dice::new(seed);
     let mut model = Model::new();
@@ -146,14 +146,14 @@ struct Run {
     /// The model after every number of calls.
     history: Vec<Model>,
     issued: usize,
-    /// All calls before this one were answered.
+    /// The number of calls that were acknowledged.
     acked: usize,
     /// The last call among those that was a vote.
     acked_vote: usize,
     stats: WalStats,
 }
 
-/// Makes the calls, some at a time, until all are answered or one fails.
+/// Makes the calls, a few at a time, until all are acknowledged or one fails.
 async fn run(disk: &FaultDisk, calls: &[Call], durability: Durability) -> Run {
     let groups = [GroupId(0), GroupId(1), GroupId(2)];
     let empty: Model = groups.iter().map(|id| (*id, GroupModel::default())).collect();
@@ -198,7 +198,7 @@ async fn run(disk: &FaultDisk, calls: &[Call], durability: Durability) -> Run {
     run
 }
 
-/// Opens what the crash left, perhaps with further crashes in the middle of opening, and compares.
+/// Recovers the log, possibly with further crashes during recovery, and compares it with the model.
 async fn check(
     disk: &FaultDisk,
     run: &Run,
@@ -234,7 +234,7 @@ async fn check(
          {found:#?}\nexpected at least\n{:#?}",
         run.acked, run.issued, run.history[at_least]
     );
-    // The log is of use: what is there can be continued, and is there again.
+    // The recovered log must accept new entries, and keep them over another restart.
     let log = wal.group(GroupId(1));
     let next = log.state().last.map_or(0, |last| last.index + 1);
     append(&log, entries(GroupId(1), 99, next, next + 30, 100)).await.unwrap().unwrap();
@@ -245,7 +245,8 @@ async fn check(
     wal.close().await.unwrap();
 }
 
-/// Cuts a workload at every operation. Returns how many there are, and what the uncut workload did.
+/// Crashes a workload at each of its disk operations. Returns their number, and the statistics of a run without a
+/// crash.
 async fn crash_everywhere(seed: u64, count: usize, durability: Durability) -> (u64, WalStats) {
     let calls = draw_calls(seed, count);
     for at in 1.. {
@@ -267,7 +268,7 @@ async fn crash_everywhere(seed: u64, count: usize, durability: Durability) -> (u
         let what = |fault: &str| format!("seed {seed}, {fault} at operation {at}, {durability:?}");
         check(&power, &run, survives, &mut dice, durability, &what("power loss")).await;
         if durability == Durability::Always {
-            // Twice more, as the luck of what survives differs.
+            // Repeat, because the unsynced data that survives is random.
             for _ in 0..2 {
                 let power = disk.copy();
                 power.lose_power(&mut dice);
@@ -280,7 +281,7 @@ async fn crash_everywhere(seed: u64, count: usize, durability: Durability) -> (u
     unreachable!("the workload ends")
 }
 
-/// After the death of the process alone everything answered is there, in every mode.
+/// After a crash of only the process, every acknowledged call must survive, in every durability mode.
 async fn check_process_crash(disk: &FaultDisk, run: &Run, durability: Durability, what: &str) {
     let wal = match Wal::open(&disk.env(), Path::new(DIR), options(durability)).await {
         Ok(wal) => wal,
@@ -289,7 +290,7 @@ async fn check_process_crash(disk: &FaultDisk, run: &Run, durability: Durability
     let found = observe(&wal, run.history[0].keys().copied()).await;
     let matching = (run.acked..=run.issued).any(|calls| run.history[calls] == found);
     assert!(matching, "{what}: {} answered of {}: {found:#?}", run.acked, run.issued);
-    // What opening returns with is on disk, whatever came before.
+    // The recovered state must be durable, whatever happened before.
     drop(wal);
     tokio::task::yield_now().await;
     disk.lose_power(&mut Dice::new(7));
@@ -307,7 +308,7 @@ fn dropped(stats: &WalStats) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_answered_is_lost_wherever_the_disk_stops() {
+async fn no_acknowledged_write_is_lost_in_a_crash_at_any_disk_operation() {
     let (mut crashes, mut moved, mut drops) = (0, 0, 0);
     for (seed, calls) in [(1, 60), (2, 60), (3, 60), (4, 60), (5, 150)] {
         let (points, stats) = crash_everywhere(seed, calls, Durability::Always).await;
@@ -319,7 +320,7 @@ async fn nothing_answered_is_lost_wherever_the_disk_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_syncs_votes_survive_power_loss_and_the_rest_a_kill() {
+async fn without_syncs_votes_survive_a_power_loss_and_entries_survive_a_process_crash() {
     let (mut moved, mut drops) = (0, 0);
     for (seed, durability) in [(1, Durability::EverySec), (6, Durability::Os), (7, Durability::Os)] {
         let (_, stats) = crash_everywhere(seed, 150, durability).await;
@@ -330,7 +331,7 @@ async fn without_syncs_votes_survive_power_loss_and_the_rest_a_kill() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_write_or_sync_ends_the_log_and_is_not_tried_again() {
+async fn a_failed_write_or_sync_stops_the_wal_and_is_not_retried() {
     let calls = draw_calls(3, 40);
     let total = {
         let disk = FaultDisk::default();
@@ -341,7 +342,7 @@ async fn a_failed_write_or_sync_ends_the_log_and_is_not_tried_again() {
         let disk = FaultDisk::default();
         disk.fail(at, Fault::Error);
         let Ok(wal) = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await else {
-            // It met the error while opening: the next process may have more luck.
+            // The error occurred during recovery, so the next start must succeed.
             let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
             wal.close().await.unwrap();
             continue;
@@ -354,7 +355,7 @@ async fn a_failed_write_or_sync_ends_the_log_and_is_not_tried_again() {
             refused |= answer.is_err();
         }
         if !refused && failed.borrow_and_update().is_none() {
-            // It hits what comes after the calls.
+            // The fault comes after the last call.
             continue;
         }
         assert!(failed.borrow_and_update().is_some(), "operation {at}: the failure is told");
@@ -366,7 +367,7 @@ async fn a_failed_write_or_sync_ends_the_log_and_is_not_tried_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn everysec_syncs_once_a_second_and_then_not_again() {
+async fn everysec_syncs_after_a_second_and_not_while_idle() {
     let disk = FaultDisk::default();
     let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::EverySec)).await.unwrap();
     let log = wal.group(GroupId(1));
@@ -384,9 +385,9 @@ async fn everysec_syncs_once_a_second_and_then_not_again() {
     wal.close().await.unwrap();
 }
 
-/// A log is purged on account of the snapshot that was found after the death of a process.
+/// A snapshot that is found after a crash of the process must be durable, because the log is then purged up to it.
 #[tokio::test]
-async fn a_snapshot_that_was_found_once_is_there_after_a_power_loss() {
+async fn a_recovered_snapshot_survives_a_later_power_loss() {
     let dir = Path::new("/data/snapshots");
     let write = async |store: &SnapshotStore, index| -> Result<(), Error> {
         let mut writer = store.take(LogPosition::new(1, index), Bytes::new()).await?;

@@ -1,5 +1,5 @@
-//! Every byte of a log may go bad, every file may be cut or be missing: the log refuses to open, or holds exactly what
-//! it should.
+//! Corrupts bytes of a log, and truncates or deletes its files. The log must either refuse to open, or have exactly the
+//! expected contents.
 
 use std::path::Path;
 
@@ -12,7 +12,8 @@ use crate::{Durability, Error, GroupId, LogPosition, Wal};
 
 const GROUPS: [GroupId; 2] = [GroupId(0), GroupId(1)];
 
-/// A log of several segments whose last batch is known to be on disk, as its process died; and what is in it.
+/// Returns the disk of a crashed process, and its expected contents. The log has several segments, and its last batch
+/// is marked as synced.
 async fn a_log() -> (FaultDisk, Model) {
     let disk = FaultDisk::default();
     let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
@@ -31,7 +32,7 @@ async fn a_log() -> (FaultDisk, Model) {
     (disk, model)
 }
 
-/// Opens a damaged log. `true`: it was refused.
+/// Opens a damaged log, and returns whether that was refused.
 async fn refused(disk: &FaultDisk, model: &Model, what: &str) -> bool {
     match Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await {
         Ok(wal) => {
@@ -65,7 +66,7 @@ async fn a_flipped_bit_is_refused_or_harmless() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_or_missing_file_is_refused_or_harmless() {
+async fn a_truncated_or_missing_file_is_refused_or_harmless() {
     let (disk, model) = a_log().await;
     let files = segment_files(&disk.env(), Path::new(DIR));
     assert!(files.len() > 3);
@@ -91,7 +92,7 @@ async fn a_cut_or_missing_file_is_refused_or_harmless() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_within_the_padding_of_a_batch_is_damage_and_no_io_error() {
+async fn truncation_within_a_batchs_padding_is_corruption_and_not_an_io_error() {
     let disk = FaultDisk::default();
     let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
     for index in 0..100 {
@@ -113,7 +114,7 @@ async fn a_cut_within_the_padding_of_a_batch_is_damage_and_no_io_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_file_begun_at_the_last_start_cannot_go_missing() {
+async fn a_missing_tail_segment_from_the_last_start_is_detected() {
     let disk = FaultDisk::default();
     for start in 0..3 {
         let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();

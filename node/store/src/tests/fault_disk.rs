@@ -1,4 +1,4 @@
-//! A disk in memory that keeps apart what was written and what was synced, and fails as told.
+//! An in-memory disk that tracks written and synced data separately, and injects faults.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -15,10 +15,10 @@ use weir_env::{
 
 const SECTOR: usize = 512;
 
-/// What happens at a chosen operation, counted over all that change the disk.
+/// The fault to inject. Its position is counted over all operations that modify the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The process is gone: this and all later operations fail and do nothing more.
+    /// The process crashes: this operation and all later ones fail.
     Crash,
     /// This one fails, the others work.
     Error,
@@ -130,7 +130,7 @@ impl World {
     }
 }
 
-/// Numbers from a seed.
+/// A seeded random number generator.
 pub(crate) struct Dice(u64);
 
 impl Dice {
@@ -169,7 +169,7 @@ impl FaultDisk {
         self.world.lock().crashed
     }
 
-    /// `after` operations from now.
+    /// Injects `fault` after `after` more operations.
     pub(crate) fn fail(&self, after: u64, fault: Fault) {
         let mut world = self.world.lock();
         world.fault = Some((world.ops + after, fault));
@@ -183,7 +183,7 @@ impl FaultDisk {
         self.world.lock().used()
     }
 
-    /// The process is gone, the system goes on: everything written is there.
+    /// Simulates a restart of the process. All written data survives.
     pub(crate) fn restart_process(&self) {
         let mut world = self.world.lock();
         world.crashed = false;
@@ -191,7 +191,7 @@ impl FaultDisk {
         world.locked.clear();
     }
 
-    /// The power is gone: of what was not synced, some is there, and some in part.
+    /// Simulates a power loss. Each unsynced change survives, survives in part, or is lost.
     pub(crate) fn lose_power(&self, dice: &mut Dice) {
         self.restart_process();
         let mut world = self.world.lock();
@@ -235,7 +235,7 @@ impl FaultDisk {
         }
     }
 
-    /// Everything else is real or simple: tasks instead of threads, tokio's clock.
+    /// Returns an environment with this disk, tasks instead of threads, and tokio's clock.
     pub(crate) fn env(&self) -> Env {
         let system = Env::system();
         Env {

@@ -1,4 +1,4 @@
-//! The file `owner`: a log is opened by its owner alone, and a start knows whether power failed since the last one.
+//! The file `owner`: only the owner can open a log, and a start detects a power loss since the previous one.
 
 use std::path::{Path, PathBuf};
 
@@ -24,14 +24,14 @@ async fn open_in(disk: &FaultDisk, durability: Durability) -> Wal {
     Wal::open(&disk.env(), Path::new(DIR), options(durability)).await.unwrap()
 }
 
-/// A few confirmed entries of a group that has voted.
+/// Saves a vote and appends a few acknowledged entries.
 async fn fill(wal: &Wal, from: u64) {
     let group = wal.group(GROUP);
     group.save_vote("a vote".into()).await.unwrap();
     append(&group, entries(GROUP, 1, from, from + 4, 50)).await.unwrap().unwrap();
 }
 
-/// The process dies without a word; what its writer still wants to do fails.
+/// Crashes the process. Any further operations of its writer fail.
 fn kill(disk: &FaultDisk) -> FaultDisk {
     let disk = disk.copy();
     disk.restart_process();
@@ -39,7 +39,7 @@ fn kill(disk: &FaultDisk) -> FaultDisk {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_is_opened_by_its_owner_alone() {
+async fn only_its_owner_can_open_a_log() {
     let disk = FaultDisk::default();
     let wal = open_as(&disk, owner("n2", "")).await.unwrap();
     fill(&wal, 0).await;
@@ -87,7 +87,7 @@ async fn a_power_loss_is_remembered_until_the_group_is_restored() {
         let disk = FaultDisk::default();
         fill(&open_in(&disk, durability).await, 0).await;
 
-        // A dead process alone loses nothing.
+        // A crash of only the process loses nothing.
         let disk = kill(&disk);
         let wal = open_in(&disk, durability).await;
         assert!(!wal.group(GROUP).tail_may_be_lost());
@@ -99,7 +99,7 @@ async fn a_power_loss_is_remembered_until_the_group_is_restored() {
         assert!(wal.group(GROUP).tail_may_be_lost());
         assert!(!wal.group(GroupId(9)).tail_may_be_lost(), "it never confirmed anything");
 
-        // Neither another death nor an orderly end brings back what is lost.
+        // Neither another crash nor a clean shutdown clears the flag.
         let disk = kill(&disk);
         let wal = open_in(&disk, durability).await;
         assert!(wal.group(GROUP).tail_may_be_lost());
@@ -118,7 +118,7 @@ async fn a_power_loss_is_remembered_until_the_group_is_restored() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_log_that_lost_all_since_it_was_closed_is_not_taken_for_closed() {
+async fn losing_all_writes_since_a_clean_shutdown_still_counts_as_a_power_loss() {
     let disk = FaultDisk::default();
     let wal = open_in(&disk, Durability::Os).await;
     fill(&wal, 0).await;
@@ -136,7 +136,7 @@ async fn a_log_that_lost_all_since_it_was_closed_is_not_taken_for_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_mode_always_a_power_loss_takes_nothing_and_a_start_writes_no_owner() {
+async fn in_mode_always_a_power_loss_loses_nothing_and_the_owner_file_is_not_rewritten() {
     let disk = FaultDisk::default();
     fill(&open_in(&disk, Durability::Always).await, 0).await;
     let file = PathBuf::from(DIR).join("owner");

@@ -12,7 +12,7 @@ use crate::suite::{append, entries};
 use crate::{Durability, Error, GroupId, LogPosition, SnapshotStore, Wal};
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_refuses_appends_but_not_votes_and_cuts_and_recovers_by_purging() {
+async fn a_full_disk_rejects_appends_but_not_votes_or_truncations_and_recovers_by_purging() {
     for capacity in (40..60).map(|sectors| sectors * 512) {
         let disk = FaultDisk::default();
         disk.limit(Some(capacity));
@@ -90,9 +90,9 @@ fn segment(disk: &dyn Disk, name: &str, bytes: u64) -> PathBuf {
     path
 }
 
-/// Space comes back as a dropped segment, while the one file that is ready is being filled.
+/// A recycled segment frees space while the only spare file is being filled.
 #[test]
-fn a_full_disk_is_forgotten_once_no_file_is_missing() {
+fn the_disk_full_flag_is_cleared_once_no_spare_file_is_missing() {
     let fault = FaultDisk::default();
     let (disk, dir) = (fault.env().disk, Path::new(DIR));
     let options =
@@ -112,9 +112,10 @@ fn a_full_disk_is_forgotten_once_no_file_is_missing() {
     assert!(!spares.no_space());
 }
 
-/// Piece by piece, as far as told. Next comes the file of which most is filled: one that was a segment before is full.
+/// A spare is filled in pieces, up to the given limit. The fullest file is used next, and a recycled segment counts as
+/// full.
 #[test]
-fn the_next_segment_is_filled_as_far_as_the_log_has_come() {
+fn the_next_segment_is_zero_filled_up_to_the_given_limit() {
     let fault = FaultDisk::default();
     let (disk, dir) = (fault.env().disk, Path::new(DIR));
     let segment_bytes = 4 * FILL_BYTES;
@@ -164,7 +165,7 @@ async fn a_log_with_filled_segments_has_files_of_the_right_size() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_append_that_may_wait_goes_on_when_there_is_room() {
+async fn a_waiting_append_resumes_when_space_is_freed() {
     let disk = FaultDisk::default();
     disk.limit(Some(50 * 512));
     let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
@@ -186,11 +187,12 @@ async fn an_append_that_may_wait_goes_on_when_there_is_room() {
     let freed = tokio::time::Instant::now();
     waiting.await.unwrap();
     rx.await.unwrap().unwrap();
-    // Soon: within an election timeout, or a shard whose majority needs this node is led by nobody.
+    // The append must resume within an election timeout. Otherwise a shard whose majority needs this node would lose
+    // its leader.
     assert!(freed.elapsed() <= std::time::Duration::from_millis(400), "{:?}", freed.elapsed());
     assert_eq!(log.synced(), Some(LogPosition::new(1, next + 2)));
 
-    // A log that ends does not keep anybody waiting.
+    // Closing the log must also end the wait of an append.
     disk.limit(Some(disk.used()));
     let mut next = next + 3;
     while append(&log, entries(GroupId(1), 1, next, next, 100)).await.unwrap().is_ok() {
@@ -209,7 +211,7 @@ async fn an_append_that_may_wait_goes_on_when_there_is_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn low_free_space_is_told_before_anything_is_refused() {
+async fn low_free_space_is_reported_before_any_append_is_rejected() {
     let disk = FaultDisk::default();
     disk.limit(Some(1 << 20));
     let options = crate::WalOptions { reserve_bytes: 1 << 19, ..options(Durability::Always) };
@@ -258,7 +260,7 @@ async fn a_snapshot_that_does_not_fit_leaves_the_space_to_others() {
     let mut writer = store.receive(at, Bytes::new()).await.unwrap();
     writer.push(&[7; 1000]).await.unwrap();
     writer.seal().await.unwrap();
-    // A sealed one needs no more space, and if it is dropped it can be gone on with.
+    // A sealed snapshot needs no more space, and can be resumed if its writer is dropped.
     disk.limit(Some(disk.used()));
     drop(writer);
     let writer = store.receive(at, Bytes::new()).await.unwrap();
@@ -267,9 +269,9 @@ async fn a_snapshot_that_does_not_fit_leaves_the_space_to_others() {
     store.verify(at).await.unwrap();
 }
 
-/// In modes that sync later each start notes the run of the system that it belongs to.
+/// In the durability modes that do not sync every batch, each start writes the boot ID to the owner file.
 #[tokio::test(start_paused = true)]
-async fn a_start_on_a_disk_that_is_full_to_the_last_byte_finds_room_for_its_note() {
+async fn a_start_on_a_completely_full_disk_can_write_the_owner_file() {
     for durability in [Durability::Always, Durability::EverySec, Durability::Os] {
         let disk = FaultDisk::default();
         let wal = Wal::open(&disk.env(), Path::new(DIR), options(durability)).await.unwrap();
@@ -285,7 +287,7 @@ async fn a_start_on_a_disk_that_is_full_to_the_last_byte_finds_room_for_its_note
     }
 }
 
-/// One that was taken and one that was received end at once, with an older one standing.
+/// A built and a received snapshot are published concurrently, while an older one exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn two_snapshots_may_be_finished_at_once() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,8 +1,8 @@
-//! Giving space back: segments that nobody needs are dropped, oldest first; live entries that pin an old segment are
-//! copied to the tail; spare files are prepared.
+//! Reclaims disk space. Segments without live entries are deleted, oldest first. If a few live entries keep an old
+//! segment from being deleted, they are copied to the tail. This module also starts the job that prepares spare files.
 //!
-//! Bound: segment files take at most about three times the bytes of live records plus [`SLACK_SEGMENTS`] segments.
-//! A compaction round (`budget.rs`) copies earlier than that.
+//! Segment files occupy at most about three times the size of the live records, plus [`SLACK_SEGMENTS`] segments. A
+//! compaction round (`budget.rs`) starts copying before that limit is reached.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::writer::{SegmentInfo, Writer};
 
 /// Segments that may hold dead bytes before live ones are copied.
 const SLACK_SEGMENTS: u64 = 4;
-/// Live bytes are copied once files take this many times their size, and the slack.
+/// Live entries are copied once the files exceed this multiple of their size, plus [`SLACK_SEGMENTS`].
 const SPACE_FACTOR: u64 = 3;
 /// A segment is copied at once when less than this fraction of it is live, as with an idle group's few entries.
 const NEARLY_EMPTY: u64 = 64;
@@ -38,7 +38,8 @@ struct Candidate {
 }
 
 impl Writer {
-    /// Drops and copies after a batch of `written` bytes. `true`: there may be more to copy right away.
+    /// Copies live entries and deletes dead segments after a batch of `written` bytes. Returns `true` if there may be
+    /// more to copy right away.
     pub(super) fn reclaim(&mut self, written: u64) -> Result<bool, Error> {
         let slice = SLICE_BYTES.min(self.shared.spares.segment_bytes() / 4);
         let mut moving = false;
@@ -52,9 +53,9 @@ impl Writer {
         Ok(moving)
     }
 
-    /// Drops the oldest segments as far as no group has an entry in them.
+    /// Deletes the oldest segments, up to the first one that has a live entry.
     fn drop_oldest(&mut self) -> Result<(), Error> {
-        // The states of the groups have to be in a later segment, so not before the tail has its head.
+        // A later segment must hold the state of every group first, and the tail gets that only with its first batch.
         if self.tail.fresh || self.shared.spares.dropping_bytes() > 0 {
             return Ok(());
         }
@@ -67,7 +68,7 @@ impl Writer {
         if dead.is_empty() {
             return Ok(());
         }
-        // What says that they are not needed has to be on disk first.
+        // The purge and move records that make these segments obsolete must be synced before the segments are deleted.
         self.sync_if_dirty()?;
         for (number, _) in &dead {
             self.segments.remove(number);
@@ -89,7 +90,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Copies a slice of the oldest segment's live entries to the tail, if too much is pinned.
+    /// Copies some of the oldest segment's live entries to the tail, if they keep too much space from being freed.
     fn move_some(&mut self, bytes_max: usize) -> Result<bool, Error> {
         if self.reclaim.moving.is_none() && !self.choose_segment() {
             return Ok(false);
@@ -102,7 +103,7 @@ impl Writer {
             if !slice.is_empty() && bytes + more > bytes_max {
                 break;
             }
-            // Purged or cut off in the meantime, or never mind.
+            // Skip an entry that has been purged or truncated in the meantime.
             let still =
                 candidate.group.state.lock().written.location(candidate.index) == Some(candidate.location);
             let candidate = candidates.pop_front().expect("just seen");
@@ -166,7 +167,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Copying needs room too: on a full disk only what surely fits beside the reserve.
+    /// Whether there is space to copy `bytes`. On a full disk, they must fit into the tail without using up the
+    /// reserve.
     fn has_room_to_copy(&self, bytes: u64) -> bool {
         let budget = self.shared.budget.lock();
         let segment_bytes = self.shared.spares.segment_bytes();
@@ -189,7 +191,8 @@ impl Writer {
             || budget.evacuate_below().map(sizes).is_some_and(|(total, live)| live < total / 4 * 3)
     }
 
-    /// Takes on the oldest segment with live entries if too much space is pinned.
+    /// Selects the oldest segment with live entries for copying, if that would free enough space. Returns whether it
+    /// did.
     fn choose_segment(&mut self) -> bool {
         let mut sealed = self.segments.range(..self.tail.number);
         let Some((oldest, info)) = sealed.find(|(_, info)| info.live > 0) else { return false };
@@ -221,11 +224,12 @@ impl Writer {
         true
     }
 
-    /// Starts a job if spares are missing, or the next one has to be filled further.
+    /// Starts a background job if spare files are missing, or if more of the next one must be filled with zeros.
     pub(super) fn prepare_spares(&mut self) {
         let options = &self.shared.options;
-        // It keeps ahead of the tail by a quarter: ready in time, and spread out, since the log's syncs wait for what the
-        // disk does beside them. In other modes syncs are rare.
+        // Zero-filling stays a quarter ahead of the writes to the tail. The next segment is then ready in time, and the
+        // work is spread out, which matters because it delays the WAL's syncs. The other durability modes rarely sync,
+        // so they do not need it.
         let fill = options.prefill && options.durability == Durability::Always;
         let ahead = self.tail.small_batch_bytes / 4 * 5;
         let fill_upto = if fill { ahead } else { 0 };
@@ -246,7 +250,8 @@ impl Writer {
     }
 }
 
-/// Oldest first, each on disk before the next, so that what a crash leaves has no gap.
+/// Deletes or recycles segments, oldest first. Each step is synced before the next, so that a crash cannot leave a gap
+/// in the log.
 fn drop_files(shared: &Shared, dead: &[(u64, SegmentInfo)]) -> Result<(), Error> {
     for (number, info) in dead {
         let path = shared.dir.join(segment::name(*number));
