@@ -1,14 +1,14 @@
-//! The founding of a cluster: from nodes with empty directories and the same list to nodes that agree, durably,
-//! on a cluster id and on each other's identities. No Raft group starts before that.
+//! Bootstraps a cluster. Nodes with empty directories and the same member list durably agree on a cluster ID and on
+//! each other's identities. No Raft group starts before that.
 //!
-//! Each node asks all others who they are, in rounds, and moves through [`Phase`]:
+//! In each round, a node asks all others for their identity. It moves through the steps of [`Phase`]:
 //!
-//! 1. *Joining*: it waits until every listed node answers with the same list and none belongs to a cluster.
-//! 2. *Prepared*: it has written down who they all are.
-//! 3. *Member*: it saw that all the others wrote down the same, or that one of them already is a member. Final.
+//! 1. *Joining*: the node waits until every listed node replies with the same list, and none belongs to a cluster.
+//! 2. *Prepared*: it has stored the identities of all nodes.
+//! 3. *Member*: it has seen that all others stored the same identities, or that one is already a member. This is final.
 //!
-//! Every step is written before it is told, so a kill at any point leaves a node that goes on from there. A node
-//! that comes back empty under a name that members know would have a second vote, so it is refused.
+//! Each step is stored before it is reported to other nodes, so a node that crashes at any point continues where it
+//! was. A node that returns with an empty directory under a known name could vote twice, so it is rejected.
 //!
 //! If any node has `--replace` or `--join`, the first node to become *Prepared* needs `weir init`. The others follow a
 //! node that is prepared with the same node IDs, so the permission ends when any of the directories is wiped.
@@ -34,24 +34,24 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a round without progress.
 pub const ROUND_PAUSE: Duration = Duration::from_millis(50);
 
-/// What a node says about itself before there is a cluster, and to those who have none.
+/// The identity and bootstrap settings that a node reports to nodes that have no cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// Who it is and how far it has come.
+    /// The node's identity and bootstrap phase.
     pub identity: Identity,
-    /// Host that clients are told.
+    /// The host that is advertised to clients.
     pub advertise: String,
     /// Its `--cluster`.
     pub list: Vec<Member>,
-    /// What it would found.
+    /// Its setting for the new cluster.
     pub shards: u32,
-    /// What it would found.
+    /// Its setting for the new cluster.
     pub replicas: u32,
-    /// What it would found.
+    /// Its setting for the new cluster.
     pub durability: Durability,
-    /// What it would found; the word of the first node counts.
+    /// Its setting for the new cluster. The first node's value is used.
     pub stream_node_max_entries: u32,
-    /// As above.
+    /// Its setting for the new cluster. The first node's value is used.
     pub stream_node_max_bytes: u32,
     /// Its public key. Release 0.1.0 has none.
     #[serde(default)]
@@ -76,7 +76,7 @@ pub enum Init {
     Requested,
 }
 
-/// This node's identity while it may still change; the peer handler answers from it.
+/// This node's identity while bootstrap may still change it. The peer handler replies from it.
 #[derive(Clone)]
 pub struct Introduction(Arc<Mutex<Hello>>);
 
@@ -119,14 +119,14 @@ impl Introduction {
     /// Stores `identity`, and only then shows it to peers.
     ///
     /// # Errors
-    /// The disk's.
+    /// Writing the file failed.
     pub fn store(&self, dir: &DataDir, identity: Identity) -> Result<(), Error> {
         dir.save(&identity)?;
         self.0.lock().identity = identity;
         Ok(())
     }
 
-    /// The answer to [`Rpc::Hello`].
+    /// Returns the reply to [`Rpc::Hello`].
     pub fn answer(&self) -> Bytes {
         match serde_json::to_vec(&*self.0.lock()) {
             Ok(bytes) => bytes.into(),
@@ -188,7 +188,7 @@ pub enum Step {
     Refuse(String),
 }
 
-/// What one round of answers means for this node. `answers` holds every other listed node.
+/// Decides this node's next step from one round of replies. `answers` has an element for every other listed node.
 pub fn decide(me: &Hello, answers: &[(Member, Option<Hello>)], init: Init) -> Step {
     let heard = || answers.iter().filter_map(|(member, hello)| Some((member, hello.as_ref()?)));
     let all = || heard().map(|(_, hello)| hello).chain([me]);
@@ -306,7 +306,7 @@ fn mismatch(me: &Hello, member: &Member, hello: &Hello) -> Option<String> {
     None
 }
 
-/// The same on every node that heard the same identities.
+/// Computes the initial cluster. The result is the same on every node that has the same identities.
 fn founding_of<'a>(me: &'a Hello, others: impl Iterator<Item = &'a Hello>) -> Founding {
     let mut all: Vec<&Hello> = others.chain([me]).collect();
     // n2 before n10.
@@ -373,7 +373,7 @@ mod tests {
         }
     }
 
-    /// All nodes, each a list of what it has on disk, driven by hand.
+    /// The stored state of all nodes. The test runs their rounds one by one.
     struct World(Vec<Hello>);
 
     impl World {
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn all_nodes_found_the_same_cluster() {
+    fn all_nodes_bootstrap_the_same_cluster() {
         let mut world = World::new();
         for _ in 0..4 {
             for node in 0..3 {
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_moves_before_every_node_has_answered() {
+    fn no_node_advances_before_every_node_has_replied() {
         let mut world = World::new();
         for _ in 0..5 {
             assert_eq!(world.round(0, &[1]), Some(Step::Wait("n3=h:7003".into())));
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_missed_the_end_joins_what_the_others_founded() {
+    fn a_node_that_missed_the_last_round_joins_the_bootstrapped_cluster() {
         let mut world = World::new();
         for node in [0, 1, 2, 0] {
             world.round(node, &[0, 1, 2]);
@@ -481,7 +481,7 @@ mod tests {
         assert!(matches!(world.round_with(0, &[1, 2], Init::Requested), Some(Step::Blocked(_))));
     }
 
-    /// Rounds are not atomic: half of the answers may be older than a wipe or a step of the others.
+    /// Rounds are not atomic: some replies may be older than a wipe or another node's step.
     #[test]
     fn wipes_at_any_point_never_leave_members_of_two_clusters() {
         for seed in 0u64..3000 {

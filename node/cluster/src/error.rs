@@ -1,15 +1,15 @@
-//! Why a node cannot start or cannot go on: one line that says what, where and what to do.
+//! The errors that keep a node from starting or running. Each message is one line with the cause and the remedy.
 
 use std::io;
 use std::path::Path;
 
-/// An operator's error. Everything that a client can see is a reply instead.
+/// An error for the operator. Errors for clients are replies instead.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Settings do not fit.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] weir_config::ConfigError),
-    /// Starting would break a promise; the text says what to do.
+    /// The node refuses to run, for example because that would be unsafe. The message says what to do.
     #[error("{0}")]
     Refused(String),
     /// A file of this node is damaged or missing, or the node is fenced after a rollback.
@@ -27,13 +27,14 @@ pub enum Error {
     /// The log failed or is damaged.
     #[error("{0}")]
     Store(#[from] weir_store::Error),
-    /// A Raft group cannot start or cannot go on.
+    /// A Raft group failed to start, or has stopped.
     #[error("{0}")]
     Raft(#[from] weir_raft::Error),
 }
 
 impl Error {
-    /// Classifies the reason for which a running node stopped.
+    /// Classifies the reason for which a running node stopped. Released interfaces, such as
+    /// [`weir_raft::GroupStatus::stopped`], carry that reason only as text.
     pub fn of_stop(why: String) -> Error {
         if weir_store::Error::describes_damage(&why) { Error::Damaged(why) } else { Error::Refused(why) }
     }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What scripts may say of themselves after `flags=`, and functions with `flags`.
+/// The flags that a script can declare after `flags=`, and a function with `flags`.
 pub const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 /// It writes nothing.
@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 4 << 20;
 /// Libraries by their names.
 pub type Libraries = BTreeMap<String, FunctionLibrary>;
 
-/// See the module.
+/// The function libraries of the cluster, with a version for conditional changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Functions {
     /// Rises with each change.
@@ -33,21 +33,21 @@ pub struct Functions {
     deleted: Option<String>,
 }
 
-/// What FUNCTION LOAD was given.
+/// A library that was loaded with FUNCTION LOAD.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FunctionLibrary {
-    /// Its Lua.
+    /// The Lua source code.
     pub text: Bytes,
     /// In the order in which it registers them.
     pub functions: Vec<Declared>,
 }
 
-/// What a library says of a function.
+/// A function, as its library registers it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Declared {
-    /// FCALL finds it whatever the case.
+    /// The function's name. FCALL matches it case-insensitively.
     pub name: String,
-    /// For people.
+    /// The description that FUNCTION LIST shows.
     pub description: Option<String>,
     /// A bit for each of the flags, in the order of Redis' manual.
     flags: u8,
@@ -61,21 +61,21 @@ impl Declared {
         Some(Declared { name, description, flags })
     }
 
-    /// What it says of itself.
+    /// The flags that the function declares.
     pub fn flags(&self) -> impl Iterator<Item = &'static str> {
         let flags = self.flags;
         FLAGS.into_iter().enumerate().filter(move |(bit, _)| flags & 1 << bit != 0).map(|(_, flag)| flag)
     }
 }
 
-/// All libraries from now on. It is made if nothing else was changed since `base`.
+/// Replaces all libraries. It applies only if they are still at version `base`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FunctionsChange {
-    /// Drawn by the proposer, to recognise it.
+    /// A random ID, by which the proposer recognizes that the change was applied.
     pub id: u64,
-    /// [`Functions::version`] that it was made from.
+    /// The [`Functions::version`] on which the change is based.
     pub base: u64,
-    /// What there is afterwards.
+    /// The libraries after the change.
     pub libraries: Libraries,
     /// The one library that it deletes.
     pub deleted: Option<String>,
@@ -92,12 +92,12 @@ impl Functions {
         &self.libraries
     }
 
-    /// Whether nothing happened since this library was deleted.
+    /// Whether the most recent change deleted this library.
     pub fn has_just_deleted(&self, name: &str) -> bool {
         self.deleted.as_deref() == Some(name)
     }
 
-    /// Whether the change with this id is among the last that were made.
+    /// Whether the change with this ID is among the most recently applied ones.
     pub fn made(&self, id: u64) -> bool {
         self.recent.has(id)
     }
@@ -109,7 +109,7 @@ impl Functions {
         }
     }
 
-    /// Makes a change; false if it was made from an older version or was made before.
+    /// Applies a change. Returns `false` if it is based on another version, or was already applied.
     pub fn change(&mut self, change: FunctionsChange) -> bool {
         if change.base != self.version || self.made(change.id) {
             return false;
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn functions_of_one_name_cannot_stand_beside_each_other_whatever_their_case() {
+    fn function_names_must_be_unique_ignoring_case() {
         let libraries = |second| Libraries::from([("a".into(), library(&["f", "g"])), ("b".into(), second)]);
         assert_eq!(check(&libraries(library(&["h"]))), Ok(()));
         assert!(check(&libraries(library(&["G"]))).is_err());
     }
 
     #[test]
-    fn a_change_is_made_once_and_from_what_is_there() {
+    fn a_change_applies_once_and_only_to_its_base_version() {
         let mut functions = Functions::default();
         let change = |id, base| FunctionsChange {
             id,
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_told_as_they_were_given() {
+    fn flags_are_returned_as_declared() {
         let flags = ["no-cluster".to_owned(), "no-writes".to_owned()];
         let function = Declared::new("f".into(), None, &flags).unwrap();
         assert_eq!(function.flags().collect::<Vec<_>>(), ["no-writes", "no-cluster"]);

@@ -1,7 +1,8 @@
-//! Who this node is, kept in `node.json` of its data directory, and the claim on that directory.
+//! This node's identity, which is stored in `node.json`, and the lock on its data directory.
 //!
-//! The file is written before anybody is told what stands in it, so a node never appears under two identities.
-//! Its first line is a checksum of the rest. Its `phase` says how far the founding of the cluster has come (`bootstrap.rs`).
+//! The file is written before its contents are reported to any other node, so a node never appears under two
+//! identities. Its first line is a checksum of the rest. Its `phase` records the progress of bootstrap
+//! (`bootstrap.rs`).
 
 use crate::admission::Location;
 use crate::error::{Error, data_dir_error};
@@ -29,19 +30,19 @@ pub const REPLACEMENT_PREFIX: &str = "replacement-";
 /// Where `weir recover` prepares the new files.
 const RECOVERING: &str = "recovering";
 
-/// How far this node has come.
+/// This node's progress in bootstrap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
     /// It has an identity, and belongs to no cluster.
     Joining,
-    /// It knows the identities of all nodes and promises to found this cluster with them.
+    /// It knows the identities of all nodes, and has committed to bootstrapping this cluster with them.
     Prepared,
     /// It belongs to the cluster. Final.
     Member,
 }
 
-/// The agreed beginning of a cluster: equal on all its nodes.
+/// The initial configuration of a cluster, which is the same on all its nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founding {
     /// 40 hex digits.
@@ -49,13 +50,13 @@ pub struct Founding {
     /// The level at which the cluster was created.
     #[serde(default)]
     pub level: Level,
-    /// The founders in the order of their numbers, which start at 1. Empty on a node that joined or was recovered.
+    /// The initial members, ordered by their numbers, which start at 1. Empty on a node that joined or was recovered.
     pub nodes: Vec<Founder>,
     /// Number of shards.
     pub shards: u32,
-    /// Copies of each.
+    /// The number of replicas per shard.
     pub replicas: u32,
-    /// When a write is answered.
+    /// How durable a write must be before it is acknowledged.
     pub durability: Durability,
     /// Default of new shards.
     pub stream_node_max_entries: u32,
@@ -68,7 +69,7 @@ pub struct Founding {
 pub struct Founder {
     /// 40 hex digits.
     pub id: String,
-    /// Host that clients are told.
+    /// The host that is advertised to clients.
     pub advertise: String,
     /// Name and address.
     #[serde(flatten)]
@@ -95,15 +96,15 @@ pub struct Identity {
     pub format: u32,
     /// Name in the configuration.
     pub name: String,
-    /// 40 hex digits, drawn once.
+    /// The node's ID: 40 random hex digits, generated once.
     pub id: String,
     /// 40 hex digits; becomes the cluster's id if this node turns out to be number 1.
     pub cluster_id_drawn: String,
-    /// How far it has come.
+    /// The node's progress in bootstrap.
     pub phase: Phase,
     /// Set from [`Phase::Prepared`] on, and once a repair has been admitted.
     pub founding: Option<Founding>,
-    /// The number of a node that is not a founder.
+    /// The number of a node that is not an initial member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub assigned: Option<NodeId>,
     /// Filled in when the directory is opened, if it is missing.
@@ -111,7 +112,7 @@ pub struct Identity {
     pub origin: Option<Origin>,
 }
 
-/// The address settings with which a node became a member. They tell a move from an outdated command line.
+/// The address settings with which a node became a member. They distinguish a move from an outdated command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// Its host in `cluster`.
@@ -233,7 +234,7 @@ impl DataDir {
     /// It cannot be written, or another process uses it.
     pub fn claim(env: &Env, path: &Path) -> Result<DataDir, Error> {
         env.disk.create_dir_durable(path).map_err(|e| data_dir_error(path, "cannot be created", &e))?;
-        // Before the claim leaves a file in what may be somebody else's.
+        // Check first, because locking creates a file in a directory that may not be Weir's.
         check_ours(env, path)?;
         let lock = env.disk.lock_dir(path).map_err(|e| data_dir_error(path, "cannot be locked", &e))?;
         Ok(DataDir {
@@ -263,7 +264,7 @@ impl DataDir {
         *self.lock.lock() = None;
     }
 
-    /// Where it is.
+    /// The path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -322,7 +323,7 @@ impl DataDir {
             return check_ours(&self.env, &self.path).map(|()| None);
         }
         let bytes = self.env.disk.read(&file).map_err(|e| data_dir_error(&file, "cannot be read", &e))?;
-        // A process that died in the middle of [`DataDir::save`] may have left a name that is not on disk yet.
+        // A process that crashed during `DataDir::save` may have left a file whose name is not synced yet.
         self.env.disk.sync_dir(&self.path).map_err(|e| data_dir_error(&self.path, "cannot be synced", &e))?;
         let is_ours = bytes.starts_with(CHECKSUM_START.as_bytes()) || has_wal(&self.env, &self.path);
         let stored = read_identity(&file, &bytes).map_err(|error| match error {
@@ -340,7 +341,7 @@ impl DataDir {
     /// Replaces all of `node.json`; durable on return.
     ///
     /// # Errors
-    /// The disk's.
+    /// Writing the file failed.
     pub fn create(&self, stored: Stored) -> Result<(), Error> {
         let _writing = self.writing.lock();
         self.write(stored)
@@ -354,7 +355,7 @@ impl DataDir {
     /// Replaces the identity; durable on return.
     ///
     /// # Errors
-    /// The disk's.
+    /// Writing the file failed.
     pub fn save(&self, identity: &Identity) -> Result<(), Error> {
         let _writing = self.writing.lock();
         let local = self.stored.lock().as_ref().map(|stored| stored.local.clone()).unwrap_or_default();
@@ -372,7 +373,7 @@ impl DataDir {
     /// Changes `node.json`; durable on return. Writes nothing if `change` changes nothing.
     ///
     /// # Errors
-    /// The disk's. The old contents stay in effect.
+    /// Writing the file failed. The old contents stay in effect.
     pub fn update(&self, change: impl FnOnce(&mut Stored)) -> Result<(), Error> {
         weir_env::in_place(|| {
             let _writing = self.writing.lock();
@@ -444,7 +445,7 @@ fn check_ours(env: &Env, path: &Path) -> Result<(), Error> {
 const CHECKSUM_START: &str = "{\n  \"crc32c\": \"";
 const CHECKSUM_END: &str = "\",\n";
 
-/// Puts the checksum of all that follows it first into a JSON object that is not empty.
+/// Inserts a checksum as the first field of a non-empty JSON object. It covers all text after it.
 fn with_checksum(object: &str) -> String {
     let rest = format!("{}\n", object.trim_start_matches("{\n"));
     format!("{CHECKSUM_START}{:08x}{CHECKSUM_END}{rest}", crc32c::crc32c(rest.as_bytes()))
@@ -583,7 +584,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_drawn_once_and_found_again() {
+    fn an_identity_is_generated_once_and_then_loaded() {
         let temp = tempfile::tempdir().unwrap();
         let env = Env::system();
         let config = config(&[("name", "n2"), ("cluster", LIST)]);
@@ -662,7 +663,7 @@ mod tests {
             let refused = dir.identity(&config).err();
             assert!(refused.is_some(), "byte {at}: {}", String::from_utf8_lossy(&bytes));
         }
-        // A file that fits itself, and not the cluster that it names.
+        // This file has a valid checksum, but its ID is not among the members of the cluster that it names.
         dir.save(&Identity { id: "2".repeat(40), ..stored }).unwrap();
         let text = dir.identity(&config).unwrap_err().to_string();
         assert!(text.contains("the node ID is 2222"), "{text}");

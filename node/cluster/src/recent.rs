@@ -1,8 +1,8 @@
-//! Telling afterwards whether a change that was proposed has been made.
+//! Remembers the IDs of recent changes, so that a proposer can check whether its change was applied.
 
 use serde::{Deserialize, Serialize};
 
-/// As many changes can be told.
+/// How many change IDs are remembered.
 const MAX: usize = 64;
 
 /// Ids of the last changes, oldest first.
@@ -15,7 +15,7 @@ impl Recent {
         self.0.contains(&id)
     }
 
-    /// A change was made.
+    /// Records that the change with this ID was applied.
     pub fn note(&mut self, id: u64) {
         if self.0.len() == MAX {
             self.0.remove(0);

@@ -1,54 +1,54 @@
-//! The scripts that the whole cluster knows: those of SCRIPT LOAD, as part of the cluster map.
+//! The scripts that SCRIPT LOAD has stored in the cluster map.
 //!
-//! What EVAL ran is known where it ran. A script that is not found is answered NOSCRIPT, and clients send it again; so the
-//! oldest go when there are too many.
+//! A script that EVAL ran is cached only on the node that ran it. An unknown script gets the reply NOSCRIPT, after
+//! which clients send it again. It is therefore safe to evict the oldest scripts when there are too many.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Most scripts.
+/// The most scripts that the map holds.
 const SCRIPTS_MAX: usize = 500;
 /// Most bytes of all script texts together.
 pub const BYTES_MAX: usize = 4 << 20;
 
-/// See the module.
+/// The stored scripts of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Library {
-    /// How often all were forgotten.
+    /// How many times the scripts have been flushed.
     flushed: u64,
     /// Names and texts, the oldest first.
     scripts: Vec<(String, Bytes)>,
 }
 
-/// A change of the library. Proposed twice it is made once.
+/// A change to the stored scripts. Proposing it twice applies it once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LibraryChange {
     /// SCRIPT LOAD.
     Load {
-        /// Name.
+        /// The script's SHA-1, in hex.
         sha: String,
-        /// Text.
+        /// The script's source code.
         text: Bytes,
     },
-    /// SCRIPT FLUSH of a library that was flushed as often as this.
+    /// SCRIPT FLUSH.
     Flush {
-        /// See there.
+        /// The value of [`Library::flushed`] on which the flush is based.
         flushed: u64,
     },
 }
 
 impl Library {
-    /// How often all were forgotten.
+    /// How many times the scripts have been flushed.
     pub fn flushed(&self) -> u64 {
         self.flushed
     }
 
-    /// The text of this name.
+    /// Returns the script with this SHA-1.
     pub fn find(&self, sha: &str) -> Option<&Bytes> {
         self.scripts.iter().find(|(name, _)| name == sha).map(|(_, text)| text)
     }
 
-    /// Makes a change; false if it was made before.
+    /// Applies a change. Returns `false` if it was already applied.
     pub fn change(&mut self, change: LibraryChange) -> bool {
         match change {
             LibraryChange::Load { sha, .. } if self.find(&sha).is_some() => return false,

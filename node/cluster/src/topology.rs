@@ -1,5 +1,5 @@
-//! What this node believes about the cluster now: the agreed map plus soft state (who leads which shard, who
-//! answers). Readers take an immutable [`View`]; a change makes a new one.
+//! This node's current view of the cluster: the cluster map, plus soft state such as each shard's leader and which
+//! peers are reachable. Readers take an immutable [`View`], and each change creates a new one.
 //!
 //! Soft state comes from this node's own Raft groups and from what peers announce each second and on change.
 //! For each shard the highest term wins, so an old announcement cannot bring back a deposed leader.
@@ -22,7 +22,8 @@ pub struct Leadership {
     pub term: u64,
     /// Its leader; `None` while an election is on.
     pub leader: Option<NodeId>,
-    /// What the leader itself said: that it serves, or that it cannot (not ready, no quorum). `None` = not heard yet.
+    /// Whether the leader has reported that it can serve. It cannot if it is not ready or has no quorum. `None` until
+    /// it has reported.
     pub serving: Option<bool>,
 }
 
@@ -71,7 +72,7 @@ pub enum Health {
     Failed,
 }
 
-/// One consistent picture. Cheap to take, never changes.
+/// An immutable, consistent view of the cluster. Taking one is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct View {
     /// This node.
@@ -101,7 +102,7 @@ impl View {
         self.leaders.get(&shard).copied().unwrap_or_default()
     }
 
-    /// The leader of `shard`, whether it answers or not.
+    /// The leader of `shard`, whether or not it is reachable.
     pub fn leader(&self, shard: ShardId) -> Option<&NodeEntry> {
         self.map.node(self.leadership(shard).leader?)
     }
@@ -203,7 +204,7 @@ struct Soft {
     heard: BTreeMap<NodeId, Instant>,
 }
 
-/// Calls in a row that must fail before a peer counts as out of reach; one may be bad luck.
+/// How many consecutive calls must fail before a peer counts as unreachable. A single failure may be transient.
 const MISSES_MAX: u32 = 2;
 
 impl Topology {
@@ -213,7 +214,7 @@ impl Topology {
         Topology(Arc::new(Inner { view, soft: Mutex::default(), version: watch::channel(0).0 }))
     }
 
-    /// The picture now.
+    /// Returns the current view.
     pub fn view(&self) -> Arc<View> {
         self.0.view.read().clone()
     }
@@ -223,7 +224,7 @@ impl Topology {
         self.0.view.read().map.clone()
     }
 
-    /// Ticks with each change.
+    /// Returns a receiver that is notified of each change.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.0.version.subscribe()
     }
@@ -251,13 +252,13 @@ impl Topology {
         });
     }
 
-    /// Hears who leads `shard`, from `teller`. Older terms are ignored, and whether a leader serves is believed
-    /// of that leader alone.
-    pub fn observe(&self, shard: ShardId, heard: Leadership, teller: NodeId) {
+    /// Records a report from the node `reporter` about the leader of `shard`. Reports of older terms are ignored. Only
+    /// the leader itself is trusted on whether it can serve.
+    pub fn observe(&self, shard: ShardId, heard: Leadership, reporter: NodeId) {
         let _soft = self.0.soft.lock();
         let known = self.0.view.read().leadership(shard);
         let mut next = heard;
-        if heard.leader != Some(teller) {
+        if heard.leader != Some(reporter) {
             next.serving =
                 if heard.term == known.term && heard.leader == known.leader { known.serving } else { None };
         }
@@ -270,7 +271,7 @@ impl Topology {
         }
     }
 
-    /// A peer answered (or called).
+    /// Records that a peer replied or called.
     pub fn heard_from(&self, node: NodeId) {
         let mut soft = self.0.soft.lock();
         soft.heard.insert(node, Instant::now());
@@ -355,7 +356,7 @@ impl Topology {
         }
     }
 
-    /// Wakes those who wait for a change although the picture is the same (a local shard began to serve).
+    /// Signals a change although the view is the same, for example because a local shard has begun to serve.
     pub fn touch(&self) {
         self.0.version.send_modify(|v| *v += 1);
     }
@@ -394,11 +395,11 @@ mod tests {
     }
 
     #[test]
-    fn whether_a_leader_serves_is_its_own_word_and_ends_with_its_term() {
+    fn only_a_leader_reports_whether_it_serves_and_only_for_its_term() {
         let topology = Topology::new(1);
         let shard = ShardId(0);
-        let says = |term, serving, teller| {
-            topology.observe(shard, Leadership { term, leader: Some(2), serving }, teller);
+        let says = |term, serving, reporter| {
+            topology.observe(shard, Leadership { term, leader: Some(2), serving }, reporter);
             topology.view().leadership(shard).serving
         };
         assert_eq!(says(1, Some(true), 3), None);
@@ -409,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_is_out_of_reach_after_two_failures_and_back_with_the_first_answer() {
+    fn a_peer_is_unreachable_after_two_failures_until_its_next_reply() {
         let topology = Topology::new(1);
         topology.missed(2);
         assert!(topology.view().reachable(2));

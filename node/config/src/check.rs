@@ -210,10 +210,10 @@ impl Config {
         Ok(())
     }
 
-    /// That this node listens where the list says.
+    /// Checks that this node's port matches its entry in `cluster`.
     ///
     /// # Errors
-    /// `--port` is another one.
+    /// `--port` differs from the listed port.
     pub fn check_port(&self) -> Result<(), ConfigError> {
         match self.me() {
             Some(me) if me.port != self.port && me.port != self.advertise_port => Err(ConfigError(format!(

@@ -4,8 +4,8 @@ use crate::error::EventClassError;
 use serde::Deserialize;
 use weir_stream::EventClass;
 
-/// Classes that can be chosen, in the order in which they are shown. Those without a class of ours have no events here:
-/// nothing is evicted, and there are no modules and no arrays.
+/// The event classes that can be selected, in display order. Those without an [`EventClass`] are accepted but never
+/// produce events, because Weir has no eviction, modules or arrays.
 const CLASSES: [(char, Option<EventClass>); 14] = [
     ('g', Some(EventClass::Generic)),
     ('$', Some(EventClass::String)),

@@ -8,7 +8,7 @@ use crate::sources::Sources;
 use crate::value;
 use toml::Value;
 
-/// Names that have no setting here, and why that is right.
+/// The Redis directives that have no setting in Weir, each with an explanation.
 const LEFT_OUT: [(&str, &str); 18] = [
     ("aclfile", "create users with ACL SETUSER; they are stored in the cluster"),
     ("appendonly", "always on: every write goes to the write-ahead log"),
@@ -292,7 +292,7 @@ maxclients 200
     }
 
     #[test]
-    fn a_line_that_no_redis_takes_is_named() {
+    fn an_invalid_line_is_reported_with_its_number() {
         let refused = |text| translate(text).unwrap_err().0;
         assert_eq!(refused("port 1\nrequirepass \"open"), "redis.conf line 2: unbalanced quotes");
         assert_eq!(

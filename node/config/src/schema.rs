@@ -7,7 +7,7 @@ use serde::Deserialize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// When a write is answered; the operator's choice for the whole cluster.
+/// How durable a write must be before it is acknowledged. The operator chooses it for the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
@@ -92,7 +92,7 @@ pub enum DebugCommand {
     No,
     /// Connections from this machine.
     Local,
-    /// Everybody whose user may.
+    /// Every connection whose ACL user may run it.
     Yes,
 }
 
@@ -107,7 +107,7 @@ impl DebugCommand {
     }
 }
 
-/// Every setting. The meaning of each stands in `config/default.toml`.
+/// All settings. `default.toml` describes each one.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[expect(missing_docs, reason = "default.toml is the manual; a second text would drift")]

@@ -22,9 +22,9 @@ pub trait Disk: Send + Sync {
     /// Creates a directory and its missing parents. An existing one is fine.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Creates a directory and its missing parents, and returns once they survive a power loss. Parents that were
-    /// there are synced too: a process before this one may have made them and died before it could do so. Where that
-    /// is not allowed they are left alone.
+    /// Creates a directory and its missing parents, and returns once they are durable. Existing parents are synced too,
+    /// because an earlier process may have created them and crashed before syncing. Parents that this process may not
+    /// sync are skipped.
     fn create_dir_durable(&self, path: &Path) -> io::Result<()> {
         let mut new = path.ancestors().take_while(|dir| !self.exists(dir)).count();
         self.create_dir_all(path)?;
@@ -87,7 +87,7 @@ pub trait Disk: Send + Sync {
     /// Gives a file another name, replacing what was there.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Lets those read and write `to` who may do so with `from`.
+    /// Copies the permissions of `from` to `to`.
     fn copy_rights(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -116,8 +116,8 @@ pub trait Disk: Send + Sync {
     /// `ResourceBusy`, with a message that says so, when another holder is alive.
     fn lock_dir(&self, path: &Path) -> io::Result<Box<dyn Any + Send>>;
 
-    /// Names the run of the system that holds unsynced bytes: as long as it stays the same nothing that was written
-    /// is lost, also when processes died. It changes when the machine starts anew.
+    /// Returns an ID that changes when the machine reboots. While it stays the same, no written data is lost, even if
+    /// it is unsynced and its process has crashed.
     fn boot_id(&self) -> io::Result<String>;
 
     /// Bytes that an ordinary user may still write to the file system of `path`.
@@ -170,11 +170,11 @@ pub trait File: Send + Sync {
         Ok(self.len()? == 0)
     }
 
-    /// Cuts the file or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_len(&mut self, len: u64) -> io::Result<()>;
 
-    /// Extends the file to at least `len`, with the space claimed from the disk, so that later writes below `len`
-    /// do not meet a full disk. The new bytes read as zeros.
+    /// Extends the file to at least `len` and allocates its disk space, so that later writes below `len` cannot fail
+    /// for lack of space. The new bytes read as zeros.
     fn allocate(&mut self, len: u64) -> io::Result<()>;
 
     /// Whether writes bypass the page cache. A file of [`Disk::open_log`] stops doing so if the file system refuses one.

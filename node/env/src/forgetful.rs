@@ -1,9 +1,9 @@
-//! A disk for tests that keeps what is not synced in the memory of the process: `kill -9` is then what a loss of
-//! power is to a node. Compiled into builds with debug assertions only ([`crate::hooks`]).
+//! A disk for tests that keeps unsynced data in the process's memory, so that `kill -9` has the effect of a power loss.
+//! It is compiled only into builds with debug assertions ([`crate::hooks`]).
 //!
-//! Bytes go to the file at [`File::sync_data`]; names of files appear, change and go at [`Disk::sync_dir`]. Space is
-//! claimed at once, so that a full disk is met by the write and not by the sync. Directories and their removal are
-//! durable at once: less than a real disk may forget, never more.
+//! Data reaches the real file at [`File::sync_data`]. Files are really created, renamed and removed at
+//! [`Disk::sync_dir`]. Space is allocated at once, so that a full disk fails the write and not the sync. Creating and
+//! removing directories is durable at once, so this disk never loses more than a real one could.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -20,19 +20,19 @@ use rustix::fs::{FallocateFlags, fallocate};
 use crate::{DirectLog, Disk, File, OpenMode};
 
 const PAGE: u64 = 4096;
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR: u64 = 512;
-/// Files that have no durable name yet. They are nobody's once the process that made them is gone.
+/// The name prefix of files whose real name is not synced yet. They are garbage once their process has exited.
 const HIDDEN: &str = ".unsynced-";
 
-/// See the module.
+/// A disk that loses its unsynced data when the process exits.
 pub(crate) struct ForgetfulDisk {
     /// The real one.
     below: Arc<dyn Disk>,
     names: Mutex<Names>,
     /// Whether some sectors reach the disk before they are synced, in no order.
     torn: bool,
-    /// Names this process.
+    /// The boot ID. It is unique to this process, since unsynced data does not outlive it.
     boot: String,
 }
 
@@ -77,7 +77,7 @@ impl ForgetfulDisk {
         name.starts_with(HIDDEN)
     }
 
-    /// Removes what processes before this one left without a name.
+    /// Deletes the unsynced files that earlier processes left behind.
     fn sweep(&self, dir: &Path) -> io::Result<()> {
         let ours = format!("{HIDDEN}{}", self.boot);
         for entry in fs::read_dir(dir)? {
@@ -321,7 +321,8 @@ impl Inode {
 
     fn sync(&mut self) -> io::Result<()> {
         if self.len != self.valid {
-            // What lies beyond must read as zeros. Not by cutting the file: that would give its claimed space back.
+            // The bytes beyond that must read as zeros. Truncating the file would achieve that, but would also free its
+            // allocated space.
             let below = self.file.metadata()?.len().min(self.len);
             let mut at = self.valid;
             while at < below {
@@ -415,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_synced_is_seen_and_dies_with_the_process() {
+    fn unsynced_data_is_readable_but_lost_with_the_process() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let before = disk(false);
@@ -467,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_named_is_swept_when_the_directory_is_claimed() {
+    fn leftover_unsynced_files_are_deleted_when_the_directory_is_locked() {
         let dir = tempfile::tempdir().unwrap();
         drop(disk(false).open(&dir.path().join("f"), OpenMode::CreateNew).unwrap());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);

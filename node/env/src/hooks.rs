@@ -16,7 +16,7 @@ use crate::{Clock, Env};
 
 /// Every hook's name begins like this.
 pub const PREFIX: &str = "WEIR_TEST_";
-/// How often a clock's file is looked at.
+/// How often the file with the clock's offset is read.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The hooks that are set.
@@ -24,7 +24,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub struct Hooks {
     /// `WEIR_TEST_CLOCK=FILE`: the wall clock is this many milliseconds off; the file may change.
     clock: Option<PathBuf>,
-    /// `WEIR_TEST_DISK=forgetful` or `torn`: what is not synced dies with the process, in the second case not all of it.
+    /// `WEIR_TEST_DISK=forgetful` or `torn`: unsynced data is lost when the process exits. With `torn` (`true`), some
+    /// of it survives.
     disk: Option<bool>,
     /// `WEIR_TEST_BUG=NAME`: a bug is planted.
     bug: Option<Bug>,
@@ -100,7 +101,7 @@ impl Hooks {
         self.stream_cache_bytes
     }
 
-    /// The real world with these hooks; plants the bug.
+    /// Returns the system environment with these hooks applied, and plants the bug.
     pub fn env(&self) -> Env {
         let mut env = Env::system();
         if let Some(file) = &self.clock {
@@ -117,11 +118,11 @@ impl Hooks {
     }
 }
 
-/// A wall clock that is off by what a file says.
+/// A wall clock with an offset that is read from a file.
 struct OffClock {
     below: Arc<dyn Clock>,
     file: PathBuf,
-    /// When the file is looked at again, and what it said.
+    /// When the file is next read, and the offset that it last contained.
     seen: Mutex<(Duration, i64)>,
 }
 

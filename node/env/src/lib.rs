@@ -1,8 +1,8 @@
-//! The edges of the process: clock, network, disk, randomness and tasks.
+//! Interfaces to the operating system: clock, network, disk, randomness and tasks.
 //!
-//! Everything that a node learns from or does to the world goes through an [`Env`], a cheap handle to five trait
-//! objects. [`Env::system`] is the real one; the simulator brings its own. Code elsewhere must not name the system
-//! clock, sockets, files, random sources or threads (`clippy.toml` at the root says what to use instead).
+//! A node does all its IO through an [`Env`], a cheap handle to five trait objects. [`Env::system`] is the real
+//! implementation, and the simulator provides its own. Other code must not use the system clock, sockets, files, random
+//! sources or threads directly. The root `clippy.toml` names the replacement for each.
 
 #![forbid(unsafe_code)]
 

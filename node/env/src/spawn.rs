@@ -17,7 +17,7 @@ pub type Job = Box<dyn FnOnce() + Send>;
 
 /// Starts work. All of it needs a tokio runtime around the caller, except [`Spawn::writer`].
 pub trait Spawn: Send + Sync {
-    /// Starts a task. It goes on when the handle is dropped. A panic is logged under `name`.
+    /// Starts a task. Dropping the handle does not stop it. A panic is logged under `name`.
     fn spawn(&self, name: &'static str, future: BoxFuture<'static, ()>) -> TaskHandle;
 
     /// Starts a task that keeps a processor busy for long: where there are threads, other tasks do not wait for it.
@@ -58,8 +58,8 @@ impl dyn Spawn {
 
 /// A loop that does blocking work in steps, so that whoever runs it decides how to wait between them.
 pub trait WriterLoop: Send {
-    /// Does what is there to do (the log's writer: take what is queued, write, sync, complete the callbacks). May
-    /// block on the disk, never on anything else.
+    /// Does the pending work. For the WAL writer, that is to take the queued operations, write and sync them, and run
+    /// their callbacks. It may block on the disk, but on nothing else.
     fn step(&mut self) -> Next;
 }
 
@@ -83,7 +83,7 @@ pub struct Wake {
 }
 
 impl Wake {
-    /// A wake that nobody has called.
+    /// Creates a `Wake` with no pending wake-up.
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
@@ -133,8 +133,9 @@ impl Wake {
 /// Most threads that [`in_place`] takes away from tasks at a time.
 const IN_PLACE_MAX: usize = 32;
 
-/// Does work of milliseconds in the middle of a task, while other tasks go on elsewhere. That costs some microseconds. Where
-/// there is one thread only, as in simulation, and where too many do the same, others wait until the work is done.
+/// Runs work that takes milliseconds inside a task, after moving the thread's other tasks to another thread. That costs
+/// a few microseconds. If there is only one thread, as in simulation, or too many tasks are doing this at once, the
+/// other tasks wait instead.
 pub fn in_place<R>(work: impl FnOnce() -> R) -> R {
     static RUNNING: AtomicUsize = AtomicUsize::new(0);
     struct Turn;

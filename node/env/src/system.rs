@@ -1,4 +1,4 @@
-//! The real world.
+//! The implementation of [`Env`] that uses the operating system.
 
 #[cfg_attr(not(unix), path = "system/no_disk.rs")]
 mod disk;
@@ -186,7 +186,7 @@ impl Spawn for SystemSpawn {
     }
 }
 
-/// Says which task it was, since tokio only prints the thread.
+/// Logs the name of a task that panics, since tokio prints only the thread's name.
 struct PanicGuard(&'static str);
 
 impl Drop for PanicGuard {

@@ -246,7 +246,8 @@ impl GroupLog {
         self.group.id
     }
 
-    /// Opens the group's account in the disk budget.
+    /// Registers the group with the node's disk budget, which reserves space for its snapshots and asks it to compact
+    /// its log when space is short.
     pub fn register_space(&self) -> GroupSpace {
         GroupSpace::register(self.handle.shared.clone(), self.group.id)
     }

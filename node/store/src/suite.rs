@@ -15,20 +15,20 @@ const SEGMENT_BYTES: u64 = 4096;
 
 /// Runs all checks below `dir`, each in a directory of its own.
 pub async fn run(env: &Env, dir: &Path) {
-    entries_are_there_at_once_and_after_reopening(env, &dir.join("entries")).await;
-    cuts_and_purges_are_there_after_reopening(env, &dir.join("cuts")).await;
-    an_installed_snapshot_restarts_the_log_behind_it(env, &dir.join("install")).await;
-    votes_and_hints_are_there_after_reopening(env, &dir.join("votes")).await;
-    calls_that_do_not_fit_change_nothing(env, &dir.join("order")).await;
-    a_read_stops_at_its_bound_but_brings_one(env, &dir.join("bound")).await;
+    entries_are_readable_immediately_and_after_reopening(env, &dir.join("entries")).await;
+    truncations_and_purges_survive_reopening(env, &dir.join("cuts")).await;
+    the_log_continues_after_an_installed_snapshot(env, &dir.join("install")).await;
+    votes_and_commit_hints_survive_reopening(env, &dir.join("votes")).await;
+    out_of_order_calls_change_nothing(env, &dir.join("order")).await;
+    a_read_stops_at_its_limit_but_returns_at_least_one_entry(env, &dir.join("bound")).await;
     an_entry_larger_than_a_segment_is_kept(env, &dir.join("large")).await;
     an_idle_group_does_not_pin_the_disk(env, &dir.join("pin")).await;
-    a_closed_log_refuses_calls_and_says_that_it_ended_in_order(env, &dir.join("close")).await;
+    a_closed_log_rejects_calls_and_records_a_clean_shutdown(env, &dir.join("close")).await;
     a_directory_that_should_hold_a_log_is_not_started_empty(env, &dir.join("missing")).await;
-    damage_to_what_was_on_disk_is_refused(env, &dir.join("damage")).await;
+    corruption_of_synced_data_is_detected(env, &dir.join("damage")).await;
     another_format_version_is_refused(env, &dir.join("version")).await;
-    a_snapshot_counts_once_it_is_finished(env, &dir.join("snapshot")).await;
-    receiving_goes_on_where_it_stopped(env, &dir.join("receive")).await;
+    a_snapshot_is_visible_only_once_it_is_finished(env, &dir.join("snapshot")).await;
+    receiving_a_snapshot_resumes_where_it_stopped(env, &dir.join("receive")).await;
     a_damaged_snapshot_is_refused(env, &dir.join("bad-snapshot")).await;
 }
 
@@ -92,7 +92,7 @@ fn positions(entries: &[LogEntry]) -> Vec<(u64, u64)> {
     entries.iter().map(|entry| (entry.position.term, entry.position.index)).collect()
 }
 
-async fn entries_are_there_at_once_and_after_reopening(env: &Env, dir: &Path) {
+async fn entries_are_readable_immediately_and_after_reopening(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let (a, b) = (wal.group(GroupId(0)), wal.group(GroupId(7)));
     let pending = append(&a, entries(a.id(), 1, 0, 199, 60));
@@ -119,7 +119,7 @@ async fn entries_are_there_at_once_and_after_reopening(env: &Env, dir: &Path) {
     wal.close().await.unwrap();
 }
 
-async fn cuts_and_purges_are_there_after_reopening(env: &Env, dir: &Path) {
+async fn truncations_and_purges_survive_reopening(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let log = wal.group(GroupId(1));
     appended(&log, 1, 1, 100).await;
@@ -153,7 +153,7 @@ async fn cuts_and_purges_are_there_after_reopening(env: &Env, dir: &Path) {
     wal.close().await.unwrap();
 }
 
-async fn an_installed_snapshot_restarts_the_log_behind_it(env: &Env, dir: &Path) {
+async fn the_log_continues_after_an_installed_snapshot(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let log = wal.group(GroupId(1));
     appended(&log, 1, 0, 9).await;
@@ -170,7 +170,7 @@ async fn an_installed_snapshot_restarts_the_log_behind_it(env: &Env, dir: &Path)
     wal.close().await.unwrap();
 }
 
-async fn votes_and_hints_are_there_after_reopening(env: &Env, dir: &Path) {
+async fn votes_and_commit_hints_survive_reopening(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let log = wal.group(GroupId(1));
     log.save_vote(Bytes::from_static(b"first")).await.unwrap();
@@ -187,7 +187,7 @@ async fn votes_and_hints_are_there_after_reopening(env: &Env, dir: &Path) {
     }
 }
 
-async fn calls_that_do_not_fit_change_nothing(env: &Env, dir: &Path) {
+async fn out_of_order_calls_change_nothing(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let log = wal.group(GroupId(1));
     appended(&log, 1, 0, 9).await;
@@ -205,7 +205,7 @@ async fn calls_that_do_not_fit_change_nothing(env: &Env, dir: &Path) {
     wal.close().await.unwrap();
 }
 
-async fn a_read_stops_at_its_bound_but_brings_one(env: &Env, dir: &Path) {
+async fn a_read_stops_at_its_limit_but_returns_at_least_one_entry(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let log = wal.group(GroupId(1));
     append(&log, entries(log.id(), 1, 0, 99, 100)).await.unwrap().unwrap();
@@ -256,7 +256,7 @@ async fn an_idle_group_does_not_pin_the_disk(env: &Env, dir: &Path) {
     wal.close().await.unwrap();
 }
 
-async fn a_closed_log_refuses_calls_and_says_that_it_ended_in_order(env: &Env, dir: &Path) {
+async fn a_closed_log_rejects_calls_and_records_a_clean_shutdown(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let log = wal.group(GroupId(1));
     let pending = append(&log, entries(log.id(), 1, 0, 5, 10));
@@ -300,7 +300,7 @@ pub(crate) fn overwrite(env: &Env, path: &Path, offset: u64, change: impl FnOnce
     file.sync_data().expect("synced");
 }
 
-async fn damage_to_what_was_on_disk_is_refused(env: &Env, dir: &Path) {
+async fn corruption_of_synced_data_is_detected(env: &Env, dir: &Path) {
     let wal = open(env, dir).await;
     let log = wal.group(GroupId(1));
     appended(&log, 1, 0, 9).await;
@@ -369,7 +369,7 @@ async fn read_snapshot(store: &SnapshotStore, at: LogPosition, from: u64) -> Vec
     out
 }
 
-async fn a_snapshot_counts_once_it_is_finished(env: &Env, dir: &Path) {
+async fn a_snapshot_is_visible_only_once_it_is_finished(env: &Env, dir: &Path) {
     let store = SnapshotStore::open(env, dir).await.unwrap();
     assert_eq!(store.latest().await.unwrap(), None);
     let (first, second) = (LogPosition::new(1, 10), LogPosition::new(2, 20));
@@ -391,7 +391,7 @@ async fn a_snapshot_counts_once_it_is_finished(env: &Env, dir: &Path) {
     assert_eq!(store.latest().await.unwrap().map(|info| info.at), Some(second));
 }
 
-async fn receiving_goes_on_where_it_stopped(env: &Env, dir: &Path) {
+async fn receiving_a_snapshot_resumes_where_it_stopped(env: &Env, dir: &Path) {
     let at = LogPosition::new(3, 30);
     let contents = contents(900_000);
     let store = SnapshotStore::open(env, dir).await.unwrap();

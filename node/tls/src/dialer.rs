@@ -13,16 +13,16 @@ use crate::names::name;
 use crate::stream::Secured;
 use crate::{Error, Material, Reason};
 
-/// What a server's certificate has to be.
+/// How a server's certificate is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Trust {
     /// Signed by one of the authorities, valid now, and for the name that was dialed.
     Checked,
-    /// Anything: whoever sits between can read and change all. For tries alone.
+    /// Any certificate is accepted, so a man in the middle can read and change all traffic. Use this only for testing.
     Anything,
 }
 
-/// Secures dialed connections. Clones share what they show.
+/// Adds TLS to outgoing connections. Clones share their certificates.
 #[derive(Clone)]
 pub struct Dialer(Arc<Inner>);
 
@@ -42,7 +42,7 @@ impl Dialer {
         Ok(Dialer(Arc::new(Inner { clock, trust, connector })))
     }
 
-    /// From now on new connections use this.
+    /// Replaces the certificates for new connections.
     ///
     /// # Errors
     /// As [`Dialer::new`]; the old material stays in use.

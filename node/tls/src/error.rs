@@ -6,25 +6,25 @@ use rustls::{AlertDescription, CertificateError};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {
-    /// What it comes down to.
+    /// The kind of failure.
     pub reason: Reason,
     text: String,
 }
 
-/// What went wrong, for programs. [`Error`] says it in words.
+/// The kind of a TLS failure, for callers that must act on it. [`Error`] has the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// A file is missing, unreadable, or holds something else than it should.
     Files,
     /// The other side does not speak TLS.
     NotTls,
-    /// The other side's certificate is past its end or before its beginning.
+    /// The other side's certificate has expired or is not valid yet.
     Expired,
     /// The other side's certificate is not signed by an authority that is trusted here.
     UntrustedCertificate,
     /// The other side's certificate is for another name.
     WrongName,
-    /// The other side showed no certificate and has to.
+    /// The other side presented no certificate, but one is required.
     MissingCertificate,
     /// The other side refuses our certificate, or wants one.
     Refused,
@@ -53,7 +53,7 @@ impl Error {
         inner.downcast_ref::<rustls::Error>().map(Error::of_tls)
     }
 
-    /// As [`Error::of_io`], in a handshake, where a broken connection is told as well.
+    /// Like [`Error::of_io`], but for a handshake, where a broken connection is an error too.
     pub(crate) fn of_handshake(error: &io::Error) -> Error {
         Error::of_io(error).unwrap_or_else(|| match error.kind() {
             io::ErrorKind::UnexpectedEof => {
@@ -119,7 +119,7 @@ fn reason_of(alert: AlertDescription) -> Reason {
         | Alert::NoCertificate
         | Alert::UnknownCA
         | Alert::AccessDenied
-        // A chain that does not hold together.
+        // The other side sends this for an invalid certificate chain.
         | Alert::DecryptError => Reason::Refused,
         Alert::DecodeError | Alert::UnexpectedMessage => Reason::NotTls,
         _ => Reason::Other,

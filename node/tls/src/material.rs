@@ -19,7 +19,7 @@ pub struct Files {
     pub ca: PathBuf,
 }
 
-/// What stands in the files. Read as a whole, so that a certificate and its key fit.
+/// The contents of the files. They are read together, so that the certificate and its key match.
 pub struct Material {
     pub(crate) shown: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
     pub(crate) roots: Option<Arc<RootCertStore>>,
@@ -31,7 +31,7 @@ impl Files {
     /// Reads all of them.
     ///
     /// # Errors
-    /// Which file, and what is wrong with it.
+    /// Names the file that is unreadable or invalid.
     pub fn read(&self, disk: &dyn Disk) -> Result<Material, Error> {
         let bytes = self.bytes(disk)?;
         let [cert, key, ca] = bytes.each_ref().map(|pem| without_bom(pem));
@@ -47,8 +47,7 @@ impl Files {
         Ok(Material { shown, roots, bytes })
     }
 
-    /// Whether the files hold something else than what `material` was read from. Unreadable files are told by
-    /// [`Files::read`].
+    /// Whether the files have changed since `material` was read. [`Files::read`] reports unreadable files.
     pub fn changed(&self, disk: &dyn Disk, material: &Material) -> bool {
         self.bytes(disk).map_or(true, |now| now != material.bytes)
     }

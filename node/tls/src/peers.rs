@@ -21,7 +21,7 @@ pub struct PeerNet {
 }
 
 impl PeerNet {
-    /// Over `below`; `hosts` are those of all nodes.
+    /// Adds TLS to the network `below`. `hosts` are the hosts of all nodes.
     ///
     /// # Errors
     /// A certificate, key or authority is missing, or they do not fit together.
@@ -49,7 +49,7 @@ impl PeerNet {
         Ok(PeerNet { below, server, dialer: Dialer::new(clock, material, Trust::Checked)? })
     }
 
-    /// From now on new connections use this.
+    /// Replaces the certificates for new connections.
     ///
     /// # Errors
     /// As [`PeerNet::new`]; the old material stays in use.

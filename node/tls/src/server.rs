@@ -15,7 +15,7 @@ use crate::names::OnlyNames;
 use crate::stream::Secured;
 use crate::{Error, Material, Reason};
 
-/// Whether those who connect have to show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientAuth {
     /// Not asked for.
@@ -28,7 +28,7 @@ pub enum ClientAuth {
     Named,
 }
 
-/// Secures accepted connections. Clones share what they show.
+/// Adds TLS to accepted connections. Clones share their certificates.
 #[derive(Clone)]
 pub struct Server(Arc<Inner>);
 
@@ -55,7 +55,7 @@ impl Server {
         Ok(Server(Arc::new(Inner { clock, auth, names, acceptor })))
     }
 
-    /// From now on new connections see this.
+    /// Replaces the certificates for new connections.
     ///
     /// # Errors
     /// As [`Server::new`]; the old material stays in use.

@@ -28,7 +28,7 @@ pub(crate) struct Secured {
 }
 
 enum Stage {
-    /// So that whoever accepts connections does not wait for a slow one.
+    /// The handshake is in progress. It runs on first use, so that a slow client does not block the accept loop.
     Handshake(Box<(Accept<BoxStream>, Pin<Box<Sleep>>)>),
     Open(Box<TlsStream<BoxStream>>),
     Failed(Error),
@@ -117,7 +117,8 @@ impl AsyncRead for Secured {
     ) -> Poll<io::Result<()>> {
         let stream = ready!(self.poll_open(cx))?;
         match ready!(stream.poll_read(cx, buf)) {
-            // Many programs close without TLS' own goodbye. What was read is framed by the protocol above.
+            // Many programs close without sending `close_notify`. That is safe to accept, because the protocol above
+            // frames its messages.
             Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => Poll::Ready(read),
         }

@@ -196,7 +196,7 @@ async fn renewed_files_are_shown_to_new_connections_and_bad_ones_are_not() {
 }
 
 #[tokio::test]
-async fn a_side_that_does_not_speak_tls_is_told_apart() {
+async fn a_peer_that_does_not_speak_tls_is_recognized() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let authority = Authority::new();

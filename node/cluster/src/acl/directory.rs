@@ -16,7 +16,7 @@ use weir_command::request::acl::DEFAULT;
 /// All users, as part of the cluster map.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Users {
-    /// Rises with each change; 0 = nobody changed anything yet, and there is the default user alone.
+    /// Increases with each change. At 0 nothing has been changed, and only the default user exists.
     version: u64,
     list: BTreeMap<Vec<u8>, User>,
     recent: Recent,
@@ -30,12 +30,12 @@ pub struct Users {
 /// nodes until the password under that name is next changed.
 pub(crate) type Displaced = BTreeMap<Vec<u8>, Option<User>>;
 
-/// A change of users. It is made if nothing else was changed since `base`.
+/// A change to the users. It applies only if the users are still at version `base`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserChange {
-    /// Drawn by the proposer, to recognise it.
+    /// A random ID, by which the proposer recognizes that the change was applied.
     pub id: u64,
-    /// Version of the users that it was made from.
+    /// The version of the users on which the change is based.
     pub base: u64,
     /// New or changed users.
     pub put: Vec<(Vec<u8>, User)>,
@@ -49,12 +49,12 @@ impl Users {
         self.version
     }
 
-    /// Whether the change with this id is among the last that were made.
+    /// Whether the change with this ID is among the most recently applied ones.
     pub fn made(&self, id: u64) -> bool {
         self.recent.has(id)
     }
 
-    /// The users, by name; with `required` as the hash of the default user's password if it never was changed.
+    /// Returns the users by name. If the default user was never changed, `required` is the hash of its password.
     pub fn list(&self, required: Option<&str>) -> BTreeMap<Vec<u8>, User> {
         let mut list = self.list.clone();
         list.entry(DEFAULT.to_vec()).or_insert_with(|| {
@@ -91,7 +91,7 @@ impl Users {
         self.list = list;
     }
 
-    /// Makes a change; false if it was made from an older version or was made before.
+    /// Applies a change. Returns `false` if it is based on another version, or was already applied.
     pub fn change(&mut self, change: UserChange) -> bool {
         if change.base != self.version || self.made(change.id) {
             return false;
@@ -117,8 +117,8 @@ fn has_same_login(one: Option<&User>, other: Option<&User>) -> bool {
     one == other
 }
 
-/// The users on this node now. Sessions keep the user they run as and look here again when [`Directory::generation`]
-/// has changed.
+/// The current users on this node. A session caches its user, and looks it up again when [`Directory::generation`]
+/// changes.
 pub struct Directory {
     /// Hash of `requirepass`.
     required: Option<String>,
@@ -134,7 +134,7 @@ struct Now {
 }
 
 impl Directory {
-    /// Nobody but the default user, with the password `requirepass` unless that is empty.
+    /// Creates a directory with only the default user. Its password is `requirepass`, unless that is empty.
     pub fn new(requirepass: &str) -> Directory {
         let required = (!requirepass.is_empty()).then(|| hash(requirepass.as_bytes()));
         let now = Now::of(&Users::default(), required.as_deref(), None);
@@ -146,7 +146,7 @@ impl Directory {
         }
     }
 
-    /// Takes the agreed users, if they are newer.
+    /// Installs the users from the cluster map, if they are newer.
     pub fn set(&self, users: &Users) {
         let mut now = self.now.write();
         if users.version() > now.version {
@@ -155,12 +155,12 @@ impl Directory {
         }
     }
 
-    /// Changes whenever a user did.
+    /// A counter that changes whenever any user changes.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Version of the agreed users that this is from.
+    /// The version of the users in the cluster map that this directory reflects.
     pub fn version(&self) -> u64 {
         self.now.read().version
     }
@@ -214,7 +214,7 @@ impl Directory {
 }
 
 impl Now {
-    /// Users that did not change stay the same object.
+    /// Compiles the users. An unchanged user keeps the `Arc` that it has in `before`.
     fn of(users: &Users, required: Option<&str>, before: Option<&Now>) -> Now {
         let checked = |(name, user): (Vec<u8>, User)| {
             let old = before.and_then(|before| before.users.get(&name)).filter(|old| old.user == user);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_made_once_and_only_on_what_it_was_made_from() {
+    fn a_change_applies_once_and_only_to_its_base_version() {
         let mut users = Users::default();
         assert!(users.change(change(7, 0, "a")));
         assert!(!users.change(change(7, 0, "a")), "proposed twice");
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_set_password_holds_until_somebody_changes_the_default_user() {
+    fn requirepass_applies_until_the_default_user_is_changed() {
         let directory = Directory::new("secret");
         assert!(directory.wants_login());
         assert!(directory.log_in(b"default", b"secret").is_some());

@@ -1,4 +1,4 @@
-//! What was refused lately on this node: ACL LOG.
+//! The recent permission and authentication failures on this node, for ACL LOG.
 
 use super::check::Denied;
 use bytes::Bytes;
@@ -6,12 +6,12 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use weir_stream::Reply;
 
-/// Like entries this close together are one.
+/// Similar events within this many milliseconds are merged into one entry.
 const GROUPING_MS: u64 = 60_000;
-/// As many entries are looked at for a like one.
+/// How many of the newest entries are searched for a similar event.
 const LOOKED_AT: usize = 10;
 
-/// Why something was refused.
+/// The kind of check that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// The command.
@@ -34,16 +34,16 @@ impl From<Denied> for Reason {
     }
 }
 
-/// One refusal.
+/// One denied command or failed login.
 #[derive(Debug, Clone)]
 pub struct Event {
-    /// Why.
+    /// The kind of check that failed.
     pub reason: Reason,
     /// Inside MULTI.
     pub in_transaction: bool,
     /// Name of the command, key or channel.
     pub object: Bytes,
-    /// Who tried.
+    /// The name of the user who made the attempt.
     pub user: Bytes,
     /// As CLIENT LIST shows the connection.
     pub client: String,
@@ -69,7 +69,7 @@ impl AclLog {
         AclLog { entries: Mutex::default(), len_max }
     }
 
-    /// Notes a refusal.
+    /// Records an event.
     pub fn note(&self, event: Event, now_ms: u64) {
         if self.len_max == 0 {
             return;
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn like_refusals_are_counted_and_the_log_is_bounded() {
+    fn similar_events_are_merged_and_the_log_is_bounded() {
         let log = AclLog::new(2);
         let event = |object: &'static str| Event {
             reason: Reason::Key,

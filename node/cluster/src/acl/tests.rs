@@ -1,4 +1,4 @@
-//! Every command of the table against users who may not touch its keys.
+//! Checks every command in the table against users who may not access its keys.
 
 use super::check::{Checked, Denied, named_keys_were_checked};
 use super::user::User;
@@ -21,7 +21,7 @@ fn all_rows() -> Vec<&'static Row> {
     table::rows().iter().flat_map(|row| std::iter::once(*row).chain(row.subs.iter())).collect()
 }
 
-/// A small generator: the same numbers each time.
+/// A small, deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -37,8 +37,8 @@ impl Dice {
 
 const KEYS: [&str; 4] = ["mine:1", "mine:2", "theirs", "STREAMS"];
 
-/// A call as the row's notation describes it: optional parts are there or not, alternatives are chosen, and now and
-/// then a word stands where it should not.
+/// Generates a command from the row's syntax. Optional parts and alternatives are chosen at random, and occasionally a
+/// word is misplaced.
 fn made_up(row: &Row, dice: &mut Dice) -> Vec<Bytes> {
     let mut words: Vec<String> = row.name.split('|').map(str::to_owned).collect();
     fill(&syntax::arguments(row.syntax), dice, &mut words);
@@ -81,11 +81,11 @@ fn fill(arguments: &[syntax::Argument], dice: &mut Dice, words: &mut Vec<String>
     }
 }
 
-/// Commands that say why they do nothing, whatever their arguments.
+/// Commands that return an explanatory error, whatever their arguments.
 const REFUSED: [&str; 4] = ["migrate", "move", "object|freq", "object|idletime"];
 
 #[test]
-fn no_command_reaches_a_key_that_its_user_may_not() {
+fn no_command_accesses_a_key_without_permission() {
     let limited = user("on nopass +@all ~mine:*");
     let (mut dice, mut reached) = (Dice(1), BTreeSet::new());
     let mut denied = 0;
@@ -96,7 +96,7 @@ fn no_command_reaches_a_key_that_its_user_may_not() {
                 continue;
             }
             if row.name == "restore" {
-                // A string without a checksum: nothing that is made up would be taken.
+                // Use a payload without a checksum, because a generated one would always be rejected.
                 args[2] = Bytes::from_static(b"0");
                 args[3] = Bytes::from_static(b"\x00\x01x\x0a\0\0\0\0\0\0\0\0\0");
                 args.truncate(4);
@@ -126,7 +126,7 @@ fn no_command_reaches_a_key_that_its_user_may_not() {
 }
 
 #[test]
-fn every_command_is_denied_to_who_may_run_none_except_those_before_login() {
+fn a_user_without_commands_may_run_only_those_that_need_no_login() {
     let nobody = user("on nopass ~* &*");
     for row in all_rows() {
         let args = made_up(row, &mut Dice(7));
@@ -137,7 +137,7 @@ fn every_command_is_denied_to_who_may_run_none_except_those_before_login() {
 }
 
 #[test]
-fn reading_and_writing_are_told_apart_as_in_redis() {
+fn read_and_write_permissions_are_distinguished_as_in_redis() {
     let reader = user("+@all %R~k*");
     let writer = user("+@all %W~k*");
     let both = user("+@all %RW~k*");
@@ -168,7 +168,7 @@ fn reading_and_writing_are_told_apart_as_in_redis() {
         assert_eq!(writer.check(row, &args).is_ok(), writes, "%W: {line}");
         assert_eq!(both.check(row, &args), Ok(()), "{line}");
     }
-    // The one key to read, the other to write.
+    // This user may read one key and write the other.
     let mover = user("+@all %R~from %W~to");
     let (row, args) = call("COPY from to");
     assert_eq!(mover.check(row, &args), Ok(()));
@@ -177,7 +177,7 @@ fn reading_and_writing_are_told_apart_as_in_redis() {
 }
 
 #[test]
-fn rules_are_worked_out_in_their_order_and_selectors_stand_for_themselves() {
+fn rules_apply_in_order_and_selectors_are_independent() {
     for (rules, may, may_not) in [
         ("+@read -get ~*", "STRLEN k|XLEN k|AUTH x", "GET k|SET k v|PING"),
         (
@@ -214,7 +214,7 @@ fn rules_are_worked_out_in_their_order_and_selectors_stand_for_themselves() {
 }
 
 #[test]
-fn of_several_selectors_the_refusal_that_came_furthest_is_told() {
+fn the_error_comes_from_the_selector_that_passed_the_most_checks() {
     let checked = user("+get ~a (+set ~b)");
     let denied = |line: &str| {
         let (row, args) = call(line);

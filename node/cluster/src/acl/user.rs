@@ -1,5 +1,7 @@
-//! Users as all nodes agree on them. Nothing here looks at a clock, a random source or the command table of a build
-//! beyond whether a name exists, so the same rules make the same user everywhere.
+//! ACL users as stored in the cluster map, and the rules that modify them.
+//!
+//! Applying a rule uses no clock or randomness, and consults the command table only to check that a name exists. The
+//! same rules therefore produce the same user on every node.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -7,20 +9,20 @@ use weir_command::facts;
 use weir_command::request::acl::has_spaces;
 use weir_command::table::is_command;
 
-/// One user. Its name is the key it is kept under.
+/// One user. The name is not part of it, but is the key under which it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// May log in.
     pub enabled: bool,
-    /// Any password will do.
+    /// Whether any password is accepted.
     pub nopass: bool,
-    /// Shown and kept as Redis has it; payloads are always checked.
+    /// The `skip-sanitize-payload` flag. It is stored and shown as in Redis, but payloads are always checked.
     pub skip_sanitize: bool,
     /// SHA-256 of each password, 64 hex digits.
     pub passwords: Vec<String>,
-    /// What it may do.
+    /// The user's main permissions.
     pub root: Selector,
-    /// What it may do besides.
+    /// Additional, independent sets of permissions.
     pub selectors: Vec<Selector>,
 }
 
@@ -35,16 +37,16 @@ pub struct Selector {
     pub all_channels: bool,
     /// Patterns of channels.
     pub channels: Vec<Vec<u8>>,
-    /// Begins with all commands, those of later versions too, or with none.
+    /// Whether the rules start from all commands, including those of future versions, or from none.
     pub all_commands: bool,
-    /// Then adds and takes away in this order: `+name`, `-name`, `+@category`, `+name|first-argument`.
+    /// The rules that add and remove commands, in order: `+name`, `-name`, `+@category` or `+name|first-argument`.
     pub rules: Vec<String>,
 }
 
-/// Keys that fit a pattern, and what may be done to them.
+/// A key pattern, and the access that it grants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyPattern {
-    /// As KEYS takes it.
+    /// A glob pattern, as for KEYS.
     pub pattern: Vec<u8>,
     /// May be read.
     pub read: bool,
@@ -101,13 +103,13 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Whether two hashes are the same, in a time that does not tell where they differ.
+/// Compares two hashes in constant time.
 pub fn same_hash(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().zip(b.bytes()).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 
 impl User {
-    /// A user that may do nothing yet.
+    /// Returns a user without any permissions.
     pub fn new() -> User {
         User {
             enabled: false,
@@ -119,13 +121,13 @@ impl User {
         }
     }
 
-    /// The default user before anybody changed it: may do everything, without a password.
+    /// Returns the initial default user, who has all permissions and no password.
     pub fn first_default() -> User {
         let root = Selector { all_keys: true, all_channels: true, all_commands: true, ..Selector::default() };
         User { enabled: true, nopass: true, root, ..User::new() }
     }
 
-    /// Whether this password lets it in.
+    /// Whether the user can log in with this password.
     pub fn lets_in(&self, password: &[u8]) -> bool {
         let given = hash(password);
         // Compare with every password, so that the timing does not reveal which one matched.
@@ -133,10 +135,10 @@ impl User {
         self.enabled && (self.nopass || known)
     }
 
-    /// Applies rules, all or none.
+    /// Returns a copy of the user with all of `rules` applied.
     ///
     /// # Errors
-    /// The full text after `ERR `, in the words of Redis.
+    /// The error message of Redis, without the `ERR ` prefix.
     pub fn with_rules(&self, rules: &[&[u8]]) -> Result<User, String> {
         self.apply_all(rules).map_err(|error| error.to_string())
     }
@@ -199,7 +201,7 @@ impl User {
         Ok(())
     }
 
-    /// `on`, `nopass` and the like, in the order of Redis.
+    /// Returns the user's flags, such as `on` and `nopass`, in the order in which Redis lists them.
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = vec![if self.enabled { "on" } else { "off" }];
         flags.extend(self.nopass.then_some("nopass"));
@@ -334,7 +336,7 @@ impl Selector {
         } else if !is_command(&name) {
             return Err(InvalidRule::UnknownName);
         }
-        // A later rule about the same, or about the whole command, makes an earlier one void.
+        // A new rule supersedes earlier rules for the same name and for its subcommands.
         self.rules.retain(|rule| {
             let old = &rule[1..];
             old != name && !old.strip_prefix(&name).is_some_and(|rest| rest.starts_with('|'))
@@ -442,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_told_as_redis_tells_them() {
+    fn rules_are_described_as_in_redis() {
         let secret = hash(b"secret");
         for (rules, expected) in [
             ("on", "on sanitize-payload resetchannels -@all".to_owned()),
@@ -494,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_enabled_user_with_the_right_password_gets_in() {
+    fn only_an_enabled_user_with_the_right_password_can_log_in() {
         let user = |rules: &[&[u8]]| User::new().with_rules(rules).unwrap();
         assert!(!user(&[b">a"]).lets_in(b"a"), "off");
         assert!(user(&[b"on", b">a"]).lets_in(b"a"));

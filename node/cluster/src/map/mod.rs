@@ -1,6 +1,7 @@
-//! The cluster map and the small state machine of the meta group (Raft group 0), a replica of which runs on
-//! every node. It holds what must be agreed: who the nodes are, which shards exist, where their replicas stand,
-//! and the settings of the whole cluster. Who leads a shard is not here: that is soft state (`topology.rs`).
+//! The cluster map, and the state machine of the meta group (Raft group 0), which has a replica on every node.
+//!
+//! The map holds what all nodes must agree on: the nodes, the shards, the placement of replicas, and the cluster-wide
+//! settings. It does not say which node leads a shard, because that is soft state (`topology.rs`).
 
 pub mod archive;
 #[cfg(test)]
@@ -30,9 +31,12 @@ use weir_raft::{Committed, Fate, NodeId, Nonce, SnapshotSink, SnapshotSource, St
 use weir_store::LogPosition;
 use weir_stream::{SLOT_COUNT, Slot, SlotRange};
 
-/// First byte of a command and of a map. A node refuses a version that it does not know. Version 2 of a map has
-/// [`More`] behind what version 1 had, version 2 of a command is one that version 1 did not have; version 3 likewise
-/// has scripts, version 4 functions. What needs no newer version is written as an older one, so that older nodes go on until it is there.
+/// The format version, which is the first byte of an encoded command or map. A node rejects a version that it does not
+/// know.
+///
+/// Version 2 appends [`More`] to the map, version 3 adds scripts, and version 4 adds functions. Each also adds the
+/// corresponding commands. Data is written in the oldest version that can represent it, so older nodes keep working
+/// until a newer feature is used.
 const VERSION: u8 = 1;
 const VERSION_MORE: u8 = 2;
 const VERSION_SCRIPTS: u8 = 3;
@@ -65,13 +69,13 @@ pub struct ClusterMap {
     /// Ports for clients that speak TLS, of nodes that have one.
     #[serde(skip)]
     pub tls_ports: BTreeMap<NodeId, u16>,
-    /// Who may do what.
+    /// The ACL users.
     #[serde(skip)]
     pub users: Arc<Users>,
-    /// What SCRIPT LOAD left.
+    /// The scripts that SCRIPT LOAD has stored.
     #[serde(skip)]
     pub scripts: Arc<Library>,
-    /// What FUNCTION LOAD left.
+    /// The libraries that FUNCTION LOAD has stored.
     #[serde(skip)]
     pub functions: Arc<Functions>,
     /// The format level, and changes of placement.
@@ -86,7 +90,7 @@ pub struct ClusterMap {
     /// What CONFIG SET on a plain port has changed for all nodes.
     #[serde(skip)]
     pub shared_settings: SharedSettings,
-    /// Its standby or its primary.
+    /// The cluster's pairing with a standby or a primary.
     #[serde(skip)]
     pub pairing: Arc<Pairing>,
 }
@@ -105,9 +109,9 @@ pub struct NodeEntry {
     pub number: NodeId,
     /// Name in the configuration.
     pub name: String,
-    /// 40 hex digits, drawn on first start.
+    /// The node's ID: 40 random hex digits, generated at its first start.
     pub id: String,
-    /// Host that clients are told.
+    /// The host that is advertised to clients.
     pub host: String,
     /// Host that peers reach it at.
     pub peer_host: String,
@@ -152,7 +156,7 @@ pub struct ShardEntry {
 /// Settings of the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// When a write is answered.
+    /// How durable a write must be before it is acknowledged.
     pub durability: Durability,
     /// Default for new shards.
     pub stream_node_max_entries: u32,
@@ -179,7 +183,7 @@ impl ClusterMap {
     pub fn node_by_id(&self, id: &[u8]) -> Option<&NodeEntry> {
         self.nodes.iter().find(|n| n.id.as_bytes().eq_ignore_ascii_case(id))
     }
-    /// Port of a node for clients that speak TLS, or for those that do not. A node without the one shows the other.
+    /// Returns a node's client port for TLS or for plaintext. If the node has only the other kind, returns that.
     pub fn client_port(&self, node: &NodeEntry, tls: bool) -> u16 {
         let tls_port = self.tls_ports.get(&node.number).copied();
         tls_port.filter(|_| tls).unwrap_or(node.port)
@@ -225,9 +229,9 @@ pub fn split_slots(shards: u32) -> Vec<SlotRange> {
 pub enum MetaCommand {
     /// The first map. Does nothing once there is one: several nodes may propose it.
     Bootstrap(ClusterMap),
-    /// A node is reached elsewhere from now on.
+    /// Changes a node's addresses.
     MoveNode {
-        /// Which.
+        /// The node's number.
         number: NodeId,
         /// New host for clients.
         host: String,
@@ -236,18 +240,18 @@ pub enum MetaCommand {
         /// New client port.
         port: u16,
     },
-    /// Where a node speaks TLS with clients; 0 = nowhere.
+    /// Sets a node's TLS port for clients. 0 means that it has none.
     SetTlsPort {
-        /// Which.
+        /// The node's number.
         number: NodeId,
         /// The port.
         tls_port: u16,
     },
-    /// Other users.
+    /// Changes the ACL users.
     ChangeUsers(UserChange),
-    /// Other scripts.
+    /// Changes the stored scripts.
     ChangeScripts(LibraryChange),
-    /// Other functions.
+    /// Changes the function libraries.
     ChangeFunctions(FunctionsChange),
     /// [`MetaCommand::Bootstrap`] from level 2 on: holds the result of [`encode_map`].
     Create(Vec<u8>),
@@ -264,7 +268,7 @@ pub enum MetaCommand {
 }
 
 impl MetaCommand {
-    /// For the log.
+    /// Encodes the command for a log entry.
     pub fn encode(&self) -> Vec<u8> {
         let version = match self {
             MetaCommand::Bootstrap(_) | MetaCommand::MoveNode { .. } => VERSION,
@@ -325,7 +329,7 @@ impl MetaCommand {
     }
 }
 
-/// A map as bytes, for the cache beside the identity.
+/// Encodes a map, for snapshots, peers and the cached copy in the data directory.
 pub fn encode_map(map: &ClusterMap) -> Vec<u8> {
     let more = More { tls_ports: map.tls_ports.clone(), users: Users::clone(&map.users) };
     if map.level().has(Feature::Membership) {

@@ -17,7 +17,7 @@ use weir_stream::transfer::{ClockStart, Mode, ShardRole};
 pub struct Pairing {
     /// Rises with each change. It is 0 in a cluster that has never been paired.
     pub version: u64,
-    /// What the other cluster is told.
+    /// The position that is reported to the other cluster.
     pub position: Position,
     /// What each shard's leader has to log.
     pub shard_role: ShardRole,
@@ -50,7 +50,7 @@ pub struct Position {
     pub attempt: u64,
     /// The role.
     pub role: Role,
-    /// How the term began. A replaced cluster keeps here what tells its unreplicated keys from the others.
+    /// How the term began. A replaced cluster uses this to identify its unreplicated keys.
     pub takeover: Option<Takeover>,
 }
 

@@ -101,7 +101,7 @@ struct Inner {
 }
 
 impl Group {
-    /// The group's number.
+    /// The group's ID.
     pub fn id(&self) -> GroupId {
         self.0.id
     }
@@ -138,7 +138,7 @@ impl Group {
     /// is rejected.
     ///
     /// # Errors
-    /// As for [`Group::propose`].
+    /// The same as for [`Group::propose`].
     pub async fn propose_in(
         &self,
         term: Option<u64>,

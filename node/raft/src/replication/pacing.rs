@@ -39,7 +39,8 @@ const PAUSE_BYTES_MAX: usize = 128 << 10;
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// Streams are not paused if even the fastest recent acknowledgements of spare followers take this long.
 const SLOW_ACK: Duration = Duration::from_millis(4);
-/// The cost of pacing is assessed after this many commits of entries that were appended during a pause.
+/// Whether pacing slows commits down is decided after this many samples. A sample is the commit of an entry that was
+/// appended during a pause.
 const SAMPLES: u32 = 128;
 /// How long pacing is suspended when it slowed commits down.
 const SUSPENSION: Duration = Duration::from_secs(5);

@@ -81,8 +81,8 @@ pub(super) async fn append(group: Group, request: Request<Body>) -> Response<Bod
     let answer = tower::service_fn(move |request: tonic::Request<Streaming<Bytes>>| {
         let group = group.clone();
         async move {
-            // A broken or malformed message ends the stream; the leader opens another.
-            // Every request has its answer, in order.
+            // A broken or malformed message ends the stream, and the leader opens another. Each request gets one reply,
+            // in order.
             let claims = Arc::new(Mutex::new(VecDeque::new()));
             let claimed = claims.clone();
             let stream = EntryStream(group.clone());
