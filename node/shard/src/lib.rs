@@ -17,11 +17,11 @@
 //! | `write`, `background` | proposes and applies batches; timeouts, expiry and timers |
 //! | `scripts` | runs scripts and mixed pipelines on a copy of the state |
 //! | `batch`, `read`, `storage` | builds a log entry; serves reads; writes snapshots and block files |
-//! | `planted` | deliberate bugs that the simulator must find, in debug builds only |
 //! | `state` | the state machine, its lock, and everything else that the tasks share |
 //! | `blocking`, `payloads` | blocked clients; reads stream entries from block files |
 //! | `request`, `services` | queued requests and their outcomes; what a replica needs from its node |
 //! | [`memory`], [`metrics`] | node-wide memory budgets; counters |
+//! | `planted` | hooks for the deliberate bugs that the simulator must find, in debug builds only |
 
 #![forbid(unsafe_code)]
 

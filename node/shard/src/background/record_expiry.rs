@@ -1,11 +1,11 @@
 //! The task that frees expired deduplication records, so that an idle stream does not keep them.
 
+use crate::planted;
 use crate::request::{Answer, Submission, submit};
 use crate::state::Core;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_cluster::level::Feature;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{self, Duration};
 use weir_raft::Group;
 use weir_stream::{Command, Reply};
@@ -21,7 +21,7 @@ pub(crate) async fn expire_records(
     writes: mpsc::WeakUnboundedSender<Submission>,
 ) {
     while writes.upgrade().is_some() {
-        if is_due(&core) && !planted(Bug::KeepExpiredRecords) {
+        if is_due(&core) {
             let answer = submit(&writes, Command::ExpireRecords { limit: RECORDS_PER_ENTRY_MAX }).await;
             if let Some(Answer::Reply { reply: Reply::Int(freed), .. }) = answer
                 && freed == i64::from(RECORDS_PER_ENTRY_MAX)
@@ -38,5 +38,9 @@ fn is_due(core: &Core) -> bool {
         return false;
     }
     let next_ms = core.lock().machine.next_record_expiry_ms();
-    next_ms.is_some_and(|at_ms| at_ms <= core.now_ms()) && core.level().has(Feature::RecordExpiry)
+    let has_expired = next_ms.is_some_and(|at_ms| at_ms <= core.now_ms());
+    if planted::keeps_expired_records() {
+        return false;
+    }
+    has_expired && core.level().has(Feature::RecordExpiry)
 }

@@ -6,11 +6,11 @@
 
 use crate::batch::growth::GrowthInFlight;
 use crate::blocking::{AwaitedKey, Waiters, awaited};
+use crate::planted;
 use crate::request::{Pipelined, ScriptRequest, Submission};
 use crate::state::holds::Held;
 use crate::state::{Core, State};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use weir_env::planted::{Bug, planted};
 use weir_raft::Nonce;
 use weir_stream::{Added, Command, Impact, Query};
 
@@ -219,9 +219,11 @@ impl Arranger {
 
 /// Whether it would deliver something to a client that has disconnected, where it would be lost or stay pending.
 fn is_abandoned(submission: &Submission) -> bool {
+    if planted::serves_disconnected_clients() {
+        return false;
+    }
     (submission.park.is_some() || submission.command.group_read().is_some())
         && submission.sender.as_ref().is_none_or(|sender| sender.is_closed())
-        && !planted(Bug::ServeTheGone)
 }
 
 /// The keys that the earlier scripts of a group have fed.

@@ -1,8 +1,8 @@
 //! The next log entry while it is being filled.
 
 use crate::request::{Answer, Submission, Waiting};
-use crate::state::Core;
 use crate::state::in_flight::Proposal;
+use crate::state::{Core, planted_replies};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -138,7 +138,7 @@ impl Draft {
         commands.first()?;
         commands.extend((!receipts.is_empty()).then_some(Command::Receipts(receipts)));
         let batch = Arc::new(Batch { stamp, commands });
-        crate::planted::answer_early(core, &batch, &mut waiting);
+        planted_replies::reply_before_commit(core, &batch, &mut waiting);
         waiting.extend(observers);
         let payload = weir_env::in_place_if_large(self.bytes, || batch.encode());
         core.metrics.batch_commands.record(clients as u64);

@@ -4,7 +4,7 @@
 //! log entry is applied, or a later quorum round succeeds. Tickets give the order. See ADR 0004.
 
 use super::{Waiter, WaiterKind, Waiters, end};
-use weir_env::planted::{Bug, planted};
+use crate::planted;
 use weir_env::time::Instant;
 use weir_stream::Reply;
 
@@ -22,10 +22,11 @@ pub(super) struct Confirmation {
 
 impl Confirmation {
     pub(super) fn covers(&self, waiter: &Waiter) -> bool {
+        if planted::skips_poll_confirmation() {
+            return true;
+        }
         // XREAD blocks after a quorum round.
-        waiter.ticket <= self.confirmed
-            || matches!(waiter.kind, WaiterKind::Plain { .. })
-            || planted(Bug::UnconfirmedPoll)
+        waiter.ticket <= self.confirmed || matches!(waiter.kind, WaiterKind::Plain { .. })
     }
 
     pub(super) fn expect(&mut self, waiter: &Waiter) {

@@ -1,11 +1,11 @@
 //! Decides which blocked clients a change to a key serves.
 
 use super::{AwaitedKey, WaiterKind, Waiters, end};
-use crate::request::Submission;
+use crate::planted;
+use crate::request::{Park, Submission};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_stream::{Added, Awaited, Command, Machine, Query, Ready, Reply, ReplyLimit};
 
@@ -135,7 +135,7 @@ impl Waiters {
             let Some(ticket) = self.tickets(key, &awaited).find(is_wanted) else { break };
             if let Some(submission) = self.resubmit(ticket) {
                 supply = supply.saturating_sub(demand(&submission.command));
-                if planted(Bug::PopTwice) {
+                if planted::pops_twice() {
                     taken.push(Submission::internal(submission.command.clone(), oneshot::channel().0));
                 }
                 taken.push(submission);
@@ -169,11 +169,11 @@ impl Waiters {
     fn resubmit(&mut self, ticket: u64) -> Option<Submission> {
         let waiter = self.remove(ticket)?;
         let WaiterKind::Taker(command) = waiter.kind else { return None };
-        if waiter.sender.is_closed() && !planted(Bug::ServeTheGone) {
+        if planted::client_has_disconnected(waiter.sender.is_closed()) {
             return None;
         }
-        let command = with_noack_forgotten(command);
-        let park = with_its_time_again(waiter.park);
+        let command = planted::woken_command(command);
+        let park = Park { deadline: planted::woken_deadline(waiter.park.deadline), ..waiter.park };
         Some(Submission {
             bytes: weir_command::cost::weight(&command),
             command: command.woken(),
@@ -185,20 +185,4 @@ impl Waiters {
             since: Instant::now(),
         })
     }
-}
-
-/// What a parked reader asked for, as it is proposed again.
-fn with_noack_forgotten(mut command: Command) -> Command {
-    if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = &mut command {
-        read.noack &= !planted(Bug::ForgetNoack);
-    }
-    command
-}
-
-/// How a parked reader waits on when it was woken for nothing: as if it had just come.
-fn with_its_time_again(mut park: crate::Park) -> crate::Park {
-    if planted(Bug::DeadlineStartsAgain) {
-        park.deadline = park.deadline.map(|at| at + std::time::Duration::from_millis(400));
-    }
-    park
 }

@@ -11,6 +11,7 @@ pub(crate) mod registry;
 
 use crate::memory::backlog::Backlog;
 use crate::payloads;
+use crate::planted;
 use crate::read::follower::Freshness;
 use crate::read::reader::ReadRequest;
 use crate::request::chunked_read::Reading;
@@ -31,7 +32,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, timeout};
 use weir_script::{Reach, Runnable};
 use weir_stream::receipt::ReplySource;
@@ -69,12 +69,12 @@ impl Future for Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        if let Some((shard, ticket)) = self.parked.take()
-            && !planted(Bug::ServeTheGone)
-        {
-            self.receiver.close();
-            shard.core.lock().waiters.forget(ticket);
+        let Some((shard, ticket)) = self.parked.take() else { return };
+        if planted::serves_disconnected_clients() {
+            return;
         }
+        self.receiver.close();
+        shard.core.lock().waiters.forget(ticket);
     }
 }
 
@@ -411,10 +411,12 @@ impl ShardHandle {
             status.borrow_and_update();
             let leads = self.leads();
             if leads {
-                let sent = planted(Bug::WaitCountsUnsynced);
                 let others = group.matched();
-                let holding = others.iter().filter(|(_, matched)| *matched >= index || sent).count();
-                proven = proven.max(holding + usize::from(planted(Bug::WaitCountsSelf)));
+                let holding = others
+                    .iter()
+                    .filter(|(_, matched)| planted::replica_has_write(*matched >= index))
+                    .count();
+                proven = proven.max(planted::wait_count(holding));
             }
             if proven >= wanted || !leads {
                 return proven;

@@ -2,6 +2,7 @@
 
 use crate::blocking::{Waiter, WaiterKind};
 use crate::memory::{BUFFERS_FULL, INLINE_REPLY, REPLY_BYTES_MIN};
+use crate::planted;
 use crate::read::follower::{self, Fresh, Freshness};
 use crate::request::coalesce::gather_answered;
 use crate::request::{Answer, AnswerSender, Park, ReadMode, Submission};
@@ -11,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use weir_command::error;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 use weir_env::{Spawn, in_place};
 use weir_raft::Group;
@@ -101,7 +101,7 @@ impl Reader {
             let Some(request) = hand_back(request) else { continue };
             let state = self.core.lock();
             let now_ms = self.core.time_of(&state.machine, self.core.clock.now_ms());
-            if crate::planted::is_hidden(&self.core, &state.machine, &request.query) {
+            if planted::expires_by_local_clock(&self.core.clock, &state.machine, &request.query) {
                 let mut state = state;
                 finish(&self.core, &mut state, request, weir_stream::Reply::NilBulk);
                 continue;
@@ -138,7 +138,7 @@ impl Reader {
         if !self.core.serving() {
             return false;
         }
-        if planted(Bug::NoReadIndex) {
+        if planted::skips_read_index() {
             return true;
         }
         let Ok(index) = self.group.read_index().await else { return false };

@@ -1,8 +1,8 @@
 //! Bounds on the work that a shard has in flight.
 
+use crate::planted;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use weir_env::planted::{Bug, planted};
 
 /// Bounds of one shard.
 #[derive(Debug, Clone, Copy)]
@@ -54,7 +54,10 @@ impl Load {
         let held = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let charge = Charge { load: self.clone(), bytes };
         let room = commands < limits.commands_in_flight_max && held < limits.bytes_in_flight_max;
-        (room || planted(Bug::QueueWithoutBound)).then_some(charge)
+        if planted::ignores_queue_limits() {
+            return Some(charge);
+        }
+        room.then_some(charge)
     }
 }
 

@@ -3,6 +3,7 @@
 //! Its writes count only if the keys that it touched are unchanged by then. Otherwise it runs again while writes to those
 //! keys wait.
 
+use crate::planted;
 use crate::read::follower::Freshness;
 use crate::request::tag::Mark;
 use crate::request::{Answer, ReadMode, ScriptRequest, Submission, submit, submit_marked};
@@ -194,7 +195,7 @@ impl LongScripts {
         if core.must_switch_rules() || core.lock().machine.rules() != rules {
             return Some(Answer::Reply { reply: Reply::NilArray, index: 0 });
         }
-        if let Some((first, rest)) = crate::planted::halves(&command) {
+        if let Some((first, rest)) = planted::split_script(&command) {
             return match submit_marked(&self.writes, first, marks).await {
                 Some(Answer::Reply { reply: Reply::Ok, .. }) => submit(&self.writes, rest).await,
                 other => other,

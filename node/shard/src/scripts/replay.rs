@@ -1,9 +1,9 @@
 //! Applies proposals ahead of their commit to a clone of the state.
 
+use crate::planted;
 use crate::state::Core;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use weir_env::planted::{Bug, planted};
 use weir_stream::{Batch, Effect, Machine};
 
 pub(crate) struct Replay {
@@ -14,9 +14,11 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    pub(crate) fn new(machine: Machine, ahead: Vec<Arc<Batch>>) -> Replay {
-        let ahead = if planted(Bug::IgnoreProposals) { VecDeque::new() } else { ahead.into() };
-        Replay { machine, ahead, done: 0 }
+    pub(crate) fn new(machine: Machine, mut ahead: Vec<Arc<Batch>>) -> Replay {
+        if planted::ignores_proposals_in_flight() {
+            ahead.clear();
+        }
+        Replay { machine, ahead: ahead.into(), done: 0 }
     }
 
     /// Applies the remaining commands. With `only_short`, stops before one that may take long and returns `false`.

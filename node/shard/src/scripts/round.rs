@@ -5,6 +5,7 @@
 
 use crate::batch::arrange::{Arranger, Entry};
 use crate::batch::draft::Draft;
+use crate::planted;
 use crate::read::follower::Freshness;
 use crate::request::{Answer, ReadMode, ScriptRequest, Submission};
 use crate::scripts::queue::{ByReach, ScriptQueue};
@@ -15,7 +16,6 @@ use crate::state::holds::Held;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, timeout};
 use weir_script::Reach;
 use weir_stream::cold::Access;
@@ -230,9 +230,10 @@ impl ScriptRounds {
 }
 
 fn runs_alone(request: &ScriptRequest) -> bool {
-    // Only the scripts that run alone can be overtaken, which these bugs need.
-    let needs_conflicts = planted(Bug::SplitScript) || planted(Bug::IgnoreUnnamedKeys);
-    request.discards >= DISCARDS_MAX || needs_conflicts && request.is_script()
+    if planted::runs_all_scripts_alone() && request.is_script() {
+        return true;
+    }
+    request.discards >= DISCARDS_MAX
 }
 
 fn redirect(requests: &mut VecDeque<ScriptRequest>, matching: impl Fn(&ScriptRequest) -> bool) {

@@ -6,6 +6,7 @@ pub(crate) mod alarm;
 pub(crate) mod capture;
 pub(crate) mod holds;
 pub(crate) mod in_flight;
+pub(crate) mod planted_replies;
 pub(crate) mod receipts;
 pub(crate) mod seen;
 
@@ -13,6 +14,7 @@ use crate::blocking::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
 use crate::memory::reply_limit;
 use crate::metrics::ShardMetrics;
 use crate::payloads::Payloads;
+use crate::planted;
 use crate::request::Answer;
 use crate::request::coalesce::Workers;
 use crate::request::gate::Gate;
@@ -32,7 +34,6 @@ use tokio::sync::{Notify, mpsc, watch};
 use weir_cluster::clock::StampClock;
 use weir_cluster::level::Level;
 use weir_env::in_place;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
 use weir_raft::GroupStatus;
 use weir_stream::{Garbage, Machine, ReplyLimit};
@@ -219,9 +220,8 @@ impl Core {
             && !self.is_stopped()
             && self.status.get().is_some_and(|s| {
                 let s = s.borrow();
-                s.is_leader
-                    && (s.ready && (s.quorum_alive || planted(Bug::UnconfirmedPoll))
-                        || planted(Bug::NoReadIndex))
+                let has_quorum = planted::quorum_is_alive(s.quorum_alive);
+                s.is_leader && planted::leader_is_ready(s.ready && has_quorum)
             })
     }
 
@@ -256,7 +256,7 @@ impl Core {
         if !machine.has_primary_time() || self.clock.start_epoch() > machine.clock_start().epoch {
             // After a promotion that this shard has yet to log, the clock shows the primary's time already.
             clock_ms.max(machine.last_stamp_ms())
-        } else if planted(Bug::StandbyShowsExpired) {
+        } else if planted::standby_shows_expired_keys() {
             machine.last_stamp_ms()
         } else {
             machine.time_at(clock_ms)

@@ -4,11 +4,11 @@
 //! tag's term, and only together with a [`Receipt`]. The replica therefore either applies the receipt, which yields the
 //! reply, or applies an entry of a later term first, which proves that the write has not happened and never will.
 
+use crate::planted;
 use crate::request::tag::Tag;
 use crate::request::{Answer, AnswerSender};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use weir_env::planted::{Bug, planted};
 use weir_stream::receipt::{Receipt, ReplySource, RequestId};
 use weir_stream::{Batch, Cause, Command, Refusal, Reply};
 
@@ -55,7 +55,7 @@ impl Receipts {
     /// The receipts in `batch` that this node waits for, by ascending position.
     pub(crate) fn awaited<'a>(&self, batch: &'a Batch) -> Vec<&'a Receipt> {
         let Some(Command::Receipts(receipts)) = batch.commands.last() else { return Vec::new() };
-        if planted(Bug::IgnoreReceipts) {
+        if planted::ignores_receipts() {
             return Vec::new();
         }
         let table = self.0.lock();

@@ -1,8 +1,8 @@
 //! The times of group reads that the leader has not logged. The next log entry starts with them. See ADR 0004.
 
+use crate::planted;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
 use weir_raft::Nonce;
 use weir_stream::delivery::DeliveryCommand;
@@ -90,7 +90,7 @@ impl SeenTimes {
         let unproposed = self.rows.iter_mut().filter(|(_, row)| row.proposal.is_none());
         let commands = unproposed.map(|(consumer, row)| {
             row.proposal = Some(nonce);
-            consumer.seen(if planted(Bug::ForgetSeenTime) { 0 } else { row.at_ms })
+            consumer.seen(planted::seen_time_ms(row.at_ms))
         });
         commands.collect()
     }

@@ -1,6 +1,7 @@
 //! The machine's snapshot in the shape that consensus moves around: chunks of bytes, and the block files that they refer to.
 
 use crate::payloads::{Payloads, Stored, parse_address};
+use crate::planted;
 use crate::state::Core;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -115,7 +116,7 @@ pub(crate) fn finish(sink: Box<dyn SnapshotSink>) -> Result<Machine, String> {
     match sink.downcast::<Sink>() {
         Ok(mut sink) => {
             let mut machine = sink.take_machine()?;
-            crate::planted::forget(&mut machine);
+            planted::drop_omitted_state(&mut machine);
             Ok(machine)
         }
         Err(_) => Err("unexpected snapshot sink type".to_owned()),

@@ -3,13 +3,13 @@
 //! A batch waits while compaction frees space. Commands are refused only when compaction cannot help: first those
 //! that add data, and the others when not even their log entry fits.
 
+use crate::planted;
 use crate::request::{Answer, Submission};
 use crate::state::Core;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use weir_command::cost::command_grows;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, timeout};
 use weir_raft::{Group, GroupStatus};
 use weir_stream::Command;
@@ -80,7 +80,8 @@ pub(crate) async fn watch_disks(
                 reachable.clone().filter(|voter| **voter != view.me && view.space_low(**voter)).count();
             full > 0 && reachable.count() - full <= status.voters.len() / 2
         });
-        full.send_replace(*local.borrow_and_update() || (quorum_full && !planted(Bug::IgnoreFreeSpace)));
+        let quorum_full = planted::quorum_is_full(quorum_full);
+        full.send_replace(*local.borrow_and_update() || quorum_full);
         if let Ok(Err(_)) = timeout(CHECK_EVERY, local.changed()).await {
             return;
         }

@@ -5,11 +5,11 @@
 
 use super::changes::Changes;
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, awaited};
-use crate::planted::{self, ApplyBugs};
+use crate::planted::ApplyBugs;
 use crate::request::{Answer, Waiting};
 use crate::services::EventSink;
 use crate::state::capture::MARKER;
-use crate::state::{Core, State};
+use crate::state::{Core, State, planted_replies};
 use crate::storage::snapshots;
 use crate::storage::tiering::Tiering;
 use bytes::Bytes;
@@ -60,7 +60,7 @@ impl StateMachine for Applier {
     }
 
     fn settle(&mut self, nonce: Nonce, fate: Fate) {
-        planted::answer_done(&self.core, nonce, fate);
+        planted_replies::acknowledge_rejected(&self.core, nonce, fate);
         let answer: fn() -> Answer = match fate {
             Fate::NotDone => || Answer::Moved,
             Fate::Unknown => || Answer::Unknown,
@@ -159,7 +159,7 @@ impl Applier {
             }
         };
         let bugs = ApplyBugs { proposed_here: !waiting.is_empty() };
-        let stamp = bugs.stamp(&self.core, &batch);
+        let stamp = bugs.stamp(&self.core.clock, &batch);
         let mut waiting = waiting.into_iter();
         let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());

@@ -5,6 +5,7 @@
 
 use crate::batch::arrange::{Arranger, Entry};
 use crate::batch::draft::Draft;
+use crate::planted;
 use crate::request::coalesce::{Stragglers, gather_answered};
 use crate::request::limits::Limits;
 use crate::request::{Answer, Submission};
@@ -16,7 +17,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep_until};
 use weir_raft::{Group, Nonce, ProposeError};
 
@@ -139,16 +139,23 @@ impl Batcher {
         {
             return false;
         }
-        let (count, group) = (self.carried.gathered.len(), self.group.clone());
+        let count = self.carried.gathered.len();
+        self.confirm_leadership().await && empty_polls::reply(&self.core, &mut self.carried.gathered, count)
+    }
+
+    /// Runs a quorum round for the gathered empty polls, and keeps taking commands in the meantime. Returns `false` if
+    /// the round fails, if apply has not reached its read index, or if anything other than an empty poll arrives.
+    async fn confirm_leadership(&mut self) -> bool {
+        if planted::skips_poll_confirmation() {
+            return true;
+        }
+        let group = self.group.clone();
         let mut round = pin!(group.read_index());
-        while !planted(Bug::UnconfirmedPoll) {
+        loop {
             let room = self.has_room();
             tokio::select! {
                 biased;
-                index = &mut round => match index {
-                    Ok(index) if index <= self.core.applied() => break,
-                    _ => return false,
-                },
+                index = &mut round => return index.is_ok_and(|index| index <= self.core.applied()),
                 () = self.core.woken.notified() => return false,
                 () = self.scripts.queue.changed() => {}
                 Some(next) = self.submissions.recv(), if room => {
@@ -162,7 +169,6 @@ impl Batcher {
             self.take_waiting();
             return false;
         }
-        empty_polls::reply(&self.core, &mut self.carried.gathered, count)
     }
 
     /// As [`Batcher::take_waiting`], but a full batch counts as any number of commands.

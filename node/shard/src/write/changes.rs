@@ -1,9 +1,9 @@
 //! Collects the keys that a log entry changes, while clients cache keys.
 
+use crate::planted;
 use crate::services::ChangeSink;
 use crate::state::Core;
 use std::collections::BTreeMap;
-use weir_env::planted::{Bug, planted};
 use weir_stream::transfer::Transfer;
 use weir_stream::{Command, Element, Key, Touched};
 
@@ -43,7 +43,7 @@ impl<'a> Changes<'a> {
             let changed = changed || writes.get(&key).is_some_and(|count| *count > 1);
             let known =
                 keys.entry(key).or_insert(Use { command: position, changed: false, is_attributable: true });
-            known.changed |= changed && !(was_due && planted(Bug::LoseInvalidation));
+            known.changed |= planted::key_changed(changed, was_due);
             // One command holds the scripts of several clients.
             known.is_attributable &= known.command == position && !was_due && !command.is_script();
         }

@@ -1,0 +1,41 @@
+//! Planted bugs that acknowledge a write which is not committed.
+//!
+//! These hooks need [`Core`], so they cannot be in [`crate::planted`], which the lowest modules import.
+
+use crate::request::{Answer, Waiting};
+use crate::state::Core;
+use weir_env::planted::{Bug, planted};
+use weir_raft::{Fate, Nonce};
+use weir_stream::{Batch, Reply};
+
+/// Answers the clients of a batch with what it would come to, before anybody has it.
+#[inline]
+pub(crate) fn reply_before_commit(core: &Core, batch: &Batch, waiting: &mut [Waiting]) {
+    if planted(Bug::ReplyBeforeCommit) {
+        send_predicted_replies(core, batch, waiting);
+    }
+}
+
+/// Answers the clients of a proposal that is not done as if it were.
+#[inline]
+pub(crate) fn acknowledge_rejected(core: &Core, nonce: Nonce, fate: Fate) {
+    if !planted(Bug::DoneThoughOverwritten) || fate != Fate::NotDone {
+        return;
+    }
+    let proposal = core.in_flight.lock().take(nonce);
+    if let Some(mut proposal) = proposal {
+        send_predicted_replies(core, &proposal.batch, &mut proposal.waiting);
+    }
+}
+
+fn send_predicted_replies(core: &Core, batch: &Batch, waiting: &mut [Waiting]) {
+    let mut predicted = core.lock().machine.clone();
+    for (command, client) in batch.commands.iter().zip(waiting) {
+        let reply = predicted.apply(batch.stamp, command, true).reply;
+        if !matches!(reply, Reply::NilArray)
+            && let Some(sender) = client.sender.take()
+        {
+            sender.send(Answer::Reply { reply, index: 0 });
+        }
+    }
+}
