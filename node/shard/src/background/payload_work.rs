@@ -33,6 +33,25 @@ type Source = (Database, Key, Bytes);
 /// Makes the commands to propose from the entries that were read.
 type Proposal = Box<dyn FnOnce(&Entries) -> Vec<Command> + Send>;
 
+/// Why the work for one consumer group failed. It is logged, and tried again after [`RETRY_AFTER`].
+#[derive(Debug, thiserror::Error)]
+enum WorkError {
+    #[error("the disk is full")]
+    DiskFull,
+    #[error("the data exceeds maxmemory")]
+    OutOfMemory,
+    #[error("the entries cannot be read from disk")]
+    Unreadable,
+    #[error("an entry is too large for one log entry")]
+    EntryTooLarge,
+    /// The reason that [`Machine::due_letters`] gave.
+    #[error("{0}")]
+    PlanDeadLetters(&'static str),
+    /// The reason that [`Machine::due_admission`] gave.
+    #[error("{0}")]
+    PlanAdmission(&'static str),
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum PayloadWork {
     /// Moves exhausted entries to their dead-letter stream.
@@ -125,21 +144,24 @@ impl PayloadWork {
         core: &Core,
         (database, key, group): &Source,
         pace: &mut AdmissionPace,
-    ) -> Result<Option<(Proposal, Reply)>, &'static str> {
+    ) -> Result<Option<(Proposal, Reply)>, WorkError> {
         // The leader's own proposals pass none of the checks that a client's writes do.
         let lacks_memory = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
         // A large round of admission must not hold the lock.
         let machine = core.lock().machine.in_database(*database).into_owned();
         match self {
-            Self::DeadLetters if core.space_low() => Err("the disk is full"),
-            Self::DeadLetters if lacks_memory => Err("the data exceeds maxmemory"),
+            Self::DeadLetters if core.space_low() => Err(WorkError::DiskFull),
+            Self::DeadLetters if lacks_memory => Err(WorkError::OutOfMemory),
             Self::DeadLetters => {
-                let Some((due, reply)) = machine.due_letters(key, group)? else { return Ok(None) };
+                let letters = machine.due_letters(key, group).map_err(WorkError::PlanDeadLetters)?;
+                let Some((due, reply)) = letters else { return Ok(None) };
                 Ok(Some((Box::new(|entries| vec![due.into_command(entries)]), reply)))
             }
             Self::Admission => {
                 let is_full = lacks_memory || core.space_low();
-                let Some((due, reply)) = machine.due_admission(key, group, is_full, pace)? else {
+                let admission =
+                    machine.due_admission(key, group, is_full, pace).map_err(WorkError::PlanAdmission)?;
+                let Some((due, reply)) = admission else {
                     return Ok(None);
                 };
                 Ok(Some((Box::new(|entries| due.into_commands(entries)), reply)))
@@ -154,7 +176,7 @@ impl PayloadWork {
         writes: &mpsc::WeakUnboundedSender<Submission>,
         source: &Source,
         pace: &mut AdmissionPace,
-    ) -> Result<(), String> {
+    ) -> Result<(), WorkError> {
         let Some((proposal, reply)) = self.plan(core, source, pace)? else { return Ok(()) };
         let read = match payloads::complete(Answer::Reply { reply, index: 0 }) {
             Ok(answer) => Some(answer),
@@ -162,7 +184,7 @@ impl PayloadWork {
         };
         let commands = match read {
             Some(Answer::Reply { reply: Reply::Entries(entries), .. }) => proposal(&entries),
-            _ => return Err("the entries cannot be read from disk".into()),
+            _ => return Err(WorkError::Unreadable),
         };
         join_all(commands.into_iter().map(|command| Self::log(core, writes, command)))
             .await
@@ -174,23 +196,23 @@ impl PayloadWork {
         core: &Core,
         writes: &mpsc::WeakUnboundedSender<Submission>,
         command: Command,
-    ) -> Result<(), String> {
+    ) -> Result<(), WorkError> {
         match core.holds.unless_stopped(command, |command| submit(writes, command)).await.flatten() {
             Some(Answer::Reply { reply: Reply::Int(moved), .. }) => {
                 core.metrics.dead_letters.add(moved.unsigned_abs())
             }
             Some(Answer::Reply { reply: Reply::Ok, .. }) => {}
-            Some(Answer::OutOfSpace) => return Err("the disk is full".into()),
-            Some(Answer::TooLarge) => return Err("an entry is too large for one log entry".into()),
+            Some(Answer::OutOfSpace) => return Err(WorkError::DiskFull),
+            Some(Answer::TooLarge) => return Err(WorkError::EntryTooLarge),
             // The state or the leader has changed, or a script holds a stream. The next round shows which.
             _ => sleep(CHECK_EVERY).await,
         }
         Ok(())
     }
 
-    fn warn(self, (database, key, group): &Source, cause: &str) {
+    fn warn(self, (database, key, group): &Source, cause: &WorkError) {
         let shown = |name: &[u8]| name[..name.len().min(NAME_SHOWN_MAX)].escape_ascii().to_string();
-        let (stream, group) = (shown(key), shown(group));
+        let (stream, group, cause) = (shown(key), shown(group), cause.to_string());
         let message = match self {
             Self::DeadLetters => "cannot move entries to the dead-letter stream; they stay pending",
             Self::Admission => {

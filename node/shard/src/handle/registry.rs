@@ -76,7 +76,7 @@ impl Shards {
     pub async fn serve_blocks(&self, request: &[u8]) -> Result<Bytes, String> {
         let replica =
             |id| self.get(id).map(|shard| (shard.machine(Machine::clone), shard.0.core.payloads.clone()));
-        payloads::serve(request, replica).await
+        payloads::serve(request, replica).await.map_err(|error| error.to_string())
     }
 
     /// Removes one, without stopping it.

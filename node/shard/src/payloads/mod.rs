@@ -54,6 +54,17 @@ pub(crate) struct Counters {
     pub(crate) recovered_blocks: Counter,
 }
 
+/// Why a payload could not be written to a block file.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StoreError {
+    #[error("a block exceeds 4 GiB")]
+    BlockTooLarge,
+    #[error(transparent)]
+    Compress(std::io::Error),
+    #[error(transparent)]
+    Append(weir_store::Error),
+}
+
 /// One payload.
 pub(crate) struct Stored {
     /// Its key in the cache.
@@ -109,10 +120,10 @@ impl Payloads {
     }
 
     /// Compresses `bytes` and appends them to a block file. Blocks.
-    pub(crate) fn store(self: &Arc<Self>, bytes: &[u8]) -> Result<Arc<Stored>, String> {
-        let len = u32::try_from(bytes.len()).map_err(|_| "a block exceeds 4 GiB")?;
-        let frame = zstd::bulk::compress(bytes, ZSTD_LEVEL).map_err(|error| error.to_string())?;
-        let record = self.files.append(&frame, self.file_bytes()).map_err(|error| error.to_string())?;
+    pub(crate) fn store(self: &Arc<Self>, bytes: &[u8]) -> Result<Arc<Stored>, StoreError> {
+        let len = u32::try_from(bytes.len()).map_err(|_| StoreError::BlockTooLarge)?;
+        let frame = zstd::bulk::compress(bytes, ZSTD_LEVEL).map_err(StoreError::Compress)?;
+        let record = self.files.append(&frame, self.file_bytes()).map_err(StoreError::Append)?;
         Ok(self.handle(len, Some(record)))
     }
 

@@ -68,15 +68,26 @@ impl Payloads {
     }
 }
 
+/// Why a request for blocks from another replica failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServeError {
+    #[error("malformed request for blocks")]
+    MalformedRequest,
+    #[error("this node has no replica of the shard")]
+    NoReplica,
+    #[error("this node is stopping")]
+    Stopping,
+}
+
 /// Serves [`Rpc::Blocks`]. `replica` returns a clone of a shard's state and its payloads.
 pub(crate) async fn serve(
     request: &[u8],
     replica: impl FnOnce(ShardId) -> Option<(Machine, Arc<Payloads>)>,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, ServeError> {
     let request =
         request.strip_prefix(&[VERSION]).and_then(|rest| postcard::from_bytes::<Request>(rest).ok());
-    let (shard, names) = request.ok_or("malformed request for blocks")?;
-    let (machine, payloads) = replica(shard).ok_or("this node has no replica of the shard")?;
+    let (shard, names) = request.ok_or(ServeError::MalformedRequest)?;
+    let (machine, payloads) = replica(shard).ok_or(ServeError::NoReplica)?;
     let find = move || postcard::to_allocvec::<Blocks>(&machine.find_blocks(&names)).ok();
-    payloads.blocking(find).await.flatten().map(Bytes::from).ok_or_else(|| "this node is stopping".to_owned())
+    payloads.blocking(find).await.flatten().map(Bytes::from).ok_or(ServeError::Stopping)
 }

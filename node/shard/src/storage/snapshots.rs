@@ -9,7 +9,7 @@ use std::sync::Arc;
 use weir_raft::{SnapshotSink, SnapshotSource};
 use weir_store::{BlockAddress, BlockRecord, FileSet};
 use weir_stream::cold::{Extent, Payload};
-use weir_stream::{Machine, Restore, Snapshot};
+use weir_stream::{Machine, Restore, RestoreError, Snapshot};
 
 /// Bytes encoded between two yields of the task that writes a snapshot.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -46,7 +46,7 @@ impl SnapshotSink for Sink {
     }
 
     fn missing(&mut self) -> Result<Vec<BlockAddress>, String> {
-        let mut machine = self.take_machine()?;
+        let mut machine = self.take_machine().map_err(|error| error.to_string())?;
         let own = self.core.lock().machine.clone();
         let is_intact = |extent: &Extent| {
             Stored::of(extent).and_then(|one| one.record.get()).is_some_and(|record| !record.is_suspect())
@@ -91,9 +91,9 @@ impl Sink {
         })
     }
 
-    fn take_machine(&mut self) -> Result<Machine, String> {
+    fn take_machine(&mut self) -> Result<Machine, RestoreError> {
         let restore = std::mem::replace(&mut self.restore, Machine::restore());
-        self.machine.take().map_or_else(|| restore.finish().map_err(|e| e.to_string()), Ok)
+        self.machine.take().map_or_else(|| restore.finish(), Ok)
     }
 }
 
@@ -111,14 +111,22 @@ pub(crate) fn receiving_sink(core: &Arc<Core>) -> Box<dyn SnapshotSink> {
     Sink::boxed(core, |_, _| Some(None))
 }
 
-pub(crate) fn finish(sink: Box<dyn SnapshotSink>) -> Result<Machine, String> {
+/// Why a snapshot could not be turned into a state machine.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FinishError {
+    /// The snapshot is incomplete or damaged.
+    #[error("{0}")]
+    Decode(RestoreError),
+    /// The sink did not come from [`sink`] or [`receiving_sink`].
+    #[error("unexpected snapshot sink type")]
+    ForeignSink,
+}
+
+/// Returns the state machine that was restored into `sink`.
+pub(crate) fn finish(sink: Box<dyn SnapshotSink>) -> Result<Machine, FinishError> {
     let sink: Box<dyn std::any::Any> = sink;
-    match sink.downcast::<Sink>() {
-        Ok(mut sink) => {
-            let mut machine = sink.take_machine()?;
-            planted::drop_omitted_state(&mut machine);
-            Ok(machine)
-        }
-        Err(_) => Err("unexpected snapshot sink type".to_owned()),
-    }
+    let mut sink = sink.downcast::<Sink>().map_err(|_| FinishError::ForeignSink)?;
+    let mut machine = sink.take_machine().map_err(FinishError::Decode)?;
+    planted::drop_omitted_state(&mut machine);
+    Ok(machine)
 }

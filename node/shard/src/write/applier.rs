@@ -106,7 +106,7 @@ impl StateMachine for Applier {
         if self.core.is_stopped() {
             return Ok(());
         }
-        let machine = snapshots::finish(sink)?;
+        let machine = snapshots::finish(sink).map_err(|error| error.to_string())?;
         self.core.metrics.installs.inc();
         self.core.receipts.abandon();
         let mut state = self.core.lock();

@@ -2,7 +2,7 @@
 //!
 //! The records need no sync yet: until a snapshot refers to them, the log and the previous snapshot hold their entries.
 
-use crate::payloads::{Payloads, Stored};
+use crate::payloads::{Payloads, StoreError, Stored};
 use crate::state::Core;
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -24,7 +24,7 @@ struct Written {
 }
 
 /// `Ok(None)` if the run has an unreadable payload.
-fn write(payloads: &Arc<Payloads>, run: &Run, load: Load<'_>) -> Result<Option<Written>, String> {
+fn write(payloads: &Arc<Payloads>, run: &Run, load: Load<'_>) -> Result<Option<Written>, StoreError> {
     let Ok(packed) = run.pack(load) else { return Ok(None) };
     let stored = payloads.store(&packed.payload)?;
     Ok(Some(Written { extent: packed.stored(stored.clone()), stored, bytes: packed.payload }))
@@ -95,12 +95,12 @@ fn adopt(core: &Core, written: Vec<(Run, Written)>) {
     }
 }
 
-fn settle<T>(core: &Core, result: Result<T, String>) -> Result<T, Failed> {
+fn settle<T>(core: &Core, result: Result<T, StoreError>) -> Result<T, Failed> {
     let failed_before = core.payloads.cannot_write.swap(result.is_err(), Ordering::Relaxed);
     core.payloads.cache.0.evicted.notify_waiters();
     result.map_err(|error| {
         if !failed_before && core.is_running() {
-            let shard = core.payloads.shard.0;
+            let (shard, error) = (core.payloads.shard.0, error.to_string());
             tracing::warn!(shard, error, "cannot write a block file; stream entries stay in memory");
         }
         Failed
