@@ -101,6 +101,7 @@ pub async fn start_above(
         client_memory: OnceLock::new(),
         stats: Default::default(),
         cannot_write: false.into(),
+        evicting: Default::default(),
         counters: Default::default(),
     });
     let waiters_max = options.limits.waiters_max;

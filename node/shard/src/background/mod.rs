@@ -53,9 +53,9 @@ pub(crate) async fn keep_time(
             }
             let next_retry_ms = state.waiters.next_retry_ms().map(|at_ms| at_ms.saturating_sub(now_ms));
             if state.seen.is_due(now) && core.may_propose() {
-                core.woken.notify_one();
+                core.signals.woken.notify_one();
             }
-            let is_tracked = core.services.get().is_some_and(|services| services.changes.is_active());
+            let is_tracked = core.node.services().is_some_and(|services| services.changes.is_active());
             // A deletion ends the OOM errors of this node only once it is applied here.
             let is_full = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
             if is_tracked || is_full || state.waiters.len() > 0 && !core.may_propose() {
@@ -65,7 +65,7 @@ pub(crate) async fn keep_time(
                 |at: Instant| at.checked_sub(CONFIRM_AHEAD + group.quorum_round_trip() * 2).unwrap_or(now);
             let mut confirm_at = state.waiters.confirmation_deadline().map(ahead);
             if confirm_at.take_if(|at| *at <= now).is_some() {
-                core.confirmation_due.notify_one();
+                core.signals.confirmation_due.notify_one();
             }
             (
                 state.waiters.next_deadline().into_iter().chain(confirm_at).min(),
@@ -73,14 +73,14 @@ pub(crate) async fn keep_time(
             )
         };
         progress.extend_deadlines(&core, Instant::now());
-        let clients = core.in_flight.lock().expire(now);
+        let clients = core.proposals.in_flight().expire(now);
         core.metrics.unknown.add(clients as u64);
-        core.proposal_ended();
+        core.proposals.wake_batcher();
         let entries_due = next_entries_ms.map(|ms| now + Duration::from_millis(ms).min(TICK));
         let due = next.into_iter().chain(entries_due).map(|at| at.max(now + TICK_MIN));
         let wake = due.fold(group.next_tick(TICK), Instant::min);
         // A reader that parks with an earlier deadline ends the sleep.
-        let _ = time::timeout_at(wake, core.earlier_deadline.notified()).await;
+        let _ = time::timeout_at(wake, core.signals.earlier_deadline.notified()).await;
     }
 }
 
@@ -162,7 +162,7 @@ pub(crate) async fn follow_leadership(
             state.waiters.end_led();
             state.seen = Default::default();
             // Commands that wait for room in flight are refused now.
-            core.proposal_ended();
+            core.proposals.wake_batcher();
         }
         let won = leads && !led;
         led = leads;
@@ -177,9 +177,7 @@ pub(crate) async fn follow_leadership(
             }
         }
         if won {
-            core.sweep_alarm.ring();
-            core.letter_alarm.ring();
-            core.admission_alarm.ring();
+            core.alarms.ring_all();
         }
         let changed = async {
             tokio::select! {

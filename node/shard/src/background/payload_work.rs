@@ -63,8 +63,8 @@ pub(crate) enum PayloadWork {
 impl PayloadWork {
     fn alarm(self, core: &Core) -> &Alarm {
         match self {
-            Self::DeadLetters => &core.letter_alarm,
-            Self::Admission => &core.admission_alarm,
+            Self::DeadLetters => &core.alarms.dead_letters,
+            Self::Admission => &core.alarms.admission,
         }
     }
 
@@ -150,7 +150,7 @@ impl PayloadWork {
         // A large round of admission must not hold the lock.
         let machine = core.lock().machine.in_database(*database).into_owned();
         match self {
-            Self::DeadLetters if core.space_low() => Err(WorkError::DiskFull),
+            Self::DeadLetters if core.node.space_low() => Err(WorkError::DiskFull),
             Self::DeadLetters if lacks_memory => Err(WorkError::OutOfMemory),
             Self::DeadLetters => {
                 let letters = machine.due_letters(key, group).map_err(WorkError::PlanDeadLetters)?;
@@ -158,7 +158,7 @@ impl PayloadWork {
                 Ok(Some((Box::new(|entries| vec![due.into_command(entries)]), reply)))
             }
             Self::Admission => {
-                let is_full = lacks_memory || core.space_low();
+                let is_full = lacks_memory || core.node.space_low();
                 let admission =
                     machine.due_admission(key, group, is_full, pace).map_err(WorkError::PlanAdmission)?;
                 let Some((due, reply)) = admission else {

@@ -19,14 +19,15 @@ impl Progress {
 
     /// Restarts the write timeout while a quorum responds and entries are being sent, committed or applied.
     pub(crate) fn extend_deadlines(&mut self, core: &Core, now: Instant) {
-        let Some(oldest) = core.in_flight.lock().oldest() else { return };
+        let Some(oldest) = core.proposals.in_flight().oldest() else { return };
         let committed = self.group.status().borrow().committed;
         if committed > self.committed {
             (self.committed, self.committed_at) = (committed, now);
         }
         let waited = now.saturating_duration_since(oldest.max(self.committed_at));
-        if core.may_propose() && (committed > core.applied() || waited <= self.group.commit_allowance()) {
-            core.in_flight.lock().postpone(now + self.write_timeout);
+        if core.may_propose() && (committed > core.applied.index() || waited <= self.group.commit_allowance())
+        {
+            core.proposals.in_flight().postpone(now + self.write_timeout);
         }
     }
 }

@@ -42,5 +42,5 @@ fn is_due(core: &Core) -> bool {
     if planted::keeps_expired_records() {
         return false;
     }
-    has_expired && core.level().has(Feature::RecordExpiry)
+    has_expired && core.node.level().has(Feature::RecordExpiry)
 }

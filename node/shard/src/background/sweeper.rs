@@ -26,7 +26,7 @@ pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submi
             submit(&writes, Command::ExpireDue { keys: Vec::new() }).await;
         }
         match core.serving().then(|| due_commands(&core)).flatten() {
-            None => core.sweep_alarm.wait(core.clock.now_ms()).await,
+            None => core.alarms.sweep.wait(core.clock.now_ms()).await,
             Some(commands) => {
                 let mut applied = false;
                 let sweep = |command| core.holds.unless_stopped(command, |command| submit(&writes, command));
@@ -50,7 +50,7 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
     let State { machine, waiters, .. } = &*state;
     let (now_ms, next_ms) = (core.clock.now_ms(), machine.next_sweep_ms());
     if next_ms.is_none_or(|next_ms| next_ms > now_ms) {
-        core.sweep_alarm.set(next_ms);
+        core.alarms.sweep.set(next_ms);
         return None;
     }
     let due = machine.due_sweeps_in(now_ms, STREAMS_MAX, &|slot, key| !core.holds.stops_stream(slot, key));
@@ -60,7 +60,7 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
     };
     let (blocked, machine) = (Vec::from_iter(due.iter().map(readers)), machine.clone());
     drop(state);
-    let is_full = core.space_low() || core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
+    let is_full = core.node.space_low() || core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
     let is_full = is_full && machine.rules().is_corrected();
     // Timers that are due together mostly have the same rule.
     let mut last: Option<(Cron, Option<u64>)> = None;

@@ -75,7 +75,7 @@ impl Arranger {
     fn order(&mut self, core: &Core, gathered: &mut Vec<Submission>, entry: Entry<'_>) -> Vec<Submission> {
         let mut locked = core.lock();
         if entry.is_start {
-            self.marks.retain(|_, (_, nonce)| core.in_flight.lock().contains(*nonce));
+            self.marks.retain(|_, (_, nonce)| core.proposals.in_flight().contains(*nonce));
         }
         if !locked.waiters.any() && self.marks.is_empty() && !gathered.first().is_some_and(|one| one.woken) {
             drop(locked);

@@ -34,7 +34,7 @@ impl Core {
     /// Whether the cluster's level has newer rules, and the shard has not applied the switch yet.
     pub(crate) fn must_switch_rules(&self) -> bool {
         let rules = self.lock().machine.rules();
-        rules < self.level().rules()
+        rules < self.node.level().rules()
     }
 }
 
@@ -42,7 +42,7 @@ impl Draft {
     /// No submission is added once it holds `bytes_max`. It starts with what the shard has yet to apply: the cluster's
     /// standby role, steps of the clock, and the switch to newer rules.
     pub(crate) fn new(core: &Core, nonce: Nonce, term: u64, bytes_max: usize) -> Draft {
-        let pairing = core.services.get().map(|services| services.topology.map().pairing.clone());
+        let pairing = core.node.services().map(|services| services.topology.map().pairing.clone());
         // Before the stamp, which follows the start of the clock in the log.
         pairing.iter().for_each(|pairing| core.clock.start_at(pairing.clock_start));
         let mut draft = Draft {
@@ -74,7 +74,7 @@ impl Draft {
                 })));
             }
         }
-        let newest = core.level().rules();
+        let newest = core.node.level().rules();
         if rules < newest && !core.holds.keeps_rules() {
             draft.push_internal(Command::switch_rules(newest));
         }

@@ -38,7 +38,7 @@ impl GrowthInFlight {
         // While a clone of the state exists, apply has to copy each large string that it changes.
         let mut state = core.lock();
         let mut bytes_ahead = {
-            let proposals = core.in_flight.lock();
+            let proposals = core.proposals.in_flight();
             self.0.retain(|(nonce, _)| proposals.contains(*nonce));
             // Proposals that have timed out cannot be waited for.
             if proposals.len() > 0 { proposals.bytes() as u64 } else { 0 }

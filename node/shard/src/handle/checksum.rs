@@ -65,15 +65,19 @@ impl ShardHandle {
     /// Clones the applied state, in constant time. `None` once the replica has stopped and dropped its state.
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         let core = &self.0.core;
-        let (current, markers) = core.capture.subscribe(&core.lock().machine);
-        (!core.is_stopped()).then(|| Checkpoint { current, markers, core: core.clone() })
+        let (current, markers) = core.applied.capture.subscribe(&core.lock().machine);
+        (!core.status.is_stopped()).then(|| Checkpoint { current, markers, core: core.clone() })
     }
 
     /// As [`ShardHandle::checkpoint`], but the clone never advances and does not disturb other checkpoints.
     pub fn clone_state(&self) -> Option<Checkpoint> {
         let core = &self.0.core;
-        let current = core.capture.clone_state(&core.lock().machine);
-        (!core.is_stopped()).then(|| Checkpoint { current, markers: mpsc::channel(1).1, core: core.clone() })
+        let current = core.applied.capture.clone_state(&core.lock().machine);
+        (!core.status.is_stopped()).then(|| Checkpoint {
+            current,
+            markers: mpsc::channel(1).1,
+            core: core.clone(),
+        })
     }
 
     /// Proposes a marker for [`Checkpoint::advance`]. `nonce` must be random.

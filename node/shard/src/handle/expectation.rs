@@ -21,7 +21,7 @@ impl ShardHandle {
     /// Registers a write before it is sent to the leader with `tag`. `backlog` bounds the replies of one call.
     pub fn expect(&self, tag: Tag, blocks: bool, backlog: Option<Arc<Backlog>>) -> Expectation {
         let (core, (sender, receiver)) = (self.0.core.clone(), oneshot::channel());
-        core.receipts.expect(tag, blocks, AnswerSender::new(sender, backlog), || core.is_stopped());
+        core.receipts.expect(tag, blocks, AnswerSender::new(sender, backlog), || core.status.is_stopped());
         Expectation { core, request: tag.request, receiver }
     }
 }

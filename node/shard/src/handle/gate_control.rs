@@ -20,7 +20,7 @@ impl GateControl {
         if self.gate().with(|state| Some(std::mem::take(&mut state.closed))) == Some(true) {
             self.gate().opened.notify_waiters();
             // Commands on the cluster port wait in the router.
-            self.0.0.core.services.get().inspect(|services| services.topology.touch());
+            self.0.0.core.node.services().inspect(|services| services.topology.touch());
         }
     }
 

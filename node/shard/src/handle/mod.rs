@@ -149,7 +149,7 @@ impl ShardHandle {
             sender.send(Answer::Moved);
             return Pending { receiver, parked, backlog };
         };
-        if cost.grows() && self.0.core.space_low() {
+        if cost.grows() && self.0.core.node.space_low() {
             sender.send(Answer::OutOfSpace);
         } else if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
             let part_max = self.0.limits.command_part_max;
@@ -191,7 +191,7 @@ impl ShardHandle {
                 charge: Some(charge),
                 since: Instant::now(),
             };
-            self.0.core.workers.submitting(submission, |submission| {
+            self.0.core.proposals.workers.submitting(submission, |submission| {
                 if let Some(submission) = empty_polls::block(&self.0.core, submission) {
                     let _ = queues.writes.send(submission);
                 }
@@ -306,10 +306,11 @@ impl ShardHandle {
     /// [`Answer::Unknown`]. Record the replica's deletion first: a snapshot that races with this call may be empty.
     pub async fn stop(&self) {
         let core = &self.0.core;
-        let mut applied = core.watch_applied();
-        let settled = async { while core.in_flight.lock().len() > 0 && applied.changed().await.is_ok() {} };
+        let mut applied = core.applied.watch();
+        let settled =
+            async { while core.proposals.in_flight().len() > 0 && applied.changed().await.is_ok() {} };
         let _ = timeout(SETTLE_MAX, settled).await;
-        core.mark_stopped();
+        core.status.mark_stopped();
         self.0.group.shutdown().await;
         *self.0.queues.write() = None;
         core.release();
@@ -333,7 +334,7 @@ impl ShardHandle {
     }
 
     fn serves(&self, tag: Option<Tag>) -> bool {
-        self.serving() && tag.is_none_or(|tag| tag.term == self.0.core.term())
+        self.serving() && tag.is_none_or(|tag| tag.term == self.0.core.status.term())
     }
 
     /// The Raft group below.
@@ -358,13 +359,13 @@ impl ShardHandle {
 
     /// Index up to which this replica has applied.
     pub fn applied(&self) -> u64 {
-        self.0.core.applied()
+        self.0.core.applied.index()
     }
 
     /// A log index that every request submitted from now on reflects. Unlike [`ShardHandle::applied`], it covers all writes
     /// that this replica has acknowledged.
     pub fn reflected_index(&self) -> u64 {
-        self.0.core.capture.index()
+        self.0.core.applied.capture.index()
     }
 
     /// Waits until this follower has applied its leader's log. Returns `false` if it cannot soon.
@@ -389,7 +390,7 @@ impl ShardHandle {
         Unanswered {
             commands: self.0.load.commands.load(Ordering::Relaxed),
             bytes: self.0.load.bytes.load(Ordering::Relaxed),
-            batches: self.0.core.in_flight.lock().len(),
+            batches: self.0.core.proposals.in_flight().len(),
         }
     }
 
@@ -436,7 +437,7 @@ impl ShardHandle {
     /// Connects the replica to its node. Only the first call has an effect.
     pub fn attach(&self, services: Services) {
         let _ = self.0.core.payloads.client_memory.set((services.memory.clone(), services.settings.clone()));
-        let _ = self.0.core.services.set(services);
+        self.0.core.node.attach(services);
     }
 
     /// Whether this node leads the shard as clients see it: a leader that no quorum answers counts as deposed.

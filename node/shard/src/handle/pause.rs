@@ -24,12 +24,12 @@ impl ShardHandle {
     /// The caller must bound the wait and the life of the pause. Dropping either resumes the writes.
     pub async fn pause_writes(&self) -> Option<(WritePause, Machine)> {
         let core = &self.0.core;
-        let guard = core.proposing.clone().lock_owned().await;
-        let mut applied = core.watch_applied();
-        while self.serving() && core.in_flight.lock().len() > 0 {
+        let guard = core.proposals.pause_lock().lock_owned().await;
+        let mut applied = core.applied.watch();
+        while self.serving() && core.proposals.in_flight().len() > 0 {
             let _ = timeout(DRAIN_POLL, applied.changed()).await;
         }
-        let term = core.term();
+        let term = core.status.term();
         let (index, machine) = clone_state(core);
         self.serving().then(|| (WritePause { shard: self.clone(), term, index, _guard: guard }, machine))
     }
@@ -49,12 +49,12 @@ impl WritePause {
     pub async fn end(self) -> bool {
         let core = &self.shard.0.core;
         self.shard.confirm_leadership().await
-            && core.term() == self.term
-            && core.capture.index() == self.index
+            && core.status.term() == self.term
+            && core.applied.capture.index() == self.index
     }
 }
 
 fn clone_state(core: &Core) -> (u64, Machine) {
     let state = core.lock();
-    (core.capture.index(), state.machine.clone())
+    (core.applied.capture.index(), state.machine.clone())
 }

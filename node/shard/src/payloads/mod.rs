@@ -42,6 +42,8 @@ pub(crate) struct Payloads {
     pub(crate) stats: Mutex<Stats>,
     /// The last attempt to write a block file failed.
     pub(crate) cannot_write: AtomicBool,
+    /// Locked during a round of eviction, so that no block is written twice.
+    pub(crate) evicting: tokio::sync::Mutex<()>,
     pub(crate) counters: Counters,
 }
 

@@ -42,11 +42,11 @@ impl Freshness {
         }
         let heard = self.group.leader_contact()?;
         let fresh = Fresh { heard_at: heard.at, staleness_max: self.staleness_max };
-        if self.core.applied() < heard.commit {
+        if self.core.applied.index() < heard.commit {
             if !fresh.is_valid() || !self.group.is_caught_up() {
                 return None;
             }
-            let mut applied = self.core.watch_applied();
+            let mut applied = self.core.applied.watch();
             timeout(APPLY_WAIT, applied.wait_for(|applied| *applied >= heard.commit)).await.ok()?.ok()?;
         }
         fresh.is_valid().then_some(fresh)
@@ -55,7 +55,7 @@ impl Freshness {
     /// Waits until this replica has applied the leader's whole log. Returns false if it cannot soon.
     pub(crate) async fn catch_up(&self) -> bool {
         let Some(end) = Box::pin(self.group.leader_log_end()).await else { return false };
-        let mut applied = self.core.watch_applied();
+        let mut applied = self.core.applied.watch();
         matches!(timeout(self.staleness_max, applied.wait_for(|applied| *applied >= end)).await, Ok(Ok(_)))
     }
 

@@ -7,7 +7,7 @@ use crate::read::follower::{self, Fresh, Freshness};
 use crate::request::coalesce::gather_answered;
 use crate::request::{Answer, AnswerSender, Park, ReadMode, Submission};
 use crate::services::Services;
-use crate::state::{Core, Held, State};
+use crate::state::{Core, State, StateGuard};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -50,7 +50,7 @@ impl Reader {
         loop {
             tokio::select! {
                 biased;
-                () = self.core.confirmation_due.notified() => {}
+                () = self.core.signals.confirmation_due.notified() => {}
                 count = self.requests.recv_many(&mut round, ROUND_MAX) => if count == 0 {
                     return;
                 },
@@ -111,8 +111,8 @@ impl Reader {
     }
 
     /// Answers at once, or lets a task do what takes its time, so that it holds up no other read.
-    fn answer(&self, mut state: Held<'_>, now_ms: u64, request: ReadRequest) {
-        if self.core.is_stopped() {
+    fn answer(&self, mut state: StateGuard<'_>, now_ms: u64, request: ReadRequest) {
+        if self.core.status.is_stopped() {
             return request.sender.send(Answer::Moved);
         }
         let overlay = state.seen.overlay(&state.machine, &request.query);
@@ -142,7 +142,7 @@ impl Reader {
             return true;
         }
         let Ok(index) = self.group.read_index().await else { return false };
-        let mut applied = self.core.watch_applied();
+        let mut applied = self.core.applied.watch();
         let mut status = self.group.status();
         let lost = async {
             // A new leader's own first entry may be its read point, and may never commit.
@@ -214,7 +214,7 @@ impl Apart {
                 Looked::Reply(Reply::NilArray) if request.park.is_some() => {
                     // Who waits has to have seen the state that it waits on.
                     let mut state = self.core.lock();
-                    match in_place(|| request.look(&state.machine, now_ms, self.core.reply_limit())) {
+                    match in_place(|| request.look(&state.machine, now_ms, self.core.node.reply_limit())) {
                         Looked::Reply(reply) => return finish(&self.core, &mut state, request, reply),
                         Looked::Due(keys) => keys,
                     }
@@ -243,12 +243,12 @@ impl Apart {
     /// Builds very large replies one at a time per node, so that concurrent clients do not multiply the limit.
     async fn look(&self, request: &ReadRequest, machine: &Machine, now_ms: u64) -> Looked {
         let look = |limit| in_place(|| request.look(machine, now_ms, limit));
-        let Some(Services { memory, settings, .. }) = self.core.services.get() else {
+        let Some(Services { memory, settings, .. }) = self.core.node.services() else {
             return look(ReplyLimit::DEFAULT);
         };
         if matches!(request.query.inner(), Query::Get { .. } | Query::GetRange { .. }) {
             // The reply refers to the stored value and takes no memory of its own.
-            return look(self.core.reply_limit());
+            return look(self.core.node.reply_limit());
         }
         match look(ReplyLimit::strict(REPLY_BYTES_MIN)) {
             Looked::Reply(reply) if reply.is_too_large() => {}
@@ -258,7 +258,7 @@ impl Apart {
         if memory.refuses_large_reads(settings) {
             return Looked::Reply(error(BUFFERS_FULL));
         }
-        look(self.core.reply_limit())
+        look(self.core.node.reply_limit())
     }
 
     async fn propose(&self, command: Command) -> Option<Answer> {

@@ -86,7 +86,7 @@ impl LongScripts {
         if hold.is_none() && core.serving() && !core.lock().seen.is_empty() {
             self.barrier().await;
         }
-        let term = Some(core.term()).filter(|_| core.serving());
+        let term = Some(core.status.term()).filter(|_| core.serving());
         let caught_up =
             term.is_none() && request.mode == ReadMode::Follower && self.freshness.catch_up().await;
         let (machine, now_ms) = match term {
@@ -226,6 +226,6 @@ impl Drop for Hold {
         self.core.holds.over_all_keys.fetch_sub(self.over_all_keys.into(), Ordering::Release);
         self.core.holds.release(&self.scope);
         // The batcher looks again.
-        self.core.proposal_ended();
+        self.core.proposals.wake_batcher();
     }
 }

@@ -72,7 +72,7 @@ impl ScriptRounds {
         if !round.is_empty() {
             // Apply removes a proposal and changes the state under this lock.
             let (machine, mut ahead, bytes) = {
-                let (state, mut proposals) = (core.lock(), core.in_flight.lock());
+                let (state, mut proposals) = (core.lock(), core.proposals.in_flight());
                 in_flight = proposals.observe_last(term);
                 (state.machine.clone(), proposals.batches(term), proposals.bytes())
             };
@@ -122,7 +122,7 @@ impl ScriptRounds {
         placed.pauses = large.map(|group| self.queue.pause(group.reach)).collect();
         let _ = self.placed.send(placed);
         for (reach, requests) in alone {
-            let earlier = placing.draft.observe().or_else(|| core.in_flight.lock().observe_last(term));
+            let earlier = placing.draft.observe().or_else(|| core.proposals.in_flight().observe_last(term));
             self.queue.run_alone(reach, requests, earlier);
         }
         all_placed

@@ -65,7 +65,7 @@ impl Settlement {
     /// A reply in `term` proves that nobody could have written anything that a copy of that term lacked.
     pub(crate) fn in_term(&self, answer: Option<Answer>, term: u64) -> Option<Answer> {
         match answer {
-            Some(Answer::Reply { .. }) if self.trials.core.term() == term => Some(ok()),
+            Some(Answer::Reply { .. }) if self.trials.core.status.term() == term => Some(ok()),
             Some(Answer::Reply { .. }) => Some(Answer::Moved),
             other => other,
         }

@@ -99,13 +99,13 @@ impl Trials {
     /// `busy-reply-threshold`.
     pub(crate) fn busy_threshold_ms(&self) -> usize {
         const DEFAULT: usize = 1000;
-        self.core.services.get().map_or(DEFAULT, |services| services.settings.busy_reply_threshold.size())
+        self.core.node.services().map_or(DEFAULT, |services| services.settings.busy_reply_threshold.size())
     }
 
     /// A shared round uses [`Access::Cached`], so that nobody waits for another script's disk reads.
     pub(crate) fn trial(&self, machine: Machine, clock_ms: u64, access: Access) -> Trial {
-        let (level, now_ms) = (self.core.level(), self.core.time_of(&machine, clock_ms));
-        let services = self.core.services.get().filter(|_| level.has(Feature::StreamSettings));
+        let (level, now_ms) = (self.core.node.level(), self.core.time_of(&machine, clock_ms));
+        let services = self.core.node.services().filter(|_| level.has(Feature::StreamSettings));
         let settings = services.map(|services| services.settings.for_streams()).unwrap_or_default();
         let trial = Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings);
         let payloads = &self.core.payloads;
@@ -228,7 +228,7 @@ impl Trials {
                 let mut usage = Usage::default();
                 progress.steps.store(0, Ordering::Relaxed);
                 let (reply, published) =
-                    self.host.run_metered(call, trial, self.core.space_low(), progress, &mut usage);
+                    self.host.run_metered(call, trial, self.core.node.space_low(), progress, &mut usage);
                 output.scripts += usage.output_bytes;
                 return match reply {
                     Err((End::TooLong, _)) if progress.steps_max < LONG_STEPS => Err(Unfinished::TooLong),
@@ -256,7 +256,7 @@ impl Trials {
     }
 
     fn is_suitable(&self, command: &Command, machine: &Machine) -> bool {
-        !(machine.is_long_write(command) || self.core.space_low() && command_grows(command))
+        !(machine.is_long_write(command) || self.core.node.space_low() && command_grows(command))
     }
 
     /// Sends the replies of a group whose `outcome` is OK, or else tells its clients why it did not count.

@@ -4,10 +4,36 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::Notify;
 use weir_env::time::{Duration, timeout};
+use weir_stream::Machine;
 
 /// The longest sleep, which bounds the effect of a clock step.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
+/// The alarms of the leader's tasks in `background/sweeper.rs` and `background/payload_work.rs`.
+#[derive(Default)]
+pub(crate) struct Alarms {
+    pub(crate) sweep: Alarm,
+    pub(crate) dead_letters: Alarm,
+    pub(crate) admission: Alarm,
+}
+
+impl Alarms {
+    /// Wakes each task for which `machine` has work that is due before the task would wake by itself.
+    pub(crate) fn check(&self, machine: &Machine) {
+        self.sweep.ring_if_earlier(|| machine.next_sweep_ms());
+        self.dead_letters.ring_if_earlier(|| machine.has_letters().then_some(0));
+        self.admission.ring_if_earlier(|| machine.needs_admission().then_some(0));
+    }
+
+    /// Wakes all tasks. A replica that has just become the leader may have inherited work.
+    pub(crate) fn ring_all(&self) {
+        self.sweep.ring();
+        self.dead_letters.ring();
+        self.admission.ring();
+    }
+}
+
+/// The wake-up time of one background task.
 #[derive(Default)]
 pub(crate) struct Alarm {
     /// The time that the task sleeps until, in Unix milliseconds. 0 while it is not listening.

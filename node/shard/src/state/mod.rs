@@ -1,90 +1,90 @@
 //! The state that a replica's tasks share.
 //!
-//! The submodules are parts of [`Core`], such as the proposals in flight and the receipts of forwarded writes.
+//! [`Core`] holds the state machine under its lock. Its other parts each have a submodule and their own
+//! synchronization. This file has the operations that involve several parts.
 
 pub(crate) mod alarm;
+mod applied;
 pub(crate) mod capture;
 pub(crate) mod holds;
 pub(crate) mod in_flight;
+mod node;
 pub(crate) mod planted_replies;
+mod proposals;
 pub(crate) mod receipts;
 pub(crate) mod seen;
+mod status;
 
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
-use crate::memory::reply_limit;
 use crate::metrics::ShardMetrics;
 use crate::payloads::Payloads;
 use crate::planted;
 use crate::request::Answer;
-use crate::request::coalesce::Workers;
 use crate::request::gate::Gate;
-use crate::services::{EventSink, Services};
-use crate::state::alarm::Alarm;
-use crate::state::capture::Capture;
+use crate::state::alarm::Alarms;
+use crate::state::applied::Applied;
 use crate::state::holds::Holds;
-use crate::state::in_flight::InFlight;
+use crate::state::node::NodeContext;
+use crate::state::proposals::Proposals;
 use crate::state::receipts::Receipts;
 use crate::state::seen::SeenTimes;
+use crate::state::status::Status;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use tokio::sync::{Notify, mpsc, watch};
 use weir_cluster::clock::StampClock;
-use weir_cluster::level::Level;
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_raft::GroupStatus;
-use weir_stream::{Garbage, Machine, ReplyLimit};
+use weir_stream::{Garbage, Machine};
 
 /// How long a task waits for a shard's lock before it hands its thread's other tasks over.
 const LOCK_WAIT: Duration = Duration::from_millis(2);
 /// How often deadlines are checked when nothing earlier is due.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
-/// What the tasks of one shard share.
+/// The state that all tasks of one replica share.
 pub(crate) struct Core {
-    /// The machine and its parked readers change together: one lock.
+    /// The state machine and its blocked clients. One lock covers both, so that no client misses a wake-up (ADR 0005).
     state: Mutex<State>,
-    pub(crate) in_flight: Mutex<InFlight>,
+    /// The batches that this replica has proposed and that have no outcome yet.
+    pub(crate) proposals: Proposals,
+    /// The writes that this node has forwarded to the leader and watches for in its own log.
     pub(crate) receipts: Receipts,
+    /// The keys on which writes must wait for a long script.
     pub(crate) holds: Holds,
+    /// Pauses commands on the slots that a migration is about to hand over.
     pub(crate) gate: Gate,
-    /// The batcher locks it to propose, and a [`WritePause`](crate::WritePause) to stop that.
-    pub(crate) proposing: Arc<tokio::sync::Mutex<()>>,
-    pub(crate) capture: Capture,
+    /// How much of the log is applied.
+    pub(crate) applied: Applied,
+    /// The stream entries on disk, and this replica's share of the node's memory.
     pub(crate) payloads: Arc<Payloads>,
-    /// Held during a round of eviction, so that no block is written twice.
-    pub(crate) evicting: tokio::sync::Mutex<()>,
-    /// Rung when a proposal ended, so that the next batch may leave.
-    proposal_ended: Notify,
-    /// Commands of proposals that ended since the batcher last asked.
-    pub(crate) answered: AtomicUsize,
-    pub(crate) workers: Workers,
-    pub(crate) applied: watch::Sender<u64>,
-    /// Consensus status, known once the group runs.
-    status: OnceLock<watch::Receiver<GroupStatus>>,
+    /// The replica's Raft role, and whether it is initialized or stopped.
+    pub(crate) status: Status,
+    /// The cluster clock, which provides the timestamps of batches.
     pub(crate) clock: Arc<StampClock>,
-    pub(crate) space_low: watch::Receiver<bool>,
-    /// Large values on their way out; freed in slices by a task of their own.
+    /// Takes deleted values that are too large to free under the lock.
     pub(crate) garbage: GarbageQueue,
-    /// Rung when a client parks that may have to be ended before anybody else.
-    pub(crate) earlier_deadline: Notify,
-    /// Asks for a quorum round that lets blocked clients time out.
-    pub(crate) confirmation_due: Notify,
-    /// Rung when parked takers may now be served, for the batcher, which proposes them again.
-    pub(crate) woken: Notify,
-    /// Wake the leader's tasks in `sweeper.rs` and `payload_work.rs`.
-    pub(crate) sweep_alarm: Alarm,
-    pub(crate) letter_alarm: Alarm,
-    pub(crate) admission_alarm: Alarm,
-    /// Set once the node has started.
-    pub(crate) services: OnceLock<Services>,
-    /// The shard has applied its first entries.
-    founded: AtomicBool,
-    stopped: AtomicBool,
+    /// Wakes the tasks that work for blocked clients.
+    pub(crate) signals: WaiterSignals,
+    /// Wakes the leader's background tasks.
+    pub(crate) alarms: Alarms,
+    /// The node's settings and services.
+    pub(crate) node: NodeContext,
     pub(crate) metrics: Arc<ShardMetrics>,
+}
+
+/// Notifications for the three tasks that act on behalf of blocked clients.
+#[derive(Default)]
+pub(crate) struct WaiterSignals {
+    /// Wakes the timeout task, because a client's deadline or a retry may be due before the task's next check.
+    pub(crate) earlier_deadline: Notify,
+    /// Wakes the reader, because blocked clients need a quorum round before they may time out.
+    pub(crate) confirmation_due: Notify,
+    /// Wakes the batcher, because there are woken clients or the seen times of empty polls to propose.
+    pub(crate) woken: Notify,
 }
 
 /// Feeds the task that frees large values, until the replica stops.
@@ -105,26 +105,26 @@ pub(crate) struct State {
 }
 
 /// The state, held. Others wait meanwhile, so the time is counted.
-pub(crate) struct Held<'a> {
+pub(crate) struct StateGuard<'a> {
     state: MutexGuard<'a, State>,
     since: Instant,
     metrics: &'a ShardMetrics,
 }
 
-impl Deref for Held<'_> {
+impl Deref for StateGuard<'_> {
     type Target = State;
     fn deref(&self) -> &State {
         &self.state
     }
 }
 
-impl DerefMut for Held<'_> {
+impl DerefMut for StateGuard<'_> {
     fn deref_mut(&mut self) -> &mut State {
         &mut self.state
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for StateGuard<'_> {
     fn drop(&mut self) {
         self.metrics.stall_time.time(self.since.elapsed());
     }
@@ -145,64 +145,36 @@ impl Core {
                 waiters: Waiters::new(waiters_max),
                 seen: SeenTimes::default(),
             }),
-            in_flight: Mutex::default(),
+            proposals: Proposals::default(),
             receipts: Receipts::default(),
             holds: Holds::default(),
             gate: Gate::default(),
-            proposing: Arc::default(),
-            capture: Capture::default(),
+            applied: Applied::new(),
             payloads,
-            evicting: tokio::sync::Mutex::default(),
-            proposal_ended: Notify::new(),
-            answered: AtomicUsize::new(0),
-            workers: Workers::default(),
-            applied: watch::channel(0).0,
-            status: OnceLock::new(),
+            status: Status::default(),
             clock,
-            space_low,
             garbage: GarbageQueue(Mutex::new(Some(garbage))),
-            stopped: AtomicBool::new(false),
-            earlier_deadline: Notify::new(),
-            confirmation_due: Notify::new(),
-            woken: Notify::new(),
-            sweep_alarm: Alarm::default(),
-            letter_alarm: Alarm::default(),
-            admission_alarm: Alarm::default(),
-            services: OnceLock::new(),
-            founded: AtomicBool::new(false),
+            signals: WaiterSignals::default(),
+            alarms: Alarms::default(),
+            node: NodeContext::new(space_low),
             metrics,
         }
     }
 
-    pub(crate) fn lock(&self) -> Held<'_> {
+    pub(crate) fn lock(&self) -> StateGuard<'_> {
         // A long command may hold the lock. Waiting for it must not stop the other shards and the heartbeats.
         let state = self.state.try_lock_for(LOCK_WAIT).unwrap_or_else(|| in_place(|| self.state.lock()));
-        Held { state, since: Instant::now(), metrics: &self.metrics }
+        StateGuard { state, since: Instant::now(), metrics: &self.metrics }
     }
 
     pub(crate) fn attach(&self, status: watch::Receiver<GroupStatus>) {
         let _ = self.payloads.status.set(status.clone());
-        let attached = self.status.set(status);
-        assert!(attached.is_ok(), "a shard has one group");
-    }
-
-    /// From now on nothing is proposed, read or parked.
-    pub(crate) fn mark_stopped(&self) {
-        self.stopped.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn is_stopped(&self) -> bool {
-        self.stopped.load(Ordering::Acquire)
-    }
-
-    /// Whether neither the replica nor its group has stopped.
-    pub(crate) fn is_running(&self) -> bool {
-        !self.is_stopped() && self.status.get().is_none_or(|status| status.borrow().stopped.is_none())
+        self.status.attach(status);
     }
 
     /// Replies to all waiting clients and frees the data. The group has shut down and the queues are closed.
     pub(crate) fn release(&self) {
-        self.metrics.unknown.add(self.in_flight.lock().abandon() as u64);
+        self.metrics.unknown.add(self.proposals.in_flight().abandon() as u64);
         self.receipts.abandon();
         let mut state = self.lock();
         state.waiters.end_all();
@@ -211,42 +183,21 @@ impl Core {
         drop(state);
         self.garbage.send(machine.discard());
         *self.garbage.0.lock() = None;
-        self.proposal_ended();
+        self.proposals.wake_batcher();
     }
 
-    /// Leader, ready, a quorum answers, and there is a clock to stamp by: new writes may be proposed.
+    /// Whether this replica may propose: it is a ready leader with a quorum, it has not stopped, and it knows the cluster
+    /// time, which a batch needs for its timestamp.
     pub(crate) fn may_propose(&self) -> bool {
-        self.clock.is_known()
-            && !self.is_stopped()
-            && self.status.get().is_some_and(|s| {
-                let s = s.borrow();
-                let has_quorum = planted::quorum_is_alive(s.quorum_alive);
-                s.is_leader && planted::leader_is_ready(s.ready && has_quorum)
-            })
+        self.clock.is_known() && !self.status.is_stopped() && self.status.is_ready_leader()
     }
 
-    /// The term, if the group runs.
-    pub(crate) fn term(&self) -> u64 {
-        self.status.get().map_or(0, |status| status.borrow().term)
-    }
-
-    /// May propose, and the shard is initialized.
+    /// Whether this replica accepts the commands of clients: it may propose, and the shard is initialized.
     pub(crate) fn serving(&self) -> bool {
-        self.founded.load(Ordering::Acquire) && self.may_propose()
+        self.status.is_initialized() && self.may_propose()
     }
 
-    pub(crate) fn space_low(&self) -> bool {
-        *self.space_low.borrow()
-    }
-
-    pub(crate) fn applied(&self) -> u64 {
-        *self.applied.borrow()
-    }
-
-    pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
-        self.applied.subscribe()
-    }
-
+    /// Returns the time at which a read of the applied state would run now.
     pub(crate) fn now_ms(&self) -> u64 {
         self.time_of(&self.lock().machine, self.clock.now_ms())
     }
@@ -270,23 +221,9 @@ impl Core {
         self.clock.saw_since(start.epoch, stamp_ms);
     }
 
-    /// Returns when a proposal ended, or leadership was lost, since the last call.
-    pub(crate) async fn wait_proposal_ended(&self) {
-        self.proposal_ended.notified().await;
-    }
-
-    /// How many commands were answered since the last call.
-    pub(crate) fn take_answered(&self) -> usize {
-        self.answered.swap(0, Ordering::Relaxed)
-    }
-
-    pub(crate) fn proposal_ended(&self) {
-        self.proposal_ended.notify_one();
-    }
-
     /// Parks a reader, under the lock that its state was read with.
     pub(crate) fn park(&self, state: &mut State, waiter: Waiter) {
-        if self.is_stopped() {
+        if self.status.is_stopped() {
             return waiter.sender.send(Answer::Moved);
         }
         let needs_timer = waiter.park.deadline.is_some_and(|at| at <= Instant::now() + TICK * 2)
@@ -303,7 +240,7 @@ impl Core {
             keys.iter().for_each(|key| state.waiters.watch_retries(&state.machine, key, &awaits));
         }
         if needs_timer || state.waiters.next_retry_ms() != retry_ms {
-            self.earlier_deadline.notify_one();
+            self.signals.earlier_deadline.notify_one();
         }
     }
 
@@ -318,38 +255,10 @@ impl Core {
         let State { machine, waiters, .. } = state;
         let retry_ms = waiters.next_retry_ms();
         if waiters.wake(machine, now_ms, keys) {
-            self.woken.notify_one();
+            self.signals.woken.notify_one();
         }
         if waiters.next_retry_ms().is_some_and(|at_ms| retry_ms.is_none_or(|before_ms| at_ms < before_ms)) {
-            self.earlier_deadline.notify_one();
+            self.signals.earlier_deadline.notify_one();
         }
-    }
-
-    /// Wakes the leader's background tasks if `machine` has work before they would wake.
-    pub(crate) fn check_alarms(&self, machine: &Machine) {
-        self.sweep_alarm.ring_if_earlier(|| machine.next_sweep_ms());
-        self.letter_alarm.ring_if_earlier(|| machine.has_letters().then_some(0));
-        self.admission_alarm.ring_if_earlier(|| machine.needs_admission().then_some(0));
-    }
-
-    /// The cluster's format level, as far as this node knows it.
-    pub(crate) fn level(&self) -> Level {
-        self.services.get().map_or(Level::FIRST, |services| services.topology.map().level())
-    }
-
-    /// The current limit on one reply.
-    pub(crate) fn reply_limit(&self) -> ReplyLimit {
-        self.services.get().map_or(ReplyLimit::DEFAULT, |services| {
-            reply_limit(services.settings.client_output_buffer_limit.size())
-        })
-    }
-
-    /// Where keyspace events go, if they are enabled.
-    pub(crate) fn event_sink(&self) -> Option<Arc<dyn EventSink>> {
-        self.services.get().filter(|services| services.settings.notify_keyspace_events.on())?.events.upgrade()
-    }
-
-    pub(crate) fn note_founded(&self, machine: &Machine) {
-        self.founded.store(machine.is_founded(), Ordering::Release);
     }
 }

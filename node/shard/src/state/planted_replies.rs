@@ -22,7 +22,7 @@ pub(crate) fn acknowledge_rejected(core: &Core, nonce: Nonce, fate: Fate) {
     if !planted(Bug::DoneThoughOverwritten) || fate != Fate::NotDone {
         return;
     }
-    let proposal = core.in_flight.lock().take(nonce);
+    let proposal = core.proposals.in_flight().take(nonce);
     if let Some(mut proposal) = proposal {
         send_predicted_replies(core, &proposal.batch, &mut proposal.waiting);
     }

@@ -73,7 +73,7 @@ pub(crate) async fn watch_disks(
     writes: mpsc::WeakUnboundedSender<Submission>,
 ) {
     while writes.upgrade().is_some() {
-        let quorum_full = core.services.get().is_some_and(|services| {
+        let quorum_full = core.node.services().is_some_and(|services| {
             let (view, status) = (services.topology.view(), status.borrow());
             let reachable = status.voters.iter().filter(|voter| view.reachable(**voter));
             let full =

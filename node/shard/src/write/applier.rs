@@ -15,7 +15,6 @@ use crate::storage::tiering::Tiering;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use weir_env::time::{Duration, Instant};
 use weir_env::{in_place, in_place_if_large};
 use weir_raft::{Committed, Fate, Nonce, Offload, SnapshotSink, SnapshotSource, StateMachine};
@@ -38,7 +37,7 @@ impl StateMachine for Applier {
     }
 
     fn try_apply(&mut self, committed: Vec<Committed>) -> Result<(), (u64, String)> {
-        if self.core.is_stopped() {
+        if self.core.status.is_stopped() {
             return Ok(());
         }
         let Some(last) = committed.last().map(|c| c.position) else { return Ok(()) };
@@ -52,10 +51,10 @@ impl StateMachine for Applier {
             }
         }
         // Entries without a payload change no state, so this needs no lock.
-        self.core.capture.advance(last.index);
-        self.core.applied.send_replace(last.index);
+        self.core.applied.capture.advance(last.index);
+        self.core.applied.publish(last.index);
         self.core.receipts.reach_term(last.term);
-        self.core.proposal_ended();
+        self.core.proposals.wake_batcher();
         Ok(())
     }
 
@@ -65,11 +64,11 @@ impl StateMachine for Applier {
             Fate::NotDone => || Answer::Moved,
             Fate::Unknown => || Answer::Unknown,
         };
-        let clients = self.core.in_flight.lock().end(nonce, answer);
+        let clients = self.core.proposals.in_flight().end(nonce, answer);
         if fate == Fate::Unknown {
             self.core.metrics.unknown.add(clients as u64);
         }
-        self.core.proposal_ended();
+        self.core.proposals.wake_batcher();
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
@@ -103,19 +102,19 @@ impl StateMachine for Applier {
         sink: Box<dyn SnapshotSink>,
         at: weir_store::LogPosition,
     ) -> Result<(), String> {
-        if self.core.is_stopped() {
+        if self.core.status.is_stopped() {
             return Ok(());
         }
         let machine = snapshots::finish(sink).map_err(|error| error.to_string())?;
         self.core.metrics.installs.inc();
         self.core.receipts.abandon();
         let mut state = self.core.lock();
-        self.core.note_founded(&machine);
+        self.core.status.update_initialized(&machine);
         self.core.note_time(&machine, machine.clock_floor_ms());
         let replaced = std::mem::replace(&mut state.machine, machine);
-        self.core.capture.advance(at.index);
+        self.core.applied.capture.advance(at.index);
         // Any key may have changed, so flush the clients' caches and wake all blocked clients.
-        if let Some(services) = self.core.services.get() {
+        if let Some(services) = self.core.node.services() {
             services.changes.everything_changed();
         }
         let State { machine, waiters, .. } = &mut *state;
@@ -123,7 +122,7 @@ impl StateMachine for Applier {
         let keys = waiters.keys();
         drop(state);
         let _ = self.core.garbage.send(replaced.discard());
-        self.core.applied.send_replace(at.index);
+        self.core.applied.publish(at.index);
         self.core.wake(&keys);
         Ok(())
     }
@@ -142,14 +141,14 @@ impl Applier {
         let began = Instant::now();
         // Once the batcher sees that the proposal has ended, it must also see the clients that it blocked or woke.
         let locked = nonce.map(|_| self.core.lock());
-        let proposal = nonce.and_then(|nonce| self.core.in_flight.lock().take(nonce));
+        let proposal = nonce.and_then(|nonce| self.core.proposals.in_flight().take(nonce));
         // Only the proposer publishes keyspace events, so each is published at most once.
-        let events = proposal.as_ref().and_then(|_| self.core.event_sink());
+        let events = proposal.as_ref().and_then(|_| self.core.node.event_sink());
         let confirms = proposal.as_ref().map_or(0, |proposal| proposal.confirms);
         let (batch, waiting) = match proposal {
             Some(proposal) => {
                 self.core.metrics.commit_time.time(proposal.started.elapsed());
-                self.core.answered.fetch_add(proposal.clients, Ordering::Relaxed);
+                self.core.proposals.count_replies(proposal.clients);
                 (proposal.batch, proposal.waiting)
             }
             None => {
@@ -165,14 +164,14 @@ impl Applier {
         let mut state = locked.unwrap_or_else(|| self.core.lock());
         self.core.note_time(&state.machine, batch.stamp.now_ms);
         // Before the first reply, so that `ShardHandle::reflected_index` covers it.
-        self.core.capture.advance(index);
+        self.core.applied.capture.advance(index);
         if let Some(nonce) = nonce.filter(|_| *batch != MARKER) {
             state.seen.applied(nonce);
             state.waiters.confirm(confirms);
         }
         let mut wakeups = Wakeups::default();
         let mut changes = Changes::if_wanted(&self.core);
-        let reply_limit = self.core.reply_limit();
+        let reply_limit = self.core.node.reply_limit();
         let mut overdue = false;
         for place in 0..batch.commands.len() {
             let command = bugs.command(&mut state.machine, stamp, &batch, place);
@@ -198,7 +197,7 @@ impl Applier {
             self.handle_effects(&mut state, outcome.effects, events.as_ref(), &mut wakeups);
             wakeups.serve_readers(&mut state, command, stamp.now_ms);
             if matches!(command, Command::SetOwnedSlots { .. } | Command::Transfer(_)) {
-                self.core.note_founded(&state.machine);
+                self.core.status.update_initialized(&state.machine);
                 self.core.note_time(&state.machine, state.machine.clock_floor_ms());
             }
             if client.as_ref().is_some_and(|client| client.woken) {
@@ -209,7 +208,7 @@ impl Applier {
                 self.core.receipts.settle(receipt, &outcome.reply, index);
             }
             if let Some(client) = client {
-                self.core.workers.answered(command, &outcome.reply);
+                self.core.proposals.workers.answered(command, &outcome.reply);
                 self.answer_or_park(&mut state, client, command, outcome.reply, index);
             }
         }
@@ -253,9 +252,9 @@ impl Applier {
             // Under the lock, so that a client's next write to another shard is checked against this batch.
             self.core.payloads.observe(machine.stats());
         }
-        self.core.check_alarms(machine);
-        if *batch == MARKER && !self.core.is_stopped() {
-            self.core.capture.mark(machine);
+        self.core.alarms.check(machine);
+        if *batch == MARKER && !self.core.status.is_stopped() {
+            self.core.applied.capture.mark(machine);
         }
     }
 

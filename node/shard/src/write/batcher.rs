@@ -77,7 +77,7 @@ enum Leave {
 impl Batcher {
     /// Runs until the queue is closed.
     pub(crate) async fn run(mut self) {
-        let proposing = self.core.proposing.clone();
+        let proposing = self.core.proposals.pause_lock();
         while self.gather().await {
             if self.answer_empty_polls().await {
                 continue;
@@ -96,7 +96,7 @@ impl Batcher {
     async fn gather(&mut self) -> bool {
         self.carried.bytes = self.carried.gathered.iter().map(Submission::weight).sum();
         // Commands in hand and clients just answered, when a proposal ended.
-        let mut expected = self.core.take_answered();
+        let mut expected = self.core.proposals.take_reply_count();
         self.carried.woken = false;
         loop {
             let count = self.take_waiting();
@@ -109,11 +109,11 @@ impl Batcher {
             let room = self.has_room();
             tokio::select! {
                 biased;
-                () = self.core.wait_proposal_ended() => {
-                    expected = count + self.core.take_answered();
+                () = self.core.proposals.batcher_woken() => {
+                    expected = count + self.core.proposals.take_reply_count();
                     self.carried.stragglers.ended(Instant::now());
                 }
-                () = self.core.woken.notified() => self.carried.woken = true,
+                () = self.core.signals.woken.notified() => self.carried.woken = true,
                 next = self.submissions.recv(), if room => match next {
                     Some(next) => self.take(next),
                     None => return false,
@@ -122,10 +122,12 @@ impl Batcher {
                 () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {}
             }
         }
-        gather_answered(expected, || if self.core.workers.are_back() { usize::MAX } else { self.fill() })
-            .await;
+        gather_answered(expected, || {
+            if self.core.proposals.workers.are_back() { usize::MAX } else { self.fill() }
+        })
+        .await;
         self.wait_for_stragglers(expected).await;
-        self.core.workers.forget();
+        self.core.proposals.workers.forget();
         true
     }
 
@@ -155,8 +157,8 @@ impl Batcher {
             let room = self.has_room();
             tokio::select! {
                 biased;
-                index = &mut round => return index.is_ok_and(|index| index <= self.core.applied()),
-                () = self.core.woken.notified() => return false,
+                index = &mut round => return index.is_ok_and(|index| index <= self.core.applied.index()),
+                () = self.core.signals.woken.notified() => return false,
                 () = self.scripts.queue.changed() => {}
                 Some(next) = self.submissions.recv(), if room => {
                     let is_empty = empty_polls::all_empty(&self.core, std::slice::from_ref(&next));
@@ -178,7 +180,9 @@ impl Batcher {
     }
 
     fn is_complete(&mut self, expected: usize) -> bool {
-        self.fill() >= expected || self.carried.bytes >= WORTH_AN_ENTRY_BYTES || self.core.workers.are_back()
+        self.fill() >= expected
+            || self.carried.bytes >= WORTH_AN_ENTRY_BYTES
+            || self.core.proposals.workers.are_back()
     }
 
     /// Waits for the other clients of the previous batch, while the batch is too small to be worth its log entry. If
@@ -186,7 +190,7 @@ impl Batcher {
     async fn wait_for_stragglers(&mut self, expected: usize) {
         let (expected, is_slow_link) =
             (expected.min(WORTH_AN_ENTRY_COMMANDS), self.carried.next_due.is_some());
-        let for_workers = self.core.workers.were_answered();
+        let for_workers = self.core.proposals.workers.were_answered();
         if self.is_complete(expected) || is_slow_link || self.carried.woken && !for_workers {
             return;
         }
@@ -197,9 +201,9 @@ impl Batcher {
         while !self.is_complete(expected) {
             tokio::select! {
                 biased;
-                () = self.core.workers.all_back.notified() => {}
+                () = self.core.proposals.workers.all_back.notified() => {}
                 () = &mut timer => break,
-                () = self.core.woken.notified(), if !for_workers => return self.carried.woken = true,
+                () = self.core.signals.woken.notified(), if !for_workers => return self.carried.woken = true,
                 next = self.submissions.recv() => match next {
                     Some(next) => self.take(next),
                     None => return,
@@ -207,7 +211,7 @@ impl Batcher {
                 () = self.scripts.queue.changed() => {}
             }
         }
-        self.carried.stragglers.waited(self.core.workers.are_back() || Instant::now() < deadline);
+        self.carried.stragglers.waited(self.core.proposals.workers.are_back() || Instant::now() < deadline);
     }
 
     /// Takes what is there, and returns the number of commands in hand. Scripts come first, so that the writes that
@@ -248,7 +252,7 @@ impl Batcher {
     fn leave(&self) -> Leave {
         let (Carried { gathered, bytes, must_drain, next_due, .. }, limits) = (&self.carried, &self.limits);
         let (in_flight, bytes_in_flight) = {
-            let proposals = self.core.in_flight.lock();
+            let proposals = self.core.proposals.in_flight();
             (proposals.len(), proposals.bytes())
         };
         if in_flight == 0 || !self.core.may_propose() {
@@ -272,7 +276,7 @@ impl Batcher {
 
     /// Leaves in `gathered` the commands that must not overtake a blocked client.
     async fn propose(&mut self) {
-        let (core, term) = (&self.core, self.core.term());
+        let (core, term) = (&self.core, self.core.status.term());
         let Carried { gathered, held, arranger, must_drain, horizon, .. } = &mut self.carried;
         *must_drain = false;
         if !core.may_propose() {
@@ -306,15 +310,15 @@ impl Batcher {
         let started = proposal.started;
         self.carried.stragglers.proposed(started);
         // Known before it can be applied.
-        core.in_flight.lock().insert(nonce, proposal);
-        if !level_check::allows(|| core.level(), &payload).await {
-            core.in_flight.lock().end(nonce, || Answer::Busy);
+        core.proposals.in_flight().insert(nonce, proposal);
+        if !level_check::allows(|| core.node.level(), &payload).await {
+            core.proposals.in_flight().end(nonce, || Answer::Busy);
         } else if let Err(refused) = self.group.propose_in(Some(term), nonce, payload).await {
             let answer: fn() -> Answer = match refused {
                 ProposeError::TooLarge { .. } => || Answer::TooLarge,
                 ProposeError::NotLeader { .. } | ProposeError::Stopped => || Answer::Moved,
             };
-            core.in_flight.lock().end(nonce, answer);
+            core.proposals.in_flight().end(nonce, answer);
         }
         self.carried.next_due = self.spacing(started).map(|spacing| started + spacing);
     }

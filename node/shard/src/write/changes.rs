@@ -24,7 +24,7 @@ struct Use {
 impl<'a> Changes<'a> {
     /// Call this under the state lock: a client that starts to track a key later then reads the entry's result.
     pub(super) fn if_wanted(core: &'a Core) -> Option<Changes<'a>> {
-        let sink = &*core.services.get()?.changes;
+        let sink = &*core.node.services()?.changes;
         sink.is_active().then(|| Changes { sink, keys: Some(BTreeMap::new()), may_move_slots: false })
     }
 

@@ -3,7 +3,6 @@
 use crate::blocking::{Waiter, WaiterKind};
 use crate::request::{Answer, Submission};
 use crate::state::{Core, State};
-use std::sync::atomic::Ordering;
 use weir_stream::{Command, Reply};
 
 /// Blocks the client at once if its command would block in apply. Otherwise returns the submission.
@@ -32,7 +31,7 @@ pub(crate) fn all_empty(core: &Core, batch: &[Submission]) -> bool {
     }
     let state = core.lock();
     let now_ms = now_ms(core, &state);
-    core.in_flight.lock().is_idle()
+    core.proposals.in_flight().is_idle()
         && batch.iter().all(|one| state.machine.is_empty_poll(now_ms, &one.command))
 }
 
@@ -45,7 +44,7 @@ pub(crate) fn reply(core: &Core, batch: &mut Vec<Submission>, count: usize) -> b
     for sender in batch.drain(..empty).filter_map(|one| one.sender) {
         sender.send(Answer::Reply { reply: Reply::NilArray, index: 0 });
     }
-    core.answered.fetch_add(empty, Ordering::Relaxed);
+    core.proposals.count_replies(empty);
     empty == count
 }
 

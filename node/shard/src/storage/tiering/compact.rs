@@ -37,7 +37,7 @@ pub(super) async fn run(core: Weak<Core>) {
     let (mut pause, mut surveyed) = (TICK, None);
     loop {
         sleep(std::mem::replace(&mut pause, TICK)).await;
-        let Some(core) = core.upgrade().filter(|core| !core.is_stopped()) else { return };
+        let Some(core) = core.upgrade().filter(|core| !core.status.is_stopped()) else { return };
         let usage = core.payloads.files.usage();
         let spare_files = (core.payloads.log.spare_bytes() / core.payloads.file_bytes()).min(ROUND_FILES);
         let state = (core.payloads.stats.lock().cold_bytes, usage.clone(), spare_files);
@@ -66,7 +66,7 @@ async fn round(core: &Core, usage: Vec<FileUsage>) -> Result<Option<Duration>, F
     let mut stretches = core.payloads.blocking(survey).await.ok_or(Failed)?;
     let took = if stretches.is_empty() { began.elapsed() } else { Duration::ZERO };
     let mut complete = true;
-    while !stretches.is_empty() && !core.is_stopped() {
+    while !stretches.is_empty() && !core.status.is_stopped() {
         for run in rewrite::next_batch(core, &mut stretches).await? {
             complete &= rewrite::repair(core, run).await?;
         }

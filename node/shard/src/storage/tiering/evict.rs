@@ -20,7 +20,7 @@ const FLUSH_ROUNDS_MAX: usize = 4;
 pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
     loop {
         let over_budget = cache.0.over_budget.notified();
-        let Some(core) = core.upgrade().filter(|core| !core.is_stopped()) else { return };
+        let Some(core) = core.upgrade().filter(|core| !core.status.is_stopped()) else { return };
         if let Some(error) = core.payloads.files.sync_failure() {
             return core.payloads.log.fail(error);
         }
@@ -58,7 +58,7 @@ pub(super) fn lags(core: &Core) -> bool {
     cache.sealed_bytes() > 2 * cache.sealed_bytes_max()
         && sealed_bytes(core) > 0
         && core.payloads.can_evict()
-        && !core.is_stopped()
+        && !core.status.is_stopped()
 }
 
 /// Returns once eviction no longer [`lags`].
@@ -78,7 +78,7 @@ fn sealed_bytes(core: &Core) -> u64 {
 
 /// Evicts the blocks that are sealed now, the largest streams first, until that is `enough`.
 async fn evict(core: &Core, enough: impl Fn() -> bool) -> Result<(), Failed> {
-    let _turn = core.evicting.lock().await;
+    let _turn = core.payloads.evicting.lock().await;
     let machine = core.lock().machine.clone();
     let find = move || {
         let mut stretches = machine.resident_stretches();
@@ -88,7 +88,7 @@ async fn evict(core: &Core, enough: impl Fn() -> bool) -> Result<(), Failed> {
     let mut stretches = core.payloads.blocking(find).await.ok_or(Failed)?;
     loop {
         rewrite::next_batch(core, &mut stretches).await?;
-        if stretches.is_empty() || enough() || core.is_stopped() {
+        if stretches.is_empty() || enough() || core.status.is_stopped() {
             return Ok(());
         }
     }

@@ -99,7 +99,7 @@ fn settle<T>(core: &Core, result: Result<T, StoreError>) -> Result<T, Failed> {
     let failed_before = core.payloads.cannot_write.swap(result.is_err(), Ordering::Relaxed);
     core.payloads.cache.0.evicted.notify_waiters();
     result.map_err(|error| {
-        if !failed_before && core.is_running() {
+        if !failed_before && core.status.is_running() {
             let (shard, error) = (core.payloads.shard.0, error.to_string());
             tracing::warn!(shard, error, "cannot write a block file; stream entries stay in memory");
         }

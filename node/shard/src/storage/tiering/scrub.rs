@@ -33,7 +33,7 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
 
 /// `None` once the replica has stopped. A payload that is deleted during the pass is skipped, not kept.
 async fn pass(core: &Weak<Core>) -> Option<()> {
-    let running = || core.upgrade().filter(|core| !core.is_stopped());
+    let running = || core.upgrade().filter(|core| !core.status.is_stopped());
     let (payloads, machine) = running().map(|core| (core.payloads.clone(), core.lock().machine.clone()))?;
     if machine.stats().cold_bytes == 0 {
         return Some(());

@@ -1,0 +1,54 @@
+//! A replica's access to the settings and services of its node.
+
+use crate::memory::reply_limit;
+use crate::services::{EventSink, Services};
+use std::sync::{Arc, OnceLock};
+use tokio::sync::watch;
+use weir_cluster::level::Level;
+use weir_stream::ReplyLimit;
+
+/// The node's services and the state of its disk.
+///
+/// A replica replays its log before the services are attached. Until then, the methods return defaults.
+pub(crate) struct NodeContext {
+    space_low: watch::Receiver<bool>,
+    services: OnceLock<Services>,
+}
+
+impl NodeContext {
+    pub(super) fn new(space_low: watch::Receiver<bool>) -> NodeContext {
+        NodeContext { space_low, services: OnceLock::new() }
+    }
+
+    /// Stores the node's services. Only the first call has an effect.
+    pub(crate) fn attach(&self, services: Services) {
+        let _ = self.services.set(services);
+    }
+
+    pub(crate) fn services(&self) -> Option<&Services> {
+        self.services.get()
+    }
+
+    /// Whether writes that add data must be rejected, because this node's disk is full or because every quorum includes
+    /// a full disk.
+    pub(crate) fn space_low(&self) -> bool {
+        *self.space_low.borrow()
+    }
+
+    /// Returns the cluster's format level according to this node's copy of the cluster map.
+    pub(crate) fn level(&self) -> Level {
+        self.services().map_or(Level::FIRST, |services| services.topology.map().level())
+    }
+
+    /// Returns the size limit for a single reply, which follows from `client-output-buffer-limit`.
+    pub(crate) fn reply_limit(&self) -> ReplyLimit {
+        self.services().map_or(ReplyLimit::DEFAULT, |services| {
+            reply_limit(services.settings.client_output_buffer_limit.size())
+        })
+    }
+
+    /// Returns the receiver of keyspace events, or `None` if keyspace notifications are disabled.
+    pub(crate) fn event_sink(&self) -> Option<Arc<dyn EventSink>> {
+        self.services().filter(|services| services.settings.notify_keyspace_events.on())?.events.upgrade()
+    }
+}
