@@ -8,22 +8,22 @@ pub(crate) mod expectation;
 pub(crate) mod gate_control;
 pub(crate) mod pause;
 pub(crate) mod registry;
+mod write_steps;
 
 use crate::memory::backlog::Backlog;
 use crate::payloads;
 use crate::planted;
 use crate::read::follower::Freshness;
 use crate::read::reader::ReadRequest;
-use crate::request::chunked_read::Reading;
 use crate::request::limits::{Limits, Load, Unanswered};
 use crate::request::tag::Tag;
 use crate::request::{
-    Answer, AnswerSender, Long, Park, Pipelined, ReadMode, Remainder, ScriptRequest, Submission, Unblock,
+    Answer, AnswerSender, Long, Park, Pipelined, ReadMode, ScriptRequest, Submission, Unblock,
 };
 use crate::services::Services;
 use crate::state::Core;
 use crate::storage::tiering::BlockStats;
-use crate::write::{chunked, empty_polls};
+use crate::write::chunked;
 use parking_lot::RwLock;
 use std::future::Future;
 use std::pin::Pin;
@@ -32,9 +32,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
-use weir_env::time::{Duration, Instant, timeout};
+use weir_env::time::{Duration, timeout};
 use weir_script::{Reach, Runnable};
-use weir_stream::receipt::ReplySource;
+use weir_stream::transfer::SlotSet;
 use weir_stream::{Command, Machine, Query, Reply};
 
 /// How long a stopping replica waits for the outcome of its proposals.
@@ -130,77 +130,35 @@ impl ShardHandle {
         backlog: Option<Arc<Backlog>>,
         tag: Option<Tag>,
     ) -> Pending {
-        let (sender, receiver) = oneshot::channel();
-        let pass = self
-            .0
-            .core
-            .gate
-            .pass(|slots| park.is_none() && command.find_slot(|slot| slots.contains(slot)).is_some());
-        let mut sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
-        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
-        let parked = park.is_some().then(|| (self.0.clone(), ticket));
-        let (cost, payloads) = (command.cost(), &self.0.core.payloads);
-        let bytes = cost.weight;
+        let touches = |slots: &SlotSet| command.find_slot(|slot| slots.contains(slot)).is_some();
+        let (mut sender, ticket, pending) = self.begin_request(park, backlog, touches);
+        let cost = command.cost();
         if cost.consumes {
-            sender.keep_reply(&payloads.cache);
+            sender.keep_reply(&self.0.core.payloads.cache);
         }
         let queues = self.0.queues.read();
-        let Some(queues) = queues.as_ref().filter(|_| self.serves(tag)) else {
-            sender.send(Answer::Moved);
-            return Pending { receiver, parked, backlog };
+        let (queues, charge) = match self.admit_write(queues.as_ref(), cost, tag) {
+            Ok(admitted) => admitted,
+            Err(rejection) => {
+                sender.send(rejection.into());
+                return pending;
+            }
         };
-        if cost.grows() && self.0.core.node.space_low() {
-            sender.send(Answer::OutOfSpace);
-        } else if let Some(charge) = self.0.load.charge(bytes, &self.0.limits) {
-            let part_max = self.0.limits.command_part_max;
-            command.plan_series(&|cron| weir_command::cron::next_ms(cron, self.0.core.clock.now_ms()));
-            let mark = |source| tag.map(|tag| (tag, source));
-            if chunked::names_many(&command, part_max) {
-                let sender = sender.with_marks(mark(ReplySource::Incomplete));
-                let _ =
-                    queues.long.send(Long { work: Remainder::Ids(command), sender, _charge: Some(charge) });
-                return Pending { receiver, parked, backlog };
-            }
-            let (limits, stats) = (|| payloads.cache.delivery_limits(part_max), || *payloads.stats.lock());
-            let reading = Reading::of(&command, part_max, |read| limits().max_size(read, &stats()));
-            let (command, sender) = match reading {
-                Some(reading) => {
-                    let sender = sender.with_marks(mark(ReplySource::FirstPart(part_max as u64)));
-                    (reading.part(), sender.reading(reading, queues.long.downgrade()))
-                }
-                None => {
-                    if cost.deliveries > 0 {
-                        limits().impose(&mut command, &stats());
-                    }
-                    (command, sender.with_marks(mark(ReplySource::Command)))
-                }
-            };
-            if cost.mixes_history
-                && weir_env::in_place(|| limits().refuses(&command, &self.machine(Machine::clone)))
-            {
-                sender.send(Answer::Reply { reply: Reply::too_large(), index: 0 });
-                return Pending { receiver, parked, backlog };
-            }
-            let submission = Submission {
-                bytes,
-                command,
-                park,
-                ticket,
-                woken: false,
-                sender: Some(sender),
-                charge: Some(charge),
-                since: Instant::now(),
-            };
-            self.0.core.proposals.workers.submitting(submission, |submission| {
-                if let Some(submission) = empty_polls::block(&self.0.core, submission) {
-                    let _ = queues.writes.send(submission);
-                }
-            });
-        } else {
-            self.0.core.metrics.busy.inc();
-            sender.send(Answer::Busy);
+        self.resolve_cron_rules(&mut command);
+        if chunked::names_many(&command, self.0.limits.command_part_max) {
+            queues.send_chunked(command, sender, charge, tag);
+            return pending;
         }
-        Pending { receiver, parked, backlog }
+        let sender = self.limit_group_reads(&mut command, cost, sender, tag, queues);
+        if self.reads_too_much_history(&command, cost) {
+            sender.send(Answer::Reply { reply: Reply::too_large(), index: 0 });
+            return pending;
+        }
+        self.block_or_queue(
+            queues,
+            Submission::from_client(command, cost.weight, park, ticket, sender, charge),
+        );
+        pending
     }
 
     /// Submits a read. With `park`, an XREAD that finds nothing waits as [`ShardHandle::write`] does.
@@ -211,21 +169,32 @@ impl ShardHandle {
         park: Option<Park>,
         backlog: Option<Arc<Backlog>>,
     ) -> Pending {
-        let (sender, receiver) = oneshot::channel();
-        let pass = self
-            .0
-            .core
-            .gate
-            .pass(|slots| park.is_none() && query.find_slot(|slot| slots.contains(slot)).is_some());
-        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
-        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
-        let parked = park.is_some().then(|| (self.0.clone(), ticket));
+        let touches = |slots: &SlotSet| query.find_slot(|slot| slots.contains(slot)).is_some();
+        let (sender, ticket, pending) = self.begin_request(park, backlog, touches);
         let query = query.with_luck(ticket);
         match &*self.0.queues.read() {
             Some(queues) => drop(queues.reads.send(ReadRequest { query, mode, park, ticket, sender })),
             None => sender.send(Answer::Moved),
         }
-        Pending { receiver, parked, backlog }
+        pending
+    }
+
+    /// Creates the reply channel of a write or a read, and assigns the request its ticket.
+    ///
+    /// `touches` returns whether the request has a key in the given slots. If those slots are being migrated, the
+    /// handover waits for the reply, unless the request may block.
+    fn begin_request(
+        &self,
+        park: Option<Park>,
+        backlog: Option<Arc<Backlog>>,
+        touches: impl FnOnce(&SlotSet) -> bool,
+    ) -> (AnswerSender, u64, Pending) {
+        let (sender, receiver) = oneshot::channel();
+        let pass = self.0.core.gate.pass(|slots| park.is_none() && touches(slots));
+        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
+        let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
+        let parked = park.is_some().then(|| (self.0.clone(), ticket));
+        (sender, ticket, Pending { receiver, parked, backlog })
     }
 
     /// Submits a script. It runs after the scripts and writes that were submitted before it for its slot.

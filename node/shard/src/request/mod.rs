@@ -50,6 +50,19 @@ pub(crate) struct Submission {
 }
 
 impl Submission {
+    /// Creates the submission for a client's write that has just been admitted. `bytes` is the command's [`weight`].
+    pub(crate) fn from_client(
+        command: Command,
+        bytes: usize,
+        park: Option<Park>,
+        ticket: u64,
+        sender: AnswerSender,
+        charge: Charge,
+    ) -> Self {
+        let (sender, charge) = (Some(sender), Some(charge));
+        Submission { command, bytes, park, ticket, woken: false, sender, charge, since: Instant::now() }
+    }
+
     /// Its approximate size in the log, including its receipts.
     pub(crate) fn weight(&self) -> usize {
         let receipt = |(_, reply): &Mark| match reply {

@@ -1,0 +1,120 @@
+//! The steps of [`ShardHandle::write_tagged`], in the order in which it calls them.
+
+use crate::handle::{Queues, ShardHandle};
+use crate::request::chunked_read::Reading;
+use crate::request::limits::Charge;
+use crate::request::tag::Tag;
+use crate::request::{Answer, AnswerSender, Long, Remainder, Submission};
+use crate::write::empty_polls;
+use weir_stream::receipt::ReplySource;
+use weir_stream::{Command, Cost, DeliveryLimits, Machine};
+
+/// Why a write was not admitted.
+pub(super) enum Rejection {
+    /// The replica has stopped or is not the leader, or the write was forwarded for another term.
+    NotServing,
+    /// The write adds data, and disk space is low.
+    OutOfSpace,
+    /// Too many commands or bytes are waiting for their replies.
+    QueueFull,
+}
+
+impl From<Rejection> for Answer {
+    fn from(rejection: Rejection) -> Answer {
+        match rejection {
+            Rejection::NotServing => Answer::Moved,
+            Rejection::OutOfSpace => Answer::OutOfSpace,
+            Rejection::QueueFull => Answer::Busy,
+        }
+    }
+}
+
+impl ShardHandle {
+    /// Checks leadership, disk space and the queue limits. On success, the write counts towards those limits until the
+    /// returned charge is dropped.
+    pub(super) fn admit_write<'a>(
+        &self,
+        queues: Option<&'a Queues>,
+        cost: Cost,
+        tag: Option<Tag>,
+    ) -> Result<(&'a Queues, Charge), Rejection> {
+        let Some(queues) = queues.filter(|_| self.serves(tag)) else { return Err(Rejection::NotServing) };
+        if cost.grows() && self.0.core.node.space_low() {
+            return Err(Rejection::OutOfSpace);
+        }
+        let Some(charge) = self.0.load.charge(cost.weight, &self.0.limits) else {
+            self.0.core.metrics.busy.inc();
+            return Err(Rejection::QueueFull);
+        };
+        Ok((queues, charge))
+    }
+
+    /// Stores the next occurrence of each cron rule in `command`. The leader evaluates the rules and logs the times,
+    /// because apply must not depend on a node's time zone data.
+    pub(super) fn resolve_cron_rules(&self, command: &mut Command) {
+        command.plan_series(&|cron| weir_command::cron::next_ms(cron, self.0.core.clock.now_ms()));
+    }
+
+    /// Limits how much the group reads in `command` can deliver in one log entry.
+    ///
+    /// An XREADGROUP that may deliver more than `command-part-max` entries is replaced with its first chunk, and the
+    /// returned sender starts the other chunks when it gets the reply to that one. Any other group read has the limits
+    /// added to its arguments. If the write was forwarded, the returned sender also requests its receipt.
+    pub(super) fn limit_group_reads(
+        &self,
+        command: &mut Command,
+        cost: Cost,
+        sender: AnswerSender,
+        tag: Option<Tag>,
+        queues: &Queues,
+    ) -> AnswerSender {
+        let part_max = self.0.limits.command_part_max;
+        let stats = || *self.0.core.payloads.stats.lock();
+        if let Some(reading) =
+            Reading::of(command, part_max, |read| self.delivery_limits().max_size(read, &stats()))
+        {
+            *command = reading.part();
+            let mark = tag.map(|tag| (tag, ReplySource::FirstPart(part_max as u64)));
+            return sender.with_marks(mark).reading(reading, queues.long.downgrade());
+        }
+        if cost.deliveries > 0 {
+            self.delivery_limits().impose(command, &stats());
+        }
+        sender.with_marks(tag.map(|tag| (tag, ReplySource::Command)))
+    }
+
+    /// Whether `command` reads both new and pending entries, and the pending ones would make its reply too large. It
+    /// has to be rejected before it is logged, because a reply that delivers new entries must not be dropped.
+    pub(super) fn reads_too_much_history(&self, command: &Command, cost: Cost) -> bool {
+        cost.mixes_history
+            && weir_env::in_place(|| self.delivery_limits().refuses(command, &self.machine(Machine::clone)))
+    }
+
+    /// Passes the write to the batcher. A blocking command that would find nothing blocks at once instead, without a
+    /// log entry.
+    pub(super) fn block_or_queue(&self, queues: &Queues, submission: Submission) {
+        self.0.core.proposals.workers.submitting(submission, |submission| {
+            if let Some(submission) = empty_polls::block(&self.0.core, submission) {
+                let _ = queues.writes.send(submission);
+            }
+        });
+    }
+
+    fn delivery_limits(&self) -> DeliveryLimits {
+        self.0.core.payloads.cache.delivery_limits(self.0.limits.command_part_max)
+    }
+}
+
+impl Queues {
+    /// Passes a command with more than `command-part-max` IDs to the task that splits it into several log entries.
+    pub(super) fn send_chunked(
+        &self,
+        command: Command,
+        sender: AnswerSender,
+        charge: Charge,
+        tag: Option<Tag>,
+    ) {
+        let sender = sender.with_marks(tag.map(|tag| (tag, ReplySource::Incomplete)));
+        let _ = self.long.send(Long { work: Remainder::Ids(command), sender, _charge: Some(charge) });
+    }
+}
