@@ -175,7 +175,7 @@ pub async fn start_above(
     let progress = Progress::new(group.clone(), options.write_timeout);
     spawn.spawn(
         "shard-time",
-        Box::pin(background::keep_time(core.clone(), group.clone(), progress, writes.downgrade())),
+        Box::pin(background::run_timeouts(core.clone(), group.clone(), progress, writes.downgrade())),
     );
     spawn.spawn(
         "shard-expiry",

@@ -34,7 +34,7 @@ const EXPIRE_ROUND_MAX: usize = 512 * EXPIRE_BATCH;
 /// Ends waits whose time is up and proposals that nobody can tell about, and wakes readers for whom pending entries have
 /// become old enough to claim or due for a retry. Waits for nothing but time: everybody who waits for a proposal relies on this task to
 /// end the wait.
-pub(crate) async fn keep_time(
+pub(crate) async fn run_timeouts(
     core: Arc<Core>,
     group: Group,
     mut progress: Progress,
@@ -159,7 +159,7 @@ pub(crate) async fn follow_leadership(
         let leads = core.may_propose();
         if led && !leads {
             let mut state = core.lock();
-            state.waiters.end_led();
+            state.waiters.redirect_leader_clients();
             state.seen = Default::default();
             // Commands that wait for room in flight are refused now.
             core.proposals.wake_batcher();

@@ -3,7 +3,7 @@
 //! A client that blocked without a log entry may have seen the state of a deposed leader. It is *confirmed* once a later
 //! log entry is applied, or a later quorum round succeeds. Tickets give the order. See ADR 0004.
 
-use super::{Waiter, WaiterKind, Waiters, end};
+use super::{Waiter, WaiterKind, Waiters, send_reply};
 use crate::planted;
 use weir_env::time::Instant;
 use weir_stream::Reply;
@@ -47,13 +47,13 @@ impl Waiters {
         state.confirmed = state.confirmed.max(ticket);
         state.deadline.take_if(|_| state.confirmed >= state.newest);
         for overdue in self.take_overdue(ticket) {
-            self.remove(overdue).into_iter().for_each(|waiter| end(waiter, Reply::NilArray));
+            self.remove(overdue).into_iter().for_each(|waiter| send_reply(waiter, Reply::NilArray));
         }
     }
 
     /// Redirects the overdue clients up to `ticket`, after their round has failed.
     pub(crate) fn redirect_overdue(&mut self, ticket: u64) {
-        self.take_overdue(ticket).into_iter().for_each(|overdue| self.send_elsewhere(overdue));
+        self.take_overdue(ticket).into_iter().for_each(|overdue| self.redirect(overdue));
     }
 
     fn take_overdue(&mut self, ticket: u64) -> Vec<u64> {

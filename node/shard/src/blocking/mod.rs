@@ -90,11 +90,11 @@ pub(crate) struct Waiters {
     confirmation: confirmation::Confirmation,
     /// Woken takers, ready to be proposed again.
     ready: Vec<Submission>,
-    most: usize,
+    waiters_max: usize,
 }
 
 impl Waiters {
-    pub(crate) fn new(most: usize) -> Self {
+    pub(crate) fn new(waiters_max: usize) -> Self {
         Waiters {
             by_ticket: BTreeMap::new(),
             by_key: BTreeMap::new(),
@@ -104,7 +104,7 @@ impl Waiters {
             retries: Default::default(),
             confirmation: Default::default(),
             ready: Vec::new(),
-            most,
+            waiters_max,
         }
     }
 
@@ -127,14 +127,14 @@ impl Waiters {
         if waiter.sender.is_closed() {
             return;
         }
-        if self.by_ticket.len() >= self.most {
+        if self.by_ticket.len() >= self.waiters_max {
             waiter.sender.send(Answer::Busy);
             return;
         }
         if !self.confirmation.covers(&waiter) {
             self.confirmation.expect(&waiter);
         } else if waiter.park.deadline.is_some_and(|at| at <= Instant::now()) {
-            return end(waiter, Reply::NilArray);
+            return send_reply(waiter, Reply::NilArray);
         }
         for key in waiter.kind.keys() {
             self.by_key
@@ -188,7 +188,7 @@ impl Waiters {
     }
 
     /// The client of `ticket` went away.
-    pub(crate) fn forget(&mut self, ticket: u64) {
+    pub(crate) fn cancel(&mut self, ticket: u64) {
         self.remove(ticket);
     }
 
@@ -205,7 +205,7 @@ impl Waiters {
             Unblock::Timeout => Reply::NilArray,
             Unblock::Error => Reply::Error(Refusal::Known(weir_stream::Cause::Unblocked)),
         };
-        end(waiter, reply);
+        send_reply(waiter, reply);
         true
     }
 
@@ -224,7 +224,7 @@ impl Waiters {
             if !self.is_confirmed(ticket) {
                 self.confirmation.defer_timeout(ticket, now);
             } else if let Some(waiter) = self.remove(ticket) {
-                end(waiter, Reply::NilArray);
+                send_reply(waiter, Reply::NilArray);
             }
         }
     }
@@ -234,11 +234,11 @@ impl Waiters {
     }
 
     /// Leadership is lost: whoever waited on this node as the leader is sent elsewhere.
-    pub(crate) fn end_led(&mut self) {
+    pub(crate) fn redirect_leader_clients(&mut self) {
         let led: Vec<u64> =
             self.by_ticket.iter().filter(|(_, w)| !w.kind.on_follower()).map(|(ticket, _)| *ticket).collect();
         for ticket in led {
-            self.send_elsewhere(ticket);
+            self.redirect(ticket);
         }
         // Woken, but not proposed again: not done either.
         for mut submission in self.ready.drain(..) {
@@ -249,15 +249,15 @@ impl Waiters {
     }
 
     /// The replica has stopped: redirects all clients, including readers on a follower.
-    pub(crate) fn end_all(&mut self) {
-        self.end_led();
+    pub(crate) fn redirect_all(&mut self) {
+        self.redirect_leader_clients();
         while let Some(ticket) = self.by_ticket.keys().next().copied() {
-            self.send_elsewhere(ticket);
+            self.redirect(ticket);
         }
     }
 
     /// The shard no longer serves `slot`.
-    pub(crate) fn end_slot(&mut self, slot: Slot) {
+    pub(crate) fn redirect_slot(&mut self, slot: Slot) {
         let gone: Vec<u64> = self
             .by_ticket
             .iter()
@@ -265,12 +265,12 @@ impl Waiters {
             .map(|(ticket, _)| *ticket)
             .collect();
         for ticket in gone {
-            self.send_elsewhere(ticket);
+            self.redirect(ticket);
         }
     }
 
     /// Sends away the clients whose slots have left the shard. An XREAD takes its resolved IDs along.
-    pub(crate) fn end_unowned(&mut self, machine: &Machine) {
+    pub(crate) fn redirect_unowned(&mut self, machine: &Machine) {
         let foreign = |waiter: &Waiter| waiter.kind.slots().find(|slot| !machine.owns(*slot));
         let gone: Vec<_> =
             self.by_ticket.values().filter_map(|waiter| Some((waiter.ticket, foreign(waiter)?))).collect();
@@ -279,13 +279,13 @@ impl Waiters {
                 Some(Waiter { kind: WaiterKind::Plain { query, .. }, sender, .. }) => {
                     sender.send(Answer::Resume(Box::new(query)));
                 }
-                Some(waiter) => end(waiter, Reply::Error(Refusal::NotOwned(slot))),
+                Some(waiter) => send_reply(waiter, Reply::Error(Refusal::NotOwned(slot))),
                 None => {}
             }
         }
     }
 
-    fn send_elsewhere(&mut self, ticket: u64) {
+    fn redirect(&mut self, ticket: u64) {
         if let Some(waiter) = self.remove(ticket) {
             waiter.sender.send(Answer::Moved);
         }
@@ -319,7 +319,7 @@ impl Waiters {
     }
 }
 
-fn end(waiter: Waiter, reply: Reply) {
+fn send_reply(waiter: Waiter, reply: Reply) {
     waiter.sender.send(Answer::Reply { reply, index: 0 });
 }
 
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_takes_along_the_first_reader_of_each_group() {
+    fn a_new_entry_wakes_the_first_connected_reader_of_each_group() {
         let mut waiters = Waiters::new(10);
         let gone = park(&mut waiters, 1, "b", "k");
         let _others = [("a", "k"), ("a", "k"), ("c", "other")]
@@ -362,9 +362,9 @@ mod tests {
                 .map(|rider| rider.ticket)
                 .collect::<Vec<_>>()
         };
-        assert_eq!(taken(), [2], "one of group a; that of group b has gone");
+        assert_eq!(taken(), [2], "one reader of group a is woken; group b's reader has disconnected");
         assert_eq!(taken(), [3], "the next entry is for the next reader");
         assert!(taken().is_empty());
-        assert_eq!(waiters.len(), 1, "who waits on another key goes on");
+        assert_eq!(waiters.len(), 1, "the reader of another key stays blocked");
     }
 }

@@ -1,6 +1,6 @@
 //! Decides which blocked clients a change to a key serves.
 
-use super::{AwaitedKey, WaiterKind, Waiters, end};
+use super::{AwaitedKey, WaiterKind, Waiters, send_reply};
 use crate::planted;
 use crate::request::{Park, Submission};
 use bytes::Bytes;
@@ -72,7 +72,7 @@ impl Waiters {
             if let Some(reply) = reply
                 && let Some(waiter) = self.remove(ticket)
             {
-                end(waiter, reply);
+                send_reply(waiter, reply);
             }
         }
         self.tickets(key, &None).count()
@@ -84,7 +84,7 @@ impl Waiters {
             if matches!(awaited, Awaited::Entries { .. })
                 && let Ready::Gone(reply) = machine.in_database(key.0).ready(now_ms, &key.1, &awaited)
             {
-                self.end_each(key, awaited, &reply);
+                self.reply_to_each(key, awaited, &reply);
             }
         }
     }
@@ -105,7 +105,7 @@ impl Waiters {
                             self.retries.insert(key, until_ms);
                         }
                     }
-                    Ready::Gone(reply) => self.end_each(key, awaited, &reply),
+                    Ready::Gone(reply) => self.reply_to_each(key, awaited, &reply),
                 }
             }
         }
@@ -144,7 +144,7 @@ impl Waiters {
         taken
     }
 
-    fn end_each(&mut self, key: &AwaitedKey, awaited: Awaited, reply: &Reply) {
+    fn reply_to_each(&mut self, key: &AwaitedKey, awaited: Awaited, reply: &Reply) {
         let tickets: Vec<u64> = self.tickets(key, &Some(awaited)).collect();
         for ticket in tickets {
             if !self.is_confirmed(ticket) {
@@ -152,7 +152,7 @@ impl Waiters {
                 let again = self.resubmit(ticket);
                 self.ready.extend(again);
             } else if let Some(waiter) = self.remove(ticket) {
-                end(waiter, reply.clone());
+                send_reply(waiter, reply.clone());
             }
         }
     }

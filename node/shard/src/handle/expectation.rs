@@ -41,6 +41,6 @@ impl Expectation {
 
 impl Drop for Expectation {
     fn drop(&mut self) {
-        self.core.receipts.forget(self.request);
+        self.core.receipts.cancel(self.request);
     }
 }

@@ -74,7 +74,7 @@ impl Drop for Pending {
             return;
         }
         self.receiver.close();
-        shard.core.lock().waiters.forget(ticket);
+        shard.core.lock().waiters.cancel(ticket);
     }
 }
 
@@ -134,7 +134,7 @@ impl ShardHandle {
         let (mut sender, ticket, pending) = self.begin_request(park, backlog, touches);
         let cost = command.cost();
         if cost.consumes {
-            sender.keep_reply(&self.0.core.payloads.cache);
+            sender.allow_reserve(&self.0.core.payloads.cache);
         }
         let queues = self.0.queues.read();
         let (queues, charge) = match self.admit_write(queues.as_ref(), cost, tag) {
@@ -145,7 +145,7 @@ impl ShardHandle {
             }
         };
         self.resolve_cron_rules(&mut command);
-        if chunked::names_many(&command, self.0.limits.command_part_max) {
+        if chunked::has_many_ids(&command, self.0.limits.command_part_max) {
             queues.send_chunked(command, sender, charge, tag);
             return pending;
         }
@@ -375,7 +375,7 @@ impl ShardHandle {
         let mut progress = group.matched_changed();
         let mut status = group.status();
         let mut end = std::pin::pin!(end);
-        let mut proven = 0;
+        let mut confirmed = 0;
         loop {
             progress.borrow_and_update();
             status.borrow_and_update();
@@ -386,10 +386,10 @@ impl ShardHandle {
                     .iter()
                     .filter(|(_, matched)| planted::replica_has_write(*matched >= index))
                     .count();
-                proven = proven.max(planted::wait_count(holding));
+                confirmed = confirmed.max(planted::wait_count(holding));
             }
-            if proven >= wanted || !leads {
-                return proven;
+            if confirmed >= wanted || !leads {
+                return confirmed;
             }
             let alive = tokio::select! {
                 biased;
@@ -398,7 +398,7 @@ impl ShardHandle {
                 () = &mut end => false,
             };
             if !alive {
-                return proven;
+                return confirmed;
             }
         }
     }

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_read_keeps_the_newest_three_quarters() {
+    fn reading_old_data_leaves_three_quarters_of_the_cache_to_the_newest_writes() {
         let mut pools = Pools::default();
         insert(&mut pools, 0..500, Pool::Written);
         assert!(pools.payloads.keys().copied().eq(400..500));

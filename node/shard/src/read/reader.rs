@@ -4,7 +4,7 @@ use crate::blocking::{Waiter, WaiterKind};
 use crate::memory::{BUFFERS_FULL, INLINE_REPLY, REPLY_BYTES_MIN};
 use crate::planted;
 use crate::read::follower::{self, Fresh, Freshness};
-use crate::request::coalesce::gather_answered;
+use crate::request::coalesce::wait_for_next_commands;
 use crate::request::{Answer, AnswerSender, Park, ReadMode, Submission};
 use crate::services::Services;
 use crate::state::{Core, State, StateGuard};
@@ -55,7 +55,7 @@ impl Reader {
                     return;
                 },
             }
-            gather_answered(answered, || {
+            wait_for_next_commands(answered, || {
                 while round.len() < ROUND_MAX
                     && let Ok(next) = self.requests.try_recv()
                 {
@@ -70,7 +70,7 @@ impl Reader {
             let mut began = Instant::now();
             for request in followed {
                 yield_after_slice(&mut began).await;
-                let Some(request) = hand_back(request) else { continue };
+                let Some(request) = return_if_deferred(request) else { continue };
                 self.answer_as_follower(request, fresh);
             }
             self.answer_as_leader(led).await;
@@ -83,7 +83,7 @@ impl Reader {
         if requests.is_empty() && unconfirmed.is_none() {
             return;
         }
-        let leads = self.read_point().await;
+        let leads = self.reach_read_index().await;
         match unconfirmed {
             Some(ticket) if leads => self.core.lock().waiters.confirm(ticket),
             Some(ticket) => self.core.lock().waiters.redirect_overdue(ticket),
@@ -98,7 +98,7 @@ impl Reader {
         let mut began = Instant::now();
         for request in requests {
             yield_after_slice(&mut began).await;
-            let Some(request) = hand_back(request) else { continue };
+            let Some(request) = return_if_deferred(request) else { continue };
             let state = self.core.lock();
             let now_ms = self.core.time_of(&state.machine, self.core.clock.now_ms());
             if planted::expires_by_local_clock(&self.core.clock, &state.machine, &request.query) {
@@ -118,23 +118,26 @@ impl Reader {
         let overlay = state.seen.overlay(&state.machine, &request.query);
         let machine = overlay.as_ref().unwrap_or(&state.machine);
         if machine.is_long(&request.query) {
-            request.sender.put_off_others();
+            request.sender.defer_later_reads();
         } else if let Looked::Reply(reply) = request.look(machine, now_ms, INLINE_REPLY) {
             if !reply.is_too_large() && !request.must_catch_up(&reply) {
                 return finish(&self.core, &mut state, request, reply);
             }
-            request.sender.put_off_others();
+            request.sender.defer_later_reads();
         }
         // As it is now: reads behind this one may not show an older state.
         let machine = machine.clone();
         drop(state);
-        let apart =
-            Apart { core: self.core.clone(), writes: self.writes.clone(), freshness: self.freshness.clone() };
-        self.spawn.spawn("shard-read", Box::pin(apart.answer(request, machine, now_ms)));
+        let slow_read = SlowRead {
+            core: self.core.clone(),
+            writes: self.writes.clone(),
+            freshness: self.freshness.clone(),
+        };
+        self.spawn.spawn("shard-read", Box::pin(slow_read.answer(request, machine, now_ms)));
     }
 
     /// True once the state holds everything that was answered before this call began.
-    async fn read_point(&self) -> bool {
+    async fn reach_read_index(&self) -> bool {
         if !self.core.serving() {
             return false;
         }
@@ -192,13 +195,13 @@ impl ReadRequest {
 }
 
 /// Reads that are long, that met expired keys, or that failed on a follower.
-struct Apart {
+struct SlowRead {
     freshness: Freshness,
     core: Arc<Core>,
     writes: mpsc::WeakUnboundedSender<Submission>,
 }
 
-impl Apart {
+impl SlowRead {
     /// The deletion of what is due is logged first, then the read looks again.
     async fn answer(self, request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
         for round in 0..DUE_ROUNDS_MAX {
@@ -269,7 +272,7 @@ impl Apart {
 }
 
 /// Gives a read back whose connection has enough answers waiting. One that may park has none before it.
-fn hand_back(request: ReadRequest) -> Option<ReadRequest> {
+fn return_if_deferred(request: ReadRequest) -> Option<ReadRequest> {
     if request.park.is_some() || !request.sender.defers() {
         return Some(request);
     }

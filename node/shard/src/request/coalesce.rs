@@ -12,7 +12,7 @@ use weir_stream::{Command, Reply};
 const IDLE_TURNS_MAX: usize = 4;
 
 /// Waits until `gather`, which takes what is there and tells how much it has, has `expected`, or nothing more comes.
-pub(crate) async fn gather_answered(expected: usize, mut gather: impl FnMut() -> usize) {
+pub(crate) async fn wait_for_next_commands(expected: usize, mut gather: impl FnMut() -> usize) {
     let (mut gathered, mut idle_turns) = (gather(), 0);
     while gathered < expected && idle_turns < IDLE_TURNS_MAX {
         // Comes back after the sockets were looked at and whatever was ready had its turn.
@@ -107,15 +107,15 @@ impl Workers {
         }
     }
 
-    pub(crate) fn were_answered(&self) -> bool {
+    pub(crate) fn got_replies(&self) -> bool {
         self.any.load(Relaxed)
     }
 
     pub(crate) fn are_back(&self) -> bool {
-        self.were_answered() && self.away.load(Relaxed) == 0
+        self.got_replies() && self.away.load(Relaxed) == 0
     }
 
-    pub(crate) fn forget(&self) {
+    pub(crate) fn reset(&self) {
         self.any.store(false, Relaxed);
         self.away.store(0, Relaxed);
     }
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_needs_a_recent_batch_of_many_and_is_as_long_as_that_took() {
+    fn a_batch_waits_only_after_a_recent_large_batch_and_for_as_long_as_that_one_took() {
         let now = Instant::now();
         let mut stragglers = after_a_batch(now);
         assert_eq!(stragglers.deadline(WAIT_COMMANDS_MIN, false, now + TOOK), Some(now + TOOK * 2));
@@ -164,7 +164,7 @@ mod tests {
 
     async fn turns(expected: usize, coming: &[usize]) -> usize {
         let mut turns = 0;
-        gather_answered(expected, || {
+        wait_for_next_commands(expected, || {
             turns += 1;
             coming.iter().take(turns).sum()
         })
@@ -173,15 +173,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_ends_with_all_or_when_nothing_more_comes() {
-        assert_eq!(turns(0, &[]).await, 1, "nobody was answered");
+    async fn yielding_stops_once_all_commands_have_arrived_or_none_arrive_any_more() {
+        assert_eq!(turns(0, &[]).await, 1, "no client got a reply");
         assert_eq!(turns(3, &[1, 1, 1, 1]).await, 3);
-        assert_eq!(turns(9, &[1, 0, 0, 0, 1]).await, 5 + IDLE_TURNS_MAX, "pauses do not end it");
+        assert_eq!(turns(9, &[1, 0, 0, 0, 1]).await, 5 + IDLE_TURNS_MAX, "short pauses do not end the wait");
         assert_eq!(turns(9, &[1]).await, 1 + IDLE_TURNS_MAX);
     }
 
     #[test]
-    fn only_the_commands_of_workers_bring_workers_back() {
+    fn only_group_reads_and_acknowledgements_count_as_a_returning_worker() {
         let ack = Command::Xack { key: "s".into(), group: "g".into(), ids: Vec::new() };
         let workers = Workers::default();
         let back_after = |command: &Command| {
@@ -189,7 +189,7 @@ mod tests {
                 .submitting(Submission::internal(command.clone(), tokio::sync::oneshot::channel().0), drop);
             workers.are_back()
         };
-        assert!(!back_after(&ack), "none was answered");
+        assert!(!back_after(&ack), "no worker got a reply");
         [&ack, &Command::Flush, &ack]
             .into_iter()
             .for_each(|command| workers.answered(command, &Reply::Int(1)));

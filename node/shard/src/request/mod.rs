@@ -123,7 +123,7 @@ impl Waiting {
         self.sender.as_ref().map_or(&[], |sender| &sender.marks)
     }
     /// Whether a reply is worth building.
-    pub(crate) fn listens(&self) -> bool {
+    pub(crate) fn needs_reply(&self) -> bool {
         self.sender.as_ref().is_some_and(|s| !s.is_closed())
     }
 }
@@ -185,7 +185,7 @@ impl AnswerSender {
     }
 
     /// Marks the reply as the only copy of its values, so that it may use the node's reserve.
-    pub(crate) fn keep_reply(&mut self, cache: &StreamCache) {
+    pub(crate) fn allow_reserve(&mut self, cache: &StreamCache) {
         self.reserve_bytes_max = cache.consumed_bytes_max();
         if let Some(backlog) = &self.backlog {
             backlog.use_reserve(&cache.0.reply_reserve);
@@ -243,7 +243,7 @@ impl AnswerSender {
     }
 
     /// This answer takes its time, and may be large: reads behind it wait for their turn.
-    pub(crate) fn put_off_others(&self) {
+    pub(crate) fn defer_later_reads(&self) {
         if let Some(backlog) = &self.backlog {
             backlog.defer_reads();
         }
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_are_put_off_above_the_bound_until_all_is_drained() {
+    fn reads_are_deferred_above_the_limit_until_the_backlog_is_drained() {
         let backlog = Arc::new(Backlog::new(usize::MAX));
         let sender = || {
             let (sender, receiver) = oneshot::channel();
@@ -286,10 +286,10 @@ mod tests {
         first.send(large(DEFER_BYTES + 1));
         assert_eq!(backlog.bytes(), DEFER_BYTES + 1 + FRAMING_BYTES);
         assert!(sender().0.defers());
-        let Ok(Answer::Reply { reply, .. }) = answered.try_recv() else { panic!("not answered") };
+        let Ok(Answer::Reply { reply, .. }) = answered.try_recv() else { panic!("no reply") };
         backlog.take(&reply);
         assert_eq!(backlog.bytes(), 0);
-        assert!(sender().0.defers(), "one before it was put off");
+        assert!(sender().0.defers(), "an earlier read was deferred");
         backlog.drained();
         assert!(!sender().0.defers());
     }
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_above_the_limit_is_dropped_and_told() {
+    fn a_reply_above_the_limit_is_dropped_and_the_overflow_is_reported() {
         let backlog = Arc::new(Backlog::new(10_000));
         let send = |bytes| {
             let (sender, mut receiver) = oneshot::channel();
@@ -317,7 +317,7 @@ mod tests {
             receiver.try_recv()
         };
         assert!(matches!(send(8_000), Ok(Answer::Reply { .. })));
-        assert!(matches!(send(900), Ok(Answer::Reply { .. })), "small ones are not counted");
+        assert!(matches!(send(900), Ok(Answer::Reply { .. })), "small replies are not counted");
         assert!(!backlog.overflowed());
         assert!(matches!(send(3_000), Ok(Answer::Unknown)));
         assert!(backlog.overflowed());

@@ -39,7 +39,7 @@ impl ScriptRequest {
     /// Hands it back without running it. The rest of its pipeline follows.
     pub(crate) fn give_back(self) {
         drop(self._charge);
-        self.sender.put_off_others();
+        self.sender.defer_later_reads();
         self.sender.send(Answer::Returned(Box::new(self.task)));
     }
 

@@ -111,7 +111,7 @@ impl LongScripts {
                 None,
             )
         };
-        let mut group = self.trials.elsewhere(run).await.ok()?;
+        let mut group = self.trials.off_thread(run).await.ok()?;
         // A script that is overtaken despite a hold chooses its keys as it goes.
         let used = hold.is_none().then_some(used);
         match term {

@@ -27,7 +27,7 @@ pub(crate) struct ScriptQueue {
     ready: VecDeque<ScriptRequest>,
     busy: BTreeMap<Reach, Busy>,
     /// Begins with a script that may touch any key: it and all behind it wait until nothing is busy.
-    whole: VecDeque<ScriptRequest>,
+    shard_wide: VecDeque<ScriptRequest>,
     ended: mpsc::UnboundedSender<Ended>,
     endings: mpsc::UnboundedReceiver<Ended>,
 }
@@ -67,8 +67,8 @@ impl ScriptQueue {
         requests: mpsc::UnboundedReceiver<ScriptRequest>,
     ) -> ScriptQueue {
         let (ended, endings) = mpsc::unbounded_channel();
-        let (ready, busy, whole) = Default::default();
-        ScriptQueue { trials, long: Arc::new(long), requests, ready, busy, whole, ended, endings }
+        let (ready, busy, shard_wide) = Default::default();
+        ScriptQueue { trials, long: Arc::new(long), requests, ready, busy, shard_wide, ended, endings }
     }
 
     pub(crate) fn ready(&self) -> usize {
@@ -167,7 +167,7 @@ impl ScriptQueue {
         self.ready
             .into_iter()
             .chain(behind)
-            .chain(self.whole)
+            .chain(self.shard_wide)
             .for_each(|request| request.fail(Answer::Moved));
     }
 
@@ -175,19 +175,19 @@ impl ScriptQueue {
         for reach in reaches {
             self.busy.insert(reach, Busy { progress: progress.clone(), behind: VecDeque::new() });
         }
-        let later = std::mem::take(&mut self.whole);
+        let later = std::mem::take(&mut self.shard_wide);
         std::mem::take(&mut self.ready).into_iter().chain(later).for_each(|request| self.admit(request));
     }
 
     /// Lets a request run, or wait for the keys that it may touch. An ordinary command does not wait for a script.
     fn admit(&mut self, request: ScriptRequest) {
-        if self.busy.is_empty() && self.whole.is_empty() {
+        if self.busy.is_empty() && self.shard_wide.is_empty() {
             return self.ready.push_back(request);
         }
         let threshold_ms = self.trials.busy_threshold_ms();
         let met = if self.busy.contains_key(&Reach::Shard) { Reach::Shard } else { request.reach };
-        let (too_long, queue) = if !self.whole.is_empty() || request.reach == Reach::Shard {
-            (self.busy.values().any(|busy| busy.is_too_long(threshold_ms)), &mut self.whole)
+        let (too_long, queue) = if !self.shard_wide.is_empty() || request.reach == Reach::Shard {
+            (self.busy.values().any(|busy| busy.is_too_long(threshold_ms)), &mut self.shard_wide)
         } else if let Some(busy) = self.busy.get_mut(&met) {
             (busy.is_too_long(threshold_ms), &mut busy.behind)
         } else {
@@ -203,10 +203,10 @@ impl ScriptQueue {
 
     fn end(&mut self, (reach, again): Ended) {
         let Some(busy) = self.busy.remove(&reach) else { return };
-        // They are older than all that waits in `whole`.
+        // They are older than all that waits in `shard_wide`.
         self.ready.extend(again.into_iter().chain(busy.behind));
         if self.busy.is_empty() {
-            self.ready.append(&mut self.whole);
+            self.ready.append(&mut self.shard_wide);
         }
     }
 }

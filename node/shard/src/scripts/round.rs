@@ -187,7 +187,7 @@ impl ScriptRounds {
             return groups;
         }
         let reaches = round.iter().map(|(reach, _)| *reach).collect();
-        let mut running = self.trials.elsewhere(move || {
+        let mut running = self.trials.off_thread(move || {
             replay.advance(&trials.core, false);
             trials.run_round(round, trials.trial(replay.machine, now_ms, Access::Cached))
         });

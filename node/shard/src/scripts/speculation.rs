@@ -116,7 +116,7 @@ impl Trials {
     }
 
     /// Starts work that may take long where it holds up no task. The receiver fails if it panics.
-    pub(crate) fn elsewhere<R: Send + 'static>(
+    pub(crate) fn off_thread<R: Send + 'static>(
         &self,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> oneshot::Receiver<R> {
@@ -186,7 +186,7 @@ impl Trials {
                     if trial.writes_since(mark).any(|write| write.cost().consumes)
                         || trial.machine().stats().data_bytes() < data_bytes
                     {
-                        request.sender.keep_reply(&self.core.payloads.cache);
+                        request.sender.allow_reserve(&self.core.payloads.cache);
                     }
                     group.ran.push((request, reply));
                     group.messages.extend(published);

@@ -87,7 +87,7 @@ impl InFlight {
     }
 
     /// Answers every client of `nonce` alike; tells how many there were.
-    pub(crate) fn end(&mut self, nonce: Nonce, answer: fn() -> Answer) -> usize {
+    pub(crate) fn fail(&mut self, nonce: Nonce, answer: fn() -> Answer) -> usize {
         let Some(Proposal { waiting, clients, .. }) = self.take(nonce) else { return 0 };
         for one in waiting {
             one.answer(answer());

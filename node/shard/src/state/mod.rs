@@ -177,7 +177,7 @@ impl Core {
         self.metrics.unknown.add(self.proposals.in_flight().abandon() as u64);
         self.receipts.abandon();
         let mut state = self.lock();
-        state.waiters.end_all();
+        state.waiters.redirect_all();
         let machine = std::mem::take(&mut state.machine);
         self.payloads.observe(state.machine.stats());
         drop(state);

@@ -48,7 +48,7 @@ impl Receipts {
         }
     }
 
-    pub(crate) fn forget(&self, request: RequestId) {
+    pub(crate) fn cancel(&self, request: RequestId) {
         self.0.lock().expected.remove(&request);
     }
 
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_has_its_logged_reply_once_its_writes_are_applied() {
+    fn a_forwarded_script_gets_its_logged_reply_once_its_writes_are_applied() {
         let small = TAG.of_script(&Reply::Int(1)).1;
         let large = TAG.of_script(&Reply::Bulk(vec![0; SCRIPT_REPLY_BYTES_MAX].into())).1;
         assert!(matches!(outcome(false, &[(small.clone(), Reply::NilArray)]), Answer::Moved));
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_continues_in_other_entries_is_unknown() {
+    fn the_outcome_of_a_write_that_spans_several_log_entries_is_unknown() {
         let mut entries = Entries::new();
         entries.push_gone(EntryId::new(1, 1));
         let read = Reply::Streams(vec![("k".into(), entries)]);

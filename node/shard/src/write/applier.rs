@@ -64,7 +64,7 @@ impl StateMachine for Applier {
             Fate::NotDone => || Answer::Moved,
             Fate::Unknown => || Answer::Unknown,
         };
-        let clients = self.core.proposals.in_flight().end(nonce, answer);
+        let clients = self.core.proposals.in_flight().fail(nonce, answer);
         if fate == Fate::Unknown {
             self.core.metrics.unknown.add(clients as u64);
         }
@@ -118,7 +118,7 @@ impl StateMachine for Applier {
             services.changes.everything_changed();
         }
         let State { machine, waiters, .. } = &mut *state;
-        waiters.end_unowned(machine);
+        waiters.redirect_unowned(machine);
         let keys = waiters.keys();
         drop(state);
         let _ = self.core.garbage.send(replaced.discard());
@@ -177,14 +177,19 @@ impl Applier {
             let command = bugs.command(&mut state.machine, stamp, &batch, place);
             let (command, client) = (&*command, waiting.next());
             let is_here = |receipt: &&Receipt| receipt.command as usize == place;
-            let has_client = client.as_ref().is_some_and(Waiting::listens);
-            let listens = has_client || receipts.peek().is_some_and(is_here);
+            let has_client = client.as_ref().is_some_and(Waiting::needs_reply);
+            let needs_reply = has_client || receipts.peek().is_some_and(is_here);
             overdue |= place % 16 == 0 && started.elapsed() > APPLY_SLICE;
             let long = overdue || state.machine.is_long_write(command);
             let tracked =
                 changes.as_mut().map(|changes| (changes, state.machine.baseline(stamp.now_ms, command)));
             let mut apply = || {
-                state.machine.apply_within(stamp, command, listens.then_some(reply_limit), events.is_some())
+                state.machine.apply_within(
+                    stamp,
+                    command,
+                    needs_reply.then_some(reply_limit),
+                    events.is_some(),
+                )
             };
             let outcome = if long { in_place(apply) } else { apply() };
             if let Some((changes, baseline)) = tracked {
@@ -209,7 +214,7 @@ impl Applier {
             }
             if let Some(client) = client {
                 self.core.proposals.workers.answered(command, &outcome.reply);
-                self.answer_or_park(&mut state, client, command, outcome.reply, index);
+                self.reply_or_block(&mut state, client, command, outcome.reply, index);
             }
         }
         if let Some(changes) = changes {
@@ -240,8 +245,8 @@ impl Applier {
                 // Sending fails only during shutdown.
                 Effect::Garbage(garbage) => _ = self.core.garbage.send(garbage),
                 Effect::Event(event) => events.into_iter().for_each(|sink| sink.clone().notify(&event)),
-                Effect::SlotMoved(slot) => waiters.end_slot(slot),
-                Effect::SlotsLeft => waiters.end_unowned(machine),
+                Effect::SlotMoved(slot) => waiters.redirect_slot(slot),
+                Effect::SlotsLeft => waiters.redirect_unowned(machine),
             }
         }
     }
@@ -259,7 +264,7 @@ impl Applier {
     }
 
     /// Replies to the client, or blocks it if its blocking command found nothing.
-    fn answer_or_park(
+    fn reply_or_block(
         &self,
         state: &mut State,
         mut client: Waiting,

@@ -6,7 +6,7 @@
 use crate::batch::arrange::{Arranger, Entry};
 use crate::batch::draft::Draft;
 use crate::planted;
-use crate::request::coalesce::{Stragglers, gather_answered};
+use crate::request::coalesce::{Stragglers, wait_for_next_commands};
 use crate::request::limits::Limits;
 use crate::request::{Answer, Submission};
 use crate::scripts::round::{Placing, ScriptRounds};
@@ -21,9 +21,9 @@ use weir_env::time::{Instant, sleep_until};
 use weir_raft::{Group, Nonce, ProposeError};
 
 /// So many commands are worth a log entry of their own while another is in flight.
-const WORTH_AN_ENTRY_COMMANDS: usize = 256;
+const LARGE_BATCH_COMMANDS: usize = 256;
 /// So many bytes are.
-const WORTH_AN_ENTRY_BYTES: usize = 64 << 10;
+const LARGE_BATCH_BYTES: usize = 64 << 10;
 /// On a fast network, more batches in flight than this only make them smaller.
 const DEPTH_MAX: usize = 4;
 /// From this round trip on, a batch does not wait for those in flight.
@@ -68,10 +68,10 @@ pub(crate) struct Carried {
 
 /// When the gathered commands may leave.
 #[derive(PartialEq)]
-enum Leave {
+enum ProposeWhen {
     Now,
     At(Instant),
-    AfterACommit,
+    AfterCommit,
 }
 
 impl Batcher {
@@ -79,7 +79,7 @@ impl Batcher {
     pub(crate) async fn run(mut self) {
         let proposing = self.core.proposals.pause_lock();
         while self.gather().await {
-            if self.answer_empty_polls().await {
+            if self.reply_to_empty_polls().await {
                 continue;
             }
             crate::write::admission::admit(&self.core, &self.group, &mut self.carried.gathered).await;
@@ -100,11 +100,12 @@ impl Batcher {
         self.carried.woken = false;
         loop {
             let count = self.take_waiting();
-            let leave = if self.carried.woken || count > 0 { self.leave() } else { Leave::AfterACommit };
-            let due = match leave {
-                Leave::Now => break,
-                Leave::At(due) => Some(due),
-                Leave::AfterACommit => None,
+            let when =
+                if self.carried.woken || count > 0 { self.propose_when() } else { ProposeWhen::AfterCommit };
+            let due = match when {
+                ProposeWhen::Now => break,
+                ProposeWhen::At(due) => Some(due),
+                ProposeWhen::AfterCommit => None,
             };
             let room = self.has_room();
             tokio::select! {
@@ -122,18 +123,18 @@ impl Batcher {
                 () = async { sleep_until(due.unwrap_or_else(Instant::now)).await }, if due.is_some() => {}
             }
         }
-        gather_answered(expected, || {
+        wait_for_next_commands(expected, || {
             if self.core.proposals.workers.are_back() { usize::MAX } else { self.fill() }
         })
         .await;
         self.wait_for_stragglers(expected).await;
-        self.core.proposals.workers.forget();
+        self.core.proposals.workers.reset();
         true
     }
 
     /// Replies to a batch of empty polls after a quorum round. Returns `false` as soon as a log entry is needed: the
     /// polls then join it, so they neither delay a write nor are overtaken by one.
-    async fn answer_empty_polls(&mut self) -> bool {
+    async fn reply_to_empty_polls(&mut self) -> bool {
         if self.carried.woken
             || self.scripts.queue.ready() > 0
             || !empty_polls::all_empty(&self.core, &self.carried.gathered)
@@ -181,16 +182,15 @@ impl Batcher {
 
     fn is_complete(&mut self, expected: usize) -> bool {
         self.fill() >= expected
-            || self.carried.bytes >= WORTH_AN_ENTRY_BYTES
+            || self.carried.bytes >= LARGE_BATCH_BYTES
             || self.core.proposals.workers.are_back()
     }
 
     /// Waits for the other clients of the previous batch, while the batch is too small to be worth its log entry. If
     /// some were workers, the wait ends with the last of them: their producers often send on their own schedule.
     async fn wait_for_stragglers(&mut self, expected: usize) {
-        let (expected, is_slow_link) =
-            (expected.min(WORTH_AN_ENTRY_COMMANDS), self.carried.next_due.is_some());
-        let for_workers = self.core.proposals.workers.were_answered();
+        let (expected, is_slow_link) = (expected.min(LARGE_BATCH_COMMANDS), self.carried.next_due.is_some());
+        let for_workers = self.core.proposals.workers.got_replies();
         if self.is_complete(expected) || is_slow_link || self.carried.woken && !for_workers {
             return;
         }
@@ -249,28 +249,28 @@ impl Batcher {
 
     /// A lone command leaves at once. With a batch in flight others gather, and leave early only when they make a
     /// batch worth its log entry or the link is slow; without leadership they leave to be refused.
-    fn leave(&self) -> Leave {
+    fn propose_when(&self) -> ProposeWhen {
         let (Carried { gathered, bytes, must_drain, next_due, .. }, limits) = (&self.carried, &self.limits);
         let (in_flight, bytes_in_flight) = {
             let proposals = self.core.proposals.in_flight();
             (proposals.len(), proposals.bytes())
         };
         if in_flight == 0 || !self.core.may_propose() {
-            return Leave::Now;
+            return ProposeWhen::Now;
         }
         let scripts = self.scripts.queue.ready();
         // Scripts replay what is in flight.
         let bytes_max = limits.batch_bytes_max.saturating_mul(if scripts > 0 { 1 } else { DEPTH_MAX });
-        let worth_it = gathered.len() + scripts >= WORTH_AN_ENTRY_COMMANDS.min(limits.batch_commands_max)
-            || *bytes >= WORTH_AN_ENTRY_BYTES;
+        let is_large = gathered.len() + scripts >= LARGE_BATCH_COMMANDS.min(limits.batch_commands_max)
+            || *bytes >= LARGE_BATCH_BYTES;
         match *next_due {
-            _ if *must_drain || in_flight >= limits.batches_in_flight_max => Leave::AfterACommit,
-            _ if worth_it && in_flight < DEPTH_MAX && (scripts == 0 || bytes_in_flight < bytes_max) => {
-                Leave::Now
+            _ if *must_drain || in_flight >= limits.batches_in_flight_max => ProposeWhen::AfterCommit,
+            _ if is_large && in_flight < DEPTH_MAX && (scripts == 0 || bytes_in_flight < bytes_max) => {
+                ProposeWhen::Now
             }
-            Some(due) if bytes_in_flight < bytes_max && due <= Instant::now() => Leave::Now,
-            Some(due) if bytes_in_flight < bytes_max => Leave::At(due),
-            _ => Leave::AfterACommit,
+            Some(due) if bytes_in_flight < bytes_max && due <= Instant::now() => ProposeWhen::Now,
+            Some(due) if bytes_in_flight < bytes_max => ProposeWhen::At(due),
+            _ => ProposeWhen::AfterCommit,
         }
     }
 
@@ -312,13 +312,13 @@ impl Batcher {
         // Known before it can be applied.
         core.proposals.in_flight().insert(nonce, proposal);
         if !level_check::allows(|| core.node.level(), &payload).await {
-            core.proposals.in_flight().end(nonce, || Answer::Busy);
+            core.proposals.in_flight().fail(nonce, || Answer::Busy);
         } else if let Err(refused) = self.group.propose_in(Some(term), nonce, payload).await {
             let answer: fn() -> Answer = match refused {
                 ProposeError::TooLarge { .. } => || Answer::TooLarge,
                 ProposeError::NotLeader { .. } | ProposeError::Stopped => || Answer::Moved,
             };
-            core.proposals.in_flight().end(nonce, answer);
+            core.proposals.in_flight().fail(nonce, answer);
         }
         self.carried.next_due = self.spacing(started).map(|spacing| started + spacing);
     }

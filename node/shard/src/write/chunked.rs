@@ -16,11 +16,11 @@ use weir_stream::{Command, Reply, ReplyLimit, ReplyMeter};
 
 /// Whether it is done in parts of `part_max` ids or entries. Those behind it in a pipeline wait until all are done.
 pub fn is_long(command: &Command, part_max: usize) -> bool {
-    names_many(command, part_max) || Reading::begins_with(command, part_max).is_some()
+    has_many_ids(command, part_max) || Reading::begins_with(command, part_max).is_some()
 }
 
 /// Whether it is known from the start to have parts.
-pub(crate) fn names_many(command: &Command, part_max: usize) -> bool {
+pub(crate) fn has_many_ids(command: &Command, part_max: usize) -> bool {
     command.divisible_ids() > part_max
 }
 
@@ -36,7 +36,7 @@ pub(crate) async fn run(
         tokio::select! {
             biased;
             next = queue.recv() => match next {
-                Some(long) => running.push(carry_out(long, &writes, part_max, &core)),
+                Some(long) => running.push(run_command(long, &writes, part_max, &core)),
                 None => break,
             },
             Some(()) = running.next() => {}
@@ -44,25 +44,30 @@ pub(crate) async fn run(
     }
 }
 
-async fn carry_out(long: Long, writes: &mpsc::WeakUnboundedSender<Submission>, part_max: usize, core: &Core) {
+async fn run_command(
+    long: Long,
+    writes: &mpsc::WeakUnboundedSender<Submission>,
+    part_max: usize,
+    core: &Core,
+) {
     let answer = match long.work {
         Remainder::Ids(command) => {
             let marks = long.sender.marks.clone();
-            whole(command, writes, part_max, long.sender.reply_limit(), marks).await
+            run_chunks(command, writes, part_max, long.sender.reply_limit(), marks).await
         }
-        Remainder::Reading(reading) => read_on(reading, &long.sender, writes, core).await,
+        Remainder::Reading(reading) => continue_read(reading, &long.sender, writes, core).await,
     };
     long.sender.send(answer);
 }
 
 /// Comes back after the sockets were looked at. One part follows from the other without any input, so that a thread could do
 /// several before it hears of other clients.
-async fn others_first() {
+async fn yield_to_other_clients() {
     tokio::task::yield_now().await;
 }
 
 /// The answer to all parts as one. The first part carries the `marks`.
-pub(crate) async fn whole(
+pub(crate) async fn run_chunks(
     command: Command,
     writes: &mpsc::WeakUnboundedSender<Submission>,
     part_max: usize,
@@ -74,7 +79,7 @@ pub(crate) async fn whole(
     let mut last = 0;
     for part in in_place(|| command.into_parts(part_max)) {
         let answer = submit_marked(writes, part, std::mem::take(&mut marks)).await;
-        others_first().await;
+        yield_to_other_clients().await;
         match (answer, done.take()) {
             (Some(Answer::Reply { reply, index }), before) if !matches!(reply, Reply::Error(_)) => {
                 if !meter.add(reply.size().wire_bytes()) {
@@ -114,7 +119,7 @@ fn joined(before: Reply, reply: Reply) -> Reply {
 
 /// Reads what the first part left. New entries stay undelivered once the reply is too large, or has taken
 /// so long that its first entries could time out and come back in it.
-async fn read_on(
+async fn continue_read(
     mut reading: Reading,
     sender: &AnswerSender,
     writes: &mpsc::WeakUnboundedSender<Submission>,
@@ -142,7 +147,7 @@ async fn read_on(
             return Answer::Unknown;
         }
         let Some(answer) = submit(writes, reading.part()).await else { return Answer::Unknown };
-        others_first().await;
+        yield_to_other_clients().await;
         match in_place(|| reading.take(answer)) {
             ControlFlow::Continue(more) => reading = more,
             ControlFlow::Break(answer) => return answer,
