@@ -1,10 +1,11 @@
-//! One replica of a shard: everything between a parsed command and its reply.
+//! One replica of a shard. This crate takes a parsed command, runs it through Raft and the state machine, and
+//! returns its reply.
 //!
 //! [`start()`] spawns the replica's tasks and returns a [`ShardHandle`]. A request then takes one of three paths:
 //!
 //! ```text
-//! write:  handle -> write::batcher -> weir_raft -> write::applier -> reply, or wait in blocking
-//! read:   handle -> read::reader -> reply, or wait in blocking
+//! write:  handle -> write::batcher -> weir_raft -> write::applier -> reply, or block the client
+//! read:   handle -> read::reader -> reply, or block the client
 //! script: handle -> scripts::queue -> scripts::round -> (as a write) -> scripts::settlement -> reply
 //! ```
 //!
@@ -14,12 +15,12 @@
 //! |---|---|
 //! | `start` | opens the replica and spawns its tasks |
 //! | `handle` | the interface to the rest of the node |
-//! | `write`, `background` | proposes and applies batches; timeouts, expiry and timers |
+//! | `write`, `background` | proposes and applies batches; handles timeouts, expiry and timers |
 //! | `scripts` | runs scripts and mixed pipelines on a copy of the state |
 //! | `batch`, `read`, `storage` | builds a log entry; serves reads; writes snapshots and block files |
 //! | `state` | the state machine, its lock, and everything else that the tasks share |
-//! | `blocking`, `payloads` | blocked clients; reads stream entries from block files |
-//! | `request`, `services` | queued requests and their outcomes; what a replica needs from its node |
+//! | `blocking`, `payloads` | tracks blocked clients; reads stream entries from block files |
+//! | `request`, `services` | queued requests and their outcomes; the services that the node provides |
 //! | [`memory`], [`metrics`] | node-wide memory budgets; counters |
 //! | `planted` | hooks for the deliberate bugs that the simulator must find, in debug builds only |
 
@@ -59,5 +60,5 @@ pub use start::{ShardOptions, start, start_above};
 pub use storage::tiering::BlockStats;
 pub use write::chunked;
 
-/// The released name of [`Pipelined`].
+/// An earlier name of [`Pipelined`], kept for compatibility.
 pub use request::Pipelined as Task;

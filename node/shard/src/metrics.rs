@@ -5,38 +5,38 @@ use std::time::Duration;
 use weir_metrics::{Counter, Gauge, Histogram};
 use weir_stream::Lookups;
 
-/// One shard's numbers on this node.
+/// The metrics of one replica.
 #[derive(Debug)]
 pub struct ShardMetrics {
-    /// Commands of each proposed log entry.
+    /// The number of commands in each proposed log entry.
     pub batch_commands: Histogram,
-    /// Bytes of each proposed log entry.
+    /// The size of each proposed log entry in bytes.
     pub batch_bytes: Histogram,
-    /// How long a write waited for its log entry to leave.
+    /// How long a write waited before it joined a batch.
     pub queue_time: Histogram,
-    /// From there until a majority had the log entry on disk and apply came to it, as the leader saw it.
+    /// The time on the leader from building a batch until it is committed and its apply starts.
     pub commit_time: Histogram,
-    /// Applying one log entry, its answers included.
+    /// The time to apply one log entry, including its replies.
     pub apply_time: Histogram,
-    /// How long one apply, query or other look at the state held the shard: the stall that others saw.
+    /// How long an apply, a query or any other access held the state lock, and so stalled the shard.
     pub stall_time: Histogram,
-    /// Writes answered `-UNKNOWN`.
+    /// Writes that got the reply `-UNKNOWN`.
     pub unknown: Counter,
-    /// Commands refused because too much was in flight.
+    /// Commands that were rejected because the shard's queue was full.
     pub busy: Counter,
     /// Reads, scripts and transactions that this replica served as a follower.
     pub follower_reads: Counter,
-    /// Keys that this node, leading, removed at their deadline.
+    /// Keys that this node expired as the leader.
     pub expired: Counter,
     /// Timers that this node fired as the leader.
     pub timers_fired: Counter,
-    /// Entries that it moved to dead-letter streams.
+    /// Entries that this node moved to dead-letter streams as the leader.
     pub dead_letters: Counter,
-    /// Its attempts to do so that failed.
+    /// Failed attempts to move entries to a dead-letter stream.
     pub dead_letter_failures: Counter,
-    /// Keys that were read here for a client, and existed.
+    /// Lookups for a client of this replica that found the key.
     pub hits: Counter,
-    /// Likewise, keys that did not exist.
+    /// Lookups for a client of this replica that did not find the key.
     pub misses: Counter,
     /// Snapshots taken.
     pub snapshots: Counter,
@@ -46,13 +46,13 @@ pub struct ShardMetrics {
     pub disk_wait_us: Counter,
     /// Large values that are being freed.
     pub freeing: Gauge,
-    /// Elections seen: changes of the term.
+    /// Changes of the Raft term that this replica has seen.
     pub elections: Counter,
-    /// When the log reached which index.
+    /// The recent history of the log's last index, from which the lag of followers is computed.
     pub progress: Progress,
 }
 
-/// Remembers when the log reached which index, coarsely and for a while, to tell how old a follower's state is.
+/// Recent samples of when the log reached each index. They show how old a follower's state is.
 #[derive(Debug, Default)]
 pub struct Progress(parking_lot::Mutex<VecDeque<(Duration, u64)>>);
 
@@ -60,7 +60,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(20);
 const PROGRESS_SAMPLES_MAX: usize = 1000;
 
 impl Progress {
-    /// The log ends at `index` at the moment `now` (monotonic).
+    /// Records that the log ends at `index` at the monotonic time `now`.
     pub fn note(&self, now: Duration, index: u64) {
         let mut samples = self.0.lock();
         match samples.back() {
@@ -74,7 +74,8 @@ impl Progress {
         samples.push_back((now, index));
     }
 
-    /// For each follower the age of the first entry that it lacks; at most the time that is remembered.
+    /// Returns, for each follower, the age of the first entry that it lacks. The result never exceeds the age
+    /// of the oldest sample.
     pub fn behind(&self, now: Duration, matched: &[(u64, u64)]) -> Vec<(u64, Duration)> {
         let samples = self.0.lock();
         let age = |have: u64| {
@@ -87,7 +88,7 @@ impl Progress {
 
 impl ShardMetrics {
     pub(crate) fn count(&self, lookups: Lookups) {
-        // Most writes have none, and need not touch the counters.
+        // Most writes look up no key, and need not touch the shared counters.
         if lookups.hits > 0 {
             self.hits.add(lookups.hits);
         }

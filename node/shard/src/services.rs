@@ -1,4 +1,4 @@
-//! What a replica needs from its node.
+//! The services that a node provides to its replicas.
 
 use crate::memory::ClientMemory;
 use std::sync::{Arc, Weak};
@@ -9,13 +9,13 @@ use weir_stream::Event;
 /// Node-wide services. They are attached after the replica has replayed its log.
 #[derive(Clone)]
 pub struct Services {
-    /// Reply limits and the notification setting.
+    /// The node's settings, such as the reply limits and `notify-keyspace-events`.
     pub settings: Settings,
     /// Shows which other replicas are reachable and have disk space.
     pub topology: Topology,
     /// The budget for large replies.
     pub memory: Arc<ClientMemory>,
-    /// Weak, because a subscriber may hold a handle to the shard.
+    /// Receives keyspace events. The reference is weak because a subscriber may hold a handle to the shard.
     pub events: Weak<dyn EventSink>,
     /// Invalidates the caches of clients.
     pub changes: Arc<dyn ChangeSink>,
@@ -27,17 +27,19 @@ pub trait EventSink: Send + Sync {
     fn notify(self: Arc<Self>, event: &Event);
 }
 
-/// Learns of changed keys on every replica, for client-side caching. Called under the shard's lock.
+/// Is notified of changed keys on every replica, for client-side caching. Its methods are called under the
+/// shard's lock.
 pub trait ChangeSink: Send + Sync {
-    /// Whether anybody needs the changes of the next log entry.
+    /// Whether any client needs to know which keys the next log entry changes.
     fn is_active(&self) -> bool;
-    /// The entry at `index` has changed `key`. If `is_attributable`, one client's command did, and no other in the entry
-    /// used the key.
+    /// Reports that the entry at `index` has changed `key`. `is_attributable` means that a single client's
+    /// command made the change, and that no other command in the entry used the key.
     fn key_changed(&self, index: u64, key: &[u8], is_attributable: bool);
-    /// The entry at `index` may have changed any key of the shard, as FLUSHDB does. It has moved no slot.
+    /// Reports that the entry at `index` may have changed any key of the shard, as FLUSHDB does, but has not
+    /// moved a slot.
     fn any_key_changed(&self, _index: u64) {
         self.everything_changed();
     }
-    /// Any key may have changed, or left the shard.
+    /// Reports that any key may have changed or moved to another shard.
     fn everything_changed(&self);
 }

@@ -1,4 +1,4 @@
-//! Opens one shard: its machine, its Raft group, and the tasks between them.
+//! Starts one replica: its state machine, its Raft group, and the tasks that connect them.
 
 use crate::background;
 use crate::background::progress::Progress;
@@ -31,58 +31,60 @@ use weir_env::Env;
 use weir_raft::{Group, GroupOptions, NodeId, Peers, RaftTimings};
 use weir_stream::{Settings, SlotRange};
 
-/// What a shard needs to start.
+/// The options for starting a replica.
 pub struct ShardOptions {
-    /// Its number.
+    /// The shard's ID.
     pub id: ShardId,
-    /// This node's Raft number.
+    /// This node's Raft ID.
     pub me: NodeId,
-    /// The world.
+    /// The clock, network, disk, randomness and task spawner.
     pub env: Env,
-    /// Heartbeats and elections.
+    /// The heartbeat interval and the election timeouts.
     pub timings: RaftTimings,
-    /// Its part of the node's log.
+    /// The shard's part of the node's WAL.
     pub log: weir_store::GroupLog,
-    /// Where its snapshots live.
+    /// The store for the shard's snapshots and block files.
     pub snapshots: weir_store::SnapshotStore,
     /// Connections to the other nodes.
     pub peers: Peers,
     /// A snapshot is taken after this many bytes of log.
     pub snapshot_log_bytes: u64,
-    /// Clock of stamps, one a node.
+    /// The cluster clock, which provides batch timestamps. All replicas of a node share it.
     pub clock: Arc<StampClock>,
-    /// True while only the disk's reserve is left.
+    /// True while the disk is full except for its reserve.
     pub space_low: watch::Receiver<bool>,
-    /// The nodes that the shard was founded on.
+    /// The initial members of the shard's Raft group.
     pub replicas: BTreeSet<NodeId>,
-    /// The slots of a shard that is founded now; an existing shard's own log is the authority.
+    /// The slots of a new shard. An existing shard takes its slots from its own log.
     pub slots: Vec<SlotRange>,
-    /// Settings of a shard that is founded now.
+    /// The settings of a new shard.
     pub settings: Settings,
-    /// Bounds.
+    /// The limits on queues, batches and blocked clients.
     pub limits: Limits,
-    /// Where its numbers go.
+    /// The metrics that the replica updates.
     pub metrics: Arc<ShardMetrics>,
-    /// What the scripts of the node share.
+    /// The script host, which all replicas of the node share.
     pub scripts: Arc<weir_script::Host>,
-    /// A write whose end nobody can tell is answered `UNKNOWN` after this long.
+    /// A write gets `UNKNOWN` if its outcome is still not known after this long.
     pub write_timeout: Duration,
-    /// Oldest state a follower read may show.
+    /// The maximum age of the state that a follower read may return.
     pub follower_read_staleness_max: Duration,
 }
 
-/// Starts the replica of this node. Its tasks end when the last handle is dropped or the group shuts down.
+/// Starts this node's replica of a shard. Its tasks exit when the last handle is dropped or the Raft group
+/// shuts down.
 ///
 /// # Errors
-/// What the Raft group says: a damaged snapshot or log, a failed disk.
+/// The Raft group cannot start, because its snapshot or log is damaged or the disk has failed.
 pub async fn start(options: ShardOptions) -> Result<ShardHandle, weir_raft::Error> {
     start_above(options, None, StreamCache::default()).await
 }
 
-/// [`start()`] with the floor of [`Group::start_above`], and with stream entries on disk as `cache` requires.
+/// Starts a replica like [`start()`]. `floor` is passed to [`Group::start_above`], and `cache` decides when
+/// stream entries move to disk.
 ///
 /// # Errors
-/// As [`start()`].
+/// The same as for [`start()`].
 pub async fn start_above(
     options: ShardOptions,
     floor: Option<weir_store::LogPosition>,
@@ -107,7 +109,7 @@ pub async fn start_above(
     let waiters_max = options.limits.waiters_max;
     let core = Arc::new(Core::new(options.clock, space_low, garbage, waiters_max, options.metrics, payloads));
     tiering::start(&core);
-    // Before the group: replaying the log produces garbage too.
+    // Start this task before the group, because replaying the log also produces values to free.
     let freeing = background::free_garbage(garbage_queue, options.env.spawn.clone(), core.metrics.clone());
     options.env.spawn.spawn("shard-garbage", Box::pin(freeing));
     let group = GroupOptions {
@@ -157,7 +159,7 @@ pub async fn start_above(
             met_long_command: None,
         },
         carried: Default::default(),
-        // Nonces of an earlier life of this process must not match: the upper half is drawn.
+        // The upper half is random, so that nonces do not match those from before a restart.
         next_nonce: options.env.rng.u64() << 32,
         limits: options.limits,
         write_timeout: options.write_timeout,

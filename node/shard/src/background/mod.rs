@@ -24,16 +24,19 @@ use weir_stream::{Command, Garbage, Machine, Settings, SlotRange};
 
 /// A quorum round starts this long, plus two round trips, before the timeout that needs it.
 const CONFIRM_AHEAD: Duration = Duration::from_millis(5);
-/// Shortest sleep between two looks.
+/// The shortest sleep between two checks.
 const TICK_MIN: Duration = Duration::from_millis(1);
-/// Keys deleted by one expiry command.
+/// The most keys that one expiry command deletes.
 const EXPIRE_BATCH: usize = 1000;
-/// Most keys in flight for expiry: more than the commands that clients can have queued by default.
+/// The most keys that are being expired at once. It exceeds the number of commands that clients can queue by
+/// default, so that expiry can keep up.
 const EXPIRE_ROUND_MAX: usize = 512 * EXPIRE_BATCH;
 
-/// Ends waits whose time is up and proposals that nobody can tell about, and wakes readers for whom pending entries have
-/// become old enough to claim or due for a retry. Waits for nothing but time: everybody who waits for a proposal relies on this task to
-/// end the wait.
+/// Times out blocked clients and proposals, and wakes group readers when a pending entry can be claimed or a
+/// retry is due.
+///
+/// This task must wait for nothing but its timer, because every other task that waits for a proposal relies
+/// on it for the timeout.
 pub(crate) async fn run_timeouts(
     core: Arc<Core>,
     group: Group,
@@ -56,7 +59,8 @@ pub(crate) async fn run_timeouts(
                 core.signals.woken.notify_one();
             }
             let is_tracked = core.node.services().is_some_and(|services| services.changes.is_active());
-            // A deletion ends the OOM errors of this node only once it is applied here.
+            // This node keeps replying with OOM errors until it has applied a deletion itself, so it must not
+            // lag while it is full.
             let is_full = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
             if is_tracked || is_full || state.waiters.len() > 0 && !core.may_propose() {
                 group.expect_readers();
@@ -79,15 +83,15 @@ pub(crate) async fn run_timeouts(
         let entries_due = next_entries_ms.map(|ms| now + Duration::from_millis(ms).min(TICK));
         let due = next.into_iter().chain(entries_due).map(|at| at.max(now + TICK_MIN));
         let wake = due.fold(group.next_tick(TICK), Instant::min);
-        // A reader that parks with an earlier deadline ends the sleep.
+        // A client that blocks with an earlier deadline interrupts the sleep.
         let _ = time::timeout_at(wake, core.signals.earlier_deadline.notified()).await;
     }
 }
 
-/// Deletes due keys while this node leads, whether or not anybody asks for them.
+/// Deletes expired keys while this node is the leader, even if no client accesses them.
 ///
-/// Expiry shares the queue with clients. While its backlog grows older, each round takes twice as many keys, so it
-/// keeps pace with any rate at which clients create them.
+/// Expiry shares the write queue with clients. While it is falling behind, each round takes twice as many
+/// keys, so it keeps up with any rate at which clients create them.
 pub(crate) async fn expire_keys(
     core: Arc<Core>,
     group: Group,
@@ -145,7 +149,8 @@ async fn expire_round(
     !due.is_empty() && !futures_util::future::join_all(commands).await.contains(&false)
 }
 
-/// Follows leadership: ends waits when it is lost, gives a new shard its slots and settings when it is won.
+/// Reacts to changes of leadership. When leadership is lost, it redirects the blocked clients. When it is
+/// won, it wakes the leader's tasks, and gives a new shard its settings and slots.
 pub(crate) async fn follow_leadership(
     core: Arc<Core>,
     mut status: watch::Receiver<GroupStatus>,
@@ -161,7 +166,7 @@ pub(crate) async fn follow_leadership(
             let mut state = core.lock();
             state.waiters.redirect_leader_clients();
             state.seen = Default::default();
-            // Commands that wait for room in flight are refused now.
+            // Let the batcher redirect the commands that are waiting for a commit.
             core.proposals.wake_batcher();
         }
         let won = leads && !led;
@@ -191,7 +196,7 @@ pub(crate) async fn follow_leadership(
     }
 }
 
-/// Frees large values on another thread, everything that has accumulated at a time.
+/// Frees large values on another thread. Each job takes all values that have accumulated.
 pub(crate) async fn free_garbage(
     mut garbage: mpsc::UnboundedReceiver<Garbage>,
     spawn: Arc<dyn Spawn>,

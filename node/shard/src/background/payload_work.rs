@@ -19,15 +19,15 @@ use weir_stream::{Command, Database, Entries, Key, Machine, Reply};
 const GROUPS_MAX: usize = 32;
 /// With more groups in the shard, listing those with work may take milliseconds.
 const SCANNED_INLINE_MAX: u64 = 4096;
-/// How long a group is left alone after a failure.
+/// How long a group is skipped after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How often other groups are looked for while some are failing.
+/// How often the task looks for other groups with work while some are failing.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// The most bytes of a name in a log line.
 const NAME_SHOWN_MAX: usize = 128;
 
-/// Database, stream and group.
+/// A consumer group: its database, its stream and its name.
 type Source = (Database, Key, Bytes);
 
 /// Makes the commands to propose from the entries that were read.
@@ -107,7 +107,7 @@ impl PayloadWork {
                     }
                     failed.insert(source.clone(), Instant::now());
                 }
-                // A failure involves no waiting.
+                // A round in which every group fails never waits, so let other tasks run.
                 tokio::task::yield_now().await;
             }
             if !progressed {
@@ -116,7 +116,7 @@ impl PayloadWork {
         }
     }
 
-    /// The groups of one pass. `None`, with the alarm set, if no group has work.
+    /// Returns the groups that have work. If there are none, sets the alarm and returns `None`.
     fn due_sources(self, core: &Core, failed: &BTreeMap<Source, Instant>) -> Option<Vec<Source>> {
         let state = core.lock();
         if !self.is_due(&state.machine) {
@@ -138,14 +138,15 @@ impl PayloadWork {
         Some(if many { in_place(scan) } else { scan() })
     }
 
-    /// The entries to read for one group, if it still has work.
+    /// Returns the entries to read for one group and the function that turns them into commands, or `None` if
+    /// the group has no work any more.
     fn plan(
         self,
         core: &Core,
         (database, key, group): &Source,
         pace: &mut AdmissionPace,
     ) -> Result<Option<(Proposal, Reply)>, WorkError> {
-        // The leader's own proposals pass none of the checks that a client's writes do.
+        // The leader's own proposals bypass the memory and disk checks for client writes, so check both here.
         let lacks_memory = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
         // A large round of admission must not hold the lock.
         let machine = core.lock().machine.in_database(*database).into_owned();
@@ -169,7 +170,8 @@ impl PayloadWork {
         }
     }
 
-    /// Succeeds too if the work is gone or its slot has left meanwhile.
+    /// Reads the entries of one group and proposes the resulting commands. It also succeeds if the work has
+    /// disappeared or the slot has left the shard.
     async fn propose(
         self,
         core: &Core,

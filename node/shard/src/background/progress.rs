@@ -1,4 +1,5 @@
-//! Makes the write timeout count time without progress, so that large or slow writes get their real reply.
+//! Extends the write timeout while the log makes progress, so that large or slow writes get their real reply
+//! instead of `UNKNOWN`.
 
 use crate::state::Core;
 use weir_env::time::{Duration, Instant};

@@ -16,13 +16,15 @@ const STEPS_PER_ROUND: usize = 4096;
 const STEPS_PER_STREAM_MAX: usize = 1024;
 /// The pause after a round that achieved nothing.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The same while a script holds streams, which then stay due. It bounds the delay of all others.
+/// The shorter pause that applies while a script holds streams. Those streams stay due, so this pause bounds
+/// the delay of all others.
 const RETRY_HELD_AFTER: Duration = Duration::from_millis(5);
 
 pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
     while writes.upgrade().is_some() {
         if core.serving() && core.must_switch_rules() {
-            // Any log entry carries the switch, but an idle shard has none.
+            // The next log entry carries the switch to the new rules. An idle shard would log none, so submit
+            // a no-op.
             submit(&writes, Command::ExpireDue { keys: Vec::new() }).await;
         }
         match core.serving().then(|| due_commands(&core)).flatten() {
@@ -44,7 +46,7 @@ pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submi
     }
 }
 
-/// `None`, with the alarm set, if nothing is due.
+/// Returns the sweeps that are due. If there are none, sets the alarm and returns `None`.
 fn due_commands(core: &Core) -> Option<Vec<Command>> {
     let state = core.lock();
     let State { machine, waiters, .. } = &*state;

@@ -1,8 +1,11 @@
-//! Orders a batch so that a blocked client is served before a later command can take what it waits for.
+//! Orders a batch so that a blocked client is served before a later command can take the data that it waits
+//! for.
 //!
-//! Replicas do not know about blocked clients, so a blocked pop or XREADGROUP has to be in the log at the right place.
-//! Usually it *rides*: it is placed directly after the command that feeds its key. If that is not enough, the key is
-//! marked until the entry is applied, and a conflicting command ends the batch. See ADR 0034.
+//! Followers do not know about blocked clients, so a blocked pop or XREADGROUP has to be in the log at the
+//! right position. Usually it becomes a *rider*: it is placed directly after the command that *feeds* its
+//! key, which means adds data to it. If that may not serve every client that should be served, the key is
+//! *marked* until the entry is applied, and a later command that conflicts with the mark ends the batch. See
+//! ADR 0034.
 
 use crate::batch::growth::GrowthInFlight;
 use crate::blocking::{AwaitedKey, Waiters, awaited};
@@ -18,31 +21,34 @@ use weir_stream::{Added, Command, Impact, Query};
 /// pipeline that never serves the blocked client would take a replication round per command.
 const FUTILE_ENDS_MAX: u32 = 4;
 
-/// Why the clients that are blocked on a key need attention until an entry is applied.
+/// Why a key is marked until an entry is applied. Later variants are stricter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Mark {
     /// A rider may find nothing and block again.
     Doubtful,
-    /// Something was added that a client may be woken for. Commands that could remove it must wait.
+    /// Data was added for which a client may still be woken. Commands that could remove the data must wait.
     Unserved,
     /// Which clients can be served is unknown. All commands that change the key must wait.
     Unknown,
 }
 
-/// What one command does to a key.
+/// The combined effect of one command on one key.
 #[derive(Default)]
 struct Feed {
+    /// The kind and number of the elements that it adds.
     adds: Option<(Added, u64)>,
+    /// The added elements may not be there after the command.
     doubtful: bool,
+    /// The command changes the key in a way that cannot be counted.
     replaces: bool,
 }
 
-/// The marks of the entries in flight.
+/// Orders batches, and remembers the keys that the entries in flight have marked.
 #[derive(Default)]
 pub(crate) struct Arranger {
-    /// With the last entry that marked each key. `None` stands for all keys.
+    /// Each key's mark, and the last entry that set it. The key `None` stands for all keys.
     marks: BTreeMap<Option<AwaitedKey>, (Mark, Nonce)>,
-    /// Batches in a row that a mark has ended since a client was last woken.
+    /// How many batches in a row were ended by a mark since a client was last woken.
     futile_ends: u32,
     growth: GrowthInFlight,
 }
@@ -52,8 +58,9 @@ pub(crate) struct Entry<'a> {
     pub(crate) nonce: Nonce,
     /// No submission is added after this many bytes.
     pub(crate) room: usize,
-    /// `false` when scripts are appended. They have run on the state at this point of the log, so clients that were
-    /// woken since the start of the entry must not come between.
+    /// Whether these are the first commands of the entry. It is `false` when scripts are appended: they have
+    /// already run on the state at this point of the log, so clients that were woken in the meantime must not
+    /// be placed before them.
     pub(crate) is_start: bool,
     pub(crate) held: &'a mut Held,
 }
@@ -111,7 +118,7 @@ impl Arranger {
             };
             if is_abandoned(&one) {
                 if one.woken {
-                    // The next client may have what this one was woken for.
+                    // This client has disconnected, so wake the next one for the same data.
                     let now_ms = machine.last_stamp_ms();
                     waiters.wake(machine, now_ms, &awaited(&one.command).collect());
                     awaited(&one.command).for_each(|key| self.mark(Some(key), Mark::Unserved, entry.nonce));
@@ -140,14 +147,16 @@ impl Arranger {
                 Some((database, key)) => mark_of(Some((database, key.clone()))).max(mark_of(None)),
                 None => self.marks.values().map(|(mark, _)| *mark).max(),
             };
-            // Busy workers send blocking commands all the time, and would end every batch.
+            // A blocking command does not count as a removal. Busy workers send them all the time, and would
+            // end every batch.
             let removes = !matches!(impact, Impact::Adds { .. }) && submission.park.is_none();
             stops |= mark == Some(Mark::Unknown) || mark == Some(Mark::Unserved) && removes;
         });
         stops
     }
 
-    /// Takes the blocked clients that `command` feeds, longest waiting first, and marks the keys where that may not be all.
+    /// Takes the blocked clients that `command` feeds, longest waiting first. Marks each key on which other
+    /// clients may have to be served too.
     fn take_riders(&mut self, waiters: &mut Waiters, command: &Command, nonce: Nonce) -> Vec<Submission> {
         let feeds = self.feeds(waiters, command, nonce);
         let (mut riders, feeds_several) = (Vec::new(), feeds.len() > 1);
@@ -158,13 +167,16 @@ impl Arranger {
                 continue;
             }
             let Some((kind, count)) = feed.adds else { continue };
-            // An earlier rider that finds nothing is first in line. For streams, a round less matters more.
+            // On a marked key, an earlier rider may find nothing and must then stay first in line, so take no
+            // more clients. Streams are an exception, because saving a replication round matters more there
+            // than the order.
             let taken = match marked && kind != Added::Entries {
                 true => Vec::new(),
                 false => waiters.take_for(&key, kind, count),
             };
             for rider in &taken {
-                // It may take from another key than the one that it was counted for.
+                // A client that is blocked on several keys may take from a different key than the one that it
+                // was counted for.
                 let may_stray = feeds_several && awaited(&rider.command).count() > 1;
                 if may_stray || feed.doubtful {
                     let mark = if may_stray { Mark::Unserved } else { Mark::Doubtful };
@@ -180,7 +192,8 @@ impl Arranger {
         riders
     }
 
-    /// The sum of the command's impacts on each key that it feeds and on which clients are blocked or riding.
+    /// Returns the combined effect of `command` on each key that it feeds and that has blocked clients or a
+    /// mark.
     fn feeds(&mut self, waiters: &Waiters, command: &Command, nonce: Nonce) -> BTreeMap<AwaitedKey, Feed> {
         let mut feeds = BTreeMap::<AwaitedKey, Feed>::new();
         command.visit_impacts(&mut |key, impact| {
@@ -217,7 +230,8 @@ impl Arranger {
     }
 }
 
-/// Whether it would deliver something to a client that has disconnected, where it would be lost or stay pending.
+/// Whether `submission` would deliver data to a client that has disconnected. The data would be lost, or stay
+/// pending.
 fn is_abandoned(submission: &Submission) -> bool {
     if planted::serves_disconnected_clients() {
         return false;
@@ -232,12 +246,14 @@ fn is_abandoned(submission: &Submission) -> bool {
 #[derive(Default)]
 pub(crate) struct FedKeys {
     keys: BTreeSet<AwaitedKey>,
-    /// A blocked client is about to move an element from one of them to a list that may be any other key.
+    /// Whether a blocked client is about to move an element from one of these keys to another list, which
+    /// could be any key.
     feeds_a_move: bool,
 }
 
 impl FedKeys {
-    /// Whether `request` would miss what a blocked client is about to do, and so has to run in a later group.
+    /// Whether `request` would not see the effect of a blocked client that is about to be served. It then has
+    /// to run in a later group.
     pub(crate) fn hides_a_blocked_client_from(&self, core: &Core, request: &ScriptRequest) -> bool {
         let hides_from = |query: &Query| {
             let shows_groups = matches!(

@@ -1,4 +1,5 @@
-//! The next log entry while it is being filled.
+//! Builds the next log entry. The batcher creates a [`Draft`], adds commands to it, and turns it into a
+//! proposal.
 
 use crate::request::{Answer, Submission, Waiting};
 use crate::state::in_flight::Proposal;
@@ -14,24 +15,30 @@ use weir_stream::receipt::Receipt;
 use weir_stream::transfer::{HistoryStep, StandbyStep, Transfer};
 use weir_stream::{Batch, Command, Machine, Rule, Stamp};
 
+/// A batch that has its timestamp and still accepts commands.
 pub(crate) struct Draft {
     pub(crate) nonce: Nonce,
-    /// The only term in which it may be appended.
+    /// The only Raft term in which the entry may be appended.
     pub(crate) term: u64,
     pub(crate) stamp: Stamp,
-    /// The replies that its commit releases. A group of scripts is one command with many.
+    /// The number of replies that are sent once the entry is applied. It can exceed the number of commands,
+    /// because a group of scripts is logged as one command.
     pub(crate) clients: usize,
     started: Instant,
     commands: Vec<Command>,
+    /// The client of each command, in the order of `commands`.
     waiting: Vec<Waiting>,
+    /// Tasks that wait for the outcome of the whole entry. See [`Draft::observe`].
     observers: Vec<Waiting>,
+    /// The receipts of the forwarded writes. They are logged as the last command.
     receipts: Vec<Receipt>,
     bytes: usize,
     bytes_max: usize,
 }
 
 impl Core {
-    /// Whether the cluster's level has newer rules, and the shard has not applied the switch yet.
+    /// Whether the cluster's format level calls for newer apply rules than this shard uses. The shard then
+    /// has to log a switch to those rules.
     pub(crate) fn must_switch_rules(&self) -> bool {
         let rules = self.lock().machine.rules();
         rules < self.node.level().rules()
@@ -39,11 +46,14 @@ impl Core {
 }
 
 impl Draft {
-    /// No submission is added once it holds `bytes_max`. It starts with what the shard has yet to apply: the cluster's
-    /// standby role, steps of the clock, and the switch to newer rules.
+    /// Starts an entry that accepts commands until it holds `bytes_max` bytes.
+    ///
+    /// The entry begins with the changes that the shard has not applied yet: a new standby role of the
+    /// cluster, forward steps of the clock, and the switch to newer apply rules.
     pub(crate) fn new(core: &Core, nonce: Nonce, term: u64, bytes_max: usize) -> Draft {
         let pairing = core.node.services().map(|services| services.topology.map().pairing.clone());
-        // Before the stamp, which follows the start of the clock in the log.
+        // A promotion sets a new start time for the clock. Adopt it before taking the timestamp, which must
+        // not be earlier than the start that this entry logs.
         pairing.iter().for_each(|pairing| core.clock.start_at(pairing.clock_start));
         let mut draft = Draft {
             nonce,
@@ -64,7 +74,8 @@ impl Draft {
             (machine.rules(), machine.last_stamp_ms(), steps)
         };
         steps.into_iter().for_each(|step| draft.push_internal(Command::Transfer(Transfer::Standby(step))));
-        // The jump to the time of a promotion is no step of the clocks.
+        // The shard's time jumps forward when a standby is promoted. That jump must not be logged as a clock
+        // step.
         let applied_ms = draft.commands.iter().map(Command::stamp_floor_ms).fold(applied_ms, u64::max);
         if rules.is_corrected() {
             for (from_ms, to_ms) in core.clock.steps_between(applied_ms, draft.stamp.now_ms) {
@@ -81,7 +92,7 @@ impl Draft {
         draft
     }
 
-    /// Appends a command whose reply nobody needs.
+    /// Appends a command of the server itself, for which no client expects a reply.
     pub(crate) fn push_internal(&mut self, command: Command) {
         self.commands.push(command);
         self.waiting.push(Waiting::default());
@@ -91,12 +102,12 @@ impl Draft {
         self.bytes
     }
 
-    /// `None` once it is full.
+    /// Returns how many more bytes fit, or `None` if the entry is already over its limit.
     pub(crate) fn room(&self) -> Option<usize> {
         self.bytes_max.checked_sub(self.bytes)
     }
 
-    /// Appends commands. A forwarded one that is meant for another term is redirected.
+    /// Appends the submitted commands. A forwarded write whose tag names another term is redirected instead.
     pub(crate) fn extend(&mut self, core: &Core, submissions: Vec<Submission>) {
         self.commands.reserve(submissions.len());
         self.waiting.reserve(submissions.len());
@@ -119,11 +130,12 @@ impl Draft {
         }
     }
 
+    /// Returns a copy of the batch with the commands that have been added so far.
     pub(crate) fn so_far(&self) -> Batch {
         Batch { stamp: self.stamp, commands: self.commands.clone() }
     }
 
-    /// Asks for the outcome of the entry. `None` if it is empty.
+    /// Returns a receiver for the outcome of the whole entry, or `None` if the entry has no commands yet.
     pub(crate) fn observe(&mut self) -> Option<oneshot::Receiver<Answer>> {
         self.commands.first()?;
         let (observer, outcome) = Waiting::observer();
@@ -131,7 +143,7 @@ impl Draft {
         Some(outcome)
     }
 
-    /// The proposal and its encoded form. `None` if it is empty.
+    /// Returns the proposal and the encoded batch, or `None` if the entry has no commands.
     pub(crate) fn finish(self, core: &Core, write_timeout: Duration) -> Option<(Proposal, Bytes)> {
         let Draft { term, stamp, clients, started, mut commands, mut waiting, observers, receipts, .. } =
             self;
@@ -150,7 +162,8 @@ impl Draft {
     }
 }
 
-/// What a shard of a pair has yet to log before any other command of the leader of `term`.
+/// Returns the steps that a shard of a primary or standby cluster must log before any other command of
+/// `term`: the end of the previous leader's epoch, a new start of the clock, and a new role.
 fn standby_steps(machine: &Machine, pairing: &Pairing, term: u64) -> Vec<StandbyStep> {
     let mut steps = Vec::new();
     if machine.epoch_term().is_some_and(|open| open < term) {

@@ -1,7 +1,8 @@
-//! Keeps short writes that store much, such as SETRANGE and COPY, within `maxmemory`.
+//! Enforces `maxmemory` for writes that can store far more than their arguments, such as SETRANGE and COPY.
 //!
-//! A connection checks the limit against the applied state, which lacks the writes in flight. The leader therefore
-//! checks these writes again in log order, and ends a batch once their estimated growth could matter.
+//! A connection checks the limit against the applied state, which lacks the writes in flight. The leader
+//! therefore checks these writes again in log order, and ends a batch once their estimated growth could
+//! exceed the limit.
 
 use crate::request::{Answer, Submission};
 use crate::state::Core;
@@ -9,9 +10,10 @@ use weir_env::in_place;
 use weir_raft::Nonce;
 use weir_stream::{Cause, Command, Forecast};
 
-/// The growth in flight that is allowed however little memory is left.
+/// This much estimated growth may always be in flight, however little memory is left.
 const UNAPPLIED_BYTES_MIN: u64 = 1 << 20;
-/// Shards cannot see each other's writes in flight, so each uses only one of this many shares of the room.
+/// Shards cannot see each other's writes in flight, so each may use only the free memory divided by this
+/// number.
 const SHARES: u64 = 16;
 
 /// How much growth a shard may propose before it waits for apply, with `room` bytes left of `maxmemory`.
@@ -24,8 +26,8 @@ pub(crate) fn unapplied_bytes_max(room: u64) -> u64 {
 pub(crate) struct GrowthInFlight(Vec<(Nonce, Forecast)>);
 
 impl GrowthInFlight {
-    /// Leaves in `batch` the commands that may join the entry `nonce`, and refuses those that find no memory. Returns
-    /// the rest, which must wait for all entries in flight.
+    /// Keeps in `batch` the commands that may join the entry `nonce`, and rejects those for which there is no
+    /// memory. Returns the remaining commands, which must wait for all entries in flight.
     pub(crate) fn admit(
         &mut self,
         core: &Core,
@@ -35,7 +37,8 @@ impl GrowthInFlight {
         if core.payloads.cache.maxmemory().is_none() || !batch.iter().any(is_checked) {
             return Vec::new();
         }
-        // While a clone of the state exists, apply has to copy each large string that it changes.
+        // Work under the lock instead of on a clone. While a clone exists, apply has to copy each large
+        // string that it changes.
         let mut state = core.lock();
         let mut bytes_ahead = {
             let proposals = core.proposals.in_flight();
@@ -83,7 +86,8 @@ impl GrowthInFlight {
     }
 }
 
-/// Scripts were checked while they ran. A load repeats writes that its source has accepted, and is checked per step.
+/// Whether a command needs this check. Scripts were checked while they ran. A load repeats writes that its
+/// source has accepted, and is checked per step.
 fn is_checked(one: &Submission) -> bool {
     one.command.cost().amplifies() && !one.command.is_script() && !matches!(one.command, Command::Transfer(_))
 }

@@ -1,6 +1,7 @@
-//! The contents of the next log entry, which both the batcher and scripts add to.
+//! Builds the next log entry, to which both the batcher and scripts add commands.
 //!
-//! `arrange` orders the commands, `growth` checks them against `maxmemory`, and `draft` collects and proposes them.
+//! `arrange` orders the commands, `growth` checks them against `maxmemory`, and `draft` collects and encodes
+//! them.
 
 pub(crate) mod arrange;
 pub(crate) mod draft;

@@ -1,7 +1,8 @@
-//! Tracks which blocked clients may be told that there is nothing.
+//! Tracks which blocked clients may time out with a nil reply.
 //!
-//! A client that blocked without a log entry may have seen the state of a deposed leader. It is *confirmed* once a later
-//! log entry is applied, or a later quorum round succeeds. Tickets give the order. See ADR 0004.
+//! A client that blocked without a log entry may have seen the stale state of a deposed leader. The client is
+//! *confirmed* once a later log entry is applied or a later quorum round succeeds. Tickets determine what is
+//! later. See ADR 0004.
 
 use super::{Waiter, WaiterKind, Waiters, send_reply};
 use crate::planted;
@@ -12,7 +13,7 @@ use weir_stream::Reply;
 pub(super) struct Confirmation {
     /// All tickets up to this one are confirmed.
     confirmed: u64,
-    /// The highest ticket that blocked unconfirmed.
+    /// The highest ticket of any client that was unconfirmed when it blocked.
     newest: u64,
     /// The first deadline of the unconfirmed clients for which no round has been requested.
     deadline: Option<Instant>,
@@ -25,7 +26,7 @@ impl Confirmation {
         if planted::skips_poll_confirmation() {
             return true;
         }
-        // XREAD blocks after a quorum round.
+        // An XREAD needs no confirmation, because it blocks only after a quorum round of its own.
         waiter.ticket <= self.confirmed || matches!(waiter.kind, WaiterKind::Plain { .. })
     }
 
@@ -41,7 +42,7 @@ impl Confirmation {
 }
 
 impl Waiters {
-    /// Confirms the clients up to `ticket`, and times out those that only waited for that.
+    /// Confirms the clients up to `ticket`, and times out those whose deadline has already passed.
     pub(crate) fn confirm(&mut self, ticket: u64) {
         let state = &mut self.confirmation;
         state.confirmed = state.confirmed.max(ticket);
@@ -51,7 +52,7 @@ impl Waiters {
         }
     }
 
-    /// Redirects the overdue clients up to `ticket`, after their round has failed.
+    /// Redirects the overdue clients up to `ticket`, after the quorum round for them has failed.
     pub(crate) fn redirect_overdue(&mut self, ticket: u64) {
         self.take_overdue(ticket).into_iter().for_each(|overdue| self.redirect(overdue));
     }
@@ -60,17 +61,19 @@ impl Waiters {
         self.confirmation.overdue.extract_if(.., |overdue| *overdue <= ticket).collect()
     }
 
-    /// The ticket that a log entry which is proposed now confirms, even if it has no command with a ticket.
+    /// Returns the ticket up to which a log entry that is proposed now confirms clients, even if none of its
+    /// commands has a ticket.
     pub(crate) fn newest_unconfirmed(&self) -> u64 {
         self.confirmation.newest
     }
 
-    /// When a quorum round has to be complete.
+    /// Returns the time by which a quorum round must complete, so that no client's timeout is late.
     pub(crate) fn confirmation_deadline(&self) -> Option<Instant> {
         self.confirmation.deadline
     }
 
-    /// Returns the ticket that a round which starts now confirms. `None` if none is needed.
+    /// Returns the ticket up to which a quorum round that starts now confirms clients, or `None` if no round
+    /// is needed.
     pub(crate) fn begin_confirmation(&mut self) -> Option<u64> {
         self.confirmation.deadline.take().map(|_| self.confirmation.newest)
     }

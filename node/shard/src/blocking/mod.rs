@@ -1,8 +1,12 @@
-//! Blocked clients (XREAD, XREADGROUP and pops), queued per key in order of arrival.
+//! The clients that are blocked in XREAD, XREADGROUP or a blocking pop, queued per key in order of arrival.
 //!
-//! A waiter's ticket is its position in the queue. A client that is woken and finds nothing keeps its position and its
-//! deadline. `serve` picks the clients that a write serves, and `retries` wakes group readers when a retry is due.
-//! `confirmation` delays the timeout of a client that blocked without a log entry.
+//! Each blocked client is a [`Waiter`], and its ticket is its position in the queue. A client that is woken
+//! and finds nothing keeps its position and its deadline. XREADGROUP and pops change the state, so they are
+//! called *takers* and must be proposed again when they are woken.
+//!
+//! `serve` picks the clients that a write serves, and `retries` wakes group readers when a retry is due.
+//! `confirmation` delays the timeout of a client that blocked without a log entry until leadership is
+//! confirmed.
 
 mod confirmation;
 mod retries;
@@ -15,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_env::time::Instant;
 use weir_stream::{Awaited, Command, Database, Key, Machine, Query, Refusal, Reply, Slot};
 
-/// One blocked command.
+/// A blocked client and its command.
 pub(crate) struct Waiter {
     pub(crate) ticket: u64,
     pub(crate) park: Park,
@@ -23,18 +27,20 @@ pub(crate) struct Waiter {
     pub(crate) kind: WaiterKind,
 }
 
-/// What it waits with.
+/// The command in which a client is blocked.
 pub(crate) enum WaiterKind {
-    /// XREAD, with `$` resolved when the call began. `follower`: parked on a replica by a READONLY connection.
+    /// An XREAD. Any `$` was replaced with the stream's last ID when the client blocked. `follower` is set
+    /// for a follower read from a READONLY connection.
     Plain { query: Query, follower: bool },
-    /// What takes from what it waits for: XREADGROUP with `>`, a pop. It is proposed again.
+    /// A command that consumes the data that it waits for: XREADGROUP with `>`, or a pop. It is proposed
+    /// again when it is woken.
     Taker(Command),
 }
 
-/// A key that clients wait on, with its database.
+/// A key on which clients can block, with its database.
 pub(crate) type AwaitedKey = (Database, Key);
 
-/// The keys that `command` waits on.
+/// Returns the keys on which `command` blocks.
 pub(crate) fn awaited(command: &Command) -> impl Iterator<Item = AwaitedKey> {
     command.awaited_keys().map(|key| (command.database(), key.clone()))
 }
@@ -54,7 +60,8 @@ impl WaiterKind {
         self.keys().map(|(database, key)| database.slot_of(&key))
     }
 
-    /// Key, group and age of the pending entries that it waits for too.
+    /// For an XREADGROUP with CLAIM, which also waits for pending entries to become idle, returns each key
+    /// with the group and the minimum idle time in milliseconds. Empty for other commands.
     pub(crate) fn claims(&self) -> Vec<(AwaitedKey, Bytes, u64)> {
         match self {
             WaiterKind::Taker(command) => match command.awaits() {
@@ -75,20 +82,23 @@ impl WaiterKind {
     }
 }
 
-/// The tickets of the clients that are blocked on one key, by what they wait for. XREAD is under `None`.
+/// The tickets of the clients that are blocked on one key, grouped by the kind of data that they wait for.
+/// XREAD clients are stored under `None`.
 type Queue = BTreeMap<Option<Awaited>, BTreeSet<u64>>;
 
-/// All parked clients of one shard on this node.
+/// All blocked clients of one replica.
 pub(crate) struct Waiters {
     by_ticket: BTreeMap<u64, Waiter>,
     by_key: BTreeMap<AwaitedKey, Queue>,
+    /// The deadline and ticket of each client that has a timeout, earliest first.
     deadlines: BTreeSet<(Instant, u64)>,
+    /// The ticket of each blocked client by its client ID, for CLIENT UNBLOCK.
     by_client: BTreeMap<u64, u64>,
-    /// Readers that take over pending entries once these are old enough: key, group and age, with how many wait.
+    /// The number of blocked XREADGROUP CLAIM commands for each key, group and minimum idle time.
     claims: BTreeMap<(AwaitedKey, Bytes, u64), usize>,
     retries: retries::RetryTimes,
     confirmation: confirmation::Confirmation,
-    /// Woken takers, ready to be proposed again.
+    /// The commands of woken clients, which the batcher has yet to propose again.
     ready: Vec<Submission>,
     waiters_max: usize,
 }
@@ -112,17 +122,18 @@ impl Waiters {
         self.by_ticket.len()
     }
 
-    /// Returns `key` if a client waits on it.
+    /// Returns `key` if a client is blocked on it.
     pub(crate) fn if_awaited(&self, key: AwaitedKey) -> Option<AwaitedKey> {
         self.by_key.contains_key(&key).then_some(key)
     }
 
-    /// Every key somebody waits on.
+    /// Returns every key on which a client is blocked.
     pub(crate) fn keys(&self) -> BTreeSet<AwaitedKey> {
         self.by_key.keys().cloned().collect()
     }
 
-    /// Parks `waiter`, or ends it at once: its client is gone, its time is up, or the table is full.
+    /// Blocks a client, unless it has disconnected. It gets a reply at once if too many clients are blocked,
+    /// or if its deadline has passed and leadership is confirmed.
     pub(crate) fn park(&mut self, waiter: Waiter) {
         if waiter.sender.is_closed() {
             return;
@@ -187,7 +198,7 @@ impl Waiters {
         Some(waiter)
     }
 
-    /// The client of `ticket` went away.
+    /// Removes a blocked client that has disconnected.
     pub(crate) fn cancel(&mut self, ticket: u64) {
         self.remove(ticket);
     }
@@ -196,7 +207,8 @@ impl Waiters {
         self.by_client.contains_key(&client)
     }
 
-    /// CLIENT UNBLOCK.
+    /// Unblocks `client` with a nil reply or an error, for CLIENT UNBLOCK. Returns `false` if it is not
+    /// blocked.
     pub(crate) fn unblock(&mut self, client: u64, how: Unblock) -> bool {
         let Some(waiter) = self.by_client.get(&client).copied().and_then(|ticket| self.remove(ticket)) else {
             return false;
@@ -209,12 +221,13 @@ impl Waiters {
         true
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline of any blocked client.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Answers nil to everybody whose time is up.
+    /// Replies with nil to the clients whose deadline has passed. For a client that blocked without a log
+    /// entry, the reply waits until leadership is confirmed.
     pub(crate) fn expire(&mut self, now: Instant) {
         while let Some((at, ticket)) = self.deadlines.first().copied() {
             if at > now {
@@ -233,14 +246,14 @@ impl Waiters {
         self.by_ticket.get(&ticket).is_none_or(|waiter| self.confirmation.covers(waiter))
     }
 
-    /// Leadership is lost: whoever waited on this node as the leader is sent elsewhere.
+    /// Redirects the blocked clients after this replica has lost leadership. Follower reads stay blocked.
     pub(crate) fn redirect_leader_clients(&mut self) {
         let led: Vec<u64> =
             self.by_ticket.iter().filter(|(_, w)| !w.kind.on_follower()).map(|(ticket, _)| *ticket).collect();
         for ticket in led {
             self.redirect(ticket);
         }
-        // Woken, but not proposed again: not done either.
+        // These commands were woken but not proposed yet. They have had no effect, so a redirect is safe.
         for mut submission in self.ready.drain(..) {
             if let Some(sender) = submission.sender.take() {
                 sender.send(Answer::Moved);
@@ -248,7 +261,7 @@ impl Waiters {
         }
     }
 
-    /// The replica has stopped: redirects all clients, including readers on a follower.
+    /// Redirects all blocked clients, including follower reads, after the replica has stopped.
     pub(crate) fn redirect_all(&mut self) {
         self.redirect_leader_clients();
         while let Some(ticket) = self.by_ticket.keys().next().copied() {
@@ -256,7 +269,7 @@ impl Waiters {
         }
     }
 
-    /// The shard no longer serves `slot`.
+    /// Redirects the clients that are blocked on a key in `slot`, which the shard no longer serves.
     pub(crate) fn redirect_slot(&mut self, slot: Slot) {
         let gone: Vec<u64> = self
             .by_ticket
@@ -269,7 +282,8 @@ impl Waiters {
         }
     }
 
-    /// Sends away the clients whose slots have left the shard. An XREAD takes its resolved IDs along.
+    /// Unblocks the clients with a key in a slot that the shard no longer owns. An XREAD is returned with its
+    /// resolved IDs, so that it can continue at the new owner without missing an entry.
     pub(crate) fn redirect_unowned(&mut self, machine: &Machine) {
         let foreign = |waiter: &Waiter| waiter.kind.slots().find(|slot| !machine.owns(*slot));
         let gone: Vec<_> =
@@ -291,8 +305,8 @@ impl Waiters {
         }
     }
 
-    /// Keys on which pending entries have become old enough for readers that wait for that, and how long it takes
-    /// until there are more, in ms.
+    /// Checks the blocked XREADGROUP CLAIM commands. Returns the keys that have a pending entry which is idle
+    /// long enough to be claimed, and the milliseconds until that is true of another key.
     pub(crate) fn claims_due(&self, machine: &Machine, now_ms: u64) -> (BTreeSet<AwaitedKey>, Option<u64>) {
         let (mut due, mut next) = (BTreeSet::new(), None::<u64>);
         for (key, group, age) in self.claims.keys() {
@@ -312,7 +326,7 @@ impl Waiters {
         !self.by_ticket.is_empty() || !self.ready.is_empty()
     }
 
-    /// Takes the woken, in the order in which they came.
+    /// Takes the commands of the woken clients, in the order in which the clients first arrived.
     pub(crate) fn take_ready(&mut self) -> Vec<Submission> {
         self.ready.sort_by_key(|submission| submission.ticket);
         std::mem::take(&mut self.ready)
@@ -329,7 +343,7 @@ mod tests {
     use tokio::sync::oneshot;
     use weir_stream::{GroupReadId, Xreadgroup};
 
-    /// Parks a reader of `group` on `keys`; its ticket is `ticket`.
+    /// Blocks an XREADGROUP of `group` on `key`, and returns the receiver of its reply.
     fn park(waiters: &mut Waiters, ticket: u64, group: &str, key: &str) -> oneshot::Receiver<Answer> {
         let (sender, receiver) = oneshot::channel();
         let command = Command::Xreadgroup(Xreadgroup {

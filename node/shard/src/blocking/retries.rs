@@ -19,7 +19,7 @@ impl RetryTimes {
         }
     }
 
-    /// Keeps an earlier time of the key.
+    /// Sets the retry time of `key`, unless it already has an earlier one.
     pub(super) fn insert(&mut self, key: &AwaitedKey, at_ms: u64) {
         if self.by_key.get(key).is_none_or(|known_ms| at_ms < *known_ms) {
             self.remove(key);
@@ -30,7 +30,7 @@ impl RetryTimes {
 }
 
 impl Waiters {
-    /// Notes the next retry for the clients that still wait for `awaited` on `key`.
+    /// Records when the next retry is due for the clients that still wait for `awaited` on `key`.
     pub(crate) fn watch_retries(&mut self, machine: &Machine, key: &AwaitedKey, awaited: &Awaited) {
         if let Awaited::Entries { group, .. } = awaited
             && let Some(at_ms) = machine.next_retry_ms(key.0, &key.1, group)
@@ -44,7 +44,8 @@ impl Waiters {
         self.retries.by_time.first().map(|(at_ms, _)| *at_ms)
     }
 
-    /// Takes the keys whose time has come. Waking them notes their next time.
+    /// Removes and returns the keys with a retry that is due. Waking their clients records their next retry
+    /// time.
     pub(crate) fn take_due_retries(&mut self, now_ms: u64) -> BTreeSet<AwaitedKey> {
         let due = self.retries.by_time.iter().take_while(|(at_ms, _)| *at_ms <= now_ms);
         let due: BTreeSet<_> = due.map(|(_, key)| key.clone()).collect();

@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 use weir_env::time::Instant;
 use weir_stream::{Added, Awaited, Command, Machine, Query, Ready, Reply, ReplyLimit};
 
-/// Smaller replies are built for each reader.
+/// Readers with the same query share a reply of at least this size. Smaller replies are built for each
+/// reader.
 const SHARED_BYTES_MIN: usize = 64 << 10;
 
 /// The reply for a blocked XREAD; `None` if it keeps waiting, as it does when its key was deleted or overwritten.
@@ -47,7 +48,8 @@ impl Waiters {
         })
     }
 
-    /// Whether a client waits until the list at `key` has several elements, so that the list may not be empty.
+    /// Whether a client waits for the list at `key` to have several elements. The list can then be non-empty
+    /// although a client is blocked on it.
     pub(crate) fn awaits_exact_count(&self, key: &AwaitedKey) -> bool {
         let is_exact = |awaited: &Option<Awaited>| matches!(awaited, Some(Awaited::Elements(2..)));
         self.by_key.get(key).is_some_and(|queue| queue.keys().any(is_exact))
@@ -89,8 +91,11 @@ impl Waiters {
         }
     }
 
-    /// Serves or wakes the clients that are blocked on `keys`, and returns whether any woken client waits to be proposed.
-    /// As many are woken as there are entries or elements, so that a burst is delivered in one log entry.
+    /// Serves or wakes the clients that are blocked on `keys`. Returns whether any woken client has yet to be
+    /// proposed.
+    ///
+    /// It wakes as many clients as there are entries or elements, so that a burst is delivered in one log
+    /// entry.
     pub(crate) fn wake(&mut self, machine: &Machine, now_ms: u64, keys: &BTreeSet<AwaitedKey>) -> bool {
         for key in keys {
             self.serve_readers(machine, now_ms, key);
@@ -112,13 +117,15 @@ impl Waiters {
         !self.ready.is_empty()
     }
 
-    /// Takes the clients that `count` additions to `key` will serve. Each group has its own share of a stream.
+    /// Takes the clients that `count` new elements in `key` will serve. Every consumer group of a stream
+    /// receives all of them.
     pub(crate) fn take_for(&mut self, key: &AwaitedKey, kind: Added, count: u64) -> Vec<Submission> {
         let served = self.awaited_at(key).into_iter().filter(|awaited| awaited.is_served_by(kind));
         served.flat_map(|awaited| self.take_first(key, awaited, count, Command::demand, None)).collect()
     }
 
-    /// Takes the longest-waiting clients until their total `demand` reaches `supply`, but not the consumer `except`.
+    /// Takes the longest-waiting clients until their total `demand` reaches `supply`. Skips the consumer
+    /// named `except`.
     fn take_first(
         &mut self,
         key: &AwaitedKey,
@@ -148,7 +155,8 @@ impl Waiters {
         let tickets: Vec<u64> = self.tickets(key, &Some(awaited)).collect();
         for ticket in tickets {
             if !self.is_confirmed(ticket) {
-                // The error may be older than the client's command, so the log decides.
+                // This replica may be a deposed leader, and the error may be out of date. Propose the
+                // command, so that the log decides.
                 let again = self.resubmit(ticket);
                 self.ready.extend(again);
             } else if let Some(waiter) = self.remove(ticket) {

@@ -1,4 +1,4 @@
-//! A replica's part in a comparison of checksums.
+//! Provides the clones of the state with which the checksums of replicas are compared.
 
 use crate::handle::ShardHandle;
 use crate::state::Core;
@@ -8,7 +8,8 @@ use tokio::sync::mpsc;
 use weir_raft::{Nonce, ProposeError};
 use weir_stream::Snapshot;
 
-/// A clone of a replica's state that can move on to later markers. It keeps deleted data in memory until it is dropped.
+/// A clone of a replica's state, which can be advanced to the state at a later marker entry. It keeps deleted
+/// data in memory until it is dropped.
 pub struct Checkpoint {
     current: Captured,
     markers: mpsc::Receiver<Captured>,
@@ -31,7 +32,8 @@ impl Checkpoint {
         self.current.machine.last_log_ms()
     }
 
-    /// Waits for the next marker and moves there. Returns `false` if a newer checkpoint of the replica exists.
+    /// Waits until the next marker is applied, and replaces the clone with the state at that marker. Returns
+    /// `false` if a newer checkpoint of the replica exists.
     pub async fn advance(&mut self) -> bool {
         let Some(next) = self.markers.recv().await else { return false };
         self.release();
@@ -44,7 +46,7 @@ impl Checkpoint {
         self.current.machine.snapshot()
     }
 
-    /// Frees the clone off the runtime: it may be the last owner of much data.
+    /// Frees the clone on a background thread, because it may be the last owner of a lot of data.
     fn release(&mut self) {
         // If the replica has stopped, the clone is freed here.
         let _ = self.core.garbage.send(std::mem::take(&mut self.current.machine).discard());

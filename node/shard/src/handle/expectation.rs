@@ -1,4 +1,4 @@
-//! A forwarding node's wait for the receipt of one write. See `receipts.rs`.
+//! Lets a forwarding node wait for the receipt of a write in its own replica. See `state/receipts.rs`.
 
 use crate::handle::ShardHandle;
 use crate::memory::backlog::Backlog;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use weir_stream::receipt::RequestId;
 
-/// A registered write. Dropping it ends the registration.
+/// A forwarded write whose receipt the replica watches for. Dropping it stops the watching.
 pub struct Expectation {
     core: Arc<Core>,
     request: RequestId,

@@ -15,11 +15,12 @@ impl GateControl {
         self.gate().with(|state| Some(std::mem::replace(&mut state.closed, true)));
     }
 
-    /// Lets them run.
+    /// Lets commands on the slots run again.
     pub fn open(&self) {
         if self.gate().with(|state| Some(std::mem::take(&mut state.closed))) == Some(true) {
             self.gate().opened.notify_waiters();
-            // Commands on the cluster port wait in the router.
+            // Commands from the cluster port wait in the router, which checks again when the topology signals
+            // a change.
             self.0.0.core.node.services().inspect(|services| services.topology.touch());
         }
     }
@@ -43,7 +44,7 @@ impl Drop for GateControl {
 }
 
 impl ShardHandle {
-    /// Puts a gate in front of `slots`. A replica has one at a time.
+    /// Installs an open gate for `slots`. A replica has at most one gate at a time.
     pub fn gate(&self, slots: SlotSet) -> GateControl {
         let gate = &self.0.core.gate;
         *gate.state.lock() = Some(State { slots, closed: false, passes: Pass::default() });
@@ -56,7 +57,8 @@ impl ShardHandle {
         self.0.core.gate.with(|state| Some(state.closed && touches(&state.slots))) == Some(true)
     }
 
-    /// Returns when the gate is open for the command, or has been opened in between.
+    /// Waits until the gate is opened, if it is closed for the command. The gate may have been closed again
+    /// by the time this returns.
     pub async fn unpaused(&self, touches: impl FnOnce(&SlotSet) -> bool) {
         let opened = self.0.core.gate.opened.notified();
         if self.is_paused(touches) {

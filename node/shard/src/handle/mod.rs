@@ -1,7 +1,8 @@
-//! The replica's interface to the rest of the node. Every request enters through a [`ShardHandle`], which checks
-//! leadership and limits and puts it on the write, read or script queue.
+//! The replica's interface to the rest of the node. Every request enters through a [`ShardHandle`], which
+//! checks leadership and limits and puts the request on the write, read or script queue.
 //!
-//! `registry` holds the handles of a node. The other submodules add calls for checksums, forwarding, migration and backup.
+//! `write_steps` has the steps of submitting a write, and `registry` holds all handles of a node. The other
+//! submodules add calls for checksums, forwarding, migration and backup.
 
 pub(crate) mod checksum;
 pub(crate) mod expectation;
@@ -40,11 +41,15 @@ use weir_stream::{Command, Machine, Query, Reply};
 /// How long a stopping replica waits for the outcome of its proposals.
 const SETTLE_MAX: Duration = Duration::from_millis(500);
 
-/// An answer on its way. Dropping it means that the client went away: a parked reader is removed and gets
-/// no delivery; a write that was submitted goes on.
+/// A future that resolves to the outcome of a submitted request.
+///
+/// Dropping it means that the client has disconnected. A blocked client is then removed and receives no
+/// entries, but a write that was already submitted still runs.
 #[derive(Debug)]
 pub struct Pending {
     receiver: oneshot::Receiver<Answer>,
+    /// The replica and the request's ticket, if the request may block. `drop` uses them to remove the blocked
+    /// client.
     parked: Option<(Arc<Inner>, u64)>,
     backlog: Option<Arc<Backlog>>,
 }
@@ -58,7 +63,7 @@ impl Future for Pending {
             if let (Some(backlog), Ok(Answer::Reply { reply, .. })) = (self.backlog.take(), &answer) {
                 backlog.take(reply);
             }
-            // A dropped sender means that the shard stopped with the command in hand.
+            // The sender is dropped without a reply only if the shard stops while the command is in flight.
             match payloads::complete(answer.unwrap_or(Answer::Unknown)) {
                 Ok(answer) => return Poll::Ready(answer),
                 Err(from_disk) => self.receiver = from_disk,
@@ -78,7 +83,7 @@ impl Drop for Pending {
     }
 }
 
-/// A shard, cheap to clone.
+/// A handle to this node's replica of one shard. Cloning it is cheap.
 #[derive(Clone, Debug)]
 pub struct ShardHandle(pub(crate) Arc<Inner>);
 
@@ -86,15 +91,17 @@ pub(crate) struct Inner {
     pub(crate) id: ShardId,
     pub(crate) core: Arc<Core>,
     pub(crate) group: weir_raft::Group,
-    /// `None` once the replica has stopped.
+    /// The queues to the replica's tasks, or `None` once the replica has stopped.
     pub(crate) queues: RwLock<Option<Queues>>,
     pub(crate) load: Arc<Load>,
     pub(crate) limits: Limits,
+    /// The next ticket. Every request gets one, so tickets give the order in which requests arrived.
     pub(crate) tickets: AtomicU64,
     pub(crate) freshness: Freshness,
 }
 
-/// The only strong senders to the replica's tasks. Once they are dropped, each task empties its queue and exits.
+/// The only strong senders to the replica's tasks. Once they are dropped, each task empties its queue and
+/// exits.
 pub(crate) struct Queues {
     pub(crate) writes: mpsc::UnboundedSender<Submission>,
     pub(crate) reads: mpsc::UnboundedSender<ReadRequest>,
@@ -109,20 +116,21 @@ impl std::fmt::Debug for Inner {
 }
 
 impl ShardHandle {
-    /// Its number.
+    /// Returns the shard's ID.
     pub fn id(&self) -> ShardId {
         self.0.id
     }
 
-    /// Submits a write. Returns at once; the order of calls is the order in the log.
+    /// Submits a write and returns without waiting. Writes enter the log in the order of the calls.
     ///
-    /// `backlog` counts the answer while it waits to be sent.
-    /// With `park`, a command that finds nothing waits until there is something, its group goes, or the deadline.
+    /// The reply counts towards `backlog` until it is sent. With `park`, a blocking command that finds
+    /// nothing waits until data arrives, its consumer group is deleted, or its deadline passes.
     pub fn write(&self, command: Command, park: Option<Park>, backlog: Option<Arc<Backlog>>) -> Pending {
         self.write_tagged(command, park, backlog, None)
     }
 
-    /// As [`ShardHandle::write`], for a forwarded write that may need a receipt.
+    /// Submits a write like [`ShardHandle::write`]. A write that another node has forwarded has a `tag`. It
+    /// is logged with a receipt, so that the other node can find its outcome if the reply is lost.
     pub fn write_tagged(
         &self,
         mut command: Command,
@@ -161,7 +169,8 @@ impl ShardHandle {
         pending
     }
 
-    /// Submits a read. With `park`, an XREAD that finds nothing waits as [`ShardHandle::write`] does.
+    /// Submits a read. With `park`, an XREAD that finds nothing blocks, as described for
+    /// [`ShardHandle::write`].
     pub fn read(
         &self,
         query: Query,
@@ -171,6 +180,7 @@ impl ShardHandle {
     ) -> Pending {
         let touches = |slots: &SlotSet| query.find_slot(|slot| slots.contains(slot)).is_some();
         let (sender, ticket, pending) = self.begin_request(park, backlog, touches);
+        // The ticket seeds random queries such as SRANDMEMBER.
         let query = query.with_luck(ticket);
         match &*self.0.queues.read() {
             Some(queues) => drop(queues.reads.send(ReadRequest { query, mode, park, ticket, sender })),
@@ -202,19 +212,23 @@ impl ShardHandle {
         self.script_in(ReadMode::Leader, call, backlog)
     }
 
-    /// As [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower runs it too, and it must not write.
+    /// Submits a script like [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower may run the
+    /// script, which then must not write.
     pub fn script_in(&self, mode: ReadMode, call: Runnable, backlog: Option<Arc<Backlog>>) -> Pending {
         self.submit_task(mode, call.reach(), Pipelined::Script(call), false, backlog, None)
     }
 
-    /// As [`ShardHandle::script`], for a forwarded script that may need a receipt.
+    /// Submits a script like [`ShardHandle::script`]. A script that another node has forwarded has a `tag`,
+    /// as in [`ShardHandle::write_tagged`].
     pub fn script_tagged(&self, call: Runnable, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
         self.submit_task(ReadMode::Leader, call.reach(), Pipelined::Script(call), false, backlog, tag)
     }
 
-    /// Submits a command that runs after the writes, scripts and pipelined commands that were submitted before it for
-    /// `reach`, without waiting for their commit. The commands of one pipeline share a `backlog`. The answer may be
-    /// [`Answer::Returned`].
+    /// Submits one command of a pipeline that mixes writes, reads and scripts.
+    ///
+    /// The command runs after the writes, scripts and pipelined commands that were submitted earlier for the
+    /// keys in `reach`, but does not wait for them to commit. All commands of one pipeline must share a
+    /// `backlog`. If the command cannot run this way, the outcome is [`Answer::Returned`].
     pub fn pipelined(
         &self,
         task: Pipelined,
@@ -225,6 +239,7 @@ impl ShardHandle {
         self.submit_task(ReadMode::Leader, reach, task, true, Some(backlog), tag)
     }
 
+    /// Checks leadership and the queue limits, and puts a script or a pipelined command on the script queue.
     fn submit_task(
         &self,
         mode: ReadMode,
@@ -269,10 +284,11 @@ impl ShardHandle {
         Pending { receiver, parked: None, backlog }
     }
 
-    /// Stops the replica for good and frees its data, even while other handles exist.
+    /// Stops the replica permanently and frees its data, even if other handles still exist.
     ///
-    /// Blocked, queued and later commands get [`Answer::Moved`]. Those that were started and have no outcome get
-    /// [`Answer::Unknown`]. Record the replica's deletion first: a snapshot that races with this call may be empty.
+    /// Blocked, queued and later commands get [`Answer::Moved`]. Commands that were proposed and have no
+    /// outcome yet get [`Answer::Unknown`]. The caller must first record that the replica is deleted, because
+    /// a snapshot that races with this call may be empty.
     pub async fn stop(&self) {
         let core = &self.0.core;
         let mut applied = core.applied.watch();
@@ -285,76 +301,82 @@ impl ShardHandle {
         core.release();
     }
 
-    /// Whether `client` is blocked here: its `$` has been resolved, and [`ShardHandle::unblock`] would find it.
+    /// Whether `client` is blocked on this replica. If so, a `$` in its XREAD has been resolved to an ID, and
+    /// [`ShardHandle::unblock`] can find it.
     pub fn is_blocked(&self, client: u64) -> bool {
         self.0.core.lock().waiters.has_client(client)
     }
 
-    /// Ends the wait of `client`; false when none of its readers is parked here.
+    /// Unblocks `client`, for CLIENT UNBLOCK. Returns `false` if the client is not blocked on this replica.
     pub fn unblock(&self, client: u64, how: Unblock) -> bool {
         self.0.core.lock().waiters.unblock(client, how)
     }
 
-    /// Whether this node leads the shard, has applied its own first entry, has a quorum, and is not transferring its
-    /// leadership.
+    /// Whether this replica accepts commands: it is the leader, has applied the first entry of its term, is
+    /// in contact with a quorum, and is not transferring its leadership.
     pub fn serving(&self) -> bool {
-        // In this order: a transfer ends only with the term, and then the second check fails.
+        // The order of the checks matters. A transfer ends only when the term does, so if it ends between the
+        // two checks, the second one fails.
         !self.0.group.is_transferring() && self.0.core.serving()
     }
 
+    /// Whether this replica accepts a write with `tag`. A forwarded write is accepted only in the term that
+    /// its tag names.
     fn serves(&self, tag: Option<Tag>) -> bool {
         self.serving() && tag.is_none_or(|tag| tag.term == self.0.core.status.term())
     }
 
-    /// The Raft group below.
+    /// Returns the replica's Raft group.
     pub fn group(&self) -> &weir_raft::Group {
         &self.0.group
     }
 
-    /// A short look at the applied state. Holds up apply, so no long walks.
+    /// Calls `look` with the applied state. Apply waits in the meantime, so `look` must return quickly.
     pub fn machine<R>(&self, look: impl FnOnce(&Machine) -> R) -> R {
         look(&self.0.core.lock().machine)
     }
 
-    /// The state of its block files.
+    /// Returns statistics about the replica's block files.
     pub fn block_stats(&self) -> BlockStats {
         BlockStats::of(&self.0.core)
     }
 
-    /// Frees a clone of the state, or a part of one, off the runtime's threads.
+    /// Frees a clone of the state, or a part of one, on a background thread.
     pub fn free(&self, garbage: weir_stream::Garbage) {
         self.0.core.garbage.send(garbage);
     }
 
-    /// Index up to which this replica has applied.
+    /// Returns the index of the last log entry that this replica has applied.
     pub fn applied(&self) -> u64 {
         self.0.core.applied.index()
     }
 
-    /// A log index that every request submitted from now on reflects. Unlike [`ShardHandle::applied`], it covers all writes
-    /// that this replica has acknowledged.
+    /// Returns a log index whose effects are visible to every request submitted from now on. Unlike
+    /// [`ShardHandle::applied`], it covers every write that this replica has acknowledged.
     pub fn reflected_index(&self) -> u64 {
         self.0.core.applied.capture.index()
     }
 
-    /// Waits until this follower has applied its leader's log. Returns `false` if it cannot soon.
+    /// Waits until this follower has applied all of its leader's current log. Returns `false` if the leader
+    /// cannot be asked, or if catching up takes too long.
     pub async fn catch_up(&self) -> bool {
         self.0.group.expect_readers();
         self.0.freshness.catch_up().await
     }
 
-    /// Whether `command` would go too far beyond this node's `maxmemory`, judged by the applied state. May take long.
+    /// Whether `command` would exceed this node's `maxmemory` by more than is tolerated, based on the applied
+    /// state. The check can be slow.
     pub fn is_overdrawn_by(&self, command: &Command) -> bool {
         let limit = self.0.core.payloads.memory_limit();
         limit.is_some_and(|limit| limit.is_overdrawn_by(command, &self.machine(Machine::clone)))
     }
 
-    /// Number of parked readers.
+    /// Returns the number of blocked clients.
     pub fn parked(&self) -> usize {
         self.0.core.lock().waiters.len()
     }
 
-    /// What was submitted here and is not answered yet.
+    /// Returns how much work has been submitted to this replica and has no reply yet.
     pub fn unanswered(&self) -> Unanswered {
         Unanswered {
             commands: self.0.load.commands.load(Ordering::Relaxed),
@@ -363,13 +385,17 @@ impl ShardHandle {
         }
     }
 
-    /// Milliseconds for replies that show ages: never behind the last stamp.
+    /// Returns the current Unix time in milliseconds, for replies that contain an age or idle time. It is
+    /// never earlier than the timestamp of the last applied batch.
     pub fn now_ms(&self) -> u64 {
         self.0.core.now_ms()
     }
 
-    /// How many *other* voters hold `index` on disk (in memory in modes other than `always`). Ends when that is
-    /// at least `wanted`, when `end` does, or when this node no longer leads; with the last proven number.
+    /// Waits until `wanted` voters other than this node have stored the log entry at `index`, for WAIT. In
+    /// the `always` durability mode, they must have it on disk. In other modes, memory is enough.
+    ///
+    /// Returns early if `end` completes or this node loses leadership. The result is the highest number of
+    /// such voters that this node saw as the leader.
     pub async fn wait_replicas(&self, index: u64, wanted: usize, end: impl Future<Output = ()>) -> usize {
         let group = &self.0.group;
         let mut progress = group.matched_changed();
@@ -403,13 +429,14 @@ impl ShardHandle {
         }
     }
 
-    /// Connects the replica to its node. Only the first call has an effect.
+    /// Gives the replica access to its node's services. Only the first call has an effect.
     pub fn attach(&self, services: Services) {
         let _ = self.0.core.payloads.client_memory.set((services.memory.clone(), services.settings.clone()));
         self.0.core.node.attach(services);
     }
 
-    /// Whether this node leads the shard as clients see it: a leader that no quorum answers counts as deposed.
+    /// Whether clients should see this node as the shard's leader. A leader that has lost contact with its
+    /// quorum does not count.
     pub fn leads(&self) -> bool {
         let status = self.0.group.status();
         let status = status.borrow();

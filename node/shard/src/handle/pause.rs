@@ -7,10 +7,12 @@ use tokio::sync::OwnedMutexGuard;
 use weir_env::time::{Duration, timeout};
 use weir_stream::{Machine, Query};
 
-/// A proposal can also end without being applied, which nothing signals.
+/// How often a pause checks the proposals in flight. Polling is needed because a rejected proposal does not
+/// advance the applied index.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 
-/// While it exists, the replica proposes no batches. Writes queue, and reads are served.
+/// A guard that stops the replica from proposing batches. Writes wait in the queue, and reads are still
+/// served.
 pub struct WritePause {
     shard: ShardHandle,
     term: u64,

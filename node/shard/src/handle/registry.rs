@@ -11,18 +11,17 @@ use weir_cluster::ShardId;
 use weir_config::settings::Settings;
 use weir_stream::Machine;
 
-/// The replicas of this node. Cheap to read: a new map is made with each change.
-/// Clones share their contents.
+/// The replicas on this node. Clones share the same set. Reads are cheap, because the map is copied on write.
 #[derive(Clone, Default)]
 pub struct Shards(Arc<RwLock<Arc<BTreeMap<ShardId, ShardHandle>>>>, StreamCache);
 
 impl Shards {
-    /// No replicas yet. They will share `cache`.
+    /// Creates an empty set, whose replicas will share `cache`.
     pub fn with_cache(cache: StreamCache) -> Self {
         Shards(Arc::default(), cache)
     }
 
-    /// The memory budget of their stream entries.
+    /// Returns the memory budget and cache for the replicas' stream entries.
     pub fn cache(&self) -> &StreamCache {
         &self.1
     }
@@ -32,12 +31,12 @@ impl Shards {
         self.0.read().get(&id).cloned()
     }
 
-    /// All of them, by number.
+    /// Returns all replicas, ordered by shard ID.
     pub fn all(&self) -> Vec<ShardHandle> {
         self.0.read().values().cloned().collect()
     }
 
-    /// Those that this node leads and serves at this moment: what node-wide commands cover.
+    /// Returns the replicas that are currently serving as leaders. Node-wide commands act on these.
     pub fn led(&self) -> Vec<ShardHandle> {
         self.0.read().values().filter(|shard| shard.serving()).cloned().collect()
     }
@@ -79,12 +78,12 @@ impl Shards {
         payloads::serve(request, replica).await.map_err(|error| error.to_string())
     }
 
-    /// Removes one, without stopping it.
+    /// Removes a replica from the set without stopping it.
     pub fn remove(&self, id: ShardId) -> Option<ShardHandle> {
         Arc::make_mut(&mut self.0.write()).remove(&id)
     }
 
-    /// Adds one.
+    /// Adds a replica to the set.
     pub fn insert(&self, shard: ShardHandle) {
         let mut slot = self.0.write();
         let mut next = BTreeMap::clone(&slot);

@@ -57,9 +57,10 @@ impl ShardHandle {
 
     /// Limits how much the group reads in `command` can deliver in one log entry.
     ///
-    /// An XREADGROUP that may deliver more than `command-part-max` entries is replaced with its first chunk, and the
-    /// returned sender starts the other chunks when it gets the reply to that one. Any other group read has the limits
-    /// added to its arguments. If the write was forwarded, the returned sender also requests its receipt.
+    /// An XREADGROUP that may deliver more than `command-part-max` entries is replaced with its first chunk.
+    /// The returned sender starts the other chunks when it gets the reply to that one. Any other group read
+    /// gets a MAXSIZE if its reply could be too large. If the write was forwarded, the returned sender also
+    /// carries the tag for its receipt.
     pub(super) fn limit_group_reads(
         &self,
         command: &mut Command,
@@ -83,8 +84,9 @@ impl ShardHandle {
         sender.with_marks(tag.map(|tag| (tag, ReplySource::Command)))
     }
 
-    /// Whether `command` reads both new and pending entries, and the pending ones would make its reply too large. It
-    /// has to be rejected before it is logged, because a reply that delivers new entries must not be dropped.
+    /// Whether `command` has a group read of both new and pending entries whose reply would be too large.
+    /// Such a read cannot be cut short, and a reply that delivers new entries must not be dropped, so the
+    /// command is rejected before it is logged.
     pub(super) fn reads_too_much_history(&self, command: &Command, cost: Cost) -> bool {
         cost.mixes_history
             && weir_env::in_place(|| self.delivery_limits().refuses(command, &self.machine(Machine::clone)))

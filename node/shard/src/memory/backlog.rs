@@ -1,46 +1,57 @@
-//! Answers of one connection that are finished and wait to be sent, counted in bytes.
+//! Counts the bytes of one connection's replies that are complete but not sent yet.
 //!
-//! A small command can have a large answer, and many may be submitted before the first is sent. Above
-//! [`DEFER_BYTES`] reads are no longer done but handed back, to be done when it is their turn. What a write answers
-//! cannot be put off: above `client-output-buffer-limit` it is dropped, and the connection closes. The replies to
-//! destructive reads then use a reserve that the node's connections share, and their connection stays open.
+//! A small command can have a large reply, and a client can pipeline many commands before the first reply is
+//! sent. Two limits bound the memory for this:
+//!
+//! - Above [`DEFER_BYTES`], the shard returns reads without running them. The connection submits each again
+//!   when its reply is the next to be sent.
+//! - A write's reply cannot be deferred. Above `client-output-buffer-limit`, it is dropped and the connection
+//!   is closed.
+//!
+//! Dropping the reply to a destructive read, such as a pop or XREADGROUP, would lose data. Above the limit,
+//! those replies use a reserve that all connections of the node share, and their connection stays open.
 
 use crate::memory::reply_limit;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use weir_stream::{Reply, ReplyLimit};
 
-/// Finished answers of a connection above this put its further reads off.
+/// A connection's reads are deferred while its unsent replies exceed this size.
 pub const DEFER_BYTES: usize = 8 << 20;
-/// Smaller answers are not counted: there are at most `pipeline-commands-max` of them.
+/// Replies below this size are not counted. `pipeline-commands-max` already limits their number.
 const COUNTED_BYTES_MIN: usize = 1024;
 
-/// The most that the replies to one forwarded call may hold. With their framing they fit one message between nodes.
+/// The limit on the total size of the replies to one forwarded call. It ensures that they fit into one
+/// message between nodes, including their framing.
 pub const FORWARDED_BYTES_MAX: usize = 960 << 20;
 
-/// The bytes by which the replies to destructive reads exceed their limits, over all connections of a node.
+/// The bytes by which replies to destructive reads currently exceed their connections' limits, summed over
+/// the node.
 #[derive(Debug, Default)]
 pub(crate) struct Reserve(AtomicUsize);
 
-/// One connection's finished answers.
+/// The size of one connection's unsent replies.
 #[derive(Debug)]
 pub struct Backlog {
     bytes: AtomicUsize,
     /// The part of `bytes` that is charged to the reserve.
     borrowed: AtomicUsize,
-    /// `client-output-buffer-limit`.
+    /// The value of `client-output-buffer-limit`.
     max: usize,
-    /// A read was put off: those after it are too, or they would show an older state than it.
+    /// Set once a read has been deferred. Later reads must be deferred too, or they would see an older state
+    /// than that read.
     defers: AtomicBool,
+    /// Set once a reply has been dropped.
     overflowed: AtomicBool,
-    /// Set once the connection has sent a destructive read. Closing it could discard that reply.
+    /// The node's reserve. It is set once the connection has sent a destructive read. From then on, an
+    /// overflow does not close the connection, because that could discard the reply to that read.
     reserve: OnceLock<Arc<Reserve>>,
-    /// The replies are sent together, so taking one frees nothing.
+    /// Whether all replies are sent in one message. If so, [`Backlog::take`] frees no memory.
     batched: bool,
 }
 
 impl Backlog {
-    /// Nothing waits. `max`: bytes above which an answer is dropped.
+    /// Creates an empty backlog. A reply is dropped if it would take the backlog above `max` bytes.
     pub fn new(max: usize) -> Self {
         Self {
             bytes: AtomicUsize::new(0),
@@ -53,19 +64,20 @@ impl Backlog {
         }
     }
 
-    /// For the replies of one forwarded call, which stay in memory until the last is ready.
+    /// Creates a backlog for the replies to one forwarded call, which all stay in memory until the last one
+    /// is ready.
     pub fn batched(max: usize) -> Self {
         let mut backlog = Self::new(max);
         backlog.batched = true;
         backlog
     }
 
-    /// Bytes that wait.
+    /// Returns the size of the unsent replies.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether an answer was dropped because too many bytes waited before it: the connection must close.
+    /// Whether the connection must be closed, because a reply was dropped for exceeding the limit.
     pub fn overflowed(&self) -> bool {
         self.overflowed.load(Ordering::Relaxed) && self.reserve.get().is_none()
     }
@@ -74,8 +86,10 @@ impl Backlog {
         self.reserve.get_or_init(|| reserve.clone());
     }
 
-    /// Counts a finished reply. Returns false if it must be dropped, because it exceeds the limit and does not fit a
-    /// reserve of `reserve_bytes_max`.
+    /// Adds a completed reply to the backlog. Returns `false` if the reply must be dropped, because it fits
+    /// neither within the connection's limit nor in the node's reserve.
+    ///
+    /// `reserve_bytes_max` is the size of the reserve, or 0 if this reply may not use it.
     pub(crate) fn admit(&self, reply: &Reply, reserve_bytes_max: usize) -> bool {
         let bytes = counted(reply);
         if bytes == 0 {
@@ -83,12 +97,14 @@ impl Backlog {
         }
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         let can_be_sent = !self.batched || before + bytes <= FORWARDED_BYTES_MAX;
-        // Entries on disk take no memory until it is their turn to be sent, unless all replies are sent together.
+        // Stream entries on disk are loaded only when their reply is about to be sent, so they need no
+        // reserve. That does not hold if all replies are sent together.
         let is_kept = || {
             reserve_bytes_max > 0
                 && (!self.batched && reply.is_cold() || self.charge_reserve(bytes, reserve_bytes_max))
         };
-        // One large value after a few small replies is no backlog.
+        // While the backlog is small, a reply of any size is accepted, so that a client can always read one
+        // large value.
         let fits = before <= DEFER_BYTES.min(self.max / 2)
             || can_be_sent && (before + bytes <= self.max || is_kept());
         if !fits {
@@ -125,6 +141,8 @@ impl Backlog {
         self.defers.store(true, Ordering::Relaxed);
     }
 
+    /// Whether reads must be deferred. Once that is the case, it stays so until [`Backlog::drained`] is
+    /// called.
     pub(crate) fn defers_reads(&self) -> bool {
         if self.bytes() > DEFER_BYTES {
             self.defer_reads();
@@ -132,7 +150,7 @@ impl Backlog {
         self.defers.load(Ordering::Relaxed)
     }
 
-    /// An answer that was counted is being sent.
+    /// Removes a reply from the backlog when the connection is about to send it.
     pub fn take(&self, reply: &Reply) {
         let bytes = counted(reply);
         if bytes > 0 && !self.batched {
@@ -143,7 +161,7 @@ impl Backlog {
         }
     }
 
-    /// Nothing is in flight any more: reads may be done ahead again.
+    /// Stops deferring reads. The connection calls this when it has no more commands in flight.
     pub fn drained(&self) {
         self.defers.store(false, Ordering::Relaxed);
     }
@@ -155,7 +173,7 @@ impl Drop for Backlog {
     }
 }
 
-/// What an answer counts for; 0 for small ones.
+/// Returns the bytes that `reply` adds to a backlog, which is 0 for a small reply.
 pub fn counted(reply: &Reply) -> usize {
     let bytes = reply.size().wire_bytes();
     if bytes < COUNTED_BYTES_MIN { 0 } else { bytes }

@@ -16,14 +16,14 @@ use weir_stream::ReplyLimit;
 /// Replies up to this size are always allowed.
 pub const REPLY_BYTES_MIN: usize = 16 << 20;
 
-/// The reply to a large read while the budget is used up.
+/// The error reply to a large read while the budget is used up.
 pub const BUFFERS_FULL: &str =
     "OOM client buffers exceed maxmemory: retry later, or request less data per command";
 
 /// The budget that all connections of a node share.
 #[derive(Debug, Default)]
 pub struct ClientMemory {
-    /// Unsent output and queued input of the connections that hold more than their ordinary buffers.
+    /// The unsent output and queued input of all connections that have outgrown their ordinary buffers.
     bytes: AtomicUsize,
     large_reply: Mutex<()>,
 }

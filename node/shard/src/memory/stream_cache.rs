@@ -1,7 +1,8 @@
 //! A node's memory budget for stream entries, and its cache of the payloads that are on disk. See ADR 0039.
 //!
-//! The budget covers sealed blocks that have not been written yet, and cached payloads. Those that were just written
-//! and those that were read back are kept apart, so that a reader of old data cannot displace the newest.
+//! The budget covers cached payloads, and sealed blocks that have not been written yet. The cache has one
+//! pool for payloads that were just written and one for those that were read back, so that a reader of old
+//! data cannot displace the newest entries.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -18,16 +19,17 @@ use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
 use crate::memory::REPLY_BYTES_MIN;
 use crate::memory::backlog::Reserve;
 
-/// Assumed if the system does not report its memory.
+/// The amount of memory to assume if the system does not report it.
 const MACHINE_BYTES_DEFAULT: u64 = 2 << 30;
-/// The least budget, so that eviction near `maxmemory` still writes extents of a useful size.
+/// The smallest budget. It ensures that eviction near `maxmemory` still writes extents of a useful size.
 const BUDGET_MIN: u64 = 768 << 10;
 /// The size of an extent's payload. Reading one entry reads all of it.
 const EXTENT_BYTES: u64 = 128 << 10;
-/// Replies that are being read from disk at once, in MiB. Each counts for at least [`READ_MIB_MIN`].
+/// The total size of the replies that may be read from disk at once, in MiB. Each reply counts as at least
+/// [`READ_MIB_MIN`].
 pub(crate) const READ_MIB: u32 = 64;
 pub(crate) const READ_MIB_MIN: u32 = 4;
-/// Payloads that are being read ahead at once.
+/// The most payloads that may be read ahead at once.
 const PREFETCHES_MAX: usize = 32;
 
 /// The budget and the cache. Clones share them. The default never evicts.
@@ -39,20 +41,20 @@ pub(crate) struct Shared {
     machine_bytes: u64,
     fixed_budget: Option<u64>,
     enabled: AtomicBool,
-    /// Over all replicas: the memory that cannot be evicted, and that which can.
+    /// The memory of all replicas that cannot be evicted. `sealed_bytes` is the memory that can.
     pinned_bytes: AtomicU64,
     sealed_bytes: AtomicU64,
     cached_bytes: AtomicU64,
     pools: Mutex<Pools>,
     next_id: AtomicU64,
-    /// Rung when the budget is exceeded.
+    /// Notified when the budget is exceeded.
     pub(crate) over_budget: Notify,
-    /// Rung when blocks were evicted, or that failed.
+    /// Notified after each attempt to evict blocks, whether it succeeded or not.
     pub(crate) evicted: Notify,
     pub(crate) reply_reserve: Arc<Reserve>,
     pub(crate) reads: Semaphore,
     pub(crate) prefetches: Arc<Semaphore>,
-    /// One replica scrubs at a time.
+    /// Locked during a scrub, so that only one replica scrubs at a time.
     pub(crate) scrub_turn: tokio::sync::Mutex<()>,
 }
 
@@ -89,7 +91,7 @@ pub(crate) enum Pool {
 #[derive(Default)]
 struct Pools {
     payloads: BTreeMap<u64, (Pool, u64, Bytes)>,
-    /// By pool: the IDs by their insertion, and the total size.
+    /// For each pool, the payload IDs by insertion number. `bytes` has each pool's total size.
     order: [BTreeMap<u64, u64>; 2],
     bytes: [u64; 2],
     insertions: u64,
@@ -111,7 +113,8 @@ impl Pools {
         Some(bytes)
     }
 
-    /// Payloads that were read take at most a quarter of `capacity` from those that were written. The last one stays.
+    /// Evicts payloads until the cache fits `capacity`, but always keeps one. Payloads that were read back
+    /// may displace written ones only up to a quarter of `capacity`.
     fn shrink_to(&mut self, capacity: u64) -> Vec<Bytes> {
         let mut evicted = Vec::new();
         while self.bytes.iter().sum::<u64>() > capacity && self.payloads.len() > 1 {
@@ -278,7 +281,8 @@ impl StreamCache {
         bytes <= self.budget_bytes() / 64
     }
 
-    /// What `change` returns is freed outside the lock.
+    /// Changes the pools under their lock. The evicted payloads that `change` returns are freed after the
+    /// lock is released.
     fn change<R>(&self, change: impl FnOnce(&mut Pools) -> R) {
         let mut pools = self.0.pools.lock();
         let evicted = change(&mut pools);

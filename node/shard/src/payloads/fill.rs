@@ -26,7 +26,8 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
     if bytes <= INLINE_BYTES_MAX && reply.fill(&mut |extent| extent.read(Access::Cached)).is_ok() {
         return Ok(Answer::Reply { reply, index });
     }
-    // A write has been applied by now, so its failure must not claim that nothing happened.
+    // A write has been applied by now. An error reply would claim that it had no effect, so its outcome is
+    // reported as unknown.
     let failed = move |text: &str| {
         if index > 0 { Answer::Unknown } else { Answer::Reply { reply: error(text), index } }
     };

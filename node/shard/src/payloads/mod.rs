@@ -26,7 +26,7 @@ use weir_stream::{MemoryLimit, Stats};
 /// The fastest level that still uses entropy coding.
 const ZSTD_LEVEL: i32 = 1;
 
-/// What the payloads of one replica share.
+/// The files, cache and peers that all payloads of one replica use.
 pub(crate) struct Payloads {
     pub(crate) shard: ShardId,
     pub(crate) cache: StreamCache,
@@ -67,13 +67,13 @@ pub(crate) enum StoreError {
     Append(weir_store::Error),
 }
 
-/// One payload.
+/// A handle to one payload in a block file.
 pub(crate) struct Stored {
-    /// Its key in the cache.
+    /// The payload's key in the cache.
     id: u64,
-    /// Uncompressed.
+    /// The payload's uncompressed length.
     pub(crate) len: u32,
-    /// Empty while it is being received from another replica.
+    /// The payload's location. It is unset while the payload is being received from another replica.
     pub(crate) record: OnceLock<BlockRecord>,
     pub(crate) owner: Arc<Payloads>,
     /// Concurrent readers wait for the first one instead of reading too.
@@ -94,7 +94,8 @@ impl Payloads {
         !self.cannot_write.load(Ordering::Relaxed) && self.cache.is_enabled()
     }
 
-    /// `maxmemory` with the share of the node's other replicas, if it is set.
+    /// Returns `maxmemory` together with the memory that the node's other replicas use, or `None` if there is
+    /// no limit.
     pub(crate) fn memory_limit(&self) -> Option<MemoryLimit> {
         let (bytes_max, evicts, stats) = (self.cache.maxmemory()?, self.can_evict(), self.stats.lock());
         let own = stats.memory_bytes - if evicts { stats.sealed_bytes } else { 0 };
@@ -121,7 +122,7 @@ impl Payloads {
         })
     }
 
-    /// Compresses `bytes` and appends them to a block file. Blocks.
+    /// Compresses `bytes` and appends them to a block file. This blocks the calling thread.
     pub(crate) fn store(self: &Arc<Self>, bytes: &[u8]) -> Result<Arc<Stored>, StoreError> {
         let len = u32::try_from(bytes.len()).map_err(|_| StoreError::BlockTooLarge)?;
         let frame = zstd::bulk::compress(bytes, ZSTD_LEVEL).map_err(StoreError::Compress)?;
@@ -129,13 +130,14 @@ impl Payloads {
         Ok(self.handle(len, Some(record)))
     }
 
-    /// Runs blocking work off the runtime's threads. `None` while the process ends.
+    /// Runs blocking work off the runtime's threads. Returns `None` if the process is shutting down.
     pub(crate) async fn blocking<R: Send + 'static>(
         &self,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> Option<R> {
         let result = self.spawn.compute("blocks", work);
-        // Without threads the work is already done, and other tasks need their turn.
+        // In the simulator, which has no threads, the work is already done. Yield so that other tasks can
+        // run.
         tokio::task::yield_now().await;
         result.await.ok()
     }

@@ -11,7 +11,7 @@ use weir_cluster::rpc::Rpc;
 use weir_stream::Machine;
 use weir_stream::cold::{Access, BlockName, Extent};
 
-/// A dead peer's connection fails much earlier.
+/// The timeout for a request to another replica. The connection to a dead peer fails much earlier.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first byte of a request. The rest, and the reply, are postcard.
 const VERSION: u8 = 1;
@@ -23,7 +23,7 @@ type Blocks = Vec<Option<Bytes>>;
 pub(crate) struct Recovered(Vec<(Arc<Extent>, Bytes)>);
 
 impl Recovered {
-    /// The rebuilt payload, or else the local one. Blocks.
+    /// Returns the rebuilt payload, or else reads the local one. This blocks the calling thread.
     pub(crate) fn read(&self, extent: &Arc<Extent>) -> Option<Bytes> {
         let rebuilt = self.0.iter().find(|(known, _)| Arc::ptr_eq(known, extent));
         rebuilt.map(|(_, bytes)| bytes.clone()).or_else(|| extent.read(Access::Scan))

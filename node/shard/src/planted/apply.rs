@@ -153,7 +153,8 @@ fn faulty<'a>(
     }
 }
 
-/// Gives the retries of a stream to a consumer that never reads, so that they stay pending when their entries go.
+/// Assigns the retries of a stream to a consumer that never reads, so that they stay pending when their
+/// entries are deleted.
 fn strand_retries(machine: &mut Machine, stamp: Stamp, key: &Key) {
     for group in groups_of(machine, key) {
         let claim = Xclaim {

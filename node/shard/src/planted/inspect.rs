@@ -26,7 +26,7 @@ pub(super) fn groups_of(machine: &Machine, key: &Key) -> Vec<Key> {
     of_key.flat_map(|(_, stats)| stats.groups.into_iter().map(|group| group.name)).collect()
 }
 
-/// Ids that were given back in a group.
+/// Returns the IDs of a group's pending entries that were released and have no owner.
 pub(super) fn released(machine: &Machine, key: &Key, group: &Key) -> Vec<Bytes> {
     let all = PendingRange {
         min_idle_ms: 0,

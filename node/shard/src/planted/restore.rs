@@ -6,7 +6,8 @@ use weir_env::planted::{Bug, planted};
 use weir_stream::delivery::DeliveryCommand;
 use weir_stream::{Command, GroupChange, GroupStart, Machine, Stamp};
 
-/// Takes out of a restored machine what a snapshot that forgot it would not have brought.
+/// Removes from a restored state machine the part that the planted bug omits from snapshots. Does nothing
+/// without such a bug.
 pub(crate) fn drop_omitted_state(machine: &mut Machine) {
     if !cfg!(debug_assertions) {
         return;
@@ -14,7 +15,7 @@ pub(crate) fn drop_omitted_state(machine: &mut Machine) {
     let stamp = Stamp { now_ms: machine.last_stamp_ms() };
     for (key, stats) in machine.stream_stats(0, None, usize::MAX) {
         if planted(Bug::SnapshotWithoutDedup) && has_counter(machine, &key, "iids-tracked") {
-            // Another setting and back: what was remembered goes.
+            // Changing the deduplication window twice discards the stream's deduplication records.
             for seconds in [101, 100] {
                 let command = Command::Xcfgset { key: key.clone(), duration_s: Some(seconds), maxsize: None };
                 machine.apply(stamp, &command, false);

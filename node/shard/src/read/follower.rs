@@ -37,7 +37,7 @@ impl Freshness {
     pub(crate) async fn wait(&self) -> Option<Fresh> {
         let is_connected = self.group.leader_contact()?.at.elapsed() <= self.staleness_max;
         if !self.group.expect_readers() && is_connected {
-            // The leader lets a replica without readers lag further.
+            // The leader lets a replica without readers lag further, so catch up before the first read.
             let _ = timeout(APPLY_WAIT, self.catch_up()).await;
         }
         let heard = self.group.leader_contact()?;
@@ -78,8 +78,9 @@ pub(crate) fn now_ms(core: &Core, machine: &Machine) -> u64 {
     core.time_of(machine, clock_ms(core, machine))
 }
 
-/// The cluster clock, so that TTLs and idle times advance on an idle shard. It stops before the next deadline, because
-/// only the log expires the keys of a writable shard.
+/// Returns the clock value for a follower's read. It follows the cluster clock, so that TTLs and idle times
+/// advance on an idle shard. It stops just before the next key expires, because only a log entry may expire
+/// the keys of a writable shard.
 fn clock_ms(core: &Core, machine: &Machine) -> u64 {
     let before_expiry = machine.next_due_ms().map_or(u64::MAX, |due_ms| due_ms.saturating_sub(1));
     core.clock.now_ms().min(before_expiry)

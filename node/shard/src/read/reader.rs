@@ -1,4 +1,5 @@
-//! Reads: prove leadership once for all that wait, let apply catch up, ask the machine.
+//! The task that serves reads. It confirms leadership once for all waiting reads, waits for apply to reach
+//! the read index, and then queries the state machine.
 
 use crate::blocking::{Waiter, WaiterKind};
 use crate::memory::{BUFFERS_FULL, INLINE_REPLY, REPLY_BYTES_MIN};
@@ -17,7 +18,7 @@ use weir_env::{Spawn, in_place};
 use weir_raft::Group;
 use weir_stream::{Answer as Looked, Command, Machine, Query, Refusal, Reply, ReplyLimit};
 
-/// A read on its way.
+/// A read in the reader's queue.
 pub(crate) struct ReadRequest {
     pub(crate) query: Query,
     pub(crate) mode: ReadMode,
@@ -26,11 +27,12 @@ pub(crate) struct ReadRequest {
     pub(crate) sender: AnswerSender,
 }
 
-/// Most reads of one round.
+/// The most reads that share one quorum round.
 const ROUND_MAX: usize = 4096;
-/// Reads are answered for this long before others get a turn.
+/// The reader yields to other tasks after serving reads for this long.
 const SLICE: Duration = Duration::from_millis(1);
-/// How often a read may meet a due key before it is answered busy. Each round deletes what was met.
+/// How often a read may run into expired keys before it gets [`Answer::Busy`]. Each attempt deletes the keys
+/// that it found.
 const DUE_ROUNDS_MAX: usize = 8;
 
 pub(crate) struct Reader {
@@ -77,7 +79,8 @@ impl Reader {
         }
     }
 
-    /// The same quorum round confirms the clients that blocked without a log entry.
+    /// Serves linearizable reads after one quorum round. The same round confirms the clients that blocked
+    /// without a log entry.
     async fn answer_as_leader(&self, requests: Vec<ReadRequest>) {
         let unconfirmed = self.core.lock().waiters.begin_confirmation();
         if requests.is_empty() && unconfirmed.is_none() {
@@ -110,7 +113,8 @@ impl Reader {
         }
     }
 
-    /// Answers at once, or lets a task do what takes its time, so that it holds up no other read.
+    /// Replies at once if the read is quick. Otherwise spawns a task for it, so that it does not delay other
+    /// reads.
     fn answer(&self, mut state: StateGuard<'_>, now_ms: u64, request: ReadRequest) {
         if self.core.status.is_stopped() {
             return request.sender.send(Answer::Moved);
@@ -125,7 +129,8 @@ impl Reader {
             }
             request.sender.defer_later_reads();
         }
-        // As it is now: reads behind this one may not show an older state.
+        // Clone the state now, because later reads of the same connection must not see an older state than
+        // this one.
         let machine = machine.clone();
         drop(state);
         let slow_read = SlowRead {
@@ -136,7 +141,8 @@ impl Reader {
         self.spawn.spawn("shard-read", Box::pin(slow_read.answer(request, machine, now_ms)));
     }
 
-    /// True once the state holds everything that was answered before this call began.
+    /// Waits until the state includes every write that was acknowledged before this call. Returns `false` if
+    /// leadership cannot be confirmed or is lost.
     async fn reach_read_index(&self) -> bool {
         if !self.core.serving() {
             return false;
@@ -148,7 +154,8 @@ impl Reader {
         let mut applied = self.core.applied.watch();
         let mut status = self.group.status();
         let lost = async {
-            // A new leader's own first entry may be its read point, and may never commit.
+            // The read index can be a new leader's own first entry, which may never commit, so also watch for
+            // a loss of leadership.
             while self.core.may_propose() && status.changed().await.is_ok() {}
         };
         tokio::select! {
@@ -158,7 +165,8 @@ impl Reader {
         }
     }
 
-    /// A committed prefix of bounded age: a leader was heard lately and what it said was committed is applied.
+    /// Serves a follower read if the state is recent enough: the replica has heard from a leader lately, and
+    /// has applied everything that was committed then.
     fn answer_as_follower(&self, request: ReadRequest, fresh: Option<Fresh>) {
         // WATCH prepares a write, so its versions come from the leader.
         if !fresh.is_some_and(Fresh::is_valid) || matches!(request.query.inner(), Query::Versions { .. }) {
@@ -188,13 +196,15 @@ impl ReadRequest {
     fn look(&self, machine: &Machine, now_ms: u64, limit: ReplyLimit) -> Looked {
         match self.mode {
             ReadMode::Leader => machine.query_within(now_ms, &self.query, limit),
-            // A follower of a writable shard hides nothing by a clock: it shows what the log says.
+            // A follower of a writable shard does not expire keys by its clock. It returns the state as
+            // logged.
             ReadMode::Follower => Looked::Reply(machine.query_as_logged_within(now_ms, &self.query, limit)),
         }
     }
 }
 
-/// Reads that are long, that met expired keys, or that failed on a follower.
+/// Serves one read in a task of its own, because it is long, has found expired keys, or has failed on a
+/// follower that may be lagging.
 struct SlowRead {
     freshness: Freshness,
     core: Arc<Core>,
@@ -202,7 +212,7 @@ struct SlowRead {
 }
 
 impl SlowRead {
-    /// The deletion of what is due is logged first, then the read looks again.
+    /// Runs the read. If it finds expired keys, logs their deletion and runs the read again.
     async fn answer(self, request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
         for round in 0..DUE_ROUNDS_MAX {
             let keys = match self.look(&request, &machine, now_ms).await {
@@ -215,7 +225,8 @@ impl SlowRead {
                     continue;
                 }
                 Looked::Reply(Reply::NilArray) if request.park.is_some() => {
-                    // Who waits has to have seen the state that it waits on.
+                    // Read again under the lock. A client may block only on the current state, or it could
+                    // miss a wake-up.
                     let mut state = self.core.lock();
                     match in_place(|| request.look(&state.machine, now_ms, self.core.node.reply_limit())) {
                         Looked::Reply(reply) => return finish(&self.core, &mut state, request, reply),
@@ -237,7 +248,8 @@ impl SlowRead {
                 return;
             };
             machine = self.core.lock().machine.clone();
-            // The stamp of the deletion is the earliest time at which this may be answered; no later one is taken.
+            // Read at the timestamp of the deletion. An earlier time would be wrong, and at a later one more
+            // keys could have expired.
             now_ms = machine.last_stamp_ms();
         }
         request.sender.send(Answer::Busy);
@@ -271,7 +283,8 @@ impl SlowRead {
     }
 }
 
-/// Gives a read back whose connection has enough answers waiting. One that may park has none before it.
+/// Returns the read to its connection if that has too many unsent replies, and otherwise to the caller. A
+/// blocking read is never deferred, because no command of its connection is ahead of it.
 fn return_if_deferred(request: ReadRequest) -> Option<ReadRequest> {
     if request.park.is_some() || !request.sender.defers() {
         return Some(request);
@@ -280,7 +293,7 @@ fn return_if_deferred(request: ReadRequest) -> Option<ReadRequest> {
     None
 }
 
-/// Answers, or parks an XREAD that found nothing and asked to wait.
+/// Sends the reply, or blocks the client if its XREAD has a BLOCK option and found nothing.
 fn finish(core: &Core, state: &mut State, request: ReadRequest, reply: Reply) {
     core.metrics.count(state.machine.lookups(&request.query, &reply));
     let (park, keys) = match (&reply, request.park, request.query.stream_read()) {

@@ -6,20 +6,21 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use weir_stream::{Command, Database, Entries, EntryId, GroupReadId, Key, Machine, Reply, Xreadgroup};
 
-/// An XREADGROUP that may find more than one part delivers.
+/// The state of an XREADGROUP that may deliver more entries than one chunk allows.
 #[derive(Debug)]
 pub(crate) struct Reading {
-    /// What is left of it: the keys that may have more, and how many entries may still come from each.
+    /// The rest of the read: the keys that may have more entries, and how many each may still deliver.
     rest: Xreadgroup,
     database: Database,
     found: Vec<(Key, Entries)>,
-    /// Some key is read with `>`, so the reply must not be dropped.
+    /// Whether any key is read with `>`. The reply then must not be dropped, because the entries count as
+    /// delivered.
     pub(crate) delivers_new: bool,
-    /// Most entries that a part delivers from each stream.
+    /// The most entries that one chunk delivers from each stream.
     part_max: usize,
-    /// The MAXSIZE of all parts together.
+    /// The MAXSIZE of all chunks together.
     max_size: Option<u64>,
-    /// Log index of the last part.
+    /// The log index of the last chunk.
     pub(crate) index: u64,
 }
 
@@ -42,8 +43,10 @@ impl Reading {
         })
     }
 
-    /// `None`: one part will do. What a claim or a bound over all streams leaves for a second part cannot be told from the answer
-    /// to the first, so such reads stay whole.
+    /// Returns the XREADGROUP in `command` if it may need several chunks.
+    ///
+    /// A read with CLAIM, or with a limit across all streams, is never split, because the reply to its first
+    /// chunk does not show what is left for the second.
     pub(crate) fn begins_with(command: &Command, part_max: usize) -> Option<&Xreadgroup> {
         let Command::Xreadgroup(read) = command.inner() else { return None };
         let many = read.may_exceed(part_max);
@@ -54,7 +57,7 @@ impl Reading {
         (many && !names_twice()).then_some(read)
     }
 
-    /// What is to be proposed next.
+    /// Returns the command for the next chunk.
     pub(crate) fn part(&self) -> Command {
         let left = self.rest.count.filter(|count| *count > 0).unwrap_or(u64::MAX);
         let max_size = self.max_size.map(|max| max.saturating_sub(self.bytes() as u64).max(1));
@@ -63,7 +66,7 @@ impl Reading {
             .in_database(self.database)
     }
 
-    /// Takes in what a part answered. Breaks with the answer to the whole if there is nothing more to read.
+    /// Adds the reply to one chunk. Breaks with the reply to the whole read if there is nothing more to read.
     pub(crate) fn take(mut self, answer: Answer) -> ControlFlow<Answer, Reading> {
         let is_first = self.found.is_empty();
         let streams = match answer {
@@ -73,7 +76,8 @@ impl Reading {
             }
             answer if is_first => return ControlFlow::Break(answer),
             Answer::Reply { reply: Reply::NilArray, .. } => Vec::new(),
-            // Whoever reads new entries gets those that were delivered; a history with an end missing would look complete.
+            // A later chunk has failed. A read of new entries returns those that were already delivered. A
+            // read of pending entries cannot do so, because a truncated list would look complete.
             Answer::Reply { .. } | Answer::Moved | Answer::Busy | Answer::OutOfSpace
                 if self.rest.keys.iter().all(|(_, from)| from.is_new()) =>
             {
@@ -104,7 +108,7 @@ impl Reading {
         self.next()
     }
 
-    /// Stops reading new entries. Breaks with the answer unless some history is left to read.
+    /// Stops reading new entries. Breaks with the reply unless there are pending entries left to read.
     pub(crate) fn without_new(mut self) -> ControlFlow<Answer, Reading> {
         self.rest.keys.retain(|(_, from)| !from.is_new());
         self.next()

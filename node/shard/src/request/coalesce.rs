@@ -1,6 +1,8 @@
-//! Clients usually send their next command right after a reply. Yielding briefly lets those commands share one batch.
+//! Clients usually send their next command right after a reply. Yielding briefly lets those commands share
+//! one batch.
 //!
-//! Without this they fall into cohorts that take turns, and each cohort pays for a log entry or a quorum round of its own.
+//! Without this, the clients split into groups that alternate, and each group pays for its own log entry or
+//! quorum round.
 
 use super::Submission;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -8,14 +10,16 @@ use tokio::sync::Notify;
 use weir_env::time::{Duration, Instant};
 use weir_stream::{Command, Reply};
 
-/// So many turns in a row without anything new end the wait. A turn takes microseconds when nothing else is to be done.
+/// The wait ends after this many yields in a row without a new command. On an idle runtime, a yield takes
+/// microseconds.
 const IDLE_TURNS_MAX: usize = 4;
 
-/// Waits until `gather`, which takes what is there and tells how much it has, has `expected`, or nothing more comes.
+/// Yields to other tasks until `expected` commands have been gathered, or no more arrive. `gather` takes the
+/// queued commands and returns the total so far.
 pub(crate) async fn wait_for_next_commands(expected: usize, mut gather: impl FnMut() -> usize) {
     let (mut gathered, mut idle_turns) = (gather(), 0);
     while gathered < expected && idle_turns < IDLE_TURNS_MAX {
-        // Comes back after the sockets were looked at and whatever was ready had its turn.
+        // This returns after the runtime has polled its sockets and run the other ready tasks.
         tokio::task::yield_now().await;
         let now = gather();
         idle_turns = if now == gathered { idle_turns + 1 } else { 0 };
@@ -23,25 +27,26 @@ pub(crate) async fn wait_for_next_commands(expected: usize, mut gather: impl FnM
     }
 }
 
-/// A smaller batch saves too little by waiting.
+/// A batch that expects fewer commands does not wait, because it would save too little.
 const WAIT_COMMANDS_MIN: usize = 8;
 const WAIT_MAX: Duration = Duration::from_millis(5);
-/// After a wait in vain, up to this many are skipped.
+/// The most waits that are skipped after a wait has timed out.
 const SKIPS_MAX: u32 = 1024;
-/// So many successful waits make up for one in vain.
+/// After this many successful waits in a row, the number of skipped waits is halved.
 const SUCCESSES_PER_FAILURE: u32 = 8;
 
-/// Decides whether a batch waits for clients that take longer to return than a few turns. See ADR 0007.
+/// Decides whether a batch waits on a timer for clients that need longer than a few yields to send their next
+/// command. See ADR 0007.
 ///
-/// A wait is no longer than the previous batch took, which is what a late client would wait for otherwise. Clients that do
-/// not return in that time make waits exponentially rarer.
+/// A wait lasts no longer than the previous batch took, which is how long a late client would otherwise have
+/// to wait. Each wait that times out makes waits exponentially rarer.
 #[derive(Default)]
 pub(crate) struct Stragglers {
     proposed: Option<Instant>,
     /// When the previous batch ended, and how long it took.
     ended: Option<(Instant, Duration)>,
     skips_left: u32,
-    /// The skips after the last wait in vain.
+    /// How many waits were skipped after the last one that timed out.
     back_off: u32,
     successes: u32,
 }
@@ -55,7 +60,8 @@ impl Stragglers {
         self.ended = self.proposed.map(|proposed| (at, WAIT_MAX.min(at - proposed)));
     }
 
-    /// Until when a batch may wait to have `expected` commands. Report the result with [`Stragglers::waited`].
+    /// Returns the time until which a batch may wait for `expected` commands, or `None` if it should not
+    /// wait. Report the result with [`Stragglers::waited`].
     pub(crate) fn deadline(&mut self, expected: usize, for_workers: bool, now: Instant) -> Option<Instant> {
         let pays = for_workers || expected >= WAIT_COMMANDS_MIN;
         let (_, took) = self.ended.filter(|(at, took)| pays && now < *at + *took)?;
@@ -77,7 +83,8 @@ impl Stragglers {
     }
 }
 
-/// Counts the workers that have just got a job or the reply to its acknowledgement, and have not sent their next command.
+/// Counts the workers (stream consumers) that have just received entries or the reply to an acknowledgement,
+/// and have not sent their next command yet.
 #[derive(Default)]
 pub(crate) struct Workers {
     any: AtomicBool,
@@ -98,7 +105,8 @@ impl Workers {
         }
     }
 
-    /// Runs `submit`, and counts its worker as back.
+    /// Calls `submit`. If the command is a group read or an acknowledgement, also counts one worker as having
+    /// returned.
     pub(crate) fn submitting(&self, submission: Submission, submit: impl FnOnce(Submission)) {
         let is_step = Workers::is_step(&submission.command);
         submit(submission);

@@ -1,48 +1,49 @@
-//! Bounds on the work that a shard has in flight.
+//! Limits on the work that a shard has in flight.
 
 use crate::planted;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Bounds of one shard.
+/// The limits of one shard.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Most commands submitted and not answered (`queue-commands-max`).
+    /// The most commands that may be waiting for their replies (`queue-commands-max`).
     pub commands_in_flight_max: usize,
-    /// Most bytes of them (`queue-bytes-max`).
+    /// The limit on the total size of those commands (`queue-bytes-max`).
     pub bytes_in_flight_max: usize,
-    /// Most parked readers (`blocked-clients-max`).
+    /// The most clients that may be blocked (`blocked-clients-max`).
     pub waiters_max: usize,
-    /// Most commands of one batch (`batch-commands-max`).
+    /// The most commands in one batch (`batch-commands-max`).
     pub batch_commands_max: usize,
     /// A batch is closed when it holds this many bytes (`batch-bytes-max`).
     pub batch_bytes_max: usize,
-    /// Batches proposed and not yet applied (`batches-in-flight-max`). More than one keeps the disk busy while
-    /// the network works.
+    /// The most batches that may be proposed but not applied (`batches-in-flight-max`). With more than one,
+    /// disk writes overlap with replication.
     pub batches_in_flight_max: usize,
-    /// Most ids that one log entry takes from one command, and most entries that it delivers (`command-part-max`).
+    /// The most IDs of one command in one log entry, and the most stream entries that the command delivers
+    /// there (`command-part-max`).
     pub command_part_max: usize,
 }
 
-/// How much of a shard's work is under way, see [`Limits`].
+/// The work that a shard has in flight. [`Limits`] has the limits for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unanswered {
-    /// Commands.
+    /// The number of commands that are waiting for their replies.
     pub commands: usize,
-    /// Bytes of them.
+    /// The total size of those commands.
     pub bytes: usize,
     /// Log entries proposed and not yet applied.
     pub batches: usize,
 }
 
-/// What is submitted and not answered.
+/// The number and total size of the commands that are waiting for their replies.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     pub(crate) commands: AtomicUsize,
     pub(crate) bytes: AtomicUsize,
 }
 
-/// One command's share of the load, given back when it is dropped.
+/// One command's share of the [`Load`]. It is released when this is dropped.
 pub(crate) struct Charge {
     load: Arc<Load>,
     bytes: usize,

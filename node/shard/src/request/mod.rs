@@ -31,21 +31,22 @@ use weir_stream::{Command, ReplyLimit};
 /// The size of a receipt without a reply.
 const RECEIPT_BYTES: usize = 24;
 
-/// A write on its way to a batch.
+/// A write that is waiting to join a batch.
 pub(crate) struct Submission {
     pub(crate) command: Command,
     /// The [`weight`] of the command.
     pub(crate) bytes: usize,
     pub(crate) park: Option<Park>,
-    /// Names the waiter if the command parks; also its place in the queue of waiters.
+    /// The request's number in order of arrival, or 0 for the server's own commands. If the command blocks,
+    /// this identifies it and is its position among the blocked clients.
     pub(crate) ticket: u64,
-    /// It was parked, and is proposed again.
+    /// Whether the command was blocked and is now being proposed again.
     pub(crate) woken: bool,
-    /// `None`: the server itself proposed and waits for nothing.
+    /// The channel for the reply, or `None` if nobody waits for one.
     pub(crate) sender: Option<AnswerSender>,
-    /// Its share of the bounds; `None` for what the server itself proposes.
+    /// The write's share of the queue limits. `None` for the server's own commands and for woken clients.
     pub(crate) charge: Option<Charge>,
-    /// When it began to wait for its batch.
+    /// When the write started to wait for a batch.
     pub(crate) since: Instant,
 }
 
@@ -63,7 +64,7 @@ impl Submission {
         Submission { command, bytes, park, ticket, woken: false, sender, charge, since: Instant::now() }
     }
 
-    /// Its approximate size in the log, including its receipts.
+    /// Returns the approximate size of the write in the log, including its receipts.
     pub(crate) fn weight(&self) -> usize {
         let receipt = |(_, reply): &Mark| match reply {
             ReplySource::Script(Some(reply)) => RECEIPT_BYTES + reply.len(),
@@ -73,12 +74,14 @@ impl Submission {
         self.bytes + marks.map(receipt).sum::<usize>()
     }
 
-    /// A proposal of the server's own, bound to nothing.
+    /// Creates the submission for one of the server's own commands, which does not count towards the queue
+    /// limits.
     pub(crate) fn internal(command: Command, sender: oneshot::Sender<Answer>) -> Self {
         Self::marked(command, Vec::new(), sender)
     }
 
-    /// As [`Submission::internal`], for a command that carries out the forwarded writes of `marks`.
+    /// Like [`Submission::internal`], for a command that executes forwarded writes. Each of `marks` is logged
+    /// as a receipt.
     pub(crate) fn marked(command: Command, marks: Vec<Mark>, sender: oneshot::Sender<Answer>) -> Self {
         Submission {
             bytes: weight(&command),
@@ -104,47 +107,51 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    /// Waits for a whole proposal. It gets OK once that is applied.
+    /// Creates an observer, which waits for a whole proposal instead of one command. It receives OK once the
+    /// proposal is applied.
     pub(crate) fn observer() -> (Waiting, oneshot::Receiver<Answer>) {
         let (sender, outcome) = oneshot::channel();
         (Waiting { park: None, ticket: 0, woken: false, sender: Some(sender.into()), _charge: None }, outcome)
     }
 
-    /// Answers, unless nobody listens any more.
+    /// Sends `answer` to the client, if it is still connected.
     pub(crate) fn answer(self, answer: Answer) {
-        // First, or the client's next command could be refused for the size of this one.
+        // Release the charge before replying. Otherwise the client's next command could be rejected because
+        // this one still counts towards the limits.
         drop(self._charge);
         if let Some(sender) = self.sender {
             sender.send(answer);
         }
     }
-    /// The forwarded writes that the command carries out.
+    /// Returns the forwarded writes that the command executes.
     pub(crate) fn marks(&self) -> &[Mark] {
         self.sender.as_ref().map_or(&[], |sender| &sender.marks)
     }
-    /// Whether a reply is worth building.
+    /// Whether a client is still waiting, so that apply has to build a reply.
     pub(crate) fn needs_reply(&self) -> bool {
         self.sender.as_ref().is_some_and(|s| !s.is_closed())
     }
 }
 
-/// A long command on its way.
+/// A chunked command in the queue of `write/chunked.rs`.
 pub(crate) struct Long {
     pub(crate) work: Remainder,
     pub(crate) sender: AnswerSender,
-    /// Its share of the bounds; `None` once a part was answered.
+    /// The command's share of the queue limits. `None` for a group read, which releases it with its first
+    /// chunk.
     pub(crate) _charge: Option<Charge>,
 }
 
 /// The part of a chunked command that has yet to be proposed.
 pub(crate) enum Remainder {
-    /// A command that names many ids.
+    /// A command with more than `command-part-max` IDs.
     Ids(Command),
-    /// The rest of a read whose first part found as much as it could.
+    /// The rest of a group read whose first chunk was full.
     Reading(Reading),
 }
 
-/// Proposes on the server's own behalf and waits for the end; `None` when the shard has stopped.
+/// Proposes one of the server's own commands and waits for its outcome. Returns `None` if the shard has
+/// stopped.
 pub(crate) async fn submit(
     writes: &mpsc::WeakUnboundedSender<Submission>,
     command: Command,
@@ -152,7 +159,7 @@ pub(crate) async fn submit(
     submit_marked(writes, command, Vec::new()).await
 }
 
-/// As [`submit`], for a command that carries out the forwarded writes of `marks`.
+/// Like [`submit`], for a command that executes forwarded writes. Each of `marks` is logged as a receipt.
 pub(crate) async fn submit_marked(
     writes: &mpsc::WeakUnboundedSender<Submission>,
     command: Command,
@@ -163,15 +170,16 @@ pub(crate) async fn submit_marked(
     receiver.await.ok()
 }
 
-/// Where an answer goes.
+/// The sending half of a request's reply channel.
 #[derive(Debug)]
 pub(crate) struct AnswerSender {
     sender: oneshot::Sender<Answer>,
-    /// Of the connection that waits.
+    /// The unsent replies of the client's connection.
     backlog: Option<Arc<Backlog>>,
-    /// The first part of a read is to be answered: who does the others, if it has them.
+    /// Set while the first chunk of a group read is in flight: the state of the read, and the queue of the
+    /// task that runs any further chunks.
     reading: Option<Box<(Reading, mpsc::WeakUnboundedSender<Long>)>>,
-    /// Delays the handover of the command's slot.
+    /// Makes a migration of the command's slot wait until the reply is sent.
     _pass: Option<Pass>,
     /// The forwarded writes that get a receipt when the command is logged.
     pub(crate) marks: Vec<Mark>,
@@ -200,18 +208,23 @@ impl AnswerSender {
         Self { marks: marks.into_iter().collect(), ..self }
     }
 
-    /// The next answer is that to the first part of `reading`.
+    /// Marks the next reply as that of the first chunk of `reading`.
     pub(crate) fn reading(self, reading: Reading, parts: mpsc::WeakUnboundedSender<Long>) -> Self {
         Self { reading: Some(Box::new((reading, parts))), ..self }
     }
 
-    /// Answers, unless nobody listens any more. A read of which this is a part goes on first.
+    /// Sends `answer` to the client, if it is still connected. A reply that does not fit the connection's
+    /// backlog is replaced with [`Answer::Unknown`].
+    ///
+    /// If `answer` is for the first chunk of a group read that has more to read, the read continues instead,
+    /// and replies when it is complete.
     pub(crate) fn send(mut self, mut answer: Answer) {
         if let Some((reading, parts)) = self.reading.take().map(|reading| *reading) {
             answer = match reading.take(answer) {
                 ControlFlow::Break(whole) => whole,
                 ControlFlow::Continue(reading) => {
-                    // A stopped shard drops it, and with it the sender.
+                    // If the shard has stopped, the sender is dropped here, and the client sees an unknown
+                    // outcome.
                     if let Some(parts) = parts.upgrade() {
                         let _ = parts.send(Long {
                             work: Remainder::Reading(reading),
@@ -230,7 +243,8 @@ impl AnswerSender {
         {
             answer = Answer::Unknown;
         }
-        // The connection may have closed meanwhile; its count goes with it.
+        // The connection may have closed in the meantime. Its backlog is then dropped too, so the count needs
+        // no correction.
         let _ = self.sender.send(answer);
     }
 
@@ -242,14 +256,14 @@ impl AnswerSender {
         self.sender.is_closed()
     }
 
-    /// This answer takes its time, and may be large: reads behind it wait for their turn.
+    /// Defers the connection's later reads, because this reply will be slow and may be large.
     pub(crate) fn defer_later_reads(&self) {
         if let Some(backlog) = &self.backlog {
             backlog.defer_reads();
         }
     }
 
-    /// Whether a read for this answer has to wait for its turn.
+    /// Whether a read must be deferred until the connection's earlier replies are sent.
     pub(crate) fn defers(&self) -> bool {
         self.backlog.as_ref().is_some_and(|backlog| backlog.defers_reads())
     }

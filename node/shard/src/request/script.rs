@@ -11,7 +11,8 @@ pub(crate) struct ScriptRequest {
     pub(crate) reach: Reach,
     /// Whether a follower may run it.
     pub(crate) mode: ReadMode,
-    /// Submitted by [`ShardHandle::pipelined`](crate::ShardHandle::pipelined), so it can be returned.
+    /// Whether it came from [`ShardHandle::pipelined`](crate::ShardHandle::pipelined), and so may be returned
+    /// without running.
     pub(crate) pipelined: bool,
     /// Orders it after the writes that were submitted before it.
     pub(crate) ticket: u64,
@@ -20,9 +21,10 @@ pub(crate) struct ScriptRequest {
     pub(crate) tag: Option<Tag>,
     /// How often it ran in a round whose result was discarded.
     pub(crate) discards: u8,
-    /// Somebody changed what it saw: others have to wait next time.
+    /// Whether another write changed a key that the script used. On its next run, writes to those keys have
+    /// to wait.
     pub(crate) overtaken: bool,
-    /// It was overtaken in a run that depended on every key of a database.
+    /// Whether that conflict occurred in a run that depended on every key of a database.
     pub(crate) over_all_keys: bool,
 }
 
@@ -31,12 +33,14 @@ impl ScriptRequest {
         matches!(self.task, Pipelined::Script(_))
     }
 
-    /// Whether an earlier request of its pipeline was returned, or too many replies are unsent.
+    /// Whether the request must be returned without running, because an earlier request of its pipeline was
+    /// returned or too many replies are unsent.
     pub(crate) fn must_return(&self) -> bool {
         self.pipelined && self.sender.defers()
     }
 
-    /// Hands it back without running it. The rest of its pipeline follows.
+    /// Returns the request to its connection without running it. The later requests of its pipeline will be
+    /// returned too.
     pub(crate) fn give_back(self) {
         drop(self._charge);
         self.sender.defer_later_reads();
@@ -49,7 +53,8 @@ impl ScriptRequest {
         self.sender.send(Answer::Reply { reply, index });
     }
 
-    /// A read has no effect, so its outcome is never unknown.
+    /// Reports that the request failed. A read has no effect, so it is redirected instead of getting an
+    /// unknown outcome.
     pub(crate) fn fail(self, answer: Answer) {
         let is_read = matches!(self.task, Pipelined::Read(_));
         drop(self._charge);

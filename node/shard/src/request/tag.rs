@@ -1,4 +1,5 @@
-//! What a forwarded write carries to the leader, so that it is logged with a receipt. See `receipts.rs`.
+//! The tag that a forwarded write carries to the leader, so that it is logged with a receipt. See
+//! `state/receipts.rs`.
 
 use bytes::Bytes;
 use weir_stream::Reply;
@@ -16,18 +17,18 @@ pub struct ReplyCodec {
     pub decode: fn(&[u8]) -> Option<Reply>,
 }
 
-/// Accompanies a forwarded write.
+/// Identifies a forwarded write, and restricts it to one Raft term.
 #[derive(Debug, Clone, Copy)]
 pub struct Tag {
     /// Identifies the write.
     pub request: RequestId,
     /// The only term in which it may be logged.
     pub term: u64,
-    /// For scripts.
+    /// Encodes and decodes the reply if the write is a script.
     pub codec: &'static ReplyCodec,
 }
 
-/// A tag on its way to the batcher, which turns it into a receipt.
+/// A tag, and how the forwarding node can derive the reply. The batcher turns it into a receipt.
 pub(crate) type Mark = (Tag, ReplySource);
 
 impl Tag {

@@ -4,32 +4,34 @@ use weir_env::time::Instant;
 use weir_script::Runnable;
 use weir_stream::{Command, Query, Reply};
 
-/// How a command ended.
+/// The outcome of a request.
 #[derive(Debug)]
 pub enum Answer {
-    /// Done. For a write: committed, applied, final.
+    /// The command has run. A write is committed and applied.
     Reply {
         /// The reply.
         reply: Reply,
-        /// Log index of a write, 0 for a read.
+        /// The log index of a write, or 0 for a read.
         index: u64,
     },
-    /// Not done, and not going to be: this node does not lead (or cannot prove it). Route again.
+    /// The command was rejected because this node is not the leader, or cannot confirm that it is. Route the
+    /// command again.
     Moved,
-    /// Not done: too much is in flight here.
+    /// The command was rejected because the shard has too much work in flight.
     Busy,
-    /// A read that was not done, since too many bytes of answers wait before it: here it is again.
+    /// The read was deferred because the connection has too many bytes of unsent replies. Submit this query
+    /// again later.
     Later(Box<Query>),
-    /// Nobody can say: the write may or may not have been applied.
+    /// The write may or may not have been applied.
     Unknown,
-    /// Not done: the disk is full but for its reserve.
+    /// The write was rejected because the disk is full except for its reserve.
     OutOfSpace,
-    /// Not done, and not to be tried again: it is larger than a log entry can be.
+    /// The write was rejected because it is larger than a log entry can be. Retrying does not help.
     TooLarge,
     /// A blocking XREAD whose slot is moving. This query continues it at the slot's owner without missing an entry.
     Resume(Box<Query>),
-    /// A pipelined task that was not done, nor will any later one of its pipeline be. Submit it in the usual way once
-    /// the earlier ones have their answers.
+    /// The pipelined command did not run, and neither will the later commands of its pipeline. Submit it in
+    /// the usual way once the earlier commands have their replies.
     Returned(Box<Pipelined>),
 }
 
@@ -44,29 +46,30 @@ pub enum Pipelined {
     Read(Query),
 }
 
-/// What a command does when there is nothing to answer yet (XREAD, XREADGROUP with BLOCK, BLPOP and its like).
+/// The options of a blocking command, such as BLPOP, or XREAD and XREADGROUP with BLOCK.
 #[derive(Debug, Clone, Copy)]
 pub struct Park {
-    /// When to give up with a nil array; `None` = never (BLOCK 0).
+    /// When the command times out with a nil array. `None` means never, as for BLOCK 0.
     pub deadline: Option<Instant>,
-    /// Client that waits, for CLIENT UNBLOCK.
+    /// The ID of the blocked client, for CLIENT UNBLOCK.
     pub client: u64,
 }
 
-/// Which state a read may be answered from.
+/// Which replicas may serve a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadMode {
-    /// Linearizable, from the leader.
+    /// Only the leader serves the read, which is linearizable.
     Leader,
-    /// A committed prefix of bounded age, from any replica (READONLY connections).
+    /// Any replica serves the read, from committed state of a bounded age. READONLY connections use this
+    /// mode.
     Follower,
 }
 
-/// How CLIENT UNBLOCK ends a wait.
+/// How CLIENT UNBLOCK replies to the blocked client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unblock {
-    /// As if the time had run out.
+    /// With nil, as if the command had timed out.
     Timeout,
-    /// With `-UNBLOCKED`.
+    /// With the error `-UNBLOCKED`.
     Error,
 }

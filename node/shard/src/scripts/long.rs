@@ -1,7 +1,8 @@
-//! Runs one script in a task of its own, on the applied state, while the shard's other work continues.
+//! Runs one script in a task of its own, on a clone of the applied state, while the shard's other work
+//! continues.
 //!
-//! Its writes count only if the keys that it touched are unchanged by then. Otherwise it runs again while writes to those
-//! keys wait.
+//! The script's writes are applied only if the keys that it used are still unchanged. Otherwise it has been
+//! *overtaken*, and runs again while writes to those keys wait.
 
 use crate::planted;
 use crate::read::follower::Freshness;
@@ -25,7 +26,8 @@ const UNCHECKED_GROWTH_BYTES_MAX: u64 = 64 << 10;
 
 /// While all permits for long scripts are taken, a script gets this many instructions before it has to wait for one.
 const MEDIUM_STEPS: u64 = STEPS_PER_SECOND / 4;
-/// Long scripts of one shard that run at the same time, and likewise medium ones.
+/// The most long scripts of one shard that run at the same time. The same number of medium scripts may run
+/// too.
 const RUNNING_MAX: usize = 4;
 
 /// The keys of a script's previous attempt, if the next one is likely to use the same.
@@ -51,7 +53,7 @@ impl LongScripts {
         LongScripts { trials, settlement, freshness, writes, long_permits, medium_permits }
     }
 
-    /// Returns once the script has its answer.
+    /// Runs the script until it has a reply, repeating it after each conflict.
     pub(crate) async fn run(&self, request: ScriptRequest, progress: Arc<Progress>) {
         let (mut next, mut permit) = (Some(request), self.long_permits.try_acquire().ok());
         let mut used = None;
@@ -70,7 +72,7 @@ impl LongScripts {
         }
     }
 
-    /// Returns the script if it was overtaken or did not finish.
+    /// Runs the script once. Returns the request if it was overtaken or did not finish.
     async fn attempt(
         &self,
         request: ScriptRequest,
@@ -82,7 +84,8 @@ impl LongScripts {
             true => Some(self.hold(Scope { reach, keys: used.take() }, request.over_all_keys).await),
             false => None,
         };
-        // The script's copy must have the seen times of earlier polls, which any log entry carries.
+        // The script's clone must include the seen times of earlier empty polls. Any log entry carries them,
+        // so log one.
         if hold.is_none() && core.serving() && !core.lock().seen.is_empty() {
             self.barrier().await;
         }
@@ -112,11 +115,13 @@ impl LongScripts {
             )
         };
         let mut group = self.trials.off_thread(run).await.ok()?;
-        // A script that is overtaken despite a hold chooses its keys as it goes.
+        // A script that is overtaken despite a hold uses different keys on each run, so do not record its
+        // keys.
         let used = hold.is_none().then_some(used);
         match term {
             _ if group.len() == 0 => group.left.pop_front(),
-            // Long scripts run side by side, and each has seen the same room below `maxmemory`.
+            // Long scripts run concurrently, and each has seen the same free memory below `maxmemory`. Check
+            // the limit again, one script at a time.
             Some(term) if group.room_taken > UNCHECKED_GROWTH_BYTES_MAX => {
                 let _turn = self.trials.growing.lock().await;
                 let is_full = {
@@ -141,7 +146,7 @@ impl LongScripts {
         }
     }
 
-    /// Lets writes to these keys wait, and returns once all that were before them are applied.
+    /// Makes new writes to the keys in `scope` wait, and returns once all earlier writes are applied.
     async fn hold(&self, scope: Scope, over_all_keys: bool) -> Hold {
         let core = &self.trials.core;
         core.holds.hold(scope.clone());
@@ -156,7 +161,8 @@ impl LongScripts {
         submit(&self.writes, Command::ExpireDue { keys: Vec::new() }).await;
     }
 
-    /// Logs what the script did, or proves that it read the newest state, and answers. Returns it if it was overtaken.
+    /// Logs the script's writes, or confirms that it read the latest state, and then replies. Returns the
+    /// request if it was overtaken.
     async fn settle(
         &self,
         mut group: Group,
@@ -165,7 +171,7 @@ impl LongScripts {
         used: Option<&mut UsedKeys>,
     ) -> Option<ScriptRequest> {
         let (over_all_keys, due) = (group.tried.depends_on_all_keys(), group.tried.due_keys().to_vec());
-        // It could be waiting for the hold of this very script.
+        // A separate expiry command could end up waiting for this script's own hold.
         let expiry_would_wait = !due.is_empty() && self.trials.core.holds.pauses_expiry();
         let outcome = if let Some(refusal) = group.not_owned() {
             Some(refusal)
@@ -188,7 +194,8 @@ impl LongScripts {
         None
     }
 
-    /// Writes that were tried under other rules could have another outcome, so a switch overtakes the script.
+    /// Proposes the script's writes. They could have a different result under other apply rules, so a switch
+    /// of the rules counts as a conflict.
     async fn log(&self, command: Command, marks: Vec<Mark>, rules: Rules) -> Option<Answer> {
         let core = &self.trials.core;
         let _kept = (rules < Rules::NEWEST).then(|| core.holds.keep_rules());
@@ -214,7 +221,8 @@ fn keys_used_by(script: &Command) -> BTreeSet<Key> {
     script.keys().chain(checked).cloned().collect()
 }
 
-/// Ends with its drop; what waited goes on in its order.
+/// A guard that holds back writes to a script's keys. When it is dropped, those writes continue in their
+/// original order.
 struct Hold {
     scope: Scope,
     over_all_keys: bool,
@@ -225,7 +233,7 @@ impl Drop for Hold {
     fn drop(&mut self) {
         self.core.holds.over_all_keys.fetch_sub(self.over_all_keys.into(), Ordering::Release);
         self.core.holds.release(&self.scope);
-        // The batcher looks again.
+        // Let the batcher pick up the writes that were held back.
         self.core.proposals.wake_batcher();
     }
 }

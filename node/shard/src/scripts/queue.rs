@@ -13,7 +13,7 @@ use weir_command::error;
 use weir_script::Reach;
 use weir_script::progress::{Progress, steps_in, steps_max};
 
-/// Requests in one round.
+/// The most requests in one round.
 const ROUND_MAX: usize = 128;
 
 const BUSY: &str = "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
@@ -26,7 +26,8 @@ pub(crate) struct ScriptQueue {
     requests: mpsc::UnboundedReceiver<ScriptRequest>,
     ready: VecDeque<ScriptRequest>,
     busy: BTreeMap<Reach, Busy>,
-    /// Begins with a script that may touch any key: it and all behind it wait until nothing is busy.
+    /// A script that may touch any key of the shard, followed by all later requests. They wait until no keys
+    /// are busy.
     shard_wide: VecDeque<ScriptRequest>,
     ended: mpsc::UnboundedSender<Ended>,
     endings: mpsc::UnboundedReceiver<Ended>,
@@ -44,10 +45,10 @@ impl Drop for Pause {
     }
 }
 
-/// Keys on which something is running outside the batcher.
+/// Keys on which a long script or an abandoned round is running outside the batcher, or which are paused.
 #[derive(Default)]
 struct Busy {
-    /// Of a long script.
+    /// The progress of the long script, if there is one.
     progress: Option<Arc<Progress>>,
     behind: VecDeque<ScriptRequest>,
 }
@@ -75,7 +76,7 @@ impl ScriptQueue {
         self.ready.len()
     }
 
-    /// Takes what has arrived.
+    /// Takes new requests and releases the keys that are no longer busy, without waiting.
     pub(crate) fn refresh(&mut self) {
         while let Ok(ended) = self.endings.try_recv() {
             self.end(ended);
@@ -136,7 +137,7 @@ impl ScriptQueue {
         self.trials.spawn.spawn("long script", Box::pin(run));
     }
 
-    /// Lets requests for `reach` wait until the result is dropped.
+    /// Makes requests for `reach` wait until the returned guard is dropped.
     pub(crate) fn pause(&mut self, reach: Reach) -> Box<dyn Send> {
         self.occupy([reach], None);
         Box::new(Pause(reach, self.ended.clone()))
@@ -150,7 +151,8 @@ impl ScriptQueue {
             let mut groups = round.await.unwrap_or_default().into_iter();
             for reach in reaches {
                 let group = groups.next();
-                // Any request that started may be the slow one, also a script that ran out of instructions.
+                // Any request that started may be the slow one, including a script that ran out of
+                // instructions. Make them all run alone.
                 let started = group.as_ref().map_or(0, |group| group.len() + usize::from(group.met_long));
                 let mut requests = group.map(Group::discard).unwrap_or_default();
                 requests.iter_mut().take(started).for_each(|one| one.discards = u8::MAX);
@@ -160,7 +162,7 @@ impl ScriptQueue {
         self.trials.spawn.spawn("slow scripts", Box::pin(wait));
     }
 
-    /// Redirects everything that is waiting.
+    /// Redirects all waiting requests.
     pub(crate) fn close(mut self) {
         self.refresh();
         let behind = self.busy.into_values().flat_map(|busy| busy.behind);
@@ -179,7 +181,8 @@ impl ScriptQueue {
         std::mem::take(&mut self.ready).into_iter().chain(later).for_each(|request| self.admit(request));
     }
 
-    /// Lets a request run, or wait for the keys that it may touch. An ordinary command does not wait for a script.
+    /// Marks a request as ready, or makes it wait for the busy keys that it may touch. An ordinary command is
+    /// returned to its connection instead of waiting for a script.
     fn admit(&mut self, request: ScriptRequest) {
         if self.busy.is_empty() && self.shard_wide.is_empty() {
             return self.ready.push_back(request);
@@ -193,7 +196,8 @@ impl ScriptQueue {
         } else {
             return self.ready.push_back(request);
         };
-        // A refusal must not pass the commands that its pipeline got back.
+        // Return the request if its pipeline has had commands returned. A BUSY error would overtake those
+        // commands.
         match request.is_script() && !request.must_return() {
             false => request.give_back(),
             true if too_long => request.reply(error(BUSY), 0),
@@ -203,7 +207,7 @@ impl ScriptQueue {
 
     fn end(&mut self, (reach, again): Ended) {
         let Some(busy) = self.busy.remove(&reach) else { return };
-        // They are older than all that waits in `shard_wide`.
+        // These requests are older than all those in `shard_wide`.
         self.ready.extend(again.into_iter().chain(busy.behind));
         if self.busy.is_empty() {
             self.ready.append(&mut self.shard_wide);

@@ -29,7 +29,7 @@ impl Replay {
                     return false;
                 }
                 for effect in self.machine.apply(batch.stamp, command, false).effects {
-                    // The clone may be the last owner by now.
+                    // The clone may be the last owner of the value by now, so free it in the background.
                     if let Effect::Garbage(garbage) = effect {
                         core.garbage.send(garbage);
                     }

@@ -1,7 +1,8 @@
-//! Runs the ready scripts as the last part of a batch. See ADR 0019.
+//! Runs the ready scripts as the last part of a batch. One such run is a *round*. See ADR 0019.
 //!
-//! The leader knows the order of its log. Replaying the proposals in flight and the batch so far on a clone of the applied
-//! state gives the state at the end of the log. Scripts that run on it cannot be overtaken, and wait for no commit.
+//! The leader knows the order of its log. By replaying the proposals in flight and the current batch on a
+//! clone of the applied state, it gets the state at the end of the log. Scripts that run on that state cannot
+//! conflict with other writes, and need not wait for a commit before they run.
 
 use crate::batch::arrange::{Arranger, Entry};
 use crate::batch::draft::Draft;
@@ -20,13 +21,14 @@ use weir_env::time::{Duration, Instant, timeout};
 use weir_script::Reach;
 use weir_stream::cold::Access;
 
-/// The batcher goes on without a round that takes longer than this, because of one long command in it.
+/// The batcher abandons a round that takes longer than this, which happens if a script calls a long command.
 const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
 /// After a script has called a long command, rounds run on another thread for this long.
 const OFF_THREAD_FOR: Duration = Duration::from_secs(1);
-/// A follower's round waits this long to catch up. After that, the failed scripts wait alone.
+/// How long a follower's round waits for the replica to catch up. After that, each failed script waits in a
+/// task of its own.
 const CATCH_UP_MAX: Duration = Duration::from_millis(100);
-/// So does a round that has to replay more than this.
+/// A round that has to replay more bytes than this runs on another thread.
 const REPLAY_INLINE_BYTES_MAX: usize = 256 << 10;
 /// A request whose result was discarded this often runs alone.
 const DISCARDS_MAX: u8 = 4;
@@ -41,12 +43,12 @@ pub(crate) struct ScriptRounds {
     pub(crate) met_long_command: Option<Instant>,
 }
 
-/// The batcher's parts that place a command in its draft.
+/// The parts of the batcher that are needed to add a command to its draft.
 pub(crate) struct Placing<'a> {
     pub(crate) draft: &'a mut Draft,
     pub(crate) arranger: &'a mut Arranger,
     pub(crate) held: &'a mut Held,
-    /// What waits for the next batch.
+    /// The commands that wait for the next batch.
     pub(crate) gathered: &'a mut Vec<Submission>,
 }
 
@@ -70,7 +72,8 @@ impl ScriptRounds {
         };
         let (mut all_placed, mut in_flight) = (true, None);
         if !round.is_empty() {
-            // Apply removes a proposal and changes the state under this lock.
+            // Apply removes a proposal and changes the state under the state lock, so the clone and the
+            // proposals are consistent.
             let (machine, mut ahead, bytes) = {
                 let (state, mut proposals) = (core.lock(), core.proposals.in_flight());
                 in_flight = proposals.observe_last(term);
@@ -85,7 +88,8 @@ impl ScriptRounds {
                 all_placed &= !group.has_outgrown;
                 if let Some(refusal) = group.not_owned() {
                     self.queue.put_back(std::mem::take(&mut group.left));
-                    // The slot may be another request's.
+                    // The slot that has left the shard may belong to another request of the group, so return
+                    // the pipelined requests instead of failing them.
                     group.give_back_pipelined();
                     self.trials.answer(group, Some(refusal));
                     continue;
@@ -110,7 +114,8 @@ impl ScriptRounds {
             }
         }
         if !placed.read_only.is_empty() {
-            // The commit of a new entry proves the leadership as well.
+            // Read-only results need leadership to be confirmed. If the draft has commands, its commit does
+            // that. Otherwise a quorum round is needed.
             placed.conditions = match placing.draft.observe() {
                 Some(committed) => vec![committed],
                 None => in_flight.into_iter().chain([self.settlement.confirm_leadership()]).collect(),
@@ -144,7 +149,8 @@ impl ScriptRounds {
         alone.into_iter().for_each(|(reach, requests)| self.queue.run_alone(reach, requests, None));
     }
 
-    /// Returns the groups whose errors may come from lag, unless the replica has just `caught_up`.
+    /// Runs a round on the follower's state. Returns the requests whose errors may be caused by replication
+    /// lag, unless the replica has just `caught_up`.
     async fn run_on_follower(
         &mut self,
         round: ByReach,
@@ -169,11 +175,12 @@ impl ScriptRounds {
         failed
     }
 
-    /// Runs a round on the state after the batches `ahead`. A thread hop costs more than most rounds, so it runs on this
-    /// thread unless something may take long. Returns nothing if it is overdue.
+    /// Runs a round on the state that `replay` produces. Switching threads costs more than most rounds, so
+    /// the round runs on this thread unless it may be slow. Returns no groups if it exceeds
+    /// [`ROUND_WAIT_MAX`].
     async fn run(&mut self, round: ByReach, mut replay: Replay, now_ms: u64, is_light: bool) -> Vec<Group> {
         let (trials, mut round) = (self.trials.clone(), Vec::from_iter(round));
-        // Time may run out before the last ones.
+        // Run the oldest requests first, because the round may run out of time.
         round.sort_by_key(|(_, requests)| requests.front().map(|first| first.ticket));
         let may_block = !is_light || self.met_long_command.is_some_and(|at| at.elapsed() < OFF_THREAD_FOR);
         if !may_block && replay.advance(&trials.core, true) {
@@ -222,7 +229,8 @@ impl ScriptRounds {
         Some(outcome)
     }
 
-    /// Takes out the requests of a group that did not run.
+    /// Queues the requests of a group that did not run again. If the first is a long script, they go to
+    /// `alone`.
     fn requeue(&mut self, group: &mut Group, alone: &mut Vec<(Reach, VecDeque<ScriptRequest>)>) {
         let left = std::mem::take(&mut group.left);
         if group.met_long { alone.push((group.reach, left)) } else { self.queue.put_back(left) }

@@ -1,4 +1,4 @@
-//! Answers groups of scripts once the state that they saw, and what they wrote, is committed.
+//! Replies to groups of scripts once both their writes and the state that they read are committed.
 
 use crate::read::reader::ReadRequest;
 use crate::request::{Answer, ReadMode};
@@ -12,12 +12,14 @@ pub(crate) type Outcome = oneshot::Receiver<Answer>;
 /// The groups of one round.
 pub(crate) struct Placed {
     pub(crate) term: u64,
-    /// With the outcome of their command.
+    /// The groups that added a command to the log, each with the outcome of that command.
     pub(crate) logged: Vec<(Group, Outcome)>,
     pub(crate) read_only: Vec<Group>,
-    /// What must succeed, within `term`, for the read-only groups to count.
+    /// The outcomes that must be successful, within `term`, for the results of the read-only groups to be
+    /// valid.
     pub(crate) conditions: Vec<Outcome>,
-    /// Dropped once the groups are answered, which lets more scripts run on the keys of those with large replies.
+    /// Guards that pause further scripts on the keys of groups with large replies. They are dropped once the
+    /// replies are sent.
     pub(crate) pauses: Vec<Box<dyn Send>>,
 }
 
@@ -32,7 +34,8 @@ impl Settlement {
         Settlement { trials, reads }
     }
 
-    /// Answers one round after another, so that the messages of scripts are published in log order.
+    /// Replies to one round after another, so that the Pub/Sub messages of scripts are published in log
+    /// order.
     pub(crate) async fn run(self, mut rounds: mpsc::UnboundedReceiver<Placed>) {
         while let Some(Placed { term, logged, read_only, conditions, pauses }) = rounds.recv().await {
             for (group, outcome) in logged {
@@ -62,7 +65,8 @@ impl Settlement {
         outcome
     }
 
-    /// A reply in `term` proves that nobody could have written anything that a copy of that term lacked.
+    /// Turns a reply into OK if the replica is still in `term`, and otherwise into a redirect. A reply in the
+    /// same term proves that no other leader has written anything that the script's clone lacked.
     pub(crate) fn in_term(&self, answer: Option<Answer>, term: u64) -> Option<Answer> {
         match answer {
             Some(Answer::Reply { .. }) if self.trials.core.status.term() == term => Some(ok()),
@@ -71,7 +75,8 @@ impl Settlement {
         }
     }
 
-    /// A follower cannot log a write or an expiry.
+    /// Replies to a group that ran on a follower. It is redirected if it needs a write or an expiry, which a
+    /// follower cannot log.
     pub(crate) fn on_follower(&self, group: Group) {
         let outcome = group.not_owned().unwrap_or_else(|| {
             if group.tried.needs_log_entry() || !group.tried.due_keys().is_empty() {

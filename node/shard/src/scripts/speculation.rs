@@ -26,25 +26,25 @@ const SHORT_STEPS: u64 = STEPS_PER_SECOND / 500;
 const ROUND_TIME_MAX: Duration = Duration::from_millis(4);
 /// Once the scripts of a group have this much output, the remaining ones go into the next group.
 const GROUP_BYTES_MAX: usize = 32 << 20;
-/// The same for the replies to its ordinary commands.
+/// The corresponding limit for the replies to a group's ordinary commands.
 const COMMAND_REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// What running needs.
+/// Runs scripts and pipelined commands speculatively, on a [`Trial`].
 pub(crate) struct Trials {
     pub(crate) core: Arc<Core>,
     pub(crate) host: Arc<Host>,
     pub(crate) spawn: Arc<dyn Spawn>,
-    /// `command-part-max`.
+    /// The value of `command-part-max`.
     pub(crate) part_max: usize,
     /// Held while a long script that adds much data is being committed.
     pub(crate) growing: tokio::sync::Mutex<()>,
 }
 
-/// When a round starts no further request.
+/// The conditions under which a round stops starting requests.
 #[derive(Clone, Copy)]
 pub(crate) struct RoundEnd {
     at: Instant,
-    /// Once less than this is left of `maxmemory`.
+    /// The round stops once less than this many bytes are left below `maxmemory`.
     room_min: u64,
 }
 
@@ -68,15 +68,16 @@ pub(crate) struct Group {
     lookups: Lookups,
     /// The requests after those that ran.
     pub(crate) left: VecDeque<ScriptRequest>,
-    /// The first of `left` is a script that needs more time.
+    /// Whether the first request in `left` is a script that needs more time than a round allows.
     pub(crate) met_long: bool,
-    /// The first of `left` has a command that the trial declined.
+    /// Whether the first request in `left` has a long command, which the trial declined to run on this
+    /// thread.
     pub(crate) declined: bool,
-    /// Its scripts hold more output on average than an ordinary command may.
+    /// Whether the scripts produced more output on average than an ordinary command may.
     pub(crate) has_large_output: bool,
     /// The round has added so much data that the next one must wait for apply.
     pub(crate) has_outgrown: bool,
-    /// How much it took of the room below `maxmemory`. `u64::MAX` if it took all that was left.
+    /// How much of the free memory below `maxmemory` the group used, or `u64::MAX` if it used all of it.
     pub(crate) room_taken: u64,
 }
 
@@ -87,7 +88,7 @@ struct Output {
     commands: usize,
 }
 
-/// Why a request did not run to its end. It has left no trace.
+/// Why a request did not run to completion. Its changes have been undone.
 enum Unfinished {
     /// A script that has to run alone: it needs more time, or entries from disk.
     TooLong,
@@ -96,13 +97,14 @@ enum Unfinished {
 }
 
 impl Trials {
-    /// `busy-reply-threshold`.
+    /// Returns the value of `busy-reply-threshold`.
     pub(crate) fn busy_threshold_ms(&self) -> usize {
         const DEFAULT: usize = 1000;
         self.core.node.services().map_or(DEFAULT, |services| services.settings.busy_reply_threshold.size())
     }
 
-    /// A shared round uses [`Access::Cached`], so that nobody waits for another script's disk reads.
+    /// Starts a speculative execution on `machine`. A round passes [`Access::Cached`], so that no script
+    /// waits for another one's disk reads.
     pub(crate) fn trial(&self, machine: Machine, clock_ms: u64, access: Access) -> Trial {
         let (level, now_ms) = (self.core.node.level(), self.core.time_of(&machine, clock_ms));
         let services = self.core.node.services().filter(|_| level.has(Feature::StreamSettings));
@@ -115,7 +117,7 @@ impl Trials {
             .with_limits(payloads.cache.delivery_limits(self.part_max), payloads.memory_limit())
     }
 
-    /// Starts work that may take long where it holds up no task. The receiver fails if it panics.
+    /// Runs slow work on a thread where it delays no task. The receiver returns an error if the work panics.
     pub(crate) fn off_thread<R: Send + 'static>(
         &self,
         work: impl FnOnce() -> R + Send + 'static,
@@ -123,7 +125,7 @@ impl Trials {
         self.spawn.compute("script", work)
     }
 
-    /// Runs a round of short requests. Their reaches do not meet.
+    /// Runs a round of short requests, one group per reach. The reaches must not overlap.
     pub(crate) fn run_round(
         &self,
         requests: impl IntoIterator<Item = (Reach, VecDeque<ScriptRequest>)>,
@@ -182,7 +184,8 @@ impl Trials {
             match result {
                 Err(Unfinished::Unsuitable) => request.give_back(),
                 Ok((reply, published)) if !group.declined && may_follow() => {
-                    // A script can also read values and then delete them.
+                    // The reply may be the only copy of its values, after a pop or after the script has read
+                    // and then deleted them.
                     if trial.writes_since(mark).any(|write| write.cost().consumes)
                         || trial.machine().stats().data_bytes() < data_bytes
                     {
@@ -259,7 +262,8 @@ impl Trials {
         !(machine.is_long_write(command) || self.core.node.space_low() && command_grows(command))
     }
 
-    /// Sends the replies of a group whose `outcome` is OK, or else tells its clients why it did not count.
+    /// Sends the replies of a group if its `outcome` is OK. Otherwise sends each client the reason for the
+    /// failure.
     pub(crate) fn answer(&self, group: Group, outcome: Option<Answer>) {
         let Group { ran, messages, lookups, .. } = group;
         if let Some(Answer::Reply { reply: Reply::Ok, index }) = outcome {
@@ -275,7 +279,7 @@ impl Trials {
 }
 
 impl Group {
-    /// Nothing has run yet.
+    /// Creates a group in which no request has run yet.
     fn new(reach: Reach, left: VecDeque<ScriptRequest>, now_ms: u64) -> Group {
         Group {
             reach,
@@ -293,7 +297,7 @@ impl Group {
         }
     }
 
-    /// For a group that will not count.
+    /// Returns the pipelined requests to their connections, for a group whose results will be discarded.
     pub(crate) fn give_back_pipelined(&mut self) {
         self.ran
             .extract_if(.., |(request, _)| request.pipelined)
@@ -305,21 +309,24 @@ impl Group {
         self.ran.len()
     }
 
-    /// The refusal of a group that touched a slot which has left the shard.
+    /// Returns the error reply for a group that touched a slot which has left the shard.
     pub(crate) fn not_owned(&self) -> Option<Answer> {
         let slot = self.tried.foreign_slot()?;
         Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index: 0 })
     }
 
-    /// Whether it counts only with a log entry. Without a receipt, a forwarding node could run a script again and repeat
-    /// its messages, or could not tell the reply to a read in the middle of a pipeline.
+    /// Whether the group's results are valid only with a log entry.
+    ///
+    /// That is the case if it wrote, or if a forwarded request needs a receipt. Without one, the forwarding
+    /// node could run a script again and repeat its Pub/Sub messages, or could not recover the reply to a
+    /// read in the middle of a pipeline.
     pub(crate) fn needs_log_entry(&self) -> bool {
         let needs_receipt = |request: &ScriptRequest| request.pipelined || !self.messages.is_empty();
         self.tried.needs_log_entry()
             || self.ran.iter().any(|(request, _)| request.tag.is_some() && needs_receipt(request))
     }
 
-    /// Takes out what it did, as one command with the marks for its receipts.
+    /// Takes the group's writes as one command, together with the marks for its receipts.
     pub(crate) fn take_command(&mut self) -> (Command, Vec<Mark>) {
         let marks = self.ran.iter().filter_map(|(request, reply)| Some(request.tag?.of_script(reply)));
         (std::mem::take(&mut self.tried).into_command(self.now_ms), marks.collect())
@@ -333,7 +340,7 @@ impl Group {
         })
     }
 
-    /// Forgets the run, and returns all requests in their order.
+    /// Discards the results, and returns all requests in their original order.
     pub(crate) fn discard(self) -> VecDeque<ScriptRequest> {
         let again = |(request, _): (ScriptRequest, Reply)| ScriptRequest {
             discards: request.discards.saturating_add(1),
@@ -343,14 +350,14 @@ impl Group {
     }
 }
 
-/// Whether its client has gone. A write goes on, as on its usual path, unless it would deliver entries
-/// or something before it was skipped.
+/// Whether the request can be skipped because its client has disconnected. A write still runs, as it does on
+/// the usual path, unless it would deliver stream entries or an earlier request of its pipeline was skipped.
 fn is_abandoned(request: &ScriptRequest) -> bool {
     request.sender.is_closed()
         && !matches!(&request.task, Pipelined::Write(command) if command.group_read().is_none())
 }
 
-/// What each client of a group that did not count is told.
+/// Returns the outcome for each client of a group whose results were discarded.
 fn failure(outcome: &Option<Answer>) -> Answer {
     match outcome {
         Some(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), index }) => {
@@ -359,7 +366,7 @@ fn failure(outcome: &Option<Answer>) -> Answer {
         Some(Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::ReadOnly)), .. }) => {
             Answer::Reply { reply: Cause::ReadOnly.into(), index: 0 }
         }
-        // Nil: a version did not match, so nothing was written.
+        // Nil means that a key's version did not match, so nothing was written.
         Some(Answer::Moved | Answer::Reply { reply: Reply::NilArray, .. }) => Answer::Moved,
         Some(Answer::Busy | Answer::Later(_) | Answer::Resume(_) | Answer::Returned(_)) => Answer::Busy,
         Some(Answer::OutOfSpace) => Answer::OutOfSpace,

@@ -36,18 +36,19 @@ impl Alarms {
 /// The wake-up time of one background task.
 #[derive(Default)]
 pub(crate) struct Alarm {
-    /// The time that the task sleeps until, in Unix milliseconds. 0 while it is not listening.
+    /// The time until which the task sleeps, in Unix milliseconds, or 0 while the alarm is not set.
     set_ms: AtomicU64,
     rung: Notify,
 }
 
 impl Alarm {
-    /// Starts to listen for work before `at_ms`. Call it under the lock of the state that `at_ms` came from.
+    /// Sets the alarm to `at_ms`, the time of the next known work. Call it under the state lock, in the same
+    /// critical section that computed `at_ms`.
     pub(crate) fn set(&self, at_ms: Option<u64>) {
         self.set_ms.store(at_ms.unwrap_or(u64::MAX), Relaxed);
     }
 
-    /// Wakes the task if it listens and `next_ms` is before its time. Call it under the same lock.
+    /// Wakes the task if the alarm is set to a later time than `next_ms`. Call it under the state lock.
     pub(crate) fn ring_if_earlier(&self, next_ms: impl FnOnce() -> Option<u64>) {
         let set_ms = self.set_ms.load(Relaxed);
         if set_ms > 0 && next_ms().is_some_and(|next_ms| next_ms < set_ms) {

@@ -1,7 +1,8 @@
 //! Clones a replica's state at a known log index, so that replicas can be compared.
 //!
-//! Busy replicas meet at a marker in the log. The marker is an empty batch, so it changes no state, and it costs
-//! nothing unless a comparison is waiting for it.
+//! Under load, replicas are rarely at the same index, so each clones its state when it applies a *marker*
+//! entry. The marker is an empty batch. It changes no state, and it costs nothing unless a comparison is
+//! waiting for it.
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +11,8 @@ use weir_stream::{Batch, Machine, Stamp};
 
 pub(crate) const MARKER: Batch = Batch { stamp: Stamp { now_ms: 0 }, commands: Vec::new() };
 
-/// Markers of abandoned comparisons may precede the awaited one. Clones beyond this many are not made.
+/// The most clones that wait for a subscriber. More than one is needed because the markers of abandoned
+/// comparisons may precede the awaited one.
 const CLONES_MAX: usize = 4;
 
 /// The state after the log entry at `index`.
@@ -19,7 +21,8 @@ pub(crate) struct Captured {
     pub(crate) machine: Machine,
 }
 
-/// Callers hold the state's lock whenever the state changes or is cloned, so that index and state agree.
+/// Tracks the log index of the state, and sends clones to a subscriber. Callers must hold the state lock when
+/// the state changes or is cloned, so that the index matches the state.
 #[derive(Default)]
 pub(crate) struct Capture {
     index: AtomicU64,
@@ -27,17 +30,17 @@ pub(crate) struct Capture {
 }
 
 impl Capture {
-    /// The state includes the entry at `index`, or will before its lock is released.
+    /// Records that the state includes the entry at `index`, or will before the state lock is released.
     pub(crate) fn advance(&self, index: u64) {
         self.index.store(index, Ordering::Relaxed);
     }
 
-    /// The last entry in the state.
+    /// Returns the index of the last entry that the state includes.
     pub(crate) fn index(&self) -> u64 {
         self.index.load(Ordering::Relaxed)
     }
 
-    /// The last entry was a marker.
+    /// Sends the subscriber a clone of the state. Call it after applying a marker.
     pub(crate) fn mark(&self, machine: &Machine) {
         if let Some(subscriber) = &*self.subscriber.lock()
             && let Ok(permit) = subscriber.try_reserve()
@@ -46,7 +49,8 @@ impl Capture {
         }
     }
 
-    /// Returns the current state and those at later markers. Ends the previous subscription.
+    /// Returns a clone of the current state, and a receiver for the clones at later markers. This ends the
+    /// previous subscription.
     pub(crate) fn subscribe(&self, machine: &Machine) -> (Captured, mpsc::Receiver<Captured>) {
         let (sender, receiver) = mpsc::channel(CLONES_MAX);
         *self.subscriber.lock() = Some(sender);

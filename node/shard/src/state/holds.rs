@@ -1,4 +1,5 @@
-//! Writes that wait for a script, so that it is not overtaken for ever.
+//! Holds back writes to the keys of a long script, so that conflicting writes cannot force it to run again
+//! forever.
 
 use crate::request::Submission;
 use parking_lot::Mutex;
@@ -9,40 +10,42 @@ use tokio::sync::Notify;
 use weir_script::Reach;
 use weir_stream::{Command, Key, Slot};
 
-/// What one script holds.
+/// The keys on which one script holds back writes.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Scope {
     pub(crate) reach: Reach,
-    /// The keys that it is expected to use, in any database. Sweeps and dead letters of other streams need not wait.
+    /// The keys that the script is expected to use, in any database, if they are known. Sweeps and dead
+    /// letters of other streams need not wait.
     pub(crate) keys: Option<Arc<BTreeSet<Key>>>,
 }
 
-/// What is held now. The batcher looks here at each command that it takes.
+/// The holds that are in effect. The batcher checks every command against them.
 #[derive(Default)]
 pub(crate) struct Holds {
     count: AtomicUsize,
     held: Mutex<Vec<Scope>>,
     began: Notify,
-    /// Scripts that ran under older rules and are on their way into the log.
+    /// The number of scripts that ran under older apply rules and are not logged yet.
     rule_keepers: AtomicUsize,
-    /// Holds that ended.
+    /// The number of holds that have ended. The batcher watches it for changes.
     ended: AtomicUsize,
-    /// Scripts that depend on every key of a database and are running again.
+    /// The number of scripts that depend on every key of a database and are running again after a conflict.
     pub(crate) over_all_keys: AtomicUsize,
 }
 
-/// Writes that the batcher took and put aside.
+/// The writes that the batcher has taken from its queue and set aside because of a hold.
 #[derive(Default)]
 pub(crate) struct Held {
     pub(crate) waiting: Vec<Submission>,
-    /// What may go on, in its order; some of it may have to wait again.
+    /// Writes to check again because a hold has ended, in their original order. Some may have to wait for
+    /// another hold.
     freed: VecDeque<Submission>,
-    /// [`Holds::ended`] when it was last looked at.
+    /// The value of [`Holds::ended`] at the last refresh.
     seen: usize,
 }
 
 impl Held {
-    /// The next one that may go on, before any that came later.
+    /// Returns the next released write. It must be handled before any write that is still in the queue.
     pub(crate) fn next(&mut self, holds: &Holds) -> Option<Submission> {
         self.refresh(holds);
         self.freed.pop_front()
@@ -52,12 +55,13 @@ impl Held {
         self.freed.iter()
     }
 
-    /// Frees what is waiting if a hold has ended.
+    /// Releases the waiting writes if a hold has ended since the last call.
     pub(crate) fn refresh(&mut self, holds: &Holds) {
         let ended = holds.ended.load(Ordering::Acquire);
         if self.seen != ended {
             self.seen = ended;
-            // What is left of those that were freed before came after them.
+            // Writes that were released earlier and not taken yet are newer than the waiting ones, so they
+            // stay behind them.
             let waiting = std::mem::take(&mut self.waiting).into_iter();
             self.freed = waiting.chain(std::mem::take(&mut self.freed)).collect();
         }
@@ -65,14 +69,14 @@ impl Held {
 }
 
 impl Holds {
-    /// Lets later writes to these keys wait.
+    /// Makes later writes to the keys in `scope` wait.
     pub(crate) fn hold(&self, scope: Scope) {
         self.held.lock().push(scope);
         self.count.fetch_add(1, Ordering::Release);
         self.began.notify_waiters();
     }
 
-    /// Ends one hold on these keys.
+    /// Ends one hold on `scope`.
     pub(crate) fn release(&self, scope: &Scope) {
         let mut held = self.held.lock();
         if let Some(at) = held.iter().position(|other| other == scope) {
@@ -83,7 +87,8 @@ impl Holds {
         self.ended.fetch_add(1, Ordering::Release);
     }
 
-    /// Whether a script that depends on every key of a database is running again, so that any expiry would overtake it.
+    /// Whether key expiry must wait. It must while a script that depends on every key of a database is
+    /// running again, because any expiry would conflict with it.
     pub(crate) fn pauses_expiry(&self) -> bool {
         self.over_all_keys.load(Ordering::Acquire) > 0
     }
@@ -110,8 +115,8 @@ impl Holds {
         self.any() && self.held.lock().iter().any(covers)
     }
 
-    /// Submits a sweep or a dead letter with `submit`, but returns `None` instead of waiting for a script. The command
-    /// may then still be applied after the script.
+    /// Submits a sweep or a dead letter with `submit`, and waits for the outcome. Returns `None` as soon as a
+    /// script holds one of its streams. The command may then still be applied after the script.
     pub(crate) async fn unless_stopped<F: Future>(
         &self,
         command: Command,
@@ -135,7 +140,8 @@ impl Holds {
         }
     }
 
-    /// Whether the command has to wait. Scripts take turns among themselves, and a key that ends does so once.
+    /// Whether `command` must wait for a hold. Scripts never do, because the script queue orders them. Expiry
+    /// normally does not, because each key expires only once and so cannot conflict repeatedly.
     pub(crate) fn stops(&self, command: &Command) -> bool {
         if !self.any() || command.is_script() {
             return false;
@@ -145,7 +151,7 @@ impl Holds {
         {
             return false;
         }
-        // It may change any stream.
+        // This command may change any stream.
         if matches!(command, Command::ExpireRecords { .. }) {
             return true;
         }

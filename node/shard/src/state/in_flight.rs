@@ -1,8 +1,13 @@
-//! Who waits for which proposal.
+//! Tracks the clients that wait for each proposal.
 //!
-//! A proposal ends in one of three ways: apply tells that it is *done* (with the real reply), consensus tells
-//! that it is *not done*, or nobody can tell in time and the client is answered *unknown*. The table is keyed
-//! by nonce, which rises with time, so the oldest proposal stands first.
+//! A proposal has one of three outcomes:
+//!
+//! - Applied: the applier takes the proposal and sends each client its reply.
+//! - Rejected: Raft reports that the proposal will never be applied, and the clients are redirected.
+//! - Unknown: neither happens before the write timeout, or Raft cannot determine the outcome. The clients get
+//!   `UNKNOWN`.
+//!
+//! Proposals are keyed by their nonce. Nonces increase, so the oldest proposal comes first.
 
 use crate::request::{Answer, Waiting};
 use std::collections::BTreeMap;
@@ -12,35 +17,38 @@ use weir_env::time::Instant;
 use weir_raft::Nonce;
 use weir_stream::Batch;
 
-/// One proposal whose end nobody knows yet.
+/// A proposed batch whose outcome is not known yet.
 pub(crate) struct Proposal {
-    /// As decoded here, so that the leader does not decode its own bytes again.
+    /// The batch itself. Keeping it saves the leader from decoding its own log entry.
     pub(crate) batch: Arc<Batch>,
-    /// The only term in which it can be appended.
+    /// The only Raft term in which the entry can be appended.
     pub(crate) term: u64,
-    /// Its encoded size.
+    /// The size of the encoded batch.
     pub(crate) bytes: usize,
-    /// The replies that it releases.
+    /// The number of replies that are sent once the batch is applied.
     pub(crate) clients: usize,
-    /// One a command, in the batch's order, and then its observers.
+    /// One client per command, in the order of the batch, followed by the observers of the whole entry.
     pub(crate) waiting: Vec<Waiting>,
-    /// Applying it confirms the blocked clients up to this ticket.
+    /// Applying the batch confirms this replica's leadership for the blocked clients up to this ticket, so
+    /// that they may time out. See `blocking/confirmation.rs`.
     pub(crate) confirms: u64,
-    /// When it was proposed.
+    /// When the batcher started to build the batch.
     pub(crate) started: Instant,
-    /// After this moment the clients are answered unknown.
+    /// If there is no outcome by this time, the clients get `UNKNOWN`.
     pub(crate) deadline: Instant,
 }
 
-/// All proposals of one shard on this node.
+/// The proposals of one replica that are neither applied nor rejected yet.
 #[derive(Default)]
 pub(crate) struct InFlight {
     proposals: BTreeMap<u64, Proposal>,
-    /// Proposals whose clients have timed out. They may still be applied, ahead of all others.
+    /// Proposals whose clients have already received `UNKNOWN`. They may still be applied, and they precede
+    /// all of `proposals` in the log.
     expired: BTreeMap<u64, Proposal>,
 }
 
 impl InFlight {
+    /// Returns the number of proposals that have not timed out.
     pub(crate) fn len(&self) -> usize {
         self.proposals.len()
     }
@@ -50,17 +58,19 @@ impl InFlight {
         self.proposals.is_empty() && self.expired.is_empty()
     }
 
+    /// Returns the encoded size of all proposals, including those that have timed out.
     pub(crate) fn bytes(&self) -> usize {
         self.expired.values().chain(self.proposals.values()).map(|proposal| proposal.bytes).sum()
     }
 
-    /// The batches of `term` that are not applied yet, in log order.
+    /// Returns the batches of `term` that are not applied yet, in log order.
     pub(crate) fn batches(&self, term: u64) -> Vec<Arc<Batch>> {
         let all = self.expired.values().chain(self.proposals.values());
         all.filter(|proposal| proposal.term == term).map(|proposal| proposal.batch.clone()).collect()
     }
 
-    /// Asks for the outcome of the last of [`InFlight::batches`]. The receiver fails if that has expired.
+    /// Returns a receiver for the outcome of the last batch of `term`, or `None` if there is no such batch.
+    /// If that batch has already timed out, the receiver returns an error.
     pub(crate) fn observe_last(&mut self, term: u64) -> Option<oneshot::Receiver<Answer>> {
         let (observer, outcome) = Waiting::observer();
         match self.proposals.values_mut().next_back().filter(|last| last.term == term) {
@@ -80,13 +90,14 @@ impl InFlight {
         assert!(before.is_none(), "nonce {} proposed twice", nonce.0);
     }
 
-    /// Takes the proposal that was applied.
+    /// Removes the proposal `nonce` and returns it, unless it has timed out.
     pub(crate) fn take(&mut self, nonce: Nonce) -> Option<Proposal> {
         self.expired.remove(&nonce.0);
         self.proposals.remove(&nonce.0)
     }
 
-    /// Answers every client of `nonce` alike; tells how many there were.
+    /// Removes a proposal that will not reach the applier, and sends `answer` to all of its clients. Returns
+    /// the number of clients.
     pub(crate) fn fail(&mut self, nonce: Nonce, answer: fn() -> Answer) -> usize {
         let Some(Proposal { waiting, clients, .. }) = self.take(nonce) else { return 0 };
         for one in waiting {
@@ -95,7 +106,7 @@ impl InFlight {
         clients
     }
 
-    /// Replies *unknown* to all clients, and returns their number.
+    /// Removes all proposals and replies `UNKNOWN` to their clients. Returns the number of clients.
     pub(crate) fn abandon(&mut self) -> usize {
         let last = self.proposals.values().map(|proposal| proposal.deadline).max();
         let clients = last.map_or(0, |last| self.expire(last));
@@ -103,20 +114,20 @@ impl InFlight {
         clients
     }
 
-    /// When the oldest proposal was made.
+    /// Returns the start time of the oldest proposal that has not timed out.
     pub(crate) fn oldest(&self) -> Option<Instant> {
         self.proposals.values().next().map(|proposal| proposal.started)
     }
 
-    /// Moves every deadline that is earlier to `deadline`.
+    /// Extends the deadline of every proposal to at least `deadline`.
     pub(crate) fn postpone(&mut self, deadline: Instant) {
         for proposal in self.proposals.values_mut() {
             proposal.deadline = proposal.deadline.max(deadline);
         }
     }
 
-    /// Answers *unknown* to everybody whose deadline has passed; the proposals may still be applied. Tells how
-    /// many clients there were.
+    /// Replies `UNKNOWN` to the clients of each proposal whose deadline has passed, and returns the number of
+    /// clients. Those proposals may still be applied.
     pub(crate) fn expire(&mut self, now: Instant) -> usize {
         let mut clients = 0;
         while let Some(first) = self.proposals.first_entry()

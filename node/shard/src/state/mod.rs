@@ -40,9 +40,10 @@ use weir_env::time::{Duration, Instant};
 use weir_raft::GroupStatus;
 use weir_stream::{Garbage, Machine};
 
-/// How long a task waits for a shard's lock before it hands its thread's other tasks over.
+/// How long a task waits for the state lock before it lets the runtime move its thread's other tasks to
+/// another thread.
 const LOCK_WAIT: Duration = Duration::from_millis(2);
-/// How often deadlines are checked when nothing earlier is due.
+/// How often the background tasks check for timeouts and expired keys if nothing is due earlier.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
 /// The state that all tasks of one replica share.
@@ -87,24 +88,27 @@ pub(crate) struct WaiterSignals {
     pub(crate) woken: Notify,
 }
 
-/// Feeds the task that frees large values, until the replica stops.
+/// The queue of the task that frees large values. It is closed when the replica stops.
 pub(crate) struct GarbageQueue(Mutex<Option<mpsc::UnboundedSender<Garbage>>>);
 
 impl GarbageQueue {
-    /// Returns `false` if the task has exited, in which case the caller has freed the value.
+    /// Queues a value to be freed. If the task has exited, frees the value on this thread and returns
+    /// `false`.
     pub(crate) fn send(&self, garbage: Garbage) -> bool {
         self.0.lock().as_ref().is_some_and(|queue| queue.send(garbage).is_ok())
     }
 }
 
-/// Applied state and those who wait for it to change.
+/// The data under the state lock: the state machine, the clients that are blocked on it, and the seen times
+/// of consumers that are not logged yet.
 pub(crate) struct State {
     pub(crate) machine: Machine,
     pub(crate) waiters: Waiters,
     pub(crate) seen: SeenTimes,
 }
 
-/// The state, held. Others wait meanwhile, so the time is counted.
+/// A guard for the state lock. It records how long the lock was held, because all other work of the shard
+/// stalls for that time.
 pub(crate) struct StateGuard<'a> {
     state: MutexGuard<'a, State>,
     since: Instant,
@@ -161,18 +165,22 @@ impl Core {
         }
     }
 
+    /// Locks the state.
     pub(crate) fn lock(&self) -> StateGuard<'_> {
-        // A long command may hold the lock. Waiting for it must not stop the other shards and the heartbeats.
+        // A long command may be holding the lock. Waiting for it on a runtime thread would stall other shards
+        // and Raft's heartbeats.
         let state = self.state.try_lock_for(LOCK_WAIT).unwrap_or_else(|| in_place(|| self.state.lock()));
         StateGuard { state, since: Instant::now(), metrics: &self.metrics }
     }
 
+    /// Stores the status of the Raft group once the group has started.
     pub(crate) fn attach(&self, status: watch::Receiver<GroupStatus>) {
         let _ = self.payloads.status.set(status.clone());
         self.status.attach(status);
     }
 
-    /// Replies to all waiting clients and frees the data. The group has shut down and the queues are closed.
+    /// Replies to all waiting clients and frees the data. Call it after the Raft group has shut down and the
+    /// queues are closed.
     pub(crate) fn release(&self) {
         self.metrics.unknown.add(self.proposals.in_flight().abandon() as u64);
         self.receipts.abandon();
@@ -202,10 +210,12 @@ impl Core {
         self.time_of(&self.lock().machine, self.clock.now_ms())
     }
 
-    /// The time at which `machine` is read when the cluster clock shows `clock_ms`. On a standby, it is the primary's.
+    /// Returns the time at which a read of `machine` runs if the cluster clock shows `clock_ms`. A standby
+    /// uses the time of its primary.
     pub(crate) fn time_of(&self, machine: &Machine, clock_ms: u64) -> u64 {
         if !machine.has_primary_time() || self.clock.start_epoch() > machine.clock_start().epoch {
-            // After a promotion that this shard has yet to log, the clock shows the primary's time already.
+            // The shard uses its own cluster's clock. That includes a promoted standby whose shard has not
+            // logged the promotion yet, because the clock then already continues from the primary's time.
             clock_ms.max(machine.last_stamp_ms())
         } else if planted::standby_shows_expired_keys() {
             machine.last_stamp_ms()
@@ -221,7 +231,10 @@ impl Core {
         self.clock.saw_since(start.epoch, stamp_ms);
     }
 
-    /// Parks a reader, under the lock that its state was read with.
+    /// Blocks a client, and wakes the timeout task if the client needs attention soon.
+    ///
+    /// The caller must have held the state lock since the command found nothing, or the client could miss a
+    /// wake-up.
     pub(crate) fn park(&self, state: &mut State, waiter: Waiter) {
         if self.status.is_stopped() {
             return waiter.sender.send(Answer::Moved);
@@ -244,12 +257,13 @@ impl Core {
         }
     }
 
-    /// Serves parked plain readers at once; takers are proposed again by the batcher.
+    /// Wakes the clients that are blocked on `keys`. An XREAD gets its reply at once. XREADGROUP and pops
+    /// change the state, so the batcher proposes them again.
     pub(crate) fn wake(&self, keys: &BTreeSet<AwaitedKey>) {
         self.wake_locked(&mut self.lock(), keys);
     }
 
-    /// As [`Core::wake`], for a caller that holds the lock.
+    /// Does the same as [`Core::wake`], for a caller that already holds the state lock.
     pub(crate) fn wake_locked(&self, state: &mut State, keys: &BTreeSet<AwaitedKey>) {
         let now_ms = self.time_of(&state.machine, self.clock.now_ms());
         let State { machine, waiters, .. } = state;

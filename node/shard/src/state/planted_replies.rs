@@ -8,7 +8,7 @@ use weir_env::planted::{Bug, planted};
 use weir_raft::{Fate, Nonce};
 use weir_stream::{Batch, Reply};
 
-/// Answers the clients of a batch with what it would come to, before anybody has it.
+/// With the bug, replies to the clients of `batch` with its predicted results before it is even proposed.
 #[inline]
 pub(crate) fn reply_before_commit(core: &Core, batch: &Batch, waiting: &mut [Waiting]) {
     if planted(Bug::ReplyBeforeCommit) {
@@ -16,7 +16,7 @@ pub(crate) fn reply_before_commit(core: &Core, batch: &Batch, waiting: &mut [Wai
     }
 }
 
-/// Answers the clients of a proposal that is not done as if it were.
+/// With the bug, replies to the clients of a rejected proposal as if it had been applied.
 #[inline]
 pub(crate) fn acknowledge_rejected(core: &Core, nonce: Nonce, fate: Fate) {
     if !planted(Bug::DoneThoughOverwritten) || fate != Fate::NotDone {

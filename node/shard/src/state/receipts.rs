@@ -26,7 +26,8 @@ struct Table {
 
 struct Expected {
     tag: Tag,
-    /// A nil reply parks the command at the leader, which may log it again.
+    /// Whether the command can block. A nil result is then not final, because the leader may log the command
+    /// again.
     blocks: bool,
     sender: AnswerSender,
 }
@@ -62,7 +63,8 @@ impl Receipts {
         receipts.iter().filter(|receipt| table.expected.contains_key(&receipt.request)).collect()
     }
 
-    /// Takes the `reply` to the command of `receipt`, which was applied at `index`.
+    /// Completes the forwarded write of `receipt`, whose command was applied at `index` with the result
+    /// `reply`.
     pub(crate) fn settle(&self, receipt: &Receipt, reply: &Reply, index: u64) {
         let mut table = self.0.lock();
         let Some(expected) = table.expected.get(&receipt.request) else { return };
@@ -73,7 +75,8 @@ impl Receipts {
         }
     }
 
-    /// An entry of `term` was applied, so no entry of an earlier term follows.
+    /// Records that an entry of `term` was applied. Writes that were tagged with an earlier term can no
+    /// longer appear in the log, so they are redirected.
     pub(crate) fn reach_term(&self, term: u64) {
         let mut table = self.0.lock();
         if term > table.applied_term {
@@ -84,14 +87,16 @@ impl Receipts {
         }
     }
 
-    /// The replica skips entries or stops, so it may miss receipts.
+    /// Gives up on all writes, whose outcome becomes unknown. Call it when the replica installs a snapshot or
+    /// stops, because it may then miss receipts.
     pub(crate) fn abandon(&self) {
         self.0.lock().expected.clear();
     }
 }
 
 impl Expected {
-    /// `None` if the command had no effect and the leader may log the write again.
+    /// Returns the outcome for the client, or `None` if the command had no effect and the leader may log it
+    /// again.
     fn answer(&self, source: &ReplySource, reply: &Reply, index: u64) -> Option<Answer> {
         let reply = match (source, reply) {
             (ReplySource::Script(_), Reply::NilArray) => return None,

@@ -1,4 +1,7 @@
-//! The times of group reads that the leader has not logged. The next log entry starts with them. See ADR 0004.
+//! The times at which consumers polled and found nothing, until the leader has logged them.
+//!
+//! An empty poll only updates its consumer's seen time, so it gets no log entry of its own. The next log
+//! entry begins with the collected times instead. See ADR 0004.
 
 use crate::planted;
 use bytes::Bytes;
@@ -8,18 +11,19 @@ use weir_raft::Nonce;
 use weir_stream::delivery::DeliveryCommand;
 use weir_stream::{Command, Database, Key, Machine, Query, Stamp};
 
-/// After this long, they get a log entry of their own.
+/// If no other log entry has carried the times after this long, they get an entry of their own.
 const UNLOGGED_MAX: Duration = Duration::from_secs(1);
-/// A read that would exceed this size is logged, which empties the table.
+/// The size limit of the table. A poll that does not fit is logged, and its entry also carries the times in
+/// the table.
 const BYTES_MAX: usize = 64 << 10;
-/// The size of a row without its names.
+/// The size of a row, excluding the names of its key, group and consumer.
 const ROW_BYTES: usize = 32;
 
 #[derive(Default)]
 pub(crate) struct SeenTimes {
     rows: BTreeMap<Consumer, Row>,
     bytes: usize,
-    /// When the oldest row that is in no proposal was added.
+    /// When the oldest row that has not been proposed yet was added.
     unproposed_since: Option<Instant>,
 }
 
@@ -95,13 +99,14 @@ impl SeenTimes {
         commands.collect()
     }
 
-    /// Drops the rows of the proposals up to `nonce`.
+    /// Removes the rows that were logged by the proposals up to `nonce`.
     pub(crate) fn applied(&mut self, nonce: Nonce) {
         let logged = self.rows.extract_if(.., |_, row| row.proposal.is_some_and(|own| own.0 <= nonce.0));
         self.bytes -= logged.map(|(consumer, _)| consumer.bytes()).sum::<usize>();
     }
 
-    /// A clone of `machine` with the times that `query` would miss. `None` if it misses none.
+    /// Returns a clone of `machine` that includes the unlogged times which `query` would show, or `None` if
+    /// there are none.
     pub(crate) fn overlay(&self, machine: &Machine, query: &Query) -> Option<Machine> {
         let (Query::XinfoConsumers { key, .. }
         | Query::XinfoStream { key, full: Some(_) }

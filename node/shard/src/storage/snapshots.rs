@@ -1,4 +1,5 @@
-//! The machine's snapshot in the shape that consensus moves around: chunks of bytes, and the block files that they refer to.
+//! Adapts the state machine's snapshots to Raft, which handles them as chunks of bytes plus the block files
+//! that they refer to.
 
 use crate::payloads::{Payloads, Stored, parse_address};
 use crate::planted;
@@ -70,7 +71,8 @@ impl SnapshotSink for Sink {
 }
 
 impl Sink {
-    /// `locate` returns the record at an address, if it is in this replica's files; or `None` if the address is invalid.
+    /// Creates a sink. `locate` returns `None` for an invalid address, `Some(None)` for a payload that
+    /// another replica has yet to send, and otherwise the record in this replica's files.
     fn boxed(
         core: &Arc<Core>,
         locate: fn(&Payloads, BlockAddress) -> Option<Option<BlockRecord>>,
@@ -101,12 +103,12 @@ pub(crate) fn source(machine: Machine) -> Box<dyn SnapshotSource> {
     Box::new(Source { snapshot: machine.snapshot().linked(), machine })
 }
 
-/// For a snapshot of this replica, or one that is self-contained.
+/// Returns a sink for one of this replica's own snapshots, or for a self-contained one.
 pub(crate) fn sink(core: &Arc<Core>) -> Box<dyn SnapshotSink> {
     Sink::boxed(core, |payloads, address| payloads.files.record(address).map(Some))
 }
 
-/// For a linked snapshot of another replica.
+/// Returns a sink for another replica's snapshot that refers to block files.
 pub(crate) fn receiving_sink(core: &Arc<Core>) -> Box<dyn SnapshotSink> {
     Sink::boxed(core, |_, _| Some(None))
 }

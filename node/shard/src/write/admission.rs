@@ -1,7 +1,8 @@
-//! Disk back-pressure on a shard's writes.
+//! Applies back-pressure to a shard's writes when disk space is short.
 //!
-//! A batch waits while compaction frees space. Commands are refused only when compaction cannot help: first those
-//! that add data, and the others when not even their log entry fits.
+//! A batch waits while log compaction frees space. Commands are rejected only if compaction cannot help.
+//! Commands that add data are rejected first, and the others only if there is no room even for their log
+//! entry.
 
 use crate::planted;
 use crate::request::{Answer, Submission};
@@ -18,7 +19,8 @@ use weir_stream::transfer::Transfer;
 /// How often the other replicas' disks are checked.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// Returns once the disk has room for `batch`. Commands that cannot get room are refused and removed.
+/// Waits until disk space is reserved for `batch`. Commands for which there is no room are rejected and
+/// removed from it.
 pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission>) {
     while !batch.is_empty() {
         let bytes: usize = batch.iter().map(|one| one.weight()).sum();
@@ -30,7 +32,7 @@ pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission
         let mut status = group.status();
         let admitted = tokio::select! {
             biased;
-            // The batcher redirects the commands.
+            // After a loss of leadership, stop waiting. The batcher then redirects the commands.
             _ = status.wait_for(|status| !status.is_leader) => true,
             admitted = group.reserve(bytes as u64, grows) => admitted,
         };
@@ -38,7 +40,8 @@ pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission
         if admitted {
             return;
         }
-        // One large command must not take the small ones with it.
+        // If one command makes up most of the batch, reject only that one, because the small ones may still
+        // fit.
         let refused = refuse(batch, |one| command_grows(&one.command) == grows && one.weight() > bytes / 2)
             || refuse(batch, |one| command_grows(&one.command) == grows);
         if !refused {
@@ -47,7 +50,7 @@ pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission
     }
 }
 
-/// Refuses the matching commands, except those that bootstrap the shard. Returns whether there were any.
+/// Rejects the matching commands, except those that initialize the shard. Returns whether any was rejected.
 fn refuse(batch: &mut Vec<Submission>, matching: impl Fn(&Submission) -> bool) -> bool {
     let before = batch.len();
     let bootstraps = |command: &Command| {
@@ -63,8 +66,8 @@ fn refuse(batch: &mut Vec<Submission>, matching: impl Fn(&Submission) -> bool) -
     batch.len() < before
 }
 
-/// Sets `full` while this node's disk is full, or when no majority can commit without a full disk. More data would
-/// then leave those replicas no room for the deletes that free their space.
+/// Keeps `full` set while this node's disk is full, or while every reachable majority includes a replica with
+/// a full disk. More data would leave such a replica no room to log the deletions that could free its space.
 pub(crate) async fn watch_disks(
     core: Arc<Core>,
     status: watch::Receiver<GroupStatus>,

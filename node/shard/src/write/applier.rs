@@ -1,7 +1,8 @@
 //! Applies committed batches to the state machine, in log order, on every replica.
 //!
-//! Raft calls [`Applier`] through [`StateMachine`]. For each command, [`Applier::apply_batch`] changes the state, handles
-//! the effects, serves blocked readers and, on the replica that proposed it, replies to the client.
+//! Raft calls [`Applier`] through [`StateMachine`]. For each command, [`Applier::apply_batch`] changes the
+//! state, handles the effects and serves blocked readers. On the replica that proposed the batch, it also
+//! replies to the client.
 
 use super::changes::Changes;
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, awaited};
@@ -21,9 +22,11 @@ use weir_raft::{Committed, Fate, Nonce, Offload, SnapshotSink, SnapshotSource, S
 use weir_stream::receipt::Receipt;
 use weir_stream::{Batch, Cause, Command, Database, Effect, Effects, Machine, Ready, Refusal, Reply};
 
-/// Apply hands its thread's other tasks over once it has run for this long.
+/// Once apply has run for this long, it continues with [`in_place`], so that the runtime moves this thread's
+/// other tasks to another thread.
 const APPLY_SLICE: Duration = Duration::from_millis(25);
-/// Once blocked XREADs have found nothing this often within a batch, the rest are served only after the batch.
+/// Limits how often, within one batch, a blocked XREAD is run again and finds nothing. Beyond this limit,
+/// blocked XREADs are checked only once, after the batch.
 const FUTILE_READS_MAX: usize = 8192;
 
 /// The shard's implementation of Raft's state machine.
@@ -50,7 +53,8 @@ impl StateMachine for Applier {
                 .map_err(|error| (one.position.index, error.to_string()))?;
             }
         }
-        // Entries without a payload change no state, so this needs no lock.
+        // Raft's own entries have no payload and do not change the state, so the index can move past them
+        // without the state lock.
         self.core.applied.capture.advance(last.index);
         self.core.applied.publish(last.index);
         self.core.receipts.reach_term(last.term);
@@ -79,7 +83,7 @@ impl StateMachine for Applier {
     fn state_bytes(&self) -> Option<u64> {
         let state = self.core.lock();
         let stats = state.machine.stats();
-        // The group asks after every change, so this keeps the node's totals current.
+        // Raft calls this method after every change, so this is where the node's memory totals are updated.
         self.core.payloads.observe(stats);
         Some(stats.memory_bytes + state.machine.superseded_bytes())
     }
@@ -88,7 +92,8 @@ impl StateMachine for Applier {
         Some(Arc::new(Tiering(self.core.clone())))
     }
 
-    /// Another shard acts on each step of a migration. Losing one with the tail of the log could lose whole slots.
+    /// Selects the batches that are synced in every durability mode: those that move data. Another shard acts
+    /// on each step of a migration, so losing a step in a power loss could lose whole slots.
     fn always_synced(&self) -> fn(&[u8]) -> bool {
         Batch::moves_data
     }
@@ -113,7 +118,8 @@ impl StateMachine for Applier {
         self.core.note_time(&machine, machine.clock_floor_ms());
         let replaced = std::mem::replace(&mut state.machine, machine);
         self.core.applied.capture.advance(at.index);
-        // Any key may have changed, so flush the clients' caches and wake all blocked clients.
+        // The snapshot may have changed any key, so invalidate the clients' caches and wake all blocked
+        // clients.
         if let Some(services) = self.core.node.services() {
             services.changes.everything_changed();
         }
@@ -129,8 +135,10 @@ impl StateMachine for Applier {
 }
 
 impl Applier {
-    /// Applies one log entry under the state lock. `nonce` identifies a proposal of this replica, and `started` is when
-    /// Raft delivered the current run of entries.
+    /// Applies one log entry under the state lock.
+    ///
+    /// `nonce` is set if this replica proposed the entry. `started` is when Raft delivered the current run of
+    /// committed entries.
     fn apply_batch(
         &mut self,
         index: u64,
@@ -139,10 +147,12 @@ impl Applier {
         started: Instant,
     ) -> Result<(), weir_stream::DecodeError> {
         let began = Instant::now();
-        // Once the batcher sees that the proposal has ended, it must also see the clients that it blocked or woke.
+        // Take the state lock before removing the proposal. A batcher that sees that the proposal has ended
+        // then also sees the clients that it blocked or woke.
         let locked = nonce.map(|_| self.core.lock());
         let proposal = nonce.and_then(|nonce| self.core.proposals.in_flight().take(nonce));
-        // Only the proposer publishes keyspace events, so each is published at most once.
+        // Only the replica that proposed the batch publishes keyspace events, so each event is published at
+        // most once.
         let events = proposal.as_ref().and_then(|_| self.core.node.event_sink());
         let confirms = proposal.as_ref().map_or(0, |proposal| proposal.confirms);
         let (batch, waiting) = match proposal {
@@ -163,8 +173,11 @@ impl Applier {
         let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
         self.core.note_time(&state.machine, batch.stamp.now_ms);
-        // Before the first reply, so that `ShardHandle::reflected_index` covers it.
+        // Advance the index before sending any reply, so that `ShardHandle::reflected_index` covers every
+        // acknowledged write.
         self.core.applied.capture.advance(index);
+        // A checksum marker does not come from the batcher, so it carries no seen times and confirms no
+        // blocked client.
         if let Some(nonce) = nonce.filter(|_| *batch != MARKER) {
             state.seen.applied(nonce);
             state.waiters.confirm(confirms);
@@ -195,7 +208,8 @@ impl Applier {
             if let Some((changes, baseline)) = tracked {
                 changes.add(place, command, state.machine.touched_since(baseline, &outcome));
             }
-            // A reply that is built only for a receipt has been counted by the leader.
+            // Count keyspace hits and misses only for a local client. If the reply is built for a receipt,
+            // the leader has already counted them.
             if has_client {
                 self.core.metrics.count(outcome.lookups);
             }
@@ -206,7 +220,8 @@ impl Applier {
                 self.core.note_time(&state.machine, state.machine.clock_floor_ms());
             }
             if client.as_ref().is_some_and(|client| client.woken) {
-                // The woken client may have left data for the next one.
+                // The woken client may have left data behind, so check the other clients that are blocked on
+                // its keys.
                 wakeups.after_batch.extend(awaited(command));
             }
             while let Some(receipt) = receipts.next_if(is_here) {
@@ -220,6 +235,7 @@ impl Applier {
         if let Some(changes) = changes {
             changes.report(index);
         }
+        // Each command has taken its client, so only the observers of the whole entry are left.
         waiting.for_each(|observer| observer.answer(Answer::Reply { reply: Reply::Ok, index }));
         if !wakeups.after_batch.is_empty() {
             self.core.wake_locked(&mut state, &wakeups.after_batch);
@@ -229,6 +245,8 @@ impl Applier {
         Ok(())
     }
 
+    /// Carries out the effects of one command. Changed keys on which clients are blocked are added to
+    /// `wakeups`.
     fn handle_effects(
         &self,
         state: &mut State,
@@ -242,7 +260,7 @@ impl Applier {
                 Effect::Wake(key) => changed.extend(waiters.if_awaited((Database::ZERO, key))),
                 Effect::WakeIn(database, key) => changed.extend(waiters.if_awaited((database, key))),
                 Effect::WakeAll => changed.extend(waiters.keys()),
-                // Sending fails only during shutdown.
+                // Sending fails only during shutdown, and the value is then freed here.
                 Effect::Garbage(garbage) => _ = self.core.garbage.send(garbage),
                 Effect::Event(event) => events.into_iter().for_each(|sink| sink.clone().notify(&event)),
                 Effect::SlotMoved(slot) => waiters.redirect_slot(slot),
@@ -251,10 +269,12 @@ impl Applier {
         }
     }
 
-    /// Reports the new state to memory accounting, background tasks and checksums.
+    /// Passes the state after a batch to the node's memory accounting, to the leader's background tasks, and
+    /// to any checksum comparison that waits for a marker.
     fn finish_batch(&self, machine: &Machine, batch: &Batch) {
         if self.core.payloads.cache.maxmemory().is_some() {
-            // Under the lock, so that a client's next write to another shard is checked against this batch.
+            // Update the node's totals while the state lock is held, so that the `maxmemory` check of a
+            // client's next write, on any shard, includes this batch.
             self.core.payloads.observe(machine.stats());
         }
         self.core.alarms.check(machine);
@@ -274,7 +294,8 @@ impl Applier {
     ) {
         let park = match (&reply, client.park) {
             (Reply::NilArray | Reply::NilBulk, Some(park)) => park,
-            // A client that is already blocked is not woken by a value of another type.
+            // If a blocked client's key now has another type, the client stays blocked instead of getting
+            // WRONGTYPE.
             (Reply::Error(Refusal::Known(Cause::WrongType)), Some(park))
                 if client.woken && finds_nothing(&state.machine, command) =>
             {
@@ -291,18 +312,20 @@ impl Applier {
     }
 }
 
-/// The keys that a batch changes while clients are blocked on them.
+/// The keys that a batch has changed and on which clients are blocked.
 #[derive(Default)]
 struct Wakeups {
-    /// Changed by the current command.
+    /// The keys that the current command has changed.
     changed: Vec<AwaitedKey>,
-    /// Keys whose remaining clients are woken after the last command.
+    /// The keys whose remaining blocked clients are woken after the last command of the batch.
     after_batch: BTreeSet<AwaitedKey>,
+    /// How often a blocked XREAD has found nothing during this batch. See [`FUTILE_READS_MAX`].
     futile_reads: usize,
 }
 
 impl Wakeups {
-    /// Serves blocked XREADs right after `command`, before a later command can remove what it added.
+    /// Serves the blocked XREADs directly after `command`, before a later command can remove the entries that
+    /// it added. Also fails the blocked XREADGROUPs whose stream or group it deleted.
     fn serve_readers(&mut self, state: &mut State, command: &Command, now_ms: u64) {
         for key in self.changed.drain(..) {
             let State { machine, waiters, .. } = &mut *state;
@@ -317,7 +340,7 @@ impl Wakeups {
     }
 }
 
-/// Whether none of the keys of a blocking command has anything for it.
+/// Whether a blocking command would find no data in any of its keys.
 fn finds_nothing(machine: &Machine, command: &Command) -> bool {
     let view = machine.in_database(command.database());
     command.awaits().is_some_and(|awaited| {

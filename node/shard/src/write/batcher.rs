@@ -1,7 +1,9 @@
-//! Gathers commands into batches, stamps them, and hands them to consensus. See ADR 0007.
+//! The task that collects writes into batches and proposes each batch to Raft as one log entry. See ADR 0007.
 //!
-//! Whatever arrived while earlier batches were in flight goes out as one log entry. With nothing in flight a command
-//! leaves at once, unless the previous batch has just answered others that are likely to send their next (`coalesce.rs`).
+//! Commands that arrive while earlier batches are in flight accumulate and share the next entry. If no batch
+//! is in flight, a command is proposed at once. The exception is when the previous batch has just replied to
+//! other clients: they are likely to send their next command, so the batcher briefly waits for them
+//! (`request/coalesce.rs`).
 
 use crate::batch::arrange::{Arranger, Entry};
 use crate::batch::draft::Draft;
@@ -20,20 +22,23 @@ use tokio::sync::mpsc;
 use weir_env::time::{Instant, sleep_until};
 use weir_raft::{Group, Nonce, ProposeError};
 
-/// So many commands are worth a log entry of their own while another is in flight.
+/// A batch with this many commands is proposed without waiting for the batches in flight to commit.
 const LARGE_BATCH_COMMANDS: usize = 256;
-/// So many bytes are.
+/// A batch with this many bytes is also proposed without waiting for the batches in flight.
 const LARGE_BATCH_BYTES: usize = 64 << 10;
-/// On a fast network, more batches in flight than this only make them smaller.
+/// The most batches in flight on a fast network. Allowing more would only make each batch smaller.
 const DEPTH_MAX: usize = 4;
-/// From this round trip on, a batch does not wait for those in flight.
+/// If the round trip to a quorum takes at least this long, batches are proposed at regular intervals instead
+/// of waiting for the previous commit.
 const SLOW_LINK: Duration = Duration::from_millis(2);
-/// Batches per round trip on such a link.
+/// How many batches are proposed per round trip on a slow link.
 const BATCHES_PER_ROUND_TRIP: u32 = 16;
+/// The shortest interval between two batches on a slow link.
 const SPACING_MIN: Duration = Duration::from_millis(1);
-/// How often the round trip is looked up.
+/// How often that interval is recomputed from the measured round trip.
 const SPACING_REFRESH: Duration = Duration::from_millis(100);
 
+/// The task that proposes all of a replica's batches.
 pub(crate) struct Batcher {
     pub(crate) core: Arc<Core>,
     pub(crate) group: Group,
@@ -45,28 +50,33 @@ pub(crate) struct Batcher {
     pub(crate) carried: Carried,
 }
 
-/// What the batcher carries from one batch to the next.
+/// The state that the batcher keeps from one batch to the next.
 #[derive(Default)]
 pub(crate) struct Carried {
+    /// The commands that were taken from the queue and have not been proposed yet.
     gathered: Vec<Submission>,
-    /// The weight of `gathered`.
+    /// The approximate size of `gathered` in the log.
     bytes: usize,
+    /// The commands that were set aside because a long script is using their keys.
     held: Held,
     arranger: Arranger,
     stragglers: Stragglers,
-    /// The state has something to propose: woken clients, or seen times.
+    /// Whether a batch is needed even without new commands, because blocked clients were woken or the seen
+    /// times of empty polls are due to be logged.
     woken: bool,
-    /// What is left of the previous batch waits for everything in flight.
+    /// Whether some commands could not join the previous batch, and must wait until all batches in flight are
+    /// applied.
     must_drain: bool,
-    /// The writes that were submitted before a script with a lower ticket have all been taken.
+    /// A script may run if its ticket is below this one, because all writes that were submitted before it
+    /// have then been taken from the queue.
     horizon: u64,
-    /// The time between batches on a slow link, and when it was determined.
+    /// The cached result of [`Batcher::spacing`], and when it was computed.
     spacing: Option<(Option<Duration>, Instant)>,
-    /// When the next batch may leave on a slow link.
+    /// When the next batch may be proposed on a slow link. `None` on a fast network.
     next_due: Option<Instant>,
 }
 
-/// When the gathered commands may leave.
+/// When the gathered commands may be proposed.
 #[derive(PartialEq)]
 enum ProposeWhen {
     Now,
@@ -75,7 +85,7 @@ enum ProposeWhen {
 }
 
 impl Batcher {
-    /// Runs until the queue is closed.
+    /// Gathers and proposes batches until the queue is closed, and then redirects the remaining commands.
     pub(crate) async fn run(mut self) {
         let proposing = self.core.proposals.pause_lock();
         while self.gather().await {
@@ -92,10 +102,12 @@ impl Batcher {
         self.scripts.queue.close();
     }
 
-    /// Takes commands until they may leave as one batch. `false` when the queue is closed.
+    /// Takes commands from the queue until it is time to propose them. Returns `false` if the queue is
+    /// closed.
     async fn gather(&mut self) -> bool {
         self.carried.bytes = self.carried.gathered.iter().map(Submission::weight).sum();
-        // Commands in hand and clients just answered, when a proposal ended.
+        // The number of commands that the next batch can expect: those that were already gathered when the
+        // last proposal ended, plus one for each client that got a reply.
         let mut expected = self.core.proposals.take_reply_count();
         self.carried.woken = false;
         loop {
@@ -132,8 +144,10 @@ impl Batcher {
         true
     }
 
-    /// Replies to a batch of empty polls after a quorum round. Returns `false` as soon as a log entry is needed: the
-    /// polls then join it, so they neither delay a write nor are overtaken by one.
+    /// If all gathered commands are empty polls, replies to them after a quorum round, without a log entry.
+    ///
+    /// Returns `false` as soon as a log entry is needed. The polls then join that entry, so that they neither
+    /// delay a write nor are overtaken by one.
     async fn reply_to_empty_polls(&mut self) -> bool {
         if self.carried.woken
             || self.scripts.queue.ready() > 0
@@ -174,20 +188,25 @@ impl Batcher {
         }
     }
 
-    /// As [`Batcher::take_waiting`], but a full batch counts as any number of commands.
+    /// Calls [`Batcher::take_waiting`], but returns `usize::MAX` if the batch is full, so that callers stop
+    /// waiting for more commands.
     fn fill(&mut self) -> usize {
         let count = self.take_waiting();
         if self.has_room() { count } else { usize::MAX }
     }
 
+    /// Takes the queued commands, and returns whether there is no reason to wait for more.
     fn is_complete(&mut self, expected: usize) -> bool {
         self.fill() >= expected
             || self.carried.bytes >= LARGE_BATCH_BYTES
             || self.core.proposals.workers.are_back()
     }
 
-    /// Waits for the other clients of the previous batch, while the batch is too small to be worth its log entry. If
-    /// some were workers, the wait ends with the last of them: their producers often send on their own schedule.
+    /// Waits briefly for the clients of the previous batch to send their next commands, unless the batch is
+    /// already large.
+    ///
+    /// If some of those clients are workers (consumers that read or acknowledge entries), the wait ends when
+    /// the last worker is back. The others are often producers, which send on their own schedule.
     async fn wait_for_stragglers(&mut self, expected: usize) {
         let (expected, is_slow_link) = (expected.min(LARGE_BATCH_COMMANDS), self.carried.next_due.is_some());
         let for_workers = self.core.proposals.workers.got_replies();
@@ -214,8 +233,10 @@ impl Batcher {
         self.carried.stragglers.waited(self.core.proposals.workers.are_back() || Instant::now() < deadline);
     }
 
-    /// Takes what is there, and returns the number of commands in hand. Scripts come first, so that the writes that
-    /// preceded them are taken too.
+    /// Takes queued commands without waiting, and returns the number of gathered commands and ready scripts.
+    ///
+    /// It takes scripts first, so that every write that was submitted before one of them is already in the
+    /// queue.
     fn take_waiting(&mut self) -> usize {
         self.scripts.queue.refresh();
         self.carried.held.refresh(&self.core.holds);
@@ -234,6 +255,7 @@ impl Batcher {
         self.carried.gathered.len() + self.scripts.queue.ready()
     }
 
+    /// Adds a command to the batch, or sets it aside if it must wait for a long script.
     fn take(&mut self, submission: Submission) {
         if self.core.holds.stops(&submission.command) {
             return self.carried.held.waiting.push(submission);
@@ -247,8 +269,11 @@ impl Batcher {
             && self.carried.bytes < self.limits.batch_bytes_max
     }
 
-    /// A lone command leaves at once. With a batch in flight others gather, and leave early only when they make a
-    /// batch worth its log entry or the link is slow; without leadership they leave to be refused.
+    /// Decides when the gathered commands are proposed.
+    ///
+    /// If no batch is in flight, that is now. Otherwise they wait for a commit, unless they already form a
+    /// large batch or the link is slow. A replica that may not propose does not wait either, so that it
+    /// redirects them promptly.
     fn propose_when(&self) -> ProposeWhen {
         let (Carried { gathered, bytes, must_drain, next_due, .. }, limits) = (&self.carried, &self.limits);
         let (in_flight, bytes_in_flight) = {
@@ -259,7 +284,8 @@ impl Batcher {
             return ProposeWhen::Now;
         }
         let scripts = self.scripts.queue.ready();
-        // Scripts replay what is in flight.
+        // Scripts must first replay the batches in flight on a clone of the state, so allow fewer bytes in
+        // flight while scripts are ready.
         let bytes_max = limits.batch_bytes_max.saturating_mul(if scripts > 0 { 1 } else { DEPTH_MAX });
         let is_large = gathered.len() + scripts >= LARGE_BATCH_COMMANDS.min(limits.batch_commands_max)
             || *bytes >= LARGE_BATCH_BYTES;
@@ -274,7 +300,11 @@ impl Batcher {
         }
     }
 
-    /// Leaves in `gathered` the commands that must not overtake a blocked client.
+    /// Builds one log entry from the gathered commands and the ready scripts, and proposes it. A replica that
+    /// may not propose redirects the commands instead.
+    ///
+    /// Commands that must wait for the batches in flight, for example so as not to overtake a blocked client,
+    /// stay in `gathered`.
     async fn propose(&mut self) {
         let (core, term) = (&self.core, self.core.status.term());
         let Carried { gathered, held, arranger, must_drain, horizon, .. } = &mut self.carried;
@@ -286,7 +316,8 @@ impl Batcher {
         }
         let (nonce, bytes_max) = (Nonce(self.next_nonce), self.limits.batch_bytes_max.saturating_mul(2));
         let mut draft = Draft::new(core, nonce, term, bytes_max);
-        // No command may overtake the seen times, even when disk space is short.
+        // The seen times of empty polls must be logged before any later command. They therefore join a batch
+        // with commands even if disk space is short, and need a reservation only for an entry of their own.
         let has_commands = !gathered.is_empty() || self.scripts.queue.ready() > 0;
         let seen =
             core.lock().seen.propose(nonce, |bytes| has_commands || self.group.try_reserve(bytes as u64));
@@ -296,6 +327,7 @@ impl Batcher {
         if self.scripts.queue.ready() > 0 && !core.serving() {
             self.scripts.on_follower().await;
         } else if self.scripts.queue.ready() > 0 && !gathered.first().is_some_and(|rider| rider.woken) {
+            // A script must not run ahead of an earlier write that did not get into this entry.
             let unplaced =
                 gathered.iter().chain(held.freed()).filter(|one| one.ticket > 0 && one.park.is_none());
             let horizon = unplaced.map(|one| one.ticket).fold(*horizon, u64::min);
@@ -309,7 +341,7 @@ impl Batcher {
         self.next_nonce += 1;
         let started = proposal.started;
         self.carried.stragglers.proposed(started);
-        // Known before it can be applied.
+        // Register the proposal first, because Raft may apply it before `propose_in` returns.
         core.proposals.in_flight().insert(nonce, proposal);
         if !level_check::allows(|| core.node.level(), &payload).await {
             core.proposals.in_flight().fail(nonce, || Answer::Busy);
@@ -323,7 +355,7 @@ impl Batcher {
         self.carried.next_due = self.spacing(started).map(|spacing| started + spacing);
     }
 
-    /// The time between batches. `None` on a fast network.
+    /// Returns the interval between batches on a slow link, or `None` on a fast network.
     fn spacing(&mut self, now: Instant) -> Option<Duration> {
         self.carried.spacing.take_if(|(_, since)| now >= *since + SPACING_REFRESH);
         let measure = || {

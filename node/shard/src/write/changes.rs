@@ -1,4 +1,4 @@
-//! Collects the keys that a log entry changes, while clients cache keys.
+//! Collects the keys that a log entry changes, for client-side caching (CLIENT TRACKING).
 
 use crate::planted;
 use crate::services::ChangeSink;
@@ -9,7 +9,7 @@ use weir_stream::{Command, Element, Key, Touched};
 
 pub(super) struct Changes<'a> {
     sink: &'a dyn ChangeSink,
-    /// `None` once any key may have changed.
+    /// The keys that the entry has used, or `None` once a command may have changed any key.
     keys: Option<BTreeMap<Key, Use>>,
     may_move_slots: bool,
 }
@@ -22,7 +22,8 @@ struct Use {
 }
 
 impl<'a> Changes<'a> {
-    /// Call this under the state lock: a client that starts to track a key later then reads the entry's result.
+    /// Returns a collector if any client tracks keys. Call it under the state lock, so that a client that
+    /// starts tracking later reads the state after this entry.
     pub(super) fn if_wanted(core: &'a Core) -> Option<Changes<'a>> {
         let sink = &*core.node.services()?.changes;
         sink.is_active().then(|| Changes { sink, keys: Some(BTreeMap::new()), may_move_slots: false })
@@ -39,12 +40,14 @@ impl<'a> Changes<'a> {
         };
         let writes = writes_per_key(command);
         for Touched { key, was_due, changed, .. } in touched {
-            // A key that is created, read and deleted again has no version before or after.
+            // A key that one command creates and deletes again looks unchanged, although a client may have
+            // read it in between. Treat any key with several writes as changed.
             let changed = changed || writes.get(&key).is_some_and(|count| *count > 1);
             let known =
                 keys.entry(key).or_insert(Use { command: position, changed: false, is_attributable: true });
             known.changed |= planted::key_changed(changed, was_due);
-            // One command holds the scripts of several clients.
+            // A script command can contain the scripts of several clients, so its changes belong to no single
+            // client.
             known.is_attributable &= known.command == position && !was_due && !command.is_script();
         }
     }

@@ -1,5 +1,5 @@
-//! Commands that name or deliver very many entries are done in parts, each a log entry of its own: as one they would hold up all
-//! others of the shard.
+//! Splits a command that names or delivers very many stream entries into chunks, each with its own log entry.
+//! As a single entry, the command would stall all other commands of the shard.
 
 use crate::request::chunked_read::Reading;
 use crate::request::tag::Mark;
@@ -14,17 +14,19 @@ use weir_env::in_place;
 use weir_env::time::Instant;
 use weir_stream::{Command, Reply, ReplyLimit, ReplyMeter};
 
-/// Whether it is done in parts of `part_max` ids or entries. Those behind it in a pipeline wait until all are done.
+/// Whether `command` may be split into chunks of `part_max` IDs or entries. Later commands of the same
+/// pipeline must wait until all chunks are applied.
 pub fn is_long(command: &Command, part_max: usize) -> bool {
     has_many_ids(command, part_max) || Reading::begins_with(command, part_max).is_some()
 }
 
-/// Whether it is known from the start to have parts.
+/// Whether `command` names more than `part_max` IDs. Unlike a group read, it is then known in advance to need
+/// several chunks.
 pub(crate) fn has_many_ids(command: &Command, part_max: usize) -> bool {
     command.divisible_ids() > part_max
 }
 
-/// Does them beside each other, until every handle is gone.
+/// Runs the chunked commands from `queue` concurrently, until the queue is closed.
 pub(crate) async fn run(
     mut queue: mpsc::UnboundedReceiver<Long>,
     writes: mpsc::WeakUnboundedSender<Submission>,
@@ -60,13 +62,14 @@ async fn run_command(
     long.sender.send(answer);
 }
 
-/// Comes back after the sockets were looked at. One part follows from the other without any input, so that a thread could do
-/// several before it hears of other clients.
+/// Lets the runtime poll its sockets between two chunks. The next chunk needs no input from the network, so
+/// the thread could otherwise run several chunks before it notices other clients.
 async fn yield_to_other_clients() {
     tokio::task::yield_now().await;
 }
 
-/// The answer to all parts as one. The first part carries the `marks`.
+/// Proposes the chunks of `command` one after another, and combines their replies. The receipts for `marks`
+/// are logged with the first chunk.
 pub(crate) async fn run_chunks(
     command: Command,
     writes: &mpsc::WeakUnboundedSender<Submission>,
@@ -92,16 +95,18 @@ pub(crate) async fn run_chunks(
                 });
                 last = index;
             }
-            // An error says that nothing was done, so it is told only if the first part met it.
+            // An error reply promises that the command had no effect, so it can be returned only for the
+            // first chunk.
             (Some(refused), None) => return refused,
-            // What is done of it stays done, and nobody can say so of the rest.
+            // Earlier chunks may have been applied and cannot be undone, so the outcome of the whole command
+            // is unknown.
             _ => return Answer::Unknown,
         }
     }
     done.map_or(Answer::Unknown, |reply| Answer::Reply { reply, index: last })
 }
 
-/// Counts are added, lists follow each other.
+/// Combines the replies of two chunks by adding counts and concatenating lists.
 fn joined(before: Reply, reply: Reply) -> Reply {
     match (before, reply) {
         (Reply::Int(before), Reply::Int(more)) => Reply::Int(before + more),
@@ -117,8 +122,10 @@ fn joined(before: Reply, reply: Reply) -> Reply {
     }
 }
 
-/// Reads what the first part left. New entries stay undelivered once the reply is too large, or has taken
-/// so long that its first entries could time out and come back in it.
+/// Proposes the remaining chunks of a group read.
+///
+/// It stops delivering new entries once the reply is too large, or once the read has taken so long that its
+/// first entries could exceed ACKWAIT and be delivered again in the same reply.
 async fn continue_read(
     mut reading: Reading,
     sender: &AnswerSender,
@@ -142,7 +149,7 @@ async fn continue_read(
                 ControlFlow::Break(answer) => return answer,
             };
         }
-        // What nobody would see stays undelivered.
+        // The client has disconnected, so do not deliver entries that it would never see.
         if sender.is_closed() {
             return Answer::Unknown;
         }

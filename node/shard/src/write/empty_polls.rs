@@ -5,13 +5,16 @@ use crate::request::{Answer, Submission};
 use crate::state::{Core, State};
 use weir_stream::{Command, Reply};
 
-/// Blocks the client at once if its command would block in apply. Otherwise returns the submission.
+/// Blocks the client immediately if its command would find nothing when applied. Otherwise returns the
+/// submission, which must then be proposed.
 ///
-/// A connection starts a blocking command only after its earlier ones are applied.
+/// This cannot reorder a pipeline, because a connection submits a blocking command only after its earlier
+/// commands are applied.
 pub(crate) fn block(core: &Core, submission: Submission) -> Option<Submission> {
     let Some(park) = submission.park else { return Some(submission) };
     let mut state = core.lock();
-    // Under the lock, or a loss of leadership could miss this client.
+    // Check leadership under the lock. Otherwise the client could block just after a loss of leadership has
+    // redirected all others.
     if !core.may_propose() || !try_poll(core, &mut state, &submission.command) {
         return Some(submission);
     }
@@ -22,7 +25,8 @@ pub(crate) fn block(core: &Core, submission: Submission) -> Option<Submission> {
 
 /// Whether all of `batch` are non-blocking group reads that would find nothing at the end of the log.
 pub(crate) fn all_empty(core: &Core, batch: &[Submission]) -> bool {
-    // If the reply to a forwarded poll is lost, its node looks for the receipt in the log.
+    // A forwarded poll must be logged. If its reply is lost, the forwarding node looks for its receipt in the
+    // log.
     let is_local = |one: &Submission| one.sender.as_ref().is_some_and(|sender| sender.marks.is_empty());
     let is_poll =
         |one: &Submission| one.park.is_none() && one.command.group_read().is_some() && is_local(one);
@@ -48,7 +52,7 @@ pub(crate) fn reply(core: &Core, batch: &mut Vec<Submission>, count: usize) -> b
     empty == count
 }
 
-/// Records the poll and returns `true` if it needs no log entry.
+/// If `command` finds nothing and needs no log entry, records its consumer's seen time and returns `true`.
 fn try_poll(core: &Core, state: &mut State, command: &Command) -> bool {
     let now_ms = now_ms(core, state);
     let is_done = state.machine.is_empty_poll(now_ms, command)

@@ -1,7 +1,7 @@
-//! Checks the bytes of a batch against the cluster's format level before they are proposed.
+//! Checks the encoded batch against the cluster's format level before it is proposed.
 //!
-//! Each command is checked when it arrives. This second check catches a fault in that one or in the encoder: a
-//! committed entry that older nodes cannot read would stop all of them.
+//! Each command has already been checked on arrival. This second check guards against a bug in the first one
+//! or in the encoder, because a committed entry that older nodes cannot read would stop all of them.
 
 use weir_cluster::level::Level;
 use weir_env::time::{Duration, sleep, timeout};

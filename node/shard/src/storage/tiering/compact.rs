@@ -14,16 +14,16 @@ use weir_stream::Machine;
 use weir_stream::cold::Extent;
 
 const TICK: Duration = Duration::from_secs(1);
-/// After a round that could not repair everything.
+/// The pause after a round that could not repair everything.
 const RETRY: Duration = Duration::from_secs(5);
 /// The pause after a survey, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 50;
-/// This many small files are merged.
+/// Small files are merged once there are this many.
 const SMALL_FILES: usize = 16;
 /// One round rewrites at most this many files' worth, apart from repairs.
 const ROUND_FILES: u64 = 4;
 
-/// What [`choose`] knows of a file.
+/// The facts about a file from which [`choose`] decides whether to rewrite it.
 #[derive(Clone, Copy)]
 struct Candidate {
     number: u64,

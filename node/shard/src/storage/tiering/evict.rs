@@ -12,9 +12,9 @@ use weir_env::time::{sleep, timeout};
 
 /// How soon a change of `maxmemory` or of the format level takes effect on an idle shard, and a failed write is retried.
 const TICK: Duration = Duration::from_millis(500);
-/// Less than this is not worth a file, and stays in the snapshot.
+/// A flush leaves fewer bytes than this in the snapshot, because they do not justify a file.
 const FLUSH_BYTES_MIN: u64 = 1 << 20;
-/// Each round of a flush writes what arrived during the previous one.
+/// The most rounds of one flush. Each round writes the blocks that were sealed during the previous one.
 const FLUSH_ROUNDS_MAX: usize = 4;
 
 pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
@@ -33,7 +33,8 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
                 sleep(TICK).await;
             }
         } else {
-            // Otherwise a failure would count against `maxmemory` for as long as there is nothing to retry.
+            // Clear an earlier write failure. Otherwise sealed blocks would keep counting against `maxmemory`
+            // while there is no write to retry.
             core.payloads.cannot_write.store(false, Ordering::Relaxed);
             drop(core);
             let _ = timeout(TICK, over_budget).await;
@@ -76,7 +77,7 @@ fn sealed_bytes(core: &Core) -> u64 {
     core.payloads.stats.lock().sealed_bytes
 }
 
-/// Evicts the blocks that are sealed now, the largest streams first, until that is `enough`.
+/// Evicts the blocks that are sealed now, largest streams first, until `enough` returns `true`.
 async fn evict(core: &Core, enough: impl Fn() -> bool) -> Result<(), Failed> {
     let _turn = core.payloads.evicting.lock().await;
     let machine = core.lock().machine.clone();

@@ -21,7 +21,7 @@ pub(crate) fn start(core: &Arc<Core>) {
     spawn.spawn("shard-scrub", Box::pin(scrub::run(Arc::downgrade(core), core.payloads.cache.clone())));
 }
 
-/// The replica as its Raft group sees it.
+/// The interface through which Raft controls the replica's block files.
 pub(crate) struct Tiering(pub(crate) Arc<Core>);
 
 impl Offload for Tiering {
@@ -53,9 +53,9 @@ impl Offload for Tiering {
 pub struct BlockStats {
     /// The number of block files.
     pub files: u64,
-    /// Their size.
+    /// The total size of the block files.
     pub file_bytes: u64,
-    /// Those that are damaged and still hold entries.
+    /// The number of damaged files that still hold entries.
     pub damaged_files: u64,
     /// Files that were found damaged.
     pub damaged_total: u64,

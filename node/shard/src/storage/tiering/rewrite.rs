@@ -23,7 +23,7 @@ struct Written {
     bytes: Bytes,
 }
 
-/// `Ok(None)` if the run has an unreadable payload.
+/// Writes one run to a block file. Returns `Ok(None)` if the run has an unreadable payload.
 fn write(payloads: &Arc<Payloads>, run: &Run, load: Load<'_>) -> Result<Option<Written>, StoreError> {
     let Ok(packed) = run.pack(load) else { return Ok(None) };
     let stored = payloads.store(&packed.payload)?;
@@ -77,7 +77,8 @@ fn take_runs(core: &Core, stretches: &mut VecDeque<Stretch>) -> Vec<Run> {
     runs
 }
 
-/// A run that has changed meanwhile stays as it is, and its record becomes dead space.
+/// Makes the state refer to the written records. A run that has changed in the meantime stays as it is, and
+/// its record becomes dead space.
 fn adopt(core: &Core, written: Vec<(Run, Written)>) {
     let (mut state, mut adopted) = (core.lock(), Vec::new());
     for (run, Written { extent, stored, bytes }) in written {

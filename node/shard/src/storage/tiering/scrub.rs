@@ -1,4 +1,5 @@
-//! Verifies the checksums of all payloads in the background, so that damage is repaired before a second copy has some.
+//! Verifies the checksums of all payloads in the background, so that damage is repaired before a second
+//! replica is damaged too.
 
 use crate::memory::stream_cache::StreamCache;
 use crate::payloads::Stored;
@@ -31,7 +32,8 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
     }
 }
 
-/// `None` once the replica has stopped. A payload that is deleted during the pass is skipped, not kept.
+/// Verifies every payload once. Returns `None` if the replica has stopped. A payload that is deleted during
+/// the pass is skipped, so the pass does not keep it alive.
 async fn pass(core: &Weak<Core>) -> Option<()> {
     let running = || core.upgrade().filter(|core| !core.status.is_stopped());
     let (payloads, machine) = running().map(|core| (core.payloads.clone(), core.lock().machine.clone()))?;
@@ -44,7 +46,8 @@ async fn pass(core: &Weak<Core>) -> Option<()> {
             let payload: Arc<dyn Any + Send + Sync> = extent.payload().clone();
             all.extend(payload.downcast().ok().as_ref().map(Arc::downgrade));
         }
-        // A node that restarts often would otherwise never reach the end of the list.
+        // Start at a varying position. A node that restarts often would otherwise never reach the end of the
+        // list.
         let start = machine.last_stamp_ms() as usize % all.len().max(1);
         all.rotate_left(start);
         all.into_iter()
