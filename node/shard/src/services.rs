@@ -23,7 +23,7 @@ pub struct Services {
 
 /// Receives keyspace events on the node that proposed the write.
 pub trait EventSink: Send + Sync {
-    /// Called under the shard's lock, so it must not block.
+    /// Publishes `event`. This is called under the shard's lock, so it must not block.
     fn notify(self: Arc<Self>, event: &Event);
 }
 

@@ -53,7 +53,8 @@ impl GrowthInFlight {
         while let Some(one) = waiting.next() {
             if is_checked(&one) {
                 let Some(room) = room else {
-                    // The writes ahead of it may free memory.
+                    // No memory is left, but the earlier writes may free some, so wait for them before
+                    // rejecting this one.
                     if bytes_ahead > 0 {
                         return std::iter::once(one).chain(waiting).collect();
                     }

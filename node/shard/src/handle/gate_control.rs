@@ -52,7 +52,8 @@ impl ShardHandle {
         GateControl(self.clone())
     }
 
-    /// Whether a command should wait for a migration. `touches` tells whether it has a key in the given slots.
+    /// Whether a command should wait for a migration. `touches` returns whether the command has a key in the
+    /// given slots.
     pub fn is_paused(&self, touches: impl FnOnce(&SlotSet) -> bool) -> bool {
         self.0.core.gate.with(|state| Some(state.closed && touches(&state.slots))) == Some(true)
     }

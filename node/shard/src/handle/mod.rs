@@ -142,6 +142,7 @@ impl ShardHandle {
         let (mut sender, ticket, pending) = self.begin_request(park, backlog, touches);
         let cost = command.cost();
         if cost.consumes {
+            // The reply to a pop or a group read is the only copy of its data, so it must not be dropped.
             sender.allow_reserve(&self.0.core.payloads.cache);
         }
         let queues = self.0.queues.read();
@@ -162,10 +163,8 @@ impl ShardHandle {
             sender.send(Answer::Reply { reply: Reply::too_large(), index: 0 });
             return pending;
         }
-        self.block_or_queue(
-            queues,
-            Submission::from_client(command, cost.weight, park, ticket, sender, charge),
-        );
+        let submission = Submission::from_client(command, cost.weight, park, ticket, sender, charge);
+        self.block_or_queue(queues, submission);
         pending
     }
 

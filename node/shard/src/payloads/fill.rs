@@ -16,7 +16,8 @@ const INLINE_BYTES_MAX: usize = 2 << 20;
 const TOO_LARGE: &str = "OOM the reply would not fit in memory: read the stream in parts with COUNT, or copy it with \
                          `weir backup` or `weir export`";
 
-/// Returns the complete answer, or else a receiver for it if that takes a read from disk.
+/// Fills in the cold entries of a reply from the cache. If that needs a read from disk, returns a receiver
+/// for the completed reply instead.
 pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answer>> {
     let (mut reply, index) = match answer {
         Answer::Reply { reply, index } if reply.is_cold() => (reply, index),
@@ -64,7 +65,8 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
     Err(receiver)
 }
 
-/// Reads from disk, and from the other replicas what is unreadable here.
+/// Fills in the cold entries of `reply` from disk. Payloads that are unreadable here are fetched from other
+/// replicas.
 async fn read(owner: &Arc<Payloads>, mut reply: Reply) -> Option<Reply> {
     let local = move || (reply.fill(&mut |extent| extent.read(Access::Load)), reply);
     let mut reply = match owner.blocking(local).await? {

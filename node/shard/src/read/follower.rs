@@ -52,7 +52,8 @@ impl Freshness {
         fresh.is_valid().then_some(fresh)
     }
 
-    /// Waits until this replica has applied the leader's whole log. Returns false if it cannot soon.
+    /// Waits until this replica has applied the leader's whole log. Returns `false` if the leader cannot be
+    /// asked, or if catching up takes longer than the staleness limit.
     pub(crate) async fn catch_up(&self) -> bool {
         let Some(end) = Box::pin(self.group.leader_log_end()).await else { return false };
         let mut applied = self.core.applied.watch();

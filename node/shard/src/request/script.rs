@@ -9,17 +9,17 @@ use weir_stream::Reply;
 pub(crate) struct ScriptRequest {
     pub(crate) task: Pipelined,
     pub(crate) reach: Reach,
-    /// Whether a follower may run it.
+    /// Whether a follower may run the request.
     pub(crate) mode: ReadMode,
     /// Whether it came from [`ShardHandle::pipelined`](crate::ShardHandle::pipelined), and so may be returned
     /// without running.
     pub(crate) pipelined: bool,
-    /// Orders it after the writes that were submitted before it.
+    /// Orders the request after the writes that were submitted before it.
     pub(crate) ticket: u64,
     pub(crate) sender: AnswerSender,
     pub(crate) _charge: Charge,
     pub(crate) tag: Option<Tag>,
-    /// How often it ran in a round whose result was discarded.
+    /// How often the request has run in a round whose result was discarded.
     pub(crate) discards: u8,
     /// Whether another write changed a key that the script used. On its next run, writes to those keys have
     /// to wait.

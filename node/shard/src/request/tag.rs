@@ -22,7 +22,7 @@ pub struct ReplyCodec {
 pub struct Tag {
     /// Identifies the write.
     pub request: RequestId,
-    /// The only term in which it may be logged.
+    /// The only Raft term in which the write may be logged.
     pub term: u64,
     /// Encodes and decodes the reply if the write is a script.
     pub codec: &'static ReplyCodec,

@@ -28,7 +28,7 @@ const ROUND_FILES: u64 = 4;
 struct Candidate {
     number: u64,
     bytes: u64,
-    /// An estimate of its size without the deleted blocks.
+    /// An estimate of the file's size without the deleted blocks.
     useful_bytes: u64,
     damaged: bool,
 }
