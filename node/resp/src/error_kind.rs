@@ -26,6 +26,10 @@ pub enum ErrorKind {
     NeedsUpgrade,
     /// The command is not allowed on a cluster port.
     ClusterMode,
+    /// The connection has not logged in, or its user or password is wrong.
+    NotAuthenticated,
+    /// The server is in protected mode, and refuses the connection.
+    ProtectedMode,
     /// Any other error.
     Other,
 }
@@ -37,6 +41,8 @@ impl ErrorKind {
         match code {
             "MOVED" => text.split_once(' ').map_or(Self::Other, |(_, to)| Self::Moved(to.to_owned())),
             "NOPERM" => Self::NoPermission,
+            "NOAUTH" | "WRONGPASS" => Self::NotAuthenticated,
+            "DENIED" => Self::ProtectedMode,
             "WRONGTYPE" => Self::WrongType,
             // These two come first, because they repeat the client's arguments.
             "ERR" if text.starts_with("unknown command") => Self::UnknownCommand,
