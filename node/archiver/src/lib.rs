@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod context;
+mod error;
 mod idle;
 mod log;
 mod metadata;

@@ -3,6 +3,7 @@
 //! A replica that started from a snapshot lacks the older entries, which the others retain until they are archived.
 
 use crate::context::Context;
+use crate::error::CallError;
 use crate::rpc::{Request, decode_reply};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -74,11 +75,11 @@ pub(crate) async fn read(
 }
 
 /// As [`read`], from this replica alone. `None` if the entries are purged.
-pub(crate) async fn read_local(group: &Group, after: u64, last: u64) -> Result<Option<Excerpt>, String> {
+pub(crate) async fn read_local(group: &Group, after: u64, last: u64) -> Result<Option<Excerpt>, CallError> {
     // Later entries of a follower may not be the committed ones.
     let applied = group.applied().get();
     if applied < last.min(after.saturating_add(1)) {
-        return Err("the replica is behind".to_owned());
+        return Err(CallError::ReplicaBehind);
     }
     let Some(previous_term) = group.term_at(after).await else { return Ok(None) };
     let entries = match after < last {

@@ -1,6 +1,7 @@
 //! The calls between the archivers of a cluster.
 
 use crate::context::Context;
+use crate::error::CallError;
 use crate::progress::{Progress, Subject};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -34,11 +35,11 @@ impl Request {
         postcard::to_extend(self, vec![VERSION]).expect("plain data always encodes").into()
     }
 
-    pub(crate) fn decode(payload: &[u8]) -> Result<Request, String> {
+    pub(crate) fn decode(payload: &[u8]) -> Result<Request, CallError> {
         let Some((&VERSION, request)) = payload.split_first() else {
-            return Err("unknown format version".into());
+            return Err(CallError::UnknownVersion);
         };
-        postcard::from_bytes(request).map_err(|error| format!("malformed request: {error}"))
+        postcard::from_bytes(request).map_err(CallError::MalformedRequest)
     }
 
     /// Calls another node.
@@ -47,9 +48,9 @@ impl Request {
         context: &Context,
         node: NodeId,
         limit: Duration,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, CallError> {
         let reply = context.peers.call_work(node, Rpc::Archive.number(), self.encode(), limit).await;
-        reply.map_err(|error| error.to_string())
+        reply.map_err(CallError::Peer)
     }
 }
 
@@ -57,6 +58,6 @@ pub(crate) fn encode_reply(reply: &impl Serialize) -> Bytes {
     weir_backup::object::encode(reply).into()
 }
 
-pub(crate) fn decode_reply<T: DeserializeOwned>(reply: Bytes) -> Result<T, String> {
-    postcard::from_bytes(&reply).map_err(|error| format!("malformed reply: {error}"))
+pub(crate) fn decode_reply<T: DeserializeOwned>(reply: Bytes) -> Result<T, CallError> {
+    postcard::from_bytes(&reply).map_err(CallError::MalformedReply)
 }

@@ -4,6 +4,7 @@ mod heartbeat;
 mod indexer;
 
 use crate::context::{Context, Metrics, is_retired, promptly};
+use crate::error::CallError;
 use crate::idle::Idle;
 use crate::metadata::{self, Uploaded};
 use crate::progress::{Board, Progress, Subject};
@@ -164,6 +165,10 @@ impl Archiver {
     /// # Errors
     /// The request is malformed, or the probe failed.
     pub fn serve<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
+        Box::pin(async move { self.serve_request(payload).await.map_err(|error| error.to_string()) })
+    }
+
+    fn serve_request<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, CallError>> {
         Box::pin(async move {
             let run = |started_ms| self.current().filter(|run| run.archive.started_ms == started_ms);
             match Request::decode(payload)? {
@@ -173,7 +178,7 @@ impl Archiver {
                     }
                 }
                 Request::IdleEnds(started_ms) => {
-                    let run = run(started_ms).ok_or("this archive is not running")?;
+                    let run = run(started_ms).ok_or(CallError::NotRunning)?;
                     return Ok(encode_reply(&run.idle.ends(&self.context, &run.board).await));
                 }
                 Request::HeartbeatStored(started_ms, ends) => {
@@ -182,12 +187,11 @@ impl Archiver {
                     }
                 }
                 Request::ReadLog { shard, after, last } => {
-                    let shard =
-                        self.context.shards.get(shard).ok_or("this node has no replica of the shard")?;
+                    let shard = self.context.shards.get(shard).ok_or(CallError::NoReplica)?;
                     return Ok(encode_reply(&log::read_local(shard.group(), after, last).await?));
                 }
                 Request::Probe { url, token } => {
-                    probe::answer(&self.context, &url, token).await.map_err(|e| e.to_string())?
+                    probe::answer(&self.context, &url, token).await.map_err(CallError::Probe)?
                 }
             }
             Ok(Bytes::new())
@@ -313,7 +317,7 @@ impl Archiver {
         let request = &Request::Probe { url: store.location().to_string(), token };
         let check = |node: NodeId| async move {
             self.call(node, request, PROBE_TIMEOUT).await?;
-            promptly(store, probe::expect(store, token, node)).await.map_err(|error| error.to_string())
+            promptly(store, probe::expect(store, token, node)).await.map_err(CallError::Probe)
         };
         let results = join_all(map.nodes.iter().map(|node| check(node.number))).await;
         let names = map.nodes.iter().map(|node| node.number).chain([0]).map(|node| probe::name(token, node));
@@ -333,9 +337,11 @@ impl Archiver {
         )))
     }
 
-    async fn call(&self, node: NodeId, request: &Request, limit: Duration) -> Result<Bytes, String> {
+    async fn call(&self, node: NodeId, request: &Request, limit: Duration) -> Result<Bytes, CallError> {
         if node == self.context.peers.me() {
-            return timeout(limit, self.serve(&request.encode())).await.map_err(|_| "timed out")?;
+            return timeout(limit, self.serve_request(&request.encode()))
+                .await
+                .map_err(|_| CallError::TimedOut)?;
         }
         request.send(&self.context, node, limit).await
     }
