@@ -1,16 +1,17 @@
 //! One attempt of a migration: copy the slots, catch up with their writes, and hand them over.
 
-use crate::link::{Failure, Link, commit, reply};
+use crate::error::Error;
+use crate::link::{Link, commit, reply};
+use crate::planted;
 use crate::progress::{Phase, Progress};
 use parking_lot::Mutex;
 use std::time::Duration;
 use weir_cluster::map::migration::Migration;
 use weir_cluster::topology::Topology;
 use weir_env::in_place;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::{GateControl, ShardHandle};
-use weir_stream::transfer::{Attempt, Decision, Fragment, Slice, SlotSet, StandbyStep, Transfer};
+use weir_stream::transfer::{Attempt, Decision, Fragment, Handover, Slice, SlotSet, StandbyStep, Transfer};
 use weir_stream::{Machine, Reply, Rules};
 
 /// The weight of one log entry. The destination's clients wait behind it.
@@ -114,17 +115,17 @@ impl Run<'_> {
     }
 
     /// Submits steps to the destination, of which the last asks for its decision.
-    pub(crate) async fn decide(&self, steps: Vec<Transfer>) -> Result<Decision, Failure> {
+    pub(crate) async fn decide(&self, steps: Vec<Transfer>) -> Result<Decision, Error> {
         let to = self.migration.to;
-        let answer = self.link.submit(to, steps).await.pop().ok_or("the destination did not reply")?;
-        Decision::from_reply(&reply(to, answer)?).ok_or_else(|| "the destination's reply is malformed".into())
+        let answer = self.link.submit(to, steps).await.pop().ok_or(Error::NoReply)?;
+        Decision::from_reply(&reply(to, answer)?).ok_or(Error::MalformedDecision)
     }
 
     /// Runs an attempt. Unless it ends with an activation, the slots may be left frozen.
-    pub(crate) async fn attempt(&mut self) -> Result<Decision, Failure> {
+    pub(crate) async fn attempt(&mut self) -> Result<Decision, Error> {
         let offer = Transfer::Offer { migration: self.migration.id, ranges: self.migration.ranges.clone() };
         let Reply::Int(number) = commit(self.source, offer).await? else {
-            return Err("malformed reply".into());
+            return Err(Error::MalformedOffer);
         };
         let attempt = Attempt { source: self.source.id().0, number: number.unsigned_abs() };
         let mut staged =
@@ -150,7 +151,7 @@ impl Run<'_> {
     }
 
     /// Sends changes until few are left. Returns with the slots paused.
-    async fn catch_up(&mut self, staged: &mut Staged) -> Result<(), Failure> {
+    async fn catch_up(&mut self, staged: &mut Staged) -> Result<(), Error> {
         let (mut before, mut throttle) = (usize::MAX, Duration::ZERO);
         for round in 1..=ROUNDS_MAX {
             let weight = tokio::select! {
@@ -189,20 +190,10 @@ impl Run<'_> {
         std::future::pending().await
     }
 
-    async fn hand_over(&mut self, mut staged: Staged) -> Result<Decision, Failure> {
+    async fn hand_over(&mut self, mut staged: Staged) -> Result<Decision, Error> {
         let attempt = staged.attempt;
         self.check_wanted()?;
-        let frozen = |machine: &Machine| {
-            machine.offered().filter(|offered| offered.attempt == attempt.number)?;
-            Some((machine.frozen()?.1, machine.handover()?))
-        };
-        let (keys, handover) = if planted(Bug::TwoOwners) {
-            let keys = self.served().0.clone();
-            (keys.clone(), self.source.machine(|machine| machine.handover_of(&self.migration.ranges, &keys)))
-        } else {
-            commit(self.source, Transfer::Freeze { attempt: attempt.number }).await?;
-            self.source.machine(frozen).ok_or("another leader has taken over the migration")?
-        };
+        let (keys, handover) = self.freeze(attempt).await?;
         let keys = self.pin(keys);
         let mut chunks = keys.0.changes_since(&staged.keys.0, CHUNK_WEIGHT).peekable();
         if self.source.machine(Machine::rules) > staged.rules {
@@ -223,9 +214,24 @@ impl Run<'_> {
         self.decide(steps).await
     }
 
+    /// Commits the freeze in the source. Returns the final keys of the slots, and the state that moves with them.
+    async fn freeze(&self, attempt: Attempt) -> Result<(Slice, Handover), Error> {
+        if planted::skips_freeze() {
+            let keys = self.served().0.clone();
+            let handover = self.source.machine(|machine| machine.handover_of(&self.migration.ranges, &keys));
+            return Ok((keys, handover));
+        }
+        commit(self.source, Transfer::Freeze { attempt: attempt.number }).await?;
+        let frozen = |machine: &Machine| {
+            machine.offered().filter(|offered| offered.attempt == attempt.number)?;
+            Some((machine.frozen()?.1, machine.handover()?))
+        };
+        self.source.machine(frozen).ok_or(Error::Superseded)
+    }
+
     /// The slots must not return to older rules by moving to a shard whose leader has yet to learn of a finalize.
     /// Returns the source's rules. Those of level 7 travel with the fragments that depend on them.
-    async fn pass_rules_on(&self) -> Result<Rules, Failure> {
+    async fn pass_rules_on(&self) -> Result<Rules, Error> {
         let rules = self.source.machine(Machine::rules);
         if rules > Rules::Corrected {
             self.resend_until_applied(vec![Transfer::InheritRules(rules)]).await?;
@@ -235,7 +241,7 @@ impl Run<'_> {
 
     /// The slots must not become writable by moving from a read-only shard to one that has not logged that role yet.
     /// They also take along what the pair knows about their history.
-    async fn pass_role_on(&self) -> Result<(), Failure> {
+    async fn pass_role_on(&self) -> Result<(), Error> {
         let (source, ranges) = (self.source.machine(Machine::clone), &self.migration.ranges);
         let role = source.role();
         let moving = |(range, arrival): &(_, _)| {
@@ -250,13 +256,13 @@ impl Run<'_> {
         // The history comes first: it is refused if the destination is not ready for the role.
         for step in history.into_iter().chain(inherit) {
             let answer = self.link.submit(self.migration.to, vec![Transfer::Standby(step)]).await.pop();
-            reply(self.migration.to, answer.ok_or("the destination did not reply")?)?;
+            reply(self.migration.to, answer.ok_or(Error::NoReply)?)?;
         }
         Ok(())
     }
 
     /// Brings the staging up to `keys`. Returns the weight sent.
-    async fn send(&self, staged: &mut Staged, keys: Pinned, pace: Pace) -> Result<usize, Failure> {
+    async fn send(&self, staged: &mut Staged, keys: Pinned, pace: Pace) -> Result<usize, Error> {
         let rate = if let Pace::Background(rate) = pace { rate } else { 0 };
         let (chunk_weight, per_call) = match usize::try_from(rate.div_ceil(CHUNKS_PER_SECOND)) {
             Ok(limit @ 1..CHUNK_WEIGHT) => (limit, 1),
@@ -291,12 +297,7 @@ impl Run<'_> {
     }
 
     /// Stages chunks from sequence number `next` on.
-    async fn stage(
-        &self,
-        attempt: Attempt,
-        next: &mut u64,
-        chunks: Vec<Vec<Fragment>>,
-    ) -> Result<(), Failure> {
+    async fn stage(&self, attempt: Attempt, next: &mut u64, chunks: Vec<Vec<Fragment>>) -> Result<(), Error> {
         let step = |(sequence, fragments)| Transfer::Stage { attempt, sequence, fragments };
         let steps: Vec<_> = (*next..).zip(chunks).map(step).collect();
         let count = steps.len() as u64;
@@ -306,15 +307,15 @@ impl Run<'_> {
     }
 
     /// Submits steps that are safe to repeat, through changes of the destination's leader.
-    async fn resend_until_applied(&self, steps: Vec<Transfer>) -> Result<(), Failure> {
+    async fn resend_until_applied(&self, steps: Vec<Transfer>) -> Result<(), Error> {
         let (to, until) = (self.migration.to, Instant::now() + RESEND_MAX);
         loop {
             self.check_wanted()?;
             let answers = self.link.submit(to, steps.clone()).await;
             match answers.into_iter().try_for_each(|answer| reply(to, answer).map(drop)) {
                 Ok(()) => break,
-                Err(failure) if failure.transient && Instant::now() < until => {
-                    self.report(|progress| progress.last_error = Some(failure.reason));
+                Err(failure) if failure.is_transient() && Instant::now() < until => {
+                    self.report(|progress| progress.last_error = Some(failure.to_string()));
                     sleep(RESEND_PAUSE).await;
                 }
                 Err(failure) => return Err(failure),
@@ -324,12 +325,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn check_wanted(&self) -> Result<(), Failure> {
-        if self.is_current() && !self.is_cancelled() {
-            Ok(())
-        } else {
-            Err("the migration was stopped".into())
-        }
+    fn check_wanted(&self) -> Result<(), Error> {
+        if self.is_current() && !self.is_cancelled() { Ok(()) } else { Err(Error::Stopped) }
     }
 
     /// The slots as the source serves them now.

@@ -15,7 +15,29 @@ use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
 
 /// Redis 6.2 replicates relative TTLs, so that its replicas compute slightly different deadlines.
 const DEADLINE_TOLERANCE_MS: u64 = 1000;
-const REMOVES: &str = "a key's fragments remove something";
+
+/// Why a change cannot be hashed.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error("{}", self.text())]
+pub(crate) enum InvalidChange {
+    MalformedList,
+    MalformedBlock,
+    /// A pending entry names a consumer that no earlier change has created.
+    UnknownOwner,
+    /// The change removes something, so it belongs to a difference between two states and not to a whole key.
+    Removal,
+}
+
+impl InvalidChange {
+    fn text(self) -> &'static str {
+        match self {
+            InvalidChange::MalformedList => "a list is malformed",
+            InvalidChange::MalformedBlock => "a block of stream entries is malformed",
+            InvalidChange::UnknownOwner => "a pending entry has no owner",
+            InvalidChange::Removal => "a key's fragments remove something",
+        }
+    }
+}
 
 /// A part of a key that is compared separately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -160,6 +182,11 @@ impl Hasher {
     /// # Errors
     /// The change is malformed, or is not part of a whole key.
     pub fn add(&mut self, change: &Change) -> Result<(), &'static str> {
+        self.add_change(change).map_err(InvalidChange::text)
+    }
+
+    /// As [`Hasher::add`], with a typed error.
+    pub(crate) fn add_change(&mut self, change: &Change) -> Result<(), InvalidChange> {
         self.lifetime.add(change);
         match change {
             Change::Create(header, initial) => {
@@ -188,9 +215,9 @@ impl Hasher {
                 }
             }
             Change::Elements(elements) => self.append(elements),
-            Change::ListRun(run) => self.append(&run.elements().ok_or("a list is malformed")?),
+            Change::ListRun(run) => self.append(&run.elements().ok_or(InvalidChange::MalformedList)?),
             Change::Block(block) => {
-                for (id, fields) in block.entries().ok_or("a block of stream entries is malformed")? {
+                for (id, fields) in block.entries().ok_or(InvalidChange::MalformedBlock)? {
                     self.put(Aspect::Value, fields.iter().map(|field| &field[..]), &[id.ms, id.seq]);
                 }
             }
@@ -241,7 +268,7 @@ impl Hasher {
         }
     }
 
-    fn add_to_stream(&mut self, change: &Change) -> Result<(), &'static str> {
+    fn add_to_stream(&mut self, change: &Change) -> Result<(), InvalidChange> {
         match change {
             Change::Policy { group, state: Some(PolicyState { policy, .. }) } => {
                 let bounds =
@@ -257,7 +284,7 @@ impl Hasher {
             Change::Flow { group, record } => self.add_flow(group, record)?,
             Change::Series(series) => {
                 for (token, repeat) in series {
-                    match repeat.as_ref().ok_or(REMOVES)? {
+                    match repeat.as_ref().ok_or(InvalidChange::Removal)? {
                         Repeat::Every(ms) => self.put(Aspect::Value, [&token[..]], &[*ms]),
                         Repeat::Cron(cron) => self.put(
                             Aspect::Value,
@@ -272,13 +299,14 @@ impl Hasher {
             Change::Finished(ranges) | Change::Skipped(ranges) => {
                 let finished = matches!(change, Change::Finished(_)).into();
                 for (first, last) in ranges {
-                    let last = last.ok_or(REMOVES)?;
+                    let last = last.ok_or(InvalidChange::Removal)?;
                     self.put(Aspect::Pending, [], &[finished, first.ms, first.seq, last.ms, last.seq]);
                 }
             }
             Change::TimedOut { group, rows } => {
                 for (id, number) in rows {
-                    if let Some(name) = self.consumers.get(&(group.clone(), number.ok_or(REMOVES)?)).cloned()
+                    if let Some(name) =
+                        self.consumers.get(&(group.clone(), number.ok_or(InvalidChange::Removal)?)).cloned()
                     {
                         self.put(Aspect::Pending, [&group[..], &name], &[id.ms, id.seq]);
                     }
@@ -320,7 +348,7 @@ impl Hasher {
             Change::Pending { group, entries } => {
                 for entry in entries {
                     let name = |number| self.consumers.get(&(group.clone(), number)).cloned();
-                    let owner = entry.owner.map(|number| name(number).ok_or("a pending entry has no owner"));
+                    let owner = entry.owner.map(|number| name(number).ok_or(InvalidChange::UnknownOwner));
                     let owner = owner.transpose()?;
                     let names = std::iter::once(&group[..]).chain(owner.as_deref());
                     self.put(Aspect::Pending, names, &[entry.id.ms, entry.id.seq, entry.deliveries]);
@@ -333,13 +361,13 @@ impl Hasher {
                     }
                 }
             }
-            _ => return Err(REMOVES),
+            _ => return Err(InvalidChange::Removal),
         }
         Ok(())
     }
 
     /// Leaves out the windows of the rates, and the keys that are kept only for them, since they change with time.
-    fn add_flow(&mut self, group: &[u8], record: &FlowRecord) -> Result<(), &'static str> {
+    fn add_flow(&mut self, group: &[u8], record: &FlowRecord) -> Result<(), InvalidChange> {
         match record {
             FlowRecord::State { state, .. } => {
                 let Limits { ref key_field, per_key, pause_on_dead, rate, key_rate } = state.limits;
@@ -364,7 +392,7 @@ impl Hasher {
                 self.put(Aspect::Pending, [group, added], &[])
             }
             FlowRecord::Rows { .. } => {}
-            FlowRecord::RemoveKeys(_) | FlowRecord::Remove => return Err(REMOVES),
+            FlowRecord::RemoveKeys(_) | FlowRecord::Remove => return Err(InvalidChange::Removal),
         }
         Ok(())
     }

@@ -1,8 +1,10 @@
 //! Takes the running migration to its end, on the node that leads its source.
 
 use crate::attempt::Run;
+use crate::error::Error;
 use crate::janitor::Janitor;
-use crate::link::{Failure, Link, commit};
+use crate::link::{Link, commit};
+use crate::planted;
 use crate::progress::{Phase, Progress};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -10,7 +12,6 @@ use std::time::Duration;
 use weir_cluster::map::migration::{End, Migration};
 use weir_cluster::topology::Topology;
 use weir_env::BoxFuture;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, timeout};
 use weir_shard::{ShardHandle, Shards};
 use weir_stream::transfer::{Attempt, Decision, SlotSet, Transfer};
@@ -72,7 +73,8 @@ impl Migrations {
         let mut run = Run { migration, source, topology, link, progress, gate, paused: None };
         let mut pause = RETRY_MIN;
         while run.is_current() {
-            let Err(Failure { reason, .. }) = advance(&mut run).await else { continue };
+            let Err(error) = advance(&mut run).await else { continue };
+            let reason = error.to_string();
             // A frozen shard has to learn the decision as soon as possible.
             let is_frozen =
                 || source.machine(|machine| machine.offered()).is_some_and(|offered| offered.frozen);
@@ -107,7 +109,7 @@ impl Migrations {
 }
 
 /// Takes the next step that the source's state calls for.
-async fn advance(run: &mut Run<'_>) -> Result<(), Failure> {
+async fn advance(run: &mut Run<'_>) -> Result<(), Error> {
     let (id, source) = (run.migration.id, run.source);
     let (offered, closed) = source.machine(|machine| (machine.offered(), machine.last_closed()));
     let offered = offered.filter(|offered| offered.migration == id);
@@ -115,10 +117,12 @@ async fn advance(run: &mut Run<'_>) -> Result<(), Failure> {
     match attempt.filter(|_| offered.is_some_and(|offered| offered.frozen)) {
         Some(attempt) => {
             run.pause();
-            match run.decide(vec![Transfer::Abort { attempt }]).await {
-                Ok(Decision::Activated(stamp_ms)) => finish(run, stamp_ms).await,
-                Err(failure) if !planted(Bug::ThawOnTimeout) => Err(failure),
-                _ => commit(source, Transfer::Thaw { attempt: attempt.number }).await.map(|_| run.resume()),
+            let decision = run.decide(vec![Transfer::Abort { attempt }]).await;
+            match planted::destination_decision(decision)? {
+                Decision::Activated(stamp_ms) => finish(run, stamp_ms).await,
+                Decision::Aborted => {
+                    commit(source, Transfer::Thaw { attempt: attempt.number }).await.map(|_| run.resume())
+                }
             }
         }
         None if run.is_cancelled() => {
@@ -132,16 +136,16 @@ async fn advance(run: &mut Run<'_>) -> Result<(), Failure> {
             }
             Ok(())
         }
-        None if id <= closed => Err("this node's cluster map is outdated".into()),
+        None if id <= closed => Err(Error::OutdatedMap),
         None => match run.attempt().await? {
             Decision::Activated(stamp_ms) => finish(run, stamp_ms).await,
-            Decision::Aborted => Err("the destination aborted the attempt".into()),
+            Decision::Aborted => Err(Error::Aborted),
         },
     }
 }
 
 /// The destination serves the slots: updates the map, and deletes the source's copy.
-async fn finish(run: &mut Run<'_>, activated_ms: u64) -> Result<(), Failure> {
+async fn finish(run: &mut Run<'_>, activated_ms: u64) -> Result<(), Error> {
     let Migration { id, from, to, ranges, .. } = run.migration;
     let pause_ms = run.paused.map_or(0, |since| since.elapsed().as_millis() as u64);
     let ended_ms = run.source.now_ms().max(activated_ms);
@@ -152,8 +156,8 @@ async fn finish(run: &mut Run<'_>, activated_ms: u64) -> Result<(), Failure> {
     commit(run.source, Transfer::Close { migration: *id, activated_ms: Some(activated_ms) }).await.map(drop)
 }
 
-async fn end(run: &Run<'_>, end: End) -> Result<(), Failure> {
+async fn end(run: &Run<'_>, end: End) -> Result<(), Error> {
     let Progress { started_ms, retries, .. } = run.progress.lock().clone().unwrap_or_default();
     let recorded = run.link.end(run.migration.id, End { started_ms, retries, ..end }).await;
-    recorded.map_err(|_| "the metadata group has no reachable leader: start its stopped nodes".into())
+    recorded.map_err(|_| Error::NoMetadataLeader)
 }

@@ -11,10 +11,12 @@
 mod attempt;
 pub mod digest;
 mod driver;
+mod error;
 pub mod export;
 mod janitor;
 mod link;
 pub mod load;
+mod planted;
 mod progress;
 
 pub use driver::Migrations;

@@ -1,5 +1,6 @@
 //! How a migration reaches the other shard and the cluster map.
 
+use crate::error::Error;
 use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::map::migration::End;
@@ -20,45 +21,22 @@ pub trait Link: Send + Sync {
     fn end(&self, migration: u64, end: End) -> BoxFuture<'_, Result<(), String>>;
 }
 
-/// Why a step has no reply.
-pub(crate) struct Failure {
-    pub(crate) reason: String,
-    /// Submitting the step again may succeed.
-    pub(crate) transient: bool,
-}
-
-impl From<weir_stream::cold::Unreadable> for Failure {
-    fn from(error: weir_stream::cold::Unreadable) -> Self {
-        error.to_string().as_str().into()
-    }
-}
-
-impl From<&str> for Failure {
-    fn from(reason: &str) -> Failure {
-        Failure { reason: reason.to_owned(), transient: false }
-    }
-}
-
-pub(crate) fn reply(ShardId(shard): ShardId, answer: Answer) -> Result<Reply, Failure> {
-    let (problem, transient) = match answer {
+/// Returns the reply of a step that `shard` has applied successfully, and an error for every other outcome.
+pub(crate) fn reply(shard: ShardId, answer: Answer) -> Result<Reply, Error> {
+    match answer {
         Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::OutOfMemory)), .. } => {
-            ("has reached maxmemory: raise it, or cancel the migration".to_owned(), false)
+            Err(Error::OutOfMemory(shard))
         }
-        Answer::Reply { reply: Reply::Error(refusal), .. } => {
-            (format!("refused: {}", refusal.to_string().trim_start_matches("ERR ")), false)
-        }
-        Answer::Reply { reply, .. } => return Ok(reply),
-        Answer::OutOfSpace => {
-            ("has a full disk: enlarge its volumes, or cancel the migration".to_owned(), false)
-        }
-        Answer::TooLarge => ("cannot take a value of this size: cancel the migration".to_owned(), false),
-        Answer::Busy => ("is overloaded".to_owned(), true),
-        _ => ("has no reachable leader: start its stopped nodes".to_owned(), true),
-    };
-    Err(Failure { reason: format!("shard {shard} {problem}"), transient })
+        Answer::Reply { reply: Reply::Error(refusal), .. } => Err(Error::Refused { shard, refusal }),
+        Answer::Reply { reply, .. } => Ok(reply),
+        Answer::OutOfSpace => Err(Error::DiskFull(shard)),
+        Answer::TooLarge => Err(Error::ValueTooLarge(shard)),
+        Answer::Busy => Err(Error::Overloaded(shard)),
+        _ => Err(Error::NoLeader(shard)),
+    }
 }
 
 /// Commits a step in a shard that this node leads.
-pub(crate) async fn commit(shard: &ShardHandle, step: Transfer) -> Result<Reply, Failure> {
+pub(crate) async fn commit(shard: &ShardHandle, step: Transfer) -> Result<Reply, Error> {
     reply(shard.id(), shard.write(Command::Transfer(step), None, None).await)
 }

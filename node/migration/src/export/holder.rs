@@ -1,6 +1,7 @@
 //! The clones that open exports keep on this node.
 
-use super::{CHUNK_WEIGHT, PAUSE_MAX, ShardCut, no_leader};
+use super::error::Error;
+use super::{CHUNK_WEIGHT, PAUSE_MAX, ShardCut};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -32,7 +33,7 @@ struct Export {
 /// What a clone's task is asked. The task exits when its sender is dropped.
 enum Call {
     Resume(oneshot::Sender<bool>),
-    Read(u64, oneshot::Sender<Result<Option<Bytes>, String>>),
+    Read(u64, oneshot::Sender<Result<Option<Bytes>, Error>>),
 }
 
 impl Holder {
@@ -47,13 +48,13 @@ impl Holder {
         id: u64,
         shard: ShardHandle,
         after: Option<Vec<(SlotRange, u64)>>,
-    ) -> Result<ShardCut, String> {
+    ) -> Result<ShardCut, Error> {
         let (number, until) = (shard.id(), Instant::now() + PAUSE_MAX);
         let (sender, mut calls) = mpsc::channel(1);
         self.register(id, number, sender)?;
         let paused = timeout_at(until, shard.pause_writes()).await;
-        let paused = paused.map_err(|_| format!("TRYAGAIN the writes of shard {} are too slow", number.0))?;
-        let (pause, machine) = paused.ok_or_else(|| no_leader(number))?;
+        let paused = paused.map_err(|_| Error::PauseTimedOut(number))?;
+        let (pause, machine) = paused.ok_or(Error::NoLeader(number))?;
         let slots = machine.owned_slots();
         let slice = machine.slice(&slots);
         let (stats, swaps) = (slice.stats(), machine.swaps());
@@ -87,22 +88,17 @@ impl Holder {
         Ok(cut)
     }
 
-    pub(super) async fn resume(&self, id: u64, shard: ShardId) -> Result<(), String> {
+    pub(super) async fn resume(&self, id: u64, shard: ShardId) -> Result<(), Error> {
         match self.ask(id, shard, Call::Resume).await {
             Some(true) => Ok(()),
-            _ => Err(format!("TRYAGAIN shard {} changed its leader, or the cut took too long", shard.0)),
+            _ => Err(Error::CloneOutdated(shard)),
         }
     }
 
-    pub(super) async fn read(&self, id: u64, shard: ShardId, chunk: u64) -> Result<Option<Bytes>, String> {
+    pub(super) async fn read(&self, id: u64, shard: ShardId, chunk: u64) -> Result<Option<Bytes>, Error> {
         self.touch(id);
-        self.ask(id, shard, |reply| Call::Read(chunk, reply)).await.unwrap_or_else(|| {
-            Err(format!(
-                "ERR the export of shard {} is gone, because its node restarted or it was idle for {} s: start again",
-                shard.0,
-                IDLE_MAX.as_secs()
-            ))
-        })
+        let reply = self.ask(id, shard, |reply| Call::Read(chunk, reply)).await;
+        reply.unwrap_or(Err(Error::Gone { shard, idle_s: IDLE_MAX.as_secs() }))
     }
 
     pub(super) fn touch(&self, id: u64) {
@@ -115,16 +111,12 @@ impl Holder {
         self.exports.lock().remove(&id);
     }
 
-    fn register(self: &Arc<Self>, id: u64, shard: ShardId, sender: mpsc::Sender<Call>) -> Result<(), String> {
+    fn register(self: &Arc<Self>, id: u64, shard: ShardId, sender: mpsc::Sender<Call>) -> Result<(), Error> {
         let mut exports = self.exports.lock();
         // A cut that failed may have registered here after its coordinator ended it.
         exports.retain(|_, export| export.shards.values().any(|sender| !sender.is_closed()));
         if !exports.contains_key(&id) && exports.len() >= EXPORTS_MAX {
-            return Err(format!(
-                "ERR {EXPORTS_MAX} exports or backups are already running: wait for one to finish; an abandoned one \
-                 ends after {} s",
-                IDLE_MAX.as_secs()
-            ));
+            return Err(Error::TooManyExports { max: EXPORTS_MAX, idle_s: IDLE_MAX.as_secs() });
         }
         let export = exports.entry(id).or_insert_with(|| {
             self.env.spawn.spawn("export-idle", Box::pin(end_when_idle(Arc::downgrade(self), id)));
@@ -164,15 +156,14 @@ async fn serve_chunks(slice: &Slice, calls: &mut mpsc::Receiver<Call>) {
     while let Some(Call::Read(number, reply)) = calls.recv().await {
         if number == next && latest.is_ok() {
             latest = in_place(|| {
-                let chunk =
-                    chunks.next().transpose().map_err(|error| format!("ERR {error}. Then start again"))?;
+                let chunk = chunks.next().transpose().map_err(Error::UnreadableChunk)?;
                 Ok(chunk.map(|chunk| Bytes::from(transfer::encode(&chunk))))
             });
             next += 1;
         }
         let _ = reply.send(match next.checked_sub(1) == Some(number) {
             true => latest.clone(),
-            false => Err(format!("ERR chunks must be read in order, and the next is {next}")),
+            false => Err(Error::OutOfOrder { next }),
         });
     }
 }

@@ -4,10 +4,12 @@
 //! them. If no leader changed and no pause expired in between, all clones were current at one instant. Each clone stays
 //! on the node that made it until the export ends or goes idle.
 
+mod error;
 mod holder;
 
 use crate::digest::{Digest, Hasher};
 use bytes::Bytes;
+use error::Error;
 use futures_util::future::join_all;
 use holder::Holder;
 use serde::de::DeserializeOwned;
@@ -147,7 +149,7 @@ impl Exports {
     /// # Errors
     /// A shard has no leader or changed it, slots are changing their owner, or too many exports are open.
     pub async fn open(&self) -> Result<Opened, String> {
-        self.open_after(None).await
+        Ok(self.open_after(None).await?)
     }
 
     /// On a primary that was replaced by force: a cut of the keys that it changed after the other cluster got them.
@@ -156,16 +158,18 @@ impl Exports {
     /// As [`Exports::open`], or the cluster was not replaced.
     pub async fn open_unreplicated(&self) -> Result<Opened, String> {
         let position = &self.topology.map().pairing.position;
-        let takeover = position.takeover.as_ref().filter(|_| position.role == Role::Replaced).ok_or(
-            "ERR only a primary that was replaced by force has unreplicated keys: see `weir standby status`",
-        )?;
-        self.open_after(Some(&takeover.versions)).await
+        let takeover = position
+            .takeover
+            .as_ref()
+            .filter(|_| position.role == Role::Replaced)
+            .ok_or(Error::NotReplaced)?;
+        Ok(self.open_after(Some(&takeover.versions)).await?)
     }
 
-    async fn open_after(&self, versions: Option<&[(SlotRange, u64)]>) -> Result<Opened, String> {
+    async fn open_after(&self, versions: Option<&[(SlotRange, u64)]>) -> Result<Opened, Error> {
         let (id, map) = (self.env.rng.u64() >> 1, self.topology.map());
         let leaders = map.shards.iter().map(|shard| Ok((shard.id, self.leader(shard.id)?)));
-        let leaders: Vec<(ShardId, NodeId)> = leaders.collect::<Result<_, String>>()?;
+        let leaders: Vec<(ShardId, NodeId)> = leaders.collect::<Result<_, Error>>()?;
         match self.cut(id, &leaders, versions).await {
             Ok(cut) => {
                 let name = |node| map.node(node).map(|node| node.name.clone()).unwrap_or_default();
@@ -191,7 +195,7 @@ impl Exports {
         node: NodeId,
         chunk: u64,
     ) -> Result<Option<Bytes>, String> {
-        self.call(node, Request::Read { id, shard, chunk }).await
+        Ok(self.call(node, Request::Read { id, shard, chunk }).await?)
     }
 
     /// Restarts an export's idle timer.
@@ -214,7 +218,7 @@ impl Exports {
         horizon_ms: u64,
         keys: Vec<Bytes>,
     ) -> Result<Vec<Option<Digest>>, String> {
-        self.call(self.leader(shard)?, Request::Digest { shard, horizon_ms, keys }).await
+        Ok(self.call(self.leader(shard)?, Request::Digest { shard, horizon_ms, keys }).await?)
     }
 
     /// As [`Exports::digests`], for keys of `database`.
@@ -228,8 +232,8 @@ impl Exports {
         horizon_ms: u64,
         keys: Vec<Bytes>,
     ) -> Result<Vec<Option<Digest>>, String> {
-        self.topology.map().level().require(Feature::Databases).map_err(|why| format!("ERR {why}"))?;
-        self.call(self.leader(shard)?, Request::DigestIn { shard, database, horizon_ms, keys }).await
+        self.topology.map().level().require(Feature::Databases).map_err(Error::DatabasesUnsupported)?;
+        Ok(self.call(self.leader(shard)?, Request::DigestIn { shard, database, horizon_ms, keys }).await?)
     }
 
     /// Handles [`Rpc::Export`] from a verified member.
@@ -237,19 +241,19 @@ impl Exports {
     /// # Errors
     /// The request is malformed or failed.
     pub fn serve<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
+        Box::pin(async move { Ok(self.serve_request(payload).await?) })
+    }
+
+    fn serve_request<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, Error>> {
         Box::pin(async move {
-            self.topology
-                .map()
-                .level()
-                .require(Feature::DataMovement)
-                .map_err(|why| format!("TRYAGAIN {why}"))?;
-            let replica = |shard| self.shards.get(shard).ok_or_else(|| no_leader(shard));
+            self.topology.map().level().require(Feature::DataMovement).map_err(Error::ExportsUnsupported)?;
+            let replica = |shard| self.shards.get(shard).ok_or(Error::NoLeader(shard));
             let digest = async |shard, database, horizon_ms, keys: Vec<Bytes>| {
-                let machine = replica(shard)?.clone_as_leader().await.ok_or_else(|| no_leader(shard))?;
+                let machine = replica(shard)?.clone_as_leader().await.ok_or(Error::NoLeader(shard))?;
                 in_place(move || digests(&machine, database, horizon_ms, &keys))
                     .map(|digests| encode(&digests))
             };
-            Ok(match decode(payload)? {
+            Ok(match decode_message(payload)? {
                 Request::Pause { id, shard } => encode(&self.holder.pause(id, replica(shard)?, None).await?),
                 Request::PauseAfter { id, shard, versions } => {
                     encode(&self.holder.pause(id, replica(shard)?, Some(versions)).await?)
@@ -273,7 +277,7 @@ impl Exports {
         id: u64,
         leaders: &[(ShardId, NodeId)],
         after: Option<&[(SlotRange, u64)]>,
-    ) -> Result<Cut, String> {
+    ) -> Result<Cut, Error> {
         let pause = |shard| match after {
             None => Request::Pause { id, shard },
             Some(versions) => Request::PauseAfter { id, shard, versions: versions.to_vec() },
@@ -283,9 +287,9 @@ impl Exports {
         let map = self.topology.map();
         let resumes =
             leaders.iter().map(|&(shard, node)| self.call::<()>(node, Request::Resume { id, shard }));
-        join_all(resumes).await.into_iter().collect::<Result<(), String>>()?;
+        join_all(resumes).await.into_iter().collect::<Result<(), Error>>()?;
         if !partition_all_slots(shards.iter().map(|shard| SlotSet::new(shard.slots.clone()))) {
-            return Err("TRYAGAIN slots were changing their owner during the cut".to_owned());
+            return Err(Error::SlotsMoving);
         }
         Ok(Cut {
             cluster_id: map.cluster_id.clone(),
@@ -295,8 +299,8 @@ impl Exports {
         })
     }
 
-    fn leader(&self, shard: ShardId) -> Result<NodeId, String> {
-        self.topology.view().live_leader(shard).map(|node| node.number).ok_or_else(|| no_leader(shard))
+    fn leader(&self, shard: ShardId) -> Result<NodeId, Error> {
+        self.topology.view().live_leader(shard).map(|node| node.number).ok_or(Error::NoLeader(shard))
     }
 
     async fn broadcast(&self, request: impl Fn() -> Request) {
@@ -305,10 +309,10 @@ impl Exports {
         join_all(nodes.map(|node| self.call::<()>(node.number, request()))).await;
     }
 
-    async fn call<T: DeserializeOwned>(&self, node: NodeId, request: Request) -> Result<T, String> {
+    async fn call<T: DeserializeOwned>(&self, node: NodeId, request: Request) -> Result<T, Error> {
         let (kind, payload) = (Rpc::Export.number(), encode(&request));
         if node == self.topology.view().me {
-            return decode(&self.serve(&payload).await?);
+            return decode_message(&self.serve_request(&payload).await?);
         }
         let reply = match request {
             Request::Read { .. } | Request::Digest { .. } | Request::DigestIn { .. } => {
@@ -317,16 +321,11 @@ impl Exports {
             _ => self.peers.call(node, kind, payload, CALL_TIMEOUT).await,
         };
         match reply {
-            Ok(reply) => decode(&reply),
-            Err(weir_raft::Error::Remote { reason, .. })
-                if reason.starts_with("ERR ") || reason.starts_with("TRYAGAIN ") =>
-            {
-                Err(reason)
-            }
+            Ok(reply) => decode_message(&reply),
             Err(error) => {
                 let map = self.topology.map();
                 let name = map.node(node).map_or("a removed node", |node| &node.name);
-                Err(format!("TRYAGAIN no reply from {name}: {error}"))
+                Err(Error::from_peer(name, error))
             }
         }
     }
@@ -354,8 +353,12 @@ pub fn encode(value: &impl Serialize) -> Bytes {
 /// # Errors
 /// The bytes are malformed or from another version.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    Ok(decode_message(bytes)?)
+}
+
+fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     let value = bytes.strip_prefix(&[VERSION]).and_then(|rest| postcard::from_bytes(rest).ok());
-    value.ok_or_else(|| "ERR unreadable message: use the same version of weir as the cluster".to_owned())
+    value.ok_or(Error::MalformedMessage)
 }
 
 fn digests(
@@ -363,26 +366,20 @@ fn digests(
     database: Database,
     horizon_ms: u64,
     keys: &[Bytes],
-) -> Result<Vec<Option<Digest>>, String> {
+) -> Result<Vec<Option<Digest>>, Error> {
     let machine = machine.in_database(database);
     let digest = |key: &Bytes| {
         if !machine.owns(database.slot_of(key)) {
-            return Err(
-                "ERR slots have moved to another shard: run the command again after the migration".to_owned()
-            );
+            return Err(Error::SlotsMoved);
         }
         let Some(slice) = machine.slice_of_key(key) else { return Ok(None) };
         let mut hasher = Hasher::new(horizon_ms);
         for chunk in slice.chunks(CHUNK_WEIGHT) {
-            let chunk = chunk.map_err(|error| format!("TRYAGAIN {error}"))?;
+            let chunk = chunk.map_err(Error::UnreadableKey)?;
             let mut changes = chunk.iter().flat_map(|fragment| &fragment.changes);
-            changes.try_for_each(|change| hasher.add(change)).map_err(|why| format!("ERR {why}"))?;
+            changes.try_for_each(|change| hasher.add_change(change)).map_err(Error::InvalidChange)?;
         }
         Ok(Some(hasher.finish()))
     };
     keys.iter().map(digest).collect()
-}
-
-fn no_leader(shard: ShardId) -> String {
-    format!("TRYAGAIN shard {} has no leader", shard.0)
 }
