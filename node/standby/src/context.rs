@@ -274,11 +274,15 @@ impl Context {
                 peers.call_work(node, kind, payload, WORK_TIMEOUT).await
             }
         };
-        reply.map_err(|error| match error {
-            weir_raft::Error::Remote { reason, .. } if reason.starts_with("ERR ") => {
-                Error::from_reply(&reason)
+        reply.map_err(|error| {
+            let reported = match error {
+                weir_raft::Error::Remote { reason, .. } => Error::decode(&reason),
+                _ => None,
+            };
+            match reported {
+                Some(error) if !error.is_transient() => error,
+                _ => Error::transient("a shard's leader on the primary does not reply"),
             }
-            _ => Error::transient("a shard's leader on the primary does not reply"),
         })
     }
 }

@@ -2,9 +2,10 @@
 
 use weir_stream::cold::Unreadable;
 
-/// No message names an address or a credential.
+/// Why a call or an operation failed. No message names an address or a credential.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     /// The standby opens a new feed, and reports nothing.
     #[error("the primary has ended the feed")]
     Ended,
@@ -46,16 +47,28 @@ impl Error {
     }
 
     /// The complete error reply.
-    pub(crate) fn into_reply(self) -> String {
+    pub fn into_reply(self) -> String {
         format!("{} {self}", if self.is_transient() { "TRYAGAIN" } else { "ERR" })
     }
 
-    /// The reverse of [`Error::into_reply`]. The texts of the variants without fields are part of the protocol.
-    pub(crate) fn from_reply(reply: &str) -> Error {
-        if let Some(cause) = reply.strip_prefix("TRYAGAIN ") {
-            return Error::transient(cause);
+    /// Decodes the result of [`Error::into_reply`]. Returns `None` if the reply has another code, or none.
+    ///
+    /// The released protocol carries errors only as text, so this is the one place that turns such text into a type.
+    pub(crate) fn decode(reply: &str) -> Option<Error> {
+        match reply.split_once(' ')? {
+            ("TRYAGAIN", cause) => Some(Error::transient(cause)),
+            ("ERR", cause) => Some(Error::from_cause(cause)),
+            _ => None,
         }
-        let cause = reply.strip_prefix("ERR ").unwrap_or(reply);
+    }
+
+    /// As [`Error::decode`], but treats any other reply as a permanent failure.
+    pub(crate) fn from_reply(reply: &str) -> Error {
+        Error::decode(reply).unwrap_or_else(|| Error::from_cause(reply))
+    }
+
+    /// The texts of the variants without fields are part of the protocol, and must not change.
+    fn from_cause(cause: &str) -> Error {
         let known = [
             Error::Ended,
             Error::ContentsNeeded,

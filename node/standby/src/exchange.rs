@@ -6,6 +6,7 @@ use crate::catalog;
 use crate::context::{Context, Heard};
 use crate::error::Error;
 use crate::link::{Link, call_at};
+use crate::planted;
 use crate::progress::Progress;
 use crate::protocol::{Call, Details, Greeting, Request, Summary, decode, encode};
 use crate::roles::{react, take_over};
@@ -14,7 +15,6 @@ use futures_util::stream::FuturesUnordered;
 use std::sync::Arc;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::map::pairing::{Pairing, PairingChange, Role};
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant, sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ pub(crate) async fn run(context: &Context) {
 async fn exchange(context: &Context, link: &mut Link<'_>) -> Result<(), Error> {
     let progress = Progress::collect(context).await;
     let pairing = context.pairing();
-    if pairing.position.role == Role::Promoting && planted(Bug::TwoPrimaries) {
+    if planted::takes_over_at_once(pairing.position.role) {
         let pairing =
             take_over(Pairing::clone(&pairing), progress.takeover(false), progress.floors(context, false), 0);
         return context.propose(PairingChange { pairing, catalog: None }).await;

@@ -20,6 +20,7 @@
 //! | `catalog`, `hashing` | copies users and functions; computes digests of keys |
 //! | `link`, `context` | calls to the other cluster; the node's services |
 //! | `roles`, `protocol`, `error` | the changes of role, as pure functions; the messages; the errors |
+//! | `planted` | the hooks of planted bugs |
 
 #![forbid(unsafe_code)]
 
@@ -34,6 +35,7 @@ mod link;
 mod login;
 mod operations;
 mod pairing;
+mod planted;
 mod progress;
 mod protocol;
 mod roles;
@@ -44,6 +46,8 @@ mod time;
 mod verification;
 
 pub use context::{Host, Metrics, Services};
+#[doc(hidden)]
+pub use error::Error;
 pub use operations::Operation;
 pub use protocol::PlainPort;
 pub use service::Standby;

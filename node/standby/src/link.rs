@@ -183,27 +183,26 @@ fn tls_failure(reason: Reason) -> Error {
     })
 }
 
-/// Replaces the errors that repeat a part of the request.
+/// Converts an error reply of the other cluster. A reply that could repeat a part of the request, such as a password,
+/// is replaced with a message of this crate.
 fn error_reply(reply: &str) -> Error {
-    match reply.split(' ').next().unwrap_or_default() {
-        "NOAUTH" | "WRONGPASS" => Error::Login(
+    match ErrorKind::of(reply) {
+        ErrorKind::NotAuthenticated => Error::Login(
             "the other cluster rejects the user or password: on either cluster, run `weir standby start OTHER_URL --url \
              OWN_URL` with the current logins in both URLs",
         ),
-        "NOPERM" => {
+        ErrorKind::NoPermission => {
             Error::Login("the link's user lacks permissions on the other cluster: grant it +weir|standby ~*")
         }
-        "DENIED" => Error::Login("the other cluster is in protected mode: set a password there"),
-        _ if ErrorKind::of(reply) == ErrorKind::UnknownCommand
-            || reply.starts_with("ERR unknown subcommand") =>
-        {
-            Error::failed(
-                "the address is not a client port or plain port of a Weir release with standbys: upgrade that cluster, \
-                 or use `weir import --follow` for Redis",
-            )
+        ErrorKind::ProtectedMode => {
+            Error::Login("the other cluster is in protected mode: set a password there")
         }
-        _ if ErrorKind::of(reply) == ErrorKind::TooManyClients => unreachable("it has too many clients"),
-        "ERR" | "TRYAGAIN" => Error::from_reply(reply),
-        _ => Error::Transient(format!("the other cluster replied {reply}")),
+        ErrorKind::UnknownCommand | ErrorKind::UnknownSubcommand => Error::failed(
+            "the address is not a client port or plain port of a Weir release with standbys: upgrade that cluster, \
+                 or use `weir import --follow` for Redis",
+        ),
+        ErrorKind::TooManyClients => unreachable("it has too many clients"),
+        _ => Error::decode(reply)
+            .unwrap_or_else(|| Error::Transient(format!("the other cluster replied {reply}"))),
     }
 }

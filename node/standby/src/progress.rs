@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::error::Error;
+use crate::planted;
 use crate::protocol::{MemberRequest, ReportDetails, Reports, ShardReport, decode};
 use crate::roles::Floors;
 use futures_util::future::join_all;
@@ -10,7 +11,6 @@ use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::map::pairing::{Origin, Takeover};
-use weir_env::planted::{Bug, planted};
 use weir_shard::ShardHandle;
 use weir_stream::SlotRange;
 use weir_stream::transfer::{Arrival, Check, ClockStart, Mode, Provenance, SlotSet};
@@ -221,7 +221,7 @@ impl Progress {
         let arrivals = self.arrivals.iter().map(|(_, arrival)| arrival);
         let stamp_ms = arrivals.clone().map(|arrival| arrival.stamp_ms).max().unwrap_or(0);
         if let Some(time_ms) = time_ms {
-            let time_ms = if planted(Bug::OwnClockAfterPromotion) { time_ms.max(wall_ms) } else { time_ms };
+            let time_ms = planted::time_after_promotion(time_ms, wall_ms);
             let (time_ms, log_ms) = (stamp_ms.max(time_ms), context.node.clock.log_now_ms());
             let start = Some(ClockStart { epoch: 0, time_ms, wall_ms, log_ms });
             return Floors { version: self.version, stamp_ms: time_ms, start };

@@ -26,7 +26,7 @@ use weir_stream::Machine;
 /// How long a status waits for the latest map, and for the other cluster, before it uses what was last heard.
 const STATUS_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A node's part in standby replication. All errors are complete error replies.
+/// A node's part in standby replication. An error that is a `String` is a complete error reply.
 pub struct Standby {
     context: Arc<Context>,
     sources: Sources,
@@ -139,10 +139,9 @@ impl Standby {
     ///
     /// # Errors
     /// No standby follows, or a cluster is below format level 8.
-    pub fn verify(&self, since_ms: Option<u64>) -> BoxFuture<'_, Result<StandbyVerification, String>> {
-        Box::pin(
-            async move { verification::execute(&self.context, since_ms).await.map_err(Error::into_reply) },
-        )
+    #[doc(hidden)]
+    pub fn verify(&self, since_ms: Option<u64>) -> BoxFuture<'_, Result<StandbyVerification, Error>> {
+        Box::pin(verification::execute(&self.context, since_ms))
     }
 
     /// Handles `WEIR STANDBY CALL` from the other cluster.

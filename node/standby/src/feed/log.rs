@@ -2,9 +2,9 @@
 
 use crate::context::Context;
 use crate::error::Error;
+use crate::planted;
 use crate::protocol::Part;
 use weir_env::in_place_if_large;
-use weir_env::planted::{Bug, planted};
 use weir_shard::{Answer, ShardHandle};
 use weir_stream::transfer::{self, Arrival, Fragment, HistoryStep, RoundEnd, SlotSet, StandbyStep, Transfer};
 use weir_stream::{Command, Reply, Rule};
@@ -51,10 +51,7 @@ impl<'a> Log<'a> {
     pub(super) async fn append(&mut self, part: &Part, end: Option<RoundEnd>) -> Result<(), Error> {
         let decode = |chunk: &bytes::Bytes| in_place_if_large(chunk.len(), || transfer::decode(chunk));
         let chunks: Result<Vec<_>, _> = part.chunks.iter().map(decode).collect();
-        let mut chunks = chunks.map_err(Error::failed)?;
-        if planted(Bug::HalfTransaction) {
-            chunks = chunks.into_iter().flatten().map(|fragment| vec![fragment]).collect();
-        }
+        let mut chunks = planted::chunks(chunks.map_err(Error::failed)?);
         chunks.extend((end.is_some() && chunks.is_empty()).then(Vec::new));
         let count = chunks.len();
         for (at, fragments) in chunks.into_iter().enumerate() {
@@ -80,9 +77,8 @@ impl<'a> Log<'a> {
         {
             return Err(self.problem("has reached maxmemory: raise it"));
         }
-        let publishes_early =
-            end.is_none() && (planted(Bug::PublishBySection) || planted(Bug::HalfTransaction));
-        let step = if self.has_history && !publishes_early {
+        let is_staged = planted::stages_chunk(self.has_history, end.is_some());
+        let step = if is_staged {
             StandbyStep::Stage {
                 feed,
                 sequence,
@@ -91,7 +87,7 @@ impl<'a> Log<'a> {
                 end: end.map(Box::new),
             }
         } else {
-            let ends_round = end.is_some() || planted(Bug::HalfTransaction);
+            let ends_round = planted::ends_round(end.is_some());
             StandbyStep::Apply {
                 feed,
                 sequence,

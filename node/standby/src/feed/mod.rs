@@ -8,7 +8,7 @@ use crate::context::{Context, FeedKey, Pinned};
 use crate::error::Error;
 use crate::protocol::{Added, Audit, Digests, Open, OpenTerms, Origin, Part, Then};
 use crate::source::CHUNK_WEIGHT_MAX;
-use crate::{catalog, hashing};
+use crate::{catalog, hashing, planted};
 use log::{Frees, Log};
 use puller::Puller;
 use std::convert::Infallible;
@@ -16,7 +16,6 @@ use std::sync::Arc;
 use verifier::Verifier;
 use weir_cluster::map::pairing::{self, Pairing, Role};
 use weir_env::in_place;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Duration, Instant};
 use weir_shard::ShardHandle;
 use weir_stream::Machine;
@@ -235,10 +234,9 @@ impl Session<'_, '_> {
         let (answered, mut has_changes) = (answered.unwrap_or_else(|| self.feed.answered()), false);
         let round_trip = answered.at.duration_since(asked.at);
         let origin = part.details.get().map(|details| details.origin);
-        if let Some((theirs, ours)) = origin.and_then(|origin| origin.catalog).zip(asked.catalog)
-            && !catalog::covers(theirs, ours)
-            && !planted(Bug::FollowRollback)
-        {
+        let catalogs = origin.and_then(|origin| origin.catalog).zip(asked.catalog);
+        let is_rolled_back = catalogs.is_some_and(|(theirs, ours)| !catalog::covers(theirs, ours));
+        if planted::catalog_rolled_back(is_rolled_back) {
             return Err(Error::RolledBack);
         }
         loop {
@@ -271,7 +269,8 @@ impl Session<'_, '_> {
     /// How recent the round of `part` is. A moment is reported only with its users and functions, so this fetches those.
     async fn arrival(&mut self, part: &Part, origin: Option<Origin>, asked: Asked) -> Result<Arrival, Error> {
         let arrival = Arrival { as_of_ms: asked.wall_ms, ..part.source };
-        match origin.filter(|_| !planted(Bug::LagWithoutCatalog)).map(|origin| origin.catalog) {
+        let origin = planted::catalog_origin(origin);
+        match origin.map(|origin| origin.catalog) {
             None => {}
             Some(Some(versions)) => catalog::reach(&self.feed.context, versions).await?,
             Some(None) => {

@@ -3,13 +3,13 @@
 use crate::catalog;
 use crate::context::{Context, Pinned};
 use crate::error::Error;
+use crate::planted;
 use crate::protocol::{Open, Origin};
 use std::sync::Arc;
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_cluster::map::pairing::Role;
 use weir_config::Durability;
-use weir_env::planted::{Bug, planted};
 use weir_shard::{Answer, ShardHandle};
 use weir_stream::transfer::{Arrival, HistoryStep, Mode, Relation, Slice, SlotSet, Transfer};
 use weir_stream::{Command, Machine};
@@ -84,11 +84,12 @@ impl SourceShard {
         let Some(terms) = open.terms.get() else {
             return Ok(if open.trusts_versions && is_durable { Proof::Versions } else { Proof::Nothing });
         };
-        match terms.marks.iter().map(|mark| machine.relation_to(*mark)).max() {
-            Some(Relation::RolledBack) if !planted(Bug::FollowRollback) => Err(Error::RolledBack),
+        let relation = terms.marks.iter().map(|mark| machine.relation_to(*mark)).max();
+        match planted::relation(relation) {
+            Some(Relation::RolledBack) => Err(Error::RolledBack),
             _ if terms.has_digests => Ok(Proof::Contents),
             Some(Relation::Descendant) if terms.marks_cover_all && is_durable => Ok(Proof::Versions),
-            _ if planted(Bug::TrustVersions) && open.trusts_versions => Ok(Proof::Versions),
+            _ if planted::trusts_unproven_versions(open.trusts_versions) => Ok(Proof::Versions),
             _ => Err(Error::ContentsNeeded),
         }
     }
