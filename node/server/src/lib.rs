@@ -12,6 +12,7 @@
 //! | [`routing`], [`messaging`], `tracking` | slot routing and forwarding; Pub/Sub; client-side caching |
 //! | [`telemetry`], [`net`] | metrics, slow log, MONITOR; sockets and TLS |
 //! | [`client`], `feed` | the registry of connections; changes that peers follow |
+//! | `planted` | the hooks of planted bugs |
 
 #![forbid(unsafe_code)]
 
@@ -26,6 +27,7 @@ mod listing;
 pub mod messaging;
 pub mod net;
 pub mod node;
+mod planted;
 pub mod routing;
 pub mod runtime;
 pub mod session;

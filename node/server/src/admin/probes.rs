@@ -1,17 +1,17 @@
 //! The readiness and safe-to-stop probes. An error is the reason for a 503.
 
 use crate::node::Node;
+use crate::planted;
 use futures_util::future::join_all;
 use weir_admin::StandbyRole;
 use weir_cluster::ShardId;
 use weir_cluster::map::membership::NodeState;
 use weir_cluster::topology::View;
-use weir_env::planted::{Bug, planted};
 use weir_raft::Group;
 
 /// Every slot is served, this node's replicas have caught up, and its disk has room. A standby has its first copy.
 pub(super) fn ready(node: &Node) -> Result<(), String> {
-    if *node.wal.space_low().borrow() && !planted(Bug::IgnoreFreeSpace) {
+    if planted::disk_is_full(*node.wal.space_low().borrow()) {
         return Err("disk full: delete data or enlarge the volume".to_owned());
     }
     serving(node)?;
@@ -59,7 +59,7 @@ fn caught_up(node: &Node, view: &View) -> Result<(), String> {
         }
         Some(_) => {}
     }
-    let lags = |group: &Group| !group.is_caught_up() && !planted(Bug::NoLogPin);
+    let lags = |group: &Group| planted::replica_lags(!group.is_caught_up());
     let settled =
         view.map.shards.iter().filter(|shard| !shard.slots.is_empty() && shard.replicas.contains(&view.me));
     let staying = settled.filter(|shard| view.map.goal(shard.id.group()).contains(&view.me));

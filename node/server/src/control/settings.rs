@@ -1,10 +1,10 @@
 //! Replicates the settings that apply to all nodes through the cluster map.
 
 use super::metadata::MetadataClient;
+use crate::planted;
 use weir_cluster::map::MetaCommand;
 use weir_cluster::map::settings::{SettingsChange, SharedSettings};
 use weir_config::settings::Settings;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::Instant;
 
 /// Stores new values in the cluster map, and returns once every reachable node uses them.
@@ -46,7 +46,7 @@ impl Follower {
     pub(crate) fn follow(&mut self, shared: &SharedSettings) {
         let (starting, applied) = (self.applied.is_none(), self.applied.unwrap_or(0));
         self.applied = Some(applied.max(shared.version()));
-        if starting && planted(Bug::ForgetSharedSettings) {
+        if planted::skips_shared_settings(starting) {
             return;
         }
         for (name, entry) in shared.entries().iter().filter(|(_, entry)| entry.version > applied) {

@@ -2,6 +2,7 @@
 
 use super::plain_port;
 use crate::node::Node;
+use crate::planted;
 use crate::routing::forward::Forwarded;
 use crate::session::Written;
 use futures_util::future::join_all;
@@ -10,7 +11,6 @@ use tokio::sync::watch;
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_config::Durability;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, sleep_until};
 use weir_shard::{Answer, ShardHandle};
 use weir_stream::Reply;
@@ -61,7 +61,7 @@ impl<'a> Wait<'a> {
             let proven = match (self.led(id), index) {
                 (_, None) => 0,
                 (Some(shard), Some(index)) => shard.wait_replicas(index, wanted, self.ended()).await,
-                (None, Some(_)) if planted(Bug::WaitIgnoresNewLeader) => 0,
+                (None, Some(_)) if planted::skips_remote_replica_count() => 0,
                 (None, Some(index)) => self.ask_leader(id, index, wanted).await,
             };
             self.give_up_if(proven < wanted);

@@ -4,6 +4,7 @@ use super::starter::Starter;
 use super::tasks::Stop;
 use super::{watch, wiring};
 use crate::node::Node;
+use crate::planted;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,6 @@ use weir_cluster::level::Feature;
 use weir_cluster::local::Replica;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::{Error, ShardId};
-use weir_env::planted::{Bug, planted};
 use weir_env::time::sleep;
 use weir_membership::manifest;
 use weir_raft::Registry;
@@ -123,7 +123,7 @@ impl Replicas {
         let has_first_members = map.moving(id).is_none() && !map.membership.floors.contains_key(&id.0);
         if has_first_members {
             self.starter.initialize(&self.stop, &group, &map.voters(id));
-        } else if planted(Bug::RivalGroup) {
+        } else if planted::initializes_rival_group() {
             self.starter.initialize(&self.stop, &group, &[self.node.number()]);
         }
         self.registry.insert(group.clone());

@@ -2,6 +2,7 @@
 
 use super::tasks::Stop;
 use crate::control::map::map_path;
+use crate::planted;
 use crate::telemetry::metrics::Metrics;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -16,7 +17,6 @@ use weir_cluster::local::Replica;
 use weir_cluster::map::{ClusterMap, ClusterSettings, MetaMachine, ShardEntry, decode_map};
 use weir_config::Config;
 use weir_env::Env;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::timeout;
 use weir_raft::{Group, GroupOptions, GroupStatus, NodeId, Peers, RaftTimings};
 use weir_shard::{ShardHandle, ShardMetrics, ShardOptions, StreamCache};
@@ -166,7 +166,7 @@ impl Starter {
             write_timeout: Duration::from_millis(config.write_timeout_ms),
             follower_read_staleness_max: Duration::from_millis(config.follower_read_staleness_ms_max),
         };
-        let floor = replica.floor.filter(|_| !planted(Bug::RivalGroup));
+        let floor = planted::replica_floor(replica.floor);
         Ok(weir_shard::start_above(options, floor.map(Into::into), cache).await?)
     }
 
