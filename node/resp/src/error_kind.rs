@@ -27,8 +27,10 @@ pub enum ErrorKind {
     /// The command is not allowed on a cluster port.
     ClusterMode,
     /// The connection has not logged in, or its user or password is wrong.
+    #[doc(hidden)]
     NotAuthenticated,
     /// The server is in protected mode, and refuses the connection.
+    #[doc(hidden)]
     ProtectedMode,
     /// Any other error.
     Other,
