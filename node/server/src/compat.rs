@@ -303,11 +303,11 @@ pub mod script {
         pub use weir_cluster::scripts::{Library, LibraryChange};
 
         pub async fn load(node: &Arc<Node>, source: &super::Source) -> Result<(), String> {
-            crate::control::scripts::load(&node.metadata, source).await
+            Ok(crate::control::scripts::load(&node.metadata, source).await?)
         }
 
         pub async fn flush(node: &Arc<Node>) -> Result<(), String> {
-            crate::control::scripts::flush(&node.metadata).await
+            Ok(crate::control::scripts::flush(&node.metadata).await?)
         }
     }
     pub mod source {

@@ -9,10 +9,38 @@ use weir_cluster::map::membership::NodeState;
 use weir_cluster::topology::View;
 use weir_raft::Group;
 
+/// Why a probe fails. The text is the body of the 503 response. A list holds the names of the affected shards.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Problem {
+    /// The node has not bootstrapped or joined a cluster yet.
+    #[error("waiting for the cluster")]
+    NotJoined,
+    #[error("not a member of the cluster")]
+    NotAMember,
+    #[error("receiving the replicas of the node that it replaces")]
+    Replacing,
+    #[error("disk full: delete data or enlarge the volume")]
+    DiskFull,
+    #[error("the standby's first copy is not complete: see `weir standby status`")]
+    FirstCopyIncomplete,
+    #[error("no live leader for shard {}", .0.join(", "))]
+    NoLeader(Vec<String>),
+    #[error("leaders are not serving yet")]
+    LeadersNotServing,
+    #[error("catching up on shard {}", .0.join(", "))]
+    CatchingUp(Vec<String>),
+    #[error("replicas are moving in shard {}", .0.join(", "))]
+    ReplicasMoving(Vec<String>),
+    #[error("other replicas have full disks in shard {}", .0.join(", "))]
+    OtherDisksFull(Vec<String>),
+    #[error("too few other replicas are up and caught up in shard {}", .0.join(", "))]
+    QuorumAtRisk(Vec<String>),
+}
+
 /// Every slot is served, this node's replicas have caught up, and its disk has room. A standby has its first copy.
-pub(super) fn ready(node: &Node) -> Result<(), String> {
+pub(super) fn ready(node: &Node) -> Result<(), Problem> {
     if planted::disk_is_full(*node.wal.space_low().borrow()) {
-        return Err("disk full: delete data or enlarge the volume".to_owned());
+        return Err(Problem::DiskFull);
     }
     serving(node)?;
     match node.standby.status() {
@@ -20,7 +48,7 @@ pub(super) fn ready(node: &Node) -> Result<(), String> {
             if matches!(status.role, StandbyRole::Joining | StandbyRole::Standby)
                 && status.lag_ms.is_none() =>
         {
-            Err("the standby's first copy is not complete: see `weir standby status`".to_owned())
+            Err(Problem::FirstCopyIncomplete)
         }
         _ => Ok(()),
     }
@@ -28,13 +56,13 @@ pub(super) fn ready(node: &Node) -> Result<(), String> {
 
 /// Every slot is served and this node's replicas have caught up. Replicas that are arriving or leaving do not count,
 /// nor do shards without slots.
-pub(crate) fn serving(node: &Node) -> Result<(), String> {
+pub(crate) fn serving(node: &Node) -> Result<(), Problem> {
     let view = node.topology.view();
     if !view.all_served() {
         let missing =
             view.map.shards.iter().filter(|s| !s.slots.is_empty() && view.live_leader(s.id).is_none());
-        none_of("no live leader for shard", missing.map(|s| s.id.0.to_string()))?;
-        return Err("leaders are not serving yet".to_owned());
+        none_of(Problem::NoLeader, missing.map(|s| s.id.0.to_string()))?;
+        return Err(Problem::LeadersNotServing);
     }
     caught_up(node, &view)
 }
@@ -42,20 +70,20 @@ pub(crate) fn serving(node: &Node) -> Result<(), String> {
 /// This node can do its share: it reaches a leader, and its own shards have one and have caught up.
 ///
 /// Unlike [`ready`], it ignores other shards and the disk, which would take every node out of a load balancer at once.
-pub(super) fn node_ready(node: &Node) -> Result<(), String> {
+pub(super) fn node_ready(node: &Node) -> Result<(), Problem> {
     let view = node.topology.view();
     let shards = view.map.shards.iter().filter(|shard| !shard.slots.is_empty());
     let (led, leaderless): (Vec<_>, Vec<_>) = shards.partition(|shard| view.live_leader(shard.id).is_some());
     let missed = leaderless.iter().filter(|shard| led.is_empty() || shard.replicas.contains(&view.me));
-    none_of("no live leader for shard", missed.map(|shard| shard.id.0.to_string()))?;
+    none_of(Problem::NoLeader, missed.map(|shard| shard.id.0.to_string()))?;
     caught_up(node, &view)
 }
 
-fn caught_up(node: &Node, view: &View) -> Result<(), String> {
+fn caught_up(node: &Node, view: &View) -> Result<(), Problem> {
     match view.map.node(view.me).map(|me| me.details.state) {
-        None => return Err("not a member of the cluster".to_owned()),
+        None => return Err(Problem::NotAMember),
         Some(NodeState::Replacing) => {
-            return Err("receiving the replicas of the node that it replaces".to_owned());
+            return Err(Problem::Replacing);
         }
         Some(_) => {}
     }
@@ -65,16 +93,16 @@ fn caught_up(node: &Node, view: &View) -> Result<(), String> {
     let staying = settled.filter(|shard| view.map.goal(shard.id.group()).contains(&view.me));
     let behind =
         staying.filter(|shard| node.shards.get(shard.id).is_none_or(|replica| lags(replica.group())));
-    none_of("catching up on shard", behind.map(|shard| shard.id.0.to_string()))
+    none_of(Problem::CatchingUp, behind.map(|shard| shard.id.0.to_string()))
 }
 
 /// No group of this node is moving, and each can keep committing without it.
-pub(super) async fn safe_to_stop(node: &Node) -> Result<(), String> {
+pub(super) async fn safe_to_stop(node: &Node) -> Result<(), Problem> {
     let (view, me) = (node.topology.view(), node.number());
     let name = |group| ShardId::of(group).map_or_else(|| "meta".to_owned(), |shard| shard.0.to_string());
     let moving =
         view.map.groups().filter(|group| view.map.holds(me, *group) && view.map.moving(*group).is_some());
-    none_of("replicas are moving in shard", moving.map(name))?;
+    none_of(Problem::ReplicasMoving, moving.map(name))?;
     let local = node.shards.all().into_iter().map(|shard| shard.group().clone()).chain([node.meta.clone()]);
     // Raft may have promoted this node before the map shows the move.
     let votes =
@@ -86,13 +114,14 @@ pub(super) async fn safe_to_stop(node: &Node) -> Result<(), String> {
         full > 0 && voters.contains(&me) && voters.len() - 1 - full <= voters.len() / 2
     };
     let full = groups.iter().filter(|(_, group)| lacks_room(group));
-    none_of("other replicas have full disks in shard", full.map(|(name, _)| name.clone()))?;
+    none_of(Problem::OtherDisksFull, full.map(|(name, _)| name.clone()))?;
     let safe = join_all(groups.iter().map(|(_, group)| group.has_quorum_without(me))).await;
     let at_risk = groups.into_iter().zip(safe).filter(|(_, safe)| !safe);
-    none_of("too few other replicas are up and caught up in shard", at_risk.map(|((name, _), _)| name))
+    none_of(Problem::QuorumAtRisk, at_risk.map(|((name, _), _)| name))
 }
 
-fn none_of(problem: &str, shards: impl Iterator<Item = String>) -> Result<(), String> {
+/// Fails with `problem` unless `shards` is empty.
+fn none_of(problem: fn(Vec<String>) -> Problem, shards: impl Iterator<Item = String>) -> Result<(), Problem> {
     let shards: Vec<_> = shards.collect();
-    if shards.is_empty() { Ok(()) } else { Err(format!("{problem} {}", shards.join(", "))) }
+    if shards.is_empty() { Ok(()) } else { Err(problem(shards)) }
 }

@@ -1,8 +1,9 @@
 //! The pages of the admin port.
 
 use super::console::NodeBackend;
+use super::metrics;
+use super::probes::{self, Problem};
 use super::site::Site;
-use super::{metrics, probes};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
@@ -11,8 +12,6 @@ use http::{HeaderMap, StatusCode, header};
 use std::sync::Arc;
 use weir_console::{Backend, Console, Peer};
 use weir_env::{Env, in_place};
-
-const WAITING: &str = "waiting for the cluster";
 
 pub(super) fn router(env: &Env, site: &Site) -> Router {
     let backend = {
@@ -37,17 +36,17 @@ pub(super) fn router(env: &Env, site: &Site) -> Router {
 }
 
 async fn ready(State((site, _)): State<(Site, Console)>) -> Response {
-    verdict(site.node().map_or_else(|| Err(WAITING.to_owned()), |node| probes::ready(node)), "ready")
+    verdict(site.node().map_or(Err(Problem::NotJoined), |node| probes::ready(node)), "ready")
 }
 
 async fn node_ready(State((site, _)): State<(Site, Console)>) -> Response {
-    verdict(site.node().map_or_else(|| Err(WAITING.to_owned()), |node| probes::node_ready(node)), "ready")
+    verdict(site.node().map_or(Err(Problem::NotJoined), |node| probes::node_ready(node)), "ready")
 }
 
 async fn safe_to_stop(State((site, _)): State<(Site, Console)>) -> Response {
     let probe = match site.node() {
         Some(node) => probes::safe_to_stop(node).await,
-        None => Err(WAITING.to_owned()),
+        None => Err(Problem::NotJoined),
     };
     verdict(probe, "safe to stop")
 }
@@ -67,7 +66,7 @@ async fn metrics_page(
     text(StatusCode::OK, in_place(|| metrics::render(node.map(Arc::as_ref))))
 }
 
-fn verdict(probe: Result<(), String>, good: &str) -> Response {
+fn verdict(probe: Result<(), Problem>, good: &str) -> Response {
     match probe {
         Ok(()) => text(StatusCode::OK, format!("{good}\n")),
         Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),

@@ -35,7 +35,16 @@ const CLOCK_WAIT: Duration = Duration::from_secs(2);
 /// How often a condition that holds up clients is checked.
 const POLL: Duration = Duration::from_millis(50);
 
-/// What a node says.
+/// Why an exchange of announcements failed.
+#[derive(Debug, thiserror::Error)]
+enum ExchangeError {
+    #[error("bad announcement: {0}")]
+    Malformed(#[from] postcard::Error),
+    #[error(transparent)]
+    Call(weir_raft::Error),
+}
+
+/// The state that a node reports to its peers.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Announcement {
     /// Its wall clock, ms since the Unix epoch.
@@ -93,18 +102,17 @@ impl Message {
         }
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, String> {
+    fn decode(bytes: &[u8]) -> Result<Self, ExchangeError> {
         fn optional<T: DeserializeOwned>(bytes: &[u8]) -> postcard::Result<(Option<T>, &[u8])> {
             match bytes.is_empty() {
                 true => Ok((None, bytes)),
                 false => postcard::take_from_bytes(bytes).map(|(part, rest)| (Some(part), rest)),
             }
         }
-        let invalid = |e| format!("bad announcement: {e}");
-        let (announcement, rest) = postcard::take_from_bytes(bytes).map_err(invalid)?;
-        let (replicas, rest) = optional(rest).map_err(invalid)?;
-        let (replica_ports, rest) = optional(rest).map_err(invalid)?;
-        let (plain_ports, _) = optional(rest).map_err(invalid)?;
+        let (announcement, rest) = postcard::take_from_bytes(bytes)?;
+        let (replicas, rest) = optional(rest)?;
+        let (replica_ports, rest) = optional(rest)?;
+        let (plain_ports, _) = optional(rest)?;
         Ok(Message { announcement, replicas, replica_ports, plain_ports })
     }
 
@@ -145,11 +153,11 @@ pub fn answer(
     from: NodeId,
     payload: &[u8],
 ) -> Result<Bytes, String> {
-    let said = Message::decode(payload)?;
+    let message = Message::decode(payload).map_err(|error| error.to_string())?;
     if let Some(clock) = clock {
-        clock.heard(from, Reading::AtLeast(said.announcement.wall_ms));
+        clock.heard(from, Reading::AtLeast(message.announcement.wall_ms));
     }
-    said.apply(topology, from);
+    message.apply(topology, from);
     Ok(Message::encode(env, topology))
 }
 
@@ -260,13 +268,13 @@ impl Announcer {
         }
     }
 
-    async fn exchange(&self, to: NodeId) -> Result<(), String> {
+    async fn exchange(&self, to: NodeId) -> Result<(), ExchangeError> {
         report_replicas(&self.topology, &self.shards);
         let payload = Message::encode(&self.env, &self.topology);
         let sent = self.env.clock.mono();
         let answer = self.peers.call(to, Rpc::Announce.number(), payload, CALL_TIMEOUT).await;
-        let said = answer
-            .map_err(|error| error.to_string())
+        let message = answer
+            .map_err(ExchangeError::Call)
             .and_then(|bytes| Message::decode(&bytes))
             .inspect_err(|_| self.topology.missed(to))?;
         let round_trip_ms = (self.env.clock.mono() - sent).as_millis() as u64;
@@ -274,11 +282,11 @@ impl Announcer {
         self.clock.heard(
             to,
             match round_trip_ms {
-                0..=ROUND_TRIP_MS_MAX => Reading::Measured(said.announcement.wall_ms + round_trip_ms / 2),
-                _ => Reading::AtLeast(said.announcement.wall_ms),
+                0..=ROUND_TRIP_MS_MAX => Reading::Measured(message.announcement.wall_ms + round_trip_ms / 2),
+                _ => Reading::AtLeast(message.announcement.wall_ms),
             },
         );
-        said.apply(&self.topology, to);
+        message.apply(&self.topology, to);
         Ok(())
     }
 }

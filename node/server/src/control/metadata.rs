@@ -1,6 +1,6 @@
 //! Proposes changes of the cluster map through the meta leader, and waits until they are visible.
 
-use crate::routing::redirect::NO_LEADER;
+use super::error::ChangeError;
 use crate::routing::router::ELECTION_STEPS;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -9,7 +9,6 @@ use tokio::sync::{Mutex, Semaphore};
 use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::Topology;
-use weir_command::errors::UNKNOWN;
 use weir_env::Env;
 use weir_env::time::{Instant, sleep, timeout};
 use weir_raft::{Group, Nonce, Peers};
@@ -142,7 +141,7 @@ impl MetadataClient {
         command: &MetaCommand,
         until: Instant,
         is_seen: impl Fn(&ClusterMap) -> bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), ChangeError> {
         let mut handed_over = false;
         loop {
             let handed = self.change_map(command).await;
@@ -158,7 +157,7 @@ impl MetadataClient {
                 return Ok(());
             }
             if Instant::now() >= until {
-                return Err(if handed_over { UNKNOWN.to_owned() } else { NO_LEADER.to_string() });
+                return Err(if handed_over { ChangeError::Unknown } else { ChangeError::NoLeader });
             }
             if handed == Handed::No {
                 sleep(NO_LEADER_PAUSE).await;
@@ -173,13 +172,20 @@ impl MetadataClient {
     }
 }
 
-/// Serves [`Rpc::HasMap`].
-pub(crate) async fn has_map(topology: &Topology, payload: &[u8]) -> Result<Bytes, String> {
-    let epoch = u64::from_le_bytes(payload.try_into().map_err(|_| "the epoch must be eight bytes long")?);
+/// Why [`has_map`] failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HasMapError {
+    #[error("the epoch must be eight bytes long")]
+    MalformedEpoch,
+    #[error("the cluster map has not reached the requested epoch")]
+    TimedOut,
+}
+
+/// Serves [`Rpc::HasMap`]: waits until this node's map has reached the epoch in `payload`.
+pub(crate) async fn has_map(topology: &Topology, payload: &[u8]) -> Result<Bytes, HasMapError> {
+    let epoch = u64::from_le_bytes(payload.try_into().map_err(|_| HasMapError::MalformedEpoch)?);
     let mut changed = topology.changed();
     let reached = async { while topology.map().epoch < epoch && changed.changed().await.is_ok() {} };
     let in_time = timeout(HAS_MAP_MAX, reached).await;
-    in_time
-        .map(|()| Bytes::new())
-        .map_err(|_| "the cluster map has not reached the requested epoch".to_owned())
+    in_time.map(|()| Bytes::new()).map_err(|_| HasMapError::TimedOut)
 }

@@ -50,7 +50,8 @@ impl weir_migration::Link for MigrationLink {
         Box::pin(async move {
             let ended = |map: &ClusterMap| map.migration().is_none_or(|running| running.id != migration);
             let command = MetaCommand::EndMigration(migration, end);
-            self.metadata.propose_until_seen(&command, Instant::now() + self.metadata.timeout(), ended).await
+            let until = Instant::now() + self.metadata.timeout();
+            Ok(self.metadata.propose_until_seen(&command, until, ended).await?)
         })
     }
 }

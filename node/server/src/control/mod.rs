@@ -3,6 +3,7 @@
 pub(crate) mod address;
 pub mod announce;
 pub(crate) mod balance;
+pub(crate) mod error;
 pub(crate) mod map;
 pub(crate) mod metadata;
 pub(crate) mod migration;

@@ -1,5 +1,6 @@
 //! Replicates SCRIPT LOAD and SCRIPT FLUSH through the cluster map.
 
+use super::error::ChangeError;
 use super::metadata::{LOADS_MAX, MetadataClient};
 use weir_cluster::map::MetaCommand;
 use weir_cluster::scripts::{BYTES_MAX, Library, LibraryChange};
@@ -13,9 +14,9 @@ const LOAD_BYTES: usize = 16 << 10;
 ///
 /// # Errors
 /// The error line for the client.
-pub(crate) async fn load(metadata: &MetadataClient, source: &Source) -> Result<(), String> {
+pub(crate) async fn load(metadata: &MetadataClient, source: &Source) -> Result<(), ChangeError> {
     if source.text.len() > BYTES_MAX {
-        return Err(format!("ERR a script that the cluster is to know has at most {BYTES_MAX} bytes"));
+        return Err(ChangeError::ScriptTooLarge { bytes_max: BYTES_MAX });
     }
     let (sha, text) = (source.sha.clone(), source.text.clone());
     change(metadata, LibraryChange::Load { sha, text }, |library| library.find(&source.sha).is_some()).await
@@ -25,7 +26,7 @@ pub(crate) async fn load(metadata: &MetadataClient, source: &Source) -> Result<(
 ///
 /// # Errors
 /// The error line for the client.
-pub(crate) async fn flush(metadata: &MetadataClient) -> Result<(), String> {
+pub(crate) async fn flush(metadata: &MetadataClient) -> Result<(), ChangeError> {
     let flushed = metadata.topology.map().scripts.flushed();
     change(metadata, LibraryChange::Flush { flushed }, |library| library.flushed() != flushed).await
 }
@@ -34,7 +35,7 @@ async fn change(
     metadata: &MetadataClient,
     change: LibraryChange,
     is_made: impl Fn(&Library) -> bool,
-) -> Result<(), String> {
+) -> Result<(), ChangeError> {
     if is_made(&metadata.topology.map().scripts) {
         return Ok(());
     }

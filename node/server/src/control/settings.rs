@@ -1,5 +1,6 @@
 //! Replicates the settings that apply to all nodes through the cluster map.
 
+use super::error::ChangeError;
 use super::metadata::MetadataClient;
 use crate::planted;
 use weir_cluster::map::MetaCommand;
@@ -14,7 +15,7 @@ use weir_env::time::Instant;
 pub(crate) async fn change(
     metadata: &MetadataClient,
     values: Vec<(String, Option<String>)>,
-) -> Result<(), String> {
+) -> Result<(), ChangeError> {
     let queued_at = (Instant::now(), metadata.topology.map().epoch);
     let turn = metadata.settings_change.lock().await;
     let until = metadata.deadline(queued_at);

@@ -1,5 +1,6 @@
 //! Changing the users of the whole cluster: one change of the map at a time, each made from the state before it.
 
+use super::error::ChangeError;
 use super::metadata::MetadataClient;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -7,7 +8,6 @@ use weir_cluster::acl::directory::{Directory, UserChange};
 use weir_cluster::acl::user::User;
 use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_env::time::Instant;
-use weir_stream::Cause;
 
 /// Most users of a cluster.
 pub const USERS_MAX: usize = 10_000;
@@ -28,11 +28,11 @@ pub struct Edit {
 ///
 /// # Errors
 /// The error line for the client: `edit`'s own, or that the cluster could not make the change, or that nobody can tell.
-pub(crate) async fn change<T>(
+pub(crate) async fn change<T, E: From<ChangeError>>(
     metadata: &MetadataClient,
     directory: &Directory,
-    edit: impl Fn(&BTreeMap<Vec<u8>, User>) -> Result<(Edit, T), String> + Send,
-) -> Result<T, String> {
+    edit: impl Fn(&BTreeMap<Vec<u8>, User>) -> Result<(Edit, T), E> + Send,
+) -> Result<T, E> {
     let until = Instant::now() + metadata.timeout();
     loop {
         let users = metadata.topology.map().users.clone();
@@ -41,11 +41,11 @@ pub(crate) async fn change<T>(
         if edit.put.is_empty() && edit.remove.is_empty() {
             return Ok(answer);
         }
-        bounded(&list, &edit)?;
+        check_limits(&list, &edit)?;
         let names: Vec<_> = edit.put.iter().map(|(name, _)| name).chain(&edit.remove).cloned().collect();
         let is_allowed = |map: &ClusterMap| names.iter().all(|name| map.pairing.may_change_user(name));
         if !is_allowed(&metadata.topology.map()) {
-            return Err(Cause::ReadOnly.text().to_owned());
+            return Err(ChangeError::ReadOnly.into());
         }
         let change = UserChange {
             id: metadata.env.rng.u64(),
@@ -68,13 +68,13 @@ pub(crate) async fn change<T>(
     }
 }
 
-fn bounded(list: &BTreeMap<Vec<u8>, User>, edit: &Edit) -> Result<(), String> {
+fn check_limits(list: &BTreeMap<Vec<u8>, User>, edit: &Edit) -> Result<(), ChangeError> {
     let new = edit.put.iter().filter(|(name, _)| !list.contains_key(&name[..])).count();
     if list.len() + new > USERS_MAX {
-        return Err(format!("ERR too many users, at most {USERS_MAX}"));
+        return Err(ChangeError::TooManyUsers { max: USERS_MAX });
     }
     if edit.put.iter().any(|(name, user)| name.len() + user.describe().len() > USER_BYTES_MAX) {
-        return Err(format!("ERR the rules of one user are at most {USER_BYTES_MAX} bytes"));
+        return Err(ChangeError::UserTooLarge { bytes_max: USER_BYTES_MAX });
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! ACL, as the node answers it.
 
+use super::error_reply;
+use crate::control::error::ChangeError;
 use crate::control::users::{Edit, change};
 use crate::node::Node;
 use bytes::Bytes;
@@ -11,6 +13,18 @@ use weir_command::facts::{self, CATEGORIES};
 use weir_command::request::acl::AclCall;
 use weir_command::{error, table};
 use weir_stream::Reply;
+
+/// Why ACL SETUSER or DELUSER failed. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+enum AclError {
+    #[error("ERR {0}")]
+    InvalidRule(String),
+    /// The subcommand does not change any user.
+    #[error("ERR nothing to change")]
+    NotAChange,
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+}
 
 fn bulk(text: impl Into<Bytes>) -> Reply {
     Reply::Bulk(text.into())
@@ -57,12 +71,12 @@ pub(super) fn now(node: &Node, user: &Bytes, call: AclCall) -> Result<Reply, Acl
 
 /// Changes the users.
 pub(super) async fn later(node: &Arc<Node>, call: AclCall) -> Reply {
-    let changed = match call {
+    let changed: Result<Reply, AclError> = match call {
         AclCall::SetUser { name, rules } => {
             change(&node.metadata, &node.acl, |users| {
                 let rules: Vec<&[u8]> = rules.iter().map(|rule| &rule[..]).collect();
                 let old = users.get(&name[..]).cloned().unwrap_or_default();
-                let new = old.with_rules(&rules).map_err(|why| format!("ERR {why}"))?;
+                let new = old.with_rules(&rules).map_err(AclError::InvalidRule)?;
                 let put = match users.get(&name[..]) == Some(&new) {
                     true => Vec::new(),
                     false => vec![(name.clone(), new)],
@@ -82,9 +96,9 @@ pub(super) async fn later(node: &Arc<Node>, call: AclCall) -> Reply {
             })
             .await
         }
-        _ => Err("ERR nothing to change".to_owned()),
+        _ => Err(AclError::NotAChange),
     };
-    changed.unwrap_or_else(error)
+    changed.unwrap_or_else(error_reply)
 }
 
 fn describe(user: &User) -> Reply {

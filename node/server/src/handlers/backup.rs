@@ -1,5 +1,6 @@
 //! `WEIR BACKUP`, which controls the continuous archive.
 
+use crate::control::error::ChangeError;
 use crate::node::Node;
 use weir_admin::{ArchiveStatus, Status, Warning};
 use weir_cluster::map::archive::ArchiveChange;
@@ -7,13 +8,25 @@ use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_command::request::weir::BackupCall;
 use weir_env::time::Instant;
 
-/// Returns the archive's status after the call, or the error line for the client.
-pub(super) async fn execute(node: &Node, call: BackupCall) -> Result<Option<ArchiveStatus>, String> {
+/// Why `WEIR BACKUP` failed. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BackupError {
+    /// The archiver rejected the destination, or could not use it.
+    #[error("ERR {0}")]
+    Prepare(String),
+    #[error("ERR the archive was changed at the same time: see `weir backup status`")]
+    ConcurrentChange,
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+}
+
+/// Executes the call, and returns the archive's status afterwards.
+pub(super) async fn execute(node: &Node, call: BackupCall) -> Result<Option<ArchiveStatus>, BackupError> {
     match call {
         BackupCall::Status => {}
         BackupCall::Start { url, base_interval_ms } => {
             let prepared = node.archiver.prepare(&url, base_interval_ms).await;
-            let wanted = prepared.map_err(|error| format!("ERR {error}"))?;
+            let wanted = prepared.map_err(|error| BackupError::Prepare(error.to_string()))?;
             let is_decided = |map: &ClusterMap| {
                 let running = map.archive.as_ref();
                 running.is_some_and(|now| {
@@ -22,9 +35,7 @@ pub(super) async fn execute(node: &Node, call: BackupCall) -> Result<Option<Arch
             };
             change(node, ArchiveChange::Start(wanted.clone()), is_decided).await?;
             if node.topology.map().archive.as_ref().is_none_or(|running| running.url != wanted.url) {
-                return Err(
-                    "ERR the archive was changed at the same time: see `weir backup status`".to_owned()
-                );
+                return Err(BackupError::ConcurrentChange);
             }
         }
         BackupCall::Stop => {
@@ -41,7 +52,7 @@ async fn change(
     node: &Node,
     change: ArchiveChange,
     is_seen: impl Fn(&ClusterMap) -> bool,
-) -> Result<(), String> {
+) -> Result<(), ChangeError> {
     let until = node.metadata.deadline((Instant::now(), node.topology.map().epoch));
     node.metadata.propose_until_seen(&MetaCommand::ChangeArchive(change), until, is_seen).await?;
     node.metadata.wait_for_map(node.topology.map().epoch).await;

@@ -3,20 +3,49 @@
 //! Clients of clusters send what changes them to one node of each shard, but here there is one set for all: what another node
 //! has just done is answered as done.
 
+use super::error_reply;
 use super::scripts::kill;
+use crate::control::error::ChangeError;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::functions::{Declared, FunctionLibrary, Functions, FunctionsChange, Libraries, check};
 use weir_cluster::map::{ClusterMap, MetaCommand};
-use weir_command::error;
 use weir_command::request::functions::{Change, FunctionCall, Policy};
 use weir_env::time::Instant;
 use weir_script::progress::STEPS_PER_SECOND;
 use weir_script::source::library_name;
 use weir_script::{Invocation, Reach, Source};
 use weir_stream::glob::fits;
-use weir_stream::{Cause, Reply, dump_functions, load_functions};
+use weir_stream::{DumpError, Reply, dump_functions, load_functions};
+
+/// Why a change of the function libraries failed. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+enum FunctionError {
+    /// The first line of the library's source does not declare a valid name.
+    #[error("{0}")]
+    InvalidHeader(String),
+    /// Lua could not load the library.
+    #[error("{0}")]
+    Load(String),
+    /// The task that was loading the library did not finish.
+    #[error("ERR the library could not be loaded")]
+    LoadAborted,
+    #[error(transparent)]
+    InvalidDump(#[from] DumpError),
+    /// The libraries that would result from the change conflict with each other, or are too large.
+    #[error("{0}")]
+    InvalidLibraries(String),
+    /// Redis quotes the name for FUNCTION LOAD, but not for FUNCTION RESTORE.
+    #[error("ERR Library '{0}' already exists")]
+    LoadedLibraryExists(String),
+    #[error("ERR Library {0} already exists")]
+    RestoredLibraryExists(String),
+    #[error("ERR Library not found")]
+    NoSuchLibrary,
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+}
 
 /// Answers what needs no other node; hands back what does.
 pub(super) fn now(node: &Node, call: FunctionCall) -> Result<Reply, FunctionCall> {
@@ -84,26 +113,31 @@ pub(super) fn stats(node: &Node, functions: &Functions) -> Reply {
     ])
 }
 
-/// Changes the libraries of the whole cluster. `whole`: the client knows no cluster, and sends it once.
-pub(super) async fn change(node: &Arc<Node>, change: Change, whole: bool) -> Reply {
-    changed(node, change, whole).await.unwrap_or_else(error)
+/// Changes the libraries of the whole cluster. `is_plain_port`: the client knows no cluster, and sends it once.
+pub(super) async fn change(node: &Arc<Node>, change: Change, is_plain_port: bool) -> Reply {
+    try_change(node, change, is_plain_port).await.unwrap_or_else(error_reply)
 }
 
-async fn changed(node: &Arc<Node>, change: Change, whole: bool) -> Result<Reply, String> {
+async fn try_change(node: &Arc<Node>, change: Change, is_plain_port: bool) -> Result<Reply, FunctionError> {
     let (given, policy) = match &change {
         Change::Load { text, replace } => {
-            let there = node.topology.map().functions.clone();
-            let name = library_name(text)?;
-            if !replace && there.libraries().get(&name).is_some_and(|there| whole || there.text != *text) {
-                return Err(format!("ERR Library '{name}' already exists"));
+            let current = node.topology.map().functions.clone();
+            let name = library_name(text).map_err(FunctionError::InvalidHeader)?;
+            if !replace
+                && current
+                    .libraries()
+                    .get(&name)
+                    .is_some_and(|existing| is_plain_port || existing.text != *text)
+            {
+                return Err(FunctionError::LoadedLibraryExists(name));
             }
             let policy = if *replace { Policy::Replace } else { Policy::Append };
-            (vec![read(node, text.clone()).await?], policy)
+            (vec![load_library(node, text.clone()).await?], policy)
         }
         Change::Restore { payload, policy } => {
             let mut given = Vec::new();
-            for text in load_functions(payload).map_err(|e| e.to_string())? {
-                given.push(read(node, text).await?);
+            for text in load_functions(payload)? {
+                given.push(load_library(node, text).await?);
             }
             (given, *policy)
         }
@@ -114,7 +148,7 @@ async fn changed(node: &Arc<Node>, change: Change, whole: bool) -> Result<Reply,
     let until = node.metadata.deadline(queued_at);
     loop {
         if node.topology.map().pairing.is_read_only() {
-            return Err(Cause::ReadOnly.text().to_owned());
+            return Err(ChangeError::ReadOnly.into());
         }
         let functions = node.topology.map().functions.clone();
         let (libraries, deleted) = match &change {
@@ -122,15 +156,15 @@ async fn changed(node: &Arc<Node>, change: Change, whole: bool) -> Result<Reply,
                 let name = String::from_utf8_lossy(name).into_owned();
                 let mut left = functions.libraries().clone();
                 if left.remove(&name).is_none() {
-                    let done = !whole && functions.has_just_deleted(&name);
-                    return if done { Ok(Reply::Ok) } else { Err("ERR Library not found".to_owned()) };
+                    let done = !is_plain_port && functions.has_just_deleted(&name);
+                    return if done { Ok(Reply::Ok) } else { Err(FunctionError::NoSuchLibrary) };
                 }
                 (left, Some(name))
             }
-            _ => (joined(functions.libraries(), &given, policy, whole, &change)?, None),
+            _ => (merge_libraries(functions.libraries(), &given, policy, is_plain_port, &change)?, None),
         };
         if libraries != *functions.libraries() {
-            check(&libraries)?;
+            check(&libraries).map_err(FunctionError::InvalidLibraries)?;
             let (id, base) = (node.env.rng.u64(), functions.version());
             let command = MetaCommand::ChangeFunctions(FunctionsChange { id, base, libraries, deleted });
             let is_decided = |map: &ClusterMap| map.functions.version() != base || map.pairing.is_read_only();
@@ -150,20 +184,20 @@ async fn changed(node: &Arc<Node>, change: Change, whole: bool) -> Result<Reply,
 }
 
 /// What there is, and what is given.
-fn joined(
-    there: &Libraries,
+fn merge_libraries(
+    existing: &Libraries,
     given: &[(String, FunctionLibrary)],
     policy: Policy,
-    whole: bool,
+    is_plain_port: bool,
     change: &Change,
-) -> Result<Libraries, String> {
-    let mut libraries = if policy == Policy::Flush { Libraries::new() } else { there.clone() };
+) -> Result<Libraries, FunctionError> {
+    let mut libraries = if policy == Policy::Flush { Libraries::new() } else { existing.clone() };
     for (name, library) in given {
         let before = libraries.insert(name.clone(), library.clone());
-        if policy == Policy::Append && before.is_some_and(|before| whole || before != *library) {
+        if policy == Policy::Append && before.is_some_and(|before| is_plain_port || before != *library) {
             return Err(match change {
-                Change::Load { .. } => format!("ERR Library '{name}' already exists"),
-                _ => format!("ERR Library {name} already exists"),
+                Change::Load { .. } => FunctionError::LoadedLibraryExists(name.clone()),
+                _ => FunctionError::RestoredLibraryExists(name.clone()),
             });
         }
     }
@@ -171,8 +205,8 @@ fn joined(
 }
 
 /// Loads a library to see what is in it.
-async fn read(node: &Arc<Node>, text: Bytes) -> Result<(String, FunctionLibrary), String> {
-    let name = library_name(&text)?;
+async fn load_library(node: &Arc<Node>, text: Bytes) -> Result<(String, FunctionLibrary), FunctionError> {
+    let name = library_name(&text).map_err(FunctionError::InvalidHeader)?;
     let job = Arc::new(Invocation {
         source: Arc::new(Source::function(text.clone(), String::new(), false)),
         keys: Vec::new(),
@@ -186,6 +220,6 @@ async fn read(node: &Arc<Node>, text: Bytes) -> Result<(String, FunctionLibrary)
     let scripts = node.scripts.clone();
     let load = move || scripts.with_vm(|vm| vm.declared(&job)).flatten();
     let ended = node.env.spawn.compute("script", load);
-    let functions = ended.await.map_err(|_| "ERR the library could not be loaded")??;
+    let functions = ended.await.map_err(|_| FunctionError::LoadAborted)?.map_err(FunctionError::Load)?;
     Ok((name, FunctionLibrary { text, functions }))
 }

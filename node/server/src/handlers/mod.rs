@@ -31,3 +31,8 @@ use weir_stream::Reply;
 pub(crate) fn bulk(text: impl Into<String>) -> Reply {
     Reply::Bulk(Bytes::from(text.into()))
 }
+
+/// Converts an error whose text is a complete error reply, including its code, into that reply.
+fn error_reply(error: impl std::error::Error) -> Reply {
+    weir_command::error(error.to_string())
+}

@@ -1,5 +1,7 @@
 //! Calls of scripts, and SCRIPT as the node answers it.
 
+use super::error_reply;
+use crate::control::error::ChangeError;
 use crate::control::scripts;
 use crate::node::Node;
 use bytes::Bytes;
@@ -10,6 +12,22 @@ use weir_script::Source;
 use weir_stream::Reply;
 
 pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
+/// Why SCRIPT LOAD or FLUSH failed. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+enum ScriptError {
+    /// The script's `#!` line is invalid, or Lua could not compile the script.
+    #[error("{0}")]
+    Compile(String),
+    /// The task that was compiling the script did not finish.
+    #[error("ERR the script could not be compiled")]
+    CompileAborted,
+    /// This node's script cache rejected the script.
+    #[error("{0}")]
+    Cache(String),
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+}
 
 /// Answers what needs no other node; hands back what does.
 pub(super) fn now(node: &Node, call: Scripting) -> Result<Reply, Scripting> {
@@ -36,18 +54,18 @@ pub(super) fn kill(node: &Node) -> Reply {
 pub(super) async fn later(node: &Arc<Node>, call: Scripting) -> Reply {
     let changed = match call {
         Scripting::Load(text) => load(node, &text).await,
-        _ => scripts::flush(&node.metadata).await.map(|()| Reply::Ok),
+        _ => scripts::flush(&node.metadata).await.map(|()| Reply::Ok).map_err(ScriptError::Change),
     };
-    changed.unwrap_or_else(error)
+    changed.unwrap_or_else(error_reply)
 }
 
-async fn load(node: &Arc<Node>, text: &Bytes) -> Result<Reply, String> {
-    let source = Arc::new(Source::new(text.clone())?);
+async fn load(node: &Arc<Node>, text: &Bytes) -> Result<Reply, ScriptError> {
+    let source = Arc::new(Source::new(text.clone()).map_err(ScriptError::Compile)?);
     let (scripts, compiled) = (node.scripts.clone(), source.clone());
     let compile = move || scripts.with_vm(|vm| vm.compile(&compiled).map(drop)).flatten();
     let ended = node.env.spawn.compute("script", compile);
-    ended.await.map_err(|_| "ERR the script could not be compiled")??;
-    node.scripts.remember(text, &node.topology.map().scripts)?;
+    ended.await.map_err(|_| ScriptError::CompileAborted)?.map_err(ScriptError::Compile)?;
+    node.scripts.remember(text, &node.topology.map().scripts).map_err(ScriptError::Cache)?;
     scripts::load(&node.metadata, &source).await?;
     Ok(Reply::Bulk(source.sha.clone().into()))
 }

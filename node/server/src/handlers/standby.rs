@@ -5,24 +5,32 @@ use weir_admin::{StandbyStatus, Status, Warning};
 use weir_command::request::weir::StandbyCall;
 use weir_standby::Operation;
 
-/// Returns the status after the call, or the error line for the client.
-pub(super) async fn execute(node: &Node, call: StandbyCall) -> Result<Option<StandbyStatus>, String> {
+/// Why `WEIR STANDBY` failed. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StandbyError {
+    /// Holds only the column, because the parser's message could repeat a password.
+    #[error("ERR the request is not the expected JSON at column {column}: use `weir standby start`")]
+    MalformedRequest { column: usize },
+    /// The standby service could not execute the operation.
+    #[error("{0}")]
+    Execute(String),
+}
+
+/// Executes the call, and returns the status of the pair afterwards.
+pub(super) async fn execute(node: &Node, call: StandbyCall) -> Result<Option<StandbyStatus>, StandbyError> {
     let operation = match call {
         StandbyCall::Status | StandbyCall::Call(_) | StandbyCall::Verify { .. } => {
-            return node.standby.execute(None).await;
+            return node.standby.execute(None).await.map_err(StandbyError::Execute);
         }
-        // The parser's error could repeat a password.
-        StandbyCall::Start(json) => Operation::Start(serde_json::from_slice(&json).map_err(|error| {
-            format!(
-                "ERR the request is not the expected JSON at column {}: use `weir standby start`",
-                error.column()
-            )
-        })?),
+        StandbyCall::Start(json) => match serde_json::from_slice(&json) {
+            Ok(request) => Operation::Start(request),
+            Err(error) => return Err(StandbyError::MalformedRequest { column: error.column() }),
+        },
         StandbyCall::Stop => Operation::Stop,
         StandbyCall::Promote { force } => Operation::Promote { force },
         StandbyCall::Abort { force } => Operation::Abort { force },
     };
-    let status = node.standby.execute(Some(operation)).await?;
+    let status = node.standby.execute(Some(operation)).await.map_err(StandbyError::Execute)?;
     node.metadata.wait_for_map(node.topology.map().epoch).await;
     Ok(status)
 }

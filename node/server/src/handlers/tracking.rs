@@ -1,6 +1,6 @@
 //! CLIENT TRACKING, CACHING, TRACKINGINFO and GETREDIR, with the error replies of Redis.
 
-use super::bulk;
+use super::{bulk, error_reply};
 use crate::node::Node;
 use crate::session::Session;
 use crate::tracking::cache::Cache;
@@ -9,10 +9,39 @@ use weir_command::error;
 use weir_command::request::client::{TrackingCall, TrackingOptions};
 use weir_stream::Reply;
 
+/// Why CLIENT TRACKING ON is rejected. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+enum TrackingError {
+    #[error("ERR The client ID you want redirect to does not exist")]
+    NoRedirectTarget,
+    #[error(
+        "ERR The client ID you want redirect to does not exist on this node: open both connections to one node, or use RESP3"
+    )]
+    RedirectTargetElsewhere,
+    #[error("ERR PREFIX option requires BCAST mode to be enabled")]
+    PrefixWithoutBroadcast,
+    #[error("ERR OPTIN and OPTOUT are not compatible with BCAST")]
+    OptWithBroadcast,
+    #[error("ERR You can't specify both OPTIN mode and OPTOUT mode")]
+    OptInAndOptOut,
+    #[error(
+        "ERR You can't switch {0} before disabling tracking for this client, and then re-enabling it with a different mode."
+    )]
+    ModeSwitch(&'static str),
+    #[error(
+        "ERR Prefix '{first}' overlaps with {which} prefix '{second}'. Prefixes for a single client must not overlap."
+    )]
+    OverlappingPrefixes { first: String, which: &'static str, second: String },
+    #[error("ERR no room for these prefixes: raise tracking-table-max-keys")]
+    TableFull,
+}
+
 pub(super) fn execute(node: &Node, session: &mut Session, call: TrackingCall) -> Reply {
     let cache = session.cache.as_deref_mut();
     match call {
-        TrackingCall::On(options) => turn_on(node, session, *options).map_or_else(error, |()| Reply::Ok),
+        TrackingCall::On(options) => {
+            turn_on(node, session, *options).map_or_else(error_reply, |()| Reply::Ok)
+        }
         TrackingCall::Off => {
             session.cache = None;
             Reply::Ok
@@ -35,14 +64,16 @@ pub(super) fn execute(node: &Node, session: &mut Session, call: TrackingCall) ->
     }
 }
 
-fn turn_on(node: &Node, session: &mut Session, mut options: TrackingOptions) -> Result<(), String> {
+fn turn_on(node: &Node, session: &mut Session, mut options: TrackingOptions) -> Result<(), TrackingError> {
     if let Some(id) = options.redirect.map(i64::cast_unsigned)
         && node.clients.get(id).is_none()
     {
         let is_elsewhere = node.clients.local_id(id) >= crate::client::IDS_PER_NODE;
-        let remedy =
-            if is_elsewhere { " on this node: open both connections to one node, or use RESP3" } else { "" };
-        return Err(format!("ERR The client ID you want redirect to does not exist{remedy}"));
+        return Err(if is_elsewhere {
+            TrackingError::RedirectTargetElsewhere
+        } else {
+            TrackingError::NoRedirectTarget
+        });
     }
     check_modes(&options, session.cache.as_ref().map_or(&options, |cache| &cache.options))?;
     let mut prefixes = std::mem::take(&mut options.prefixes);
@@ -54,34 +85,30 @@ fn turn_on(node: &Node, session: &mut Session, mut options: TrackingOptions) -> 
     let cache = session.cache.get_or_insert_with(|| Cache::new(&node.tracking.table, &session.client).into());
     if !cache.add_prefixes(prefixes, node.settings.tracking_table_max_keys.size()) {
         session.cache.take_if(|_| was_off);
-        return Err("ERR no room for these prefixes: raise tracking-table-max-keys".into());
+        return Err(TrackingError::TableFull);
     }
     session.client.update(|state| state.tracking = Some(options.clone()));
     (cache.options, cache.redirect_is_broken) = (options, false);
     Ok(())
 }
 
-fn check_modes(new: &TrackingOptions, old: &TrackingOptions) -> Result<(), String> {
-    let switch = |mode| {
-        format!(
-            "ERR You can't switch {mode} before disabling tracking for this client, and then re-enabling it with a different mode."
-        )
-    };
-    Err(match () {
-        () if !new.broadcast && !new.prefixes.is_empty() => {
-            "ERR PREFIX option requires BCAST mode to be enabled".into()
-        }
-        () if new.broadcast != old.broadcast => switch("BCAST mode on/off"),
-        () if new.broadcast && (new.opt_in || new.opt_out) => {
-            "ERR OPTIN and OPTOUT are not compatible with BCAST".into()
-        }
-        () if new.opt_in && new.opt_out => "ERR You can't specify both OPTIN mode and OPTOUT mode".into(),
-        () if new.opt_in && old.opt_out || new.opt_out && old.opt_in => switch("OPTIN/OPTOUT mode"),
-        () => return Ok(()),
-    })
+fn check_modes(new: &TrackingOptions, old: &TrackingOptions) -> Result<(), TrackingError> {
+    if !new.broadcast && !new.prefixes.is_empty() {
+        Err(TrackingError::PrefixWithoutBroadcast)
+    } else if new.broadcast != old.broadcast {
+        Err(TrackingError::ModeSwitch("BCAST mode on/off"))
+    } else if new.broadcast && (new.opt_in || new.opt_out) {
+        Err(TrackingError::OptWithBroadcast)
+    } else if new.opt_in && new.opt_out {
+        Err(TrackingError::OptInAndOptOut)
+    } else if new.opt_in && old.opt_out || new.opt_out && old.opt_in {
+        Err(TrackingError::ModeSwitch("OPTIN/OPTOUT mode"))
+    } else {
+        Ok(())
+    }
 }
 
-fn check_overlap(new: &[Bytes], cache: Option<&Cache>) -> Result<(), String> {
+fn check_overlap(new: &[Bytes], cache: Option<&Cache>) -> Result<(), TrackingError> {
     let old = cache.into_iter().flat_map(Cache::prefixes);
     let mut all: Vec<(&Bytes, usize)> = new.iter().chain(old).zip(0..).collect();
     all.sort();
@@ -92,9 +119,7 @@ fn check_overlap(new: &[Bytes], cache: Option<&Cache>) -> Result<(), String> {
     let which = if second.1 < new.len() { "another provided" } else { "an existing" };
     let [first, second] =
         [first.0, second.0].map(|prefix| weir_admin::printable(&prefix[..prefix.len().min(128)]));
-    Err(format!(
-        "ERR Prefix '{first}' overlaps with {which} prefix '{second}'. Prefixes for a single client must not overlap."
-    ))
+    Err(TrackingError::OverlappingPrefixes { first, which, second })
 }
 
 fn redirection(cache: Option<&Cache>) -> Reply {

@@ -14,60 +14,96 @@ use weir_shard::Answer;
 use weir_stream::transfer::Transfer;
 use weir_stream::{Command, Database, Query, Refusal, Reply};
 
-pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Reply, String> {
+/// Why `WEIR LOAD` or `WEIR EXPORT` failed. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TransferError {
+    /// The cluster's format level is too low for the call.
+    #[error("ERR {0}")]
+    Level(String),
+    #[error("ERR there is no shard {}: `weir status` lists the shards", .0.0)]
+    NoSuchShard(ShardId),
+    /// The payload of a load step could not be decoded.
+    #[error("{0}")]
+    InvalidStep(String),
+    /// The export service could not open or read an export, or compute digests.
+    #[error("{0}")]
+    Export(String),
+    #[error("ERR the step is too large for a log entry")]
+    StepTooLarge,
+    #[error("{}", OUT_OF_MEMORY)]
+    OutOfMemory,
+    #[error("{}", DISK_FULL)]
+    DiskFull,
+    /// The step was proposed, and may or may not have been applied.
+    #[error("{}", UNKNOWN)]
+    Unknown,
+    #[error("TRYAGAIN shard {} has too many commands in flight", .0.0)]
+    Busy(ShardId),
+    #[error("TRYAGAIN shard {} has no leader", .0.0)]
+    NoLeader(ShardId),
+}
+
+pub(super) async fn load(node: &Node, shard: u32, call: LoadCall) -> Result<Reply, TransferError> {
     require_level(node)?;
     let shard = ShardId(shard);
     if node.topology.map().shard(shard).is_none() {
-        return Err(format!("ERR there is no shard {}: `weir status` lists the shards", shard.0));
+        return Err(TransferError::NoSuchShard(shard));
     }
     let read = |query| forward(node, shard, Forwarded::Read(query, None));
     let transfer = match call {
         LoadCall::Slots => return read(Query::OwnedSlots).await,
         LoadCall::Count => return count_keys(node, shard).await,
         LoadCall::Digest { horizon_ms, keys } => {
-            return Ok(Reply::Bulk(export::encode(&node.exports.digests(shard, horizon_ms, keys).await?)));
+            let digests =
+                node.exports.digests(shard, horizon_ms, keys).await.map_err(TransferError::Export)?;
+            return Ok(Reply::Bulk(export::encode(&digests)));
         }
         LoadCall::DigestIn { database, horizon_ms, keys } => {
-            let digests = node.exports.digests_in(shard, database, horizon_ms, keys).await?;
+            let digests = node
+                .exports
+                .digests_in(shard, database, horizon_ms, keys)
+                .await
+                .map_err(TransferError::Export)?;
             return Ok(Reply::Bulk(export::encode(&digests)));
         }
         LoadCall::Versions { database, keys } => {
-            node.topology.map().level().require(Feature::Corrections).map_err(|why| format!("ERR {why}"))?;
+            node.topology.map().level().require(Feature::Corrections).map_err(TransferError::Level)?;
             return read(Query::Versions { keys }.in_database(database)).await;
         }
         LoadCall::End { id } => Transfer::EndLoad { id },
         LoadCall::Step { id, sequence, step } => {
             let bytes = if let Step::Stage(bytes) = &step { bytes.len() } else { 0 };
-            Transfer::Load { id, sequence, step: weir_env::in_place_if_large(bytes, || load::step(step))? }
+            let step = weir_env::in_place_if_large(bytes, || load::step(step))
+                .map_err(TransferError::InvalidStep)?;
+            Transfer::Load { id, sequence, step }
         }
     };
     let command = Command::Transfer(transfer);
-    node.topology.map().level().require_format(command.format()).map_err(|why| format!("ERR {why}"))?;
+    node.topology.map().level().require_format(command.format()).map_err(TransferError::Level)?;
     if command_grows(&command) && node.shards.out_of_memory(&node.settings) {
-        return Err(OUT_OF_MEMORY.to_owned());
+        return Err(TransferError::OutOfMemory);
     }
     forward(node, shard, Forwarded::Write(command, None)).await
 }
 
-pub(super) async fn export(node: &Node, call: ExportCall) -> Result<Reply, String> {
+pub(super) async fn export(node: &Node, call: ExportCall) -> Result<Reply, TransferError> {
     require_level(node)?;
     let exports = &node.exports;
     match call {
         ExportCall::Open => {
-            let opened = exports.open().await?;
+            let opened = exports.open().await.map_err(TransferError::Export)?;
             let differs = node.topology.map().pairing.is_read_only() || node.stamp_clock.start_epoch() > 0;
             // The tools of earlier releases ignore what follows `opened`.
             let log_ms = differs.then(|| node.stamp_clock.log_now_ms());
             return Ok(Reply::Bulk(export::encode(&(opened, log_ms))));
         }
         ExportCall::OpenUnreplicated => {
-            return Ok(Reply::Bulk(export::encode(&exports.open_unreplicated().await?)));
+            let opened = exports.open_unreplicated().await.map_err(TransferError::Export)?;
+            return Ok(Reply::Bulk(export::encode(&opened)));
         }
         ExportCall::Read { id, shard, node, chunk } => {
-            return Ok(exports
-                .read(id, ShardId(shard), node, chunk)
-                .await?
-                .map_or(Reply::NilBulk, Reply::Bulk));
+            let chunk = exports.read(id, ShardId(shard), node, chunk).await.map_err(TransferError::Export)?;
+            return Ok(chunk.map_or(Reply::NilBulk, Reply::Bulk));
         }
         ExportCall::Touch { id } => exports.touch(id).await,
         ExportCall::End { id } => exports.end(id).await,
@@ -77,7 +113,7 @@ pub(super) async fn export(node: &Node, call: ExportCall) -> Result<Reply, Strin
 }
 
 /// Counts the shard's keys in all databases.
-async fn count_keys(node: &Node, shard: ShardId) -> Result<Reply, String> {
+async fn count_keys(node: &Node, shard: ShardId) -> Result<Reply, TransferError> {
     let (map, mut total) = (node.topology.map(), 0);
     let is_here = |database: &Database| {
         database.home_slot().is_none_or(|slot| {
@@ -93,23 +129,23 @@ async fn count_keys(node: &Node, shard: ShardId) -> Result<Reply, String> {
     Ok(Reply::Int(total))
 }
 
-fn require_level(node: &Node) -> Result<(), String> {
-    node.topology.map().level().require(Feature::DataMovement).map_err(|why| format!("ERR {why}"))
+fn require_level(node: &Node) -> Result<(), TransferError> {
+    node.topology.map().level().require(Feature::DataMovement).map_err(TransferError::Level)
 }
 
-async fn forward(node: &Node, shard: ShardId, work: Forwarded) -> Result<Reply, String> {
+async fn forward(node: &Node, shard: ShardId, work: Forwarded) -> Result<Reply, TransferError> {
     let until = Instant::now() + node.router.hold_max();
     match node.forwarder.insist(shard, work, until).await {
         Ok(Answer::Reply { reply: Reply::Error(Refusal::NotOwned(slot)), .. }) => {
             Ok(error(format!("ERR shard {} does not serve slot {}", shard.0, slot.0)))
         }
         Ok(Answer::Reply { reply, .. }) => Ok(reply),
-        Ok(Answer::Unknown) => Err(UNKNOWN.to_owned()),
-        Ok(Answer::OutOfSpace) => Err(DISK_FULL.to_owned()),
-        Ok(Answer::TooLarge) => Err("ERR the step is too large for a log entry".to_owned()),
-        Ok(Answer::Busy) => Err(format!("TRYAGAIN shard {} has too many commands in flight", shard.0)),
+        Ok(Answer::Unknown) => Err(TransferError::Unknown),
+        Ok(Answer::OutOfSpace) => Err(TransferError::DiskFull),
+        Ok(Answer::TooLarge) => Err(TransferError::StepTooLarge),
+        Ok(Answer::Busy) => Err(TransferError::Busy(shard)),
         Ok(Answer::Moved | Answer::Later(_) | Answer::Resume(_) | Answer::Returned(_)) | Err(_) => {
-            Err(format!("TRYAGAIN shard {} has no leader", shard.0))
+            Err(TransferError::NoLeader(shard))
         }
     }
 }

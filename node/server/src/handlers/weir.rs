@@ -1,6 +1,6 @@
 //! The `WEIR` container, which the operator commands call.
 
-use super::{all_nodes, backup, bulk, host, info, standby, transfer};
+use super::{all_nodes, backup, bulk, error_reply, host, info, standby, transfer};
 use crate::node::Node;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,21 +22,22 @@ pub(super) async fn execute(node: &Arc<Node>, call: WeirCall) -> Reply {
         WeirCall::Standby(StandbyCall::Call(message)) => {
             node.standby.serve_call(&message).await.map_or_else(error, Reply::Bulk)
         }
-        WeirCall::Standby(StandbyCall::Verify { since_ms }) => {
-            node.standby.verify(since_ms).await.map_or_else(error, |verification| json(&verification))
-        }
+        WeirCall::Standby(StandbyCall::Verify { since_ms }) => match node.standby.verify(since_ms).await {
+            Ok(verification) => json(&verification),
+            Err(failure) => error(failure.into_reply()),
+        },
         WeirCall::Standby(call) => {
-            standby::execute(node, call).await.map_or_else(error, |status| json(&status))
+            standby::execute(node, call).await.map_or_else(error_reply, |status| json(&status))
         }
         WeirCall::Backup(call) => {
-            backup::execute(node, call).await.map_or_else(error, |status| json(&status))
+            backup::execute(node, call).await.map_or_else(error_reply, |status| json(&status))
         }
         WeirCall::Operate { operation, dry_run } => match operate(node, operation, dry_run).await {
             Ok(plan) => json(&plan),
             Err(reply) => reply,
         },
-        WeirCall::Load(shard, call) => transfer::load(node, shard, call).await.unwrap_or_else(error),
-        WeirCall::Export(call) => transfer::export(node, call).await.unwrap_or_else(error),
+        WeirCall::Load(shard, call) => transfer::load(node, shard, call).await.unwrap_or_else(error_reply),
+        WeirCall::Export(call) => transfer::export(node, call).await.unwrap_or_else(error_reply),
         WeirCall::Init { .. } => {
             let summary = "the cluster already exists".to_owned();
             json(&Plan { summary, epoch: node.topology.map().epoch, ..Plan::default() })

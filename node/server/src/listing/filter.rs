@@ -1,5 +1,6 @@
 //! Matches keys against MATCH and the user's key patterns, within a budget.
 
+use super::error::Error;
 use super::messages::Request;
 use weir_admin::Name;
 use weir_env::time::{Duration, Instant};
@@ -11,8 +12,6 @@ const FREE_STEPS_MAX: usize = 2048;
 const STEPS_MAX: usize = 1 << 30;
 /// The total time for the timed matches of one walk.
 const TIME_MAX: Duration = Duration::from_secs(2);
-const TOO_EXPENSIVE: &str = "ERR matching the keys takes too long: shorten what follows a * in MATCH or in the \
-                             user's key patterns, or use KEY";
 
 struct Pattern<'a> {
     text: &'a [u8],
@@ -27,13 +26,13 @@ impl Pattern<'_> {
     }
 
     /// `spent` is the time of the timed matches so far.
-    fn matches(&self, key: &[u8], spent: &mut Duration) -> Result<bool, &'static str> {
+    fn matches(&self, key: &[u8], spent: &mut Duration) -> Result<bool, Error> {
         let steps = self.after_star.map_or(0, |bytes| bytes.saturating_mul(key.len()));
         if steps <= FREE_STEPS_MAX {
             return Ok(glob::fits_key(self.text, key));
         }
         if steps > STEPS_MAX || *spent > TIME_MAX {
-            return Err(TOO_EXPENSIVE);
+            return Err(Error::PatternTooExpensive);
         }
         let began = Instant::now();
         let matches = glob::fits_key(self.text, key);
@@ -61,14 +60,14 @@ impl<'a> Filter<'a> {
     /// Ignores MATCH.
     pub(super) fn may_read(&mut self, key: &[u8]) -> bool {
         !self.is_restricted
-            || self.lists[0].iter().any(|pattern| pattern.matches(key, &mut self.spent) == Ok(true))
+            || self.lists[0].iter().any(|pattern| matches!(pattern.matches(key, &mut self.spent), Ok(true)))
     }
 
-    /// The error is the reply to the client.
-    pub(super) fn accepts(&mut self, key: &[u8]) -> Result<bool, &'static str> {
+    /// Whether the user may read the key, and the key matches MATCH.
+    pub(super) fn accepts(&mut self, key: &[u8]) -> Result<bool, Error> {
         for list in &self.lists {
             let mut results = list.iter().map(|pattern| pattern.matches(key, &mut self.spent));
-            if !results.find(|result| *result != Ok(false)).unwrap_or(Ok(false))? {
+            if !results.find(|result| !matches!(result, Ok(false))).unwrap_or(Ok(false))? {
                 return Ok(false);
             }
         }

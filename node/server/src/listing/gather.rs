@@ -1,5 +1,6 @@
 //! Asks the shard leaders for their parts of a listing, and merges them.
 
+use super::error::Error;
 use super::messages::{self, Message, Part, Request};
 use super::{Lister, rows};
 use crate::routing::router::ELECTION_STEPS;
@@ -16,7 +17,7 @@ use weir_cluster::topology::View;
 use weir_command::{error, table};
 use weir_env::time::{Duration, Instant, sleep};
 use weir_env::{in_place, in_place_if_large};
-use weir_raft::NodeId;
+use weir_raft::{NodeId, RemoteError};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Database, Reply, SlotRange};
 
@@ -54,11 +55,11 @@ impl Lister {
         let gathered = self.gather(&request).await;
         let reply = gathered
             .and_then(|(parts, missing)| in_place(|| messages::encode(&merge(&request, parts, missing)?)));
-        reply.map_or_else(error, Reply::Bulk)
+        reply.map_or_else(|failure| error(failure.to_string()), Reply::Bulk)
     }
 
     /// Returns the parts and the missing shards.
-    pub(super) async fn gather(self: &Arc<Self>, request: &Request) -> Result<(Vec<Part>, Vec<u32>), String> {
+    pub(super) async fn gather(self: &Arc<Self>, request: &Request) -> Result<(Vec<Part>, Vec<u32>), Error> {
         let (began, mut left) = (Instant::now(), wanted_slots(request));
         let (mut parts, mut silent, mut has_failures) = (Vec::new(), BTreeSet::new(), false);
         loop {
@@ -94,7 +95,7 @@ impl Lister {
     }
 
     /// Waits for a node's part for as long as the node replies to pings.
-    async fn ask(self: &Arc<Self>, to: NodeId, request: Request) -> Result<Outcome, String> {
+    async fn ask(self: &Arc<Self>, to: NodeId, request: Request) -> Result<Outcome, Error> {
         if to == self.peers.me() {
             return self.local_part(request).await.map(Outcome::Part);
         }
@@ -113,11 +114,14 @@ impl Lister {
             reply = self.peers.call_work(to, rpc, payload, PART_TIMEOUT) => reply,
             () = silence => return Ok(Outcome::Silent(to)),
         };
-        let decode = |bytes: Bytes| in_place_if_large(bytes.len(), || messages::decode(&bytes));
-        match reply.map_err(|error| error.to_string()).and_then(decode) {
-            Ok(part) => Result::<Part, String>::map(part, Outcome::Part),
+        let decode = |bytes: Bytes| {
+            in_place_if_large(bytes.len(), || messages::decode::<Result<Part, RemoteError>>(&bytes))
+        };
+        match reply.map_err(Error::Call).and_then(decode) {
+            Ok(Ok(part)) => Ok(Outcome::Part(part)),
+            Ok(Err(error)) => Err(Error::Remote(error)),
             Err(error) => {
-                tracing::debug!(to, error, "a peer did not list its streams");
+                tracing::debug!(to, error = error.to_string(), "a peer did not list its streams");
                 Ok(Outcome::Failed)
             }
         }
@@ -163,7 +167,7 @@ pub(super) fn merge(
     request: &Request,
     parts: Vec<Part>,
     missing_shards: Vec<u32>,
-) -> Result<StreamList, String> {
+) -> Result<StreamList, Error> {
     let StreamQuery { sort, offset, count, .. } = request.query;
     let mut list = StreamList { missing_shards, now_ms: request.now_ms, ..StreamList::default() };
     for part in parts {
@@ -179,7 +183,7 @@ pub(super) fn merge(
             + row.groups.iter().map(|g| g.name.0.len()).sum::<usize>()
     };
     if list.streams.iter().map(names).sum::<usize>() > NAMES_BYTES_MAX {
-        return Err(format!("ERR the names in the reply exceed {} MiB: lower COUNT", NAMES_BYTES_MAX >> 20));
+        return Err(Error::NamesTooLarge { mib_max: NAMES_BYTES_MAX >> 20 });
     }
     Ok(list)
 }

@@ -1,5 +1,6 @@
 //! The messages of `Rpc::Streams`. They are JSON, so that later releases can add fields to the rows.
 
+use super::error::Error;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use weir_stream::{Database, SlotRange};
 pub(super) enum Message {
     /// Checks that the peer is alive while it works. The reply is empty.
     Ping,
-    /// The reply is a `Result<Part, String>`, whose error goes to the client.
+    /// The reply is a `Result<Part, RemoteError>`, whose error goes to the client.
     List(Box<Request>),
 }
 
@@ -38,10 +39,10 @@ pub(super) struct Part {
     pub(super) cost_us: u64,
 }
 
-pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, String> {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|error| error.to_string())
+pub(super) fn encode(value: &impl Serialize) -> Result<Bytes, Error> {
+    serde_json::to_vec(value).map(Bytes::from).map_err(Error::Encode)
 }
 
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(bytes).map_err(|error| format!("malformed stream listing: {error}"))
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(bytes).map_err(Error::Decode)
 }

@@ -4,6 +4,7 @@
 //! slots that it covered. Slots that were moving or had no leader are asked for again, so none is counted twice.
 
 mod dead_letters;
+mod error;
 mod filter;
 mod gather;
 mod history;
@@ -14,6 +15,7 @@ mod turns;
 mod walk;
 
 use bytes::Bytes;
+use error::Error;
 use futures_util::future::join_all;
 use messages::{Message, Part, Request};
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use turns::Turns;
 use weir_cluster::clock::StampClock;
 use weir_cluster::topology::Topology;
 use weir_env::{Env, in_place};
-use weir_raft::Peers;
+use weir_raft::{Peers, RemoteError};
 use weir_shard::{Answer, ReadMode, Shards};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Machine, Query};
@@ -61,18 +63,18 @@ impl Lister {
     ///
     /// # Errors
     /// The message is malformed.
-    pub(crate) async fn serve(self: &Arc<Self>, payload: &[u8]) -> Result<Bytes, String> {
+    pub(crate) async fn serve(self: &Arc<Self>, payload: &[u8]) -> Result<Bytes, Error> {
         match messages::decode(payload)? {
             Message::Ping => Ok(Bytes::new()),
             Message::List(request) => {
-                let part = self.local_part(*request).await;
+                let part = self.local_part(*request).await.map_err(RemoteError::new);
                 in_place(|| messages::encode(&part))
             }
         }
     }
 
     /// Runs in its own task, because `in_place` would pause the caller's requests to other nodes.
-    async fn local_part(self: &Arc<Self>, request: Request) -> Result<Part, String> {
+    async fn local_part(self: &Arc<Self>, request: Request) -> Result<Part, Error> {
         let (lister, (mut sender, receiver)) = (self.clone(), oneshot::channel());
         let task = async move {
             tokio::select! {
@@ -86,7 +88,7 @@ impl Lister {
     }
 
     /// Leaves out the shards that this node does not lead.
-    async fn read_shards(&self, request: &Request) -> Result<Part, String> {
+    async fn read_shards(&self, request: &Request) -> Result<Part, Error> {
         let confirmed = request.shards.iter().map(|(id, slots)| async move {
             let shard = self.shards.get(*id)?;
             let answer = shard.read(Query::KeyCount, ReadMode::Leader, None, None).await;

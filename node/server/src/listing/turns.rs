@@ -1,10 +1,10 @@
 //! A lock with a bounded queue and a bounded wait.
 
+use super::error::Error;
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
 use weir_env::time::{Duration, timeout};
 
 const WAIT_MAX: Duration = Duration::from_secs(10);
-const BUSY: &str = "TRYAGAIN too many WEIR STREAMS commands are running: poll less often";
 
 pub(super) struct Turns {
     running: Mutex<()>,
@@ -16,10 +16,10 @@ impl Turns {
         Turns { running: Mutex::new(()), waiting: Semaphore::new(waiting_max) }
     }
 
-    /// Waits in order of arrival. The error is the reply to the client.
-    pub(super) async fn take(&self) -> Result<MutexGuard<'_, ()>, &'static str> {
-        let _place = self.waiting.try_acquire().map_err(|_| BUSY)?;
-        timeout(WAIT_MAX, self.running.lock()).await.map_err(|_| BUSY)
+    /// Waits for the lock in order of arrival. Fails if the queue is full or the wait is too long.
+    pub(super) async fn take(&self) -> Result<MutexGuard<'_, ()>, Error> {
+        let _place = self.waiting.try_acquire().map_err(|_| Error::Busy)?;
+        timeout(WAIT_MAX, self.running.lock()).await.map_err(|_| Error::Busy)
     }
 }
 
@@ -34,7 +34,7 @@ mod tests {
         let first = turns.take().await.unwrap();
         let mut second = Box::pin(turns.take());
         assert!((&mut second).now_or_never().is_none());
-        assert_eq!(turns.take().await.err(), Some(BUSY));
+        assert!(matches!(turns.take().await, Err(Error::Busy)));
         drop(first);
         assert!(second.await.is_ok());
     }

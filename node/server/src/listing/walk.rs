@@ -1,6 +1,7 @@
 //! Computes one node's part of a listing from clones of its shards.
 
 use super::dead_letters;
+use super::error::Error;
 use super::filter::Filter;
 use super::messages::{Part, Request};
 use super::rows::{self, Smallest};
@@ -29,8 +30,8 @@ struct Keyspace<'a> {
     now_ms: u64,
 }
 
-/// The error is the reply to the client.
-pub(super) fn run(sources: &[Source], request: &Request) -> Result<Part, String> {
+/// Ranks and sums the streams of `sources` that the request selects.
+pub(super) fn run(sources: &[Source], request: &Request) -> Result<Part, Error> {
     let (began, query) = (Instant::now(), &request.query);
     let (mut part, mut keyspaces) = (Part::default(), Vec::new());
     for Source { shard, slots, now_ms, machine } in sources {

@@ -91,7 +91,12 @@ impl Publisher {
     ///
     /// # Errors
     /// The bytes are no messages.
-    pub(crate) fn receive(&self, from: NodeId, payload: Bytes, counted: bool) -> Result<Bytes, String> {
+    pub(crate) fn receive(
+        &self,
+        from: NodeId,
+        payload: Bytes,
+        counted: bool,
+    ) -> Result<Bytes, wire::DecodeError> {
         let batch = wire::decode(payload)?;
         let mut counts = Vec::new();
         self.hub.in_order(from, &batch, || {

@@ -10,7 +10,18 @@ const VERSION: u8 = 1;
 const HEAD_BYTES: usize = 17;
 const MESSAGE_HEAD_BYTES: usize = 9;
 
-/// What goes to a node in one call.
+/// Why a batch cannot be decoded.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error("truncated Pub/Sub batch")]
+    Truncated,
+    #[error("unknown Pub/Sub batch version {0}; the peer may run a newer version of weir")]
+    UnknownVersion(u8),
+    #[error("unknown Pub/Sub message kind {0}; the peer may run a newer version of weir")]
+    UnknownScope(u8),
+}
+
+/// The messages that one call relays to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Batch {
     /// Which start of the sender this is from.
@@ -40,38 +51,29 @@ pub(super) fn encode(batch: &Batch) -> Bytes {
     out.freeze()
 }
 
-pub(super) fn decode(mut bytes: Bytes) -> Result<Batch, String> {
-    let short = || "truncated Pub/Sub batch".to_owned();
+pub(super) fn decode(mut bytes: Bytes) -> Result<Batch, DecodeError> {
     if bytes.len() < HEAD_BYTES {
-        return Err(short());
+        return Err(DecodeError::Truncated);
     }
     match bytes.get_u8() {
         VERSION => {}
-        other => {
-            return Err(format!(
-                "unknown Pub/Sub batch version {other}; the peer may run a newer version of weir"
-            ));
-        }
+        other => return Err(DecodeError::UnknownVersion(other)),
     }
     let (start, number) = (bytes.get_u64_le(), bytes.get_u64_le());
     let mut messages = Vec::new();
     while bytes.has_remaining() {
         if bytes.len() < MESSAGE_HEAD_BYTES {
-            return Err(short());
+            return Err(DecodeError::Truncated);
         }
         let scope = match bytes.get_u8() {
             0 => Scope::Cluster,
             1 => Scope::Shard,
             2 => Scope::Keyspace,
-            other => {
-                return Err(format!(
-                    "unknown Pub/Sub message kind {other}; the peer may run a newer version of weir"
-                ));
-            }
+            other => return Err(DecodeError::UnknownScope(other)),
         };
         let (channel, payload) = (bytes.get_u32_le() as usize, bytes.get_u32_le() as usize);
         if bytes.len() < channel + payload {
-            return Err(short());
+            return Err(DecodeError::Truncated);
         }
         messages.push(Message { scope, channel: bytes.split_to(channel), payload: bytes.split_to(payload) });
     }

@@ -2,7 +2,7 @@
 
 use super::replicas::Replicas;
 use super::starter::Starter;
-use super::tasks::Stop;
+use super::tasks::{Failure, Stop};
 use super::{peer_rpc::RpcHandler, watch, wiring};
 use crate::control::{address, balance, map, settings};
 use crate::handlers::host::memory_limit;
@@ -169,7 +169,7 @@ impl Member {
     async fn start_witness(&self, stop: &Arc<Stop>) -> Result<(), Error> {
         let Member { env, dir, wal, peers, registry, rpc, .. } = self;
         let fenced = stop.clone();
-        let fenced = Box::new(move |why: String| fenced.fail(why));
+        let fenced = Box::new(move |why: String| fenced.fail(Failure::Fenced(why)));
         let witness =
             Witness::open(env.clone(), dir.clone(), wal.clone(), peers.clone(), registry.clone(), fenced);
         let _ = rpc.witness.set(witness.clone());

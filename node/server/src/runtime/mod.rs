@@ -72,7 +72,7 @@ impl RunningNode {
     /// # Errors
     /// Why it could not go on: a failed or damaged log. The process must exit non-zero.
     pub async fn stopped(&self) -> Result<(), String> {
-        self.resources.stop.end().await
+        self.resources.stop.end().await.map_err(|failure| failure.to_string())
     }
 
     /// Checks that the node has been neither removed nor fenced.
@@ -85,7 +85,7 @@ impl RunningNode {
 
     /// Whether the node has `--replace` and has stopped for a reason that the next [`start_node`] repairs.
     pub fn wants_repair(&self) -> bool {
-        let end = self.resources.stop.ended.borrow().clone().unwrap_or(Ok(())).map_err(Error::of_stop);
+        let end = self.resources.stop.ended.borrow().clone().unwrap_or(Ok(())).map_err(Error::from);
         self.node.config.replace && self.check_fence().and(end).is_err_and(|error| error.is_damage())
     }
 

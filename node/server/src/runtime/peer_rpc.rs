@@ -16,7 +16,43 @@ use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::Topology;
 use weir_env::Env;
 use weir_membership::integrity::{Checksums, Witness};
-use weir_raft::{CallFrom, Group, Nonce, PeerHandler};
+use weir_raft::{CallFrom, Group, Nonce, PeerHandler, RemoteError};
+
+/// Why a peer call failed. The caller receives the text.
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error("unknown call {0}; the peer may run a newer version of weir")]
+    UnknownCall(u16),
+    /// The caller is not a verified member, or this node does not know its own cluster yet.
+    #[error("not a member of this cluster yet")]
+    NotAMember,
+    /// The service for the call has not started yet. The next three variants mean the same, with other released texts.
+    #[error("this node is still starting")]
+    ServiceNotStarted,
+    #[error("still starting")]
+    NodeNotStarted,
+    #[error("not serving yet")]
+    ForwarderNotStarted,
+    #[error("the meta group has not started yet")]
+    MetaGroupNotStarted,
+    #[error("only the meta leader proposes membership changes")]
+    MembershipChange,
+    /// The service for the call returned an error.
+    #[error(transparent)]
+    Service(RemoteError),
+}
+
+impl CallError {
+    fn service(error: impl std::fmt::Display) -> CallError {
+        CallError::Service(RemoteError::new(error))
+    }
+}
+
+impl From<CallError> for String {
+    fn from(error: CallError) -> String {
+        error.to_string()
+    }
+}
 
 /// The peer port opens before the node has started, so each service is set when it becomes available.
 pub(super) struct RpcHandler {
@@ -50,105 +86,125 @@ impl RpcHandler {
         }
     }
 
-    async fn change_map(&self, payload: Bytes) -> Result<Bytes, String> {
-        if matches!(MetaCommand::decode(&payload)?, MetaCommand::Create(_) | MetaCommand::ChangeMembership(_))
-        {
-            return Err("only the meta leader proposes membership changes".to_owned());
+    async fn change_map(&self, payload: Bytes) -> Result<Bytes, CallError> {
+        let command = MetaCommand::decode(&payload).map_err(CallError::service)?;
+        if matches!(command, MetaCommand::Create(_) | MetaCommand::ChangeMembership(_)) {
+            return Err(CallError::MembershipChange);
         }
-        let meta = self.meta.get().ok_or("the meta group has not started yet")?;
+        let meta = self.meta.get().ok_or(CallError::MetaGroupNotStarted)?;
         let proposed = meta.propose(Nonce(self.env.rng.u64()), payload).await;
-        proposed.map(|()| Bytes::new()).map_err(|e| e.to_string())
+        proposed.map(|()| Bytes::new()).map_err(CallError::service)
     }
 }
 
 #[async_trait::async_trait]
 impl PeerHandler for RpcHandler {
     async fn call(&self, from: CallFrom, kind: u16, payload: Bytes) -> Result<Bytes, String> {
-        let rpc = Rpc::from_number(kind)
-            .ok_or_else(|| format!("unknown call {kind}; the peer may run a newer version of weir"))?;
+        let rpc = Rpc::from_number(kind).ok_or(CallError::UnknownCall(kind))?;
         if matches!(rpc, Rpc::Forward | Rpc::ForwardOutOfMemory) && from.verified {
-            let forwarder = self.forwarder.get().ok_or("not serving yet")?;
+            let forwarder = self.forwarder.get().ok_or(CallError::ForwarderNotStarted)?;
             let is_monitored =
                 self.node.get().and_then(Weak::upgrade).is_some_and(|node| node.observe.monitors.any());
-            return forwarder.serve(&payload, rpc == Rpc::ForwardOutOfMemory, is_monitored).await;
+            let reply = forwarder.serve(&payload, rpc == Rpc::ForwardOutOfMemory, is_monitored).await;
+            return reply.map_err(|error| error.to_string());
         }
         // Boxed, or its large future would be allocated and moved for every forwarded command.
-        Box::pin(self.control(from, rpc, payload)).await
+        Ok(Box::pin(self.control(from, rpc, payload)).await?)
     }
 }
 
 impl RpcHandler {
-    async fn control(&self, from: CallFrom, rpc: Rpc, payload: Bytes) -> Result<Bytes, String> {
+    fn started_node(&self) -> Result<Arc<Node>, CallError> {
+        self.node.get().and_then(Weak::upgrade).ok_or(CallError::NodeNotStarted)
+    }
+
+    /// Serves every call except forwarded commands.
+    async fn control(&self, from: CallFrom, rpc: Rpc, payload: Bytes) -> Result<Bytes, CallError> {
         match (rpc, self.topology.get()) {
             (Rpc::Hello, _) => Ok(self.introduction.answer()),
             (Rpc::Announce, Some(topology)) if from.verified => {
                 let clock = self.clock.get().map(|clock| &**clock);
-                announce::answer(&self.env, topology, clock, from.node, &payload)
+                announce::answer(&self.env, topology, clock, from.node, &payload).map_err(CallError::service)
             }
             (Rpc::Join | Rpc::Membership | Rpc::Gossip, _)
                 if from.verified || rpc != Rpc::Membership && from.admitted =>
             {
-                self.membership.get().ok_or("this node is still starting")?.serve(rpc, from, payload).await
+                self.membership
+                    .get()
+                    .ok_or(CallError::ServiceNotStarted)?
+                    .serve(rpc, from, payload)
+                    .await
+                    .map_err(CallError::service)
             }
-            (Rpc::Witness, _) if from.verified => {
-                self.witness.get().ok_or("this node is still starting")?.serve(from.node, &payload)
-            }
-            (Rpc::Checksum, _) if from.verified => {
-                self.checksums.get().ok_or("this node is still starting")?.serve(&payload).await
-            }
+            (Rpc::Witness, _) if from.verified => self
+                .witness
+                .get()
+                .ok_or(CallError::ServiceNotStarted)?
+                .serve(from.node, &payload)
+                .map_err(CallError::service),
+            (Rpc::Checksum, _) if from.verified => self
+                .checksums
+                .get()
+                .ok_or(CallError::ServiceNotStarted)?
+                .serve(&payload)
+                .await
+                .map_err(CallError::service),
             (Rpc::Report, _) if from.verified => {
-                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
-                reporter(&node).serve().await
+                let node = self.started_node()?;
+                reporter(&node).serve().await.map_err(CallError::service)
             }
             (Rpc::Usage, _) if from.verified => {
-                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
+                let node = self.started_node()?;
                 Ok(reporter(&node).serve_usage())
             }
             (Rpc::Export, _) if from.verified => {
-                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
-                node.exports.serve(&payload).await
+                let node = self.started_node()?;
+                node.exports.serve(&payload).await.map_err(CallError::service)
             }
             (Rpc::Standby, _) if from.verified => {
-                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
-                node.standby.serve_member(&payload).await
+                let node = self.started_node()?;
+                node.standby.serve_member(&payload).await.map_err(CallError::service)
             }
             (Rpc::Streams, _) if from.verified => {
-                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
-                node.lister.serve(&payload).await
+                let node = self.started_node()?;
+                node.lister.serve(&payload).await.map_err(CallError::service)
             }
             (Rpc::Blocks, _) if from.verified => {
-                let node = self.node.get().and_then(Weak::upgrade).ok_or("still starting")?;
-                node.shards.serve_blocks(&payload).await
+                let node = self.started_node()?;
+                node.shards.serve_blocks(&payload).await.map_err(CallError::service)
             }
             (Rpc::Archive, _) if from.verified => {
-                let node = self.node.get().and_then(Weak::upgrade).ok_or("this node is still starting")?;
-                node.archiver.serve(&payload).await
+                let node = self.node.get().and_then(Weak::upgrade).ok_or(CallError::ServiceNotStarted)?;
+                node.archiver.serve(&payload).await.map_err(CallError::service)
             }
             (Rpc::Subscriptions, _) if from.verified => {
-                let publisher = self.publisher.get().ok_or("this node is still starting")?;
-                publisher.serve_counts(&payload).await.map_err(|error| error.to_string())
+                let publisher = self.publisher.get().ok_or(CallError::ServiceNotStarted)?;
+                publisher.serve_counts(&payload).await.map_err(CallError::service)
             }
             (Rpc::Changes, _) if from.verified => {
-                let tracking =
-                    self.node.get().and_then(Weak::upgrade).ok_or("still starting")?.tracking.clone();
-                tracking.serve(&payload).await.map_err(|error| error.to_string())
+                let tracking = self.started_node()?.tracking.clone();
+                tracking.serve(&payload).await.map_err(CallError::service)
             }
             (Rpc::Blocked, _) if from.verified => {
-                let forwarder = self.forwarder.get().ok_or("this node is still starting")?;
-                forwarder.serve_blocked(&payload).map_err(|error| error.to_string())
+                let forwarder = self.forwarder.get().ok_or(CallError::ServiceNotStarted)?;
+                forwarder.serve_blocked(&payload).map_err(CallError::service)
             }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
-            (Rpc::HasMap, Some(topology)) if from.verified => has_map(topology, &payload).await,
+            (Rpc::HasMap, Some(topology)) if from.verified => {
+                has_map(topology, &payload).await.map_err(CallError::service)
+            }
             (Rpc::Broadcast, _) if from.verified => {
-                let node = self.node.get().and_then(Weak::upgrade).ok_or("this node is still starting")?;
-                all_nodes::serve(&node, from.node, &payload).await
+                let node = self.node.get().and_then(Weak::upgrade).ok_or(CallError::ServiceNotStarted)?;
+                all_nodes::serve(&node, from.node, &payload).await.map_err(CallError::service)
             }
             (Rpc::Publish | Rpc::PublishCounted, _) if from.verified => match self.publisher.get() {
-                Some(publisher) => publisher.receive(from.node, payload, rpc == Rpc::PublishCounted),
-                // Nobody listens yet.
+                Some(publisher) => publisher
+                    .receive(from.node, payload, rpc == Rpc::PublishCounted)
+                    .map_err(CallError::service),
+                // A node that is still starting has no subscribers.
                 None => Ok(Bytes::new()),
             },
-            _ => Err("not a member of this cluster yet".to_owned()),
+            _ => Err(CallError::NotAMember),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Starts, stops and deletes this node's replicas as the cluster map changes.
 
 use super::starter::Starter;
-use super::tasks::Stop;
+use super::tasks::{Failure, Stop};
 use super::{watch, wiring};
 use crate::node::Node;
 use crate::planted;
@@ -50,7 +50,9 @@ impl Replicas {
                 return;
             }
             match self.follow(&map).await {
-                Err(error) if !self.is_stopping() => return self.stop.fail(error.to_string()),
+                Err(error) if !self.is_stopping() => {
+                    return self.stop.fail(Failure::Replicas(Arc::new(error)));
+                }
                 _ if self.version < Some(map.membership.version) => sleep(RETRY).await,
                 _ => {}
             }

@@ -5,6 +5,7 @@
 
 use super::member::{self, peer_identity};
 use super::resources::Resources;
+use super::tasks::Failure;
 use super::{peer_rpc::RpcHandler, watch};
 use crate::admin;
 use crate::client::Kind;
@@ -127,7 +128,7 @@ async fn attempt(
     let started = tokio::select! {
         biased;
         started = member::start(member, &stop) => started,
-        Err(why) = stop.end() => Err(Error::of_stop(why)),
+        Err(failure) = stop.end() => Err(failure.into()),
     };
     check_fence(&dir)?;
     let node = started?;
@@ -140,7 +141,7 @@ async fn attempt(
                 () = sentinel::serve(sentinel, listener) => {}
             },
             Ok(None) => {}
-            Err(error) => failure.fail(error.to_string()),
+            Err(error) => failure.fail(Failure::SentinelPort(error.to_string())),
         }
     });
     for (kind, listener) in client_listeners {

@@ -3,12 +3,38 @@
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::watch::{Sender, channel};
+use weir_cluster::Error;
 use weir_env::{BoxFuture, Env, TaskHandle};
+use weir_store::GroupId;
 
-/// What ends a node: being told to, or a failure that it cannot go on with.
+/// A failure after which the node cannot continue.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("WAL failure, stopping the node: {0}")]
+    Wal(String),
+    #[error("{name} (Raft group {}) failed, stopping the node: {reason}", .group.0)]
+    Group { name: &'static str, group: GroupId, reason: String },
+    /// The node has learned that it was removed, or that its data directory was rolled back.
+    #[error("{0}")]
+    Fenced(String),
+    /// A replica could not be started or deleted.
+    #[error(transparent)]
+    Replicas(Arc<Error>),
+    /// The Sentinel port could not be opened.
+    #[error("{0}")]
+    SentinelPort(String),
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
+        Error::of_stop(failure.to_string())
+    }
+}
+
+/// Owns the node's background tasks, and signals its shutdown or failure.
 pub(super) struct Stop {
     pub(super) closing: Sender<bool>,
-    pub(super) ended: Sender<Option<Result<(), String>>>,
+    pub(super) ended: Sender<Option<Result<(), Failure>>>,
     tasks: Mutex<Vec<TaskHandle>>,
 }
 
@@ -33,7 +59,7 @@ impl Stop {
     }
 
     /// Returns how the node ended.
-    pub(super) async fn end(&self) -> Result<(), String> {
+    pub(super) async fn end(&self) -> Result<(), Failure> {
         let mut ended = self.ended.subscribe();
         ended.wait_for(Option::is_some).await.ok().and_then(|end| end.clone()).unwrap_or(Ok(()))
     }
@@ -47,11 +73,12 @@ impl Stop {
         }
     }
 
-    pub(super) fn fail(&self, why: String) {
+    /// Records that the node has failed, unless it has already stopped or failed.
+    pub(super) fn fail(&self, failure: Failure) {
         self.ended.send_if_modified(|ended| {
             let first = ended.is_none();
             if first {
-                *ended = Some(Err(why));
+                *ended = Some(Err(failure));
             }
             first
         });

@@ -1,6 +1,6 @@
 //! Tasks that watch the parts of a running node and tell the others.
 
-use super::tasks::Stop;
+use super::tasks::{Failure, Stop};
 use crate::node::Node;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,24 +18,24 @@ const PLAIN_DATABASE_CHECK: Duration = Duration::from_secs(5);
 
 /// A log that failed ends the node: nothing it says afterwards could be kept.
 pub(super) fn wal(env: &Env, wal: &Wal, stop: &Arc<Stop>) {
-    let (mut failed, told) = (wal.failed(), stop.clone());
+    let (mut failed, node_stop) = (wal.failed(), stop.clone());
     stop.run(env, "log failures", async move {
         if let Ok(error) = failed.wait_for(Option::is_some).await
             && let Some(error) = &*error
         {
-            told.fail(format!("WAL failure, stopping the node: {error}"));
+            node_stop.fail(Failure::Wal(error.to_string()));
         }
     });
 }
 
 /// Stops the node when a group fails, because its state can no longer be trusted.
-pub(super) async fn group(stop: Arc<Stop>, group: Group, what: &'static str) {
+pub(super) async fn group(stop: Arc<Stop>, group: Group, name: &'static str) {
     let mut status = group.status();
     let stopped = status.wait_for(|s| s.stopped.is_some()).await.ok().and_then(|s| s.stopped.clone());
-    if let Some(why) = stopped
+    if let Some(reason) = stopped
         && !*stop.closing.borrow()
     {
-        stop.fail(format!("{what} (Raft group {}) failed, stopping the node: {why}", group.id().0));
+        stop.fail(Failure::Group { name, group: group.id(), reason });
     }
 }
 

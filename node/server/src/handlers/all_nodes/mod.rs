@@ -125,14 +125,16 @@ async fn ask_peers(node: &Node, request: &Request) -> Vec<(NodeId, Response)> {
     let limit = request.duration_max() + REPLY_TIMEOUT + node.peers.extra_latency() * 2;
     let ask = async |to: NodeId| {
         let call = node.peers.call_work(to, Rpc::Broadcast.number(), payload.clone(), limit);
-        let reply = timeout(limit, call).await.map_err(|elapsed| elapsed.to_string());
-        match reply.and_then(|reply| wire::decode(&reply.map_err(|error| error.to_string())?)) {
-            Ok(response) => Some((to, response)),
-            Err(error) => {
-                tracing::debug!(to, error, "a peer is left out of a command for all nodes");
-                None
-            }
-        }
+        let error = match timeout(limit, call).await {
+            Ok(Ok(reply)) => match wire::decode(&reply) {
+                Ok(response) => return Some((to, response)),
+                Err(error) => error.to_string(),
+            },
+            Ok(Err(error)) => error.to_string(),
+            Err(elapsed) => elapsed.to_string(),
+        };
+        tracing::debug!(to, error, "a peer is left out of a command for all nodes");
+        None
     };
     let peers = view.map.nodes.iter().map(|peer| peer.number);
     let asked: Vec<_> = peers.filter(|to| *to != view.me && view.reachable(*to)).map(&ask).collect();

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use weir_command::request::diagnostics::ObserveCall;
 use weir_command::request::pubsub::{Question, SubscriptionKind};
-use weir_raft::NodeId;
+use weir_raft::{NodeId, RemoteError};
 use weir_shard::Unblock;
 use weir_stream::Reply;
 
@@ -18,8 +18,9 @@ use weir_stream::Reply;
 ///
 /// # Errors
 /// The request is malformed or of another version.
-pub(crate) async fn serve(node: &Arc<Node>, from: NodeId, payload: &[u8]) -> Result<Bytes, String> {
-    Ok(wire::encode(&execute(node, from, wire::decode(payload)?).await))
+pub(crate) async fn serve(node: &Arc<Node>, from: NodeId, payload: &[u8]) -> Result<Bytes, RemoteError> {
+    let request = wire::decode(payload).map_err(RemoteError::new)?;
+    Ok(wire::encode(&execute(node, from, request).await))
 }
 
 /// `from` is the client's node.

@@ -3,6 +3,7 @@
 //! A task is the set of migrations that one request queued. Every node knows all tasks, from the cluster map.
 
 use super::{bulk, error, integer, slot_number};
+use crate::handlers::error_reply;
 use crate::handlers::weir::{operate, reporter};
 use crate::node::Node;
 use bytes::Bytes;
@@ -20,6 +21,26 @@ use weir_stream::{Reply, SLOT_COUNT, SlotRange};
 
 const ARITY: &str = "ERR wrong number of arguments for 'cluster|migration' command";
 const UNKNOWN_ARGUMENT: &str = "ERR unknown argument";
+
+/// Why CLUSTER MIGRATION IMPORT is rejected. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+enum ImportError {
+    #[error("{}", ARITY)]
+    Arity,
+    #[error("ERR Invalid or out of range slot")]
+    InvalidSlot,
+    #[error("ERR start slot number {first} is greater than end slot number {last}")]
+    ReversedRange { first: u16, last: u16 },
+    #[error("ERR Slot {0} specified multiple times")]
+    RepeatedSlot(u16),
+    /// This node leads no shard that could receive the slots.
+    #[error("ERR slot migration not allowed on replica.")]
+    NotALeader,
+    #[error("ERR overlapping import exists for slot range: {}-{}", .0.first.0, .0.last.0)]
+    Overlap(SlotRange),
+    #[error("ERR this node is already the owner of the slot range")]
+    AlreadyOwner,
+}
 
 /// The migrations of one task in the order in which they run, each with its end if it has one.
 type Task<'a> = Vec<(&'a Migration, Option<&'a End>)>;
@@ -41,9 +62,9 @@ pub(super) fn active_tasks(map: &ClusterMap) -> usize {
 }
 
 async fn import(node: &Node, args: &[Bytes]) -> Result<Reply, Reply> {
-    let (requested, view) = (parse_ranges(args).map_err(error)?, node.topology.view());
+    let (requested, view) = (parse_ranges(args).map_err(error_reply)?, node.topology.view());
     view.map.level().require(Feature::DataMovement).map_err(|why| error(format!("ERR {why}")))?;
-    let (slots, to) = plan_import(&view, &requested).map_err(error)?;
+    let (slots, to) = plan_import(&view, &requested).map_err(error_reply)?;
     let task = draw_hex(&*node.env.rng);
     let operation = Operation::MoveSlots {
         slots: slots.ranges().iter().map(|range| (range.first.0, range.last.0)).collect(),
@@ -53,24 +74,24 @@ async fn import(node: &Node, args: &[Bytes]) -> Result<Reply, Reply> {
     // Without changes, either a retry found this task, or a concurrent request came first.
     let recorded = operate(node, operation, false).await?.changes
         || tasks(&node.topology.map()).iter().any(|other| other[0].0.task == task);
-    if recorded { Ok(bulk(task)) } else { Err(error(overlap(slots.ranges()[0]))) }
+    if recorded { Ok(bulk(task)) } else { Err(error_reply(ImportError::Overlap(slots.ranges()[0]))) }
 }
 
-fn parse_ranges(args: &[Bytes]) -> Result<SlotSet, String> {
+fn parse_ranges(args: &[Bytes]) -> Result<SlotSet, ImportError> {
     if !args.len().is_multiple_of(2) {
-        return Err(ARITY.to_owned());
+        return Err(ImportError::Arity);
     }
-    let slot = |arg: &[u8]| integer(arg).and_then(slot_number).ok_or("ERR Invalid or out of range slot");
+    let slot = |arg: &[u8]| integer(arg).and_then(slot_number).ok_or(ImportError::InvalidSlot);
     let range = |pair: &[Bytes]| Ok(SlotRange { first: slot(&pair[0])?, last: slot(&pair[1])? });
-    let ranges = args.chunks(2).map(range).collect::<Result<Vec<_>, &str>>()?;
+    let ranges = args.chunks(2).map(range).collect::<Result<Vec<_>, ImportError>>()?;
     let mut seen = vec![false; usize::from(SLOT_COUNT)];
     for (first, last) in ranges.iter().map(|range| (range.first.0, range.last.0)) {
         if first > last {
-            return Err(format!("ERR start slot number {first} is greater than end slot number {last}"));
+            return Err(ImportError::ReversedRange { first, last });
         }
         if let Some(slot) = (first..=last).find(|slot| std::mem::replace(&mut seen[usize::from(*slot)], true))
         {
-            return Err(format!("ERR Slot {slot} specified multiple times"));
+            return Err(ImportError::RepeatedSlot(slot));
         }
     }
     Ok(SlotSet::new(ranges))
@@ -78,26 +99,22 @@ fn parse_ranges(args: &[Bytes]) -> Result<SlotSet, String> {
 
 /// The requested slots that this node does not lead yet, and their destination: of its shards, the one with the fewest
 /// slots.
-fn plan_import(view: &View, requested: &SlotSet) -> Result<(SlotSet, ShardId), String> {
+fn plan_import(view: &View, requested: &SlotSet) -> Result<(SlotSet, ShardId), ImportError> {
     let resharding = &view.map.resharding;
     let candidates = view.led_by(view.me).filter(|shard| !resharding.retiring.contains(&shard.id));
     let to = candidates.min_by_key(|shard| SlotSet::new(shard.slots.clone()).len());
-    let to = to.ok_or("ERR slot migration not allowed on replica.")?;
+    let to = to.ok_or(ImportError::NotALeader)?;
     let moving =
         SlotSet::new(resharding.queue.iter().flat_map(|migration| migration.ranges.clone()).collect());
     if let Some(range) = requested.ranges().iter().find(|range| moving.overlaps(&SlotSet::new(vec![**range])))
     {
-        return Err(overlap(*range));
+        return Err(ImportError::Overlap(*range));
     }
     let slots = requested.without(&SlotSet::new(super::lines::led_ranges(view, view.me)));
     if slots.is_empty() {
-        return Err("ERR this node is already the owner of the slot range".to_owned());
+        return Err(ImportError::AlreadyOwner);
     }
     Ok((slots, to.id))
-}
-
-fn overlap(range: SlotRange) -> String {
-    format!("ERR overlapping import exists for slot range: {}-{}", range.first.0, range.last.0)
 }
 
 /// Parses `ID <task>` or `ALL`.

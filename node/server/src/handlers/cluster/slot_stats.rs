@@ -1,12 +1,26 @@
 //! CLUSTER SLOT-STATS: keys of the slots that this node leads.
 
-use super::{bulk, error, integer, slot_number};
+use super::{bulk, integer, slot_number};
+use crate::handlers::error_reply;
 use crate::node::Node;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use weir_stream::{Reply, SLOT_COUNT, Slot};
 
-const BAD_SLOT: &str = "ERR Invalid or out of range slot";
+/// Why the arguments are invalid. The text is the complete error reply.
+#[derive(Debug, thiserror::Error)]
+enum ParseError {
+    #[error("ERR syntax error")]
+    Syntax,
+    #[error("ERR Invalid or out of range slot")]
+    InvalidSlot,
+    #[error("ERR Start slot number {} is greater than end slot number {}", .first.0, .last.0)]
+    ReversedRange { first: Slot, last: Slot },
+    #[error("ERR Unrecognized sort metric for ORDERBY.")]
+    UnknownMetric,
+    #[error("ERR Limit has to lie in between 1 and {} (maximum number of slots).", SLOT_COUNT)]
+    InvalidLimit,
+}
 
 /// Which rows are shown, and in which order.
 #[derive(Debug, PartialEq, Eq)]
@@ -19,7 +33,7 @@ enum Choice {
 pub(super) fn answer(node: &Node, args: &[Bytes]) -> Reply {
     let choice = match choice(args) {
         Ok(choice) => choice,
-        Err(refused) => return error(refused),
+        Err(error) => return error_reply(error),
     };
     let mut keys: BTreeMap<Slot, u64> = BTreeMap::new();
     for shard in node.shards.led() {
@@ -49,24 +63,20 @@ pub(super) fn answer(node: &Node, args: &[Bytes]) -> Reply {
     Reply::Array(rows.into_iter().map(row).collect())
 }
 
-fn choice(args: &[Bytes]) -> Result<Choice, String> {
+fn choice(args: &[Bytes]) -> Result<Choice, ParseError> {
     let is = |arg: &Bytes, word: &str| arg.eq_ignore_ascii_case(word.as_bytes());
-    let syntax = || "ERR syntax error".to_owned();
     match args {
         [word, first, last] if is(word, "SLOTSRANGE") => {
-            let slot = |arg| integer(arg).and_then(slot_number).ok_or_else(|| BAD_SLOT.to_owned());
+            let slot = |arg| integer(arg).and_then(slot_number).ok_or(ParseError::InvalidSlot);
             let (first, last) = (slot(first)?, slot(last)?);
             match first <= last {
                 true => Ok(Choice::Range(first, last)),
-                false => Err(format!(
-                    "ERR Start slot number {} is greater than end slot number {}",
-                    first.0, last.0
-                )),
+                false => Err(ParseError::ReversedRange { first, last }),
             }
         }
         [word, metric, options @ ..] if is(word, "ORDERBY") => {
             if !is(metric, "key-count") {
-                return Err("ERR Unrecognized sort metric for ORDERBY.".to_owned());
+                return Err(ParseError::UnknownMetric);
             }
             let (mut limit, mut rising) = (usize::from(SLOT_COUNT), false);
             let mut rest = options.iter();
@@ -75,20 +85,16 @@ fn choice(args: &[Bytes]) -> Result<Choice, String> {
                     _ if is(option, "ASC") => rising = true,
                     _ if is(option, "DESC") => rising = false,
                     _ if is(option, "LIMIT") => {
-                        let wanted = rest.next().ok_or_else(syntax)?;
+                        let wanted = rest.next().ok_or(ParseError::Syntax)?;
                         let fits = |n: &i64| (1..=i64::from(SLOT_COUNT)).contains(n);
-                        limit = integer(wanted).filter(fits).ok_or_else(|| {
-                            format!(
-                                "ERR Limit has to lie in between 1 and {SLOT_COUNT} (maximum number of slots)."
-                            )
-                        })? as usize;
+                        limit = integer(wanted).filter(fits).ok_or(ParseError::InvalidLimit)? as usize;
                     }
-                    _ => return Err(syntax()),
+                    _ => return Err(ParseError::Syntax),
                 }
             }
             Ok(Choice::ByKeys { limit, rising })
         }
-        _ => Err(syntax()),
+        _ => Err(ParseError::Syntax),
     }
 }
 
@@ -100,14 +106,14 @@ mod tests {
     fn rows_are_chosen_by_range_or_by_keys() {
         let choice = |line: &str| {
             let args: Vec<Bytes> = line.split(' ').map(|w| Bytes::copy_from_slice(w.as_bytes())).collect();
-            choice(&args)
+            choice(&args).map_err(|error| error.to_string())
         };
         assert_eq!(choice("slotsrange 0 5"), Ok(Choice::Range(Slot(0), Slot(5))));
         assert_eq!(
             choice("SLOTSRANGE 5 1").unwrap_err(),
             "ERR Start slot number 5 is greater than end slot number 1"
         );
-        assert_eq!(choice("SLOTSRANGE 0 16384").unwrap_err(), BAD_SLOT);
+        assert_eq!(choice("SLOTSRANGE 0 16384").unwrap_err(), "ERR Invalid or out of range slot");
         assert_eq!(choice("ORDERBY key-count LIMIT 2 ASC"), Ok(Choice::ByKeys { limit: 2, rising: true }));
         assert_eq!(choice("ORDERBY cpu-usec").unwrap_err(), "ERR Unrecognized sort metric for ORDERBY.");
         assert!(choice("ORDERBY key-count LIMIT 0").unwrap_err().starts_with("ERR Limit has to lie"));
