@@ -1,4 +1,4 @@
-//! What the archiver uses of its node.
+//! The services of the node that the archiver uses.
 
 use std::sync::Arc;
 use weir_backup::{Error, Location, Store, archive};
@@ -32,7 +32,7 @@ pub struct Context {
     pub clock: Arc<StampClock>,
     /// The users.
     pub users: Arc<Directory>,
-    /// Proposes a change of the cluster map once. Its outcome shows only in the map.
+    /// Proposes a change of the cluster map once. Only the map shows whether it was applied.
     pub propose: Box<dyn Fn(MetaCommand) -> BoxFuture<'static, ()> + Send + Sync>,
 }
 
@@ -59,8 +59,8 @@ impl Context {
     }
 }
 
-/// Limits the time of small requests to S3. Those to a folder cannot be cancelled, and another attempt would only block
-/// another thread.
+/// Limits the time of small requests to S3. Requests to a folder have no limit: they cannot be cancelled, and another
+/// attempt would only block another thread.
 pub(crate) async fn promptly<T>(
     store: &Store,
     requests: impl Future<Output = Result<T, Error>>,

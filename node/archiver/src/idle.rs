@@ -93,9 +93,9 @@ impl Idle {
         self.paused.lock().values().filter_map(|paused| Some(*paused.upgrade()?)).collect()
     }
 
-    /// The ends of the paused shards, advanced to the present.
+    /// Returns the last segment of each paused shard, with its end time advanced to the present.
     pub(crate) async fn ends(&self, context: &Context, board: &Board) -> Vec<(Timeline, SegmentId)> {
-        // Read before leadership is confirmed, as for a segment.
+        // As for a segment, the time is read before leadership is confirmed.
         let until_ms = context.clock.log_now_ms().saturating_sub(1);
         self.observe(context, board);
         let confirm = |Paused { timeline, end, changes, .. }| async move {
@@ -108,7 +108,7 @@ impl Idle {
         ends.into_iter().flatten().collect()
     }
 
-    /// Reports the ends that a stored heartbeat has.
+    /// Updates the progress of the paused shards with the segment ends in a heartbeat that has been stored.
     pub(crate) fn record(&self, board: &Board, stored: &[(Timeline, SegmentId)]) {
         for Paused { term, timeline, .. } in self.paused() {
             if let Some((_, end)) = stored.iter().find(|(of, _)| *of == timeline) {

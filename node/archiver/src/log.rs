@@ -40,7 +40,8 @@ pub(crate) async fn committed(group: &Group) -> Option<u64> {
     Some(group.applied().get())
 }
 
-/// The first entries after `after`, up to the committed index `last`. There is at least one, unless the two are equal.
+/// Returns the first entries after `after`, up to the committed index `last`. There is at least one, unless the two
+/// indexes are equal.
 pub(crate) async fn read(
     context: &Context,
     shard: &ShardHandle,
@@ -74,9 +75,9 @@ pub(crate) async fn read(
     Err(missing)
 }
 
-/// As [`read`], from this replica alone. `None` if the entries are purged.
+/// As [`read`], but reads only this replica. Returns `None` if the entries have been purged.
 pub(crate) async fn read_local(group: &Group, after: u64, last: u64) -> Result<Option<Excerpt>, CallError> {
-    // Later entries of a follower may not be the committed ones.
+    // A follower's entries after its applied index may not be the committed ones.
     let applied = group.applied().get();
     if applied < last.min(after.saturating_add(1)) {
         return Err(CallError::ReplicaBehind);

@@ -1,4 +1,4 @@
-//! How far each shard is archived, as far as this node has heard.
+//! How far each shard is archived, according to the reports that this node has received.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -56,7 +56,7 @@ impl Board {
         for (subject, mut progress) in heard {
             let known = reports.latest.entry(subject).or_default();
             if progress.term >= known.term {
-                // A leader that has restarted knows less, until it reaches the store.
+                // A leader that has restarted knows less than it reported before, until it has reached the store.
                 progress.index = progress.index.or(known.index);
                 progress.archived_ms = progress.archived_ms.max(known.archived_ms);
                 *known = progress;

@@ -43,12 +43,12 @@ pub struct Archiver {
     run: Mutex<Option<Arc<Run>>>,
 }
 
-/// One archive, from its start to its stop.
+/// The state of one archive, from `weir backup start` to `weir backup stop`.
 struct Run {
     archive: Archive,
     board: Board,
     idle: Idle,
-    /// When this node first saw each shard in it.
+    /// When this node first saw each shard while this archive was running.
     seen: Mutex<BTreeMap<ShardId, Instant>>,
 }
 
@@ -62,7 +62,7 @@ impl Drop for Task {
 }
 
 impl Archiver {
-    /// Does nothing until it is [`run`](Archiver::run).
+    /// Creates the service. It does nothing until [`run`](Archiver::run) is called.
     pub fn new(context: Context) -> Arc<Archiver> {
         Arc::new(Archiver {
             context,

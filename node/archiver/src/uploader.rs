@@ -18,14 +18,14 @@ use weir_stream::{Machine, Stamp};
 
 /// The time between two segments. Together with a failover it stays well below the promised 10 s.
 pub(crate) const SEGMENT_INTERVAL: Duration = Duration::from_secs(2);
-/// The log in one segment, unless a single entry is larger.
+/// The most bytes of log in one segment, unless a single entry is larger.
 const SEGMENT_BYTES_MAX: usize = 16 << 20;
 /// How long a leader waits for a replica that may have the unarchived log, before it accepts a gap.
 const REPLICA_WAIT_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 const LOG_RETRY: Duration = Duration::from_secs(1);
 const BASE_RETRY: Duration = Duration::from_secs(2);
-/// A base is expensive, so the pause doubles up to this.
+/// A base is expensive, so the pause after a failed one doubles up to this limit.
 const BASE_RETRY_MAX: Duration = Duration::from_secs(300);
 /// A base is taken early after this much log, or twice the shard's size if that is more. This bounds a replay.
 const BASE_LOG_BYTES: u64 = 1 << 30;
@@ -91,7 +91,7 @@ impl Backoff {
 }
 
 impl Uploader<'_> {
-    /// Never returns.
+    /// Uploads until the future is dropped, and starts over after each interruption.
     pub(crate) async fn run(self) {
         let mut backoff = Backoff::default();
         loop {
@@ -113,7 +113,7 @@ impl Uploader<'_> {
     async fn upload(&self, backoff: &mut Backoff) -> Result<Infallible, Interruption> {
         let writer = self.context.open(&self.archive.url).await?;
         let stored = promptly(writer.store(), writer.tail(self.shard.id().0)).await?;
-        // After the listing, so that this replica has every entry that the tail can name.
+        // The index is read after the listing, so that this replica has every entry that the tail can name.
         let committed = self.committed().await?;
         let tail = match stored {
             Some(tail) if self.continues(tail.segment, committed).await => tail,
@@ -200,7 +200,8 @@ impl Uploader<'_> {
             let (map, changes) = (self.context.topology.map(), self.idle.changes());
             let vacant = is_retired(&map, id)
                 && self.shard.machine(|m| m.owned_slots().is_empty() && !m.is_migrating());
-            // Read before leadership is confirmed, so a deposed leader cannot claim a time that it has no entries for.
+            // The time is read before leadership is confirmed, so that a deposed leader cannot claim a time for which
+            // it lacks the entries.
             let until_ms = self.context.clock.log_now_ms().saturating_sub(1);
             let committed = self.committed().await?;
             loop {
@@ -211,7 +212,8 @@ impl Uploader<'_> {
                         (segment.id.1.until_ms.max(until_ms), vacant);
                 }
                 end = segment.id.1;
-                // Checked again afterwards: a folder that was unmounted in between has not received the segment.
+                // The folder is checked before and after the upload, because one that was unmounted in between has not
+                // received the segment.
                 check_folder(writer).await?;
                 writer.put_segment(segment).await?;
                 check_folder(writer).await?;

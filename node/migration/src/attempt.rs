@@ -14,9 +14,10 @@ use weir_shard::{GateControl, ShardHandle};
 use weir_stream::transfer::{Attempt, Decision, Fragment, Handover, Slice, SlotSet, StandbyStep, Transfer};
 use weir_stream::{Machine, Reply, Rules};
 
-/// The weight of one log entry. The destination's clients wait behind it.
+/// The maximum weight of one log entry. It is bounded because the destination's clients wait while the entry is
+/// applied.
 const CHUNK_WEIGHT: usize = 1 << 20;
-/// Each multiple of this in the round-trip time adds a chunk to every call, up to the maximum.
+/// Each call carries one more chunk for each multiple of this in the round-trip time, up to the maximum.
 const ROUND_TRIP_PER_CHUNK: Duration = Duration::from_millis(10);
 const CALL_CHUNKS_MAX: usize = 16;
 /// With a rate limit, a chunk takes about this fraction of a second.
@@ -27,7 +28,8 @@ const CONGESTED: Duration = Duration::from_millis(25);
 const YIELD_MAX: Duration = Duration::from_millis(500);
 /// After this many rounds of catching up, the slots are handed over however much is left.
 const ROUNDS_MAX: u32 = 16;
-/// While catching up does not converge, writers alternate between a pause that doubles and a short opening.
+/// If catching up does not converge, writes to the slots are alternately paused and briefly allowed. The pause doubles
+/// between these bounds.
 const THROTTLE_MIN: Duration = Duration::from_millis(20);
 const THROTTLE_MAX: Duration = Duration::from_millis(320);
 const THROTTLE_OPEN: Duration = Duration::from_millis(2);
@@ -35,7 +37,7 @@ const THROTTLE_OPEN: Duration = Duration::from_millis(2);
 const DRAIN: Duration = Duration::from_millis(50);
 const DRAIN_LAST: Duration = Duration::from_secs(1);
 const DRAIN_POLL: Duration = Duration::from_millis(1);
-/// A copy survives this long without a leader at the destination.
+/// A step is resent for this long while the destination has no leader, before the attempt fails.
 const RESEND_MAX: Duration = Duration::from_secs(30);
 const RESEND_PAUSE: Duration = Duration::from_millis(50);
 
@@ -70,7 +72,7 @@ impl Pace {
     }
 }
 
-/// What the destination has staged.
+/// The state that the destination has staged so far.
 struct Staged {
     attempt: Attempt,
     /// The sequence number of the next chunk.
@@ -80,7 +82,8 @@ struct Staged {
     rules: Rules,
 }
 
-/// A slice that may be the last owner of deleted data, which takes long to free.
+/// A slice that is freed in the background when dropped. It may be the last owner of deleted data, which takes long to
+/// free.
 struct Pinned(Slice, ShardHandle);
 
 impl Drop for Pinned {
@@ -132,7 +135,8 @@ impl Run<'_> {
             Staged { attempt, next: 0, keys: self.pin(Slice::default()), rules: Rules::Original };
         // Nothing is frozen before the destination is known to work.
         self.stage(attempt, &mut staged.next, vec![Vec::new()]).await?;
-        // The handover then needs no round trip for this, unless the source switches in the meantime.
+        // Sending the rules now saves a round trip during the handover, unless the source switches its rules in the
+        // meantime.
         staged.rules = self.pass_rules_on().await?;
 
         let keys = self.served();
@@ -229,8 +233,10 @@ impl Run<'_> {
         self.source.machine(frozen).ok_or(Error::Superseded)
     }
 
-    /// The slots must not return to older rules by moving to a shard whose leader has yet to learn of a finalize.
-    /// Returns the source's rules. Those of level 7 travel with the fragments that depend on them.
+    /// Sends the source's rules to the destination, and returns them.
+    ///
+    /// The slots must not return to older rules by moving to a shard whose leader has yet to learn of a finalize. The
+    /// rules of level 7 are not sent here: they travel with the fragments that depend on them.
     async fn pass_rules_on(&self) -> Result<Rules, Error> {
         let rules = self.source.machine(Machine::rules);
         if rules > Rules::Corrected {
@@ -239,8 +245,9 @@ impl Run<'_> {
         Ok(rules)
     }
 
+    /// Sends the source's standby role to the destination, with the standby history of the slots.
+    ///
     /// The slots must not become writable by moving from a read-only shard to one that has not logged that role yet.
-    /// They also take along what the pair knows about their history.
     async fn pass_role_on(&self) -> Result<(), Error> {
         let (source, ranges) = (self.source.machine(Machine::clone), &self.migration.ranges);
         let role = source.role();
@@ -261,7 +268,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Brings the staging up to `keys`. Returns the weight sent.
+    /// Sends the differences between the staged keys and `keys`. Returns the weight that was sent.
     async fn send(&self, staged: &mut Staged, keys: Pinned, pace: Pace) -> Result<usize, Error> {
         let rate = if let Pace::Background(rate) = pace { rate } else { 0 };
         let (chunk_weight, per_call) = match usize::try_from(rate.div_ceil(CHUNKS_PER_SECOND)) {

@@ -1,4 +1,4 @@
-//! Takes the running migration to its end, on the node that leads its source.
+//! Drives the running migration to completion, on the node that leads its source shard.
 
 use crate::attempt::Run;
 use crate::error::Error;
@@ -16,7 +16,8 @@ use weir_env::time::{Instant, sleep, timeout};
 use weir_shard::{ShardHandle, Shards};
 use weir_stream::transfer::{Attempt, Decision, SlotSet, Transfer};
 
-/// A replica can start to serve without a change of the topology.
+/// How often the driver checks without a notification, because a replica can start to serve without a change of the
+/// topology.
 const RECHECK: Duration = Duration::from_millis(250);
 /// The pause after a failed attempt doubles between these bounds.
 const RETRY_MIN: Duration = Duration::from_millis(20);
@@ -31,7 +32,7 @@ pub struct Migrations {
 }
 
 impl Migrations {
-    /// Starts nothing: see [`Migrations::run`].
+    /// Creates the service. It does nothing until [`Migrations::run`] is called.
     pub fn new(topology: Topology, shards: Shards, link: Arc<dyn Link>) -> Arc<Migrations> {
         Arc::new(Migrations { topology, shards, link, progress: Mutex::default() })
     }
@@ -126,7 +127,8 @@ async fn advance(run: &mut Run<'_>) -> Result<(), Error> {
             }
         }
         None if run.is_cancelled() => {
-            // First, so that a leader with an older map cannot start it again.
+            // The source closes the migration before the map ends it, so that a leader with an older map cannot start
+            // it again.
             commit(source, Transfer::Close { migration: id, activated_ms: None }).await?;
             end(run, End { ended_ms: source.now_ms(), ..End::default() }).await?;
             tracing::info!(migration = id, "slot migration was cancelled");
@@ -144,7 +146,7 @@ async fn advance(run: &mut Run<'_>) -> Result<(), Error> {
     }
 }
 
-/// The destination serves the slots: updates the map, and deletes the source's copy.
+/// Completes a migration whose destination has activated the slots: updates the map, and deletes the source's copy.
 async fn finish(run: &mut Run<'_>, activated_ms: u64) -> Result<(), Error> {
     let Migration { id, from, to, ranges, .. } = run.migration;
     let pause_ms = run.paused.map_or(0, |since| since.elapsed().as_millis() as u64);

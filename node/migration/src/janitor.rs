@@ -1,4 +1,4 @@
-//! Frees what interrupted migrations and loads have left in the shards that this node leads.
+//! Frees the data that interrupted migrations and loads have left in the shards that this node leads.
 
 use crate::link::commit;
 use std::time::Duration;
@@ -14,7 +14,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Janitor {
-    /// Staging that had no migration at the last check. This node's map may only have been late.
+    /// The staged attempts that had no migration in the map at the last check. They are aborted only at the next check,
+    /// because this node's map may have been outdated.
     suspects: Vec<(ShardId, Attempt)>,
 }
 

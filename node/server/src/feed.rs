@@ -1,6 +1,7 @@
 //! A bounded list of recent changes, which peers follow by long polling.
 //!
-//! It records only while somebody polls. A follower that has missed anything is told so, and must start over.
+//! The feed records changes only while a peer polls it. A peer that has missed a change learns of the gap, and must
+//! start over.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,7 @@ pub(crate) struct Cursor {
 
 #[derive(Debug)]
 pub(crate) struct Feed<T> {
-    /// Differs with each start of the node.
+    /// Identifies this start of the node, so that a cursor from before a restart is invalid.
     run: u64,
     recording: AtomicBool,
     recent: Mutex<Recent<T>>,
@@ -56,7 +57,7 @@ impl<T: Clone> Feed<T> {
         self.recording.load(Ordering::SeqCst)
     }
 
-    /// `bytes` is the length of the item's names.
+    /// Records an item, if a peer is polling. `bytes` is the total length of the names in the item.
     pub(crate) fn push(&self, bytes: usize, item: impl FnOnce() -> T) {
         if !self.is_recording() {
             return;
@@ -77,7 +78,8 @@ impl<T: Clone> Feed<T> {
         self.grown.send_replace(());
     }
 
-    /// The next cursor, and the items since `cursor` unless some were missed. Waits up to `wait` for the first.
+    /// Returns the next cursor, and the items since `cursor`, or `None` if some were missed. Waits up to `wait` for the
+    /// first item.
     pub(crate) async fn poll(&self, cursor: Cursor, wait: Duration) -> (Cursor, Option<Vec<T>>) {
         let mut grown = self.grown.subscribe();
         match self.since(cursor) {

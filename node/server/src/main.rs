@@ -12,13 +12,13 @@ use weir_cli::terminal::print;
 use weir_config::DEFAULT_TOML;
 use weir_env::hooks::Hooks;
 
-/// The system's allocator gathers its small free pieces whenever a large buffer is freed, which happens with every
-/// batch of a shard.
+/// jemalloc replaces the system allocator, which coalesces its small free chunks whenever a large buffer is freed. That
+/// happens with every batch of a shard.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// Pages that the allocator takes at once for pieces as large as a stream's blocks. By itself it takes one to four pieces, and
-/// 128 bytes to describe them each time.
+/// `slab_sizes` sets how many pages jemalloc takes at once for allocations of the size of a stream block. By default
+/// such a slab holds only one to four allocations, and each slab needs 128 bytes of metadata.
 ///
 /// There is one arena, because long commands move between threads and each arena would keep its own peak. Sharded bins keep
 /// threads from contending for small allocations.
@@ -63,7 +63,7 @@ fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     }
 }
 
-/// The manual, or a `redis.conf` in our words.
+/// Prints the default settings file, or the translation of a `redis.conf` into Weir's settings.
 fn print_settings(redis_conf: Option<&String>) -> anyhow::Result<()> {
     let Some(path) = redis_conf else { return print(DEFAULT_TOML.trim_end()) };
     let text = read_text("--redis-conf", Path::new(path))?;

@@ -35,33 +35,33 @@ use weir_raft::{Group, NodeId, Peers};
 use weir_store::Wal;
 use weir_stream::Database;
 
-/// See the module.
+/// The services and shared state of one running node.
 pub struct Node {
-    /// The world.
+    /// The clock, network, disk, randomness and tasks.
     pub env: Env,
-    /// Settings of this node.
+    /// The configuration with which the node started.
     pub config: Arc<Config>,
-    /// Who this node is.
+    /// The node's name, ID and cluster.
     pub identity: Identity,
-    /// What it believes about the cluster.
+    /// This node's view of the cluster: the map, the leaders, and which nodes are reachable.
     pub topology: Topology,
-    /// The replicas that it holds.
+    /// The shard replicas on this node.
     pub shards: Shards,
-    /// Its client connections.
+    /// The open client connections.
     pub clients: Clients,
-    /// Who listens to what on it.
+    /// The Pub/Sub subscriptions of this node's clients.
     pub pubsub: Arc<Hub>,
-    /// Its numbers.
+    /// The node's counters and histograms.
     pub metrics: Arc<Metrics>,
     /// Connections to the other nodes.
     pub peers: Peers,
-    /// Its data directory.
+    /// The data directory.
     pub dir: Arc<weir_cluster::identity::DataDir>,
     /// Plans and carries out membership changes.
     pub membership: Arc<weir_membership::Service>,
     /// Compares the replicas of each shard.
     pub checksums: Arc<weir_membership::integrity::Checksums>,
-    /// Moves slots out of the shards that it leads.
+    /// Moves slots out of the shards that this node leads.
     pub migrations: Arc<weir_migration::Migrations>,
     /// Uploads to the continuous archive.
     pub archiver: Arc<weir_archiver::Archiver>,
@@ -69,29 +69,29 @@ pub struct Node {
     pub standby: Arc<weir_standby::Standby>,
     /// Makes consistent cuts of all shards.
     pub exports: weir_migration::export::Exports,
-    /// Its log.
+    /// The write-ahead log, which all Raft groups of the node share.
     pub wal: Wal,
     /// The group that holds the cluster map.
     pub meta: Group,
-    /// Who may do what.
+    /// The ACL users and their permissions.
     pub acl: Arc<Directory>,
     /// Settings that CONFIG SET changes.
     pub settings: Settings,
-    /// What its scripts share.
+    /// The script cache and the Lua interpreters.
     pub scripts: Arc<weir_script::Host>,
-    /// CLIENT PAUSE.
+    /// The state of CLIENT PAUSE.
     pub pause: crate::client::pause::Pause,
-    /// What operators look at.
+    /// The slow log, latency events, monitors and other diagnostics.
     pub observe: Observe,
-    /// SHUTDOWN was called: whoever runs the node stops it.
+    /// Becomes true when a client calls SHUTDOWN or the node is removed. The owner of the running node then stops it.
     pub(crate) asked_to_stop: tokio::sync::watch::Sender<bool>,
-    /// What was refused lately.
+    /// The recent denials and failed logins, for ACL LOG.
     pub acl_log: AclLog,
-    /// What it shows on secured connections.
+    /// The TLS certificates, if any port uses TLS.
     pub tls: Option<Arc<Tls>>,
-    /// The clock of stamps.
+    /// The cluster clock, which gives each batch its timestamp.
     pub stamp_clock: Arc<StampClock>,
-    /// Commands that wait for a leader.
+    /// The commands that are queued until their shard has a leader.
     pub held: Held,
     /// 40 hex digits, new with each start (INFO run_id).
     pub run_id: String,
@@ -106,12 +106,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Its number in Raft.
+    /// This node's ID in its Raft groups.
     pub fn number(&self) -> NodeId {
         self.identity.number()
     }
 
-    /// Whether clients of other machines are turned away: it has no password that could keep anybody out.
+    /// Whether clients on other machines are refused, because protected mode is on and the default user has no
+    /// password.
     pub fn is_protected(&self) -> bool {
         self.settings.protected_mode.on() && self.acl.default_user().user.nopass
     }
@@ -121,7 +122,7 @@ impl Node {
         self.topology.map().level().has(Feature::OneServer)
     }
 
-    /// `plain-database`, once the format level has databases.
+    /// The database that the plain port serves as number 0: `plain-database`, once the format level has databases.
     pub(crate) fn plain_database(&self) -> Database {
         let exists = self.topology.map().level().has(Feature::Databases);
         if exists { self.settings.database_zero() } else { Database::ZERO }
@@ -155,17 +156,17 @@ impl Node {
         self.acl_log.note(event, self.env.clock.wall_ms());
     }
 
-    /// Time since it started.
+    /// The time since the node started.
     pub fn uptime(&self) -> Duration {
         self.env.clock.mono().saturating_sub(self.started)
     }
 
-    /// When it was started, in Unix seconds.
+    /// When the node started, in Unix seconds.
     pub fn started_s(&self) -> u64 {
         (self.env.clock.wall_ms() / 1000).saturating_sub(self.uptime().as_secs())
     }
 
-    /// Whether every slot has been served since it started. Once true it stays true.
+    /// Whether the node has been ready at some time since it started. Once true, it stays true.
     pub fn has_been_ready(&self) -> bool {
         self.ready.load(Ordering::Relaxed)
     }

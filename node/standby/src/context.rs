@@ -34,7 +34,8 @@ pub trait Host: Send + Sync {
     /// Proposes a change, and returns once this node's map has a later version than the one that it is based on.
     fn propose(&self, change: PairingChange) -> BoxFuture<'_, Result<(), String>>;
 
-    /// Waits until this node's map has every change that was made before the call. Returns `false` if it cannot tell.
+    /// Waits until this node's map has every change that was made before the call. Returns `false` if that cannot be
+    /// confirmed.
     fn catch_up(&self) -> BoxFuture<'_, bool>;
     /// Secures a connection with the node's TLS settings, if it has any.
     fn dialer(&self) -> Option<weir_tls::Dialer>;
@@ -45,7 +46,7 @@ pub trait Host: Send + Sync {
 
 /// The services of a node.
 pub struct Services {
-    /// The world.
+    /// The clock, network, disk, randomness and tasks.
     pub env: Env,
     /// Connections to the other nodes.
     pub peers: Peers,
@@ -103,7 +104,7 @@ pub(crate) struct Context {
     pub(crate) feeds: Mutex<BTreeMap<FeedKey, FeedState>>,
 }
 
-/// The standby's shard, and the slots.
+/// Identifies a feed by the standby's shard and the slots that the feed carries.
 pub(crate) type FeedKey = (ShardId, Vec<SlotRange>);
 
 #[derive(Default)]
@@ -136,7 +137,7 @@ impl Verification {
     }
 }
 
-/// A task that ends with this value.
+/// Aborts its task when dropped.
 pub(crate) struct Task(TaskHandle);
 
 impl Drop for Task {
@@ -157,7 +158,8 @@ impl Heard {
     }
 }
 
-/// A slice that may be the last owner of deleted data, which takes long to free.
+/// A slice that is freed in the background when dropped. It may be the last owner of deleted data, which takes long to
+/// free.
 pub(crate) struct Pinned(pub(crate) Slice, pub(crate) ShardHandle);
 
 impl Drop for Pinned {
@@ -203,7 +205,7 @@ impl Context {
         remote.is_link_of(&self.pairing().remote).then_some(error)
     }
 
-    /// `None` if the feed has been dropped.
+    /// Changes the state of a feed. Returns `None` if the feed has been dropped.
     pub(crate) fn update_feed<R>(
         &self,
         key: &FeedKey,
@@ -221,8 +223,8 @@ impl Context {
         self.node.host.propose(change).await.map_err(|reply| Error::from_reply(&reply))
     }
 
-    /// Replaces the pairing with the result of `edit`. That is called again after each change, also its own, until it
-    /// changes nothing.
+    /// Replaces the pairing with the result of `edit`. After each change of the pairing, including this one, `edit` is
+    /// called again, until it returns its argument unchanged.
     pub(crate) async fn update(
         &self,
         edit: &(dyn Fn(&Pairing) -> Result<Pairing, Error> + Sync),

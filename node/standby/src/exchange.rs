@@ -1,4 +1,4 @@
-//! Every node tells the other cluster its position once a second, and acts on the reply.
+//! Every node sends its cluster's position to the other cluster once a second, and acts on the reply.
 //!
 //! All changes of the pairing are conditional on its version, so it does no harm that several nodes propose them.
 
@@ -18,7 +18,7 @@ use weir_cluster::map::pairing::{Pairing, PairingChange, Role};
 use weir_env::time::{Duration, Instant, sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// For the first seconds after a change of the pairing, and while a switchover is making progress.
+/// The shorter interval for the first seconds after a change of the pairing, and while a switchover is making progress.
 const INTERVAL_CHANGING: Duration = Duration::from_millis(50);
 const CHANGING_MAX: Duration = Duration::from_secs(2);
 /// How long a primary that starts waits for its standby.
@@ -131,7 +131,8 @@ pub(crate) async fn hear(context: &Context, theirs: Summary) -> Result<Arc<Summa
     let known = context.heard();
     // A node that is cut off from its peers knows no leaders, and names no plain port.
     let is_better = |known: &Heard| known.summary.is_current && !theirs.is_current && known.is_recent();
-    // The epoch falls for good if the other cluster was started from an older copy of its data.
+    // Only a recent summary counts as newer, because the epoch drops permanently if the other cluster was started from
+    // an older copy of its data.
     let is_newer = |known: &Heard| known.summary.map_epoch > theirs.map_epoch && known.is_recent();
     if known.as_ref().is_none_or(|known| !is_newer(known) && !is_better(known)) {
         *context.heard.lock() = Some(Heard { summary: theirs.clone(), at: Instant::now() });

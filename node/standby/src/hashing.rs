@@ -8,10 +8,11 @@ use weir_env::in_place;
 use weir_env::time::{Instant, sleep};
 use weir_stream::transfer::Slice;
 
-/// Some milliseconds of work.
+/// The parts that are hashed between two pauses, which is a few milliseconds of work.
 const PARTS_PER_STEP: usize = 16 << 10;
 
-/// Uses at most half of one core if somebody is waiting (`is_urgent`), and otherwise a quarter.
+/// Computes the digests of `keys`. Uses at most half of one core if an operator is waiting (`is_urgent`), and otherwise
+/// a quarter.
 pub(crate) async fn digests(keys: &Slice, is_urgent: bool) -> Result<Digests, Error> {
     let (mut parts, mut sums) = (keys.digest_parts().peekable(), Digests::new());
     loop {

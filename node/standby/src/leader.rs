@@ -13,7 +13,7 @@ use weir_stream::transfer::{SlotSet, StandbyStep, Transfer};
 /// A shard's slots and role can change without a change of the topology.
 const RECHECK: Duration = Duration::from_millis(250);
 
-/// A feed's task, which ends with this value.
+/// A running feed. Dropping it aborts the feed's task.
 struct Running {
     _task: Task,
     context: Arc<Context>,

@@ -15,7 +15,7 @@ use weir_tls::Reason;
 
 /// A node that sends nothing for this long has failed. It replies within half of that, even if it is busy.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// A request is small, except for a page of an inventory.
+/// The time limit for sending a request. Requests are small, except for a page of an inventory.
 const SEND_MAX: Duration = Duration::from_secs(30);
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
@@ -23,7 +23,7 @@ const NO_ADDRESS: &str = "no address of the other cluster is known: run `weir st
 
 pub(crate) struct Link<'a> {
     context: &'a Context,
-    /// With the position of its address, and the settings that it was opened with.
+    /// The open connection, the position of its address in the list, and the settings that it was opened with.
     open: Option<(Connection<BoxStream>, usize, Remote)>,
 }
 
@@ -67,7 +67,7 @@ impl<'a> Link<'a> {
 
     /// Sends an encoded [`Call`].
     pub(crate) async fn send(&mut self, remote: &Remote, payload: &[u8]) -> Result<Bytes, Error> {
-        // Taken out, so that a cancelled call leaves no unread reply behind.
+        // The connection is taken out of `self`, so that a cancelled call closes it and leaves no unread reply behind.
         let open = self.open.take().filter(|(_, _, opened)| opened == remote);
         let at = open.as_ref().map_or_else(|| self.context.address.load(Ordering::Relaxed), |(_, at, _)| *at);
         let called = async {

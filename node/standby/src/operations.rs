@@ -22,12 +22,12 @@ pub enum Operation {
     Stop,
     /// PROMOTE.
     Promote {
-        /// Without the primary.
+        /// Takes over without the primary's consent.
         force: bool,
     },
     /// ABORT.
     Abort {
-        /// Without the standby.
+        /// Aborts even if the standby cannot be asked.
         force: bool,
     },
 }
@@ -74,7 +74,8 @@ async fn promote(context: &Context) -> Result<(), Error> {
             "the other cluster is not this one's primary: see `weir standby status` there",
         ));
     }
-    // Afterwards, the primary is the one that has to fetch the data.
+    // The link must also work in the other direction, because the current primary will fetch the data after the
+    // switchover.
     if theirs.details.is_some() {
         link.call_any::<Greeting>(&before.remote, Request::Probe).await.map_err(|error| {
             Error::Failed(format!(
@@ -115,7 +116,7 @@ async fn promote_by_force(context: &Context) -> Result<(), Error> {
     context.replace(&before, &next).await
 }
 
-/// `false` if it is the primary already.
+/// Returns whether the cluster can be promoted, or `false` if it is already the primary.
 fn is_promotable(pairing: &Pairing) -> Result<bool, Error> {
     match pairing.position.role {
         Role::Standby | Role::Promoting => Ok(true),
@@ -170,7 +171,7 @@ async fn ask_to_abort(context: &Context, mine: &Pairing) -> Result<Summary, Erro
     }
 }
 
-/// On the primary, when the standby cannot be asked because of `error`.
+/// Aborts a switchover on the primary alone, when the standby cannot be asked because of `error`.
 async fn abort_alone(context: &Context, before: &Pairing, force: bool, error: &Error) -> Result<(), Error> {
     if before.position.role == Role::Primary {
         // Without this cluster's consent no switchover has finished, so this needs no force.

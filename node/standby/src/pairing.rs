@@ -130,7 +130,7 @@ async fn update_link(context: &Context, request: &StandbyStart) -> Result<(), Er
     hear(context, theirs).await?;
     match link.call_any::<Greeting>(&remote, Request::Relink(reverse)).await {
         Ok(theirs) => hear(context, theirs.into()).await.map(drop),
-        // It has left the pair, or its release updates the login only by a `start` of its own.
+        // The other cluster has left the pair, or runs a release that updates the login only through its own `start`.
         Err(Error::Ended | Error::Unsupported) => Ok(()),
         Err(error) => Err(permanent(error)),
     }
@@ -273,7 +273,7 @@ fn remote(access: &ClusterAccess, request: &StandbyStart) -> Result<Remote, Erro
     Ok(Remote { given: addresses, discovers: !request.no_discovery, tls, login, ..Remote::default() })
 }
 
-/// An operator should not wait for retries when an address is wrong.
+/// Makes an error permanent, so that an operator does not wait for retries when an address is wrong.
 fn permanent(error: Error) -> Error {
     Error::Failed(error.to_string())
 }

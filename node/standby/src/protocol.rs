@@ -87,7 +87,7 @@ pub(crate) enum MemberRequest {
     },
 }
 
-/// What a node tells the other cluster about its own.
+/// The state of its own cluster that a node reports to the other cluster.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) cluster_id: String,
@@ -251,14 +251,15 @@ pub(crate) struct Origin {
     pub(crate) mark: Option<Mark>,
     /// Its cluster time.
     pub(crate) time_ms: u64,
-    /// They cover every change that was acknowledged before. `None` if the metadata group could not confirm them.
+    /// The versions of the users and functions, which include every change acknowledged before the round. `None` if the
+    /// metadata group could not confirm them.
     pub(crate) catalog: Option<CatalogVersions>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Then {
     More,
-    /// More, for the next page of the inventory.
+    /// The round continues, and the next call must carry the next page of the inventory.
     NextPage,
     /// The round is complete, and the next call starts another.
     NextRound,

@@ -74,8 +74,8 @@ pub(crate) fn cancel_switchovers(mut pairing: Pairing) -> Pairing {
     pairing
 }
 
-/// What `mine` becomes now that the other cluster is known to have been at `theirs`. `loses_ties` differs between the
-/// two clusters.
+/// Returns the pairing that follows from `mine`, now that the other cluster is known to have been at position `theirs`.
+/// `loses_ties` is true for exactly one of the two clusters.
 pub(crate) fn react(mine: &Pairing, theirs: &Position, loses_ties: bool, now_ms: u64) -> Pairing {
     let (mut next, at) = (mine.clone(), &mine.position);
     if at.pair != theirs.pair || at.role == Role::Detached || theirs.term < at.term {

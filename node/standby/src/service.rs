@@ -33,7 +33,7 @@ pub struct Standby {
 }
 
 impl Standby {
-    /// Starts nothing: see [`Standby::run`].
+    /// Creates the service. It does nothing until [`Standby::run`] is called.
     pub fn new(services: Services) -> Arc<Standby> {
         Arc::new(Standby { context: Arc::new(Context::new(services)), sources: Sources::default() })
     }
@@ -176,7 +176,8 @@ impl Standby {
                         ..summary(context)
                     })));
                 }
-                // The sender repeats it every second, so a change that is not logged in time is only late.
+                // The sender repeats its greeting every second, so a change that is not logged in time is made by a
+                // later call.
                 drop(timeout(in_time, hear(context, theirs)).await);
             }
             Request::Attach { from, remote, admin, check_only } => {

@@ -66,7 +66,7 @@ pub(crate) async fn on_standby(
     Ok(total)
 }
 
-/// Makes this node's feeds verify their slots, unless they have begun to since `since_ms`.
+/// Makes this node's feeds verify their slots, unless they have started a verification since `since_ms`.
 pub(crate) fn request(context: &Context, since_ms: u64) -> Vec<FeedVerification> {
     let recent = since_ms..=context.now_ms().max(since_ms) + SKEW_MS_MAX;
     let mut feeds = context.feeds.lock();

@@ -18,7 +18,7 @@ pub(super) async fn run(archiver: &Archiver, run: &Run) {
     let (context, mut open, mut failing) = (&archiver.context, None, false);
     let is_due = || {
         let map = context.topology.map();
-        // Beyond the range, the shard is not waiting for a heartbeat.
+        // A shard with a smaller lag needs no heartbeat yet, and one with a greater lag uploads segments itself.
         let waits = |id| (HEARTBEAT_INTERVAL..LAG_MAX).contains(&lag(context, &run.board, id));
         map.level().has(Feature::Corrections) && map.shards.iter().any(|shard| waits(shard.id))
     };

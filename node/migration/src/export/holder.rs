@@ -30,7 +30,7 @@ struct Export {
     shards: BTreeMap<ShardId, mpsc::Sender<Call>>,
 }
 
-/// What a clone's task is asked. The task exits when its sender is dropped.
+/// A request to the task that owns a clone. The task exits when its sender is dropped.
 enum Call {
     Resume(oneshot::Sender<bool>),
     Read(u64, oneshot::Sender<Result<Option<Bytes>, Error>>),
@@ -149,7 +149,7 @@ async fn end_when_idle(holder: Weak<Holder>, id: u64) {
     }
 }
 
-/// Keeps the latest chunk, in case its reply is lost.
+/// Serves the chunks of a clone in order. Keeps the latest chunk, in case its reply is lost.
 async fn serve_chunks(slice: &Slice, calls: &mut mpsc::Receiver<Call>) {
     let mut chunks = slice.chunks(CHUNK_WEIGHT).fuse();
     let (mut next, mut latest) = (0, Ok(None));

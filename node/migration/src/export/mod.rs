@@ -46,9 +46,9 @@ const VERSION: u8 = 1;
 pub struct Cut {
     /// The cluster's ID.
     pub cluster_id: String,
-    /// Their slots partition all slots.
+    /// The shards. Each slot belongs to exactly one of them.
     pub shards: Vec<ShardCut>,
-    /// As ACL LIST shows them.
+    /// The users, as ACL LIST shows them.
     pub users: BTreeMap<Vec<u8>, User>,
     /// The function libraries.
     pub libraries: Libraries,
@@ -139,12 +139,12 @@ pub struct Exports {
 }
 
 impl Exports {
-    /// Starts no task: an export's tasks end with it.
+    /// Creates the service. It has no background task: each export starts its own.
     pub fn new(env: Env, peers: Peers, topology: Topology, shards: Shards, acl: Arc<Directory>) -> Self {
         Exports { holder: Holder::new(env.clone()), env, peers, topology, shards, acl }
     }
 
-    /// Makes a cut.
+    /// Opens an export, by taking a consistent cut of all shards.
     ///
     /// # Errors
     /// A shard has no leader or changed it, slots are changing their owner, or too many exports are open.
@@ -152,7 +152,8 @@ impl Exports {
         Ok(self.open_after(None).await?)
     }
 
-    /// On a primary that was replaced by force: a cut of the keys that it changed after the other cluster got them.
+    /// Opens an export of the keys that this cluster changed after the other cluster had received them. This is for a
+    /// primary that was replaced by force.
     ///
     /// # Errors
     /// As [`Exports::open`], or the cluster was not replaced.

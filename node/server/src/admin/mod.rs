@@ -32,7 +32,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection. No HTTP method starts with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Serves until `shutdown` ends.
+/// Serves the admin port until the `shutdown` future completes.
 pub async fn serve(
     env: Env,
     listener: Box<dyn Listener>,

@@ -37,7 +37,8 @@ pub(crate) enum Problem {
     QuorumAtRisk(Vec<String>),
 }
 
-/// Every slot is served, this node's replicas have caught up, and its disk has room. A standby has its first copy.
+/// Checks that every slot is served, that this node's replicas have caught up, and that its disk has room. A standby
+/// must also have completed its first copy.
 pub(super) fn ready(node: &Node) -> Result<(), Problem> {
     if planted::disk_is_full(*node.wal.space_low().borrow()) {
         return Err(Problem::DiskFull);
@@ -54,8 +55,8 @@ pub(super) fn ready(node: &Node) -> Result<(), Problem> {
     }
 }
 
-/// Every slot is served and this node's replicas have caught up. Replicas that are arriving or leaving do not count,
-/// nor do shards without slots.
+/// Checks that every slot is served and that this node's replicas have caught up. Replicas that are being added or
+/// removed do not count, nor do shards without slots.
 pub(crate) fn serving(node: &Node) -> Result<(), Problem> {
     let view = node.topology.view();
     if !view.all_served() {
@@ -67,7 +68,7 @@ pub(crate) fn serving(node: &Node) -> Result<(), Problem> {
     caught_up(node, &view)
 }
 
-/// This node can do its share: it reaches a leader, and its own shards have one and have caught up.
+/// Checks that this node reaches at least one leader, and that its own shards have a leader and have caught up.
 ///
 /// Unlike [`ready`], it ignores other shards and the disk, which would take every node out of a load balancer at once.
 pub(super) fn node_ready(node: &Node) -> Result<(), Problem> {
@@ -96,7 +97,7 @@ fn caught_up(node: &Node, view: &View) -> Result<(), Problem> {
     none_of(Problem::CatchingUp, behind.map(|shard| shard.id.0.to_string()))
 }
 
-/// No group of this node is moving, and each can keep committing without it.
+/// Checks that none of this node's Raft groups is moving, and that each can keep committing without this node.
 pub(super) async fn safe_to_stop(node: &Node) -> Result<(), Problem> {
     let (view, me) = (node.topology.view(), node.number());
     let name = |group| ShardId::of(group).map_or_else(|| "meta".to_owned(), |shard| shard.0.to_string());

@@ -7,7 +7,8 @@ use weir_config::descriptors::Budget;
 use weir_config::{Config, TlsAuthClients};
 use weir_console::Transport;
 
-/// More connections wait to be accepted. A node's listener closes idle ones before this limit is reached.
+/// The default limit on open connections. Further ones wait to be accepted, but a node's listener closes idle
+/// connections before this limit is reached.
 pub(super) const CONNECTIONS_MAX: usize = 64;
 
 /// The state behind the admin port. The default has neither TLS nor a console.

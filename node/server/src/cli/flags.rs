@@ -109,7 +109,7 @@ pub(crate) fn command() -> Command {
         .subcommands(weir_cli::commands())
 }
 
-/// One flag a setting. What a newcomer needs stands in the short help; `--help` has everything.
+/// Adds one flag per setting. The short help shows the settings that a new user needs, and `--help` shows all.
 fn with_settings(mut command: Command, dev: bool) -> Command {
     command = command.args_override_self(true).arg(
         Arg::new("config")

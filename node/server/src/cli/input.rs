@@ -33,7 +33,7 @@ pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
     Ok(Sources { file, environment, flags })
 }
 
-/// The environment without service links. Bytes that are not UTF-8 are replaced.
+/// The environment variables, without the service links that Kubernetes adds. Bytes that are not UTF-8 are replaced.
 pub(crate) fn variables() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))

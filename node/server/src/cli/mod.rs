@@ -1,4 +1,4 @@
-//! How the `weir` binary meets its process environment. Not part of the library.
+//! The command line, environment, output and signals of the `weir` binary. These modules are not part of the library.
 
 pub(crate) mod check;
 pub(crate) mod flags;

@@ -33,7 +33,7 @@ pub(crate) fn start_logging(config: &Config) -> anyhow::Result<()> {
     use tracing_subscriber::{layer::SubscriberExt, util::SubscriberInitExt};
     let filter = super::log_targets::filter(&config.log)
         .map_err(|e| anyhow::anyhow!("--log {}: {e}; try error, warn, info, debug or trace", config.log))?;
-    // Standard output is for `ready` and what to type next.
+    // Logs go to standard error, because standard output is reserved for the `ready` line and the hints after it.
     let log = tracing_subscriber::fmt().with_max_level(tracing::Level::TRACE).with_writer(|| &*STDERR);
     match config.log_json {
         true => log.json().finish().with(filter).init(),

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use weir_server::runtime::RunningNode;
 
-/// SIGTERM and Ctrl-C, and SIGHUP, which means: read the certificates again.
+/// Listens for SIGTERM and Ctrl-C, which stop the process, and for SIGHUP, which reloads the TLS certificates.
 pub(crate) struct Signals {
     hangup: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
@@ -25,7 +25,7 @@ impl Signals {
         })
     }
 
-    /// Returns when the process is told to end.
+    /// Returns when a signal asks the process to stop. Until then, each SIGHUP reloads the certificates of `nodes`.
     pub(crate) async fn wait(&mut self, nodes: &[&RunningNode]) {
         loop {
             tokio::select! {
@@ -33,7 +33,7 @@ impl Signals {
                 _ = self.interrupt.recv() => return,
                 _ = self.hangup.recv() => {
                     for tls in nodes.iter().filter_map(|node| node.node().tls.as_ref()) {
-                        // It tells itself what came of it.
+                        // `reload` logs its own result.
                         let _ = tls.reload();
                     }
                 }

@@ -1,4 +1,4 @@
-//! Messages that wait for one subscriber.
+//! The queue of push messages that have yet to be sent to one client.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -7,22 +7,22 @@ use weir_command::request::pubsub::{Message, Scope};
 use weir_resp::Proto;
 use weir_stream::Reply;
 
-/// What a message counts for beyond its bytes.
+/// The memory that a queued message is assumed to need in addition to its contents.
 const OVERHEAD_BYTES: usize = 128;
 
-/// What is on its way to one client that did not ask for it.
+/// A push message: output for a client that is not the reply to one of its commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Delivery {
-    /// A message.
+    /// A Pub/Sub message.
     Message {
-        /// The message.
+        /// The message as it was published.
         message: Message,
-        /// The pattern that it fits, for who listens to a pattern.
+        /// The pattern that matched the channel, if the client subscribed with PSUBSCRIBE.
         pattern: Option<Bytes>,
     },
     /// A line of MONITOR.
     Line(Bytes),
-    /// An invalidation that another connection redirects here, with this one's protocol.
+    /// An invalidation that another connection redirects to this one, and the protocol version of this one.
     Invalidation(Invalidation, Proto),
 }
 
@@ -51,7 +51,7 @@ impl Invalidation {
 }
 
 impl Delivery {
-    /// As it is sent.
+    /// Converts the message to the reply that is sent to the client.
     pub fn reply(self) -> Reply {
         let (message, pattern) = match self {
             Delivery::Line(line) => return Reply::Line(line),
@@ -81,7 +81,7 @@ impl Delivery {
     }
 }
 
-/// See the module. Bounded by `pubsub-output-buffer-limit`.
+/// The push messages that are queued for one client. `pubsub-output-buffer-limit` bounds their size.
 #[derive(Debug, Default)]
 pub struct Inbox(Mutex<Waiting>);
 
@@ -89,12 +89,13 @@ pub struct Inbox(Mutex<Waiting>);
 struct Waiting {
     queue: VecDeque<Delivery>,
     bytes: usize,
-    /// One was dropped: nothing is taken any more, since the connection closes.
+    /// Set once a message has exceeded the limit. The connection is then closing, so no more messages are queued.
     over: bool,
 }
 
 impl Inbox {
-    /// Puts one in; false if that is more than `max` bytes, and then always. One alone always fits.
+    /// Queues a message. Returns `false` if the queue would exceed `max` bytes, and for every message after that. An
+    /// empty queue accepts a message of any size.
     pub fn put(&self, delivery: Delivery, max: usize) -> bool {
         let mut waiting = self.0.lock();
         let bytes = waiting.bytes + delivery.bytes();
@@ -106,7 +107,7 @@ impl Inbox {
         !waiting.over
     }
 
-    /// The next one.
+    /// Removes and returns the oldest message.
     pub fn take(&self) -> Option<Delivery> {
         let mut waiting = self.0.lock();
         let next = waiting.queue.pop_front()?;
@@ -117,7 +118,7 @@ impl Inbox {
         Some(next)
     }
 
-    /// Bytes that wait.
+    /// The size of the queued messages, in bytes.
     pub fn bytes(&self) -> usize {
         self.0.lock().bytes
     }

@@ -23,11 +23,11 @@ use weir_stream::Slot;
 /// A client's global id is its node's number times this, plus its number on that node.
 pub(crate) const IDS_PER_NODE: u64 = 1_000_000_000_000;
 
-/// All connections by number. Numbers rise and are never used again.
+/// The open connections by ID. IDs increase and are never reused.
 #[derive(Debug, Default)]
 pub struct Clients {
     registry: Mutex<Registry>,
-    /// Added to a number to get the global id.
+    /// Added to a local ID to get the global ID.
     id_offset: u64,
     pub(crate) memory: Arc<ClientMemory>,
 }
@@ -38,28 +38,29 @@ struct Registry {
     open: BTreeMap<u64, Arc<Client>>,
 }
 
-/// What others may know and do about one connection.
+/// The part of a connection that other tasks can inspect and act on.
 #[derive(Debug)]
 pub struct Client {
-    /// Its number.
+    /// The connection's ID on this node.
     pub id: u64,
     /// Unique in the cluster. The plain port shows this instead of `id`.
     pub(crate) global_id: u64,
-    /// Other end.
+    /// The client's address.
     pub addr: SocketAddr,
-    /// This end.
+    /// The address on this node that the client connected to.
     pub local_addr: SocketAddr,
-    /// What is spoken there.
+    /// The kind of port that the client connected to.
     pub kind: Kind,
     /// Monotonic time at which it was accepted.
     pub since: Duration,
-    /// Finished answers that wait to be sent.
+    /// The replies that are complete but have not been sent yet.
     pub backlog: Arc<Backlog>,
-    /// Messages that wait to be sent.
+    /// The push messages that have not been sent yet.
     pub inbox: Inbox,
     state: Mutex<State>,
     killed: AtomicBool,
-    /// It closes as soon as it has replied to all commands that it has received, outside a transaction.
+    /// If set, the connection closes once it has replied to all commands that it has received and is not in a
+    /// transaction.
     dismissed: AtomicBool,
     waker: AtomicWaker,
 }
@@ -67,11 +68,11 @@ pub struct Client {
 /// What CLIENT LIST shows of a connection beyond its addresses.
 #[derive(Debug, Default, Clone)]
 pub struct State {
-    /// CLIENT SETNAME.
+    /// The name set with CLIENT SETNAME.
     pub name: Bytes,
-    /// CLIENT SETINFO LIB-NAME.
+    /// The value set with CLIENT SETINFO LIB-NAME.
     pub library_name: Bytes,
-    /// CLIENT SETINFO LIB-VER.
+    /// The value set with CLIENT SETINFO LIB-VER.
     pub library_version: Bytes,
     /// Name of the command last received.
     pub command: &'static str,
@@ -79,27 +80,29 @@ pub struct State {
     pub active: Duration,
     /// Protocol version.
     pub proto: i64,
-    /// Queued commands; `None` outside a transaction.
+    /// The number of commands queued by MULTI, or `None` outside a transaction.
     pub queued: Option<usize>,
-    /// READONLY.
+    /// Whether the client has sent READONLY.
     pub readonly: bool,
-    /// SELECT.
+    /// The database chosen with SELECT.
     pub database: weir_stream::Database,
-    /// The database that the number 0 stands for.
+    /// The database that this client addresses as number 0. `plain-database` can make it another one.
     pub zero: weir_stream::Database,
-    /// CLIENT TRACKING, without the prefixes.
+    /// The options of CLIENT TRACKING, without the prefixes. `None` if tracking is off.
     pub tracking: Option<TrackingOptions>,
-    /// MONITOR.
+    /// Whether the client has sent MONITOR.
     pub monitors: bool,
-    /// Channels, patterns and shard channels that it listens to.
+    /// The numbers of channels, patterns and shard channels that the client subscribes to.
     pub subscriptions: [usize; 3],
-    /// The user it runs as.
+    /// The name of the connection's ACL user.
     pub user: Bytes,
-    /// Goes by itself once its answers are sent: not to be closed before.
+    /// The connection will close itself after sending its replies, so the deletion of its user must not close it
+    /// sooner.
     pub leaving: bool,
-    /// The shard that a reader of this connection may be parked at.
+    /// The local shard in which a command of this connection may be blocked.
     pub blocked_at: Option<ShardHandle>,
-    /// The slot whose leader a reader of this connection may wait at, wherever that is: it came through the plain port.
+    /// The slot of a blocking command that came through the plain port. It may be blocked at that slot's leader, on any
+    /// node.
     pub forwarded: Option<Slot>,
 }
 
@@ -113,7 +116,7 @@ impl Clients {
         id.checked_sub(self.id_offset).filter(|number| *number < IDS_PER_NODE).unwrap_or(id)
     }
 
-    /// Registers a connection, unless `max` are open.
+    /// Registers a new connection, unless `max` connections are already open.
     pub fn register(
         &self,
         max: usize,
@@ -151,7 +154,7 @@ impl Clients {
         self.registry.lock().open.get(&self.local_id(id)).cloned()
     }
 
-    /// Forgets a closed connection.
+    /// Removes a closed connection from the registry.
     pub fn remove(&self, id: u64) {
         self.registry.lock().open.remove(&id);
     }
@@ -161,18 +164,18 @@ impl Clients {
         self.registry.lock().open.len()
     }
 
-    /// Whether none is open.
+    /// Whether no connection is open.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Those that `filter` means, by number. `me` is the caller.
+    /// The connections that match `filter`, ordered by ID. `me` is the ID of the calling connection.
     pub fn matching(&self, filter: &ClientFilter, me: u64, now: Duration) -> Vec<Arc<Client>> {
         let all: Vec<Arc<Client>> = self.registry.lock().open.values().cloned().collect();
         all.into_iter().filter(|client| client.fits(filter, me, now)).collect()
     }
 
-    /// Closes those that `filter` means, the caller last and after its answer; how many.
+    /// Closes the connections that match `filter`, and returns their number. `me` is the ID of the calling connection.
     pub fn kill(&self, filter: &ClientFilter, me: u64, now: Duration) -> usize {
         let meant = self.matching(filter, me, now);
         meant.iter().for_each(|client| client.kill());
@@ -190,12 +193,13 @@ impl Clients {
         self.plain_port_applications().for_each(|client| client.kill());
     }
 
-    /// The same, but each first replies to all that it has received. Libraries send a command again if its connection closes.
+    /// As [`Clients::kill_plain_port_applications`], but each connection first replies to all commands that it has
+    /// received. Otherwise client libraries would send those commands again.
     pub(crate) fn dismiss_plain_port_applications(&self) {
         self.plain_port_applications().for_each(|client| client.dismiss());
     }
 
-    /// Keeps the dismissed connections that have not closed yet.
+    /// Lets the dismissed connections that have not closed yet stay open.
     pub(crate) fn cancel_dismissals(&self) {
         self.registry
             .lock()
@@ -210,7 +214,8 @@ impl Clients {
         all.into_iter().filter(|client| client.kind == Kind::Whole).filter(is_application)
     }
 
-    /// Closes those whose user is gone, and wakes the others so that those that wait look whether they still may.
+    /// Closes the connections whose user has been deleted, and wakes the others so that blocked ones check their
+    /// permissions again.
     pub fn users_changed(&self, users: &Directory) {
         let all: Vec<Arc<Client>> = self.registry.lock().open.values().cloned().collect();
         for client in all {
@@ -225,23 +230,24 @@ impl Clients {
         }
     }
 
-    /// Bytes of answers and messages that wait to be sent.
+    /// The total size of the replies and push messages that have not been sent yet.
     pub fn backlog_bytes(&self) -> usize {
         self.registry.lock().open.values().map(|client| client.waiting_bytes()).sum()
     }
 
-    /// The most that waits for one of them.
+    /// The largest amount of unsent output of any connection, in bytes.
     pub fn largest_backlog(&self) -> usize {
         self.registry.lock().open.values().map(|client| client.waiting_bytes()).max().unwrap_or(0)
     }
 
-    /// Has all connections look again at what they wait for.
+    /// Wakes the task of every connection, so that it checks again the condition that it is waiting for.
     pub fn wake_all(&self) {
         let all: Vec<Arc<Client>> = self.registry.lock().open.values().cloned().collect();
         all.iter().for_each(|client| client.waker.wake());
     }
 
-    /// The slot whose leader a reader of this connection may wait at, if it came through the plain port.
+    /// The slot at whose leader a command of this connection may be blocked, if the command came through the plain
+    /// port.
     pub fn forwarded(&self, id: u64) -> Option<Slot> {
         self.registry.lock().open.get(&id).and_then(|client| client.state.lock().forwarded)
     }
@@ -251,7 +257,7 @@ impl Clients {
         self.registry.lock().open.values().any(|client| client.state.lock().forwarded.is_some())
     }
 
-    /// Ends the wait of a parked reader; false if that connection has none.
+    /// Unblocks the connection's blocking command. Returns `false` if it has none.
     pub fn unblock(&self, id: u64, how: Unblock) -> bool {
         let client = self.registry.lock().open.get(&id).cloned();
         let shard = client.and_then(|client| client.state.lock().blocked_at.clone());
@@ -277,7 +283,7 @@ impl Client {
         self.backlog.bytes() + self.inbox.bytes()
     }
 
-    /// MONITOR.
+    /// Whether the client has sent MONITOR.
     pub fn monitors(&self) -> bool {
         self.state.lock().monitors
     }
@@ -286,23 +292,24 @@ impl Client {
         self.state.lock().zero
     }
 
-    /// Changes what is shown.
+    /// Changes the state that CLIENT LIST shows.
     pub fn update(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state.lock());
     }
 
-    /// A copy of what is shown.
+    /// Returns a copy of the state that CLIENT LIST shows.
     pub fn state(&self) -> State {
         self.state.lock().clone()
     }
 
-    /// Closes the connection after what is ready was sent.
+    /// Makes the connection close once it has sent the output that is ready.
     pub fn kill(&self) {
         self.killed.store(true, Ordering::Release);
         self.waker.wake();
     }
 
-    /// Gives it a message; false, and it is closed, if more than `max` bytes would wait.
+    /// Queues a push message. If more than `max` bytes would be queued, closes the connection instead and returns
+    /// `false`.
     pub fn deliver(&self, delivery: Delivery, max: usize) -> bool {
         let fits = self.inbox.put(delivery, max);
         match fits {
@@ -312,13 +319,13 @@ impl Client {
         fits
     }
 
-    /// Whether it was killed. The connection's task is woken when it is.
+    /// Returns whether the connection has been killed, and registers its task to be woken when that happens.
     pub fn poll_killed(&self, cx: &mut std::task::Context<'_>) -> bool {
         self.waker.register(cx.waker());
         self.killed.load(Ordering::Acquire)
     }
 
-    /// What CLIENT LIST TYPE calls it.
+    /// The connection's type, as CLIENT LIST TYPE filters by it.
     fn client_type(&self) -> ClientType {
         match self.state.lock().subscriptions {
             [0, 0, 0] => ClientType::Normal,
@@ -396,14 +403,14 @@ impl Client {
     }
 }
 
-/// What is spoken at a listener.
+/// The kind of port on which a client connects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// RESP.
+    /// A cluster port without TLS.
     Plain,
-    /// RESP over TLS.
+    /// A cluster port with TLS.
     Tls,
-    /// RESP for clients that know no cluster: whatever they send is done, wherever it belongs.
+    /// The plain port, for clients without cluster support. The node forwards each command to the leader of its shard.
     Whole,
 }
 

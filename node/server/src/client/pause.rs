@@ -1,33 +1,34 @@
-//! CLIENT PAUSE: what clients of this node send is taken and not started until it ends.
+//! CLIENT PAUSE: the node keeps reading the commands of its clients, but does not start them until the pause ends.
 
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// See the module.
+/// Whether the clients of this node are paused, and for how long.
 #[derive(Debug, Default)]
 pub struct Pause {
     any: AtomicBool,
-    /// Monotonic end, and whether only writes wait.
+    /// The monotonic time at which the pause ends, and whether it applies only to writes.
     state: Mutex<(Duration, bool)>,
 }
 
 impl Pause {
-    /// Waits until then, or longer if that was asked for before.
+    /// Pauses clients until the monotonic time `until`. A longer pause that is already in effect is not shortened.
     pub fn begin(&self, until: Duration, writes_only: bool) {
         let mut state = self.state.lock();
         *state = (state.0.max(until), writes_only);
         self.any.store(true, Relaxed);
     }
 
-    /// Goes on at once.
+    /// Ends the pause immediately.
     pub fn end(&self) {
         *self.state.lock() = (Duration::ZERO, false);
         self.any.store(false, Relaxed);
     }
 
-    /// Whether a call has to wait. `now` is asked only if any may.
+    /// Whether a command has to wait. `now` is called only during a pause, which saves reading the clock for every
+    /// command.
     pub fn holds(&self, writes: bool, now: impl FnOnce() -> Duration) -> bool {
         if !self.any.load(Relaxed) {
             return false;

@@ -28,7 +28,7 @@ pub(crate) async fn update(metadata: Arc<MetadataClient>, host: String, tls_port
         } else {
             return;
         };
-        // Tried again until the map says so, whatever became of this try.
+        // The outcome does not matter, because the loop repeats until the map has the change.
         let _ = metadata.change_map(&command).await;
         let mut changed = metadata.topology.changed();
         let _ = timeout(RETRY, changed.changed()).await;

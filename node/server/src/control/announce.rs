@@ -20,19 +20,20 @@ use weir_raft::{NodeId, Peers};
 use weir_shard::{ShardHandle, Shards};
 
 const EVERY: Duration = Duration::from_secs(1);
-/// After a failed call the peer is tried again sooner, so that one lost packet does not count for long.
+/// The shorter pause after a failed call, so that one lost packet does not make the peer look unreachable for long.
 const RETRY: Duration = Duration::from_millis(200);
-/// The same after its connection has closed. Clients reload the topology when a killed node's shards have new leaders,
-/// and by then it must no longer list that node.
+/// The pause after the peer's connection has closed. Clients reload the topology when a killed node's shards have new
+/// leaders, and by then the topology must no longer list that node.
 const RETRY_DISCONNECTED: Duration = Duration::from_millis(20);
 /// Changes closer together than this go out as one announcement.
 const GATHER: Duration = Duration::from_millis(5);
-/// Longest round trip that is taken for a measurement of the peer's clock.
+/// A reply counts as a measurement of the peer's clock only if its round trip took at most this long.
 const ROUND_TRIP_MS_MAX: u64 = 100;
 const CALL_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a starting node waits for the clocks of a majority of all nodes, before a shard's majority is enough.
 const CLOCK_WAIT: Duration = Duration::from_secs(2);
-/// How often a condition that holds up clients is checked.
+/// How often the conditions that delay clients are checked: replicas that are catching up, and an unknown cluster
+/// clock.
 const POLL: Duration = Duration::from_millis(50);
 
 /// Why an exchange of announcements failed.
@@ -47,16 +48,16 @@ enum ExchangeError {
 /// The state that a node reports to its peers.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Announcement {
-    /// Its wall clock, ms since the Unix epoch.
+    /// The sender's wall clock, in Unix milliseconds.
     pub wall_ms: u64,
-    /// Only the reserve of its disk is left.
+    /// Whether only the reserve of the sender's disk is left.
     pub space_low: bool,
-    /// What it believes about leaders, by shard.
+    /// The leader of each shard, as far as the sender knows.
     pub leaders: Vec<(ShardId, Leadership)>,
 }
 
 impl Announcement {
-    /// This node's, now.
+    /// Returns this node's current announcement.
     pub fn of(env: &Env, topology: &Topology) -> Self {
         let view = topology.view();
         let space_low = view.space_low(view.me);
@@ -65,7 +66,7 @@ impl Announcement {
         Announcement { wall_ms: env.clock.wall_ms(), space_low, leaders }
     }
 
-    /// For the wire.
+    /// Encodes the announcement for a peer.
     pub fn encode(&self) -> Bytes {
         match postcard::to_allocvec(self) {
             Ok(bytes) => bytes.into(),
@@ -142,10 +143,10 @@ pub(crate) fn report_replicas(topology: &Topology, shards: &Shards) -> bool {
     caught_up
 }
 
-/// Answers a peer's announcement.
+/// Applies a peer's announcement, and returns this node's own as the reply.
 ///
 /// # Errors
-/// The bytes are no announcement.
+/// The payload is not a valid announcement.
 pub fn answer(
     env: &Env,
     topology: &Topology,
@@ -171,7 +172,7 @@ pub(crate) struct Announcer {
 }
 
 impl Announcer {
-    /// Announces until the node stops. Also tells the stamp clock what the peers' clocks show.
+    /// Exchanges announcements until the node stops. Also passes the peers' clock readings to the cluster clock.
     pub(crate) async fn run(self) {
         futures_util::join!(self.follow_members(), self.watch_catch_up(), self.await_clock());
     }
@@ -202,7 +203,8 @@ impl Announcer {
         }
     }
 
-    /// Returns `peer` once it has left the map. `unasked` holds the peers whose first call has not ended.
+    /// Exchanges announcements with `peer`, and returns `peer` once it has left the map. `unasked` holds the peers
+    /// whose first call has not finished.
     async fn announce_to(&self, peer: NodeId, unasked: &Mutex<BTreeSet<NodeId>>) -> NodeId {
         let mut changed = self.topology.changed();
         let (mut logged, mut disconnected) = (false, false);
@@ -278,7 +280,7 @@ impl Announcer {
             .and_then(|bytes| Message::decode(&bytes))
             .inspect_err(|_| self.topology.missed(to))?;
         let round_trip_ms = (self.env.clock.mono() - sent).as_millis() as u64;
-        // The peer's clock was read somewhere within the round trip: a slow one says little.
+        // The peer read its clock at some point during the round trip, so a slow round trip gives only a lower bound.
         self.clock.heard(
             to,
             match round_trip_ms {

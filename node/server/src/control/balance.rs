@@ -1,6 +1,9 @@
-//! Spreads leadership: each shard goes back to its preferred leader (its first replica) once that node is up,
-//! reachable and caught up. A node whose disk is down to its reserve hands over what it leads. One move at a time,
-//! never right after an election, so that it cannot flap. A shard whose membership is changing is left to its reconciler.
+//! Balances leadership across the nodes.
+//!
+//! Each shard returns to its preferred leader, which is its first replica, once that node is reachable and has caught
+//! up. A node that has only the reserve of its disk left hands over the shards that it leads. To prevent flapping, a
+//! node transfers one shard at a time, and never right after an election. A shard whose membership is changing is left
+//! to its reconciler.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,16 +13,16 @@ use weir_raft::NodeId;
 use weir_shard::{ShardHandle, Shards};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A shard is left alone this long after its leader changed.
+/// After its leader has changed, a shard is not transferred for this long.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
-/// The better place must have been near the end of the log for this many looks in a row.
+/// The target must have been caught up in this many consecutive checks.
 const LOOKS_CAUGHT_UP: u32 = 3;
-/// Log entries behind the end that still count as caught up; the transfer itself waits for the rest.
+/// A follower that is at most this many entries behind can count as caught up. The transfer itself waits for the rest.
 const LAG_MAX: u64 = 256;
-/// After a move that did not work the shard is left alone this long.
+/// After an attempted transfer, this node does not try again for the same shard for this long.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
-/// Looks until the node stops.
+/// Checks the shards that this node leads, until the node stops.
 pub(crate) async fn run(shards: Shards, topology: Topology) {
     let mut watched = BTreeMap::new();
     loop {
@@ -47,7 +50,7 @@ struct Seen {
     term: u64,
     not_before: Instant,
     looks: u32,
-    /// The commit index at the previous look.
+    /// The commit index at the previous check.
     committed: u64,
 }
 
@@ -57,7 +60,7 @@ impl Seen {
     }
 }
 
-/// The node that should lead instead of this one, once it is time.
+/// Returns the node to which the shard's leadership should be transferred now, if there is one.
 fn due(topology: &Topology, shard: &ShardHandle, seen: &mut Seen) -> Option<NodeId> {
     let view = topology.view();
     let status = shard.group().status().borrow().clone();
@@ -71,7 +74,7 @@ fn due(topology: &Topology, shard: &ShardHandle, seen: &mut Seen) -> Option<Node
         seen.looks = 0;
         return None;
     };
-    // A new leader would start the copy again.
+    // The shard is the source of a slot migration, and a new leader would start the copy again.
     if view.map.migration().is_some_and(|migration| migration.from == entry.id) && !view.space_low(view.me) {
         return None;
     }
@@ -85,7 +88,8 @@ fn due(topology: &Topology, shard: &ShardHandle, seen: &mut Seen) -> Option<Node
     };
     let preferred = entry.replicas.first().copied();
     let better = match preferred.filter(|n| fit(*n)) {
-        // Whoever has the most, when this node can take no more.
+        // This node's disk is full and the preferred leader cannot take over, so choose the eligible follower with the
+        // longest log.
         None if view.space_low(view.me) => {
             matched.iter().filter(|(n, _)| fit(*n)).max_by_key(|(_, at)| *at).map(|(n, _)| *n)
         }

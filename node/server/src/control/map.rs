@@ -11,7 +11,7 @@ use weir_cluster::map::{ClusterMap, MetaCommand, encode_map};
 use weir_env::Env;
 use weir_raft::{Group, Nonce};
 
-/// Proposes the first map whenever this founder becomes the meta leader, until there is one.
+/// Proposes the first cluster map whenever this initial member becomes the meta leader, until a map exists.
 pub(crate) async fn create(
     env: Env,
     meta: Group,
@@ -65,7 +65,7 @@ async fn save_map(env: Env, mut map: watch::Receiver<Arc<ClusterMap>>, path: Pat
         let (disk, copy) = (env.disk.clone(), path.clone());
         let write = move || {
             if let Err(e) = disk.write_atomic(&copy, &encode_map(&now)) {
-                // Only a copy: the meta group has the map.
+                // This is not fatal: the file is only a cache, and the meta group has the map.
                 tracing::warn!("{}", data_dir_error(&copy, "cannot be written", &e));
             }
         };

@@ -16,22 +16,22 @@ use weir_raft::{Group, Nonce, Peers};
 /// How long a peer waits for a map epoch before it reports failure.
 const HAS_MAP_MAX: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A change that was not seen in the map within this time is proposed again: it is made once at most.
+/// A change that has not appeared in the map within this time is proposed again. It is still applied at most once.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// Pause while the meta group has no leader.
+/// The pause between attempts while the meta group has no leader.
 const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
 
-/// Script loads in flight from one node.
+/// The most script loads that one node has in flight.
 pub(super) const LOADS_MAX: usize = 32;
 
-/// Whether a change was handed to the meta group.
+/// Whether a change was submitted to the meta group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Handed {
-    /// It was. That does not say that it will be made.
+    /// The leader accepted the proposal. The change may still fail to be applied.
     Yes,
-    /// It was not.
+    /// The change was not proposed.
     No,
-    /// Nobody can tell.
+    /// The call to the leader failed, so the change may or may not have been proposed.
     Unknown,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct MetadataClient {
     pub(super) script_loads: Semaphore,
     /// Held while this node changes the function libraries. Concurrent changes would only invalidate each other.
     pub(crate) function_change: Mutex<()>,
-    /// Likewise for the shared settings.
+    /// Held while this node changes the shared settings, for the same reason.
     pub(super) settings_change: Mutex<()>,
 }
 
@@ -78,7 +78,7 @@ impl MetadataClient {
         self.write_timeout + self.peers.extra_latency() * ELECTION_STEPS
     }
 
-    /// Has the leader of the meta group propose a change. Whether it is made shows in the map alone.
+    /// Asks the leader of the meta group to propose a change, once. Only the map shows whether the change was applied.
     pub(crate) async fn change_map(&self, command: &MetaCommand) -> Handed {
         let payload = match command.encode_at(self.topology.map().level()) {
             Ok(payload) => Bytes::from(payload),
@@ -105,7 +105,8 @@ impl MetadataClient {
         }
     }
 
-    /// Waits until this node's map has every change that was made before the call. Returns `false` if it cannot tell.
+    /// Waits until this node's map has every change that was made before the call. Returns `false` if that cannot be
+    /// confirmed in time.
     pub(crate) async fn catch_up(&self) -> bool {
         let caught_up = async {
             let index = match self.group.read_index().await {
@@ -118,8 +119,8 @@ impl MetadataClient {
         timeout(self.timeout(), caught_up).await.is_ok_and(|caught_up| caught_up.is_some())
     }
 
-    /// Returns once every node that can be reached has the map of this epoch, or a newer one. One that takes too long is
-    /// not waited for.
+    /// Waits until every reachable node has the map of this epoch or a newer one. A node that takes too long is
+    /// skipped.
     pub(crate) async fn wait_for_map(&self, epoch: u64) {
         let view = self.topology.view();
         let others = view.map.nodes.iter().map(|n| n.number).filter(|n| *n != view.me && view.reachable(*n));
@@ -132,10 +133,10 @@ impl MetadataClient {
         }
     }
 
-    /// Proposes a change of the map, again if need be, and returns once `is_seen` in the map of this node.
+    /// Proposes a change of the map, repeatedly if necessary, until `is_seen` is true of this node's map.
     ///
     /// # Errors
-    /// The error line for the client: the cluster could not make the change, or nobody can tell.
+    /// The change was not seen by `until`. The error says whether it may still be applied.
     pub(crate) async fn propose_until_seen(
         &self,
         command: &MetaCommand,
@@ -165,7 +166,8 @@ impl MetadataClient {
         }
     }
 
-    /// Deadline of a change that was queued at this time and map epoch. Waiting counts only if the map made no progress.
+    /// The deadline of a change that was queued at this time and map epoch. The time in the queue counts only if the
+    /// map has not changed since.
     pub(crate) fn deadline(&self, (queued, epoch): (Instant, u64)) -> Instant {
         let start = if self.topology.map().epoch == epoch { queued } else { Instant::now() };
         start + self.timeout()

@@ -24,7 +24,7 @@ impl weir_migration::Link for MigrationLink {
         Box::pin(async move {
             let Forwarder { router, settings, .. } = &*self.forwarder;
             let commands: Vec<_> = steps.into_iter().map(Command::Transfer).collect();
-            // Another leader checks its own memory.
+            // If another node leads the shard, that node checks its own memory.
             if router.shards.get(shard).is_some_and(|local| local.serving())
                 && commands.iter().any(command_grows)
                 && router.shards.out_of_memory(settings)

@@ -7,13 +7,13 @@ use weir_cluster::scripts::{BYTES_MAX, Library, LibraryChange};
 use weir_env::time::Instant;
 use weir_script::Source;
 
-/// A script of this size counts as one load.
+/// A script takes one load permit for each this many bytes.
 const LOAD_BYTES: usize = 16 << 10;
 
-/// Lets every node that can be reached know the script.
+/// Adds a script to the cluster map, and returns once every reachable node has it.
 ///
 /// # Errors
-/// The error line for the client.
+/// The change was rejected, or its outcome is unknown.
 pub(crate) async fn load(metadata: &MetadataClient, source: &Source) -> Result<(), ChangeError> {
     if source.text.len() > BYTES_MAX {
         return Err(ChangeError::ScriptTooLarge { bytes_max: BYTES_MAX });
@@ -22,10 +22,10 @@ pub(crate) async fn load(metadata: &MetadataClient, source: &Source) -> Result<(
     change(metadata, LibraryChange::Load { sha, text }, |library| library.find(&source.sha).is_some()).await
 }
 
-/// Lets every node that can be reached forget all scripts.
+/// Removes all scripts from the cluster map, and returns once every reachable node has removed them.
 ///
 /// # Errors
-/// The error line for the client.
+/// The change was rejected, or its outcome is unknown.
 pub(crate) async fn flush(metadata: &MetadataClient) -> Result<(), ChangeError> {
     let flushed = metadata.topology.map().scripts.flushed();
     change(metadata, LibraryChange::Flush { flushed }, |library| library.flushed() != flushed).await

@@ -11,7 +11,7 @@ use weir_env::time::Instant;
 /// Stores new values in the cluster map, and returns once every reachable node uses them.
 ///
 /// # Errors
-/// The error reply for the client.
+/// The meta group has no leader, or the outcome is unknown.
 pub(crate) async fn change(
     metadata: &MetadataClient,
     values: Vec<(String, Option<String>)>,

@@ -21,7 +21,8 @@ impl weir_standby::Host for StandbyHost {
             let (base, until) = (change.pairing.version, Instant::now() + self.metadata.timeout());
             let is_decided = |map: &ClusterMap| map.pairing.version != base;
             let command = MetaCommand::ChangePairing(Box::new(change));
-            // Every change can be proposed again.
+            // An unknown outcome is reported as transient too, because every change of the pairing is safe to propose
+            // again.
             let failed = |_| "TRYAGAIN the metadata group has no leader: start the stopped nodes".to_owned();
             self.metadata.propose_until_seen(&command, until, is_decided).await.map_err(failed)
         })

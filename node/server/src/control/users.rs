@@ -1,4 +1,5 @@
-//! Changing the users of the whole cluster: one change of the map at a time, each made from the state before it.
+//! Replicates changes of the ACL users through the cluster map. Each change applies only to the version that it was
+//! computed from.
 
 use super::error::ChangeError;
 use super::metadata::MetadataClient;
@@ -9,12 +10,12 @@ use weir_cluster::acl::user::User;
 use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_env::time::Instant;
 
-/// Most users of a cluster.
+/// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 10_000;
-/// Most bytes of a user's rules, as ACL LIST shows them.
+/// The maximum size of one user's rules, as ACL LIST shows them.
 pub const USER_BYTES_MAX: usize = 64 * 1024;
 
-/// What to do to the users.
+/// A change of the users.
 #[derive(Debug, Default)]
 pub struct Edit {
     /// New or changed users.
@@ -23,11 +24,13 @@ pub struct Edit {
     pub remove: Vec<Bytes>,
 }
 
-/// Makes the change that `edit` sees fit for the users as they are, and returns once every node that can be reached
-/// has it. `edit` is asked again when somebody else changed something meanwhile. Answers what `edit` answered besides.
+/// Applies the change that `edit` computes from the current users, and waits until every reachable node has it.
+///
+/// `edit` is called again if another change was applied in the meantime. The result is the second value of its last
+/// call.
 ///
 /// # Errors
-/// The error line for the client: `edit`'s own, or that the cluster could not make the change, or that nobody can tell.
+/// `edit` failed, the change was rejected, or its outcome is unknown.
 pub(crate) async fn change<T, E: From<ChangeError>>(
     metadata: &MetadataClient,
     directory: &Directory,
@@ -55,7 +58,7 @@ pub(crate) async fn change<T, E: From<ChangeError>>(
         };
         let id = change.id;
         let (base, command) = (change.base, MetaCommand::ChangeUsers(change));
-        // Once the users on this node are newer than what the change was made from.
+        // The outcome is decided once this node's users are newer than the version that the change is based on.
         metadata
             .propose_until_seen(&command, until, |map| map.users.version() != base || !is_allowed(map))
             .await?;

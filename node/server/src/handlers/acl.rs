@@ -1,4 +1,4 @@
-//! ACL, as the node answers it.
+//! The ACL command.
 
 use super::error_reply;
 use crate::control::error::ChangeError;
@@ -34,7 +34,7 @@ fn word(text: &'static str) -> Reply {
     Reply::Bulk(Bytes::from_static(text.as_bytes()))
 }
 
-/// Answers what needs no other node; hands back what does.
+/// Executes a subcommand that needs no other node. Returns any other as the error, to be passed to [`later`].
 pub(super) fn now(node: &Node, user: &Bytes, call: AclCall) -> Result<Reply, AclCall> {
     Ok(match call {
         AclCall::WhoAmI => Reply::Bulk(user.clone()),
@@ -69,7 +69,7 @@ pub(super) fn now(node: &Node, user: &Bytes, call: AclCall) -> Result<Reply, Acl
     })
 }
 
-/// Changes the users.
+/// Executes ACL SETUSER or DELUSER, which change the users of the whole cluster.
 pub(super) async fn later(node: &Arc<Node>, call: AclCall) -> Reply {
     let changed: Result<Reply, AclError> = match call {
         AclCall::SetUser { name, rules } => {

@@ -1,4 +1,4 @@
-//! CLIENT.
+//! The CLIENT command.
 
 use crate::client::Client;
 use crate::node::Node;
@@ -11,7 +11,8 @@ use weir_env::BoxFuture;
 use weir_shard::Unblock;
 use weir_stream::Reply;
 
-/// CLIENT LIST of this node while commands are forwarded, whose leaders have to be asked.
+/// CLIENT LIST for a node that has forwarded commands in flight. Only their leaders know whether those are blocked, so
+/// this has to ask them.
 pub(crate) fn list_later(node: &Arc<Node>, filter: Box<ClientFilter>) -> BoxFuture<'static, Reply> {
     let node = node.clone();
     Box::pin(async move { Reply::text(lines(&node, &filter, Client::shown_id).await) })
@@ -69,7 +70,7 @@ pub(crate) fn execute(node: &Arc<Node>, session: &mut Session, call: ClientCall)
             let all = node.clients.matching(&filter, me.id, now).len();
             filter.skip_me = true;
             let others = node.clients.kill(&filter, me.id, now);
-            // The caller goes after its answer.
+            // If the calling connection matches, it closes after it has sent this reply.
             session.closing |= all > others;
             Reply::Int(all as i64)
         }

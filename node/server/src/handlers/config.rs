@@ -1,4 +1,4 @@
-//! CONFIG: what is set, and changing it while the node runs.
+//! The CONFIG command, which reads and changes settings while the node runs.
 
 mod redis_names;
 
@@ -28,7 +28,7 @@ pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
         _ => (key, node.settings.show(key).unwrap_or(value)),
     };
     let fixed = FIXED.iter().map(|&(key, value, _)| match key {
-        // At the plain port.
+        // The plain port appears as a standalone server.
         "cluster-enabled" if whole => (key, "no".to_owned()),
         "databases" if whole && node.topology.map().level().has(Feature::Databases) => {
             (key, Database::COUNT.to_string())
@@ -47,7 +47,8 @@ pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
     Reply::Map(chosen.map(|(name, value)| (bulk(name), bulk(value))).collect())
 }
 
-/// CONFIG SET: all of it or nothing. On the plain port, settings of [`Scope::Cluster`] change on all nodes.
+/// CONFIG SET, which applies either all pairs or none. On the plain port, settings of [`Scope::Cluster`] change on all
+/// nodes.
 pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: bool) -> Reply {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let failed = |key: &str, why: &str| {
@@ -59,7 +60,7 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
         known.iter().chain(&derived).any(|(name, _)| *name == key)
             || FIXED.iter().any(|(name, ..)| *name == key)
     };
-    // As in Redis: names first, then values.
+    // As in Redis, all names are checked before any value.
     for (at, (key, _)) in pairs.iter().enumerate() {
         let name = setting_name(key);
         if !is_known(&name) {
@@ -129,7 +130,7 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
         return error(why);
     }
     if let Some(password) = password {
-        // The users are the cluster's: all nodes take it over.
+        // Users are stored in the cluster map, so the password changes on all nodes.
         let rules = match password.is_empty() {
             true => vec![Bytes::from_static(b"nopass")],
             false => vec![Bytes::from_static(b"resetpass"), format!(">{password}").into()],
@@ -147,7 +148,7 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
     Reply::Ok
 }
 
-/// CONFIG REWRITE: what CONFIG SET changed goes into the file that the node was started with.
+/// CONFIG REWRITE: writes the settings that CONFIG SET has changed to the file that the node was started with.
 pub(super) async fn rewrite(node: &Arc<Node>) -> Reply {
     let Some(file) = node.config.file.clone() else {
         return error("ERR The server is running without a config file");

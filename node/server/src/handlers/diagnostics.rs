@@ -1,4 +1,4 @@
-//! SLOWLOG, LATENCY, MEMORY, SAVE, DEBUG and SHUTDOWN, as the node answers them.
+//! The SLOWLOG, LATENCY, MEMORY, SAVE, DEBUG and SHUTDOWN commands.
 
 use super::{doctor, info};
 use crate::node::Node;
@@ -24,7 +24,7 @@ fn bulk(text: impl Into<String>) -> Reply {
     Reply::Bulk(text.into().into())
 }
 
-/// Answers what needs no waiting; hands back what does.
+/// Executes a command that does not have to wait. Returns any other as the error, to be passed to [`later`].
 pub(super) fn now(node: &Arc<Node>, session: &mut Session, call: ObserveCall) -> Result<Reply, ObserveCall> {
     let observe = &node.observe;
     Ok(match call {
@@ -72,7 +72,7 @@ pub(super) fn now(node: &Arc<Node>, session: &mut Session, call: ObserveCall) ->
     })
 }
 
-/// Answers the rest.
+/// Executes a command that [`now`] has returned.
 pub(super) async fn later(node: &Arc<Node>, call: ObserveCall) -> Reply {
     match call {
         ObserveCall::Save => match save(node).await {
@@ -88,7 +88,7 @@ pub(super) async fn later(node: &Arc<Node>, call: ObserveCall) -> Reply {
             }
             tracing::info!("shutdown requested by a client");
             node.asked_to_stop.send_replace(true);
-            // The connection ends with the node, without an answer.
+            // As in Redis, SHUTDOWN has no reply: the connection closes when the node stops.
             std::future::pending().await
         }
         ObserveCall::Debug(args) => debug(&args).await,
@@ -96,7 +96,7 @@ pub(super) async fn later(node: &Arc<Node>, call: ObserveCall) -> Reply {
     }
 }
 
-/// DEBUG SLEEP holds this connection alone: a node that stood still would lose its leadership.
+/// Executes DEBUG. DEBUG SLEEP delays only this connection, because a node that paused would lose its leadership.
 async fn debug(args: &[Bytes]) -> Reply {
     let word = args[1].to_ascii_lowercase();
     match (&word[..], &args[2..]) {
@@ -132,7 +132,7 @@ async fn debug(args: &[Bytes]) -> Reply {
 
 pub(super) fn histograms(node: &Node, names: &[Bytes]) -> Reply {
     let wanted = |name: &str| {
-        // The name of a command stands for its subcommands too.
+        // The name of a command also selects its subcommands.
         let fits = |n: &Bytes| {
             let n = n.to_ascii_lowercase();
             n == name.as_bytes() || name.split_once('|').is_some_and(|(head, _)| head.as_bytes() == &n[..])
@@ -171,12 +171,13 @@ pub(super) fn save_in_background(node: &Arc<Node>) -> Reply {
     Reply::Simple("Background saving started")
 }
 
-/// SAVE waits no longer.
+/// The longest time that SAVE waits for its snapshots.
 pub(super) const SAVE_MAX: Duration = Duration::from_secs(60);
 /// After this long, a follower that is behind saves what it has.
 const CATCH_UP_MAX: Duration = Duration::from_secs(5);
 
-/// Asks each replica of this node for a snapshot and waits for them; false when one did not fit or took too long.
+/// Takes a snapshot of each shard replica on this node. Returns `false` if one did not fit on the disk or took too
+/// long.
 pub async fn save(node: &Arc<Node>) -> bool {
     let each = node.shards.all().into_iter().map(|shard| async move {
         let group = shard.group();

@@ -21,9 +21,9 @@ use weir_command::{Control, error};
 use weir_shard::Unblock;
 use weir_stream::Reply;
 
-/// Answers what needs no waiting; hands back what does.
+/// Executes a command that does not have to wait. Returns any other as the error, to be passed to [`later`].
 ///
-/// MULTI, EXEC, DISCARD, HIMPORT SET and CLIENT REPLY are the connection's own business.
+/// The connection itself handles MULTI, EXEC, DISCARD, HIMPORT SET and CLIENT REPLY.
 pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) -> Result<Reply, Control> {
     if let Control::Client(ClientCall::Unblock { id, .. }) = &mut call {
         *id = node.clients.local_id(*id);
@@ -130,8 +130,10 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
     })
 }
 
-/// Answers the rest, and tells what it wrote itself. Called once all answers before are known; `written` is what
-/// this connection wrote.
+/// Executes a command that [`now`] has returned. Returns the reply, and the log positions of the command's own writes.
+///
+/// The connection calls this once all its earlier commands have their replies. `written` has the positions of the
+/// connection's writes so far.
 pub(crate) async fn later(
     node: Arc<Node>,
     call: Control,
@@ -189,7 +191,7 @@ pub(crate) async fn metadata(node: Arc<Node>, call: Control, user: Bytes, kind: 
     }
 }
 
-/// Changes the user of the connection, or refuses.
+/// Authenticates the connection as `user`. A failure is recorded in ACL LOG, and returned as an error reply.
 fn log_in(
     node: &Node,
     session: &mut Session,

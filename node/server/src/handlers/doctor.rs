@@ -1,15 +1,15 @@
-//! MEMORY DOCTOR: what holds the memory of this node, and what to do about it.
+//! MEMORY DOCTOR, which explains what uses this node's memory and suggests remedies.
 
 use super::info;
 use crate::node::Node;
 use weir_stream::{Database, Ghosts, Machine};
 
-/// Below this nothing can be told from what the process itself needs.
+/// Less data than this cannot be distinguished from the overhead of the process.
 const LITTLE_BYTES: u64 = 5 << 20;
-/// Most groups that are named.
+/// The most consumer groups that the report names.
 const NAMED_MAX: usize = 10;
 
-/// Sentences, one a line.
+/// Returns the report, with one finding per line.
 pub fn memory(node: &Node) -> String {
     let data = node.shards.data_bytes();
     let mut advice = ghosts(node);
@@ -40,7 +40,8 @@ fn of_process(node: &Node, data: u64) -> impl Iterator<Item = &'static str> {
     [near_max, no_max, overhead].into_iter().flatten()
 }
 
-/// Groups that remember entries which are gone. Looks at clones, so that no shard waits for it.
+/// Describes the groups that have pending entries which are no longer in their stream. Reads clones, so that it holds
+/// no shard's lock for long.
 fn ghosts(node: &Node) -> Vec<String> {
     let clones = node.shards.all().into_iter().map(|shard| shard.machine(Machine::clone));
     let mut all = Vec::new();

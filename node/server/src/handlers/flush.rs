@@ -12,13 +12,13 @@ use weir_env::time::Instant;
 use weir_shard::{Answer, ShardHandle};
 use weir_stream::{Cause, Command, Refusal, Reply};
 
-/// Not done: it would have to be done on the nodes that lead.
+/// The reply of a node that leads no shard. The client has to flush the leaders instead.
 pub(super) const LEADS_NOTHING: &str = "READONLY You can't write against a read only replica.";
 
-/// Pause before a shard that is led here and does not serve is asked again.
+/// The pause before another attempt on a shard that this node leads but that is not serving.
 const FLUSH_AGAIN_PAUSE: Duration = Duration::from_millis(10);
 
-/// Empties database 0, or `all` databases: one log entry for each shard led here.
+/// Empties database 0, or `all` databases, with one log entry in each shard that this node leads.
 pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
     let command = if all { Command::FlushAll } else { Command::Flush };
     let until = Instant::now() + node.router.hold_max();
@@ -45,11 +45,12 @@ pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
     }
     let refusal = match flush_end(&answers) {
         Ok(()) if !led.is_empty() => None,
-        // Another node's shards are flushed there, but what nobody leads is flushed nowhere.
+        // This node leads no shard. Clients flush the other leaders themselves, but a shard without a leader would be
+        // missed.
         Ok(()) if node.shards.all().iter().any(|shard| !has_leader(node, shard)) => Some(no_leader(node)),
         // Clients flush every master, and a node without replicas appears as a master without slots.
         Ok(()) if lines::shard_of(&node.topology.view(), node.number()).is_none() => None,
-        // As a replica of a Redis cluster does.
+        // A replica in a Redis cluster replies the same.
         Ok(()) => Some(LEADS_NOTHING.to_owned()),
         Err(Some(refusal)) => Some(refusal.to_owned()),
         Err(None) if led.iter().all(|shard| has_leader(node, shard)) => Some(Redirect::TryAgain.to_string()),
@@ -58,7 +59,7 @@ pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
     (refusal.map_or(Reply::Ok, error), written)
 }
 
-/// Whether the shard is served, as far as is known here. Of its own leadership a node knows whether it can.
+/// Whether this node serves the shard, or knows another live leader of it.
 fn has_leader(node: &Node, shard: &ShardHandle) -> bool {
     let view = node.topology.view();
     shard.serving() || view.live_leader(shard.id()).is_some_and(|leader| leader.number != view.me)
@@ -69,12 +70,13 @@ pub(super) fn no_leader(node: &Node) -> String {
     NO_LEADER.to_string()
 }
 
-/// Whether this node leads the shard, be it able to serve now or not.
+/// Whether this node leads the shard, even if it cannot serve it yet.
 fn is_leader(shard: &ShardHandle) -> bool {
     shard.group().status().borrow().is_leader
 }
 
-/// Empties one shard; asks again while it is led here and cannot serve. Also returns whether it waited for a handover.
+/// Empties one shard, and retries while this node leads the shard but cannot serve it. Also returns whether it waited
+/// for a slot handover.
 async fn flush_shard(shard: &ShardHandle, command: &Command, until: Instant) -> (Answer, bool) {
     let mut handover = false;
     loop {
@@ -99,8 +101,8 @@ pub(super) fn is_read_only(answer: &Answer) -> bool {
     matches!(answer, Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::ReadOnly)), .. })
 }
 
-/// What the shards' answers are together: a plain refusal means that no shard was touched. `Err(None)`: nothing was
-/// done for want of a leader here.
+/// Combines the outcomes of all shards into that of the command. Any error except [`FlushError::Unknown`] means that no
+/// shard was changed.
 pub(super) fn flush_end(answers: &[Answer]) -> Result<(), Option<&'static str>> {
     let any = |is: fn(&Answer) -> bool| answers.iter().any(is);
     let is_done = |answer: &Answer| matches!(answer, Answer::Reply { .. }) && !is_read_only(answer);

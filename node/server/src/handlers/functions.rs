@@ -1,7 +1,7 @@
-//! FUNCTION: the cluster's libraries of functions.
+//! The FUNCTION command, which manages the cluster's function libraries.
 //!
-//! Clients of clusters send what changes them to one node of each shard, but here there is one set for all: what another node
-//! has just done is answered as done.
+//! Cluster clients send a change to one node of each shard, but Weir has one set of libraries for all shards. A change
+//! that another node has just made therefore succeeds again.
 
 use super::error_reply;
 use super::scripts::kill;
@@ -47,7 +47,7 @@ enum FunctionError {
     Change(#[from] ChangeError),
 }
 
-/// Answers what needs no other node; hands back what does.
+/// Executes a subcommand that needs no other node. Returns any other as the error, to be passed to [`change`].
 pub(super) fn now(node: &Node, call: FunctionCall) -> Result<Reply, FunctionCall> {
     let functions = node.topology.map().functions.clone();
     Ok(match call {
@@ -113,7 +113,8 @@ pub(super) fn stats(node: &Node, functions: &Functions) -> Reply {
     ])
 }
 
-/// Changes the libraries of the whole cluster. `is_plain_port`: the client knows no cluster, and sends it once.
+/// Changes the libraries of the whole cluster. A client of the plain port sends a change only once, so it gets the
+/// errors of a standalone Redis for a repeated one.
 pub(super) async fn change(node: &Arc<Node>, change: Change, is_plain_port: bool) -> Reply {
     try_change(node, change, is_plain_port).await.unwrap_or_else(error_reply)
 }
@@ -170,7 +171,7 @@ async fn try_change(node: &Arc<Node>, change: Change, is_plain_port: bool) -> Re
             let is_decided = |map: &ClusterMap| map.functions.version() != base || map.pairing.is_read_only();
             node.metadata.propose_until_seen(&command, until, is_decided).await?;
             if !node.topology.map().functions.made(id) {
-                // Somebody else was faster: look again at what there is.
+                // A concurrent change was applied first, so compute this one again from the new state.
                 continue;
             }
         }
@@ -183,7 +184,7 @@ async fn try_change(node: &Arc<Node>, change: Change, is_plain_port: bool) -> Re
     }
 }
 
-/// What there is, and what is given.
+/// Combines the existing libraries with the `given` ones, according to `policy`.
 fn merge_libraries(
     existing: &Libraries,
     given: &[(String, FunctionLibrary)],
@@ -204,7 +205,7 @@ fn merge_libraries(
     Ok(libraries)
 }
 
-/// Loads a library to see what is in it.
+/// Runs a library's source to find out which functions it registers.
 async fn load_library(node: &Arc<Node>, text: Bytes) -> Result<(String, FunctionLibrary), FunctionError> {
     let name = library_name(&text).map_err(FunctionError::InvalidHeader)?;
     let job = Arc::new(Invocation {

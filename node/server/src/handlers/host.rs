@@ -1,4 +1,4 @@
-//! What a node knows about its machine and surroundings. `weir doctor` reads it from INFO.
+//! Facts about the node's machine and environment. `weir doctor` reads them from INFO.
 
 use crate::node::Node;
 use std::path::Path;
@@ -8,7 +8,7 @@ use x509_parser::parse_x509_certificate;
 
 /// A container's memory limit, in cgroup v2 and v1.
 const CGROUP_LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-/// The same in all containers of a machine.
+/// Identifies the machine: all its containers read the same value.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 fn read(env: &Env, path: &str) -> Option<String> {

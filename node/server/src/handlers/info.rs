@@ -1,5 +1,5 @@
-//! INFO and ROLE. One node leads some shards and follows others; where Redis has room for one role, the role of its
-//! line in CLUSTER NODES is told (`cluster/lines.rs`).
+//! INFO and ROLE. A node leads some shards and follows others. Where a Redis reply has room for only one role, the node
+//! reports the role of its line in CLUSTER NODES (`cluster/lines.rs`).
 
 pub use super::statistics::totals;
 
@@ -22,7 +22,8 @@ pub const WEIR_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 type Section = fn(&Node, &mut Fields);
 
-/// In the order in which they are printed; `true` = part of a plain INFO.
+/// The sections in the order in which they are printed. The flag says whether INFO without arguments includes the
+/// section.
 const SECTIONS: [(&str, bool, Section); 13] = [
     ("Server", true, server),
     ("Clients", true, clients),
@@ -39,8 +40,8 @@ const SECTIONS: [(&str, bool, Section); 13] = [
     ("Weir", true, weir),
 ];
 
-/// INFO with the named sections; none = the default ones. Unknown names are left out, as Redis does.
-/// `whole`: for a client that knows no cluster.
+/// INFO with the `wanted` sections, or with the default ones if there are none. Unknown names are ignored, as in Redis.
+/// `whole` selects the reply for the plain port.
 pub fn info(node: &Node, wanted: &[Bytes], whole: bool) -> String {
     info_for(node, wanted, whole, Caller::default())
 }
@@ -92,7 +93,7 @@ pub(super) fn render(
 
 struct Fields {
     text: String,
-    /// For a client that knows no cluster.
+    /// Whether the reply is for the plain port.
     whole: bool,
     caller: Caller,
     statistics: Rc<Statistics>,
@@ -205,12 +206,12 @@ fn startup_bytes(node: &Node) -> u64 {
     (size_of::<Node>() + node.shards.all().len() * size_of::<Machine>()) as u64
 }
 
-/// Memory of this machine, where the system tells it.
+/// The memory of this machine, if the operating system reports it.
 pub fn memory_total(node: &Node) -> Option<u64> {
     super::host::memory_total(&node.env)
 }
 
-/// MEMORY STATS: what is known here, under the names of Redis.
+/// MEMORY STATS, with those fields of Redis that Weir has values for.
 pub fn memory_stats(node: &Node) -> Reply {
     let bulk = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
     let (startup, data) = (startup_bytes(node), node.shards.data_bytes());
@@ -249,12 +250,12 @@ fn human(bytes: u64) -> String {
     }
 }
 
-/// Resident memory of this process, where the system tells it.
+/// The resident memory of this process, if the operating system reports it.
 pub fn resident_bytes(node: &Node) -> Option<u64> {
     super::host::memory_resident(&node.env)
 }
 
-/// Seconds of processor time of this process: user, system.
+/// The user and system CPU time of this process, in seconds.
 fn cpu_seconds(node: &Node) -> Option<(f64, f64)> {
     let text = String::from_utf8(node.env.disk.read(Path::new("/proc/self/stat")).ok()?).ok()?;
     // The name in parentheses may hold spaces.
@@ -301,7 +302,7 @@ fn persistence(node: &Node, out: &mut Fields) {
     out.put("wal_sync_us_max", wal.sync.max_us);
 }
 
-/// Entries of the logs that are in no snapshot yet.
+/// The number of log entries that no snapshot covers yet.
 fn unsaved(node: &Node) -> u64 {
     let each = |shard: &ShardHandle| {
         let status = shard.group().status();
@@ -400,7 +401,7 @@ fn commandstats(_: &Node, out: &mut Fields) {
     }
 }
 
-/// From the buckets of the histograms, so that each is a bucket's upper end.
+/// The percentiles come from the histograms, so each is the upper bound of a bucket.
 fn latencystats(node: &Node, out: &mut Fields) {
     for (name, command) in node.metrics.commands() {
         if command.latency.count() > 0 {
@@ -490,7 +491,7 @@ fn weir(node: &Node, out: &mut Fields) {
     out.put("meta", format_args!("term={},leader={leader},applied={}", meta.term, meta.applied));
 }
 
-/// `master` or `replica`, as HELLO says it.
+/// The role in the reply to HELLO: `master` or `replica`.
 pub fn role_name(node: &Node) -> &'static str {
     role_name_for(node, Caller::default())
 }
@@ -499,7 +500,7 @@ pub(crate) fn role_name_for(node: &Node, caller: Caller) -> &'static str {
     if Replication::new(node, &node.topology.view(), caller).is_master() { "master" } else { "replica" }
 }
 
-/// ROLE for a client that knows no cluster.
+/// ROLE as a standalone master replies to it, for the plain port.
 pub fn whole_role() -> Reply {
     Reply::Array(vec![Reply::Bulk(Bytes::from_static(b"master")), Reply::Int(0), Reply::Array(Vec::new())])
 }

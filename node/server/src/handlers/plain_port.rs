@@ -1,4 +1,5 @@
-//! Commands without keys at the plain port, where the cluster is one server: over the shards of all nodes.
+//! Commands without keys on the plain port. The cluster appears there as one server, so they cover the shards of all
+//! nodes.
 
 use super::flush::{flush_end, is_read_only, no_leader};
 use super::scope::{Scope, read_replica};
@@ -20,7 +21,7 @@ use weir_stream::{Command, Query, Reply, SLOT_COUNT};
 /// The pause before a command on all shards is repeated because slots were moving.
 const AGAIN_PAUSE: Duration = Duration::from_millis(10);
 
-/// Answered to clients that know no cluster, as by a Redis that is none.
+/// The reply to cluster commands on the plain port, which is that of a standalone Redis.
 pub(super) const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 
 /// The URL of this node's plain port, if it has one.
@@ -32,10 +33,11 @@ pub(super) fn url(node: &Node) -> Option<String> {
     Some(if is_ipv6 { format!("{scheme}://[{host}]:{port}") } else { format!("{scheme}://{host}:{port}") })
 }
 
-/// The query at every shard of `scope`. [`Scope::Led`] leaves out a shard that is no longer led here; the others wait.
+/// Runs the query on every shard of `scope`. [`Scope::Led`] skips a shard that this node no longer leads. The other
+/// scopes wait for a leader.
 ///
 /// # Errors
-/// The reply if a shard has no leader, because a partial result would look complete.
+/// The error reply if a shard has no leader, because a partial result would look complete.
 pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, scope: &Scope) -> Result<Vec<Reply>, Reply> {
     if let Scope::Replicated(shards) = scope {
         return join_all(shards.iter().map(|shard| read_replica(node, *shard, query)))
@@ -48,7 +50,7 @@ pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, scope: &Scope) 
         let mut replies = Vec::new();
         let led = node.shards.led();
         let read = led.iter().map(|shard| async {
-            // Frozen slots are hidden, but may come back.
+            // Wait for the end of a slot handover: frozen slots are hidden from reads, but may be served here again.
             let _ = timeout_at(until, shard.unpaused(|_| true)).await;
             shard.read(query.clone(), ReadMode::Leader, None, None).await
         });
@@ -104,7 +106,7 @@ pub(super) async fn db_size(node: &Arc<Node>, scope: &Scope) -> Reply {
     Reply::Int(counts.iter().map(count).sum())
 }
 
-/// Says if `plain-database` has no effect, differs between nodes, or hides keys.
+/// Returns a warning if `plain-database` has no effect, differs between nodes, or hides keys.
 pub(crate) async fn plain_database_problem(node: &Arc<Node>) -> Option<String> {
     let database = Some(node.settings.database_zero().number()).filter(|number| *number != 0)?;
     let view = node.topology.view();
@@ -190,7 +192,7 @@ pub(super) async fn log_ends(node: &Node, shards: &[ShardId], until: Option<Inst
     written
 }
 
-/// CLIENT UNBLOCK of a client of the plain port: its reader waits where the shard is led.
+/// CLIENT UNBLOCK for a client of the plain port, whose command is blocked at the shard's leader.
 pub(super) async fn unblock(node: &Arc<Node>, client: u64, how: Unblock) -> Reply {
     let slot = node.clients.forwarded(client);
     let shard = slot.and_then(|slot| node.topology.view().shard_of(slot).map(|shard| shard.id));

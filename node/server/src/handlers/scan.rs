@@ -1,8 +1,8 @@
 //! SCAN, KEYS and RANDOMKEY over the shards of a [`Scope`].
 //!
-//! A cursor is a position in an order of slots and hashes of names ([`weir_stream::scan_position`]), so it means the same
-//! on every node and after a change of leaders. Shards have no slots in common: what all of them answer is one stretch of
-//! that order, cut where the first of them stopped.
+//! A cursor is a position in an ordering by slot and key hash ([`weir_stream::scan_position`]), so it means the same on
+//! every node and after a change of leaders. Shards have no slots in common. Their results are merged into one range of
+//! that ordering, which ends at the lowest position where a shard stopped.
 
 use super::plain_port::read_shards;
 use super::scope::Scope;
@@ -12,13 +12,14 @@ use std::sync::Arc;
 use weir_command::ScanCall;
 use weir_stream::{Query, Reply, cursor_position, glob, scan_position, short_cursor};
 
-/// Keys that one call looks at, whatever COUNT asks for: COUNT is a hint, and a long look holds up its shards.
+/// The most keys that one call visits, whatever its COUNT is. COUNT is only a hint, and a long scan would delay the
+/// shards.
 const COUNT_MAX: u64 = 10_000;
 
-/// A stretch of keys.
+/// The keys of one range of the scan order, each with its type.
 struct Stretch {
     keys: Vec<(Bytes, &'static str)>,
-    /// 0 at the end.
+    /// The cursor of the next range, or 0 after the last key.
     next: u64,
 }
 
@@ -52,7 +53,7 @@ pub(super) async fn keys(node: &Arc<Node>, pattern: &[u8], scope: &Scope) -> Rep
     }
 }
 
-/// The first key behind a place drawn at random, or the first of all.
+/// RANDOMKEY: returns the first key after a random position, or else the first key of all.
 pub(super) async fn random_key(node: &Arc<Node>, scope: &Scope) -> Reply {
     let drawn = (node.env.rng.u64() >> 2).max(1);
     for mut cursor in [drawn, 0] {

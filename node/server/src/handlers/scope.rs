@@ -41,7 +41,7 @@ pub(super) async fn read_replica(node: &Node, id: ShardId, query: &Query) -> Res
     let until = Instant::now() + node.router.hold_max();
     let is_voter = node.topology.map().shard(id).is_some_and(|shard| shard.replicas.contains(&node.number()));
     if let Some(shard) = node.shards.get(id).filter(|shard| is_voter && !shard.serving()) {
-        // Frozen slots are hidden, but may come back.
+        // Wait for the end of a slot handover: frozen slots are hidden from reads, but may be served here again.
         let _ = timeout_at(until, shard.unpaused(|_| true)).await;
         if let Answer::Reply { reply, .. } = shard.read(query.clone(), ReadMode::Follower, None, None).await {
             return Ok(reply);

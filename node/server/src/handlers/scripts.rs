@@ -1,4 +1,4 @@
-//! Calls of scripts, and SCRIPT as the node answers it.
+//! The SCRIPT command, and the lookup of the script that EVAL, EVALSHA or FCALL runs.
 
 use super::error_reply;
 use crate::control::error::ChangeError;
@@ -29,7 +29,7 @@ enum ScriptError {
     Change(#[from] ChangeError),
 }
 
-/// Answers what needs no other node; hands back what does.
+/// Executes a subcommand that needs no other node. Returns any other as the error, to be passed to [`later`].
 pub(super) fn now(node: &Node, call: Scripting) -> Result<Reply, Scripting> {
     Ok(match call {
         Scripting::Exists(names) => {
@@ -42,7 +42,7 @@ pub(super) fn now(node: &Node, call: Scripting) -> Result<Reply, Scripting> {
     })
 }
 
-/// Ends what runs, script or function.
+/// Stops the running script or function.
 pub(super) fn kill(node: &Node) -> Reply {
     match node.scripts.kill() {
         true => Reply::Ok,
@@ -50,7 +50,7 @@ pub(super) fn kill(node: &Node) -> Reply {
     }
 }
 
-/// Changes what the cluster knows.
+/// Executes SCRIPT LOAD or FLUSH, which change the scripts of the whole cluster.
 pub(super) async fn later(node: &Arc<Node>, call: Scripting) -> Reply {
     let changed = match call {
         Scripting::Load(text) => load(node, &text).await,

@@ -19,7 +19,7 @@ pub(super) struct Statistics {
     /// How many nodes are included.
     pub(super) nodes: usize,
     pub(super) connected_clients: u64,
-    /// Counted where they wait, which for a forwarded command is the shard's leader.
+    /// Clients are counted where they are blocked, which for a forwarded command is the shard's leader.
     pub(super) blocked_clients: usize,
     pub(super) pubsub_clients: usize,
     pub(super) held_commands: u64,
@@ -98,7 +98,7 @@ impl Statistics {
         }
     }
 
-    /// Includes another node.
+    /// Adds the statistics of another node.
     pub(super) fn add(&mut self, other: Statistics) {
         self.nodes += other.nodes;
         self.connected_clients += other.connected_clients;

@@ -17,7 +17,7 @@ use weir_stream::Reply;
 
 /// How often WAITAOF checks the local WAL.
 const LOCAL_SYNC_POLL: Duration = Duration::from_millis(5);
-/// How often it asks the other voters, which sync at most once a second.
+/// How often WAITAOF asks the other voters, which sync at most once a second.
 const REMOTE_SYNC_POLL: Duration = Duration::from_millis(50);
 /// On the plain port every command takes a round trip, so a shorter timeout must not always yield 0.
 const FORWARDED_GRACE: Duration = Duration::from_millis(250);
@@ -164,7 +164,7 @@ impl<'a> Wait<'a> {
         is_synced
     }
 
-    /// Until when a request waits for its shard to have a leader.
+    /// The time until which a request waits for its shard to have a leader.
     fn hold(&self, waits: bool) -> Instant {
         let hold = Instant::now() + if waits { self.node.router.hold_max() } else { Duration::ZERO };
         self.deadline.map_or(hold, |deadline| deadline.min(hold))

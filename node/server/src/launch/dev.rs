@@ -13,7 +13,8 @@ use weir_env::Env;
 use weir_env::hooks::Hooks;
 use weir_server::runtime::{RunningNode, start_node};
 
-/// Each node prepares three segments; several nodes in one process need not take 600 MB before the first write.
+/// Each node preallocates three WAL segments. With the default size, a local cluster would take 600 MB before its first
+/// write.
 const DEV_SEGMENT_BYTES: u64 = 8 << 20;
 
 pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
@@ -42,7 +43,7 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
     let descriptors_max = open_files::raise_limit().map(|free| free / usize::from(nodes));
     let mut configs = Vec::new();
     for (name, port) in &names {
-        // What `dev` decides wins over file and environment, as flags do.
+        // These values are set as flags, so that they override the file and the environment.
         for (key, value) in [
             ("name", name.clone()),
             ("port", port.to_string()),
@@ -56,7 +57,7 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
         ] {
             sources.flags.insert(key.to_owned(), value);
         }
-        // One port of the whole cluster for clients that know none: at the first node.
+        // The cluster needs only one plain port, which the first node opens.
         let at_first = plain_port.unwrap_or(first.port - 1);
         let here = if *port == first.port { at_first } else { 0 };
         sources.flags.insert("plain-port".to_owned(), here.to_string());
@@ -98,7 +99,8 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
     ran
 }
 
-/// Nobody asked for the usual plain port by its number: a development cluster starts without one if it is taken.
+/// Turns the plain port off if its default number is in use. The user did not ask for that port, so this is not an
+/// error.
 async fn leave_out_taken_port(first: &mut Config) {
     let ip = local_host(&first.bind).parse().unwrap_or_else(|_| std::net::Ipv4Addr::LOCALHOST.into());
     let address = std::net::SocketAddr::new(ip, first.plain_port);

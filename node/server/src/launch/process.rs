@@ -7,14 +7,14 @@ use weir_env::Env;
 use weir_env::hooks::Hooks;
 use weir_server::runtime::RunningNode;
 
-/// All of a stop must fit in this. Container runtimes kill after 10 s.
+/// The time limit for a whole shutdown. Container runtimes kill the process after 10 s.
 const STOP_MAX: Duration = Duration::from_millis(7800);
-/// What still runs after that (a read from a disk that hangs) is left behind.
+/// How long the process then waits for remaining work, such as a read from a disk that hangs, before it exits anyway.
 const LEAVE_MAX: Duration = Duration::from_millis(100);
-/// Stack of a thread.
+/// The stack size of the runtime's threads.
 const THREAD_STACK_BYTES: usize = 8 << 20;
 
-/// Commands that reach the node from this machine, for the lines after `ready`.
+/// Example commands for connecting to the node from this machine. They are printed after the `ready` line.
 pub(super) fn hints(config: &Config) -> String {
     let target = |port: u16, tls: bool| {
         let tls = if tls { "--tls " } else { "" };
@@ -49,7 +49,7 @@ pub(super) fn hints(config: &Config) -> String {
     format!("{text}  see:  curl {admin}/metrics")
 }
 
-/// The world of a node. What is not as it should be there is said.
+/// Creates the node's environment, and logs a warning if test hooks are enabled.
 pub(super) fn world(hooks: &Hooks) -> Env {
     if hooks.any() {
         tracing::warn!(?hooks, "test hooks are enabled: durability and consistency are not guaranteed");
@@ -57,20 +57,21 @@ pub(super) fn world(hooks: &Hooks) -> Env {
     hooks.env()
 }
 
-/// Returns when a client of any of them called SHUTDOWN.
+/// Returns when a client of any of the nodes has called SHUTDOWN.
 pub(super) async fn asked_to_stop(nodes: &[&RunningNode]) {
     let asked = nodes.iter().map(|node| Box::pin(node.asked_to_stop()));
     futures_util::future::select_all(asked).await;
 }
 
-/// Why the first node ended by itself.
+/// Waits until one of the nodes stops by itself, and returns the reason.
 pub(super) async fn first_end(nodes: &[&RunningNode]) -> String {
     let ends = nodes.iter().map(|node| Box::pin(node.stopped()));
     let (end, ..) = futures_util::future::select_all(ends).await;
     end.err().unwrap_or_else(|| "the node stopped".to_owned())
 }
 
-/// All nodes at once when they share a process: nobody is left to hand leadership to.
+/// Stops the nodes. Several nodes in one process stop together and transfer no leadership, because no node would be
+/// left to take it.
 pub(super) async fn stop(nodes: &[&RunningNode]) -> anyhow::Result<()> {
     tracing::info!("stopping");
     let all = futures_util::future::join_all(nodes.iter().map(|node| async {
@@ -85,7 +86,7 @@ pub(super) async fn stop(nodes: &[&RunningNode]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The setting `worker-threads`, for that many nodes in this process.
+/// The number of runtime threads for `nodes` nodes in this process: `worker-threads`, or a default based on the cores.
 pub(super) fn worker_threads(config: &Config, nodes: usize) -> usize {
     match config.worker_threads {
         0 => {
@@ -101,7 +102,7 @@ pub(super) fn run_to_end(
     body: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    // Scripts may nest calls of C; what is not used costs nothing.
+    // The stacks are large because Lua scripts can nest C calls. Stack pages that are never touched use no memory.
     let runtime =
         runtime.worker_threads(threads).thread_stack_size(THREAD_STACK_BYTES).enable_all().build()?;
     let ran = runtime.block_on(body);

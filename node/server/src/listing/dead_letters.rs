@@ -12,7 +12,8 @@ use weir_stream::{Machine, Query, Reply, StreamSummary};
 const GROUPS_MAX: usize = 100;
 const TARGETS_MAX: usize = 5;
 
-/// Those of its policies and the Rust worker's default, unless they are empty or the user may not read them.
+/// Returns the dead-letter streams that the stream's policies name, and the Rust worker's default one. Leaves out those
+/// that are empty or that the user may not read.
 pub(super) fn of(
     stream: StreamSummary<'_>,
     machine: &Machine,

@@ -25,7 +25,7 @@ impl Pattern<'_> {
         Pattern { text: &name.0, after_star: star.map(|at| name.0.len() - at) }
     }
 
-    /// `spent` is the time of the timed matches so far.
+    /// Whether `key` matches. `spent` is the total time of the timed matches so far.
     fn matches(&self, key: &[u8], spent: &mut Duration) -> Result<bool, Error> {
         let steps = self.after_star.map_or(0, |bytes| bytes.saturating_mul(key.len()));
         if steps <= FREE_STEPS_MAX {
@@ -57,7 +57,7 @@ impl<'a> Filter<'a> {
         Filter { lists: lists.collect(), is_restricted: request.readable.is_some(), spent: Duration::ZERO }
     }
 
-    /// Ignores MATCH.
+    /// Whether the user may read the key. MATCH is ignored.
     pub(super) fn may_read(&mut self, key: &[u8]) -> bool {
         !self.is_restricted
             || self.lists[0].iter().any(|pattern| matches!(pattern.matches(key, &mut self.spent), Ok(true)))

@@ -1,4 +1,5 @@
-//! The last hour of the console's charts, in memory. Each node samples the whole cluster, so it outlasts a failover.
+//! Keeps the last hour of the console's charts in memory. Each node samples the whole cluster, so the history survives
+//! a failover.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,7 +26,7 @@ impl History {
             .map_or_else(Vec::new, |(_, samples)| samples.clone().into())
     }
 
-    /// If there are too many series, the earlier rows win.
+    /// Adds a sample for each row of `list`. If there are too many series, the earlier rows take precedence.
     pub(super) fn record(&mut self, list: &StreamList) {
         let ms = list.now_ms;
         self.0.retain_mut(|(_, samples)| {

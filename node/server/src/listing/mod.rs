@@ -42,7 +42,7 @@ pub(crate) struct Lister {
     peers: Peers,
     clock: Arc<StampClock>,
     walks: Turns,
-    /// Separate, so that a lookup never queues behind a walk.
+    /// Lookups of single streams have their own queue, so that they never wait for a walk.
     lookups: Turns,
     history: parking_lot::Mutex<history::History>,
 }
@@ -87,7 +87,7 @@ impl Lister {
         receiver.await.unwrap_or_else(|_| Ok(Part::default()))
     }
 
-    /// Leaves out the shards that this node does not lead.
+    /// Computes this node's part, leaving out the shards that it does not lead.
     async fn read_shards(&self, request: &Request) -> Result<Part, Error> {
         let confirmed = request.shards.iter().map(|(id, slots)| async move {
             let shard = self.shards.get(*id)?;

@@ -10,7 +10,8 @@ pub(super) const NAME_BYTES_MAX: usize = 1024;
 const LISTED_GROUP_NAME_BYTES_MAX: usize = 256;
 const LISTED_GROUPS_MAX: usize = 5;
 const DETAILED_GROUPS_MAX: usize = 1000;
-/// Entries times groups. Counting visits blocks, not entries.
+/// Lags are recounted only if the number of entries times the number of groups is at most this. Counting visits blocks,
+/// not entries.
 const RECOUNTED_ENTRIES_MAX: u64 = 1_000_000_000;
 
 /// Keeps the `limit` smallest items.

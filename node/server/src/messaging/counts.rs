@@ -17,7 +17,7 @@ use weir_raft::NodeId;
 
 const POLL: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(250);
-/// Further names of a peer are not counted.
+/// The memory limit for the subscription counts of one peer. Names beyond it are not counted.
 const BYTES_MAX: usize = 16 << 20;
 
 fn bytes_of(name: &[u8]) -> usize {
@@ -90,7 +90,7 @@ impl Publisher {
         }
     }
 
-    /// Returns `peer` once it has left the cluster.
+    /// Follows the subscription counts of `peer`. Returns `peer` once it has left the cluster.
     async fn follow_peer(&self, peer: NodeId) -> NodeId {
         let mut cursor = Cursor::default();
         while self.topology.map().node(peer).is_some() {

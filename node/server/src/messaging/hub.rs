@@ -1,4 +1,4 @@
-//! Who listens to what on this node.
+//! The Pub/Sub subscriptions of this node's clients.
 
 use super::wire::Batch;
 use crate::client::Client;
@@ -17,7 +17,7 @@ use weir_stream::glob;
 
 type Listeners = BTreeMap<Bytes, BTreeMap<u64, Arc<Client>>>;
 
-/// The name, and its entries in the hub and in the session.
+/// The estimated memory of one subscription: its name, and its entries in the hub and in the session.
 fn subscription_bytes(name: &[u8]) -> usize {
     name.len() + 256
 }
@@ -46,25 +46,26 @@ pub(super) fn sum_matching<T>(
     exact(SubscriptionKind::Channel) + matching.map(|(_, subscribers)| count(subscribers)).sum::<usize>()
 }
 
-/// The subscribers of this node. Messages are given out under one lock, so that all subscribers see one order.
+/// The subscribers on this node. Messages are delivered under one lock, so that all subscribers see them in the same
+/// order.
 #[derive(Debug, Default)]
 pub struct Hub {
     listeners: Mutex<[Listeners; 3]>,
     /// Estimated memory of all subscriptions.
     bytes: AtomicUsize,
-    /// Of each other node: which start of it was heard last, and its last batch.
+    /// For each peer, the `start` and `number` of the last batch that was accepted from it.
     heard: Mutex<BTreeMap<NodeId, (u64, u64)>>,
     pub(super) outbox: super::outbox::Outbox,
     pub(super) changes: Feed<Count>,
 }
 
 impl Hub {
-    /// Nobody listens. `start`: a number that no other start of this node has.
+    /// Creates a hub without subscribers. `start` must be different for each start of this node.
     pub fn new(start: u64) -> Hub {
         Hub { outbox: super::outbox::Outbox::new(start), changes: Feed::new(start), ..Hub::default() }
     }
 
-    /// From now on `client` gets what fits.
+    /// Subscribes `client` to a channel or pattern.
     pub fn subscribe(&self, kind: SubscriptionKind, name: Bytes, client: Arc<Client>) {
         let mut all = self.listeners.lock();
         let listeners = all[kind as usize].entry(name.clone()).or_default();
@@ -95,12 +96,12 @@ impl Hub {
         sum_matching(&self.listeners.lock(), message, BTreeMap::len)
     }
 
-    /// Estimated memory of all subscriptions, once there is also one for each of `names`.
+    /// The estimated memory of all subscriptions, if one were added for each of `names`.
     pub fn bytes_with(&self, names: &[Bytes]) -> usize {
         self.bytes.load(Relaxed) + names.iter().map(|name| subscription_bytes(name)).sum::<usize>()
     }
 
-    /// From now on the client with this number does not.
+    /// Unsubscribes the client with this ID from a channel or pattern.
     pub fn unsubscribe(&self, kind: SubscriptionKind, name: &[u8], client: u64) {
         let mut all = self.listeners.lock();
         let of_kind = &mut all[kind as usize];
@@ -115,7 +116,8 @@ impl Hub {
         }
     }
 
-    /// Gives a message to all whom it reaches here: those of the channel, then those of patterns. How many.
+    /// Delivers a message to the local subscribers of its channel, and then to those of matching patterns. Returns the
+    /// number of deliveries.
     pub(super) fn deliver(&self, message: &Message, give: impl Fn(&Client, Delivery)) -> usize {
         let all = self.listeners.lock();
         let (exact, patterns) = match message.scope {
@@ -143,8 +145,9 @@ impl Hub {
         reached
     }
 
-    /// Does what a batch of another node asks for, unless it or a later one was heard already: a call that was given up
-    /// may still arrive, and its messages are lost rather than told out of order.
+    /// Calls `then` to deliver a peer's batch, unless this batch or a later one has already been delivered.
+    ///
+    /// A call that has timed out may still arrive. Its messages are dropped, so that none is delivered out of order.
     pub(super) fn in_order(&self, from: NodeId, batch: &Batch, then: impl FnOnce()) {
         let mut heard = self.heard.lock();
         let known = heard.entry(from).or_default();
@@ -153,7 +156,7 @@ impl Hub {
         }
         if batch.number > known.1 {
             known.1 = batch.number;
-            // Under the lock, so that the next batch comes after it.
+            // The lock is still held, so that the next batch cannot overtake this one.
             then();
         }
     }
@@ -171,52 +174,52 @@ impl Hub {
         }
     }
 
-    /// Names that somebody listens to, if they fit.
+    /// The names that have a subscriber and match `pattern`.
     pub fn names(&self, kind: SubscriptionKind, pattern: Option<&[u8]>) -> Vec<Bytes> {
         let all = self.listeners.lock();
         let fits = |name: &&Bytes| pattern.is_none_or(|pattern| glob::fits_key(pattern, name));
         all[kind as usize].keys().filter(fits).cloned().collect()
     }
 
-    /// How many names somebody listens to.
+    /// The number of names that have a subscriber.
     pub fn count(&self, kind: SubscriptionKind) -> usize {
         self.listeners.lock()[kind as usize].len()
     }
 
-    /// How many clients listen to this name.
+    /// The number of clients that subscribe to this name.
     pub fn listeners(&self, kind: SubscriptionKind, name: &[u8]) -> usize {
         self.listeners.lock()[kind as usize].get(name).map_or(0, BTreeMap::len)
     }
 
-    /// How many clients listen to anything.
+    /// The number of clients that have at least one subscription.
     pub fn clients(&self) -> usize {
         let all = self.listeners.lock();
         all.iter().flat_map(BTreeMap::values).flat_map(BTreeMap::keys).collect::<BTreeSet<_>>().len()
     }
 
-    /// Bytes that wait for other nodes.
+    /// The size of the messages that are queued for other nodes, in bytes.
     pub fn outbox_bytes(&self) -> usize {
         self.outbox.bytes()
     }
 }
 
-/// What one connection listens to. Its own task alone changes it.
+/// The subscriptions of one connection. Only the connection's own task changes them.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     names: [BTreeSet<Bytes>; 3],
-    /// Of the directory of users, when the rights to all of these were last looked at.
+    /// The generation of the user directory against which the permissions for these subscriptions were last checked.
     pub generation: u64,
     /// The epoch of the cluster map against which the shard channels were last checked.
     pub(crate) epoch: u64,
 }
 
 impl Subscriptions {
-    /// Adds a name; false if it was there.
+    /// Adds a name. Returns `false` if it was already subscribed.
     pub fn add(&mut self, kind: SubscriptionKind, name: Bytes) -> bool {
         self.names[kind as usize].insert(name)
     }
 
-    /// Removes a name; false if it was not there.
+    /// Removes a name. Returns `false` if it was not subscribed.
     pub fn remove(&mut self, kind: SubscriptionKind, name: &[u8]) -> bool {
         self.names[kind as usize].remove(name)
     }
@@ -226,7 +229,7 @@ impl Subscriptions {
         &self.names[kind as usize]
     }
 
-    /// How many names of this kind, or in all (`None`).
+    /// The number of subscriptions of this kind, or of all kinds for `None`.
     pub fn count(&self, kind: Option<SubscriptionKind>) -> usize {
         match kind {
             Some(kind) => self.of(kind).len(),
@@ -234,7 +237,8 @@ impl Subscriptions {
         }
     }
 
-    /// The number that an answer tells: shard channels are counted apart.
+    /// The count in the reply to a SUBSCRIBE or UNSUBSCRIBE of this kind. As in Redis, shard channels are counted
+    /// separately.
     pub fn told(&self, kind: SubscriptionKind) -> usize {
         match kind {
             SubscriptionKind::ShardChannel => self.of(kind).len(),
@@ -242,7 +246,7 @@ impl Subscriptions {
         }
     }
 
-    /// Empties it.
+    /// Removes and returns all subscriptions.
     pub fn take_all(&mut self) -> Vec<(SubscriptionKind, Bytes)> {
         let kinds = [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::ShardChannel];
         let names = std::mem::take(&mut self.names);

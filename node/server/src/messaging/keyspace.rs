@@ -18,7 +18,7 @@ impl EventSink for Publisher {
             return;
         }
         let name = Bytes::from_static(event.name.as_bytes());
-        // A copy: the key is a slice of a whole log record, which must not be kept alive.
+        // The key is copied, because it is a slice of a whole log record, which the message must not keep alive.
         let key = Bytes::copy_from_slice(&event.key);
         let publish = |kind: &str, about: &Bytes, payload: Bytes| {
             let channel = [format!("__{kind}@{}__:", event.database).as_bytes(), about].concat().into();
@@ -55,7 +55,7 @@ pub(super) fn deliver_renumbered(
     }
     hub.deliver(message, |client, delivery| {
         let is_hidden = match (&delivery, &renumbered) {
-            // A pattern that matches both numbers has had the event.
+            // A pattern that matches the channel under both database numbers has already received the event.
             (Delivery::Message { pattern: Some(pattern), .. }, Some(other)) => {
                 glob::fits_key(pattern, &other.channel)
             }

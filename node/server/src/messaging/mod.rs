@@ -1,8 +1,9 @@
-//! Messages between clients, beside Raft: at most once, kept nowhere.
+//! Pub/Sub. Messages bypass Raft: they are delivered at most once, and are never stored.
 //!
-//! A message goes to the subscribers of this node at once ([`hub`]) and to those of the others over the peer
-//! connections (`outbox`); a subscriber's messages wait in its inbox until its connection sends them. What finds
-//! a buffer full is dropped and counted. What one connection publishes to one channel arrives in its order, gaps apart.
+//! A message goes directly to the subscribers on this node ([`hub`]), and over the peer connections to those on other
+//! nodes (`outbox`). It then waits in the subscriber's inbox until the connection sends it. A message that finds a
+//! buffer full is dropped and counted. The messages that one connection publishes to one channel arrive in order,
+//! though some may be missing.
 
 mod counts;
 pub mod hub;
@@ -37,14 +38,14 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Gives a message to the subscribers of this node and sends it to the others. Answers how many got it here, as in a
-    /// Redis cluster.
+    /// Delivers a message to the subscribers on this node, and relays it to the other nodes. Returns the number of
+    /// local receivers, as a Redis cluster does.
     pub(crate) fn publish(self: &Arc<Self>, message: &Message) -> usize {
         self.send(message, false).0
     }
 
-    /// As [`Publisher::publish`], but counts the receivers on all nodes, apart from peers that do not reply in time. The
-    /// message is on its way when this returns. Needs format level 4.
+    /// As [`Publisher::publish`], but the future counts the receivers on all nodes, except on peers that do not reply
+    /// in time. The message is already queued when this function returns. Needs format level 4.
     pub(crate) fn publish_counted(self: &Arc<Self>, message: &Message) -> BoxFuture<'static, usize> {
         let (mut receivers, receipts) = self.send(message, true);
         Box::pin(async move {
@@ -72,7 +73,8 @@ impl Publisher {
         (here, receipts)
     }
 
-    /// After each change of the map, forgets removed nodes and has shard subscribers check their channels.
+    /// After each change of the map, drops the state of removed nodes, and wakes the subscribers of shard channels so
+    /// that they check whether their slots have moved.
     pub(crate) async fn follow_map(self: Arc<Self>) {
         let (mut changed, mut seen) = (self.topology.changed(), 0);
         loop {
@@ -87,10 +89,11 @@ impl Publisher {
         }
     }
 
-    /// Takes what another node's clients published. If `counted`, the reply has the number of receivers of each message.
+    /// Delivers the messages that another node's clients have published. If `counted`, the reply has the number of
+    /// receivers of each message.
     ///
     /// # Errors
-    /// The bytes are no messages.
+    /// The payload is not a valid batch.
     pub(crate) fn receive(
         &self,
         from: NodeId,

@@ -1,5 +1,7 @@
-//! Messages that wait for another node: one queue a peer, sent in batches, one call at a time so that order is kept.
-//! A call that fails is not repeated, since its messages may have arrived.
+//! Relays Pub/Sub messages to other nodes.
+//!
+//! Each peer has one queue, which is sent in batches. Only one call per peer is in flight, so that messages stay in
+//! order. A call that fails is not repeated, because its messages may have arrived.
 
 use super::Publisher;
 use super::wire::{self, Batch};
@@ -12,16 +14,16 @@ use weir_command::request::pubsub::Message;
 use weir_env::time::{Duration, Instant, timeout_at};
 use weir_raft::NodeId;
 
-/// A batch takes messages until it has as many bytes.
+/// Messages are added to a batch until it has this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Publishers wait for a peer's count until its queue has made no progress for this long, on a fast network. A peer that
 /// hangs therefore delays the first messages, not each one.
 const STALL_MAX: Duration = Duration::from_secs(1);
-/// What a message counts for beyond its bytes.
+/// The memory that a queued message is assumed to need in addition to its contents.
 const OVERHEAD_BYTES: usize = 128;
 
-/// See the module.
+/// The queues of messages for all peers.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     start: u64,
@@ -32,7 +34,8 @@ pub(super) struct Outbox {
 struct Queue {
     waiting: VecDeque<(Message, Option<CountSender>)>,
     bytes: usize,
-    /// While a task is sending, which it does until nothing waits: when it started, or last got a reply.
+    /// When the task that sends this queue started, or last got a reply. `None` if no task runs: it exits once the
+    /// queue is empty.
     progress: Option<Instant>,
     last_batch: u64,
 }
@@ -70,7 +73,8 @@ impl Outbox {
         dropped
     }
 
-    /// Takes what goes out next; `None` ends the sending. `replied`: the peer has taken the previous batch.
+    /// Takes the next batch for a peer. `None` makes the sending task exit. `replied` is whether the peer acknowledged
+    /// the previous batch.
     fn next(&self, to: NodeId, replied: bool) -> Option<(Batch, Vec<Option<CountSender>>)> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(&to)?;
@@ -100,7 +104,7 @@ fn bytes_of(message: &Message) -> usize {
     OVERHEAD_BYTES + message.channel.len() + message.payload.len()
 }
 
-/// Queues a message for a peer; dropped if the peer does not answer or too much waits for it.
+/// Queues a message for a peer. The message is dropped if the peer is unreachable or its queue is full.
 pub(super) fn send(
     publisher: &Arc<Publisher>,
     to: NodeId,
@@ -132,7 +136,7 @@ async fn send_all(publisher: Arc<Publisher>, to: NodeId) {
         let payload =
             weir_env::in_place_if_large(batch.messages.iter().map(bytes_of).sum(), || wire::encode(&batch));
         let rpc = if senders.iter().any(Option::is_some) { Rpc::PublishCounted } else { Rpc::Publish };
-        // Not on the connection of the heartbeats, which would queue behind a large message.
+        // This avoids the connection that carries the heartbeats, which would be delayed by a large message.
         let reply = publisher.peers.call_work(to, rpc.number(), payload, CALL_TIMEOUT).await;
         replied = reply.is_ok();
         match reply {

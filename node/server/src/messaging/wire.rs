@@ -1,7 +1,8 @@
-//! Messages between nodes, as bytes.
+//! The encoding of Pub/Sub messages between nodes.
 //!
-//! `version u8, start u64, number u64`, then each message as `scope u8, channel length u32, payload length u32` and
-//! both. Integers are little endian. The reply to a counted batch is one `u32` per message: its receivers.
+//! A batch is `version u8, start u64, number u64`, followed by each message as
+//! `scope u8, channel length u32, payload length u32`, the channel and the payload. Integers are little endian. The
+//! reply to a counted batch has one `u32` per message, which is the number of its receivers.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use weir_command::request::pubsub::{Message, Scope};
@@ -24,9 +25,9 @@ pub(crate) enum DecodeError {
 /// The messages that one call relays to a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Batch {
-    /// Which start of the sender this is from.
+    /// Identifies the start of the sending node, because `number` begins again after a restart.
     pub(super) start: u64,
-    /// Rises by one with each batch to the same node.
+    /// Increases by one with each batch to the same node.
     pub(super) number: u64,
     pub(super) messages: Vec<Message>,
 }
@@ -105,7 +106,7 @@ mod tests {
         assert_eq!(decode(bytes.clone()).as_ref(), Ok(&batch));
         let whole: Vec<usize> =
             (0..bytes.len()).filter(|length| decode(bytes.slice(..*length)).is_ok()).collect();
-        // Ends between messages cannot be told from the end.
+        // A batch that is cut between two messages looks like a complete, shorter batch.
         assert_eq!(whole, [HEAD_BYTES, HEAD_BYTES + MESSAGE_HEAD_BYTES + 4]);
     }
 }

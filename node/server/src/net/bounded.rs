@@ -17,7 +17,7 @@ use weir_env::{BoxStream, Listener, Stream};
 
 /// A connection is safe for this long after it was accepted, so that its first request can arrive.
 const GRACE: Duration = Duration::from_millis(20);
-/// Pause while the least active connection is within its grace period.
+/// The pause before the next attempt to evict, while the least active connection is within its grace period.
 const RECHECK: Duration = Duration::from_millis(1);
 /// Each byte received makes a connection count as this much more recently active. An established peer between two
 /// pings therefore outranks a newer connection that has sent little or nothing.
@@ -68,7 +68,7 @@ impl Bounded {
         if slot.accepted.elapsed() < GRACE {
             return false;
         }
-        // Without a waker, a busy node has not looked at its input yet.
+        // A connection without a waker has not been polled yet, because the node is busy. It may have unread input.
         let Some(waker) = slot.waker.take() else { return false };
         let from = slot.stream.take().and_then(|stream| stream.peer_addr().ok());
         waker.wake();

@@ -16,7 +16,7 @@ use weir_env::{Env, Listener};
 /// Opens all ports for clients.
 ///
 /// # Errors
-/// Which port could not be opened, and what to do.
+/// A port could not be opened. The message names the port and the remedy.
 pub async fn bind_all(env: &Env, config: &Config) -> Result<Vec<(Kind, Box<dyn Listener>)>, Error> {
     let port = |number, role, key| Port { number, role, key, hosts: &config.bind, hosts_key: "bind" };
     let mut listeners = Vec::new();
@@ -67,7 +67,7 @@ pub(crate) async fn bind_peer(
 ) -> Result<Box<dyn Listener>, Error> {
     let number = config.effective_peer_port();
     let port = Port { number, role: "peer", key: "peer-port", hosts: &config.bind, hosts_key: "bind" };
-    // The bound is below TLS, so that a handshake counts as activity.
+    // The bound wraps the socket and not the TLS stream, so that a handshake counts as activity.
     let listener = Bounded::wrap(port.bind(env).await?, port.role, Budget::of(config).peer);
     Ok(match tls {
         Some(tls) => tls.peer_listener(listener),

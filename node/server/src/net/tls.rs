@@ -1,7 +1,7 @@
-//! What this node shows on secured connections, and the files that it comes from.
+//! This node's TLS certificates and keys, and their reloading.
 //!
-//! The files are looked at every two seconds and when the operator says so (SIGHUP, CONFIG SET). What cannot be used is
-//! told once, and what was read before stays in use.
+//! The files are checked for changes every two seconds, and on SIGHUP or CONFIG SET. If the new files cannot be used,
+//! the error is logged once and the previous certificates stay in use.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use weir_env::time::sleep;
 use weir_env::{Env, Listener};
 use weir_tls::{ClientAuth, Dialer, Files, Material, PeerNet, Server, Trust};
 
-/// A changed file is noticed within this time.
+/// How often the files are checked for changes.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The TLS configuration of the client ports and the peer connections.
 pub struct Tls {
     env: Env,
     current: Mutex<Current>,
@@ -28,15 +28,15 @@ pub struct Tls {
 struct Current {
     files: Files,
     material: Material,
-    /// What was last wrong with the files, so that it is told once.
+    /// The last error in the files, which is kept so that it is logged only once.
     trouble: Option<weir_tls::Error>,
 }
 
 impl Tls {
-    /// Reads the files if `config` has anything secured.
+    /// Reads the certificate files. Returns `None` if `config` uses no TLS.
     ///
     /// # Errors
-    /// They are missing or do not fit.
+    /// The files are missing or invalid.
     pub fn open(env: &Env, config: &Config) -> Result<Option<Arc<Tls>>, Error> {
         let for_clients = config.tls_port != 0 || config.plain_port_tls;
         if !for_clients && !config.tls_cluster {
@@ -76,7 +76,7 @@ impl Tls {
         Ok(Some(Arc::new(tls)))
     }
 
-    /// Secures the connections of clients.
+    /// The TLS server for client connections, if a client port uses TLS.
     pub fn clients(&self) -> Option<&Server> {
         self.clients.as_ref()
     }
@@ -86,7 +86,7 @@ impl Tls {
         Dialer::new(self.env.clock.clone(), &self.current.lock().material, Trust::Checked).ok()
     }
 
-    /// The world in which connections to other nodes are secured.
+    /// The environment for connections to other nodes. Its network adds TLS if `tls-cluster` is on.
     pub fn peer_env(&self) -> Env {
         match &self.peers {
             Some(net) => Env { net: Arc::new(net.clone()), ..self.env.clone() },
@@ -102,10 +102,10 @@ impl Tls {
         }
     }
 
-    /// Reads the files if they changed; whether they did.
+    /// Reloads the files if they have changed, and returns whether they had.
     ///
     /// # Errors
-    /// They cannot be used; the old material stays in use.
+    /// The new files cannot be used. The previous certificates stay in use.
     pub fn reload(&self) -> Result<bool, weir_tls::Error> {
         let mut current = self.current.lock();
         if !current.files.changed(&*self.env.disk, &current.material) {
@@ -129,10 +129,10 @@ impl Tls {
         }
     }
 
-    /// Uses other files from now on (CONFIG SET).
+    /// Switches to other files, for CONFIG SET.
     ///
     /// # Errors
-    /// They cannot be used; the old ones stay.
+    /// The new files cannot be used. The previous ones stay in use.
     pub fn set_files(&self, change: impl FnOnce(&mut Files)) -> Result<(), weir_tls::Error> {
         let mut current = self.current.lock();
         let mut files = current.files.clone();
@@ -188,7 +188,7 @@ impl Tls {
         Ok(material)
     }
 
-    /// Notices changed files until it is dropped.
+    /// Reloads the files whenever they change, until the future is dropped.
     pub async fn watch(self: Arc<Self>) {
         loop {
             sleep(LOOK).await;

@@ -31,7 +31,7 @@ use weir_raft::{Group, PeerIdentity, Peers, Registry};
 use weir_shard::{Shards, StreamCache};
 use weir_store::Wal;
 
-/// What exists once the node's identity is final and its peer port is served.
+/// The parts of a node that exist once its identity is final and its peer port is open.
 pub(super) struct Member {
     pub(super) env: Env,
     pub(super) config: Arc<Config>,
@@ -281,7 +281,7 @@ fn map_applier(
         users.set(&map.users);
         credentials::update(&peers, map, &users);
         contacts::follow(&peers, &mut known, map);
-        // Last, so that a task woken by the topology sees the new settings, users and peers.
+        // The topology is updated last, so that a task that it wakes sees the new settings, users and peers.
         topology.set_map(map.clone());
     }
 }

@@ -1,8 +1,11 @@
-//! One node from its data directory to its listeners, and back. `main.rs` starts nodes here, and the simulator.
+//! Starts and stops one node. Both `main.rs` and the simulator use this module.
 //!
-//! Up: claim the directory, open the ports and the log, bootstrap or join the cluster (`weir_membership::join`), start the meta
-//! group, learn the map, start the replicas, let clients in. Down: hand leadership over, let clients go, stop the
-//! groups, flush and close the log.
+//! At start-up, a node locks its data directory, opens its ports and the WAL, and bootstraps or joins the cluster
+//! (`weir_membership::join`). It then starts the meta group, waits for the cluster map, starts its replicas, and
+//! accepts clients.
+//!
+//! At shutdown, it transfers its leadership, closes the client connections, stops the Raft groups, and flushes and
+//! closes the WAL.
 
 mod member;
 mod peer_rpc;
@@ -23,45 +26,46 @@ use weir_config::Config;
 use weir_env::Env;
 use weir_env::time::timeout;
 
-/// A stop takes a snapshot of shards of which the next start would have to apply more log than this.
+/// At shutdown, a shard takes a snapshot if the next start would otherwise have to apply more log than this.
 const START_LOG_BYTES: u64 = 16 << 20;
-/// That may take this long of a stop.
+/// The time limit for the snapshots at shutdown.
 const SAVE_MAX: Duration = Duration::from_secs(6);
-/// Handing leadership over may take this long of a stop.
+/// The time limit for the leadership transfers at shutdown.
 const HANDOVER_MAX: Duration = Duration::from_millis(900);
-/// All that comes after it may take this long.
+/// The time limit for the rest of the shutdown.
 const CLOSE_MAX: Duration = Duration::from_millis(700);
-/// A node that serves. Dropping it does not stop it; [`RunningNode::shutdown`] does.
+/// A node that has started. Dropping it does not stop it; [`RunningNode::shutdown`] does.
 pub struct RunningNode {
     node: Arc<Node>,
     resources: Resources,
 }
 
-/// Starts a node and returns once its replicas run and clients are let in. That is before the cluster serves: see
-/// [`RunningNode::ready`]. A new cluster's nodes wait here for each other. With `replace`, a damaged or fenced
-/// directory is rebuilt first.
+/// Starts a node, and returns once its replicas run and it accepts clients. The cluster may not serve yet: see
+/// [`RunningNode::ready`].
+///
+/// The nodes of a new cluster wait here for each other. With `replace`, a damaged or fenced directory is rebuilt first.
 ///
 /// # Errors
-/// One line that says what, where and what to do. Nothing is left running.
+/// The node could not start. The message is one line with the cause and the remedy. Nothing is left running.
 pub async fn start_node(env: Env, config: Config) -> Result<RunningNode, Error> {
     let (node, resources) = startup::start(env, config).await?;
     Ok(RunningNode { node, resources })
 }
 
 impl RunningNode {
-    /// The node, for those who look into it.
+    /// The node's services, for inspection.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
     }
 
-    /// Returns when a client called SHUTDOWN. Whoever runs the node then stops it.
+    /// Returns when a client has called SHUTDOWN. The caller should then stop the node.
     pub async fn asked_to_stop(&self) {
         let mut asked = self.node.asked_to_stop.subscribe();
         // The node holds the sender.
         let _ = asked.wait_for(|asked| *asked).await;
     }
 
-    /// Returns once every slot is served, as far as this node has heard.
+    /// Returns once this node knows that every slot is served.
     pub async fn ready(&self) {
         let mut changed = self.node.topology.changed();
         while !self.node.has_been_ready() && changed.changed().await.is_ok() {}
@@ -70,7 +74,8 @@ impl RunningNode {
     /// Returns when the node has stopped: `Ok` after [`RunningNode::shutdown`].
     ///
     /// # Errors
-    /// Why it could not go on: a failed or damaged log. The process must exit non-zero.
+    /// The reason why the node could not continue, such as a failed or damaged WAL. The process must exit with a
+    /// non-zero code.
     pub async fn stopped(&self) -> Result<(), String> {
         self.resources.stop.end().await.map_err(|failure| failure.to_string())
     }
@@ -94,10 +99,12 @@ impl RunningNode {
         self.resources.release(Some(&self.node)).await;
     }
 
-    /// Takes the snapshots that make the next start short, hands leadership over, lets clients go, flushes and closes. Takes
-    /// at most 7.6 s, and 1.6 s if there is little to save.
+    /// Stops the node cleanly. It takes the snapshots that shorten the next start, transfers its leadership, closes the
+    /// client connections, and flushes and closes the WAL.
+    ///
+    /// This takes at most 7.6 s, or 1.6 s if there is little to save.
     pub async fn shutdown(&self) {
-        // First, while all goes on as before: a node that is saving would get its leadership back.
+        // The snapshots come before the transfers. Otherwise leadership could return to this node while it is saving.
         let groups = self.resources.registry.all();
         let saved = futures_util::future::join_all(groups.iter().map(|g| g.shorten_start(START_LOG_BYTES)));
         if timeout(SAVE_MAX, saved).await.is_err() {
@@ -109,7 +116,8 @@ impl RunningNode {
         self.close().await;
     }
 
-    /// [`RunningNode::shutdown`] without handing leadership over: for when the whole cluster stops.
+    /// As [`RunningNode::shutdown`], but without snapshots or leadership transfers. Use it when the whole cluster
+    /// stops.
     pub async fn close(&self) {
         self.resources.close(Some(&self.node), CLOSE_MAX).await;
     }

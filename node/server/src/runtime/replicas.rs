@@ -30,7 +30,7 @@ pub(super) struct Replicas {
     starter: Arc<Starter>,
     registry: Registry,
     stop: Arc<Stop>,
-    /// By shard number. Dropping a sender ends the tasks that watch the replica.
+    /// The running replicas by shard number. Dropping a sender stops the tasks that watch the replica.
     running: BTreeMap<u32, oneshot::Sender<()>>,
     /// The last membership version that was followed completely.
     version: Option<u64>,
@@ -59,7 +59,8 @@ impl Replicas {
         }
     }
 
-    /// Makes the running replicas those of `map`. If the list cannot be stored, the last one stays in effect.
+    /// Starts and deletes replicas to match `map`. If the new list of replicas cannot be stored, the previous one stays
+    /// in effect.
     pub(super) async fn follow(&mut self, map: &ClusterMap) -> Result<(), Error> {
         let (dir, me) = (self.node.dir.clone(), self.node.number());
         let mut stored = Ok(());
@@ -121,7 +122,8 @@ impl Replicas {
     fn serve(&mut self, map: &ClusterMap, shard: ShardHandle) {
         let (group, id) = (shard.group().clone(), shard.id().group());
         shard.attach(wiring::shard_services(&self.node, shard.id()));
-        // Any later replica waits for the group's leader. Initializing it would create a rival group.
+        // A replica that joins the group later waits for its leader. Initializing that replica would create a rival
+        // group.
         let has_first_members = map.moving(id).is_none() && !map.membership.floors.contains_key(&id.0);
         if has_first_members {
             self.starter.initialize(&self.stop, &group, &map.voters(id));

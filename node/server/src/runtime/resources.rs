@@ -1,4 +1,4 @@
-//! What a node must give up before another can start in the same process.
+//! The ports, files and tasks that a node must release before another node can start in the same process.
 
 use super::tasks::Stop;
 use crate::node::Node;
@@ -21,7 +21,7 @@ pub(super) struct Resources {
     pub(super) stop: Arc<Stop>,
     pub(super) registry: Registry,
     pub(super) wal: Option<Wal>,
-    /// Never aborted, because it has to close the connections of peers.
+    /// The task that serves the peer port. It is never aborted, because it has to close the connections of peers.
     pub(super) peer_server: Mutex<Option<TaskHandle>>,
 }
 

@@ -1,4 +1,4 @@
-//! What the Raft groups of a node have in common when they start.
+//! Starts the Raft groups of a node.
 
 use super::tasks::Stop;
 use crate::control::map::map_path;
@@ -22,10 +22,10 @@ use weir_raft::{Group, GroupOptions, GroupStatus, NodeId, Peers, RaftTimings};
 use weir_shard::{ShardHandle, ShardMetrics, ShardOptions, StreamCache};
 use weir_store::{GroupId, SnapshotStore, Wal};
 
-/// The meta log is tiny; this bounds it all the same.
+/// The meta group takes a snapshot after this much log. Its log grows slowly, but still needs a bound.
 const META_SNAPSHOT_LOG_BYTES: u64 = 1 << 20;
 
-/// What the groups of this node have in common.
+/// The dependencies that all Raft groups of this node share.
 pub(super) struct Starter {
     pub(super) env: Env,
     pub(super) config: Arc<Config>,
@@ -34,7 +34,7 @@ pub(super) struct Starter {
     pub(super) wal: Wal,
     pub(super) peers: Peers,
     pub(super) me: NodeId,
-    /// The peer addresses of the founders, if this node is one.
+    /// The peer addresses of the cluster's initial members, if this node is one of them.
     pub(super) founders: BTreeMap<NodeId, String>,
     pub(super) scripts: Arc<weir_script::Host>,
 }
@@ -90,7 +90,8 @@ impl Starter {
         .await?)
     }
 
-    /// Starts these shards side by side: what takes time is work for a processor. Answers them in the order given.
+    /// Starts these shards in parallel, because loading them is bound by the CPU. Returns the results in the order of
+    /// `entries`.
     pub(super) async fn shards(
         self: &Arc<Self>,
         stop: &Stop,
@@ -170,11 +171,14 @@ impl Starter {
         Ok(weir_shard::start_above(options, floor.map(Into::into), cache).await?)
     }
 
-    /// Gives a new group its members. The first replica does so at once and so leads first; the others only if
-    /// nothing has been heard for a while. Where it was done before it does nothing.
+    /// Initializes the membership of a new group. This does nothing if the group has been initialized before.
+    ///
+    /// The first replica initializes the group at once, and so becomes its first leader. The others do so only if they
+    /// hear nothing from the group for a while.
     pub(super) fn initialize(&self, stop: &Stop, group: &Group, replicas: &[NodeId]) {
-        // The first log entry must be the same on every founder, so it has their original addresses.
-        // A shard that was added later may start on nodes that do not know them, and has none.
+        // The first log entry must be the same on every initial member, so it has their original addresses. The entry
+        // of a shard that was added later has no addresses, because that shard may start on nodes that do not know
+        // them.
         let is_original = group.id().0 <= self.config.shards;
         let addr =
             |number: &NodeId| self.founders.get(number).filter(|_| is_original).cloned().unwrap_or_default();

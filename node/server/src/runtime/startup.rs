@@ -29,7 +29,8 @@ use weir_store::{Owner, Wal, WalOptions};
 
 const SETTINGS_POLL: Duration = Duration::from_millis(10);
 
-/// An async body is compiled in each crate that awaits it. The box keeps the whole server in this one.
+/// Starts the node. An async body is compiled in each crate that awaits it, so the future is boxed to compile the
+/// server only in this crate.
 #[inline(never)]
 pub(super) fn start(
     env: Env,
@@ -50,7 +51,8 @@ pub(super) fn start(
             resources.release(None).await;
             damaged = failure.is_some();
             if let Some(error) = failure {
-                // Once per start, so that a failing disk does not cause one replacement after another.
+                // A repair runs at most once per start, so that a failing disk does not cause one replacement after
+                // another.
                 if !error.is_damage() || !std::mem::take(&mut may_repair) {
                     return Err(error);
                 }
@@ -60,7 +62,8 @@ pub(super) fn start(
     })
 }
 
-/// Returns `None` if a cluster has admitted the node, which needs another attempt.
+/// Makes one attempt to start. Returns `None` if a cluster has just admitted the node, which then needs another
+/// attempt.
 async fn attempt(
     env: &Env,
     config: &Config,
@@ -74,7 +77,8 @@ async fn attempt(
 
     let tls = Tls::open(env, &config)?;
     let client_listeners = bind_all(env, &config).await?;
-    // Only a check. The port stays closed during recovery, so that clients turn to another sentinel at once.
+    // This only checks that the Sentinel port is free. The port stays closed during recovery, so that clients turn to
+    // another sentinel at once.
     bind_sentinel(env, &config).await?;
     let peer_listener = bind_peer(env, &config, tls.as_deref()).await?;
     let admin_listener = bind_admin(env, &config).await?;
@@ -167,7 +171,7 @@ async fn wait_for_shared_settings(node: &Node) {
     let until = Instant::now() + node.router.hold_max();
     loop {
         let is_current = node.meta.is_caught_up() || Instant::now() >= until;
-        // Also lets the task that follows the map apply it.
+        // The sleep also gives the task that follows the map time to apply it.
         sleep(SETTINGS_POLL).await;
         if is_current {
             return;
@@ -175,7 +179,7 @@ async fn wait_for_shared_settings(node: &Node) {
     }
 }
 
-/// Also returns this node's public key.
+/// Creates the transport to the peers. Also returns this node's public key.
 fn connect_peers(env: &Env, config: &Config, stored: &Stored, tls: Option<&Tls>) -> (Peers, Key) {
     let peers =
         Peers::new(tls.map_or_else(|| env.clone(), Tls::peer_env), 0, peer_identity(&stored.identity));
@@ -202,7 +206,7 @@ async fn open_wal(env: &Env, config: &Config, dir: &DataDir, identity: &Identity
             Durability::EverySec => weir_store::Durability::EverySec,
             Durability::Os => weir_store::Durability::Os,
         },
-        // It was there before this node became a member.
+        // The WAL is created before a node becomes a member, so a member without one has lost data.
         must_exist: identity.phase == Phase::Member,
         owner: Owner {
             name: identity.name.clone(),

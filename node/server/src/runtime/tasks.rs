@@ -58,17 +58,17 @@ impl Stop {
         futures_util::future::join_all(tasks.into_iter().map(TaskHandle::join))
     }
 
-    /// Returns how the node ended.
+    /// Waits until the node has stopped or failed, and returns which.
     pub(super) async fn end(&self) -> Result<(), Failure> {
         let mut ended = self.ended.subscribe();
         ended.wait_for(Option::is_some).await.ok().and_then(|end| end.clone()).unwrap_or(Ok(()))
     }
 
-    /// Ends when the node is told to stop.
+    /// Returns a future that completes when the node begins to close.
     pub(super) fn closing(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut closing = self.closing.subscribe();
         async move {
-            // A dropped sender is a node that is gone.
+            // If the sender has been dropped, the node is gone, which counts as closing.
             let _ = closing.wait_for(|closing| *closing).await;
         }
     }

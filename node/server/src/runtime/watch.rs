@@ -1,4 +1,4 @@
-//! Tasks that watch the parts of a running node and tell the others.
+//! Background tasks that watch one part of a running node, and pass its changes on to the other parts.
 
 use super::tasks::{Failure, Stop};
 use crate::node::Node;
@@ -12,11 +12,11 @@ use weir_raft::Group;
 use weir_shard::ShardHandle;
 use weir_store::Wal;
 
-/// A leader that does not serve yet is looked at this often.
+/// How often a leader that does not serve yet is checked.
 const NOT_YET_SERVING: Duration = Duration::from_millis(10);
 const PLAIN_DATABASE_CHECK: Duration = Duration::from_secs(5);
 
-/// A log that failed ends the node: nothing it says afterwards could be kept.
+/// Stops the node when its WAL fails, because nothing that the node acknowledged afterwards would be durable.
 pub(super) fn wal(env: &Env, wal: &Wal, stop: &Arc<Stop>) {
     let (mut failed, node_stop) = (wal.failed(), stop.clone());
     stop.run(env, "log failures", async move {
@@ -39,7 +39,7 @@ pub(super) async fn group(stop: Arc<Stop>, group: Group, name: &'static str) {
     }
 }
 
-/// Tells the topology who leads a shard and whether this node, if it does, serves.
+/// Keeps the topology up to date with the shard's leader, and with whether this node serves the shard while it leads.
 pub(super) async fn leadership(node: Arc<Node>, shard: ShardHandle) {
     let mut status = shard.group().status();
     let metrics = node.metrics.shard(shard.id());
@@ -83,7 +83,7 @@ pub(super) async fn leadership(node: Arc<Node>, shard: ShardHandle) {
     }
 }
 
-/// Tells the topology, and through it the others, when this node's disk is down to its reserve.
+/// Updates the topology, and through it the peers, when only the reserve of this node's disk is left.
 pub(super) async fn space(node: Arc<Node>) {
     let mut low = node.wal.space_low();
     loop {
@@ -114,7 +114,8 @@ pub(super) async fn ready(node: Arc<Node>) {
     node.topology.touch();
 }
 
-/// Ends the connections of users that are gone, and lets those that wait look whether they still may.
+/// After each change of the users, closes the connections of deleted users, and makes blocked clients check their
+/// permissions again.
 pub(super) async fn users(node: Arc<Node>) {
     let mut changed = node.topology.changed();
     let mut seen = node.acl.generation();

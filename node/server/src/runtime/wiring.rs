@@ -37,7 +37,7 @@ use weir_script::Host;
 use weir_shard::Shards;
 use weir_store::Wal;
 
-/// What exists once the node has joined its cluster and has the cluster map.
+/// The parts of a node that exist once it has joined its cluster and has the cluster map.
 pub(super) struct Parts {
     pub(super) env: Env,
     pub(super) config: Arc<Config>,

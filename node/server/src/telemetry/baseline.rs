@@ -1,4 +1,4 @@
-//! CONFIG RESETSTAT: INFO counts from here. Metrics for Prometheus never go back.
+//! CONFIG RESETSTAT. INFO subtracts a baseline from the counters, so that the Prometheus metrics never decrease.
 
 use super::metrics::Metrics;
 use parking_lot::RwLock;
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// Calls, microseconds, failed and rejected calls of a command.
 pub type CommandCounts = [u64; 4];
 
-/// See the module.
+/// The values that the counters had at the last CONFIG RESETSTAT.
 #[derive(Debug, Default)]
 pub struct Baseline(RwLock<Counts>);
 
@@ -19,12 +19,12 @@ struct Counts {
 }
 
 impl Baseline {
-    /// What was counted since, of a number with this name.
+    /// How much the counter `name`, whose current value is `now`, has grown since the reset.
     pub fn since(&self, name: &'static str, now: u64) -> u64 {
         now - self.0.read().totals.get(name).copied().unwrap_or(0).min(now)
     }
 
-    /// The same of each command that was called.
+    /// The counts since the reset of each command that has been called.
     pub fn commands(&self, metrics: &Metrics) -> Vec<(&'static str, CommandCounts)> {
         let base = self.0.read();
         let since = |(name, now): (&'static str, CommandCounts)| {
@@ -35,7 +35,7 @@ impl Baseline {
         counts(metrics).into_iter().map(since).filter(used).collect()
     }
 
-    /// The same of each kind of error.
+    /// The number of error replies since the reset, by error code.
     pub fn errors(&self, metrics: &Metrics) -> BTreeMap<String, u64> {
         let base = self.0.read();
         let mut errors = metrics.errors();
@@ -46,7 +46,7 @@ impl Baseline {
         errors
     }
 
-    /// Counts from here; `totals` by their names.
+    /// Makes the current values the new baseline. `totals` has the node's other counters, with their names.
     pub fn set(&self, metrics: &Metrics, totals: &[(&'static str, u64)]) {
         *self.0.write() = Counts {
             totals: totals.iter().copied().collect(),

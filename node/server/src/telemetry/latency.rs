@@ -1,4 +1,4 @@
-//! Spikes of latency by event, for LATENCY: at most one sample a second, the highest.
+//! Latency spikes by event, for LATENCY. Each event keeps only the highest sample of each second.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -6,22 +6,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 use weir_stream::Reply;
 
-/// Samples of one event.
+/// The most samples that are kept per event.
 const SAMPLES_MAX: usize = 160;
 
-/// See the module.
+/// The recorded latency spikes, by event name.
 #[derive(Debug, Default)]
 pub struct Events(Mutex<BTreeMap<&'static str, Event>>);
 
 #[derive(Debug, Default)]
 struct Event {
-    /// Unix seconds and milliseconds, oldest first.
+    /// The time in Unix seconds and the latency in milliseconds of each sample, oldest first.
     samples: VecDeque<(u64, u64)>,
     max_ms: u64,
 }
 
 impl Events {
-    /// Notes a spike.
+    /// Records a spike of `ms` milliseconds at the Unix time `at_s`.
     pub fn note(&self, event: &'static str, at_s: u64, ms: u64) {
         let mut events = self.0.lock();
         let event = events.entry(event).or_default();
@@ -58,7 +58,7 @@ impl Events {
         Reply::Array(event.into_iter().flat_map(|(_, event)| &event.samples).map(pair).collect())
     }
 
-    /// LATENCY RESET: how many were forgotten.
+    /// LATENCY RESET. Returns the number of events that were removed.
     pub fn reset(&self, names: &[Bytes]) -> usize {
         let mut events = self.0.lock();
         let before = events.len();
@@ -66,7 +66,7 @@ impl Events {
         before - events.len()
     }
 
-    /// LATENCY GRAPH: a bar for each sample, lying on its side. `None` without samples.
+    /// LATENCY GRAPH, with one horizontal bar per sample. Returns `None` if the event has no samples.
     pub fn graph(&self, name: &[u8], now_s: u64) -> Option<String> {
         const WIDTH: u64 = 60;
         let events = self.0.lock();

@@ -8,14 +8,14 @@ use weir_cluster::ShardId;
 use weir_metrics::{Counter, Gauge, Histogram};
 use weir_shard::ShardMetrics;
 
-/// One command's numbers.
+/// The statistics of one command.
 #[derive(Debug)]
 pub struct CommandMetrics {
     /// Time from the parsed command to its reply, waits of blocking commands included.
     pub latency: Histogram,
-    /// Calls answered with an error.
+    /// Calls that got an error reply.
     pub failed: Counter,
-    /// Calls refused before their arguments were looked at. Not among the others.
+    /// Calls that were rejected before their arguments were parsed. They count neither in `latency` nor in `failed`.
     pub rejected: Counter,
 }
 
@@ -29,7 +29,7 @@ impl CommandMetrics {
     }
 }
 
-/// Everything that this process counts.
+/// The counters, gauges and histograms of one node.
 #[derive(Debug, Default)]
 pub struct Metrics {
     /// Client connections accepted.
@@ -38,27 +38,27 @@ pub struct Metrics {
     pub connections_rejected: Counter,
     /// Logins that were refused.
     pub acl_denied_auth: Counter,
-    /// Commands refused to their user.
+    /// Commands that ACL rules denied.
     pub acl_denied_cmd: Counter,
-    /// Keys refused to a user.
+    /// Accesses to keys that ACL rules denied.
     pub acl_denied_key: Counter,
-    /// Channels refused to a user.
+    /// Accesses to channels that ACL rules denied.
     pub acl_denied_channel: Counter,
     /// Messages that clients of this node published.
     pub pubsub_published: Counter,
-    /// Messages that another node may not have got.
+    /// Pub/Sub messages that may not have reached another node.
     pub pubsub_dropped: Counter,
     /// Subscribers closed at `pubsub-output-buffer-limit`.
     pub pubsub_disconnected: Counter,
     /// Client connections open now.
     pub connections_open: Gauge,
-    /// Clients parked in a blocking read now.
+    /// Clients that are currently blocked in a read.
     pub clients_blocked: Gauge,
     /// Bytes read from clients.
     pub input_bytes: Counter,
     /// Bytes written to clients.
     pub output_bytes: Counter,
-    /// Commands waiting for a shard to have a leader, now.
+    /// Commands that are currently waiting for their shard to have a leader.
     pub held: Gauge,
     /// Commands refused with `-CLUSTERDOWN`.
     pub cluster_down: Counter,
@@ -71,11 +71,12 @@ pub struct Metrics {
     in_removed: [Counter; 3],
 }
 
-/// Most error prefixes told apart; the rest is counted as `other`.
+/// The most error codes that are counted separately. Further codes are counted as `other`.
 const ERROR_KINDS_MAX: usize = 64;
 
 impl Metrics {
-    /// The numbers of a command by its lower-case name (`xgroup|create` for a subcommand). Keep the handle: this looks it up.
+    /// The statistics of a command, by its lower-case name, such as `xgroup|create`. Callers should keep the result,
+    /// because each call looks it up under a lock.
     pub fn command(&self, name: &'static str) -> Arc<CommandMetrics> {
         if let Some(found) = self.commands.read().get(name) {
             return found.clone();
@@ -95,7 +96,7 @@ impl Metrics {
         self.commands.read().iter().map(|(name, metrics)| (*name, metrics.clone())).collect()
     }
 
-    /// The numbers of a shard.
+    /// The metrics of a shard.
     pub fn shard(&self, id: ShardId) -> Arc<ShardMetrics> {
         if let Some(found) = self.shards.read().get(&id) {
             return found.clone();
@@ -126,7 +127,7 @@ impl Metrics {
         *errors.entry(if known { prefix } else { "other" }.to_owned()).or_default() += 1;
     }
 
-    /// Error replies so far by first word.
+    /// The number of error replies so far, by error code.
     pub fn errors(&self) -> BTreeMap<String, u64> {
         self.errors.read().clone()
     }

@@ -1,5 +1,5 @@
-//! What operators look at besides metrics: slow calls, spikes of latency, all calls as they come, rates, and the numbers
-//! of INFO since CONFIG RESETSTAT.
+//! The node's metrics and diagnostics: the slow log, latency spikes, MONITOR, rates, and the baseline of CONFIG
+//! RESETSTAT.
 
 pub mod baseline;
 pub mod latency;
@@ -14,20 +14,20 @@ pub mod slowlog;
 use bytes::Bytes;
 use weir_command::table::Row;
 
-/// All of it, of one node.
+/// The diagnostic state of one node.
 #[derive(Debug, Default)]
 pub struct Observe {
-    /// SLOWLOG.
+    /// The entries of SLOWLOG.
     pub slow: slowlog::SlowLog,
-    /// LATENCY.
+    /// The events of LATENCY.
     pub latency: latency::Events,
-    /// MONITOR.
+    /// The clients that have sent MONITOR.
     pub monitors: monitor::Monitors,
-    /// What happened lately a second.
+    /// The current rates of commands and network traffic.
     pub rates: rates::Rates,
-    /// INFO starts from here.
+    /// The counter values at the last CONFIG RESETSTAT.
     pub baseline: baseline::Baseline,
-    /// Snapshots.
+    /// The state of SAVE and LASTSAVE.
     pub saves: saves::Saves,
     /// The Unix time of the newest backup that was reported to this process.
     pub(crate) backup_time_ms: weir_metrics::Gauge,
@@ -37,7 +37,7 @@ pub struct Observe {
 
 const REDACTED: Bytes = Bytes::from_static(b"(redacted)");
 
-/// The arguments as others may see them: without passwords.
+/// Returns a command's arguments with the passwords redacted, so that they can be shown to other clients.
 pub fn without_secrets(row: &Row, args: &[Bytes]) -> Vec<Bytes> {
     let mut shown = args.to_vec();
     match row.name {

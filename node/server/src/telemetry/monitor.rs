@@ -1,4 +1,4 @@
-//! MONITOR: clients that are shown every call.
+//! MONITOR, which shows every command to the clients that have asked for it.
 
 use crate::client::Client;
 use crate::client::inbox::Delivery;
@@ -12,15 +12,16 @@ use weir_env::time::{Duration, Instant};
 use weir_raft::NodeId;
 use weir_stream::Database;
 
-/// Bytes that a line shows of all arguments together.
+/// The most bytes of arguments that one line shows.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// A node stops collecting for a monitor on another node that has not asked for this long.
 const REMOTE_LEASE: Duration = Duration::from_secs(5);
-/// Bytes of lines that wait for a monitor on another node. Further lines are dropped.
+/// The most bytes of lines that are queued for a monitor on another node. Further lines are dropped.
 const REMOTE_BYTES_MAX: usize = 8 << 20;
 
-/// See the module. Lines wait in the clients' inboxes; who reads too slowly is closed.
+/// The clients that have sent MONITOR. Lines are queued in their inboxes, and a client that reads too slowly is
+/// disconnected.
 #[derive(Debug, Default)]
 pub struct Monitors {
     count: AtomicUsize,
@@ -39,12 +40,12 @@ struct Remote {
 }
 
 impl Monitors {
-    /// Whether anybody looks.
+    /// Whether any client, on this node or another, monitors this node.
     pub fn any(&self) -> bool {
         self.count.load(Relaxed) + self.remote_count.load(Relaxed) > 0
     }
 
-    /// Whether this client of this node monitors.
+    /// Whether the local client with this ID is a monitor.
     pub(crate) fn has(&self, id: u64) -> bool {
         self.clients.lock().contains_key(&id)
     }
@@ -65,14 +66,14 @@ impl Monitors {
         self.count.store(clients.len(), Relaxed);
     }
 
-    /// No longer.
+    /// Stops showing commands to the client with this ID.
     pub fn remove(&self, id: u64) {
         let mut clients = self.clients.lock();
         clients.remove(&id);
         self.count.store(clients.len(), Relaxed);
     }
 
-    /// Shows a line to all; `max`: bytes that may wait for each.
+    /// Sends a line to all monitors. `max` is the most bytes that may be queued for each.
     pub fn show(&self, line: &Bytes, max: usize) {
         self.show_all(std::slice::from_ref(line), max);
     }
@@ -98,7 +99,7 @@ impl Monitors {
     }
 }
 
-/// A call as a line: when, from where, and the arguments in quotes.
+/// Formats a command as a line of MONITOR: the time, the client's address, and the quoted arguments.
 pub fn line(wall_us: u64, addr: &str, args: &[Bytes]) -> Bytes {
     line_in(Database::ZERO, wall_us, addr, args)
 }

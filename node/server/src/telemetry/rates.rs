@@ -1,4 +1,4 @@
-//! What happens a second, from the last two looks.
+//! The instantaneous rates in INFO, which are computed from the last two samples of the counters.
 
 use super::metrics::Metrics;
 use parking_lot::Mutex;
@@ -9,7 +9,7 @@ use weir_env::time::sleep;
 
 const EVERY: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The latest rates of commands and network traffic.
 #[derive(Debug, Clone, Default)]
 pub struct Rates(Arc<Mutex<Looks>>);
 
@@ -21,7 +21,7 @@ struct Looks {
 }
 
 impl Rates {
-    /// Commands, bytes read and bytes written a second.
+    /// Commands, bytes read and bytes written per second.
     pub fn get(&self) -> [f64; 3] {
         self.0.lock().rates
     }
@@ -37,7 +37,7 @@ impl Rates {
     }
 }
 
-/// Looks each second until the node stops.
+/// Samples the counters every second, until the node stops.
 pub async fn run(env: Env, metrics: Arc<Metrics>, rates: Rates) {
     loop {
         let commands = metrics.commands().iter().map(|(_, c)| c.latency.count()).sum();

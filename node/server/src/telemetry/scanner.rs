@@ -27,7 +27,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Scan {
     pub(crate) selection: Selection,
-    /// On the monotonic clock.
+    /// When the scan started, on the monotonic clock.
     pub(crate) started: Duration,
     pub(crate) took: Duration,
     limit: usize,
@@ -51,8 +51,8 @@ struct State {
 }
 
 impl Scanner {
-    /// The scans of `shards`, which are all that this node leads. A large shard is missing until its first scan has
-    /// finished. Blocks.
+    /// Returns the scans of `shards`, which must be all shards that this node leads. A large shard is missing until its
+    /// first scan has finished. This function blocks the thread.
     pub(crate) fn scans(
         &self,
         env: &Env,

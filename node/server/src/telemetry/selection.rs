@@ -17,11 +17,11 @@ pub(crate) enum Measure {
     Lag,
     Pending,
     OldestPendingMs,
-    /// Of consumers that have pending entries.
+    /// The idle time of a consumer that has pending entries.
     ConsumerIdleMs,
     Bytes,
     PendingTrimmed,
-    /// Of groups that have a lag.
+    /// The distance in time of a group that has a lag.
     DistanceMs,
     Length,
     PendingBytes,
@@ -181,7 +181,7 @@ impl<T> Ranking<T> {
         self.items.truncate(self.length_max);
     }
 
-    /// The highest first.
+    /// Returns the items, with the highest value first.
     fn finish(mut self) -> Vec<(u64, T)> {
         self.keep_highest();
         self.items

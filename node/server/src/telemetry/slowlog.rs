@@ -1,17 +1,17 @@
-//! Calls that took long, newest first. The time is what the client waits for: from the call to its answer, the way
-//! through the log included.
+//! SLOWLOG. The duration of a command is the time that its client waited for the reply, including replication through
+//! the log.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use weir_stream::Reply;
 
-/// Arguments that an entry shows.
+/// The most arguments that an entry shows.
 const ARGS_MAX: usize = 32;
-/// Bytes that it shows of each.
+/// The most bytes that an entry shows of each argument.
 const ARG_BYTES_MAX: usize = 128;
 
-/// See the module. Bounded by `slowlog-max-len`.
+/// The most recent slow commands, newest first. `slowlog-max-len` bounds their number.
 #[derive(Debug, Default)]
 pub struct SlowLog(Mutex<Log>);
 
@@ -19,7 +19,7 @@ pub struct SlowLog(Mutex<Log>);
 struct Log {
     entries: VecDeque<Entry>,
     next_id: i64,
-    /// Since CONFIG RESETSTAT.
+    /// The number of slow commands since CONFIG RESETSTAT.
     calls: u64,
     us_sum: u64,
     us_max: u64,
@@ -28,15 +28,15 @@ struct Log {
 /// One slow call.
 #[derive(Debug, Clone)]
 pub struct Slow {
-    /// Unix seconds.
+    /// When the command ran, in Unix seconds.
     pub at_s: u64,
-    /// How long it took.
+    /// How long the command took, in microseconds.
     pub us: u64,
-    /// All its arguments, without secrets.
+    /// The command's arguments, with passwords redacted.
     pub args: Vec<Bytes>,
-    /// Other end of the connection.
+    /// The client's address.
     pub addr: String,
-    /// CLIENT SETNAME.
+    /// The name that the client set with CLIENT SETNAME.
     pub name: Bytes,
 }
 
@@ -48,7 +48,7 @@ struct Entry {
 }
 
 impl SlowLog {
-    /// Notes a call, and forgets the oldest above `max`.
+    /// Adds an entry, and drops the oldest ones if there are more than `max`.
     pub fn note(&self, mut slow: Slow, max: usize) {
         let args = slow.args.len();
         slow.args = shortened(&slow.args);
@@ -62,7 +62,7 @@ impl SlowLog {
         log.entries.truncate(max);
     }
 
-    /// The newest.
+    /// Returns the newest `count` entries, as the reply to SLOWLOG GET.
     pub fn show(&self, count: usize) -> Reply {
         let text = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
         let entry = |entry: &Entry| {
@@ -80,35 +80,36 @@ impl SlowLog {
         Reply::Array(self.0.lock().entries.iter().take(count).map(entry).collect())
     }
 
-    /// How many there are.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.0.lock().entries.len()
     }
 
-    /// Whether there is none.
+    /// Whether the log has no entries.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Forgets all.
+    /// Removes all entries.
     pub fn reset(&self) {
         self.0.lock().entries.clear();
     }
 
-    /// How many there were, their time and the longest, in microseconds.
+    /// The number of slow commands, their total duration and the longest duration. Durations are in microseconds.
     pub fn totals(&self) -> (u64, u64, u64) {
         let log = self.0.lock();
         (log.calls, log.us_sum, log.us_max)
     }
 
-    /// Totals start again.
+    /// Resets the values of [`SlowLog::totals`].
     pub fn reset_totals(&self) {
         let mut log = self.0.lock();
         (log.calls, log.us_sum, log.us_max) = (0, 0, 0);
     }
 }
 
-/// As much of the arguments as an entry keeps, copied: they share memory with what was received.
+/// Truncates the arguments to what an entry keeps. They are copied, so that the entry does not keep the input buffer
+/// alive.
 fn shortened(args: &[Bytes]) -> Vec<Bytes> {
     let shown = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
     let mut kept: Vec<Bytes> = args[..shown]

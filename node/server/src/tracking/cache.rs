@@ -20,17 +20,18 @@ const OWN_WRITES_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub(crate) struct Cache {
-    /// Without the prefixes.
+    /// The options of CLIENT TRACKING, without the prefixes.
     pub(crate) options: TrackingOptions,
     pub(crate) redirect_is_broken: bool,
     /// CLIENT CACHING has been sent for the next command.
     pub(crate) opts_next: bool,
-    /// The same for the current command or transaction.
+    /// CLIENT CACHING applies to the current command or transaction.
     pub(crate) opts_current: bool,
     table: Arc<Table>,
     mailbox: Arc<Mailbox>,
     prefixes: BTreeSet<Bytes>,
-    /// Each with the oldest state that the client may have cached. `None` while its only reads are in flight.
+    /// The tracked keys, each with the oldest state that the client may have cached. That is `None` while all reads of
+    /// the key are in flight.
     keys: BTreeMap<Bytes, Option<Point>>,
     /// The number of the last ticket.
     issued: u64,
@@ -39,7 +40,7 @@ pub(crate) struct Cache {
     reading: BTreeMap<(Bytes, u64), Option<Point>>,
     /// Each shard's latest flush that was not sent, because only reads in flight could depend on it.
     withheld_flushes: BTreeMap<ShardId, u64>,
-    /// What the latest reply reflects.
+    /// The log position that the latest reply reflects.
     last_reply: Point,
     /// For NOLOOP: the tickets of the writes in flight, and the finished writes.
     writing: BTreeSet<u64>,
@@ -56,11 +57,11 @@ pub(crate) struct Ticket {
     number: u64,
     pub(crate) reads: Vec<Bytes>,
     pub(crate) writes: Vec<Bytes>,
-    /// Its log entry, once it has ended.
+    /// The command's log entry. It is set when the command has finished.
     pub(crate) logged_at: Option<Position>,
-    /// A log entry that its reply is known to reflect, once it has ended.
+    /// A log entry that the reply is known to reflect. It is set when the command has finished.
     pub(crate) reflected_at: Option<Position>,
-    /// A follower does not serve it.
+    /// Whether only the leader can serve the command.
     pub(crate) runs_at_leader: bool,
 }
 
@@ -125,7 +126,7 @@ impl Cache {
         &self.prefixes
     }
 
-    /// Returns false, and adds none, if the table has no room for them.
+    /// Adds prefixes for BCAST mode. Returns `false`, and adds none, if the table has no room for them.
     pub(crate) fn add_prefixes(&mut self, prefixes: Vec<Bytes>, max: usize) -> bool {
         let fit =
             prefixes.is_empty() || self.table.has_room(prefixes.iter().map(|name| weight(name)).sum(), max);
@@ -163,14 +164,15 @@ impl Cache {
             return true;
         }
         while !self.table.has_room(weight(key), max) {
-            // Always taking the first would never evict most keys.
+            // The victim is the next key after the new one. Always evicting the first key would spare most keys
+            // forever.
             let victim =
                 self.keys.range(key.clone()..).chain(&self.keys).next().map(|(victim, _)| victim.clone());
             let Some(victim) = victim else { return false };
             self.forget(&victim);
             evicted.push(victim);
         }
-        // The argument is a slice of the whole input buffer.
+        // The key is copied, because the argument is a slice of the whole input buffer.
         let key = Bytes::copy_from_slice(key);
         self.table.add_key(self.mailbox.client.id, key.clone());
         self.keys.insert(key, None);
@@ -180,7 +182,8 @@ impl Cache {
     /// Returns the keys that must be invalidated right after the command's reply.
     pub(crate) fn end(&mut self, mut ticket: Ticket) -> Vec<Bytes> {
         self.writing.remove(&ticket.number);
-        // The named position can be older: a pipelined read starts before the write ahead of it ends.
+        // `reflected_at` can be older than the connection's last write, because a pipelined read starts before the
+        // write ahead of it has finished.
         let own_write = self.last_write.filter(|_| ticket.runs_at_leader);
         self.last_reply = Point::of(match (ticket.reflected_at, own_write) {
             (Some(named), Some(own)) if named.0 == own.0 => Some((own.0, named.1.max(own.1))),
@@ -262,8 +265,10 @@ impl Cache {
         }
     }
 
-    /// Whether the client need not hear of `flush`. As in Redis, one without keys does, unless it has already seen the result:
-    /// the message could then cross its next read, which it would not cache.
+    /// Whether the client needs no invalidation for `flush`.
+    ///
+    /// As in Redis, a client without tracked keys gets one too, unless it has already seen the result of the flush. The
+    /// message could then arrive during its next read, and the client would not cache that reply.
     fn survives_flush(&self, flush: Position) -> bool {
         if self.keys.is_empty() {
             return !self.options.broadcast && self.last_reply.reflects(Point::At(flush));

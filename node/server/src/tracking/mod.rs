@@ -1,4 +1,4 @@
-//! Client-side caching: tells connections when keys that they have read change. See ADR 0043.
+//! Client-side caching: notifies connections when keys that they have read change. See ADR 0043.
 //!
 //! ```text
 //! local replicas' apply ---------> table ---> cache (one per connection) ---> the client

@@ -50,14 +50,14 @@ impl Sources {
     }
 
     fn is_current(&self, shard: &ShardHandle) -> bool {
-        // A contact can look two heartbeats older than it is.
+        // The last contact with the leader can appear up to two heartbeats older than it is.
         let silence_max = SILENCE_MAX + (self.heartbeat + self.peers.extra_latency()) * 2;
         let has_leader =
             shard.group().leader_contact().is_some_and(|contact| contact.at.elapsed() < silence_max);
         shard.leads() || has_leader && shard.group().is_caught_up()
     }
 
-    /// The plain port also serves the shards that have no replica here.
+    /// Follows the changes of the shards that have no replica on this node, because the plain port serves those too.
     async fn follow_other_shards(&self) {
         let (mut followed, mut loops) = (BTreeSet::new(), FuturesUnordered::new());
         loop {
@@ -84,7 +84,8 @@ impl Sources {
             && self.table.has_plain_clients()
     }
 
-    /// A cursor is valid on one node only, so a new leader reports a gap.
+    /// Follows the changes of one shard at its leader. A cursor is valid on one node only, so a new leader reports a
+    /// gap.
     async fn follow(&self, id: ShardId) -> ShardId {
         let mut cursor = Cursor::default();
         while self.must_follow(id) {

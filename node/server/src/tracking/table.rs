@@ -17,7 +17,7 @@ const ENTRY_BYTES: usize = 250;
 /// A connection with more unsent changes than this gets one flush instead.
 const MAILBOX_WEIGHT_MAX: usize = 16_384;
 
-/// What a name counts for in `tracking-table-max-keys`.
+/// How many entries a name counts as towards `tracking-table-max-keys`.
 pub(super) fn weight(name: &[u8]) -> usize {
     1 + name.len() / ENTRY_BYTES
 }
@@ -25,7 +25,7 @@ pub(super) fn weight(name: &[u8]) -> usize {
 /// An entry in a shard's log.
 pub(crate) type Position = (ShardId, u64);
 
-/// Part of a wire format.
+/// A change that may invalidate cached keys. It is sent between nodes, so the order of variants is permanent.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Change {
     /// See [`ChangeSink::key_changed`].
@@ -43,7 +43,7 @@ pub(super) enum Change {
 #[derive(Debug)]
 pub(super) struct Mailbox {
     pub(super) client: Arc<Client>,
-    /// With the weight of their keys.
+    /// The queued changes, and the total weight of their keys.
     changes: Mutex<(VecDeque<Change>, usize)>,
 }
 
@@ -73,7 +73,7 @@ impl Mailbox {
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     entries: Mutex<Entries>,
-    /// Of all entries. Apply reports no changes while it is 0.
+    /// The total weight of all entries. Apply reports no changes while it is 0.
     weight: AtomicUsize,
     /// The changes of the local replicas, for nodes that lack one.
     pub(super) feed: Feed<(ShardId, Change)>,
@@ -84,9 +84,9 @@ pub(crate) struct Table {
 #[derive(Debug, Default)]
 struct Entries {
     mailboxes: BTreeMap<u64, Arc<Mailbox>>,
-    /// Names with client IDs.
+    /// Each tracked key with the ID of a client that tracks it.
     keys: BTreeSet<(Bytes, u64)>,
-    /// The same by length, so that a key needs one lookup per length.
+    /// Each tracked prefix with a client ID, grouped by length, so that a key needs one lookup per length.
     prefixes: BTreeMap<usize, BTreeSet<(Bytes, u64)>>,
 }
 

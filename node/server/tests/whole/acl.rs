@@ -1,4 +1,4 @@
-//! Users and their rights on one whole node: texts and shapes as a Redis 8.10 answers them.
+//! ACL users and permissions on one node. The expected replies are those of Redis 8.10.
 
 use crate::connection::{Server, script};
 
@@ -128,7 +128,7 @@ async fn rights_that_change_between_multi_and_exec_are_those_at_exec() {
         )
     );
     assert_eq!(admin.ask("MGET {t}a {t}b").await, "[nil 1]");
-    // Removing oneself is answered first.
+    // A user that deletes itself gets the reply before its connection closes.
     assert_eq!(c.ask("ACL DELUSER u").await, "1");
     assert!(c.next().await.is_none(), "and then it is over");
 }

@@ -1,5 +1,5 @@
-//! What one connection may rely on, against a whole node in this process: order, versions in the middle of a
-//! pipeline, transactions, and what becomes of a client that goes away.
+//! The guarantees of one connection, tested against a node in this process: reply order, a protocol change within a
+//! pipeline, transactions, and clients that disconnect.
 
 use bytes::BytesMut;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ impl Server {
         Self::start_from(None, settings).await
     }
 
-    /// `file`: path and text of a settings file.
+    /// Starts a node. `file` is the path and text of a settings file.
     pub(crate) async fn start_from(file: Option<(PathBuf, String)>, settings: &[(&str, &str)]) -> Server {
         weir_harness::resources::admit();
         let port = weir_harness::ports::free_ports(1);
@@ -76,7 +76,7 @@ impl Server {
         self.node().shards.get(id).expect("here")
     }
 
-    /// Waits until as many clients are parked.
+    /// Waits until this many clients are blocked.
     pub(crate) async fn parked(&self, readers: usize) {
         let now = || self.node().shards.all().iter().map(|shard| shard.parked()).sum::<usize>();
         let reached = async {
@@ -99,7 +99,7 @@ impl Client {
         Client { stream, input: BytesMut::new() }
     }
 
-    /// Sends one command a line.
+    /// Sends each line as one command.
     pub(crate) async fn send(&mut self, lines: &str) {
         let mut bytes = Vec::new();
         for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -113,7 +113,7 @@ impl Client {
         self.stream.write_all(bytes).await.expect("sent");
     }
 
-    /// The next answer; `None` when the server has closed.
+    /// The next reply, or `None` if the server has closed the connection.
     pub(crate) async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(value) = decode_value(&mut self.input).expect("a reply") {
@@ -130,7 +130,7 @@ impl Client {
         show(&self.next().await.expect("still open"))
     }
 
-    /// Whether nothing is answered for a while.
+    /// Whether no reply arrives for a while.
     pub(crate) async fn is_kept_waiting(&mut self) -> bool {
         timeout(Duration::from_millis(300), self.stream.read_buf(&mut self.input)).await.is_err()
     }
@@ -148,14 +148,14 @@ impl Client {
         self.answer().await
     }
 
-    /// Asks again until the answer is right.
+    /// Repeats a command until its reply satisfies `right`.
     pub(crate) async fn ask_until(&mut self, line: &str, right: impl Fn(&str) -> bool) {
         let asking = async { while !right(&self.ask(line).await) {} };
         assert!(timeout(Duration::from_secs(30), asking).await.is_ok(), "{line}: never right");
     }
 }
 
-/// Lines `COMMAND => REPLY` on one connection; `*` at the end of a reply stands for the rest.
+/// Runs lines of the form `COMMAND => REPLY` on one connection. A `*` at the end of a reply matches any rest.
 pub(crate) async fn script(server: &Server, lines: &str) {
     let mut c = server.connect().await;
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -228,7 +228,7 @@ async fn a_transaction_answers_each_of_its_commands_in_place() {
     assert_eq!(queued[1..], ["QUEUED"; 6]);
     let id = "-ERR Invalid stream ID specified as stream command argument";
     assert_eq!(c.answers(2).await, [format!("[PONG 1-1 {id} nil e 1]"), "1".to_owned()]);
-    // Nothing of these is done.
+    // Neither transaction has any effect.
     c.send("MULTI\nXADD {a}s * a 1\nXADD {b}s * a 1\nEXEC\nMULTI\nDEL {a}s {b}s\nEXEC\nEXISTS {a}s").await;
     let answers = c.answers(8).await;
     assert_eq!(answers[3], "-CROSSSLOT Keys in request don't hash to the same slot");
@@ -260,7 +260,7 @@ async fn a_blocked_client_that_goes_away_behind_much_input_gets_no_delivery() {
     let mut gone = server.connect().await;
     gone.send("XREADGROUP GROUP g one BLOCK 0 STREAMS s >").await;
     server.parked(1).await;
-    // More than is read ahead and than the system holds.
+    // This is more than the read-ahead and the socket buffers hold together.
     let line = format!("PING {}\n", "x".repeat(20_000));
     timeout(Duration::from_secs(20), gone.send(&line.repeat(1_000))).await.expect("it is read");
     drop(gone);
@@ -335,7 +335,7 @@ async fn a_client_that_reads_nothing_is_not_served_further_and_harms_nobody() {
         c.send(&format!("XADD s * a {n}{value}")).await;
     }
     c.answers(100).await;
-    // 300 answers of 300 KB each.
+    // 300 replies of 300 KB each.
     let mut deaf = server.connect().await;
     deaf.send(&"XRANGE s - +\n".repeat(300)).await;
     let sent = || server.node().metrics.output_bytes.get();
@@ -351,7 +351,7 @@ async fn a_client_that_reads_nothing_is_not_served_further_and_harms_nobody() {
     }
 }
 
-/// The bytes of finished answers that wait for the client, as CLIENT LIST shows them.
+/// The size of the client's unsent replies, as CLIENT LIST shows it.
 async fn waiting_bytes(c: &mut Client, id: &str) -> usize {
     let line = c.ask(&format!("CLIENT LIST ID {id}")).await;
     let (_, rest) = line.split_once(" omem=").expect("omem");
@@ -367,7 +367,7 @@ async fn reads_with_large_answers_wait_for_their_turn() {
     let id = many.ask("CLIENT ID").await;
     many.send(&"XRANGE s - +\n".repeat(60)).await;
     many.send("XADD s 2-1 a 1\nXLEN s").await;
-    // Until nothing moves any more: the client reads nothing yet.
+    // Wait until the output stalls. The client does not read yet.
     let sent = || server.node().metrics.output_bytes.get();
     let mut before = 0;
     while sent() != before {
@@ -401,7 +401,7 @@ async fn writes_with_too_large_answers_end_the_connection() {
     assert_eq!(c.ask("XLEN s").await, "1");
 }
 
-/// As a Redis 7.0.15 answers.
+/// The expected replies are those of Redis 7.0.15.
 #[tokio::test]
 async fn a_malformed_id_is_told_after_what_is_missing() {
     let server = Server::start().await;

@@ -1,4 +1,4 @@
-//! How entries come to readers of a group that wait for them.
+//! How entries are delivered to the blocked readers of a consumer group.
 
 use crate::connection::Server;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Real nodes in this process: founding a cluster, stopping and coming back, and what must be refused.
+//! Bootstrap, restart and rejected starts of real nodes in this process.
 
 #![expect(clippy::disallowed_types, reason = "a test occupies a port")]
 
@@ -68,7 +68,7 @@ impl Place {
     }
 }
 
-/// Leaders of the shards by number, once each node leads one.
+/// Waits until each node leads a shard.
 async fn spread(nodes: &[RunningNode]) {
     let all_led = async {
         loop {
@@ -98,13 +98,13 @@ async fn three_nodes_found_a_cluster_come_back_and_refuse_a_wiped_one() {
     assert_eq!(maps[0].cluster_id.len(), 40);
     let ids: Vec<String> = nodes.iter().map(|n| n.node().identity.id.clone()).collect();
 
-    // One leaves in order: what it led is led by another at once, and comes back to it later.
+    // One node shuts down cleanly. Another node takes over its shards at once, and returns them later.
     nodes[1].shutdown().await;
     assert_eq!(nodes[1].stopped().await, Ok(()));
     let served = async || nodes[0].node().topology.view().all_served();
     wait_within(Duration::from_secs(30), "the others serve everything", served).await;
     drop(nodes);
-    // The first and third go on running in this process; a second life of n2 joins them.
+    // The first and third nodes keep running in this process, and n2 restarts and rejoins them.
     let again = place.start(2).await;
     timeout(Duration::from_secs(30), again.ready()).await.expect("it is back");
     assert_eq!(again.node().identity.id, ids[1]);

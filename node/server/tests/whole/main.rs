@@ -1,4 +1,5 @@
-//! A whole server without a process around it. One program, so that it is linked once.
+//! Tests of a complete server that runs inside the test process. They form one binary, so that the server is linked
+//! only once.
 
 mod acl;
 mod connection;

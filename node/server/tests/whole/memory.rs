@@ -1,4 +1,4 @@
-//! What memory tells of bodies and pending lists, and what ends their growth.
+//! How entries and pending lists show in the memory statistics, and what limits their growth.
 
 use crate::connection::{Client, Server};
 
@@ -8,7 +8,7 @@ async fn used(c: &mut Client) -> u64 {
     line.expect("used_memory").trim().parse().expect("bytes")
 }
 
-/// Sends a line again and again in one go; the last answer.
+/// Sends a command `times` times in one pipeline, and returns the last reply.
 async fn repeat(c: &mut Client, line: &str, times: usize) -> String {
     c.send(&format!("{line}\n").repeat(times)).await;
     c.answers(times).await.pop().expect("an answer")
@@ -59,7 +59,7 @@ async fn a_ring_that_forgets_what_is_pending_is_named_and_grows_no_further_than_
     let advice = c.ask("MEMORY DOCTOR").await;
     let named = format!("Stream 'ring', group 'workers': {} of {pending} pending entries", pending - 100);
     assert!(advice.starts_with(&named), "{advice}");
-    // What it advises helps.
+    // Following the advice frees the memory.
     let mut cursor = "0-0".to_owned();
     loop {
         let swept = c.ask(&format!("XAUTOCLAIM ring workers w 3600000 {cursor} COUNT 1000")).await;

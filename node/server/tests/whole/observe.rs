@@ -1,4 +1,4 @@
-//! What operators see and change on one whole node, in the words of Redis 8.10.
+//! The commands with which operators inspect and configure one node. The expected replies are those of Redis 8.10.
 
 use crate::connection::{Server, script};
 

@@ -1,4 +1,4 @@
-//! What teams build of streams and the types beside them: the patterns of books and articles, line by line.
+//! Common application patterns from books and articles, which combine streams with the other data types.
 
 use crate::connection::{Client, Server, script};
 use weir_resp::encode_command;
@@ -207,7 +207,7 @@ async fn a_stream_keeps_its_bounds_by_itself() {
     assert_eq!(c.ask("XCFGSET s RETAIN-MAXLEN 100").await, "OK");
     assert_eq!(c.ask("XLEN s").await, "100");
     assert_eq!(c.ask("XCFGSET s RETAIN-DURATION 1").await, "OK");
-    // What is old goes though nobody touches the stream.
+    // Old entries expire although no client accesses the stream.
     c.ask_until("INFO stats", |info| !info.contains("\r\nexpired_keys:0\r\n")).await;
     c.ask_until("XLEN s", |length| length == "0").await;
     assert_eq!(c.ask("EXISTS s").await, "1");

@@ -1,4 +1,4 @@
-//! Clients that wait until a list has elements or a sorted set members: who is served, with what, and when nobody is.
+//! Blocking pops from lists and sorted sets: which client is served, with which elements, and when none is.
 
 use crate::connection::{Client, Server, script};
 use crate::waits::Cluster;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use weir_env::time::Instant;
 use weir_harness::testing::wait_within;
 
-/// A connection for each command, parked in this order.
+/// Opens a connection for each command, and blocks them in this order.
 async fn waiting<const N: usize>(server: &Server, commands: [&str; N]) -> [Client; N] {
     let mut clients = Vec::new();
     for command in commands {
@@ -102,13 +102,13 @@ async fn the_first_key_that_has_something_is_taken_from_and_other_types_are_no_l
     c.send("MULTI\nRPUSH {k}b 2\nRPUSH {k}a 1\nEXEC").await;
     assert_eq!(both.answer().await, "[{k}a 1]");
     c.answers(4).await;
-    // Too few for one, and enough for another behind it.
+    // There are too few elements for the first blocked client, but enough for the one after it.
     let [mut single] = waiting_behind(&server, 1, "BLPOP {k}s 0").await;
     assert_eq!(c.ask("RPUSH {k}s 1").await, "1");
     assert_eq!(single.answer().await, "[{k}s 1]");
     assert_eq!(c.ask("RPUSH {k}s 1 2 3 4").await, "4");
     assert_eq!(exact.answer().await, "[3 2 1]");
-    // A waiter is not disturbed by a string, unless it is woken for another key.
+    // A string at the key does not affect a blocked client, unless the client is woken for another key.
     let [mut one, mut two] = waiting(&server, ["BLPOP {k}x 0", "BLPOP {k}x {k}y 0"]).await;
     assert_eq!(c.ask("SET {k}x v").await, "OK");
     assert_eq!(c.ask("RPUSH {k}y 1").await, "1");
@@ -178,7 +178,7 @@ async fn members_of_sorted_sets_are_waited_for_like_elements() {
     assert_eq!(second.answer().await, "[z [[a 1] [b 2]]]");
     assert_eq!(third.answer().await, "[z c 3]");
     server.parked(1).await;
-    // Whatever else brings members wakes too.
+    // Any other command that adds members also wakes blocked clients.
     assert_eq!(c.ask("SADD {z}s m").await, "1");
     assert_eq!(c.ask("ZUNIONSTORE z 1 {z}s WEIGHTS 1.5").await, "1");
     assert_eq!(fourth.answer().await, "[z m 1.5]");

@@ -1,8 +1,8 @@
-//! Publishing and subscribing on one whole node, as a Redis 8.10 answers.
+//! Pub/Sub on one node. The expected replies are those of Redis 8.10.
 
 use crate::connection::{Client, Server, script};
 
-/// What came, push by push.
+/// Returns the next `count` push messages.
 async fn heard(c: &mut Client, count: usize) -> Vec<String> {
     c.answers(count).await
 }
@@ -177,7 +177,7 @@ async fn a_subscriber_that_does_not_read_is_closed() {
     assert_eq!(deaf.ask("SUBSCRIBE a").await, "[subscribe a 1]");
     let message = "x".repeat(50_000);
     let mut published = 0;
-    // The sockets between take some megabytes.
+    // The socket buffers absorb a few megabytes first.
     while c.ask(&format!("PUBLISH a {message}")).await == "1" {
         published += 1;
         assert!(published < 2_000, "it is never closed");

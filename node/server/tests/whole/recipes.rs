@@ -1,4 +1,4 @@
-//! What people build around streams, line by line, and what broke other servers.
+//! Recipes that applications build on streams, and inputs that have broken other servers.
 
 use crate::connection::{Server, script};
 
@@ -70,7 +70,7 @@ async fn a_hundred_thousand_ids_in_one_call() {
     assert!(answer[..300].iter().all(|done| *done == "1") && answer[300..].iter().all(|none| *none == "-1"));
     assert_eq!(c.ask("XLEN s").await, "0");
 
-    // What follows in the pipeline finds all of it done.
+    // The next command in the pipeline sees the complete result.
     c.send(&"XADD s * f v\n".repeat(2500)).await;
     let ids = c.answers(2500).await.join(" ");
     c.ask("XREADGROUP GROUP g c STREAMS s >").await;
@@ -101,7 +101,7 @@ async fn a_group_read_delivers_thousands_of_entries_once_each_and_in_order() {
     c.send(&(add("{x}a", 3000) + &add("{x}b", 1500))).await;
     c.answers(4500).await;
 
-    // What follows in the pipeline finds all of it delivered.
+    // The next command in the pipeline sees all entries as delivered.
     c.send("XREADGROUP GROUP g c COUNT 2100 STREAMS {x}a {x}b > >\nXADD {x}b 9999-0 n 9999\nXPENDING {x}a g")
         .await;
     let answers = c.answers(3).await;
@@ -110,7 +110,7 @@ async fn a_group_read_delivers_thousands_of_entries_once_each_and_in_order() {
     let rest = c.ask("XREADGROUP GROUP g c STREAMS {x}a {x}b > >").await;
     assert_eq!(rest, format!("[{} [{{x}}b [[9999-0 [n 9999]]]]]", list("{x}a", 2101..=3000)));
 
-    // Its own history, from an id on.
+    // The consumer reads its own pending entries, starting from an ID.
     let history = c.ask("XREADGROUP GROUP g c STREAMS {x}a {x}b 500 1499").await;
     assert_eq!(
         history,

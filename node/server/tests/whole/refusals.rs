@@ -1,4 +1,4 @@
-//! What is said first where a call is wrong in more than one way, as a Redis 8.10 says it.
+//! Which error is reported when a command is wrong in several ways. The expected replies are those of Redis 8.10.
 
 use crate::connection::{Server, script};
 
@@ -19,7 +19,7 @@ async fn an_exec_that_crosses_slots_says_first_that_a_watched_key_changed() {
     ] {
         let lines = format!("SET {{a}}s 1\nWATCH {{a}}s\n{changes}\nMULTI\n{queued}\nEXEC");
         let count = lines.lines().filter(|line| !line.is_empty()).count();
-        // At once, so that EXEC is taken while the write before it is on its way.
+        // The lines are sent together, so that EXEC arrives while the write before it is still in flight.
         c.send(&lines).await;
         assert_eq!(c.answers(count).await.last().map(String::as_str), Some(wanted), "{lines}");
     }

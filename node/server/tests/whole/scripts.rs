@@ -1,4 +1,4 @@
-//! Lua scripts on a whole node: one unit each, whoever else writes, and bounded in all that they need.
+//! Lua scripts on one node: they are atomic despite concurrent writes, and their use of resources is bounded.
 
 use crate::connection::{Client, Server};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What WAIT, WAITAOF and FLUSHALL say, against three whole nodes in this process: numbers that are proven, and an end
-//! when nothing more can be proven here.
+//! WAIT, WAITAOF and FLUSHALL on three nodes in this process. A wait reports only proven counts, and returns when no
+//! higher count can be proven.
 
 use crate::connection::Client;
 use crate::founding::Place;
@@ -59,7 +59,7 @@ impl Cluster {
         Client::connect(self.place.ports[node]).await
     }
 
-    /// A connection to a node's port for clients that know no cluster.
+    /// A connection to a node's plain port.
     pub(crate) async fn connect_plain(&self, node: usize) -> Client {
         Client::connect(self.place.ports[node] + PLAIN_OFFSET).await
     }
@@ -84,12 +84,12 @@ async fn waits_end_with_what_is_proven_when_leadership_is_lost() {
     let led = cluster.led();
     let (mut wait, mut sync) = (cluster.connect().await, cluster.connect().await);
 
-    // What FLUSHALL wrote is waited for as any write is.
+    // WAIT covers FLUSHALL like any other write.
     assert_eq!(wait.ask("FLUSHALL").await, "OK");
     assert_eq!(wait.ask("WAIT 2 0").await, "2");
     assert_eq!(wait.ask("WAITAOF 1 2 0").await, "[1 2]");
 
-    // One of two shards goes elsewhere: the minimum over both cannot rise any more.
+    // One of the two shards gets another leader, so the minimum over both can no longer increase.
     for (_, key) in &led {
         assert_eq!(wait.ask(&format!("XADD {key} 1-1 a 1")).await, "1-1");
         assert_eq!(sync.ask(&format!("XADD {key} 2-1 a 1")).await, "2-1");
@@ -103,7 +103,7 @@ async fn waits_end_with_what_is_proven_when_leadership_is_lost() {
     assert_eq!(wait.answer().await, "2");
     assert_eq!(sync.answer().await, "[1 2]");
 
-    // No quorum is left: nothing more is proven here, by nobody.
+    // The quorum is lost, so no node can prove a higher count.
     let (mut wait, mut sync) = (cluster.connect().await, cluster.connect().await);
     assert_eq!(wait.ask(&format!("XADD {} 3-1 a 1", led[1].1)).await, "3-1");
     assert_eq!(sync.ask(&format!("XADD {} 4-1 a 1", led[1].1)).await, "4-1");
@@ -130,7 +130,7 @@ async fn where_syncs_come_later_waitaof_counts_the_disks_that_have_it() {
     assert_eq!(c.ask("WAIT 2 0").await, "2");
     // All three sync within a second or so.
     assert_eq!(c.ask("WAITAOF 1 2 20000").await, "[1 2]");
-    // More than there are: the number proven, at the deadline.
+    // If more replicas are requested than exist, the reply comes at the deadline and has the proven count.
     assert_eq!(c.ask("WAITAOF 0 5 100").await, "[1 2]");
 }
 
@@ -142,7 +142,8 @@ async fn a_node_that_leads_nothing_does_not_pretend_to_flush() {
     assert_eq!(c.ask(&format!("XADD {key} 1-1 a 1")).await, "1-1");
     let first = cluster.nodes[0].node().number();
     let third = cluster.nodes[2].node();
-    // Leadership is moved back to where it was placed; it is taken again until the answer comes in between.
+    // The balancer moves leadership back to this node, so keep taking it away until a flush arrives while the node
+    // leads nothing.
     let refused = async {
         loop {
             for shard in third.shards.led() {
@@ -171,7 +172,7 @@ async fn a_follower_read_without_a_leader_is_held_once() {
     let key = (0..1000).map(|n| format!("k{n}")).find(follows).expect("a key of another leader");
     let mut c = cluster.connect().await;
     assert_eq!(c.ask("READONLY").await, "OK");
-    // Until it has heard how far its leader is, a replica sends its readers there.
+    // A replica redirects its readers to the leader until it has learned the leader's commit index.
     let served = async || c.ask(&format!("XLEN {key}")).await == "0";
     wait_within(Duration::from_secs(10), "the replica serves reads", served).await;
     for other in &cluster.nodes[1..] {

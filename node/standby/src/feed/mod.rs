@@ -43,7 +43,7 @@ struct Session<'a, 'p> {
     puller: &'p mut Puller<'a>,
     log: Log<'a>,
     verifier: Verifier<'a>,
-    /// The last round of which the standby is known to have the users and functions too.
+    /// The last round for which the standby is known to have the users and functions too.
     confirmed: Option<Arrival>,
 }
 
@@ -62,7 +62,7 @@ struct Answered {
     clock_ms: u64,
 }
 
-/// What decides when the next round starts.
+/// The facts about a published round that decide when the next one starts.
 struct Published {
     asked: Instant,
     has_changes: bool,
@@ -140,7 +140,7 @@ impl Feed {
     fn request(&self, pairing: &Pairing, machine: &Machine, inventory: &Inventory) -> Open {
         let is_ours = |range| self.slots.overlaps(&SlotSet::new(vec![range]));
         let is_copied = SlotSet::new(machine.arrivals().iter().map(|(range, _)| *range).collect());
-        // The operator has given up what was there before the current pairing.
+        // If the operator has discarded the standby's earlier writes, only the slots that were copied since then count.
         let counts = |range| {
             pairing.origin != pairing::Origin::Discarded || is_copied.covers(&SlotSet::new(vec![range]))
         };
@@ -169,7 +169,7 @@ impl Feed {
         }
     }
 
-    /// The oldest round of the feed's slots, if all have had one.
+    /// The oldest arrival among the feed's slots, or `None` unless every slot has completed a round.
     fn oldest_arrival(&self) -> Option<Arrival> {
         let mut arrivals = self.shard.machine(|machine| machine.arrivals().to_vec());
         arrivals.retain(|(range, _)| self.slots.overlaps(&SlotSet::new(vec![*range])));
@@ -266,7 +266,8 @@ impl Session<'_, '_> {
         Ok(Published { asked: asked.at, has_changes, mode: arrival.mode, can_verify })
     }
 
-    /// How recent the round of `part` is. A moment is reported only with its users and functions, so this fetches those.
+    /// Returns how recent the round of `part` is. A moment may be reported only once the standby has the users and
+    /// functions of that moment, so this fetches them first.
     async fn arrival(&mut self, part: &Part, origin: Option<Origin>, asked: Asked) -> Result<Arrival, Error> {
         let arrival = Arrival { as_of_ms: asked.wall_ms, ..part.source };
         let origin = planted::catalog_origin(origin);
@@ -290,7 +291,8 @@ fn with_digests(open: Open, digests: Digests) -> Open {
     Open { fingerprints: digests, trusts_versions: false, terms, ..open }
 }
 
-/// A primary of an earlier release tells no `origin`. Its time is then the later of its last stamp and its wall time.
+/// Describes where a round came from. A primary of an earlier release sends no `origin`, and its time is then the later
+/// of its last batch timestamp and its wall time.
 fn provenance(source: &Arrival, origin: Option<Origin>, asked_ms: u64, received_ms: u64) -> Provenance {
     let primary_ms = origin.map_or_else(|| source.stamp_ms.max(source.moment_ms), |origin| origin.time_ms);
     let (mark, behind_ms) =

@@ -1,4 +1,4 @@
-//! Fetches the parts of a feed, and reports the failures that last.
+//! Fetches the parts of a feed, and reports failures that persist.
 
 use crate::context::{Context, FeedKey};
 use crate::error::Error;
@@ -16,7 +16,7 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 /// Failures are reported once they have lasted this long. An election takes less.
 const FAILING_MIN: Duration = Duration::from_secs(3);
 
-/// It outlasts the feeds that it opens.
+/// Fetches the parts of successive feeds for the same slots, and keeps the retry state between them.
 pub(super) struct Puller<'a> {
     context: &'a Context,
     key: &'a FeedKey,
@@ -77,7 +77,7 @@ impl<'a> Puller<'a> {
         }
     }
 
-    /// Call it when changes have been logged, or a round `has_ended`.
+    /// Records progress. Call it when changes have been logged, or when a round `has_ended`.
     pub(super) fn succeed(&mut self, has_ended: bool) {
         (self.pause, self.failing_since) = (RETRY_MIN, None);
         self.restarts = if has_ended { 0 } else { self.restarts };
@@ -86,7 +86,7 @@ impl<'a> Puller<'a> {
         });
     }
 
-    /// Returns when it is time for the next attempt.
+    /// Records a failure, and waits until the next attempt is due.
     pub(super) async fn fail(&mut self, error: Error) {
         let is_lasting = self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING_MIN;
         self.restarts += u32::from(error == Error::PrimaryMemory);
@@ -97,7 +97,8 @@ impl<'a> Puller<'a> {
             _ => is_lasting,
         };
         self.context.update_feed(self.key, |state| {
-            // A loss stays known when the operator stops the primary, to force the promotion.
+            // A rollback stays reported, so that it is still known after the operator has stopped the primary to force
+            // a promotion.
             if is_reported && state.error != Some(Error::RolledBack) && state.error.replace(error.clone()).as_ref() != Some(&error) {
                 tracing::warn!(shard = self.key.0.0, reason = %error, "standby replication is interrupted; retrying");
             }

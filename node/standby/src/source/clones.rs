@@ -11,14 +11,14 @@ use weir_shard::ShardHandle;
 use weir_stream::transfer::{Slice, SlotSet};
 use weir_stream::{Machine, Slot};
 
-/// A standby that keeps up fetches a round within the first time, and asks for the next within the second. Only the
-/// clones of a slower one are measured.
+/// A standby that keeps up fetches a round within `SENDING_MAX`, and asks for the next within `IDLE_MAX`. The clones
+/// are measured only for a slower standby.
 const SENDING_MAX: Duration = Duration::from_millis(250);
 const IDLE_MAX: Duration = Duration::from_millis(1500);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The pause after a measurement, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 10;
-/// The clones of a node may use what is left of `maxmemory`, and at least this share of it.
+/// The clones on a node may use what is left of `maxmemory`, but at least `maxmemory` divided by this.
 const MAXMEMORY_DIVISOR: u64 = 4;
 /// A feed that this bound has kept behind for so long may use all of `maxmemory` until it has caught up. A first round
 /// holds at most one copy of the data, so it then always finishes.
@@ -99,7 +99,8 @@ impl Clones {
         }
     }
 
-    /// Taking a part of the shard takes time for each slot, and taking all of it none.
+    /// Returns the feed's keys. Slicing a shard takes time for each slot, so a feed that covers the whole shard takes
+    /// it as it is.
     fn keys_of(&self, machine: &Machine) -> Slice {
         if self.slots.covers(&machine.owned_slots()) { machine.served() } else { machine.slice(&self.slots) }
     }

@@ -31,7 +31,8 @@ use weir_stream::transfer::{self, Fragment, Section, SlotSet};
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// A feed ends when a round after its first has taken this long. The next one continues from what has arrived.
 const ROUND_MAX: Duration = Duration::from_secs(600);
-/// The same on a full disk, where the clones may be what keeps deleted files.
+/// The shorter limit on a round while the disk is full, because the clones may be keeping deleted files from being
+/// freed.
 const ROUND_MAX_DISK_FULL: Duration = Duration::from_secs(5);
 const CHUNKS_PER_PART: usize = 4;
 /// The greatest weight of a chunk, and so of a log entry on the standby.
@@ -61,7 +62,7 @@ struct Source {
     /// When the current round began. The first has no time limit, because the next feed might have to repeat all of it.
     round_began: Instant,
     is_first_round: bool,
-    /// Its result goes into the next part.
+    /// The running audit, whose result goes into the next part.
     audit: Option<Hashing>,
 }
 

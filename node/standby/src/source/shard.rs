@@ -28,7 +28,7 @@ pub(super) struct SourceShard {
     pub(super) context: Arc<Context>,
     pub(super) shard: ShardHandle,
     pub(super) slots: SlotSet,
-    /// All slots of the standby's shard. A standby of an earlier release does not tell.
+    /// All slots of the standby's shard. A standby of an earlier release does not send them.
     standby_slots: Option<SlotSet>,
     /// The pair and its term.
     position: (u64, u64),

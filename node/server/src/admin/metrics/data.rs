@@ -1,4 +1,4 @@
-//! Metrics of what the shards hold: totals from every replica, and streams from the leader.
+//! Metrics of the data in the shards. Every replica reports totals, and the leader also reports single streams.
 
 use super::page::{Labels, Page};
 use super::streams::{self, Listed};
@@ -18,7 +18,7 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
     let scans = node.observe.scanner.scans(&node.env, &shards, node.settings.metrics_streams_max.size());
     for shard in &shards {
         let labels: &Labels<'_> = &[("shard", &shard.id().0)];
-        // A clone, so that the shard does not wait for the page.
+        // The page is computed from a clone, so that it does not hold the shard's lock.
         let (machine, mut listed) = (shard.machine(Machine::clone), Listed::default());
         if let Some(scan) = scans.get(&shard.id()) {
             listed = streams::metrics(page, labels, &machine, &scan.selection, shard.now_ms());

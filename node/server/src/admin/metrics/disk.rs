@@ -14,7 +14,7 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
         full,
     );
     page.gauge("weir_disk_free_bytes", "Free space on the data volume.", &[], usage.free_bytes);
-    // The free space is measured there too, and the directory may be a link to another volume.
+    // The size is that of the WAL's volume, like the free space. The WAL directory may be a link to another volume.
     let size = node.env.disk.total_bytes(&node.dir.path().join("wal")).unwrap_or(0);
     page.gauge("weir_disk_size_bytes", "Size of the data volume; 0 if it is unknown.", &[], size);
     page.gauge(

@@ -1,4 +1,4 @@
-//! Names that clients choose, as label values.
+//! Converts names that clients choose, such as stream keys, into label values.
 //!
 //! Every printable UTF-8 name stands for itself, so no escape sequence is free to mark a binary name. A name that had to be
 //! escaped or shortened gets a second label with its hash instead, which keeps its series distinct.

@@ -1,4 +1,4 @@
-//! Metrics of this node's Raft replicas, and of the followers of those that lead.
+//! Metrics of this node's Raft replicas, and of the followers in the groups that this node leads.
 
 use super::page::{Labels, Page};
 use crate::node::Node;

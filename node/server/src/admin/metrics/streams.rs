@@ -9,7 +9,7 @@ use weir_stream::{AGES_MS, ConsumerView, Database, GroupView, Machine, StreamSum
 
 /// The most blocks that a scrape counts per shard, for groups whose lag is hidden by deletions.
 const LAG_BLOCKS_MAX: usize = 16_384;
-/// What each group may count after that.
+/// The blocks that each further group may count once [`LAG_BLOCKS_MAX`] is used up.
 const LAG_BLOCKS_PER_GROUP: usize = 64;
 
 /// How many streams, groups and consumers got series.

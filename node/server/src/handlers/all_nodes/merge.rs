@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use weir_stream::Reply;
 
-/// `replies` has one entry per node that replied, and is not empty.
+/// Merges the replies to `request`. `replies` has one entry per node that replied, and is not empty.
 pub(super) fn replies(request: &Request, replies: Vec<Reply>, slowlog_max_len: usize) -> Reply {
     let sum = replies.iter().map(int).sum::<i64>();
     match request {
@@ -76,7 +76,7 @@ fn distinct(replies: Vec<Reply>) -> BTreeSet<Bytes> {
     replies.into_iter().flat_map(items).map(|name| bytes(&name)).collect()
 }
 
-/// Each reply has the same names, each followed by its count.
+/// Merges the replies to PUBSUB NUMSUB. Each has the same names, and each name is followed by its count.
 fn subscribers(replies: Vec<Reply>) -> Reply {
     let total = replies.into_iter().map(items).reduce(|mut total, more| {
         for (total, more) in total.iter_mut().zip(&more) {
@@ -96,7 +96,8 @@ fn newest(replies: Vec<Reply>, count: usize, time: impl Fn(&Reply) -> i64) -> Re
     Reply::Array(entries)
 }
 
-/// Rows of an event's name, the time and latency of its last spike, and its highest latency.
+/// Merges the replies to LATENCY LATEST. A row has an event's name, the time and latency of its last spike, and its
+/// highest latency.
 fn latest(replies: Vec<Reply>) -> Reply {
     let mut events = BTreeMap::<Bytes, ((i64, i64), i64)>::new();
     for row in replies.into_iter().flat_map(items).map(items) {
@@ -111,7 +112,7 @@ fn latest(replies: Vec<Reply>) -> Reply {
     Reply::Array(events.into_iter().map(row).collect())
 }
 
-/// The highest latency of each second.
+/// Merges the replies to LATENCY HISTORY, keeping the highest latency of each second.
 fn history(replies: Vec<Reply>) -> Reply {
     let mut samples = BTreeMap::<i64, i64>::new();
     for sample in replies.into_iter().flat_map(items) {
@@ -123,7 +124,7 @@ fn history(replies: Vec<Reply>) -> Reply {
     )
 }
 
-/// The buckets are cumulative, and a node leaves out those that add nothing.
+/// Merges the replies to LATENCY HISTOGRAM. The buckets are cumulative, and a node leaves out those that add nothing.
 fn histograms(replies: &[Reply]) -> Reply {
     let mut commands = BTreeMap::<Bytes, BTreeMap<i64, i64>>::new();
     for (name, histogram) in replies.iter().flat_map(pairs) {

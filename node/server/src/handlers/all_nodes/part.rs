@@ -23,7 +23,7 @@ pub(crate) async fn serve(node: &Arc<Node>, from: NodeId, payload: &[u8]) -> Res
     Ok(wire::encode(&execute(node, from, request).await))
 }
 
-/// `from` is the client's node.
+/// Executes this node's part of a request. `from` is the node to which the client is connected.
 pub(super) async fn execute(node: &Arc<Node>, from: NodeId, request: Request) -> Response {
     let (observe, now, is_own) = (&node.observe, node.env.clock.mono(), from == node.number());
     let reply = match request {
@@ -80,7 +80,7 @@ fn find_scripts(node: &Node, digests: Vec<Bytes>, flushed: u64) -> Reply {
     if map.scripts.flushed() != flushed {
         return Reply::Array(Vec::new());
     }
-    // Each script once, so that the size of the cache bounds the reply.
+    // Each script is returned only once, so that the size of the cache bounds the reply.
     let digests: BTreeSet<Vec<u8>> = digests.iter().map(|digest| digest.to_ascii_lowercase()).collect();
     let found = digests.iter().filter_map(|digest| node.scripts.find(digest, &map.scripts));
     Reply::Array(found.map(|source| Reply::Bulk(source.text.clone())).collect())

@@ -16,7 +16,7 @@ pub(super) fn nodes_for(roles: &Roles<'_>, now_ms: u64) -> String {
     roles.endpoints().iter().map(|endpoint| line_for(roles, endpoint, now_ms) + "\n").collect()
 }
 
-/// The line of a node's client port, without its end.
+/// The line of a node's client port, without the line break.
 pub fn line(view: &View, node: &NodeEntry, now_ms: u64, tls: bool) -> String {
     let roles = Roles::new(view, Caller::with_tls(tls));
     line_for(&roles, &roles.client_port(node), now_ms)
@@ -74,7 +74,8 @@ pub fn master_of(view: &View, node: NodeId) -> Option<NodeId> {
     view.leadership(lowest_replica(view, node)?.id).leader
 }
 
-/// The shard that a node stands for in replies with room for one: the lowest it leads, else the lowest it follows.
+/// The shard that represents a node in replies that have room for only one: the lowest that it leads, or else the
+/// lowest that it follows.
 pub fn shard_of(view: &View, node: NodeId) -> Option<&ShardEntry> {
     view.led_by(node).next().or_else(|| lowest_replica(view, node))
 }
@@ -85,7 +86,7 @@ pub fn shard_hex(view: &View, node: NodeId) -> String {
     shard_of(view, node).map(|shard| &shard.hex).or(own).cloned().unwrap_or_default()
 }
 
-/// The term of the shard that the node stands for.
+/// The configuration epoch of a node, which is the Raft term of the shard that represents it.
 pub fn config_epoch(view: &View, node: NodeId) -> u64 {
     shard_of(view, node).map_or(0, |s| view.leadership(s.id).term)
 }

@@ -45,7 +45,7 @@ enum ImportError {
 /// The migrations of one task in the order in which they run, each with its end if it has one.
 type Task<'a> = Vec<(&'a Migration, Option<&'a End>)>;
 
-/// Runs what follows `MIGRATION`.
+/// Executes the subcommand. `args` are the arguments after `MIGRATION`.
 pub(super) async fn execute(node: &Node, args: &[Bytes]) -> Reply {
     let result = match args.split_first() {
         Some((word, rest)) if word.eq_ignore_ascii_case(b"import") => import(node, rest).await,
@@ -159,7 +159,8 @@ fn tasks(map: &ClusterMap) -> Vec<Task<'_>> {
     active.into_iter().chain(ended.into_iter().rev()).collect()
 }
 
-/// Redis has one source and one destination per task, so these are of the current or last migration.
+/// Describes a task. Redis has one source and one destination per task, so the reply names those of the current or last
+/// migration.
 fn describe(view: &View, task: &Task<'_>, progress: Option<&MigrationProgress>) -> Reply {
     let pending = task.iter().find(|(_, end)| end.is_none()).map(|(migration, _)| *migration);
     let current = pending.unwrap_or(task[task.len() - 1].0);

@@ -1,4 +1,4 @@
-//! CLUSTER, in the shapes that Redis' clients read.
+//! The CLUSTER command, with replies in the formats that Redis clients expect.
 //!
 //! * [`lines`]: NODES and REPLICAS.
 //! * `migration`: MIGRATION.
@@ -6,8 +6,8 @@
 //! * `roles`: the addresses of each node and their roles, on which the others build.
 //! * `shards` and [`slots`]: SHARDS and SLOTS.
 //!
-//! Everything but the key counts is computed from one [`crate::topology::View`], so nodes that have heard the
-//! same answer the same.
+//! Everything except the key counts is computed from one [`crate::topology::View`], so nodes with the same view give
+//! the same replies.
 
 pub mod lines;
 mod migration;
@@ -33,7 +33,7 @@ use weir_raft::NodeId;
 use weir_shard::{Answer, ReadMode};
 use weir_stream::{Query, Reply, SLOT_COUNT, Slot, key_slot};
 
-/// Runs `args` (with `CLUSTER` first) and answers. A client that speaks TLS is told TLS ports.
+/// Executes `args`, which start with `CLUSTER`. With `tls`, the reply names the TLS ports.
 pub async fn execute(node: &Arc<Node>, args: &[Bytes], tls: bool) -> Reply {
     execute_for(node, args, Caller::with_tls(tls)).await
 }
@@ -62,7 +62,8 @@ pub(crate) async fn execute_for(node: &Arc<Node>, args: &[Bytes], caller: Caller
         "getkeysinslot" => get_keys(node, caller, &rest[0], &rest[1]).await,
         "migration" => migration::execute(node, rest).await,
         "slot-stats" => slot_stats::answer(node, rest),
-        // Every node has what was agreed on disk, and an epoch that others cannot have.
+        // BUMPEPOCH and SAVECONFIG have nothing to do: epochs come from Raft, and every node already stores the cluster
+        // map.
         "bumpepoch" => {
             Reply::Line(format!("STILL {}", lines::config_epoch(&view, represented(&roles))).into())
         }
@@ -126,7 +127,8 @@ async fn read_slot(node: &Arc<Node>, caller: Caller, slot: Slot, query: Query, o
     }
 }
 
-/// How many nodes report this one as failing: a node knows its own opinion.
+/// CLUSTER COUNT-FAILURE-REPORTS. A node knows only its own view, so the count is 1 if it cannot reach the node `id`,
+/// and otherwise 0.
 fn failure_reports(roles: &Roles<'_>, id: &[u8]) -> Reply {
     match roles.find(id) {
         Some(endpoint) => Reply::Int(i64::from(!roles.view.reachable(endpoint.node.number))),
@@ -134,7 +136,7 @@ fn failure_reports(roles: &Roles<'_>, id: &[u8]) -> Reply {
     }
 }
 
-/// Why a command that would change the cluster does nothing.
+/// The error for a Redis subcommand that would change the cluster, which Weir does not support.
 fn why_not(name: &str) -> String {
     let why = match name {
         "failover" => {

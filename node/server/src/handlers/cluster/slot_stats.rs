@@ -1,4 +1,4 @@
-//! CLUSTER SLOT-STATS: keys of the slots that this node leads.
+//! CLUSTER SLOT-STATS: the number of keys in each slot that this node leads.
 
 use super::{bulk, integer, slot_number};
 use crate::handlers::error_reply;
@@ -29,7 +29,7 @@ enum Choice {
     ByKeys { limit: usize, rising: bool },
 }
 
-/// The answer to what follows `SLOT-STATS`.
+/// Executes the subcommand. `args` are the arguments after `SLOT-STATS`.
 pub(super) fn answer(node: &Node, args: &[Bytes]) -> Reply {
     let choice = match choice(args) {
         Ok(choice) => choice,

@@ -9,8 +9,8 @@
 //!
 //! Groups that no client needs are left out, so a cluster with replica ports has the rows of a Redis cluster.
 //!
-//! Slots whose leader is being replaced keep their row, as in Redis: a client that finds none for a slot may fail
-//! without asking again. Who stands first there holds commands until there is a leader.
+//! Slots whose leader is being replaced keep their row, as in Redis, because a client that finds no row for a slot may
+//! fail without asking again. The node that such a row names as master queues commands until there is a leader.
 
 use super::bulk;
 use super::roles::{Caller, Endpoint, Roles};
@@ -139,7 +139,8 @@ impl<'v> Row<'v> {
     }
 }
 
-/// Who is named for a shard: its leader; while it has none that can be reached, this node or another that may follow.
+/// The node that is listed as a shard's master. That is its leader, if reachable. Otherwise it is this node if it has a
+/// replica, or else another replica, preferably a reachable one.
 fn spokesman<'v>(view: &'v View, shard: &ShardEntry) -> Option<&'v NodeEntry> {
     let leader = view.leader(shard.id).filter(|node| view.reachable(node.number));
     leader.or_else(|| {

@@ -62,7 +62,7 @@ fn slots_whose_leader_does_not_answer_keep_a_row_with_a_node_that_does() {
     let named =
         |slot: i64| rows.iter().find(|(first, last, _)| (*first..=*last).contains(&slot)).unwrap().2[0];
     assert_eq!((named(5), named(7000)), (7001, 7003));
-    // Of the third shard nobody ever told who leads it.
+    // No leader of the third shard has ever been announced.
     assert_eq!(named(16383), 7001);
     assert!(rows.iter().all(|(_, _, ports)| !ports.contains(&7002)), "{rows:?}");
 }
