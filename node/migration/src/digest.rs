@@ -476,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn what_expires_by_the_horizon_is_not_compared() {
+    fn keys_and_fields_that_expire_by_the_horizon_are_not_compared() {
         let field =
             |name: &'static str, deadline_ms| HashField { name: name.into(), value: "v".into(), deadline_ms };
         let hash = |fields| digest(Initial::Hash, None, &[Change::Fields(fields)]);

@@ -175,7 +175,7 @@ mod tests {
     use weir_config::{Config, Sources};
 
     #[test]
-    fn the_command_line_is_sound_and_every_setting_is_a_flag() {
+    fn the_command_definition_is_valid_and_every_setting_has_a_flag() {
         command().debug_assert();
         let start = command().find_subcommand("start").unwrap().clone();
         for setting in weir_config::manual() {

@@ -90,7 +90,7 @@ struct Waiting {
     queue: VecDeque<Delivery>,
     bytes: usize,
     /// Set once a message has exceeded the limit. The connection is then closing, so no more messages are queued.
-    over: bool,
+    has_overflowed: bool,
 }
 
 impl Inbox {
@@ -99,12 +99,12 @@ impl Inbox {
     pub fn put(&self, delivery: Delivery, max: usize) -> bool {
         let mut waiting = self.0.lock();
         let bytes = waiting.bytes + delivery.bytes();
-        waiting.over |= bytes > max && !waiting.queue.is_empty();
-        if !waiting.over {
+        waiting.has_overflowed |= bytes > max && !waiting.queue.is_empty();
+        if !waiting.has_overflowed {
             waiting.bytes = bytes;
             waiting.queue.push_back(delivery);
         }
-        !waiting.over
+        !waiting.has_overflowed
     }
 
     /// Removes and returns the oldest message.
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_inbox_takes_nothing_more() {
+    fn a_full_inbox_rejects_all_further_messages() {
         let inbox = Inbox::default();
         assert!(inbox.put(delivery(5000), 1000), "one alone");
         assert!(!inbox.put(delivery(1), 1000));

@@ -177,9 +177,9 @@ impl Clients {
 
     /// Closes the connections that match `filter`, and returns their number. `me` is the ID of the calling connection.
     pub fn kill(&self, filter: &ClientFilter, me: u64, now: Duration) -> usize {
-        let meant = self.matching(filter, me, now);
-        meant.iter().for_each(|client| client.kill());
-        meant.len()
+        let matching = self.matching(filter, me, now);
+        matching.iter().for_each(|client| client.kill());
+        matching.len()
     }
 
     /// Closes all connections, at shutdown.
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_connections_is_bounded_and_places_come_back() {
+    fn the_connection_limit_counts_only_open_connections() {
         let clients = Clients::default();
         let open =
             |port| clients.register(2, addr(port), addr(7001), Kind::Plain, Duration::ZERO, Backlog::new(9));
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kill_means_those_that_fit_all_conditions() {
+    fn kill_selects_the_connections_that_match_all_filters() {
         let clients = Clients::default();
         let me =
             clients.register(9, addr(1), addr(7001), Kind::Plain, Duration::ZERO, Backlog::new(9)).unwrap();

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_of_writes_lets_reads_through_and_ends_by_itself() {
+    fn a_write_pause_allows_reads_and_expires() {
         let pause = Pause::default();
         let at = Duration::from_secs;
         assert!(!pause.holds(true, || at(0)));

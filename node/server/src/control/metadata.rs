@@ -17,7 +17,7 @@ use weir_raft::{Group, Nonce, Peers};
 const HAS_MAP_MAX: Duration = Duration::from_secs(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A change that has not appeared in the map within this time is proposed again. It is still applied at most once.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+const REPROPOSE_AFTER: Duration = Duration::from_millis(500);
 /// The pause between attempts while the meta group has no leader.
 const NO_LEADER_PAUSE: Duration = Duration::from_millis(20);
 
@@ -26,7 +26,7 @@ pub(super) const LOADS_MAX: usize = 32;
 
 /// Whether a change was submitted to the meta group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Handed {
+pub(crate) enum Submitted {
     /// The leader accepted the proposal. The change may still fail to be applied.
     Yes,
     /// The change was not proposed.
@@ -79,27 +79,27 @@ impl MetadataClient {
     }
 
     /// Asks the leader of the meta group to propose a change, once. Only the map shows whether the change was applied.
-    pub(crate) async fn change_map(&self, command: &MetaCommand) -> Handed {
+    pub(crate) async fn change_map(&self, command: &MetaCommand) -> Submitted {
         let payload = match command.encode_at(self.topology.map().level()) {
             Ok(payload) => Bytes::from(payload),
             Err(error) => {
                 tracing::error!(error, "refused to propose a change of the cluster map");
-                return Handed::No;
+                return Submitted::No;
             }
         };
         let leader = self.group.status().borrow().leader;
         match leader {
-            None => Handed::No,
+            None => Submitted::No,
             Some(leader) if leader == self.peers.me() => {
                 match self.group.propose(Nonce(self.env.rng.u64()), payload).await {
-                    Ok(()) => Handed::Yes,
-                    Err(_) => Handed::No,
+                    Ok(()) => Submitted::Yes,
+                    Err(_) => Submitted::No,
                 }
             }
             Some(leader) => {
                 match self.peers.call(leader, Rpc::ChangeMap.number(), payload, CALL_TIMEOUT).await {
-                    Ok(_) => Handed::Yes,
-                    Err(_) => Handed::Unknown,
+                    Ok(_) => Submitted::Yes,
+                    Err(_) => Submitted::Unknown,
                 }
             }
         }
@@ -143,24 +143,24 @@ impl MetadataClient {
         until: Instant,
         is_seen: impl Fn(&ClusterMap) -> bool,
     ) -> Result<(), ChangeError> {
-        let mut handed_over = false;
+        let mut may_be_applied = false;
         loop {
-            let handed = self.change_map(command).await;
-            handed_over |= handed != Handed::No;
+            let submitted = self.change_map(command).await;
+            may_be_applied |= submitted != Submitted::No;
             let mut changed = self.topology.changed();
             let seen = async { while !is_seen(&self.topology.map()) && changed.changed().await.is_ok() {} };
-            let pause = if handed == Handed::No {
+            let pause = if submitted == Submitted::No {
                 NO_LEADER_PAUSE
             } else {
-                AGAIN_AFTER + self.peers.extra_latency() * 2
+                REPROPOSE_AFTER + self.peers.extra_latency() * 2
             };
             if timeout(pause, seen).await.is_ok() {
                 return Ok(());
             }
             if Instant::now() >= until {
-                return Err(if handed_over { ChangeError::Unknown } else { ChangeError::NoLeader });
+                return Err(if may_be_applied { ChangeError::Unknown } else { ChangeError::NoLeader });
             }
-            if handed == Handed::No {
+            if submitted == Submitted::No {
                 sleep(NO_LEADER_PAUSE).await;
             }
         }

@@ -22,15 +22,15 @@ fn setting_name(key: &[u8]) -> String {
 }
 
 /// CONFIG GET.
-pub(super) fn get(node: &Node, patterns: &[Bytes], whole: bool) -> Reply {
+pub(super) fn get(node: &Node, patterns: &[Bytes], is_plain_port: bool) -> Reply {
     let shown = |(key, value): (&'static str, String)| match key {
         "shards" => (key, node.topology.map().shards.len().to_string()),
         _ => (key, node.settings.show(key).unwrap_or(value)),
     };
     let fixed = FIXED.iter().map(|&(key, value, _)| match key {
         // The plain port appears as a standalone server.
-        "cluster-enabled" if whole => (key, "no".to_owned()),
-        "databases" if whole && node.topology.map().level().has(Feature::Databases) => {
+        "cluster-enabled" if is_plain_port => (key, "no".to_owned()),
+        "databases" if is_plain_port && node.topology.map().level().has(Feature::Databases) => {
             (key, Database::COUNT.to_string())
         }
         _ => (key, value.to_owned()),

@@ -28,11 +28,11 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
     if let Control::Client(ClientCall::Unblock { id, .. }) = &mut call {
         *id = node.clients.local_id(*id);
     }
-    let is_whole = session.client.kind == Kind::Whole;
+    let is_plain_port = session.client.kind == Kind::Whole;
     Ok(match call {
-        Control::Cluster(_) | Control::ReadOnly(_) | Control::Asking if is_whole => error(NO_CLUSTER),
-        Control::Role if is_whole && is_secondary(node) => info::secondary_role(node),
-        Control::Role if is_whole => info::plain_role(node),
+        Control::Cluster(_) | Control::ReadOnly(_) | Control::Asking if is_plain_port => error(NO_CLUSTER),
+        Control::Role if is_plain_port && is_secondary(node) => info::secondary_role(node),
+        Control::Role if is_plain_port => info::plain_role(node),
         Control::Ping(None) => Reply::Simple("PONG"),
         Control::Ping(Some(text)) | Control::Echo(text) => Reply::Bulk(text),
         Control::Quit => {
@@ -114,7 +114,7 @@ pub(crate) fn now(node: &Arc<Node>, session: &mut Session, mut call: Control) ->
             let now = if is_promoted { node.stamp_clock.now_ms() } else { node.env.clock.wall_ms() };
             Reply::Array(vec![bulk((now / 1000).to_string()), bulk((now % 1000 * 1000).to_string())])
         }
-        Control::ConfigGet(patterns) => config::get(node, &patterns, is_whole),
+        Control::ConfigGet(patterns) => config::get(node, &patterns, is_plain_port),
         Control::ConfigResetStat => config::reset_statistics(node),
         Control::Observe(call) => match diagnostics::now(node, session, call) {
             Ok(reply) => reply,
@@ -141,15 +141,17 @@ pub(crate) async fn later(
     kind: Kind,
     caller: Caller,
 ) -> (Reply, Written) {
-    let is_whole = kind == Kind::Whole;
-    let scope = || Scope::of(&node, is_whole, caller);
+    let is_plain_port = kind == Kind::Whole;
+    let scope = || Scope::of(&node, is_plain_port, caller);
     let reply = match call {
-        Control::Info(sections) => Reply::text(info::info_for(&node, &sections, is_whole, caller)),
+        Control::Info(sections) => Reply::text(info::info_for(&node, &sections, is_plain_port, caller)),
         Control::Cluster(args) => cluster::execute_for(&node, &args, caller).await,
         Control::Acl(call) => acl::later(&node, call).await,
         Control::Scripting(call) => scripts::later(&node, call).await,
-        Control::Function(FunctionCall::Change(change)) => functions::change(&node, change, is_whole).await,
-        Control::ConfigSet(pairs) => config::set(&node, &pairs, is_whole).await,
+        Control::Function(FunctionCall::Change(change)) => {
+            functions::change(&node, change, is_plain_port).await
+        }
+        Control::ConfigSet(pairs) => config::set(&node, &pairs, is_plain_port).await,
         Control::ConfigRewrite => config::rewrite(&node).await,
         Control::Observe(call) => diagnostics::later(&node, call).await,
         Control::Weir(call) => Box::pin(weir::execute(&node, call)).await,
@@ -163,13 +165,13 @@ pub(crate) async fn later(
         Control::Flush | Control::FlushDb if caller.replica_port => error(LEADS_NOTHING),
         Control::Flush | Control::FlushDb => {
             let all = matches!(call, Control::Flush) && node.topology.map().level().has(Feature::Databases);
-            return if is_whole { plain_port::flush(&node, all).await } else { flush(&node, all).await };
+            return if is_plain_port { plain_port::flush(&node, all).await } else { flush(&node, all).await };
         }
         Control::Wait { replicas, timeout } => {
-            return Wait::start(&node, written, is_whole, timeout).await.replicated(replicas).await;
+            return Wait::start(&node, written, is_plain_port, timeout).await.replicated(replicas).await;
         }
         Control::WaitAof { local, replicas, timeout } => {
-            return Wait::start(&node, written, is_whole, timeout).await.synced(local, replicas).await;
+            return Wait::start(&node, written, is_plain_port, timeout).await.synced(local, replicas).await;
         }
         other => error(format!("ERR {other:?} cannot be answered here")),
     };
@@ -228,9 +230,9 @@ fn is_secondary(node: &Node) -> bool {
 
 fn hello(node: &Node, session: &Session) -> Reply {
     let field = |name: &str, value: Reply| (bulk(name), value);
-    let is_whole = session.client.kind == Kind::Whole;
+    let is_plain_port = session.client.kind == Kind::Whole;
     let caller = Caller::of(&node.config, &session.client);
-    let role = match is_whole {
+    let role = match is_plain_port {
         true if is_secondary(node) || super::primary::followed(node).is_some() => "replica",
         true => "master",
         false => info::role_name_for(node, caller),
@@ -240,7 +242,7 @@ fn hello(node: &Node, session: &Session) -> Reply {
         field("version", bulk(REDIS_VERSION)),
         field("proto", Reply::Int(session.proto.number())),
         field("id", Reply::Int(session.client.shown_id() as i64)),
-        field("mode", bulk(if is_whole { "standalone" } else { "cluster" })),
+        field("mode", bulk(if is_plain_port { "standalone" } else { "cluster" })),
         field("role", bulk(role)),
         field("modules", Reply::Array(Vec::new())),
         field("weir_version", bulk(info::WEIR_VERSION)),

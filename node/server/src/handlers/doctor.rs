@@ -5,7 +5,7 @@ use crate::node::Node;
 use weir_stream::{Database, Ghosts, Machine};
 
 /// Less data than this cannot be distinguished from the overhead of the process.
-const LITTLE_BYTES: u64 = 5 << 20;
+const DATA_BYTES_MIN: u64 = 5 << 20;
 /// The most consumer groups that the report names.
 const NAMED_MAX: usize = 10;
 
@@ -13,11 +13,11 @@ const NAMED_MAX: usize = 10;
 pub fn memory(node: &Node) -> String {
     let data = node.shards.data_bytes();
     let mut advice = ghosts(node);
-    if data >= LITTLE_BYTES {
+    if data >= DATA_BYTES_MIN {
         advice.extend(of_process(node, data).map(str::to_owned));
     }
     match advice.is_empty() {
-        true if data < LITTLE_BYTES => {
+        true if data < DATA_BYTES_MIN => {
             "This node holds too little data to tell anything about its memory.\n".to_owned()
         }
         true => "Nothing is wrong with the memory of this node.\n".to_owned(),
@@ -51,10 +51,10 @@ fn ghosts(node: &Node) -> Vec<String> {
         }
     }
     all.sort_by_key(|(_, ghosts)| std::cmp::Reverse(ghosts.gone));
-    all.iter().take(NAMED_MAX).map(in_words).collect()
+    all.iter().take(NAMED_MAX).map(describe).collect()
 }
 
-fn in_words((database, Ghosts { key, group, pending, gone }): &(Database, Ghosts)) -> String {
+fn describe((database, Ghosts { key, group, pending, gone }): &(Database, Ghosts)) -> String {
     let place = if *database == Database::ZERO { String::new() } else { format!(" in database {database}") };
     let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
     format!(

@@ -18,6 +18,23 @@ pub(super) const LEADS_NOTHING: &str = "READONLY You can't write against a read 
 /// The pause before another attempt on a shard that this node leads but that is not serving.
 const FLUSH_AGAIN_PAUSE: Duration = Duration::from_millis(10);
 
+/// Why a flush of several shards failed. The text is the complete error reply.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum FlushError {
+    /// Some shards were flushed, or may have been.
+    #[error("{}", UNKNOWN)]
+    Unknown,
+    #[error("{}", Cause::ReadOnly.text())]
+    ReadOnly,
+    #[error("{}", DISK_FULL)]
+    DiskFull,
+    #[error("{}", BUSY)]
+    Busy,
+    /// No shard had a leader that accepted the command.
+    #[error("{}", NO_LEADER)]
+    NoLeader,
+}
+
 /// Empties database 0, or `all` databases, with one log entry in each shard that this node leads.
 pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
     let command = if all { Command::FlushAll } else { Command::Flush };
@@ -27,7 +44,7 @@ pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
         let round = join_all(led.iter().map(|shard| flush_shard(shard, &command, until))).await;
         let (mut answers, handovers): (Vec<_>, Vec<_>) = round.into_iter().unzip();
         // A handover may have taken keys to a shard that was already empty.
-        if !handovers.contains(&true) || flush_end(&answers).is_err() {
+        if !handovers.contains(&true) || combined_outcome(&answers).is_err() {
             break answers;
         }
         if Instant::now() >= until {
@@ -43,7 +60,7 @@ pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
             _ => {}
         }
     }
-    let refusal = match flush_end(&answers) {
+    let refusal = match combined_outcome(&answers) {
         Ok(()) if !led.is_empty() => None,
         // This node leads no shard. Clients flush the other leaders themselves, but a shard without a leader would be
         // missed.
@@ -52,9 +69,11 @@ pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
         Ok(()) if lines::shard_of(&node.topology.view(), node.number()).is_none() => None,
         // A replica in a Redis cluster replies the same.
         Ok(()) => Some(LEADS_NOTHING.to_owned()),
-        Err(Some(refusal)) => Some(refusal.to_owned()),
-        Err(None) if led.iter().all(|shard| has_leader(node, shard)) => Some(Redirect::TryAgain.to_string()),
-        Err(None) => Some(no_leader(node)),
+        Err(FlushError::NoLeader) if led.iter().all(|shard| has_leader(node, shard)) => {
+            Some(Redirect::TryAgain.to_string())
+        }
+        Err(FlushError::NoLeader) => Some(no_leader(node)),
+        Err(failure) => Some(failure.to_string()),
     };
     (refusal.map_or(Reply::Ok, error), written)
 }
@@ -103,21 +122,21 @@ pub(super) fn is_read_only(answer: &Answer) -> bool {
 
 /// Combines the outcomes of all shards into that of the command. Any error except [`FlushError::Unknown`] means that no
 /// shard was changed.
-pub(super) fn flush_end(answers: &[Answer]) -> Result<(), Option<&'static str>> {
+pub(super) fn combined_outcome(answers: &[Answer]) -> Result<(), FlushError> {
     let any = |is: fn(&Answer) -> bool| answers.iter().any(is);
     let is_done = |answer: &Answer| matches!(answer, Answer::Reply { .. }) && !is_read_only(answer);
     if answers.iter().all(is_done) {
         Ok(())
     } else if any(is_done) || any(|answer| matches!(answer, Answer::Unknown)) {
-        Err(Some(UNKNOWN))
+        Err(FlushError::Unknown)
     } else if any(is_read_only) {
-        Err(Some(Cause::ReadOnly.text()))
+        Err(FlushError::ReadOnly)
     } else if any(|answer| matches!(answer, Answer::OutOfSpace)) {
-        Err(Some(DISK_FULL))
+        Err(FlushError::DiskFull)
     } else if any(|answer| matches!(answer, Answer::Busy)) {
-        Err(Some(BUSY))
+        Err(FlushError::Busy)
     } else {
-        Err(None)
+        Err(FlushError::NoLeader)
     }
 }
 
@@ -126,16 +145,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flush_that_touched_a_shard_is_never_refused_plainly() {
+    fn a_partial_flush_has_an_unknown_outcome() {
         let done = || Answer::Reply { reply: Reply::Ok, index: 3 };
-        assert_eq!(flush_end(&[]), Ok(()), "a node that leads nothing has nothing to do");
-        assert_eq!(flush_end(&[done(), done()]), Ok(()));
+        assert_eq!(combined_outcome(&[]), Ok(()), "a node that leads nothing has nothing to do");
+        assert_eq!(combined_outcome(&[done(), done()]), Ok(()));
         for refused in [|| Answer::Moved, || Answer::Busy, || Answer::OutOfSpace] {
-            assert_eq!(flush_end(&[done(), refused()]), Err(Some(UNKNOWN)));
-            assert_eq!(flush_end(&[refused(), Answer::Unknown]), Err(Some(UNKNOWN)));
+            assert_eq!(combined_outcome(&[done(), refused()]), Err(FlushError::Unknown));
+            assert_eq!(combined_outcome(&[refused(), Answer::Unknown]), Err(FlushError::Unknown));
         }
-        assert_eq!(flush_end(&[Answer::Moved, Answer::Busy]), Err(Some(BUSY)));
-        assert_eq!(flush_end(&[Answer::OutOfSpace, Answer::Busy]), Err(Some(DISK_FULL)));
-        assert_eq!(flush_end(&[Answer::Moved, Answer::Moved]), Err(None));
+        assert_eq!(combined_outcome(&[Answer::Moved, Answer::Busy]), Err(FlushError::Busy));
+        assert_eq!(combined_outcome(&[Answer::OutOfSpace, Answer::Busy]), Err(FlushError::DiskFull));
+        assert_eq!(combined_outcome(&[Answer::Moved, Answer::Moved]), Err(FlushError::NoLeader));
     }
 }

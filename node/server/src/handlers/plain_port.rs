@@ -1,7 +1,7 @@
 //! Commands without keys on the plain port. The cluster appears there as one server, so they cover the shards of all
 //! nodes.
 
-use super::flush::{flush_end, is_read_only, no_leader};
+use super::flush::{FlushError, combined_outcome, is_read_only, no_leader};
 use super::scope::{Scope, read_replica};
 use crate::node::Node;
 use crate::routing::forward::{Forwarded, Tried};
@@ -156,7 +156,7 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
             }
             answers.push(answer);
         }
-        if left.is_empty() || flush_end(&answers).is_err() {
+        if left.is_empty() || combined_outcome(&answers).is_err() {
             break;
         }
         if Instant::now() >= until {
@@ -165,9 +165,10 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
         }
         sleep(AGAIN_PAUSE).await;
     }
-    let reply = match flush_end(&answers) {
+    let reply = match combined_outcome(&answers) {
         Ok(()) => Reply::Ok,
-        Err(refusal) => error(refusal.map_or_else(|| no_leader(node), str::to_owned)),
+        Err(FlushError::NoLeader) => error(no_leader(node)),
+        Err(failure) => error(failure.to_string()),
     };
     (reply, written)
 }

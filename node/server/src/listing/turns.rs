@@ -29,7 +29,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[tokio::test]
-    async fn one_runs_some_wait_and_the_rest_are_refused() {
+    async fn callers_beyond_the_queue_limit_are_rejected() {
         let turns = Turns::new(1);
         let first = turns.take().await.unwrap();
         let mut second = Box::pin(turns.take());

@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_was_overtaken_or_comes_twice_is_not_told() {
+    fn a_late_or_duplicate_batch_is_not_delivered() {
         let hub = Hub::new(1);
         let told = |start, number| {
             let mut told = false;

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_reads_back_and_never_when_it_is_cut() {
+    fn a_batch_round_trips_and_a_truncated_message_is_rejected() {
         let message = |scope, payload: &'static [u8]| Message {
             scope,
             channel: Bytes::from_static(b"news"),

@@ -13,7 +13,7 @@ use weir_env::{Env, Listener};
 use weir_tls::{ClientAuth, Dialer, Files, Material, PeerNet, Server, Trust};
 
 /// How often the files are checked for changes.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The TLS configuration of the client ports and the peer connections.
 pub struct Tls {
@@ -29,7 +29,7 @@ struct Current {
     files: Files,
     material: Material,
     /// The last error in the files, which is kept so that it is logged only once.
-    trouble: Option<weir_tls::Error>,
+    last_error: Option<weir_tls::Error>,
 }
 
 impl Tls {
@@ -70,7 +70,7 @@ impl Tls {
         let peer_host = hosts
             .filter(|host| config.tls_cluster && !host.is_empty())
             .min_by_key(|host| material.check_trusted_for(host, &*env.clock).is_err());
-        let current = Mutex::new(Current { files, material, trouble: None });
+        let current = Mutex::new(Current { files, material, last_error: None });
         let tls = Tls { env: env.clone(), current, clients, peers, peer_host };
         tls.report_defect(&mut tls.current.lock());
         Ok(Some(Arc::new(tls)))
@@ -115,15 +115,15 @@ impl Tls {
         let files = current.files.clone();
         match self.take(&files, &current.material) {
             Ok(material) => {
-                *current = Current { files, material, trouble: None };
+                *current = Current { files, material, last_error: None };
                 tracing::info!("reloaded TLS certificates");
                 Ok(true)
             }
             Err(error) => {
-                if current.trouble.as_ref() != Some(&error) {
+                if current.last_error.as_ref() != Some(&error) {
                     tracing::warn!(%error, "cannot reload TLS certificates; keeping the previous ones");
                 }
-                current.trouble = Some(error.clone());
+                current.last_error = Some(error.clone());
                 Err(error)
             }
         }
@@ -138,7 +138,7 @@ impl Tls {
         let mut files = current.files.clone();
         change(&mut files);
         let material = self.take(&files, &current.material)?;
-        *current = Current { files, material, trouble: None };
+        *current = Current { files, material, last_error: None };
         tracing::info!("reloaded TLS certificates");
         Ok(())
     }
@@ -164,11 +164,11 @@ impl Tls {
     fn report_defect(&self, current: &mut Current) {
         let defect = self.checks(&current.material).into_iter().find_map(Result::err);
         if let Some(error) = &defect
-            && defect != current.trouble
+            && defect != current.last_error
         {
             tracing::warn!(%error, file = ?current.files.cert, "TLS handshakes are likely to fail");
         }
-        current.trouble = defect;
+        current.last_error = defect;
     }
 
     /// Switches to `files`, unless they fail a check that the material in use passes.
@@ -191,7 +191,7 @@ impl Tls {
     /// Reloads the files whenever they change, until the future is dropped.
     pub async fn watch(self: Arc<Self>) {
         loop {
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
             let tls = self.clone();
             // `reload` reports its own errors.
             let _ = self.env.spawn.compute("certificates", move || tls.reload()).await;

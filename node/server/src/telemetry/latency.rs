@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_has_one_sample_and_the_highest_stays() {
+    fn only_the_highest_sample_of_each_second_is_kept() {
         let events = Events::default();
         for (at, ms) in [(1, 5), (1, 9), (2, 3)] {
             events.note("command", at, ms);

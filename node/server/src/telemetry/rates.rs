@@ -7,14 +7,14 @@ use std::time::Duration;
 use weir_env::Env;
 use weir_env::time::sleep;
 
-const EVERY: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The latest rates of commands and network traffic.
 #[derive(Debug, Clone, Default)]
-pub struct Rates(Arc<Mutex<Looks>>);
+pub struct Rates(Arc<Mutex<Samples>>);
 
 #[derive(Debug, Default)]
-struct Looks {
+struct Samples {
     at: Duration,
     last: [u64; 3],
     rates: [f64; 3],
@@ -26,14 +26,14 @@ impl Rates {
         self.0.lock().rates
     }
 
-    fn look(&self, now: Duration, counts: [u64; 3]) {
-        let mut looks = self.0.lock();
-        let seconds = now.saturating_sub(looks.at).as_secs_f64();
+    fn sample(&self, now: Duration, counts: [u64; 3]) {
+        let mut samples = self.0.lock();
+        let seconds = now.saturating_sub(samples.at).as_secs_f64();
         if seconds > 0.0 {
-            let last = looks.last;
-            looks.rates = std::array::from_fn(|i| counts[i].saturating_sub(last[i]) as f64 / seconds);
+            let last = samples.last;
+            samples.rates = std::array::from_fn(|i| counts[i].saturating_sub(last[i]) as f64 / seconds);
         }
-        (looks.at, looks.last) = (now, counts);
+        (samples.at, samples.last) = (now, counts);
     }
 }
 
@@ -42,8 +42,8 @@ pub async fn run(env: Env, metrics: Arc<Metrics>, rates: Rates) {
     loop {
         let commands = metrics.commands().iter().map(|(_, c)| c.latency.count()).sum();
         let counts = [commands, metrics.input_bytes.get(), metrics.output_bytes.get()];
-        rates.look(env.clock.mono(), counts);
-        sleep(EVERY).await;
+        rates.sample(env.clock.mono(), counts);
+        sleep(INTERVAL).await;
     }
 }
 
@@ -52,10 +52,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_what_came_between_two_looks() {
+    fn a_rate_is_the_growth_per_second_between_two_samples() {
         let rates = Rates::default();
-        rates.look(Duration::from_secs(1), [10, 0, 0]);
-        rates.look(Duration::from_secs(3), [30, 100, 0]);
+        rates.sample(Duration::from_secs(1), [10, 0, 0]);
+        rates.sample(Duration::from_secs(3), [30, 100, 0]);
         assert_eq!(rates.get(), [10.0, 50.0, 0.0]);
     }
 }

@@ -80,7 +80,7 @@ async fn logging_in_and_being_refused() {
 }
 
 #[tokio::test]
-async fn without_login_there_is_little_to_do_and_little_to_send() {
+async fn unauthenticated_clients_have_few_commands_and_a_small_input_limit() {
     let server = Server::start_with(&[("requirepass", "pw")]).await;
     script(
         &server,
@@ -112,7 +112,7 @@ async fn without_login_there_is_little_to_do_and_little_to_send() {
 }
 
 #[tokio::test]
-async fn rights_that_change_between_multi_and_exec_are_those_at_exec() {
+async fn exec_checks_the_permissions_in_effect_when_it_runs() {
     let server = Server::start().await;
     let (mut admin, mut c) = (server.connect().await, server.connect().await);
     assert_eq!(admin.ask("ACL SETUSER u on nopass ~* +@all").await, "OK");
@@ -134,7 +134,7 @@ async fn rights_that_change_between_multi_and_exec_are_those_at_exec() {
 }
 
 #[tokio::test]
-async fn a_client_that_speaks_tls_to_a_plain_port_is_told() {
+async fn a_tls_client_on_a_plaintext_port_gets_an_error() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send_bytes(&[0x16, 0x03, 0x01, 0x00, 0x05, 1, 2, 3, 4, 5]).await;
@@ -143,7 +143,7 @@ async fn a_client_that_speaks_tls_to_a_plain_port_is_told() {
 }
 
 #[tokio::test]
-async fn guessing_is_limited_and_logging_in_works_again_afterwards() {
+async fn failed_logins_are_rate_limited_temporarily() {
     let server = Server::start_with(&[("requirepass", "secret")]).await;
     let (mut guesser, mut user) = (server.connect().await, server.connect().await);
     assert_eq!(user.ask("AUTH secret").await, "OK");

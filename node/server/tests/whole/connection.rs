@@ -189,7 +189,7 @@ fn show(value: &Value) -> String {
 }
 
 #[tokio::test]
-async fn answers_keep_the_order_of_commands_of_every_kind() {
+async fn replies_keep_the_order_of_commands_of_every_kind() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("XADD s 1-1 a 1\nXADD s 1-1 a 1\nXLEN s\nNOSUCH\nXADD s 2-1 a 1\nPING x\nXADD s abc a 1\nXLEN s\nDEL s").await;
@@ -210,7 +210,7 @@ async fn answers_keep_the_order_of_commands_of_every_kind() {
 }
 
 #[tokio::test]
-async fn a_change_of_version_divides_the_answers_of_a_pipeline() {
+async fn a_protocol_change_in_a_pipeline_applies_only_to_later_replies() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("XADD s 1-1 a 1\nXREAD STREAMS s 0\nHELLO 3\nXREAD STREAMS s 0\nRESET\nXREAD STREAMS s 0").await;
@@ -220,7 +220,7 @@ async fn a_change_of_version_divides_the_answers_of_a_pipeline() {
 }
 
 #[tokio::test]
-async fn a_transaction_answers_each_of_its_commands_in_place() {
+async fn exec_returns_the_reply_of_each_command_in_order() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("MULTI\nPING\nXADD s 1-1 a 1\nXADD s abc a 1\nXREAD BLOCK 0 STREAMS s $\nECHO e\nXLEN s\nEXEC\nXLEN s").await;
@@ -237,7 +237,7 @@ async fn a_transaction_answers_each_of_its_commands_in_place() {
 }
 
 #[tokio::test]
-async fn a_blocked_client_that_goes_away_gets_no_delivery() {
+async fn a_blocked_client_that_disconnects_gets_no_delivery() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     assert_eq!(c.ask("XGROUP CREATE s g $ MKSTREAM").await, "OK");
@@ -253,7 +253,7 @@ async fn a_blocked_client_that_goes_away_gets_no_delivery() {
 }
 
 #[tokio::test]
-async fn a_blocked_client_that_goes_away_behind_much_input_gets_no_delivery() {
+async fn a_blocked_client_that_disconnects_after_much_input_gets_no_delivery() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     assert_eq!(c.ask("XGROUP CREATE s g $ MKSTREAM").await, "OK");
@@ -270,7 +270,7 @@ async fn a_blocked_client_that_goes_away_behind_much_input_gets_no_delivery() {
 }
 
 #[tokio::test]
-async fn too_much_input_behind_a_blocked_command_ends_the_connection() {
+async fn too_much_input_after_a_blocked_command_closes_the_connection() {
     let server = Server::start_with(&[("client-query-buffer-limit", "2000000")]).await;
     let mut c = server.connect().await;
     c.send("XREAD BLOCK 0 STREAMS s $").await;
@@ -288,7 +288,7 @@ async fn too_much_input_behind_a_blocked_command_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn what_is_sent_behind_a_blocked_command_waits_for_it() {
+async fn commands_pipelined_after_a_blocked_command_wait_for_it() {
     let server = Server::start().await;
     let (mut reader, mut writer) = (server.connect().await, server.connect().await);
     reader.send("XREAD BLOCK 0 STREAMS s $\nXLEN s\nPING").await;
@@ -298,7 +298,7 @@ async fn what_is_sent_behind_a_blocked_command_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_killed_client_is_closed_even_while_it_waits_and_the_caller_after_its_answer() {
+async fn client_kill_closes_a_blocked_client_and_closes_the_caller_after_its_reply() {
     let server = Server::start().await;
     let (mut c, mut blocked) = (server.connect().await, server.connect().await);
     let id = blocked.ask("CLIENT ID").await;
@@ -313,7 +313,7 @@ async fn a_killed_client_is_closed_even_while_it_waits_and_the_caller_after_its_
 }
 
 #[tokio::test]
-async fn what_was_sent_before_the_end_is_answered() {
+async fn commands_sent_before_the_end_of_input_get_replies() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("XADD s 1-1 a 1\nXLEN s\nQUIT\nXADD s 2-1 a 1").await;
@@ -327,7 +327,7 @@ async fn what_was_sent_before_the_end_is_answered() {
 }
 
 #[tokio::test]
-async fn a_client_that_reads_nothing_is_not_served_further_and_harms_nobody() {
+async fn a_client_that_does_not_read_is_paused_without_affecting_others() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let value = "v".repeat(3_000);
@@ -359,7 +359,7 @@ async fn waiting_bytes(c: &mut Client, id: &str) -> usize {
 }
 
 #[tokio::test]
-async fn reads_with_large_answers_wait_for_their_turn() {
+async fn reads_with_large_replies_wait_until_earlier_replies_are_sent() {
     let server = Server::start().await;
     let (mut c, mut many) = (server.connect().await, server.connect().await);
     let value = "v".repeat(4 << 20);
@@ -385,7 +385,7 @@ async fn reads_with_large_answers_wait_for_their_turn() {
 }
 
 #[tokio::test]
-async fn writes_with_too_large_answers_end_the_connection() {
+async fn writes_whose_replies_exceed_the_limit_close_the_connection() {
     let server = Server::start_with(&[("client-output-buffer-limit", "10000000")]).await;
     let (mut c, mut many) = (server.connect().await, server.connect().await);
     let value = "v".repeat(1 << 20);
@@ -403,7 +403,7 @@ async fn writes_with_too_large_answers_end_the_connection() {
 
 /// The expected replies are those of Redis 7.0.15.
 #[tokio::test]
-async fn a_malformed_id_is_told_after_what_is_missing() {
+async fn a_missing_key_or_group_is_reported_before_a_malformed_id() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("SET str x\nXADD s 1-1 a 1\nXGROUP CREATE s g 0").await;
@@ -437,7 +437,7 @@ async fn a_malformed_id_is_told_after_what_is_missing() {
 }
 
 #[tokio::test]
-async fn what_cannot_run_in_a_transaction_is_refused_when_it_is_queued() {
+async fn a_command_not_allowed_in_a_transaction_is_rejected_when_queued() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     for command in ["WAIT 0 0", "WAITAOF 0 0 0", "DBSIZE", "FLUSHALL", "CLUSTER INFO"] {

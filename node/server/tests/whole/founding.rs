@@ -89,7 +89,7 @@ fn wipe(dir: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_found_a_cluster_come_back_and_refuse_a_wiped_one() {
+async fn three_nodes_bootstrap_restart_and_reject_a_wiped_node() {
     let place = Place::new();
     let nodes = place.start_all().await;
     spread(&nodes).await;
@@ -127,7 +127,7 @@ async fn three_nodes_found_a_cluster_come_back_and_refuse_a_wiped_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_with_different_lists_do_not_found_anything() {
+async fn nodes_with_different_member_lists_do_not_bootstrap() {
     let place = Place::new();
     let other = format!("n1=127.0.0.1:{},n2=127.0.0.1:{}", place.ports[0], place.ports[1]);
     let wrong = [("cluster", other.as_str())];
@@ -138,7 +138,7 @@ async fn nodes_with_different_lists_do_not_found_anything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_port_that_stays_taken_is_named() {
+async fn the_start_up_error_names_a_port_that_stays_in_use() {
     let place = Place::new();
     let _taken = TcpListener::bind(("127.0.0.1", place.ports[0] + 10_000)).unwrap();
     let text = place.refused(1, &[]).await;

@@ -15,7 +15,7 @@ async fn repeat(c: &mut Client, line: &str, times: usize) -> String {
 }
 
 #[tokio::test]
-async fn used_memory_grows_by_bodies_and_by_what_is_pending_and_shrinks_again() {
+async fn used_memory_grows_and_shrinks_with_entries_and_pending_lists() {
     const ENTRIES: u64 = 4_000;
     let server = Server::start().await;
     let mut c = server.connect().await;
@@ -38,7 +38,7 @@ async fn used_memory_grows_by_bodies_and_by_what_is_pending_and_shrinks_again() 
 
 /// The stream keeps its length, its workers run, and memory grows: entries are trimmed before they are acknowledged.
 #[tokio::test]
-async fn a_ring_that_forgets_what_is_pending_is_named_and_grows_no_further_than_maxmemory() {
+async fn dangling_pending_entries_are_reported_and_bounded_by_maxmemory() {
     let server = Server::start_with(&[("maxmemory", "300000")]).await;
     let mut c = server.connect().await;
     assert_eq!(c.ask("XGROUP CREATE ring workers 0 MKSTREAM").await, "OK");

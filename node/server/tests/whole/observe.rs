@@ -8,7 +8,7 @@ fn field(info: &str, name: &str) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_client_that_knows_no_cluster_reads_the_port_that_it_came_by() {
+async fn info_on_the_plain_port_reports_that_port() {
     weir_harness::resources::admit();
     let port = weir_harness::ports::free_ports(1);
     let server = Server::start_with(&[("plain-port", &port.to_string())]).await;
@@ -18,7 +18,7 @@ async fn a_client_that_knows_no_cluster_reads_the_port_that_it_came_by() {
 
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "the operator's side of the file")]
-async fn settings_that_were_changed_go_into_the_file_of_the_node() {
+async fn config_rewrite_stores_changed_settings_in_the_file() {
     let refused = "-ERR The server is running without a config file";
     assert_eq!(Server::start().await.connect().await.ask("CONFIG REWRITE").await, refused);
     let dir = tempfile::tempdir().unwrap();
@@ -36,7 +36,7 @@ async fn settings_that_were_changed_go_into_the_file_of_the_node() {
 }
 
 #[tokio::test]
-async fn settings_change_while_the_node_runs_all_or_none() {
+async fn config_set_applies_all_pairs_or_none() {
     let server = Server::start().await;
     let failed = |key: &str, why: &str| {
         format!("-ERR CONFIG SET failed (possibly related to argument '{key}') - {why}")
@@ -87,7 +87,7 @@ async fn settings_change_while_the_node_runs_all_or_none() {
 }
 
 #[tokio::test]
-async fn a_shorter_timeout_ends_connections_that_rest_and_no_more_are_let_in_than_set() {
+async fn config_set_of_timeout_and_maxclients_takes_effect() {
     let server = Server::start().await;
     let (mut c, mut rests) = (server.connect().await, server.connect().await);
     assert_eq!(rests.ask("PING").await, "PONG");
@@ -100,7 +100,7 @@ async fn a_shorter_timeout_ends_connections_that_rest_and_no_more_are_let_in_tha
 }
 
 #[tokio::test]
-async fn a_password_that_is_set_holds_for_the_cluster() {
+async fn a_password_set_with_config_set_applies_to_the_cluster() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     assert_eq!(c.ask("CONFIG SET requirepass pw timeout 9").await, "OK");
@@ -112,7 +112,7 @@ async fn a_password_that_is_set_holds_for_the_cluster() {
 }
 
 #[tokio::test]
-async fn slow_calls_are_remembered_without_passwords() {
+async fn the_slow_log_records_commands_without_passwords() {
     let server = Server::start_with(&[("slowlog-max-len", "3")]).await;
     let mut c = server.connect().await;
     assert_eq!(c.ask("SLOWLOG GET -2").await, "-ERR count should be greater than or equal to -1");
@@ -131,7 +131,7 @@ async fn slow_calls_are_remembered_without_passwords() {
 }
 
 #[tokio::test]
-async fn spikes_are_noted_by_event_where_it_is_asked_for() {
+async fn latency_spikes_are_recorded_by_event_when_enabled() {
     let server = Server::start_with(&[("enable-debug-command", "local")]).await;
     let mut c = server.connect().await;
     assert_eq!(c.ask("LATENCY LATEST").await, "[]");
@@ -154,7 +154,7 @@ async fn spikes_are_noted_by_event_where_it_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_monitor_is_shown_calls_without_passwords() {
+async fn monitor_shows_commands_without_passwords() {
     let server = Server::start().await;
     let (mut eye, mut c) = (server.connect().await, server.connect().await);
     assert_eq!(eye.ask("MONITOR").await, "OK");
@@ -172,7 +172,7 @@ async fn a_monitor_is_shown_calls_without_passwords() {
 }
 
 #[tokio::test]
-async fn numbers_start_again_and_sections_are_chosen() {
+async fn statistics_can_be_reset_and_info_sections_selected() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("SET k v EX 100\nGET k\nNOSUCH\nGET\nINCR k\nSET j v").await;
@@ -219,7 +219,7 @@ async fn numbers_start_again_and_sections_are_chosen() {
 }
 
 #[tokio::test]
-async fn snapshots_are_taken_when_asked_for() {
+async fn snapshots_are_taken_on_request() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let before: i64 = c.ask("LASTSAVE").await.parse().expect("seconds");
@@ -253,7 +253,7 @@ async fn snapshots_are_taken_when_asked_for() {
 }
 
 #[tokio::test]
-async fn paused_clients_wait_and_reads_go_on_where_only_writes_are_meant() {
+async fn client_pause_delays_commands_and_its_write_mode_allows_reads() {
     let server = Server::start().await;
     let (mut admin, mut c) = (server.connect().await, server.connect().await);
     for (line, wanted) in [
@@ -280,7 +280,7 @@ async fn paused_clients_wait_and_reads_go_on_where_only_writes_are_meant() {
 }
 
 #[tokio::test]
-async fn what_the_cluster_or_a_client_cannot_be_told_is_answered_clearly() {
+async fn rarely_used_client_and_cluster_subcommands_have_clear_replies() {
     let server = Server::start().await;
     script(
         &server,

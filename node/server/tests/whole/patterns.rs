@@ -14,7 +14,7 @@ async fn eval(c: &mut Client, lua: &str, keys: &[&str], args: &[&str]) -> String
 }
 
 #[tokio::test]
-async fn what_belongs_together_changes_together() {
+async fn related_keys_change_atomically() {
     let server = Server::start().await;
     script(
         &server,
@@ -37,7 +37,7 @@ async fn what_belongs_together_changes_together() {
 }
 
 #[tokio::test]
-async fn a_message_is_worked_on_once_in_four_ways() {
+async fn messages_can_be_deduplicated_in_four_ways() {
     let server = Server::start().await;
     script(
         &server,
@@ -57,7 +57,7 @@ async fn a_message_is_worked_on_once_in_four_ways() {
 }
 
 #[tokio::test]
-async fn what_is_due_moves_into_its_stream_once() {
+async fn a_due_job_moves_into_its_stream_once() {
     const MOVE: &str = "
         local due = redis.call('ZRANGE', KEYS[1], '-inf', ARGV[1], 'BYSCORE', 'LIMIT', 0, ARGV[2])
         for _, job in ipairs(due) do
@@ -152,7 +152,7 @@ async fn devices_share_a_stream_and_each_measurement_counts_once() {
 }
 
 #[tokio::test]
-async fn a_consumer_goes_only_when_it_owes_nothing() {
+async fn a_script_deletes_a_consumer_only_without_pending_entries() {
     const DELETE: &str = "
         if redis.call('EXISTS', KEYS[1]) == 0 then return -1 end
         local owed = redis.call('XPENDING', KEYS[1], ARGV[1], '-', '+', 1, ARGV[2])
@@ -198,7 +198,7 @@ async fn a_stream_is_bounded_without_a_bound_on_xadd() {
 }
 
 #[tokio::test]
-async fn a_stream_keeps_its_bounds_by_itself() {
+async fn a_stream_enforces_its_retention_limits() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     for _ in 0..300 {

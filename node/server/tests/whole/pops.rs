@@ -19,7 +19,7 @@ async fn waiting<const N: usize>(server: &Server, commands: [&str; N]) -> [Clien
 }
 
 #[tokio::test]
-async fn who_waits_longest_is_served_first_and_each_once() {
+async fn blocked_clients_are_served_once_each_in_order_of_arrival() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let commands = ["BLPOP k 0", "BRPOP {k}o k 0", "BLMPOP 0 1 k LEFT COUNT 2", "BLPOP k 0"];
@@ -33,7 +33,7 @@ async fn who_waits_longest_is_served_first_and_each_once() {
 }
 
 #[tokio::test]
-async fn who_comes_too_late_keeps_place_and_deadline() {
+async fn a_woken_client_that_finds_nothing_keeps_its_position_and_deadline() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let began = Instant::now();
@@ -59,7 +59,7 @@ async fn waiting_behind(server: &Server, others: usize, command: &str) -> [Clien
 }
 
 #[tokio::test]
-async fn a_client_that_has_gone_takes_nothing() {
+async fn a_disconnected_client_pops_nothing() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let [gone, mut next] = waiting(&server, ["BLPOP k 0", "BLMOVE k {k}l LEFT LEFT 0"]).await;
@@ -71,7 +71,7 @@ async fn a_client_that_has_gone_takes_nothing() {
 }
 
 #[tokio::test]
-async fn whatever_brings_elements_wakes() {
+async fn every_command_that_adds_elements_wakes_blocked_clients() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("RPUSH {k}a 1\nRPUSH {k}b 2\nRPUSH {k}c 3").await;
@@ -94,7 +94,7 @@ async fn whatever_brings_elements_wakes() {
 }
 
 #[tokio::test]
-async fn the_first_key_that_has_something_is_taken_from_and_other_types_are_no_lists() {
+async fn a_pop_uses_the_first_non_empty_key_and_rejects_other_types() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let [mut both, mut exact] =
@@ -119,7 +119,7 @@ async fn the_first_key_that_has_something_is_taken_from_and_other_types_are_no_l
 }
 
 #[tokio::test]
-async fn nothing_to_take_is_told_as_redis_tells_it() {
+async fn an_empty_pop_has_the_same_reply_as_in_redis() {
     let server = Server::start().await;
     script(
         &server,
@@ -146,7 +146,7 @@ async fn nothing_to_take_is_told_as_redis_tells_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_knows_no_cluster_waits_at_whichever_node_leads() {
+async fn a_plain_port_client_blocks_at_the_leader_on_any_node() {
     let cluster = Cluster::start().await;
     let (shard, key) = cluster.led().remove(0);
     let parked = async |wanted: usize| {
@@ -168,7 +168,7 @@ async fn a_client_that_knows_no_cluster_waits_at_whichever_node_leads() {
 }
 
 #[tokio::test]
-async fn members_of_sorted_sets_are_waited_for_like_elements() {
+async fn sorted_set_pops_block_like_list_pops() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let commands = ["BZPOPMAX {z}o z 0", "BZMPOP 0 1 z MIN COUNT 2", "BZPOPMIN z 0", "BZPOPMIN z 0"];

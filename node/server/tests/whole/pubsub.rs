@@ -8,7 +8,7 @@ async fn heard(c: &mut Client, count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_listening_client_of_version_2_hears_messages_and_may_do_little_else() {
+async fn a_resp2_subscriber_receives_messages_and_may_send_few_commands() {
     let server = Server::start().await;
     let (mut c, mut other) = (server.connect().await, server.connect().await);
     c.send("SUBSCRIBE a b").await;
@@ -41,7 +41,7 @@ async fn a_listening_client_of_version_2_hears_messages_and_may_do_little_else()
 }
 
 #[tokio::test]
-async fn a_listening_client_of_version_3_does_all_else_too() {
+async fn a_resp3_subscriber_may_send_any_command() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     assert!(c.ask("HELLO 3").await.starts_with("{server: redis"));
@@ -58,7 +58,7 @@ async fn a_listening_client_of_version_3_does_all_else_too() {
 }
 
 #[tokio::test]
-async fn questions_and_wrong_calls() {
+async fn pubsub_introspection_and_invalid_commands() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("SUBSCRIBE news.1 news.2\nPSUBSCRIBE n*\nSSUBSCRIBE sh").await;
@@ -100,7 +100,7 @@ async fn questions_and_wrong_calls() {
 }
 
 #[tokio::test]
-async fn a_publish_of_a_transaction_comes_after_it_and_only_if_it_is_done() {
+async fn a_transaction_publishes_only_after_it_has_been_applied() {
     let server = Server::start().await;
     let (mut c, mut ear) = (server.connect().await, server.connect().await);
     assert_eq!(ear.ask("SUBSCRIBE a").await, "[subscribe a 1]");
@@ -114,7 +114,7 @@ async fn a_publish_of_a_transaction_comes_after_it_and_only_if_it_is_done() {
 }
 
 #[tokio::test]
-async fn a_transaction_may_begin_and_end_to_listen_if_it_is_done() {
+async fn a_transaction_subscribes_and_unsubscribes_only_if_it_is_applied() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.send("WATCH {t}k\nSET {t}k 1\nMULTI\nSET {t}k 2\nSUBSCRIBE a\nEXEC").await;
@@ -131,7 +131,7 @@ async fn a_transaction_may_begin_and_end_to_listen_if_it_is_done() {
 }
 
 #[tokio::test]
-async fn what_becomes_of_keys_is_told_to_those_who_listen_if_it_was_chosen() {
+async fn enabled_keyspace_events_reach_subscribers() {
     let server = Server::start().await;
     let (mut c, mut ear) = (server.connect().await, server.connect().await);
     assert_eq!(ear.ask("PSUBSCRIBE __key*__:*").await, "[psubscribe __key*__:* 1]");
@@ -146,7 +146,7 @@ async fn what_becomes_of_keys_is_told_to_those_who_listen_if_it_was_chosen() {
 }
 
 #[tokio::test]
-async fn channels_are_refused_and_taken_away() {
+async fn channel_permissions_are_enforced_and_can_be_revoked() {
     let server = Server::start().await;
     let mut admin = server.connect().await;
     assert_eq!(admin.ask("ACL SETUSER u on nopass +@all ~k* &mine:* &other").await, "OK");

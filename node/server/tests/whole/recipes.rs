@@ -39,7 +39,7 @@ async fn marks_counters_and_leases_work_as_they_are_written_about() {
 }
 
 #[tokio::test]
-async fn keys_of_a_group_read_are_found_behind_all_its_options() {
+async fn the_keys_of_xreadgroup_are_found_after_all_its_options() {
     let server = Server::start().await;
     script(
         &server,
@@ -120,7 +120,7 @@ async fn a_group_read_delivers_thousands_of_entries_once_each_and_in_order() {
 }
 
 #[tokio::test]
-async fn each_command_tells_since_when_it_exists() {
+async fn each_command_reports_the_version_that_introduced_it() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     for (command, since) in [

@@ -3,7 +3,7 @@
 use crate::connection::{Server, script};
 
 #[tokio::test]
-async fn an_exec_that_crosses_slots_says_first_that_a_watched_key_changed() {
+async fn exec_reports_a_changed_watched_key_before_crossslot() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let crossed = "-CROSSSLOT Keys in request don't hash to the same slot";
@@ -29,7 +29,7 @@ async fn an_exec_that_crosses_slots_says_first_that_a_watched_key_changed() {
 }
 
 #[tokio::test]
-async fn too_many_options_and_words_that_are_no_ids_come_after_the_type_of_the_key() {
+async fn wrongtype_is_reported_before_excess_options_and_invalid_ids() {
     let server = Server::start().await;
     let no_key = "-ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the \
                   MKSTREAM option to create an empty stream automatically.";
@@ -57,7 +57,7 @@ async fn too_many_options_and_words_that_are_no_ids_come_after_the_type_of_the_k
 }
 
 #[tokio::test]
-async fn strings_are_set_and_removed_by_what_they_are() {
+async fn strings_are_set_and_deleted_conditionally_on_their_value() {
     let server = Server::start().await;
     script(
         &server,

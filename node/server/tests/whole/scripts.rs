@@ -37,7 +37,7 @@ async fn scripts_and_plain_writes_of_one_key_are_isolated_and_none_starves() {
 }
 
 #[tokio::test]
-async fn an_error_keeps_what_was_written_before_it_and_an_ended_script_leaves_nothing() {
+async fn a_failed_script_keeps_its_earlier_writes_and_a_killed_script_keeps_none() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     let failed = eval(&mut c, "redis.call('SET', KEYS[1], 1) redis.call('XADD', KEYS[1])", "a").await;
@@ -77,7 +77,7 @@ async fn a_blocked_reader_sees_what_is_left_after_the_whole_script() {
 }
 
 #[tokio::test]
-async fn rights_hold_inside_a_script() {
+async fn permissions_apply_inside_a_script() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     c.ask("ACL SETUSER alice on >secret ~a* +eval +get +set").await;
@@ -115,7 +115,7 @@ async fn a_transaction_runs_its_scripts_among_its_commands() {
 }
 
 #[tokio::test]
-async fn no_script_leaves_something_for_the_next() {
+async fn scripts_leave_no_state_for_later_scripts() {
     let server = Server::start().await;
     let mut c = server.connect().await;
     for script in

@@ -79,7 +79,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn waits_end_with_what_is_proven_when_leadership_is_lost() {
+async fn waits_return_the_proven_count_when_leadership_is_lost() {
     let cluster = Cluster::start().await;
     let led = cluster.led();
     let (mut wait, mut sync) = (cluster.connect().await, cluster.connect().await);
@@ -122,7 +122,7 @@ async fn waits_end_with_what_is_proven_when_leadership_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_syncs_come_later_waitaof_counts_the_disks_that_have_it() {
+async fn with_deferred_syncs_waitaof_counts_the_replicas_that_have_synced() {
     let cluster = Cluster::start_in("everysec").await;
     let key = &cluster.led()[0].1;
     let mut c = cluster.connect().await;
@@ -161,7 +161,7 @@ async fn a_node_that_leads_nothing_does_not_pretend_to_flush() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_read_without_a_leader_is_held_once() {
+async fn a_follower_read_waits_for_a_leader_only_once() {
     let cluster = Cluster::start().await;
     let node = cluster.nodes[0].node().clone();
     let view = node.topology.view();

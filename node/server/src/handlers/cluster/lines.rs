@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_out_of_reach_is_shown_as_failed() {
+    fn an_unreachable_node_is_shown_as_failed() {
         let topology = topology(1);
         topology.missed(2);
         topology.missed(2);

@@ -35,7 +35,7 @@ pub fn slots(view: &View, tls: bool) -> Reply {
 pub(super) fn slots_for(roles: &Roles<'_>) -> Reply {
     let view = roles.view;
     let shards = view.map.shards.iter().filter(|shard| !shard.slots.is_empty());
-    let served: Vec<_> = shards.filter_map(|shard| Some((shard, spokesman(view, shard)?))).collect();
+    let served: Vec<_> = shards.filter_map(|shard| Some((shard, listed_master(view, shard)?))).collect();
     let led = |node: NodeId| served.iter().filter(|(_, leader)| leader.number == node).count();
     let is_leader = |endpoint: &Endpoint<'_>| !endpoint.is_replica_port && led(endpoint.node.number) > 0;
 
@@ -141,7 +141,7 @@ impl<'v> Row<'v> {
 
 /// The node that is listed as a shard's master. That is its leader, if reachable. Otherwise it is this node if it has a
 /// replica, or else another replica, preferably a reachable one.
-fn spokesman<'v>(view: &'v View, shard: &ShardEntry) -> Option<&'v NodeEntry> {
+fn listed_master<'v>(view: &'v View, shard: &ShardEntry) -> Option<&'v NodeEntry> {
     let leader = view.leader(shard.id).filter(|node| view.reachable(node.number));
     leader.or_else(|| {
         let me = shard.replicas.iter().find(|n| **n == view.me);

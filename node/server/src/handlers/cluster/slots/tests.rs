@@ -49,7 +49,7 @@ fn a_leader_of_two_shards_has_one_first_row() {
 }
 
 #[test]
-fn slots_whose_leader_does_not_answer_keep_a_row_with_a_node_that_does() {
+fn slots_of_an_unreachable_leader_are_listed_with_a_reachable_node() {
     let topology = topology(1);
     let heard = |leader| Leadership { term: 4, leader: Some(leader), serving: Some(true) };
     topology.observe(ShardId(0), heard(2), 2);
