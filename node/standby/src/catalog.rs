@@ -55,7 +55,7 @@ pub(crate) async fn reach(context: &Context, wanted: CatalogVersions) -> Result<
             Some(reply) => adopt(context, Pairing::clone(&pairing), reply).await?,
             None => {
                 link.move_on();
-                return Err(Error::transient("the primary's latest users and functions have not arrived"));
+                return Err(Error::CatalogBehind);
             }
         }
     }

@@ -249,7 +249,7 @@ impl Context {
             } else if now.position == before.position {
                 Ok(Pairing { version: now.version, ..after.clone() })
             } else {
-                Err(Error::transient("the cluster's role has just changed"))
+                Err(Error::RoleChanged)
             }
         })
         .await
@@ -283,7 +283,7 @@ impl Context {
             };
             match reported {
                 Some(error) if !error.is_transient() => error,
-                _ => Error::transient("a shard's leader on the primary does not reply"),
+                _ => Error::PrimaryLeaderSilent,
             }
         })
     }

@@ -82,7 +82,7 @@ async fn exchange(context: &Context, link: &mut Link<'_>) -> Result<(), Error> {
             Role::Replaced => "save this one's last writes with `weir export --unreplicated`, then retire it",
             _ => "run `weir standby stop` here",
         };
-        return Err(Error::Failed(format!("the other cluster has left the pair: {remedy}")));
+        return Err(Error::LeftPair { remedy });
     }
     let is_final = (at.role, there.role, there.attempt) == (Role::Promoting, Role::Yielding, at.attempt)
         && Progress::collect(context).await.is_final();

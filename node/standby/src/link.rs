@@ -19,8 +19,6 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 const SEND_MAX: Duration = Duration::from_secs(30);
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
-const NO_ADDRESS: &str = "no address of the other cluster is known: run `weir standby start`";
-
 pub(crate) struct Link<'a> {
     context: &'a Context,
     /// The open connection, the position of its address in the list, and the settings that it was opened with.
@@ -94,7 +92,7 @@ impl<'a> Link<'a> {
 
     async fn connect(&self, remote: &Remote, at: usize) -> Result<Connection<BoxStream>, Error> {
         let addresses = remote.addresses();
-        let address = *addresses.get(at % addresses.len().max(1)).ok_or_else(|| Error::failed(NO_ADDRESS))?;
+        let address = *addresses.get(at % addresses.len().max(1)).ok_or(Error::NoAddress)?;
         connect(self.context, remote, address).await
     }
 }
@@ -116,7 +114,7 @@ pub(crate) async fn reach_any(context: &Context, remote: &Remote, request: Reque
         remote.addresses().into_iter().map(|address| Box::pin(call_at(context, remote, address, &call)));
     let calls: Vec<_> = calls.collect();
     if calls.is_empty() {
-        return Err(Error::failed(NO_ADDRESS));
+        return Err(Error::NoAddress);
     }
     timeout(SILENCE_MAX * 2 / 3, select_ok(calls)).await.map_err(|_| unreachable("timed out"))?.map(drop)
 }
@@ -128,10 +126,7 @@ async fn connect(context: &Context, remote: &Remote, address: &str) -> Result<Co
         if !remote.tls {
             return Ok(stream);
         }
-        let dialer = context.node.host.dialer().ok_or_else(|| Error::failed(
-            "a rediss:// link needs TLS on both clusters: set tls-port, and a tls-ca-cert-file that trusts the \
-             other cluster",
-        ))?;
+        let dialer = context.node.host.dialer().ok_or(Error::TlsNotConfigured)?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         dialer.connect(stream, host).await.map_err(|error| tls_failure(error.reason))
     };
@@ -168,9 +163,7 @@ async fn exchange(connection: &mut Connection<BoxStream>, command: &[&[u8]]) -> 
 }
 
 fn unreachable(why: impl std::fmt::Display) -> Error {
-    Error::Transient(format!(
-        "cannot reach the other cluster ({why}): check its nodes, the network and the addresses"
-    ))
+    Error::Unreachable(why.to_string())
 }
 
 fn tls_failure(reason: Reason) -> Error {
@@ -197,12 +190,8 @@ fn error_reply(reply: &str) -> Error {
         ErrorKind::ProtectedMode => {
             Error::Login("the other cluster is in protected mode: set a password there")
         }
-        ErrorKind::UnknownCommand | ErrorKind::UnknownSubcommand => Error::failed(
-            "the address is not a client port or plain port of a Weir release with standbys: upgrade that cluster, \
-                 or use `weir import --follow` for Redis",
-        ),
+        ErrorKind::UnknownCommand | ErrorKind::UnknownSubcommand => Error::NotAWeirPort,
         ErrorKind::TooManyClients => unreachable("it has too many clients"),
-        _ => Error::decode(reply)
-            .unwrap_or_else(|| Error::Transient(format!("the other cluster replied {reply}"))),
+        _ => Error::decode(reply).unwrap_or_else(|| Error::UnexpectedReply(reply.to_owned())),
     }
 }

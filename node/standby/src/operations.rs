@@ -46,13 +46,9 @@ async fn stop(context: &Context) -> Result<(), Error> {
     let (before, floors) = (context.pairing(), Progress::collect(context).await.floors(context, false));
     context
         .update(&|mine| match mine.position.role {
-            Role::Promoting | Role::Yielding => {
-                Err(Error::failed("a switchover is in progress: let it finish, or run `weir standby abort`"))
-            }
+            Role::Promoting | Role::Yielding => Err(Error::SwitchoverInProgress),
             Role::Detached => Ok(mine.clone()),
-            _ if mine.shard_role != before.shard_role => {
-                Err(Error::transient("the cluster's role has just changed"))
-            }
+            _ if mine.shard_role != before.shard_role => Err(Error::RoleChanged),
             _ => Ok(above(with_role(mine.clone(), Role::Detached), floors, false)),
         })
         .await
@@ -64,32 +60,27 @@ async fn promote(context: &Context) -> Result<(), Error> {
         return Ok(());
     }
     let mut link = Link::new(context);
-    let theirs = hello(context, &mut link).await.map_err(|error| {
-        Error::Failed(format!("a switchover needs the primary: {error}. If it is lost, use --force"))
-    })?;
+    let theirs =
+        hello(context, &mut link).await.map_err(|error| Error::SwitchoverNeedsPrimary(Box::new(error)))?;
     if theirs.position.pair != before.position.pair
         || !matches!(theirs.position.role, Role::Primary | Role::Yielding)
     {
-        return Err(Error::failed(
-            "the other cluster is not this one's primary: see `weir standby status` there",
-        ));
+        return Err(Error::NotOurPrimary);
     }
     // The link must also work in the other direction, because the current primary will fetch the data after the
     // switchover.
     if theirs.details.is_some() {
-        link.call_any::<Greeting>(&before.remote, Request::Probe).await.map_err(|error| {
-            Error::Failed(format!(
-                "a switchover needs the link in both directions, and the primary reports: {error}"
-            ))
-        })?;
+        link.call_any::<Greeting>(&before.remote, Request::Probe)
+            .await
+            .map_err(|error| Error::SwitchoverNeedsReverseLink(Box::new(error)))?;
     }
     let progress = Progress::collect(context).await;
     if progress.primary_rolled_back {
         return Err(Error::RolledBack);
     } else if progress.differs {
-        return Err(Error::transient("the standby is repairing a difference: see `weir standby status`"));
+        return Err(Error::Repairing);
     } else if progress.lag_ms(context).is_none_or(|lag_ms| lag_ms > SWITCHOVER_LAG_MS_MAX) {
-        return Err(Error::transient("the standby is more than 2 s behind: see `weir standby status`"));
+        return Err(Error::LagTooHigh);
     }
     let mut next = Pairing::clone(&before);
     next.position.attempt = next.position.attempt.max(theirs.position.attempt) + 1;
@@ -101,14 +92,9 @@ async fn promote_by_force(context: &Context) -> Result<(), Error> {
     if !is_promotable(&before)? {
         return Ok(());
     } else if let Some(shard) = progress.unsettled {
-        return Err(Error::Transient(format!(
-            "shard {} of the standby has no leader: see `weir status`",
-            shard.0
-        )));
+        return Err(Error::NoStandbyLeader(shard));
     } else if progress.moment_ms().is_none() {
-        return Err(Error::failed(
-            "the first copy is not complete: `weir standby stop` makes the cluster writable without it",
-        ));
+        return Err(Error::FirstCopyIncomplete);
     }
     let now_ms = context.now_ms();
     let next =
@@ -121,12 +107,8 @@ fn is_promotable(pairing: &Pairing) -> Result<bool, Error> {
     match pairing.position.role {
         Role::Standby | Role::Promoting => Ok(true),
         Role::Primary => Ok(false),
-        Role::Yielding => {
-            Err(Error::failed("this cluster is handing over: `weir standby abort` keeps it the primary"))
-        }
-        Role::Detached | Role::Joining | Role::Replaced => {
-            Err(Error::failed("this cluster is not a standby: see `weir standby status`"))
-        }
+        Role::Yielding => Err(Error::HandingOver),
+        Role::Detached | Role::Joining | Role::Replaced => Err(Error::NotAStandby),
     }
 }
 
@@ -162,7 +144,7 @@ async fn ask_to_abort(context: &Context, mine: &Pairing) -> Result<Summary, Erro
         let theirs =
             Summary::from(link.call_any::<Greeting>(&mine.remote, Request::Abort(position.clone())).await?);
         if theirs.position.pair != position.pair {
-            return Err(Error::failed("it is now in another pair"));
+            return Err(Error::InAnotherPair);
         } else if theirs.position.role != Role::Promoting || theirs.position.attempt <= position.attempt {
             return Ok(theirs);
         }
@@ -177,9 +159,7 @@ async fn abort_alone(context: &Context, before: &Pairing, force: bool, error: &E
         // Without this cluster's consent no switchover has finished, so this needs no force.
         return context.replace(before, &cancel_switchovers(before.clone())).await;
     } else if !force {
-        return Err(Error::Failed(format!(
-            "the standby may have taken over, and only it can tell: {error}. If it is lost, use --force"
-        )));
+        return Err(Error::AbortNeedsStandby(Box::new(error.clone())));
     }
     let floors = Progress::collect(context).await.floors(context, false);
     let takeover = Takeover { forced: true, moment_ms: before.since_ms, versions: Vec::new() };

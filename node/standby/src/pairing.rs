@@ -19,26 +19,15 @@ const SETTLE_POLL: Duration = Duration::from_millis(25);
 const ADDRESSES_MAX: usize = 64;
 const TEXT_BYTES_MAX: usize = 1024;
 
-const NOT_EMPTY: &str = "a new standby must be empty, and the cluster of --url has keys. --url names the standby, and \
-                         the argument the primary: are the two swapped? If not, delete the keys";
-const IS_PRIMARY: &str = "this cluster is a primary, so the command can only update the link to its own standby. To follow \
-                          another cluster, run `weir standby stop` first";
-const CROSS_SLOT: &str = "the primary has one shard, and this cluster has several. After a switchover, a command, transaction \
-                          or script in database 0 of the plain port would fail with CROSSSLOT if its keys are in different \
-                          slots, and a forced promotion could keep half of one. Celery, RQ and arq send such commands. Run \
-                          `weir rebalance --shards 1` here, or add --accept-crossslot-errors";
-
 pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(), Error> {
     let before = context.pairing();
     let role = before.position.role;
     match role {
         Role::Primary | Role::Yielding => return update_link(context, request).await,
         Role::Replaced if !request.discard => {
-            return Err(Error::failed(
-                "this cluster may have writes that the primary lacks: confirm that they are discarded",
-            ));
+            return Err(Error::DiscardNotConfirmed);
         }
-        Role::Detached if Progress::collect(context).await.keys > 0 => return Err(Error::failed(NOT_EMPTY)),
+        Role::Detached if Progress::collect(context).await.keys > 0 => return Err(Error::NotEmpty),
         _ => {}
     }
     let mut mine = summary(context);
@@ -52,22 +41,18 @@ pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(
 
     // Nothing changes before both directions are known to work.
     let mut link = Link::new(context);
-    let theirs =
-        Summary::from(link.call_any::<Greeting>(&remote, attach(&mine, true)).await.map_err(permanent)?);
+    let theirs = Summary::from(
+        link.call_any::<Greeting>(&remote, attach(&mine, true)).await.map_err(Error::permanent)?,
+    );
     if role != Role::Detached && role != Role::Joining && theirs.cluster_id != before.remote.cluster_id {
-        return Err(Error::failed(
-            "this cluster is paired with another one: check the URL, or run `weir standby stop` first",
-        ));
+        return Err(Error::PairedElsewhere);
     }
     let is_new = role == Role::Detached || theirs.cluster_id != before.remote.cluster_id;
     if is_new && theirs.shards.len() == 1 && mine.shards.len() > 1 && !request.accept_crossslot_errors {
-        return Err(Error::failed(CROSS_SLOT));
+        return Err(Error::CrossSlot);
     }
     if role == Role::Detached && !request.discard && has_own_catalog(context, &user(&request.standby)) {
-        return Err(Error::failed(
-            "the primary's users and functions would replace those of the standby at once, including the \
-                    password of `default`: add --yes to accept that",
-        ));
+        return Err(Error::CatalogWouldBeReplaced);
     }
     learn(&mut remote, &theirs);
     let mut next = Pairing { remote: remote.clone(), ..Pairing::clone(&before) };
@@ -109,7 +94,7 @@ pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(
         let joining = context.pairing();
         if joining.position.role == Role::Joining {
             context.replace(&joining, &with_role(Pairing::clone(&joining), Role::Detached)).await?;
-            return Err(Error::failed(NOT_EMPTY));
+            return Err(Error::NotEmpty);
         }
     }
     mine = summary(context);
@@ -121,9 +106,9 @@ async fn update_link(context: &Context, request: &StandbyStart) -> Result<(), Er
     let (mut link, mine) = (Link::new(context), summary(context));
     let (mut remote, reverse) = remotes(request, &mine)?;
     let greeting = link.call_any::<Greeting>(&remote, Request::Hello(mine.into())).await;
-    let theirs = Summary::from(greeting.map_err(permanent)?);
+    let theirs = Summary::from(greeting.map_err(Error::permanent)?);
     if theirs.cluster_id != context.pairing().remote.cluster_id {
-        return Err(Error::failed(IS_PRIMARY));
+        return Err(Error::IsPrimary);
     }
     learn(&mut remote, &theirs);
     set_remote(context, &remote).await?;
@@ -132,7 +117,7 @@ async fn update_link(context: &Context, request: &StandbyStart) -> Result<(), Er
         Ok(theirs) => hear(context, theirs.into()).await.map(drop),
         // The other cluster has left the pair, or runs a release that updates the login only through its own `start`.
         Err(Error::Ended | Error::Unsupported) => Ok(()),
-        Err(error) => Err(permanent(error)),
+        Err(error) => Err(error.permanent()),
     }
 }
 
@@ -141,12 +126,9 @@ pub(crate) async fn relink(context: &Context, remote: Remote) -> Result<(), Erro
     if context.pairing().remote.cluster_id != remote.cluster_id {
         return Err(Error::Ended);
     }
-    reach_any(context, &remote, Request::Hello(summary(context).into())).await.map_err(|error| {
-        Error::Failed(format!(
-            "the other cluster cannot reach this one, and reports: {error}; pass the addresses at which it can with \
-             --advertise"
-        ))
-    })?;
+    reach_any(context, &remote, Request::Hello(summary(context).into()))
+        .await
+        .map_err(|error| Error::RelinkUnreachable(Box::new(error)))?;
     set_remote(context, &remote).await
 }
 
@@ -195,9 +177,7 @@ pub(crate) async fn attach(
     check_only: bool,
 ) -> Result<(), Error> {
     if from.cluster_id == context.node.topology.map().cluster_id {
-        return Err(Error::failed(
-            "the primary's URL leads to this cluster: run the command with the --url of the standby",
-        ));
+        return Err(Error::SameCluster);
     }
     let now_ms = context.now_ms();
     let attach = |mine: &Pairing| {
@@ -213,14 +193,10 @@ pub(crate) async fn attach(
             }
             Role::Detached => {}
             Role::Primary | Role::Yielding => {
-                return Err(Error::failed(
-                    "the primary already has a standby: run `weir standby stop` on the primary first",
-                ));
+                return Err(Error::AlreadyHasStandby);
             }
             _ => {
-                return Err(Error::failed(
-                    "the other cluster is not a primary: see `weir standby status` there",
-                ));
+                return Err(Error::NotAPrimary);
             }
         }
         let attempt = at.attempt.max(from.position.attempt);
@@ -235,12 +211,9 @@ pub(crate) async fn attach(
         context.address.store(0, Ordering::Relaxed);
         return Ok(());
     }
-    reach_any(context, &remote, Request::Hello(summary(context).into())).await.map_err(|error| {
-        Error::Failed(format!(
-            "the primary cannot reach this cluster, which it must for a switchover: {error}; pass the addresses at \
-             which it can with --advertise"
-        ))
-    })
+    reach_any(context, &remote, Request::Hello(summary(context).into()))
+        .await
+        .map_err(|error| Error::StandbyUnreachable(Box::new(error)))
 }
 
 /// Waits until all shards have logged the cluster's role.
@@ -251,7 +224,7 @@ async fn settle(context: &Context) -> Result<Progress, Error> {
         match progress.unsettled {
             None => return Ok(progress),
             Some(shard) if Instant::now() > deadline => {
-                return Err(Error::Transient(format!("shard {} has no leader: see `weir status`", shard.0)));
+                return Err(Error::NoLeader(shard));
             }
             Some(_) => sleep(SETTLE_POLL).await,
         }
@@ -262,18 +235,11 @@ fn remote(access: &ClusterAccess, request: &StandbyStart) -> Result<Remote, Erro
     let ClusterAccess { addresses, tls, user, password } = access.clone();
     let mut texts = addresses.iter().chain(&user).chain(&password);
     if addresses.len() > ADDRESSES_MAX || texts.any(|text| text.len() > TEXT_BYTES_MAX) {
-        return Err(Error::Failed(format!(
-            "at most {ADDRESSES_MAX} addresses, and {TEXT_BYTES_MAX} bytes for each name or password"
-        )));
+        return Err(Error::AccessTooLarge { addresses_max: ADDRESSES_MAX, bytes_max: TEXT_BYTES_MAX });
     } else if addresses.is_empty() && request.no_discovery {
-        return Err(Error::failed("without discovery, both clusters need addresses: pass --advertise"));
+        return Err(Error::AddressesNeeded);
     }
     let login = (user.is_some() || password.is_some())
         .then(|| (user.unwrap_or_else(|| "default".to_owned()), password.unwrap_or_default()));
     Ok(Remote { given: addresses, discovers: !request.no_discovery, tls, login, ..Remote::default() })
-}
-
-/// Makes an error permanent, so that an operator does not wait for retries when an address is wrong.
-fn permanent(error: Error) -> Error {
-    Error::Failed(error.to_string())
 }

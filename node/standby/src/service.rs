@@ -9,7 +9,7 @@ use crate::progress::{self, Progress};
 use crate::protocol::{
     Call, CatalogReply, Greeting, MemberRequest, PlainPort, Reports, Request, Summary, decode, encode,
 };
-use crate::source::{Sources, no_leader};
+use crate::source::Sources;
 use crate::status::{self, LinkState};
 use crate::{catalog, leader, login, pairing, time, verification};
 use bytes::Bytes;
@@ -114,12 +114,10 @@ impl Standby {
     async fn run_operation(&self, operation: Option<Operation>) -> Result<Option<StandbyStatus>, Error> {
         let context = &*self.context;
         if let Some(operation) = operation {
-            context.node.topology.map().level().require(Feature::Standby).map_err(Error::Failed)?;
+            context.node.topology.map().level().require(Feature::Standby).map_err(Error::Level)?;
             // With an outdated map, an operation could seem to be done already.
             if !context.node.host.catch_up().await {
-                return Err(Error::transient(
-                    "this node cannot reach the metadata group's leader: see `weir status`",
-                ));
+                return Err(Error::NoMetadataLeader);
             }
             operations::execute(context, operation).await?;
         } else {
@@ -156,15 +154,9 @@ impl Standby {
         let (context, view) = (&*self.context, self.context.node.topology.view());
         let (Call { to, request }, map, in_time) = (decode(payload)?, &view.map, SILENCE_MAX / 2);
         if !to.is_empty() && to != map.cluster_id {
-            return Err(Error::transient(
-                "an address of the other cluster leads to a different cluster: if the other was rebuilt, run \
-                 `weir standby stop`",
-            ));
+            return Err(Error::WrongCluster);
         }
-        map.level()
-            .require(Feature::Standby)
-            .map_err(|why| Error::Failed(format!("on the other cluster, {why}")))?;
-        let busy = || Error::transient("the other cluster's metadata group is slow or has no leader");
+        map.level().require(Feature::Standby).map_err(Error::OtherLevel)?;
         match request {
             Request::Hello(theirs) => {
                 let theirs = Summary::from(theirs);
@@ -182,25 +174,27 @@ impl Standby {
             }
             Request::Attach { from, remote, admin, check_only } => {
                 let attach = pairing::attach(context, &from, (remote, admin), check_only);
-                timeout(in_time + Duration::from_secs(1), attach).await.map_err(|_| busy())??
+                timeout(in_time + Duration::from_secs(1), attach)
+                    .await
+                    .map_err(|_| Error::OtherMetadataBusy)??
             }
             Request::Relink(remote) => {
                 timeout(in_time + Duration::from_secs(1), pairing::relink(context, remote))
                     .await
-                    .map_err(|_| busy())??
+                    .map_err(|_| Error::OtherMetadataBusy)??
             }
             Request::Probe => {
                 let reached =
                     reach_any(context, &map.pairing.remote, Request::Hello(summary(context).into())).await;
-                reached.map_err(|error| Error::Failed(error.to_string()))?
+                reached.map_err(Error::permanent)?
             }
             Request::Abort(position) => {
                 let abort = async {
                     // An outdated map could hide an attempt, or a takeover.
-                    context.node.host.catch_up().await.then_some(()).ok_or_else(busy)?;
+                    context.node.host.catch_up().await.then_some(()).ok_or(Error::OtherMetadataBusy)?;
                     operations::log_abort(context, &position).await
                 };
-                timeout(in_time, abort).await.map_err(|_| busy())??
+                timeout(in_time, abort).await.map_err(|_| Error::OtherMetadataBusy)??
             }
             Request::Catalog { pair } if pair == map.pairing.position.pair => {
                 let (position, versions) = (map.pairing.position.clone(), catalog::versions(map));
@@ -214,7 +208,7 @@ impl Standby {
                 let shard =
                     open.ranges.first().and_then(|range| view.shard_of(range.first)).ok_or(Error::Ended)?.id;
                 // This node may be the one that is cut off, so the caller tries another.
-                let leader = view.live_leader(shard).ok_or_else(|| Error::Transient(no_leader(shard)))?;
+                let leader = view.live_leader(shard).ok_or(Error::NoPrimaryLeader(shard))?;
                 return self.forward(leader.number, MemberRequest::Open(shard, open)).await;
             }
             // The feed starts over at once if its node is gone.

@@ -15,8 +15,6 @@ use weir_stream::transfer::SlotSet;
 /// The clocks of two nodes of a cluster may disagree by this much.
 const SKEW_MS_MAX: u64 = 2000;
 
-const NEEDS_LEVEL_8: &str = "verification needs format level 8 on both clusters: upgrade them, and run `weir upgrade finalize` on each";
-
 /// Starts a verification, or continues the one that was started at `since_ms`.
 pub(crate) async fn execute(context: &Context, since_ms: Option<u64>) -> Result<StandbyVerification, Error> {
     let pairing = context.pairing();
@@ -24,7 +22,7 @@ pub(crate) async fn execute(context: &Context, since_ms: Option<u64>) -> Result<
         return on_standby(context, since_ms).await;
     }
     match Link::new(context).call_any(&pairing.remote, Request::Verify { since_ms }).await {
-        Err(Error::Unsupported) => Err(Error::failed(NEEDS_LEVEL_8)),
+        Err(Error::Unsupported) => Err(Error::VerifyNeedsLevel8),
         result => result,
     }
 }
@@ -37,11 +35,11 @@ pub(crate) async fn on_standby(
     let primary_level =
         context.heard().map(|heard| heard.summary.details.as_ref().map(|details| details.level));
     if !matches!(view.map.pairing.position.role, Role::Standby | Role::Promoting) {
-        return Err(Error::failed("there is no standby that follows a primary: see `weir standby status`"));
+        return Err(Error::NothingToVerify);
     } else if !view.map.level().has(Feature::Level8)
         || primary_level.is_some_and(|level| level.is_none_or(|level| !level.has(Feature::Level8)))
     {
-        return Err(Error::failed(NEEDS_LEVEL_8));
+        return Err(Error::VerifyNeedsLevel8);
     }
     let since_ms =
         since_ms.filter(|since_ms| (1..=now_ms + SKEW_MS_MAX).contains(since_ms)).unwrap_or(now_ms);

@@ -51,7 +51,7 @@ impl<'a> Log<'a> {
     pub(super) async fn append(&mut self, part: &Part, end: Option<RoundEnd>) -> Result<(), Error> {
         let decode = |chunk: &bytes::Bytes| in_place_if_large(chunk.len(), || transfer::decode(chunk));
         let chunks: Result<Vec<_>, _> = part.chunks.iter().map(decode).collect();
-        let mut chunks = planted::chunks(chunks.map_err(Error::failed)?);
+        let mut chunks = planted::chunks(chunks.map_err(Error::MalformedFragments)?);
         chunks.extend((end.is_some() && chunks.is_empty()).then(Vec::new));
         let count = chunks.len();
         for (at, fragments) in chunks.into_iter().enumerate() {
@@ -75,7 +75,7 @@ impl<'a> Log<'a> {
             && fragments.iter().any(Fragment::grows)
             && node.shards.out_of_memory(&node.settings)
         {
-            return Err(self.problem("has reached maxmemory: raise it"));
+            return Err(Error::StandbyMemory(self.shard.id()));
         }
         let is_staged = planted::stages_chunk(self.has_history, end.is_some());
         let step = if is_staged {
@@ -103,20 +103,13 @@ impl<'a> Log<'a> {
     async fn commit(&self, step: StandbyStep) -> Result<Reply, Error> {
         match self.shard.write(Command::Transfer(Transfer::Standby(step)), None, None).await {
             Answer::Reply { reply: Reply::Error(refusal), .. } => {
-                Err(self.problem(&format!("refused a change: {}", Error::from_reply(&refusal.to_string()))))
+                let cause = Box::new(Error::from_reply(&refusal.to_string()));
+                Err(Error::ChangeRefused { shard: self.shard.id(), cause })
             }
             Answer::Reply { reply, .. } => Ok(reply),
-            Answer::OutOfSpace => {
-                Err(self.problem("has a full disk: enlarge its volumes, or delete data on the primary"))
-            }
-            Answer::TooLarge => {
-                Err(self.problem("cannot take an element of this size: delete it on the primary"))
-            }
-            _ => Err(self.problem("is overloaded or has no quorum: see `weir status`")),
+            Answer::OutOfSpace => Err(Error::StandbyDiskFull(self.shard.id())),
+            Answer::TooLarge => Err(Error::ElementTooLarge(self.shard.id())),
+            _ => Err(Error::StandbyUnavailable(self.shard.id())),
         }
-    }
-
-    fn problem(&self, problem: &str) -> Error {
-        Error::failed(format!("shard {} of the standby {problem}", self.shard.id().0))
     }
 }

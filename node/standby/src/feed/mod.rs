@@ -275,10 +275,8 @@ impl Session<'_, '_> {
             None => {}
             Some(Some(versions)) => catalog::reach(&self.feed.context, versions).await?,
             Some(None) => {
-                let no_leader = || {
-                    Error::transient("the primary's metadata group has no leader: see `weir status` there")
-                };
-                let Arrival { as_of_ms, moment_ms, .. } = self.confirmed.ok_or_else(no_leader)?;
+                let Arrival { as_of_ms, moment_ms, .. } =
+                    self.confirmed.ok_or(Error::NoPrimaryMetadataLeader)?;
                 return Ok(Arrival { as_of_ms, moment_ms, ..arrival });
             }
         }

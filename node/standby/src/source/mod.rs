@@ -6,8 +6,6 @@
 mod clones;
 mod shard;
 
-pub(crate) use shard::no_leader;
-
 use crate::context::{Context, Pinned};
 use crate::error::Error;
 use crate::hashing::{self, Hashing};
@@ -16,7 +14,7 @@ use crate::protocol::{Added, Audit, Digests, FeedId, Next, Open, Opened, Part, P
 use bytes::Bytes;
 use clones::Clones;
 use parking_lot::Mutex;
-use shard::{Description, Proof, SourceShard, disk_full};
+use shard::{Description, Proof, SourceShard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -203,11 +201,7 @@ impl Source {
             self.reply(Vec::new(), description, Then::NextPage, equal)?;
         }
         loop {
-            let page = self
-                .next_call()
-                .await?
-                .page
-                .ok_or_else(|| Error::failed("a page of the inventory is missing"))?;
+            let page = self.next_call().await?.page.ok_or(Error::MissingPage)?;
             let (keys, weight) = (&unequal.0, self.chunk_weight);
             let mut chunks: Box<dyn Iterator<Item = _> + Send> = match proof {
                 Proof::Contents => Box::new(keys.changes_by_contents(&page, weight)),
@@ -270,7 +264,7 @@ impl Source {
             let elapsed = self.round_began.elapsed();
             if is_disk_full && elapsed > ROUND_MAX_DISK_FULL {
                 self.waiting = Some(reply);
-                return Err(disk_full());
+                return Err(Error::PrimaryDiskFull);
             } else if !self.is_first_round && elapsed > ROUND_MAX {
                 return Err(Error::Ended);
             }

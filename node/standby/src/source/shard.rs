@@ -45,7 +45,7 @@ impl SourceShard {
     pub(super) async fn new(context: &Arc<Context>, id: ShardId, open: &Open) -> Result<SourceShard, Error> {
         let source = SourceShard {
             context: context.clone(),
-            shard: context.node.shards.get(id).ok_or_else(|| Error::Failed(no_leader(id)))?,
+            shard: context.node.shards.get(id).ok_or(Error::NotPrimaryLeader(id))?,
             slots: SlotSet::new(open.ranges.clone()),
             standby_slots: open.terms.get().map(|terms| SlotSet::new(terms.shard_slots.clone())),
             position: (open.pair, open.term),
@@ -63,7 +63,7 @@ impl SourceShard {
         let (node, moment_ms) = (&self.context.node, self.context.now_ms());
         let (machine, has_latest_map) =
             tokio::join!(biased; self.shard.clone_as_leader(), node.host.catch_up());
-        let machine = machine.ok_or_else(|| Error::Failed(no_leader(self.shard.id())))?;
+        let machine = machine.ok_or_else(|| Error::NotPrimaryLeader(self.shard.id()))?;
         let (mode, owned, mark) = (machine.role().mode, machine.owned_slots(), machine.mark());
         // One log entry can change all slots of the shard, so a feed must carry all that the two shards share.
         let shared = owned.intersection(self.standby_slots.as_ref().unwrap_or(&self.slots));
@@ -107,9 +107,7 @@ impl SourceShard {
         let at = &self.context.pairing().position;
         match (at.pair, at.term) == self.position && matches!(at.role, Role::Primary | Role::Yielding) {
             true => Ok(()),
-            false => Err(Error::failed(
-                "the other cluster is not this one's primary: see `weir standby status` there",
-            )),
+            false => Err(Error::NotOurPrimary),
         }
     }
 
@@ -122,16 +120,8 @@ impl SourceShard {
         let begin = Command::Transfer(Transfer::Standby(HistoryStep::BeginEpoch { id, term }.into()));
         match self.shard.write(begin, None, None).await {
             Answer::Reply { .. } => Ok(()),
-            Answer::OutOfSpace => Err(disk_full()),
-            _ => Err(Error::Failed(no_leader(self.shard.id()))),
+            Answer::OutOfSpace => Err(Error::PrimaryDiskFull),
+            _ => Err(Error::NotPrimaryLeader(self.shard.id())),
         }
     }
-}
-
-pub(crate) fn no_leader(shard: ShardId) -> String {
-    format!("shard {} of the primary has no leader: see `weir status` there", shard.0)
-}
-
-pub(super) fn disk_full() -> Error {
-    Error::failed("a node of the primary has a full disk: enlarge its volume")
 }
