@@ -1,5 +1,7 @@
 //! Classifies error replies, so that callers need not match on their text.
 
+use crate::Value;
+
 /// The meaning of an error reply of Weir or Redis.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -34,6 +36,39 @@ pub enum ErrorKind {
     ProtectedMode,
     /// Any other error.
     Other,
+    /// The server is out of memory or disk space.
+    #[doc(hidden)]
+    OutOfMemory,
+    /// The server takes no writes, because it is a standby or a replica.
+    #[doc(hidden)]
+    ReadOnly,
+    /// `EXEC` discarded the transaction without running any of its commands.
+    #[doc(hidden)]
+    TransactionAborted,
+    /// The consumer group or its stream does not exist.
+    #[doc(hidden)]
+    NoGroup,
+    /// The consumer group already exists.
+    #[doc(hidden)]
+    GroupExists,
+    /// The command names an ordering key, but the group's policy has no `KEYFIELD`.
+    #[doc(hidden)]
+    NoOrderingKeys,
+    /// An argument is not a stream entry ID.
+    #[doc(hidden)]
+    InvalidId,
+    /// The ID given to `XADD` is not above the stream's last ID.
+    #[doc(hidden)]
+    IdTooSmall,
+    /// The script of an `EVALSHA` is not loaded.
+    #[doc(hidden)]
+    NoScript,
+    /// A `CLUSTER` command was sent to a standalone server or a plain port.
+    #[doc(hidden)]
+    ClusterDisabled,
+    /// A load cannot begin while slots are being migrated.
+    #[doc(hidden)]
+    SlotsMigrating,
 }
 
 impl ErrorKind {
@@ -56,8 +91,59 @@ impl ErrorKind {
             "ERR" if text.ends_with("in cluster mode") => Self::ClusterMode,
             "ERR" if text.contains("without any password configured") => Self::NoPasswordSet,
             _ if reply.contains(" needs format level ") => Self::NeedsUpgrade,
+            "ERR" if text.starts_with("the group has no keys") => Self::NoOrderingKeys,
+            "ERR" if text.starts_with("Invalid stream ID") => Self::InvalidId,
+            "ERR" if text.contains("equal or smaller") => Self::IdTooSmall,
+            "ERR" if text.contains("cluster support disabled") => Self::ClusterDisabled,
+            "ERR" if text.starts_with("slots are being migrated") => Self::SlotsMigrating,
+            // A script can return an error with this code, which says nothing about the script itself.
+            "NOSCRIPT" if text.starts_with("No matching script") => Self::NoScript,
+            "OOM" => Self::OutOfMemory,
+            "READONLY" => Self::ReadOnly,
+            "EXECABORT" => Self::TransactionAborted,
+            "NOGROUP" => Self::NoGroup,
+            "BUSYGROUP" => Self::GroupExists,
             _ => Self::Other,
         }
+    }
+
+    /// Classifies a decoded reply. Returns `None` if it is not an error.
+    #[doc(hidden)]
+    pub fn of_value(reply: &Value) -> Option<ErrorKind> {
+        reply.error().map(|text| Self::of(&String::from_utf8_lossy(text)))
+    }
+
+    /// Whether `message` quotes a reply of this kind after other words.
+    ///
+    /// This is only for the places where a released interface passes a reply on as part of a sentence, such as the
+    /// reason in the client's `Error::Unknown`. Use [`ErrorKind::of`] wherever the reply itself is available.
+    #[doc(hidden)]
+    pub fn is_quoted_in(&self, message: &str) -> bool {
+        let word_starts = std::iter::once(0).chain(message.match_indices(' ').map(|(at, _)| at + 1));
+        word_starts
+            .map(|at| &message[at..])
+            .filter(|rest| rest.starts_with(|first: char| first.is_ascii_uppercase()))
+            .any(|rest| Self::of(rest) == *self)
+    }
+
+    /// The command that a [`ErrorKind::NoPermission`] reply names, such as `weir|status`.
+    ///
+    /// Returns `None` if the user was denied a key or a channel instead.
+    #[doc(hidden)]
+    pub fn denied_command(reply: &str) -> Option<&str> {
+        Some(reply.rsplit_once("run the '")?.1.split_once('\'')?.0)
+    }
+
+    /// Whether an [`ErrorKind::UnknownCommand`] reply comes from Weir's Sentinel port.
+    #[doc(hidden)]
+    pub fn is_from_sentinel_port(reply: &str) -> bool {
+        reply.contains("this is the Sentinel port")
+    }
+
+    /// Whether the reply redirects the client to another node.
+    #[doc(hidden)]
+    pub fn is_moved(&self) -> bool {
+        matches!(self, Self::Moved(_))
     }
 
     /// Whether the server's release or format level lacks a subcommand.
@@ -69,6 +155,7 @@ impl ErrorKind {
 #[cfg(test)]
 mod tests {
     use super::ErrorKind::{self, *};
+    use crate::Value;
 
     #[test]
     fn quoted_arguments_do_not_change_the_kind() {
@@ -76,11 +163,54 @@ mod tests {
             ("MOVED 5 h:1", Moved("h:1".into())),
             ("MOVED", Other),
             ("ERR no such key", NoSuchKey),
-            ("NOGROUP No such key 'no such key'", Other),
+            ("NOGROUP No such key 'no such key'", NoGroup),
             ("ERR XSCHEDULE needs format level 7", NeedsUpgrade),
             ("ERR unknown command 'x needs format level 7'", UnknownCommand),
         ] {
             assert_eq!(ErrorKind::of(reply), kind, "{reply}");
         }
+    }
+
+    #[test]
+    fn replies_are_classified_by_code_and_text() {
+        for (reply, kind) in [
+            ("OOM command not allowed when used memory > 'maxmemory'.", OutOfMemory),
+            ("READONLY You can't write against a read only replica.", ReadOnly),
+            ("EXECABORT Transaction discarded because of previous errors.", TransactionAborted),
+            ("NOGROUP No such key 's' or consumer group 'g'", NoGroup),
+            ("BUSYGROUP Consumer Group name already exists", GroupExists),
+            ("ERR the group has no keys: set KEYFIELD with XGROUP POLICY, or omit KEY", NoOrderingKeys),
+            ("ERR Invalid stream ID specified as stream command argument", InvalidId),
+            ("ERR The ID specified in XADD is equal or smaller than the target stream top item", IdTooSmall),
+            ("NOSCRIPT No matching script. Please use EVAL.", NoScript),
+            ("NOSCRIPT returned by a script", Other),
+            ("ERR This instance has cluster support disabled", ClusterDisabled),
+            ("ERR slots are being migrated: try again when `weir status` shows no migration", SlotsMigrating),
+        ] {
+            assert_eq!(ErrorKind::of(reply), kind, "{reply}");
+            assert_eq!(ErrorKind::of_value(&Value::Error(reply.into())), Some(kind), "{reply}");
+        }
+        assert_eq!(ErrorKind::of_value(&Value::Int(1)), None);
+    }
+
+    #[test]
+    fn a_reply_is_found_inside_a_sentence() {
+        assert!(
+            GroupExists.is_quoted_in("connection lost; then BUSYGROUP Consumer Group name already exists")
+        );
+        assert!(ReadOnly.is_quoted_in("READONLY You can't write against a read only replica."));
+        assert!(!ReadOnly.is_quoted_in("connection lost; then OOM "));
+    }
+
+    #[test]
+    fn details_are_read_from_a_reply() {
+        let denied = "NOPERM User u has no permissions to run the 'weir|status' command";
+        assert_eq!(ErrorKind::denied_command(denied), Some("weir|status"));
+        assert_eq!(ErrorKind::denied_command("NOPERM No permissions to access a key"), None);
+
+        let sentinel = "ERR unknown command 'weir': this is the Sentinel port; use a Sentinel client";
+        assert_eq!(ErrorKind::of(sentinel), UnknownCommand);
+        assert!(ErrorKind::is_from_sentinel_port(sentinel));
+        assert!(!ErrorKind::is_from_sentinel_port("ERR unknown command 'weir'"));
     }
 }
