@@ -1,5 +1,6 @@
 //! Plans the repairs that take one command. The caller sends [`Repair::lookup`], shows the plan, and sends its command.
 
+use super::error::PlanError;
 use super::flow::Flow;
 use super::search::Pair;
 use super::settings::{POLICY, RETENTION, Settings, duration_ms, duration_text};
@@ -87,6 +88,10 @@ impl Repair {
     /// # Errors
     /// A value is invalid.
     pub fn plan(&self, stream: &Name, state: Option<&Value>) -> Result<Change, String> {
+        self.try_plan(stream, state).map_err(|error| error.to_string())
+    }
+
+    fn try_plan(&self, stream: &Name, state: Option<&Value>) -> Result<Change, PlanError> {
         let nothing = Value::Array(Vec::new());
         let state = state.unwrap_or(&nothing);
         match self {
@@ -107,11 +112,9 @@ impl Repair {
                 Ok(Change::new(command, ["Pauses", "Paused"], &format!("{subject} {end}")))
             }
             Repair::Resume { group, key } => {
-                Ok(resume(stream, group, key.as_ref(), Flow::parse(state).map_err(|why| why.to_string())?))
+                Ok(resume(stream, group, key.as_ref(), Flow::parse(state).map_err(PlanError::State)?))
             }
-            Repair::Publish { fields, .. } if fields.is_empty() => {
-                Err("an entry needs at least one FIELD=VALUE".to_owned())
-            }
+            Repair::Publish { fields, .. } if fields.is_empty() => Err(PlanError::NoFields),
             Repair::Publish { fields, create } => {
                 let mut after: Vec<Bytes> =
                     if *create { vec!["*".into()] } else { vec!["NOMKSTREAM".into(), "*".into()] };
@@ -163,11 +166,11 @@ struct Edit {
 }
 
 impl Edit {
-    fn new(before: &Settings, values: &[(String, String)], reset: bool) -> Result<Edit, String> {
+    fn new(before: &Settings, values: &[(String, String)], reset: bool) -> Result<Edit, PlanError> {
         if let Some((name, _)) =
             values.iter().find(|(name, _)| before.0.iter().all(|(known, _)| known.name != name))
         {
-            return Err(format!("there is no setting {name:?}"));
+            return Err(PlanError::UnknownSetting(name.clone()));
         }
         let (mut after, mut changed, mut parts) = (before.clone(), Vec::new(), Vec::new());
         for (setting, value) in &mut after.0 {
@@ -198,7 +201,7 @@ impl Edit {
         &self,
         mut arguments: Vec<Bytes>,
         is_sent: &dyn Fn(&str) -> bool,
-    ) -> Result<Vec<Bytes>, String> {
+    ) -> Result<Vec<Bytes>, PlanError> {
         for (setting, value) in self.after.0.iter().filter(|(setting, _)| is_sent(setting.name)) {
             arguments.extend(setting.arguments(value)?);
         }
@@ -212,7 +215,7 @@ fn policy(
     state: &Value,
     values: &[(String, String)],
     reset: bool,
-) -> Result<Change, String> {
+) -> Result<Change, PlanError> {
     const NEED_KEYS: [&str; 3] = ["per-key", "on-dead", "key-rate"];
     let before = Settings::parse(POLICY, state);
     let edit = Edit::new(&before, values, reset)?;
@@ -225,9 +228,9 @@ fn policy(
     if edit.changed.is_empty() {
         return Ok(Change::none("The policy would not change."));
     } else if has("key-field") && !has("ack-wait") {
-        return Err("key-field needs ack-wait, or a dead worker would block its key for ever".to_owned());
+        return Err(PlanError::KeyFieldWithoutAckWait);
     } else if let Some(name) = NEED_KEYS.iter().find(|name| edit.sets(name) && !has("key-field")) {
-        return Err(format!("{name} needs key-field"));
+        return Err(PlanError::NeedsKeyField(name));
     }
     let applies = |name: &str| has("key-field") || !NEED_KEYS.contains(&name);
     // Only RESET turns off DEADLETTER. Without any option, it would remove the policy.
@@ -255,7 +258,7 @@ fn policy(
         ))
 }
 
-fn retention(stream: &Name, state: &Value, values: &[(String, String)]) -> Result<Change, String> {
+fn retention(stream: &Name, state: &Value, values: &[(String, String)]) -> Result<Change, PlanError> {
     let edit = Edit::new(&Settings::parse(RETENTION, state), values, false)?;
     if edit.changed.is_empty() {
         return Ok(Change::none("The retention would not change."));

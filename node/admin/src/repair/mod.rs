@@ -3,6 +3,7 @@
 //! As in [`dlq`](crate::dlq), everything is an ordinary command on the caller's connection.
 
 mod change;
+mod error;
 mod flow;
 mod give_back;
 mod pending;

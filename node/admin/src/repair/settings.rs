@@ -1,5 +1,6 @@
 //! The options of a policy and of retention, as text. The command line's flags and the console's forms come from these tables.
 
+use super::error::PlanError;
 use crate::Name;
 use crate::dlq::Command;
 use crate::dlq::connection::{field, number, text};
@@ -117,8 +118,8 @@ impl Setting {
     }
 
     /// The option with its arguments. Equal values give equal arguments, however they are spelled.
-    pub(super) fn arguments(&self, given: &str) -> Result<Vec<Bytes>, String> {
-        let invalid = |expected: &str| format!("{}: expected {expected}", self.name);
+    pub(super) fn arguments(&self, given: &str) -> Result<Vec<Bytes>, PlanError> {
+        let invalid = |expected| PlanError::InvalidValue { name: self.name, expected };
         let count = |text: &str| text.trim().parse::<u64>().map_err(|_| invalid("a whole number"));
         let ms = |text: &str| duration_ms(self.name, text);
         let value = if matches!(given.trim(), "" | "off") { "0" } else { given.trim() };
@@ -183,11 +184,11 @@ impl Settings {
 }
 
 /// A unit is required, because a bare number means milliseconds in commands but seconds in flags.
-pub(super) fn duration_ms(name: &str, text: &str) -> Result<u64, String> {
+pub(super) fn duration_ms(name: &'static str, text: &str) -> Result<u64, PlanError> {
     let ms = parse_duration(text.trim(), None)
         .ok()
         .and_then(|time| u64::try_from(time.as_nanos().div_ceil(1_000_000)).ok());
-    ms.ok_or_else(|| format!("{name}: expected a duration with a unit, such as 500ms, 30s or 7d"))
+    ms.ok_or(PlanError::InvalidValue { name, expected: "a duration with a unit, such as 500ms, 30s or 7d" })
 }
 
 /// In the largest unit that keeps it exact.

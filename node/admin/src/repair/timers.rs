@@ -3,9 +3,9 @@
 use super::settings::duration_text;
 use crate::Name;
 use crate::dlq::connection::{array, name_in, number, number_in, pairs, string, text};
-use crate::dlq::{Command, UnexpectedReply};
+use crate::dlq::{Command, Policy, UnexpectedReply};
 use bytes::Bytes;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 /// A waiting timer.
 #[derive(Debug, Clone)]
@@ -29,9 +29,12 @@ impl Timer {
         Command::read("XSCHEDULE LIST", &key.into(), after)
     }
 
-    /// Whether an error is that refusal. Older releases report the option as an unknown subcommand.
+    /// Whether an error reply to [`Timer::command`] means that the cluster does not support `with_repeat`.
+    ///
+    /// Older releases report the option as an unknown subcommand. `error` may omit the code `ERR`, or quote the reply
+    /// after other words.
     pub fn lacks_series(error: &str) -> bool {
-        error.contains("nknown subcommand") || error.contains(" needs format level ")
+        Policy::is_unsupported(error) || ErrorKind::UnknownSubcommand.is_quoted_in(error)
     }
 
     /// # Errors

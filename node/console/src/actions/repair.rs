@@ -29,9 +29,21 @@ pub(crate) struct Request {
     confirm: bool,
 }
 
+/// Why a request does not describe a repair.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("`{0}` is missing")]
+    Missing(&'static str),
+    /// An element of `fields` is not `field=value`. The text comes from the parser of [`weir_admin::repair::Pair`].
+    #[error("{0}")]
+    Field(&'static str),
+    #[error("a parameter does not belong to `{action}`; see the API in docs/console.md")]
+    UnusedParameter { action: String },
+}
+
 impl Request {
-    fn into_repair(mut self, action: &str) -> Result<Repair, String> {
-        let mut group = || self.group.take().ok_or("`group` is missing");
+    fn into_repair(mut self, action: &str) -> Result<Repair, RequestError> {
+        let mut group = || self.group.take().ok_or(RequestError::Missing("group"));
         let mut values = || -> Vec<(String, String)> {
             let text = |value: Value| match value {
                 Value::Null => String::new(),
@@ -50,23 +62,27 @@ impl Request {
             }
             "resume" => Repair::Resume { group: group()?, key: self.value.take() },
             "publish" => {
-                let fields =
-                    self.fields.take().iter().flatten().map(|pair| pair.parse()).collect::<Result<_, _>>()?;
+                let fields = self
+                    .fields
+                    .take()
+                    .iter()
+                    .flatten()
+                    .map(|pair| pair.parse())
+                    .collect::<Result<_, _>>()
+                    .map_err(RequestError::Field)?;
                 Repair::Publish { fields, create: false }
             }
-            _ => Repair::CancelTimer { token: self.token.take().ok_or("`token` is missing")? },
+            _ => Repair::CancelTimer { token: self.token.take().ok_or(RequestError::Missing("token"))? },
         };
         match (Request { key: Name::default(), db: 0, confirm: false, ..self }) == Request::default() {
             true => Ok(repair),
-            false => {
-                Err(format!("a parameter does not belong to `{action}`; see the API in docs/console.md"))
-            }
+            false => Err(RequestError::UnusedParameter { action: action.to_owned() }),
         }
     }
 }
 
 pub(crate) async fn run(action: &str, caller: Caller, request: Request) -> Reply {
-    let repair = request.clone().into_repair(action).map_err(ApiError::invalid)?;
+    let repair = request.clone().into_repair(action).map_err(|error| ApiError::invalid(error.to_string()))?;
     let mut link = caller.connect(request.db).await?;
     let state = match repair.lookup(&request.key) {
         Some(lookup) => Some(link.call(&lookup.into_words()).await?),
