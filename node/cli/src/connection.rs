@@ -145,7 +145,7 @@ impl Connection {
             "TRYAGAIN" | "LOADING" => return Failure::Unavailable(text.to_owned()),
             "UNKNOWN" => return Failure::Unknown(text.to_owned()),
             _ if kind == ErrorKind::TooManyClients => return unreachable(address, text),
-            _ if text.contains("this is the Sentinel port") => {
+            _ if ErrorKind::is_from_sentinel_port(reply) => {
                 format!("{address} is a Sentinel port: pass the --url of a client port or a plain port")
             }
             // The reply repeats the arguments, which may include the password.
@@ -193,18 +193,13 @@ impl Connection {
     }
 }
 
-/// The ACL rules that would lift a refusal.
-fn missing_rules(refusal: &str) -> String {
-    if ["'weir|load'", "'weir|export'", "'weir|backup'", "'weir|standby'"]
-        .iter()
-        .any(|command| refusal.contains(command))
-    {
-        return "+weir ~*".to_owned();
-    }
-    match refusal.rsplit_once("run the '").and_then(|(_, rest)| rest.split_once('\'')) {
-        Some((command @ ("weir|streams" | "weir|plainports"), _)) => format!("+{command}"),
-        Some((command, _)) if command.starts_with("weir|") => "+weir".to_owned(),
-        Some((command, _)) => format!("+{command}"),
+/// The ACL rules that would permit the command that got this `NOPERM` reply.
+fn missing_rules(reply: &str) -> String {
+    match ErrorKind::denied_command(reply) {
+        Some("weir|load" | "weir|export" | "weir|backup" | "weir|standby") => "+weir ~*".to_owned(),
+        Some(command @ ("weir|streams" | "weir|plainports")) => format!("+{command}"),
+        Some(command) if command.starts_with("weir|") => "+weir".to_owned(),
+        Some(command) => format!("+{command}"),
         None => "~*".to_owned(),
     }
 }

@@ -5,6 +5,33 @@ use std::time::Duration;
 use weir_stream::Database;
 use weir_types::units::{UnitError, parse_duration};
 
+/// Why the value of a flag or argument is invalid. Clap prints the text after the name of the flag.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub(crate) enum InvalidValue {
+    #[error("use 1 or more, because the newest backup is always kept")]
+    NoBackupsKept,
+    #[error("expected a number of backups, such as 7")]
+    BackupCount,
+    #[error("expected an entry ID such as 1700000000000-0, or its first part")]
+    EntryId,
+    #[error("expected two database numbers, such as 0=1")]
+    DatabaseMapping,
+    #[error("Weir has only the databases 0 to 15")]
+    DatabaseOutOfRange,
+    #[error("expected a node name from `weir status`")]
+    NodeName,
+    #[error("expected a size above 0, such as 50mb")]
+    Rate,
+    #[error("expected a database from 1 to 15; database 0 is spread over all slots")]
+    NumberedDatabase,
+    #[error("expected a shard number from `weir status`, or `new`")]
+    Shard,
+    #[error("expected a size from 1 to 16mb, such as 200 or 2kb")]
+    EntrySize,
+    #[error("expected a number of at least {least}")]
+    Number { least: f64 },
+}
+
 pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
 }

@@ -3,7 +3,6 @@
 use crate::endpoint::Endpoint;
 use crate::read_only::ReadOnlyWatch;
 use crate::terminal::{key_name, printable};
-use anyhow::anyhow;
 use std::time::Duration;
 use weir_admin::dlq::{Command, Connection};
 use weir_client::{Client, Value};
@@ -13,6 +12,16 @@ use weir_resp::ErrorKind;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit of a script. One that is sent again reports the letters of its first run as gone.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A command that failed on a [`Link`].
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct CallError {
+    /// `Other` unless the server sent an error reply.
+    pub(crate) kind: ErrorKind,
+    /// The text for the operator, with a remedy where one is known.
+    message: String,
+}
 
 pub(crate) struct Link {
     pub(crate) client: Client,
@@ -50,19 +59,18 @@ impl Connection for Link {
         };
         self.read_only.guard(raw.query()).await?.map_err(|error| {
             let (text, key) = (printable(error.to_string().as_bytes()), key_name(&command.keys[0]));
-            match error.server().map(|reply| ErrorKind::of(&reply.to_string())) {
-                Some(ErrorKind::WrongType) => {
-                    anyhow!("{key} is not a stream: `weir streams` lists the streams")
+            let kind = error.server().map_or(ErrorKind::Other, |reply| ErrorKind::of(&reply.to_string()));
+            let message = match kind {
+                ErrorKind::WrongType => format!("{key} is not a stream: `weir streams` lists the streams"),
+                ErrorKind::NoSuchKey => format!("{key} does not exist: check --db, or see `weir streams`"),
+                ErrorKind::NoPermission => format!("{text}: {}", self.permissions),
+                // After an attempt with an unknown outcome, the client's error only quotes the reply.
+                _ if ErrorKind::NoGroup.is_quoted_in(&text) => {
+                    format!("{text}: check --db, or see `weir streams --groups`")
                 }
-                Some(ErrorKind::NoSuchKey) => {
-                    anyhow!("{key} does not exist: check --db, or see `weir streams`")
-                }
-                Some(ErrorKind::NoPermission) => anyhow!("{text}: {}", self.permissions),
-                _ if text.contains("NOGROUP") => {
-                    anyhow!("{text}: check --db, or see `weir streams --groups`")
-                }
-                _ => anyhow!(text),
-            }
+                _ => text,
+            };
+            CallError { kind, message }.into()
         })
     }
 }

@@ -1,5 +1,6 @@
 //! The syntax of `weir node`, `weir rebalance`, `weir slots` and `weir upgrade`.
 
+use crate::flags::InvalidValue;
 use crate::{endpoint, flags, resharding};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use weir_admin::Operation;
@@ -91,9 +92,9 @@ fn change(name: &'static str, about: &'static str, help: &'static str) -> Comman
 }
 
 /// Rejects a misplaced URL, whose password the server would repeat in its error.
-fn node_name(text: &str) -> Result<String, &'static str> {
+fn node_name(text: &str) -> Result<String, InvalidValue> {
     if text.is_empty() || text.contains("://") {
-        return Err("expected a node name from `weir status`");
+        return Err(InvalidValue::NodeName);
     }
     Ok(text.to_owned())
 }

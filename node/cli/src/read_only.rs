@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 use weir_admin::{StandbyRole, Status};
 use weir_client::Observer;
 use weir_env::time::Instant;
+use weir_resp::ErrorKind;
 
 /// If the status is not available, `READONLY` counts as a switchover for this long.
 const UNEXPLAINED_MAX: Duration = Duration::from_secs(5);
@@ -77,9 +78,9 @@ impl fmt::Display for NotPrimary {
 
 impl std::error::Error for NotPrimary {}
 
-/// Whether the text of an error has a `READONLY` reply in it.
+/// Whether an error message quotes a `READONLY` reply. The client reports the reason of a retry only as text.
 pub(crate) fn is_read_only_error(text: &str) -> bool {
-    text.contains("READONLY ")
+    ErrorKind::ReadOnly.is_quoted_in(text)
 }
 
 /// Ends the client's retries after `READONLY` unless a switchover is in progress. It sends nothing until then.

@@ -1,6 +1,7 @@
 //! The syntax and output of `weir slots` and of `weir rebalance --shards`.
 
 use crate::flags;
+use crate::flags::InvalidValue;
 use crate::table::Table;
 use crate::terminal::rough_duration;
 use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
@@ -45,21 +46,21 @@ fn move_flags() -> [Arg; 2] {
     [rate.value_parser(bytes_per_second).display_order(1), consent.display_order(1)]
 }
 
-fn bytes_per_second(text: &str) -> Result<u64, &'static str> {
+fn bytes_per_second(text: &str) -> Result<u64, InvalidValue> {
     let rate = weir_config::parse_bytes(text.strip_suffix("/s").unwrap_or(text));
-    rate.filter(|rate| *rate > 0).ok_or("expected a size above 0, such as 50mb")
+    rate.filter(|rate| *rate > 0).ok_or(InvalidValue::Rate)
 }
 
-fn home_slot(text: &str) -> Result<u16, &'static str> {
+fn home_slot(text: &str) -> Result<u16, InvalidValue> {
     let slot = text.parse().ok().and_then(Database::new).and_then(Database::home_slot);
-    slot.map(|slot| slot.0).ok_or("expected a database from 1 to 15; database 0 is spread over all slots")
+    slot.map(|slot| slot.0).ok_or(InvalidValue::NumberedDatabase)
 }
 
 /// `None` is a new shard.
-fn destination(text: &str) -> Result<Option<u32>, &'static str> {
+fn destination(text: &str) -> Result<Option<u32>, InvalidValue> {
     match text.eq_ignore_ascii_case("new") {
         true => Ok(None),
-        false => text.parse().map(Some).or(Err("expected a shard number from `weir status`, or `new`")),
+        false => text.parse().map(Some).or(Err(InvalidValue::Shard)),
     }
 }
 

@@ -30,8 +30,9 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) fn command() -> Command {
     let orders = PossibleValuesParser::new(StreamOrder::ALL.map(StreamOrder::name));
     let rows = || value_parser!(u16).range(0..=StreamQuery::ROWS_MAX as i64);
-    let pattern =
-        Arg::new("pattern").value_name("PATTERN").value_parser(|text: &str| Ok::<_, String>(glob(text)));
+    let pattern = Arg::new("pattern")
+        .value_name("PATTERN")
+        .value_parser(|text: &str| Ok::<_, std::convert::Infallible>(glob(text)));
     Command::new("streams")
         .about("List streams and their backlogs")
         .args([

@@ -3,35 +3,44 @@
 use weir_backup::time;
 use weir_types::EntryId;
 
-const EXPECTED: &str = "expected an entry ID such as 1772357400000-0, Unix milliseconds, Unix seconds such as \
-                        @1772357400, or an RFC 3339 time with a zone such as 2026-03-01T09:30:00Z";
+/// Why an argument is neither a time nor an entry ID.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TimeError {
+    #[error(
+        "expected an entry ID such as 1772357400000-0, Unix milliseconds, Unix seconds such as \
+         @1772357400, or an RFC 3339 time with a zone such as 2026-03-01T09:30:00Z"
+    )]
+    Syntax,
+    #[error(
+        "this looks like Unix seconds, but a bare number counts milliseconds: write @{seconds} or {seconds}000 \
+         for {}, or {seconds}-0 for the entry ID",
+        time::format(.seconds * 1000)
+    )]
+    BareSeconds { seconds: u64 },
+}
 
 /// An entry ID, or the first ID of a time.
-pub(crate) fn first_id(text: &str) -> Result<EntryId, String> {
+pub(crate) fn first_id(text: &str) -> Result<EntryId, TimeError> {
     parse(text, 0)
 }
 
 /// An entry ID, or the last ID of a time's millisecond.
-pub(crate) fn last_id(text: &str) -> Result<EntryId, String> {
+pub(crate) fn last_id(text: &str) -> Result<EntryId, TimeError> {
     parse(text, u64::MAX)
 }
 
 /// A time, or that of an entry ID, in Unix milliseconds.
-pub(crate) fn unix_ms(text: &str) -> Result<u64, String> {
+pub(crate) fn unix_ms(text: &str) -> Result<u64, TimeError> {
     parse(text, 0).map(|id| id.ms)
 }
 
-fn parse(text: &str, missing_sequence: u64) -> Result<EntryId, String> {
+fn parse(text: &str, missing_sequence: u64) -> Result<EntryId, TimeError> {
     let text = text.trim();
     // Ten digits are a recent time in seconds, but a time in 1970 in milliseconds.
     if let Ok(seconds @ 1_000_000_000..10_000_000_000) = text.parse::<u64>()
         && !text.starts_with('0')
     {
-        return Err(format!(
-            "this looks like Unix seconds, but a bare number counts milliseconds: write @{seconds} or {seconds}000 \
-             for {}, or {seconds}-0 for the entry ID",
-            time::format(seconds * 1000)
-        ));
+        return Err(TimeError::BareSeconds { seconds });
     }
     if let Ok(id) = EntryId::parse(text.as_bytes(), missing_sequence) {
         return Ok(id);
@@ -41,7 +50,7 @@ fn parse(text: &str, missing_sequence: u64) -> Result<EntryId, String> {
         Some(seconds) => seconds.parse::<u64>().ok().filter(|s| *s < 10_000_000_000).map(|s| s * 1000),
         None => time::parse(text).ok(),
     };
-    ms.map(|ms| EntryId::new(ms, missing_sequence)).ok_or_else(|| EXPECTED.to_owned())
+    ms.map(|ms| EntryId::new(ms, missing_sequence)).ok_or(TimeError::Syntax)
 }
 
 /// A bound of a range as it was understood: its date, and the ID.

@@ -4,6 +4,23 @@ use percent_encoding::percent_decode_str;
 
 const DEFAULT_PORT: u16 = 7001;
 
+/// Why a URL is invalid. No variant holds a part of the URL, which may contain a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum UrlError {
+    #[error("the scheme is neither redis nor rediss")]
+    Scheme,
+    #[error("the host is invalid")]
+    InvalidHost,
+    #[error("the host is missing")]
+    MissingHost,
+    #[error("the port is not a number from 1 to 65535")]
+    Port,
+    #[error("only /0 may follow the port: remove the rest (to import into a database, pass --map-db 0=1)")]
+    Path,
+    #[error("a %-escape is not UTF-8 (write % as %25)")]
+    Escape,
+}
+
 pub(crate) struct Url {
     pub(crate) tls: bool,
     /// `host:port`.
@@ -14,32 +31,30 @@ pub(crate) struct Url {
 
 impl Url {
     /// The scheme and the port are optional.
-    pub(crate) fn parse(text: &str) -> Result<Url, &'static str> {
+    pub(crate) fn parse(text: &str) -> Result<Url, UrlError> {
         Url::parse_with_port(text, DEFAULT_PORT)
     }
 
-    pub(crate) fn parse_with_port(text: &str, default_port: u16) -> Result<Url, &'static str> {
+    pub(crate) fn parse_with_port(text: &str, default_port: u16) -> Result<Url, UrlError> {
         let text = text.trim();
         let (scheme, rest) = text.split_once("://").unwrap_or(("redis", text));
         let tls = scheme.eq_ignore_ascii_case("rediss");
         if !tls && !scheme.eq_ignore_ascii_case("redis") {
-            return Err("the scheme is neither redis nor rediss");
+            return Err(UrlError::Scheme);
         }
         // Splitting at the last @ keeps an unescaped /, # or @ in the password, where a strict parser would take a
         // part of the password for the host.
         let (login, location) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let uri: http::Uri = format!("redis://{location}").parse().map_err(|_| "the host is invalid")?;
-        let authority = uri.authority().filter(|a| !a.host().is_empty()).ok_or("the host is missing")?;
+        let uri: http::Uri = format!("redis://{location}").parse().map_err(|_| UrlError::InvalidHost)?;
+        let authority = uri.authority().filter(|a| !a.host().is_empty()).ok_or(UrlError::MissingHost)?;
         let port = match authority.port_u16() {
             None if authority.as_str() == authority.host() => default_port,
-            None | Some(0) => return Err("the port is not a number from 1 to 65535"),
+            None | Some(0) => return Err(UrlError::Port),
             Some(port) => port,
         };
         if !matches!(uri.path(), "" | "/" | "/0") || uri.query().is_some() {
-            return Err(
-                "only /0 may follow the port: remove the rest (to import into a database, pass --map-db 0=1)",
-            );
+            return Err(UrlError::Path);
         }
         let address = format!("{}:{port}", authority.host());
         Ok(Url { tls, address, user: decode(user)?, password: decode(password)? })
@@ -55,9 +70,8 @@ pub(crate) fn split_database(text: &str) -> (&str, Option<u64>) {
     }
 }
 
-fn decode(text: &str) -> Result<Option<String>, &'static str> {
-    let text =
-        percent_decode_str(text).decode_utf8().map_err(|_| "a %-escape is not UTF-8 (write % as %25)")?;
+fn decode(text: &str) -> Result<Option<String>, UrlError> {
+    let text = percent_decode_str(text).decode_utf8().map_err(|_| UrlError::Escape)?;
     Ok((!text.is_empty()).then(|| text.into_owned()))
 }
 

@@ -3,6 +3,7 @@
 use super::destination::{self, count};
 use super::inspect::describe_windows;
 use crate::flags;
+use crate::flags::InvalidValue;
 use crate::progress::Meter;
 use crate::table::Table;
 use crate::terminal::{confirm, note, print, print_json, rough_duration};
@@ -33,11 +34,11 @@ pub(super) fn command() -> Command {
         .after_help(HELP)
 }
 
-fn parse_count(text: &str) -> Result<u32, &'static str> {
+fn parse_count(text: &str) -> Result<u32, InvalidValue> {
     match text.parse() {
-        Ok(0) => Err("use 1 or more, because the newest backup is always kept"),
+        Ok(0) => Err(InvalidValue::NoBackupsKept),
         Ok(count) => Ok(count),
-        Err(_) => Err("expected a number of backups, such as 7"),
+        Err(_) => Err(InvalidValue::BackupCount),
     }
 }
 

@@ -5,7 +5,7 @@ mod change;
 mod list;
 mod stream;
 
-use crate::flags::{self, option, switch};
+use crate::flags::{self, InvalidValue, option, switch};
 use crate::terminal::note;
 use crate::{endpoint, times};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
@@ -97,9 +97,8 @@ fn subcommand(name: &'static str, about: &'static str, help: &'static str) -> Co
         .after_help(help)
 }
 
-fn id(text: &str) -> Result<EntryId, &'static str> {
-    EntryId::parse(text.as_bytes(), 0)
-        .map_err(|_| "expected an entry ID such as 1700000000000-0, or its first part")
+fn id(text: &str) -> Result<EntryId, InvalidValue> {
+    EntryId::parse(text.as_bytes(), 0).map_err(|_| InvalidValue::EntryId)
 }
 
 pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<()> {

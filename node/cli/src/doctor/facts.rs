@@ -38,11 +38,13 @@ impl From<&Gap> for Gap {
 
 impl From<Failure> for Gap {
     fn from(failure: Failure) -> Gap {
-        let text = failure.to_string();
-        // All of `WEIR` would let a monitoring user remove nodes.
-        let reason =
-            if text.contains("'weir|status'") && text.ends_with("+weir") { text + "|status" } else { text };
-        Gap { reason, kind: if let Failure::Reply(kind, _) = failure { kind } else { ErrorKind::Other } }
+        let mut reason = failure.to_string();
+        let kind = if let Failure::Reply(kind, _) = failure { kind } else { ErrorKind::Other };
+        // The message ends with the advice to grant `+weir`, which would let a monitoring user remove nodes.
+        if kind == ErrorKind::NoPermission && ErrorKind::denied_command(&reason) == Some("weir|status") {
+            reason.push_str("|status");
+        }
+        Gap { reason, kind }
     }
 }
 

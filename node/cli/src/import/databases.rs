@@ -1,5 +1,6 @@
 //! Which databases of the source are imported, and into which databases of the cluster.
 
+use crate::flags::InvalidValue;
 use anyhow::{Result, ensure};
 use std::collections::BTreeMap;
 use weir_cluster::level::{Feature, Level};
@@ -19,11 +20,11 @@ pub(crate) struct DatabaseMap {
     level_too_low: Option<String>,
 }
 
-pub(super) fn parse_mapping(text: &str) -> Result<Mapping, &'static str> {
+pub(super) fn parse_mapping(text: &str) -> Result<Mapping, InvalidValue> {
     let numbers = text.split_once('=').and_then(|(from, to)| from.parse().ok().zip(to.parse::<u64>().ok()));
-    let (from, to) = numbers.ok_or("expected two database numbers, such as 0=1")?;
+    let (from, to) = numbers.ok_or(InvalidValue::DatabaseMapping)?;
     let to = u8::try_from(to).ok().and_then(Database::new);
-    Ok((from, to.ok_or("Weir has only the databases 0 to 15")?))
+    Ok((from, to.ok_or(InvalidValue::DatabaseOutOfRange)?))
 }
 
 impl DatabaseMap {

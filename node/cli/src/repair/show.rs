@@ -1,6 +1,7 @@
 //! Prints settings, keys and timers.
 
 use super::target::Target;
+use crate::link::CallError;
 use crate::table::Table;
 use crate::tail::format::Format;
 use crate::terminal::{note, print, print_json, rough_duration};
@@ -128,7 +129,9 @@ pub(super) async fn timers(target: &mut Target, matches: &ArgMatches) -> Result<
     let count = matches.get_one::<u64>("count").map_or(1, |count| *count as usize);
     let list = |with_repeat: bool| Timer::command(&target.stream, 0, count + 1, with_repeat);
     let mut timers = Timer::list(&match target.link.call(list(true)).await {
-        Err(error) if Timer::lacks_series(&error.to_string()) => target.link.call(list(false)).await?,
+        Err(error) if error.downcast_ref::<CallError>().is_some_and(|error| error.kind.is_unsupported()) => {
+            target.link.call(list(false)).await?
+        }
         reply => reply?,
     })?;
     let more = timers.len() > count;

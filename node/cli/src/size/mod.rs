@@ -2,7 +2,7 @@
 
 mod measure;
 
-use crate::flags::{self, option};
+use crate::flags::{self, InvalidValue, option};
 use crate::table::Table;
 use crate::terminal::{print, print_json};
 use anyhow::ensure;
@@ -48,12 +48,12 @@ pub(crate) fn command() -> Command {
     let at_least = |least: f64| {
         move |text: &str| {
             let number = text.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= least);
-            number.ok_or_else(|| format!("expected a number of at least {least}"))
+            number.ok_or(InvalidValue::Number { least })
         }
     };
     let entry_bytes = |text: &str| {
         let bytes = weir_config::parse_bytes(text).filter(|bytes| (1..=ENTRY_BYTES_MAX).contains(bytes));
-        bytes.ok_or("expected a size from 1 to 16mb, such as 200 or 2kb")
+        bytes.ok_or(InvalidValue::EntrySize)
     };
     Command::new("size")
         .about("Calculate MAXLEN, memory and disk space for a workload")
