@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use weir_env::time::{Instant, sleep_until, timeout_at};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 /// An attempt that takes this long triggers a refresh of the slot map.
 const SLOW: Duration = Duration::from_secs(1);
@@ -305,7 +305,7 @@ pub(crate) fn rejected(text: &[u8]) -> Error {
 }
 
 fn lacks_script(values: &[Value]) -> bool {
-    values.last().and_then(Value::error).is_some_and(|text| text.starts_with(b"NOSCRIPT No matching script"))
+    values.last().and_then(ErrorKind::of_value) == Some(ErrorKind::NoScript)
 }
 
 /// Prefixes a unit with `ASKING`. One is enough for a transaction, because `MULTI` preserves the flag.

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 use weir_env::time::{Instant, timeout, timeout_at};
 use weir_env::{BoxStream, Clock};
-use weir_resp::{ReadError, Value, decode_value};
+use weir_resp::{ErrorKind, ReadError, Value, decode_value};
 
 /// The target size of one batched write, in bytes.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -222,12 +222,13 @@ async fn greet(
     }
     let mut reply = exchange(&mut resp, &hello, addr).await?;
     let was_standby = is_standby(&reply);
-    let knows_no_hello = |reply: &Value| {
+    // Weir always supports HELLO. These replies come from other servers and proxies, whose capitalization varies.
+    let lacks_hello = |reply: &Value| {
         let text = reply.error().map(|text| String::from_utf8_lossy(text).to_ascii_lowercase());
         text.is_some_and(|text| text.starts_with("err unknown command") || text.starts_with("noproto"))
     };
-    if knows_no_hello(&reply) {
-        // A server from before version 6: it speaks version 2 and takes the password alone.
+    if lacks_hello(&reply) {
+        // A server older than Redis 6 speaks only RESP2, and takes the credentials in a separate AUTH.
         reply = match &options.user {
             Some((user, password)) => {
                 let mut auth = Args::default();
@@ -243,7 +244,9 @@ async fn greet(
         let mut select = Args::default();
         select.push("SELECT").push_int(options.database);
         reply = exchange(&mut resp, &select, addr).await?;
-        if let Some(text) = reply.error().filter(|text| text.ends_with(b"in cluster mode")) {
+        if let Some(text) =
+            reply.error().filter(|_| ErrorKind::of_value(&reply) == Some(ErrorKind::ClusterMode))
+        {
             let remedy = format!("; {addr} has only database 0, so connect to a plain port");
             reply = Value::Error([text, remedy.as_bytes()].concat().into());
         }
@@ -268,11 +271,12 @@ fn not_secured(addr: &str, error: weir_tls::Error) -> OpenError {
 /// Classifies an error reply to the handshake.
 fn refused(text: &[u8], with_password: bool) -> OpenError {
     let error = ServerError::new(text);
+    // Redis versions word their rejections of a password differently, but all of them mention AUTH.
     let about_users = matches!(error.code(), "WRONGPASS" | "NOAUTH" | "NOPERM" | "DENIED")
         || (with_password && error.code() == "ERR" && error.message().contains("AUTH"));
     if about_users {
         OpenError::Never(Error::Auth(error))
-    } else if error.is_passing() || error.message().starts_with("max number of clients") {
+    } else if error.is_passing() || error.kind() == ErrorKind::TooManyClients {
         OpenError::Later(error.to_string())
     } else {
         OpenError::Never(Error::Server(error))
@@ -365,33 +369,33 @@ impl Task {
             let sent = self.output.len() - self.unsent();
             let may_take = self.unsent() == 0 && self.in_flight.len() < self.in_flight_max;
             tokio::select! {
-                biased;
-                read = read_some(&mut reader, &mut self.input) => {
-                    if read? == 0 {
-                        return Err(End::Io(std::io::ErrorKind::UnexpectedEof.into()));
-                    }
-                    self.deliver()?;
-                }
-                written = write_some(&mut writer, &self.output[sent..], self.not_after, &*self.clock),
-                    if sent < self.output.len() || self.unflushed =>
-                {
-                    let (written, flushed) = written?;
-                    if written == 0 && sent < self.output.len() {
-                        return Err(End::Io(std::io::ErrorKind::WriteZero.into()));
-                    }
-                    self.written += written as u64;
-                    self.unflushed = !flushed;
-                }
-                request = self.queue.recv(), if may_take => match request {
-                    Some(request) => {
-                        self.gather(request);
-                        // The other side may have closed since the sockets were last looked at. They are before this
-                        // goes on, and what was not written is known not to be done.
-                        yield_now().await;
-                    }
-                    None => return Ok(()),
-                },
-            }
+                            biased;
+                            read = read_some(&mut reader, &mut self.input) => {
+                                if read? == 0 {
+                                    return Err(End::Io(std::io::ErrorKind::UnexpectedEof.into()));
+                                }
+                                self.deliver()?;
+                            }
+                            written = write_some(&mut writer, &self.output[sent..], self.not_after, &*self.clock),
+                                if sent < self.output.len() || self.unflushed =>
+                            {
+                                let (written, flushed) = written?;
+                                if written == 0 && sent < self.output.len() {
+                                    return Err(End::Io(std::io::ErrorKind::WriteZero.into()));
+                                }
+                                self.written += written as u64;
+                                self.unflushed = !flushed;
+                            }
+                            request = self.queue.recv(), if may_take => match request {
+                                Some(request) => {
+                                    self.gather(request);
+                                    // The peer may have closed the connection since the runtime last polled its sockets. Yielding lets the
+            // runtime poll them, so that a request that was not written is known not to have been applied.
+                                    yield_now().await;
+                                }
+                                None => return Ok(()),
+                            },
+                        }
         }
     }
 

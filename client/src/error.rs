@@ -1,7 +1,7 @@
 //! Errors, classified by whether the command was applied.
 
 use std::time::Duration;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 /// An error returned by the client.
 ///
@@ -150,6 +150,18 @@ impl Error {
         }
     }
 
+    /// Returns `true` if `XGROUP CREATE` failed because the group exists.
+    ///
+    /// If an earlier attempt lost its reply, the error is [`Error::Unknown`] and quotes the last reply. The group exists
+    /// either way.
+    pub(crate) fn is_group_exists(&self) -> bool {
+        match self {
+            Error::Server(error) => error.kind() == ErrorKind::GroupExists,
+            Error::Unknown { why } => ErrorKind::GroupExists.is_quoted_in(why),
+            _ => false,
+        }
+    }
+
     pub(crate) fn unexpected(command: &str, got: &Value) -> Error {
         Error::UnexpectedReply { command: command.to_owned(), got: shortened(got) }
     }
@@ -178,6 +190,11 @@ impl ServerError {
     /// Returns the text after the error code.
     pub fn message(&self) -> &str {
         self.text.split_once(' ').map_or("", |(_, message)| message)
+    }
+
+    /// Classifies the reply.
+    pub(crate) fn kind(&self) -> ErrorKind {
+        ErrorKind::of(&self.text)
     }
 
     /// Returns `true` if the error is transient.

@@ -4,7 +4,7 @@ use crate::slot::SLOTS;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 /// Marks a slot with no known leader.
 const NOBODY: u16 = u16::MAX;
@@ -163,8 +163,9 @@ pub(crate) fn is_standby(hello: &Value) -> bool {
 
 /// Returns `true` if this reply to `CLUSTER SLOTS` comes from a standalone server or a plain port.
 pub(crate) fn is_standalone(reply: &Value) -> bool {
-    let text = reply.error().map(|text| String::from_utf8_lossy(text));
-    text.is_some_and(|text| text.contains("cluster support disabled") || text.contains("unknown command"))
+    let Some(text) = reply.error().map(|text| String::from_utf8_lossy(text)) else { return false };
+    // Proxies and other servers without CLUSTER put "unknown command" in various places of their replies.
+    ErrorKind::of(&text) == ErrorKind::ClusterDisabled || text.contains("unknown command")
 }
 
 #[cfg(test)]

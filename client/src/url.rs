@@ -9,6 +9,27 @@ use std::sync::Arc;
 
 const DEFAULT_PORT: u16 = 6379;
 
+/// Why a URL is invalid. No variant holds a part of the URL, which may contain a password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum UrlError {
+    #[error("it must start with redis:// or rediss://")]
+    Scheme,
+    #[error("write several nodes as redis://host1:port,host2:port")]
+    RepeatedScheme,
+    #[error("parameters are not supported, use `Options`; in a password, write ? as %3F and # as %23")]
+    Parameters,
+    #[error("the path must be a database number, such as /1")]
+    Database,
+    #[error("a host must be a name, an IPv4 address, or an IPv6 address in brackets")]
+    Host,
+    #[error("a port must be a number from 1 to 65535")]
+    Port,
+    #[error("the user or password is not UTF-8 after decoding; write % as %25")]
+    Escape,
+    #[error("all URLs must have the same scheme, user, password and database")]
+    DifferentSettings,
+}
+
 /// Everything in a URL except its hosts. Has no `Debug`, because it contains a password.
 #[derive(PartialEq)]
 struct Settings {
@@ -23,7 +44,7 @@ pub(crate) fn resolve(
     addrs: impl Iterator<Item = String>,
     options: Options,
 ) -> Result<(Vec<Arc<str>>, Options), Error> {
-    let invalid = |why| Error::Invalid(format!("invalid connection URL: {why}"));
+    let invalid = |why: UrlError| Error::Invalid(format!("invalid connection URL: {why}"));
     let (mut seeds, mut common) = (Vec::new(), None);
     for addr in addrs {
         if !addr.contains(['/', '@']) {
@@ -32,7 +53,7 @@ pub(crate) fn resolve(
         }
         let (hosts, settings) = parse(&addr).map_err(invalid)?;
         if common.as_ref().is_some_and(|common| *common != settings) {
-            return Err(invalid("all URLs must have the same scheme, user, password and database"));
+            return Err(invalid(UrlError::DifferentSettings));
         }
         seeds.extend(hosts);
         common = Some(settings);
@@ -58,19 +79,17 @@ impl Settings {
 }
 
 // General URL parsers reject a list of hosts, and quote their input in errors.
-fn parse(url: &str) -> Result<(Vec<Arc<str>>, Settings), &'static str> {
+fn parse(url: &str) -> Result<(Vec<Arc<str>>, Settings), UrlError> {
     let (scheme, rest) = url.trim().split_once("://").unwrap_or_default();
     let tls = scheme.eq_ignore_ascii_case("rediss");
     if !tls && !scheme.eq_ignore_ascii_case("redis") {
-        return Err("it must start with redis:// or rediss://");
+        return Err(UrlError::Scheme);
     }
     if rest.contains("://") {
-        return Err("write several nodes as redis://host1:port,host2:port");
+        return Err(UrlError::RepeatedScheme);
     }
     if rest.contains(['?', '#']) {
-        return Err(
-            "parameters are not supported, use `Options`; in a password, write ? as %3F and # as %23",
-        );
+        return Err(UrlError::Parameters);
     }
     // Splitting at the last @ keeps an unescaped @ or / in the password.
     let (login, location) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -78,14 +97,14 @@ fn parse(url: &str) -> Result<(Vec<Arc<str>>, Settings), &'static str> {
     let (hosts, path) = location.split_once('/').unwrap_or((location, ""));
     let database = match path {
         "" => None,
-        path => Some(path.parse().map_err(|_| "the path must be a database number, such as /1")?),
+        path => Some(path.parse().map_err(|_| UrlError::Database)?),
     };
     let hosts = hosts.split(',').map(address).collect::<Result<_, _>>()?;
     Ok((hosts, Settings { tls, user: decode(user)?, password: decode(password)?, database }))
 }
 
 /// Validates `host[:port]` and adds the default port.
-fn address(text: &str) -> Result<Arc<str>, &'static str> {
+fn address(text: &str) -> Result<Arc<str>, UrlError> {
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if !text.ends_with(']') => (host, port.parse().ok().filter(|port| *port != 0)),
         _ => (text, Some(DEFAULT_PORT)),
@@ -95,15 +114,15 @@ fn address(text: &str) -> Result<Arc<str>, &'static str> {
         None => !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b)),
     };
     if !valid {
-        return Err("a host must be a name, an IPv4 address, or an IPv6 address in brackets");
+        return Err(UrlError::Host);
     }
-    let port = port.ok_or("a port must be a number from 1 to 65535")?;
+    let port = port.ok_or(UrlError::Port)?;
     Ok(format!("{host}:{port}").into())
 }
 
-fn decode(text: &str) -> Result<Option<String>, &'static str> {
+fn decode(text: &str) -> Result<Option<String>, UrlError> {
     let text = percent_decode_str(text).decode_utf8();
-    let text = text.map_err(|_| "the user or password is not UTF-8 after decoding; write % as %25")?;
+    let text = text.map_err(|_| UrlError::Escape)?;
     Ok((!text.is_empty()).then(|| text.into_owned()))
 }
 

@@ -16,7 +16,7 @@ use crate::command::Cmd;
 use crate::commands::{GroupStart, millis};
 use crate::error::Error;
 use crate::reply::Streams;
-use crate::worker::{Delivery, Handler, WorkDone, Worker, WorkerBuilder};
+use crate::worker::{Delivery, Handler, HandlerError, WorkDone, Worker, WorkerBuilder};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -108,13 +108,12 @@ impl TopicConsumerBuilder {
         let owners = self.topic.owners();
         let create = Cmd::write("XGROUP CREATE").key(&owners).arg(&self.group).arg("0").idempotent();
         match client.call::<()>(create).await {
-            Err(Error::Server(error)) if error.code() == "BUSYGROUP" => {}
-            Err(Error::Unknown { why }) if why.contains("BUSYGROUP") => {}
+            Err(error) if error.is_group_exists() => {}
             other => other?,
         }
         let handler: Handler = Arc::new(move |delivery| {
             let run = handler(delivery);
-            Box::pin(async move { run.await.map_err(|error| error.to_string()) })
+            Box::pin(async move { run.await.map_err(HandlerError::new) })
         });
         let owned = Arc::new(Mutex::new(Vec::new()));
         let (stop, stopping) = watch::channel(false);

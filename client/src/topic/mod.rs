@@ -12,6 +12,7 @@ use crate::slot::key_slot;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::OnceCell;
+use weir_resp::ErrorKind;
 
 pub use member::{TopicConsumer, TopicConsumerBuilder};
 
@@ -99,7 +100,7 @@ impl Client {
             match self.call::<EntryId>(add).await {
                 Ok(_) => {}
                 // Someone else, or an attempt of ours without an answer, added it before.
-                Err(Error::Server(error)) if error.message().contains("equal or smaller") => {}
+                Err(Error::Server(error)) if error.kind() == ErrorKind::IdTooSmall => {}
                 Err(error) => return Err(error),
             }
         }

@@ -43,7 +43,20 @@ impl Delivery {
     }
 }
 
-pub(crate) type Handler = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+/// The application's handler, with its future and its error type erased.
+pub(crate) type Handler = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
+
+/// The error that the application's handler returned. Its type only has to implement `Display`, so only its text is kept.
+#[derive(Debug)]
+pub(crate) struct HandlerError {
+    message: String,
+}
+
+impl HandlerError {
+    pub(crate) fn new(error: impl std::fmt::Display) -> HandlerError {
+        HandlerError { message: error.to_string() }
+    }
+}
 
 /// A builder for a [`Worker`], created by [`Client::worker`].
 #[derive(Debug, Clone)]
@@ -287,7 +300,7 @@ impl WorkerBuilder {
     {
         let handler: Handler = Arc::new(move |delivery| {
             let run = handler(delivery);
-            Box::pin(async move { run.await.map_err(|error| error.to_string()) })
+            Box::pin(async move { run.await.map_err(HandlerError::new) })
         });
         self.run_boxed(handler).await
     }

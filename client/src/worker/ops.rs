@@ -9,6 +9,7 @@ use crate::{Entry, EntryId, Nack, PendingEntry, Policy};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use weir_resp::ErrorKind;
 
 /// An idle time that no entry reaches. `CLAIM` with it only adds delivery counts to the reply.
 const NEVER_IDLE: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -22,9 +23,7 @@ pub(super) type Releases = BTreeMap<EntryId, u64>;
 pub(super) async fn make_group(client: &Client, config: &Config) -> Result<(), Error> {
     let cmd = Cmd::write("XGROUP CREATE").key(&config.stream).arg(&config.group).arg(config.start.text());
     match client.call::<()>(cmd.arg("MKSTREAM").idempotent()).await {
-        Err(Error::Server(error)) if error.code() == "BUSYGROUP" => Ok(()),
-        // An earlier attempt without an answer made it, and this one found it there.
-        Err(Error::Unknown { why }) if why.contains("BUSYGROUP") => Ok(()),
+        Err(error) if error.is_group_exists() => Ok(()),
         other => other,
     }
 }
@@ -234,7 +233,7 @@ pub(super) async fn bury(
     match client.call::<EntryId>(add.cmd(&dead_letters).idempotent()).await {
         Ok(_) => {}
         // A server that takes the word IDMP for an id.
-        Err(Error::Server(error)) if error.message().starts_with("Invalid stream ID") => {
+        Err(Error::Server(error)) if error.kind() == ErrorKind::InvalidId => {
             add.idmp = None;
             client.call::<EntryId>(add.cmd(&dead_letters)).await?;
         }

@@ -396,7 +396,7 @@ impl Runner {
             };
             let failure = match outcome {
                 Some(Ok(Ok(()))) => None,
-                Some(Ok(Err(why))) => Some(why),
+                Some(Ok(Err(error))) => Some(error.message),
                 Some(Err(panic)) => Some(format!("panicked: {}", text_of(&*panic))),
                 None => Some(format!("not done within {:?}", limit.unwrap_or_default())),
             };
