@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep};
 use weir_checker::check::{self, Violation};
 use weir_checker::history::{Disturbance, History, Op, Outcome, What};
 use weir_harness::client::ClusterClient;
+use weir_resp::ErrorKind;
 
 /// How long after the end of the faults every slot must take writes. Ten times the longest election timeout is what
 /// the nodes need; the rest is for a machine that has other work, and for connections that back off.
@@ -179,7 +180,7 @@ async fn every_slot_takes_adds(stage: &Stage) -> Result<()> {
         let command = ["XADD", &probe, "MAXLEN", "1", "*", "a", "1"];
         // A node that ran out of disk looks every few seconds whether there is room again.
         while let Err(error) = client.insist(&probe, &command, HEAL_MAX).await {
-            if !error.starts_with("OOM") || Instant::now() > deadline {
+            if ErrorKind::of(&error) != ErrorKind::OutOfMemory || Instant::now() > deadline {
                 bail!("the cluster does not heal: {error}");
             }
             sleep(Duration::from_millis(50)).await;

@@ -21,7 +21,7 @@ pub use weir_checker::{
 };
 use weir_harness::client::{ClusterClient, Fate, is_passing, slot_map};
 use weir_harness::slots::slot_of;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 /// Consumer groups of every stream.
 pub const GROUPS: [&str; 2] = ["g0", "g1"];
@@ -183,7 +183,7 @@ fn add_line(key: &str, token: Token, padding: usize) -> Vec<String> {
 /// How long a client waits after a call that was not answered.
 async fn pause_after(outcome: Option<&Outcome>) {
     let ms = match outcome {
-        Some(Outcome::Refused(error)) if error.starts_with("MOVED") => 2,
+        Some(Outcome::Refused(error)) if ErrorKind::of(&error).is_moved() => 2,
         Some(Outcome::Refused(_) | Outcome::Unknown(_)) | None => 20,
         Some(_) => return,
     };
@@ -326,7 +326,7 @@ async fn pending_of(client: &mut ClusterClient, key: &str, group: &str) -> Resul
     loop {
         let command = line(&["XPENDING", key, group, &from.to_string(), "+", "1000"]);
         let reply = match client.insist(key, &command, Duration::from_secs(60)).await {
-            Err(error) if error.starts_with("NOGROUP") => return Ok((pending, counts)),
+            Err(error) if ErrorKind::of(&error) == ErrorKind::NoGroup => return Ok((pending, counts)),
             other => other.map_err(|e| anyhow!(e))?,
         };
         let Value::Array(rows) = &reply else { return Err(anyhow!("XPENDING {key}: {reply:?}")) };

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use weir_harness::client::{ClusterClient, Fate, slot_map};
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
+use weir_resp::ErrorKind;
 
 use crate::kind::Kind;
 use crate::load::speech::{ENTRY_BYTES, Speech};
@@ -116,7 +117,7 @@ async fn write_gap(cluster: &mut Cluster, round: usize, end: End) -> Result<f64>
                 while !*stopped.borrow() {
                     match client.attempt(&key, &["XADD", &key, "*", "a", "1"]).await {
                         Fate::Done(_) => answers.lock().expect("answers").push(Instant::now()),
-                        Fate::Refused(error) if error.starts_with("MOVED") => {}
+                        Fate::Refused(error) if ErrorKind::of(&error).is_moved() => {}
                         _ => sleep(Duration::from_millis(10)).await,
                     }
                 }

@@ -12,7 +12,7 @@ pub(crate) mod work;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use bytes::BytesMut;
 use hdrhistogram::Histogram;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,11 +46,11 @@ pub(crate) const LOADS: [Load; 4] = [
 
 impl Load {
     /// Reads `50x16`.
-    pub(crate) fn parse(text: &str) -> Result<Load, String> {
+    pub(crate) fn parse(text: &str) -> Result<Load> {
         let parts = text.split_once('x').and_then(|(n, p)| Some((n.parse().ok()?, p.parse().ok()?)));
         match parts {
             Some((connections @ 1.., pipeline @ 1..)) => Ok(Load { connections, pipeline }),
-            _ => Err("write CONNECTIONSxPIPELINE, such as 50x16".into()),
+            _ => bail!("write CONNECTIONSxPIPELINE, such as 50x16"),
         }
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use weir_harness::client::ClusterClient;
 use weir_harness::process::Cluster;
 use weir_harness::testing::key_led_by;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 pub(crate) const NODE_CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients/node");
 
@@ -125,7 +125,7 @@ async fn capped_stream(mut worker: Worker, key: String) -> Result<Verified> {
         let (id, value) = (format!("{last}-0"), payload(last, ENTRY_BYTES));
         match worker.write(&["XADD", &key, "MAXLEN", &maxlen, &id, "v", &value]).await {
             // An earlier attempt with an unknown outcome was applied.
-            Err(error) if error.to_string().contains("equal or smaller") => {}
+            Err(error) if ErrorKind::IdTooSmall.is_quoted_in(&error.to_string()) => {}
             result => result?,
         }
         // Every entry is read twice before it is trimmed.

@@ -8,7 +8,7 @@ mod streams;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 
 use crate::driver::Setup;
 use crate::load::entries::Entry;
@@ -166,14 +166,14 @@ impl Backlog {
 }
 
 /// Reads `5gb`, `0.4GB`, `20mb` or a number of bytes. Unlike in the server's settings, `kb` is 1000 bytes.
-fn parse_size(text: &str) -> Result<u64, String> {
+fn parse_size(text: &str) -> Result<u64> {
     let text = text.to_ascii_lowercase();
     let units = [("gb", 1e9), ("mb", 1e6), ("kb", 1e3)];
     let split = units.iter().find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));
     let (number, factor) = split.unwrap_or((&text, 1.0));
     match number.trim().parse::<f64>() {
         Ok(number) if number > 0.0 && number.is_finite() => Ok((number * factor) as u64),
-        _ => Err("write a size such as 20mb or 0.4gb".into()),
+        _ => bail!("write a size such as 20mb or 0.4gb"),
     }
 }
 
@@ -183,7 +183,10 @@ mod tests {
 
     #[test]
     fn sizes_are_decimal_and_positive() {
-        assert_eq!(["0.4GB", "20mb", "7"].map(parse_size), [Ok(400_000_000), Ok(20_000_000), Ok(7)]);
+        assert_eq!(
+            ["0.4GB", "20mb", "7"].map(|text| parse_size(text).unwrap()),
+            [400_000_000, 20_000_000, 7]
+        );
         assert!(["", "0", "-1gb", "5tb"].iter().all(|text| parse_size(text).is_err()));
     }
 }

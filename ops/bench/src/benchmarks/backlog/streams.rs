@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::show;
-use weir_resp::{Value, encode_command};
+use weir_resp::{ErrorKind, Value, encode_command};
 
 use crate::load::entries::{Entry, Generator};
 use crate::load::target::Target;
@@ -85,8 +85,8 @@ pub(super) async fn append(
         let (mut added, mut error) = (0, None);
         for _ in 0..sent {
             let reply = client.wire.receive().await?;
-            if let Value::Error(text) = &reply {
-                refused += u64::from(text.starts_with(b"OOM"));
+            if let Some(kind) = ErrorKind::of_value(&reply) {
+                refused += u64::from(kind == ErrorKind::OutOfMemory);
                 error = Some(reply);
             } else {
                 added += 1;
