@@ -7,6 +7,7 @@ use weir_stream::Snapshot;
 
 use super::Cluster;
 use crate::invariants::{
+    Evidence,
     block_files_are_intact::{NAME, check, check_repaired},
     equal_state_at_equal_index::{self, States},
 };
@@ -23,7 +24,7 @@ pub(super) fn hash_of(mut snapshot: Snapshot) -> Option<u64> {
 }
 
 impl Cluster {
-    pub(super) fn watch_block_files(&self) -> Result<(), String> {
+    pub(super) fn watch_block_files(&self) -> Result<(), Evidence> {
         for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             let (name, injected) = (&self.world.nodes[index].name, self.machines[index].blocks_damaged.get());

@@ -8,6 +8,7 @@ use weir_cluster::ShardId;
 use crate::{
     cluster::Cluster,
     invariants::{
+        Evidence, evidence,
         followers_catch_up::{self, CatchUp},
         leaders_are_stable::{self, Leader},
         requests_make_progress, space_is_reclaimed,
@@ -84,20 +85,20 @@ impl Monitor {
         })
     }
 
-    fn check_space(&self) -> Result<(), String> {
+    fn check_space(&self) -> Result<(), Evidence> {
         let mut reports = self.reports.borrow_mut();
         let Some(reply) = reports.refusal.take() else { return Ok(()) };
         let live_bytes = self.conditions.live_bytes() + reports.stream_bytes;
         space_is_reclaimed::check(&reply, live_bytes, self.conditions.disk_bytes)
     }
 
-    fn check_requests(&self, now: Duration, last_fault: Option<Duration>) -> Result<(), String> {
+    fn check_requests(&self, now: Duration, last_fault: Option<Duration>) -> Result<(), Evidence> {
         self.reports.borrow().waiting.values().try_for_each(|(request, since)| {
             requests_make_progress::check(request, *since, now, last_fault, &self.conditions)
         })
     }
 
-    fn check_leaders(&mut self, cluster: &Cluster, recovering: bool) -> Result<(), String> {
+    fn check_leaders(&mut self, cluster: &Cluster, recovering: bool) -> Result<(), Evidence> {
         for shard in 0..self.shards {
             let Some((leader, _)) = leader_of(cluster, shard) else { continue };
             let known = self.leaders.entry(shard).or_insert(leader);
@@ -108,7 +109,7 @@ impl Monitor {
         Ok(())
     }
 
-    fn check_restarts(&mut self, cluster: &Cluster) -> Result<(), String> {
+    fn check_restarts(&mut self, cluster: &Cluster) -> Result<(), Evidence> {
         let now = cluster.world.now();
         for index in 0..cluster.nodes() {
             if !cluster.world.is_up(index) {
@@ -135,7 +136,7 @@ impl Monitor {
             let (name, was_done) = (&cluster.world.nodes[index].name, catch_up.is_done());
             catch_up
                 .check(now, applied, installs)
-                .map_err(|text| format!("shard {shard} on {name} {text}"))?;
+                .map_err(|text| evidence!("shard {shard} on {name} {text}"))?;
             if catch_up.is_done() && !was_done {
                 cluster
                     .world
@@ -146,7 +147,7 @@ impl Monitor {
         Ok(())
     }
 
-    fn check_time(&mut self, cluster: &Cluster) -> Result<(), String> {
+    fn check_time(&mut self, cluster: &Cluster) -> Result<(), Evidence> {
         self.clock.saw(cluster.world.now(), cluster.world.skews_ms());
         self.reports.borrow_mut().ids.drain(..).try_for_each(|sample| self.clock.check(sample))
     }

@@ -18,6 +18,17 @@ use weir_server::{
 
 use super::pair::states::Recorder;
 
+/// Why a node's process exited with an error. The text is what the `weir` binary would print.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Exit {
+    /// The node could not start.
+    #[error(transparent)]
+    Start(weir_cluster::Error),
+    /// The running node stopped itself, for the reason that [`RunningNode::stopped`] returned.
+    #[error("{0}")]
+    Stopped(String),
+}
+
 /// The state that the simulator shares with the machine's process.
 pub(crate) struct Machine {
     /// The settings of the next start.
@@ -61,13 +72,12 @@ impl Machine {
     }
 
     /// Returns a new process. Like the `weir` binary, it starts the node again if `--replace` can repair it.
-    pub(super) fn boot(self: Rc<Self>, env: Env) -> impl Future<Output = Result<(), String>> {
+    pub(super) fn boot(self: Rc<Self>, env: Env) -> impl Future<Output = Result<(), Exit>> {
         self.node.take();
         let config = self.config.borrow().clone();
         async move {
             loop {
-                let running =
-                    start_node(env.clone(), config.clone()).await.map_err(|error| error.to_string())?;
+                let running = start_node(env.clone(), config.clone()).await.map_err(Exit::Start)?;
                 let end = self.serve(&running).await;
                 if end.is_ok() || !running.wants_repair() {
                     return end;
@@ -78,7 +88,7 @@ impl Machine {
         }
     }
 
-    async fn serve(&self, running: &RunningNode) -> Result<(), String> {
+    async fn serve(&self, running: &RunningNode) -> Result<(), Exit> {
         self.node.replace(Arc::downgrade(running.node()));
         self.starts.set(self.starts.get() + 1);
         let recorder = self.recorder.borrow().clone();
@@ -86,8 +96,8 @@ impl Machine {
         let (sender, transfers) = mpsc::unbounded_channel();
         self.transfers.replace(Some(sender));
         tokio::select! {
-        end = running.stopped() => return end,
-        () = running.asked_to_stop() => {}
+        end = running.stopped() => return end.map_err(Exit::Stopped),
+            () = running.asked_to_stop() => {}
         () = transfer_leaders(running.node(), transfers) => {}
         }
         running.shutdown().await;

@@ -20,7 +20,7 @@ use super::{
     transfers::{self, Transfers},
 };
 use crate::invariants::{
-    no_false_alarms,
+    Breach, Evidence, no_false_alarms,
     one_history_per_group::{self, Lineage},
     one_identity_per_raft_id::{self, Identities},
     one_leader_per_term::{self, Leaders},
@@ -185,7 +185,7 @@ impl Observer {
         checked.map_err(|text| cluster.violation(one_owner_per_slot::NAME, text))
     }
 
-    fn watch_map(&mut self, cluster: &Cluster, node: &Node) -> Result<(), String> {
+    fn watch_map(&mut self, cluster: &Cluster, node: &Node) -> Result<(), Evidence> {
         self.identities.saw(node.number(), &node.identity.id)?;
         let map = node.topology.view().map.clone();
         if map.epoch <= self.map.epoch {
@@ -251,12 +251,14 @@ impl Observer {
             // which is as long as some joint configurations last.
             if moved || status.last_index == 0 || status.is_leader && self.map.moving(group.id()).is_some() {
                 drop(status);
-                self.watch_replica(cluster, index, node.number(), group).map_err(|(invariant, text)| {
-                    cluster.violation(
-                        invariant,
-                        format!("group {} on {}: {text}", group.id(), node.identity.name),
-                    )
-                })?;
+                self.watch_replica(cluster, index, node.number(), group).map_err(
+                    |Breach { invariant, evidence }| {
+                        cluster.violation(
+                            invariant,
+                            format!("group {} on {}: {evidence}", group.id(), node.identity.name),
+                        )
+                    },
+                )?;
             }
         }
         Ok(())
@@ -268,20 +270,22 @@ impl Observer {
         index: usize,
         number: NodeId,
         group: &Group,
-    ) -> Result<(), (&'static str, String)> {
+    ) -> Result<(), Breach> {
         let (id, status) = (group.id(), group.status().borrow().clone());
         let (entry, configs) = group.configuration();
         if configs.iter().all(BTreeSet::is_empty) {
             return Ok(());
         }
         let state = self.groups.entry(id).or_default();
-        let forked = |text| (one_history_per_group::NAME, text);
+        let forked = |evidence: Evidence| evidence.against(one_history_per_group::NAME);
         state.lineage.saw_config(entry.term, entry.index, &configs).map_err(forked)?;
         if !status.is_leader {
             return Ok(());
         }
         state.lineage.saw_leader(status.term, status.last_index, status.committed).map_err(forked)?;
-        self.leaders.saw(id.0, status.term, number).map_err(|text| (one_leader_per_term::NAME, text))?;
+        self.leaders
+            .saw(id.0, status.term, number)
+            .map_err(|evidence| evidence.against(one_leader_per_term::NAME))?;
         if status.term < state.term {
             return Ok(());
         }
@@ -325,7 +329,10 @@ impl Observer {
                     .find(|replica| replica.id() == id)
                     .map(|replica| replica.applied().get());
                 let matched = progress.get(node).copied().max(own).unwrap_or(0);
-                state.targets.check(*node, matched).map_err(|text| (voters_are_caught_up::NAME, text))?;
+                state
+                    .targets
+                    .check(*node, matched)
+                    .map_err(|evidence| evidence.against(voters_are_caught_up::NAME))?;
             }
         }
         Ok(())

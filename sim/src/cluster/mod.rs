@@ -25,7 +25,7 @@ pub(crate) use self::{
 };
 use crate::{
     invariants::{
-        block_files_are_intact, bounds_are_kept,
+        Evidence, block_files_are_intact, bounds_are_kept,
         equal_state_at_equal_index::{self, States},
         nothing_panics,
         one_leader_per_term::{self, Leaders},
@@ -187,7 +187,8 @@ impl Cluster {
 
     /// Moves time on and watches. Answers the nodes that ended by themselves and what they said.
     pub(crate) fn step(&mut self) -> Result<Vec<(usize, String)>, Violation> {
-        let ends = self.world.step().map_err(|text| self.violation(nothing_panics::NAME, text))?;
+        let ends =
+            self.world.step().map_err(|error| self.violation(nothing_panics::NAME, error.to_string()))?;
         if self.world.now() >= self.watched_at + WATCH_EVERY {
             self.watched_at = self.world.now();
             self.watch_leaders().map_err(|text| self.violation(one_leader_per_term::NAME, text))?;
@@ -204,8 +205,8 @@ impl Cluster {
         Ok(ends)
     }
 
-    pub(crate) fn violation(&self, invariant: &'static str, text: String) -> Violation {
-        Violation { invariant, at: micros(self.world.now()), text }
+    pub(crate) fn violation(&self, invariant: &'static str, text: impl Into<String>) -> Violation {
+        Violation { invariant, at: micros(self.world.now()), text: text.into() }
     }
 
     /// The machine whose replica leads `shard`, in the highest term if several think so.
@@ -240,7 +241,7 @@ impl Cluster {
         if self.world.is_up(index) { self.machines[index].node() } else { None }
     }
 
-    fn watch_leaders(&mut self) -> Result<(), String> {
+    fn watch_leaders(&mut self) -> Result<(), Evidence> {
         for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
@@ -265,7 +266,7 @@ impl Cluster {
     }
 
     /// Looks at the points of progress of every replica, and at the disks below them.
-    fn watch_marks(&mut self) -> Result<(), String> {
+    fn watch_marks(&mut self) -> Result<(), Evidence> {
         let mut furthest: BTreeMap<u32, ShardHandle> = BTreeMap::new();
         let mut durable = BTreeMap::new();
         for index in 0..self.machines.len() {
@@ -315,7 +316,7 @@ impl Cluster {
     }
 
     /// Looks at what can grow on every node.
-    fn watch_bounds(&self) -> Result<(), String> {
+    fn watch_bounds(&self) -> Result<(), Evidence> {
         for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             let config = &node.config;
@@ -342,7 +343,7 @@ impl Cluster {
         self.service = Some(Service::new(shards));
     }
 
-    fn watch_service(&mut self) -> Result<(), String> {
+    fn watch_service(&mut self) -> Result<(), Evidence> {
         let Some(mut service) = self.service.take() else { return Ok(()) };
         if service.over() {
             return Ok(());
@@ -372,7 +373,7 @@ impl Cluster {
     }
 
     /// Compares the state of every replica that moved with what was seen at the same index before.
-    pub(crate) fn compare_states(&mut self) -> Result<(), String> {
+    pub(crate) fn compare_states(&mut self) -> Result<(), Evidence> {
         for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
             for replica in node.shards.all() {
@@ -383,7 +384,7 @@ impl Cluster {
     }
 
     /// Compares replicas of each shard as soon as some are at one index, if that was long ago.
-    fn compare_those_at_one_index(&mut self) -> Result<(), String> {
+    fn compare_those_at_one_index(&mut self) -> Result<(), Evidence> {
         let now = self.world.now();
         let mut places: BTreeMap<(u32, u64), Vec<(usize, ShardHandle)>> = BTreeMap::new();
         for index in 0..self.machines.len() {
@@ -404,7 +405,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn hash(&mut self, index: usize, replica: &ShardHandle) -> Result<(), String> {
+    fn hash(&mut self, index: usize, replica: &ShardHandle) -> Result<(), Evidence> {
         let (shard, applied) = (self.group_of(index, replica), replica.applied());
         if self.hashed.insert((index, shard), applied) == Some(applied) {
             return Ok(());

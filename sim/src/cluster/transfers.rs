@@ -13,7 +13,7 @@ use super::{
     Cluster,
     membership::{Event, Step},
 };
-use crate::invariants::one_owner_per_slot;
+use crate::invariants::{Evidence, one_owner_per_slot};
 
 /// What a shard's most advanced replica has shown.
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl Transfers {
         map: &ClusterMap,
         replicas: &[ShardHandle],
         events: &mut Vec<Event>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Evidence> {
         for replica in replicas {
             let (id, applied) = (replica.id(), replica.applied());
             let seen = self.shards.entry(id).or_default();
@@ -67,7 +67,7 @@ impl Transfers {
         self.check_owners(serving.map(ShardHandle::id))
     }
 
-    fn check_owners(&self, shards: impl Iterator<Item = ShardId>) -> Result<(), String> {
+    fn check_owners(&self, shards: impl Iterator<Item = ShardId>) -> Result<(), Evidence> {
         let owned = shards.map(|id| {
             let ranges = self.shards[&id].owned.ranges().iter();
             (id.0, ranges.map(|range| (range.first.0, range.last.0)).collect())

@@ -16,6 +16,11 @@ pub(crate) enum Bug {
     RetryWithoutDedup,
 }
 
+/// A bug was requested that this build does not contain.
+#[derive(Debug, thiserror::Error)]
+#[error("the bug {} is compiled out of release builds; build or install weir-sim with `--profile ci`", .0.name())]
+pub(crate) struct CompiledOut(Bug);
+
 impl Bug {
     /// Planted in the simulated disk instead of the server, so it covers all files and works in release builds.
     pub(crate) const FSYNC: Self = Self::Server(ServerBug::NoSync);
@@ -43,14 +48,11 @@ impl Bug {
     }
 
     /// Fails if the bug is compiled out of this build.
-    pub(crate) fn check_available(self) -> Result<(), String> {
+    pub(crate) fn check_available(self) -> Result<(), CompiledOut> {
         if self.in_server().is_none() || cfg!(debug_assertions) {
             return Ok(());
         }
-        Err(format!(
-            "the bug {} is compiled out of release builds; build or install weir-sim with `--profile ci`",
-            self.name()
-        ))
+        Err(CompiledOut(self))
     }
 
     fn in_server(self) -> Option<ServerBug> {

@@ -1,17 +1,20 @@
 //! A job is delivered at most MAXDELIVER times, plus once per `XNACK SILENT`, and never after it has ended. It is
 //! dead-lettered only when it has no attempts left.
 
-use super::queue::{Action, History, Policy, Span, State};
+use super::{
+    Evidence, evidence,
+    queue::{Action, History, Policy, Span, State},
+};
 
 pub(crate) const NAME: &str = "attempts_are_bounded";
 
-pub(crate) fn check(policy: &Policy, history: &History, last: &State) -> Result<(), String> {
+pub(crate) fn check(policy: &Policy, history: &History, last: &State) -> Result<(), Evidence> {
     let limit = policy.deliveries_max;
     for id in history.entries.keys() {
         let deliveries = history.deliveries(*id);
         let seen = deliveries.len().saturating_sub(history.returns(*id)) as u64;
         if seen > limit {
-            return Err(format!("{id} was delivered {seen} times with MAXDELIVER {limit}"));
+            return Err(evidence!("{id} was delivered {seen} times with MAXDELIVER {limit}"));
         }
         let mut ends = history.spans(*id, |action| matches!(action, Action::Ack | Action::LateAck));
         for letter in last.letters.iter().filter(|letter| letter.source == *id) {
@@ -20,12 +23,12 @@ pub(crate) fn check(policy: &Policy, history: &History, last: &State) -> Result<
                 _ => letter.deliveries == limit,
             };
             if !exhausted || !(seen..=limit).contains(&letter.deliveries) {
-                return Err(format!("{letter:?} follows {seen} deliveries with MAXDELIVER {limit}"));
+                return Err(evidence!("{letter:?} follows {seen} deliveries with MAXDELIVER {limit}"));
             }
             ends.push(Span::at(letter.appended_ms));
         }
         if let Some(end) = ends.iter().find(|end| deliveries.iter().any(|delivery| end.precedes(*delivery))) {
-            return Err(format!("{id} was delivered after it had ended at {}", end.latest_ms));
+            return Err(evidence!("{id} was delivered after it had ended at {}", end.latest_ms));
         }
     }
     Ok(())

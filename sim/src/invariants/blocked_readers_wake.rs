@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::queue::{Policy, State};
+use super::{
+    Evidence, evidence,
+    queue::{Policy, State},
+};
 
 pub(crate) const NAME: &str = "blocked_readers_wake";
 
@@ -28,10 +31,10 @@ impl Watch {
     }
 
     /// Call before `check` if a read has returned nil since the last one. That read was not lost, so it has no allowance.
-    pub(crate) fn check_timed_out_read(&self, now: Duration) -> Result<(), String> {
+    pub(crate) fn check_timed_out_read(&self, now: Duration) -> Result<(), Evidence> {
         match self.available {
             Some((since, _)) if now - since > STALL_MAX => {
-                Err("a read timed out with jobs available".to_owned())
+                Err(evidence!("a read timed out with jobs available"))
             }
             _ => Ok(()),
         }
@@ -43,11 +46,11 @@ impl Watch {
         policy: &Policy,
         state: &State,
         deliveries: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), Evidence> {
         let room = policy.pending_max == 0 || (state.work.pending.len() as u64) < policy.pending_max;
         let available = state.retries_waiting > 0 || room && state.has_undelivered();
         self.check_stall(now, available, deliveries)
-            .map_err(|text| format!("{text} ({} retries)", state.retries_waiting))
+            .map_err(|text| evidence!("{text} ({} retries)", state.retries_waiting))
     }
 
     /// Fails if jobs have been `available` for too long without another delivery.
@@ -56,11 +59,11 @@ impl Watch {
         now: Duration,
         available: bool,
         deliveries: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), Evidence> {
         self.available.take_if(|(_, before)| !available || *before != deliveries);
         let may_be_lost = self.forwarded_from == Some(deliveries) && now < FORWARDED_READ_LOST_MAX;
         if available && now - self.available.get_or_insert((now, deliveries)).0 > STALL_MAX && !may_be_lost {
-            return Err(format!("readers stayed blocked for {STALL_MAX:?} with jobs available"));
+            return Err(evidence!("readers stayed blocked for {STALL_MAX:?} with jobs available"));
         }
         Ok(())
     }

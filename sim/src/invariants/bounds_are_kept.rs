@@ -1,15 +1,17 @@
 //! What can grow stays within its named bound.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "bounds_are_kept";
 
 /// One thing that grows: the setting that bounds it, how much there is, and the bound.
 pub(crate) type Level = (&'static str, usize, usize);
 
 /// Judges what one node holds.
-pub(crate) fn check(node: &str, levels: &[Level]) -> Result<(), String> {
+pub(crate) fn check(node: &str, levels: &[Level]) -> Result<(), Evidence> {
     match levels.iter().find(|(_, now, most)| now > most) {
         Some((setting, now, most)) => {
-            Err(format!("{node}: {setting} is {most}, but the current count is {now}"))
+            Err(evidence!("{node}: {setting} is {most}, but the current count is {now}"))
         }
         None => Ok(()),
     }

@@ -4,17 +4,19 @@ use std::time::Duration;
 
 use weir_resp::Value;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "caches_converge";
 
 /// A node that is missing changes flushes its clients' caches within about three seconds.
 const STALE_MAX: Duration = Duration::from_secs(8);
 
 /// `quiet` is the time since the last fault and the last write to the key.
-pub(crate) fn check(key: &str, cached: &Value, stored: &Value, quiet: Duration) -> Result<(), String> {
+pub(crate) fn check(key: &str, cached: &Value, stored: &Value, quiet: Duration) -> Result<(), Evidence> {
     if cached == stored || quiet < STALE_MAX {
         return Ok(());
     }
-    Err(format!("{key} is {stored:?}, but is still cached as {cached:?} after {} s", quiet.as_secs()))
+    Err(evidence!("{key} is {stored:?}, but is still cached as {cached:?} after {} s", quiet.as_secs()))
 }
 
 #[cfg(test)]

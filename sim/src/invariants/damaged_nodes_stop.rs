@@ -1,5 +1,7 @@
 //! A node stops by itself only for a reason that it was given, and then says what is wrong.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "damaged_nodes_stop";
 
 /// Why a node may stop by itself.
@@ -14,9 +16,9 @@ pub(crate) enum Excuse {
 }
 
 /// Judges the last words of a node that stopped by itself.
-pub(crate) fn check(node: &str, excuse: Option<Excuse>, said: &str) -> Result<(), String> {
+pub(crate) fn check(node: &str, excuse: Option<Excuse>, said: &str) -> Result<(), Evidence> {
     let named = match excuse {
-        None => return Err(format!("{node} exited unexpectedly: {said}")),
+        None => return Err(evidence!("{node} exited unexpectedly: {said}")),
         Some(Excuse::Damaged) => [
             "damaged",
             "corrupt",
@@ -35,7 +37,7 @@ pub(crate) fn check(node: &str, excuse: Option<Excuse>, said: &str) -> Result<()
     if named.iter().any(|word| said.contains(word)) {
         return Ok(());
     }
-    Err(format!("{node} exited with an error that does not name the cause ({excuse:?}): {said}"))
+    Err(evidence!("{node} exited with an error that does not name the cause ({excuse:?}): {said}"))
 }
 
 #[cfg(test)]

@@ -4,24 +4,26 @@
 //! The workload's sweep script deletes every item that KEYS finds and counts itself. So an item exists exactly until the
 //! count changes.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "databases_act_as_servers";
 
 /// Checks an item that was created after `created` sweeps, and was looked up after `now` sweeps.
-pub(crate) fn check_item(item: &str, created: u64, now: u64, exists: bool) -> Result<(), String> {
+pub(crate) fn check_item(item: &str, created: u64, now: u64, exists: bool) -> Result<(), Evidence> {
     match exists {
-        _ if now < created => Err(format!("the count of sweeps fell from {created} to {now}")),
-        false if now == created => Err(format!("{item} is gone without a sweep")),
-        true if now > created => Err(format!("{item} was created before sweep {now}, which missed it")),
+        _ if now < created => Err(evidence!("the count of sweeps fell from {created} to {now}")),
+        false if now == created => Err(evidence!("{item} is gone without a sweep")),
+        true if now > created => Err(evidence!("{item} was created before sweep {now}, which missed it")),
         _ => Ok(()),
     }
 }
 
 /// Checks a name or value that a client of `database` has read. Each names the database that it was written to.
-pub(crate) fn check_origin(database: u8, text: &str) -> Result<(), String> {
+pub(crate) fn check_origin(database: u8, text: &str) -> Result<(), Evidence> {
     if text.starts_with(&format!("item:{database}:")) {
         return Ok(());
     }
-    Err(format!("a client of database {database} has read {text:?}"))
+    Err(evidence!("a client of database {database} has read {text:?}"))
 }
 
 #[cfg(test)]

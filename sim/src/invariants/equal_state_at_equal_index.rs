@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "equal_state_at_equal_index";
 
 /// First hash seen of each (shard, applied index), and by which node.
@@ -14,12 +16,14 @@ impl States {
     }
 
     /// Notes the hash of `node`'s replica.
-    pub(crate) fn saw(&mut self, shard: u32, applied: u64, hash: u64, node: &str) -> Result<(), String> {
+    pub(crate) fn saw(&mut self, shard: u32, applied: u64, hash: u64, node: &str) -> Result<(), Evidence> {
         let (first, by) = self.0.entry((shard, applied)).or_insert_with(|| (hash, node.to_owned()));
         if *first == hash {
             return Ok(());
         }
-        Err(format!("shard {shard} at index {applied}: {by} has state {first:016x}, {node} has {hash:016x}"))
+        Err(evidence!(
+            "shard {shard} at index {applied}: {by} has state {first:016x}, {node} has {hash:016x}"
+        ))
     }
 }
 

@@ -4,25 +4,27 @@ use std::time::Duration;
 
 use weir_checker::reply::Fate;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "failing_logins_are_reported";
 /// Logins are probed every few seconds.
 const REPORT_WITHIN: Duration = Duration::from_secs(8);
 
 /// Returns whether `error`, from the status of cluster `side`, reports a password that was changed `after` ago.
-pub(crate) fn check_status(side: usize, after: Duration, error: Option<&str>) -> Result<bool, String> {
+pub(crate) fn check_status(side: usize, after: Duration, error: Option<&str>) -> Result<bool, Evidence> {
     let is_reported = error.is_some_and(|error| error.contains("password") || error.contains("login"));
     if !is_reported && after > REPORT_WITHIN {
-        return Err(format!(
+        return Err(evidence!(
             "{after:?} after a password was changed, the error of cluster {side} is {error:?}"
         ));
     }
     Ok(is_reported)
 }
 
-pub(crate) fn check_promotion(fate: &Fate) -> Result<(), String> {
+pub(crate) fn check_promotion(fate: &Fate) -> Result<(), Evidence> {
     match fate {
         Fate::Refused(error) if error.starts_with("ERR") => Ok(()),
-        _ => Err(format!("with a failing login, WEIR STANDBY PROMOTE ended in {fate:?}")),
+        _ => Err(evidence!("with a failing login, WEIR STANDBY PROMOTE ended in {fate:?}")),
     }
 }
 

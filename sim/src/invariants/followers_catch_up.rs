@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "followers_catch_up";
 
 /// How far a healthy follower may trail its leader on a LAN.
@@ -52,16 +54,16 @@ impl CatchUp {
     }
 
     /// Checks the replica's applied index and the number of snapshots it installed since the restart.
-    pub(crate) fn check(&mut self, now: Duration, applied: u64, installs: u64) -> Result<(), String> {
+    pub(crate) fn check(&mut self, now: Duration, applied: u64, installs: u64) -> Result<(), Evidence> {
         let leaders = self.terms.len().max(1) as u64;
         if installs > leaders {
-            return Err(format!(
+            return Err(evidence!(
                 "installed {installs} snapshots since its restart, {leaders} should suffice"
             ));
         }
         self.done |= self.targets.front().is_some_and(|(_, target)| applied >= *target);
         if !self.done && now > self.started + self.within {
-            return Err(format!("has not caught up {:?} after its restart", self.within));
+            return Err(evidence!("has not caught up {:?} after its restart", self.within));
         }
         Ok(())
     }

@@ -3,17 +3,19 @@
 
 use std::time::Duration;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "heals_in_time";
 
 /// Election timeouts that it may take until every key was written again.
 pub(crate) const ELECTIONS_MAX: u32 = 10;
 
 /// What it says when something took until `now` and is not done yet.
-pub(crate) fn check(what: &str, from: Duration, now: Duration, within: Duration) -> Result<(), String> {
+pub(crate) fn check(what: &str, from: Duration, now: Duration, within: Duration) -> Result<(), Evidence> {
     if now.saturating_sub(from) <= within {
         return Ok(());
     }
-    Err(format!("{what} in {within:?}"))
+    Err(evidence!("{what} in {within:?}"))
 }
 
 #[cfg(test)]

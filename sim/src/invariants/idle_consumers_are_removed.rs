@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::queue::State;
+use super::{Evidence, evidence, queue::State};
 
 pub(crate) const NAME: &str = "idle_consumers_are_removed";
 
 /// `stopped` has the consumer names that are no longer in use.
-pub(crate) fn check(stopped: &BTreeSet<String>, last: &State) -> Result<(), String> {
+pub(crate) fn check(stopped: &BTreeSet<String>, last: &State) -> Result<(), Evidence> {
     match stopped.intersection(&last.consumers).next() {
-        Some(name) => Err(format!("consumer {name} still exists long after its last read")),
+        Some(name) => Err(evidence!("consumer {name} still exists long after its last read")),
         None => Ok(()),
     }
 }

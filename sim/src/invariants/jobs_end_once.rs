@@ -1,17 +1,20 @@
 //! Every job of a group with a policy is acknowledged or dead-lettered, exactly once and never both.
 
-use super::queue::{Action, History, State};
+use super::{
+    Evidence, evidence,
+    queue::{Action, History, State},
+};
 
 pub(crate) const NAME: &str = "jobs_end_once";
 
 /// `last` is the state once the queue has had time to drain.
-pub(crate) fn check(history: &History, last: &State) -> Result<(), String> {
+pub(crate) fn check(history: &History, last: &State) -> Result<(), Evidence> {
     if let Some((id, _)) = history.added.iter().find(|(id, token)| history.entries.get(id) != Some(token)) {
-        return Err(format!("XADD returned {id}, but the stream never showed that job"));
+        return Err(evidence!("XADD returned {id}, but the stream never showed that job"));
     }
     for letter in &last.letters {
         if history.entries.get(&letter.source) != Some(&letter.token) {
-            return Err(format!("{letter:?} matches no job"));
+            return Err(evidence!("{letter:?} matches no job"));
         }
     }
     for id in history.entries.keys() {
@@ -19,14 +22,14 @@ pub(crate) fn check(history: &History, last: &State) -> Result<(), String> {
         let acks = count(Action::Ack);
         let letters = last.letters.iter().filter(|letter| letter.source == *id).count();
         if last.work.holds(*id) {
-            return Err(format!("{id} is still pending or undelivered long after the faults"));
+            return Err(evidence!("{id} is still pending or undelivered long after the faults"));
         }
         if acks + letters > 1 || acks + letters + count(Action::UnknownAck) == 0 {
-            return Err(format!("{id} ended with {acks} acknowledgements and {letters} dead letters"));
+            return Err(evidence!("{id} ended with {acks} acknowledgements and {letters} dead letters"));
         }
     }
     if last.dead_lettered != last.letters.len() as u64 {
-        return Err(format!(
+        return Err(evidence!(
             "XINFO POLICY counts {} of {} dead letters",
             last.dead_lettered,
             last.letters.len()

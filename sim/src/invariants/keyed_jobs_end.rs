@@ -1,24 +1,27 @@
 //! Every job of a keyed queue is acknowledged or dead-lettered, and comes back only if it is replayed. That also holds
 //! when keys are turned on and off.
 
-use super::keyed::{History, Op};
+use super::{
+    Evidence, evidence,
+    keyed::{History, Op},
+};
 
 pub(crate) const NAME: &str = "keyed_jobs_end";
 
 /// Call once the queue has had time to drain.
-pub(crate) fn check(history: &History) -> Result<(), String> {
+pub(crate) fn check(history: &History) -> Result<(), Evidence> {
     let added = history.ops.iter().filter(|(_, op)| matches!(op, Op::Add(_))).count();
     let found = history.jobs.values().filter(|job| job.series.is_none()).count();
     if added != found {
-        return Err(format!("{added} jobs were added, but the stream had {found}"));
+        return Err(evidence!("{added} jobs were added, but the stream had {found}"));
     }
     if let Some(id) = history.unfinished(u64::MAX).next() {
-        return Err(format!("job {id} was neither acknowledged nor dead-lettered"));
+        return Err(evidence!("job {id} was neither acknowledged nor dead-lettered"));
     }
     for &(ms, id) in history.deliveries().iter().chain(&history.letters) {
         let is_replayed = history.times_of(Op::Replay(id)).any(|replay_ms| replay_ms <= ms);
         if let Some(end_ms) = history.ends_of(id).find(|end_ms| *end_ms < ms && !is_replayed) {
-            return Err(format!("job {id} ended at {end_ms}, but was delivered or dead-lettered at {ms}"));
+            return Err(evidence!("job {id} ended at {end_ms}, but was delivered or dead-lettered at {ms}"));
         }
     }
     Ok(())

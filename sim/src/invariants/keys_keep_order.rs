@@ -2,11 +2,14 @@
 //!
 //! A key may have more pending jobs from before KEYFIELD was set. They are retried in ID order before another starts.
 
-use super::keyed::{History, Op, Row, Sample};
+use super::{
+    Evidence, evidence,
+    keyed::{History, Op, Row, Sample},
+};
 
 pub(crate) const NAME: &str = "keys_keep_order";
 
-pub(crate) fn check(history: &History) -> Result<(), String> {
+pub(crate) fn check(history: &History) -> Result<(), Evidence> {
     for sample in &history.samples {
         let Some(period) = history.keyed_period(sample.at_ms) else { continue };
         for row in &sample.pending {
@@ -14,14 +17,14 @@ pub(crate) fn check(history: &History) -> Result<(), String> {
                 row.delivered_ms.filter(|ms| period.contains(*ms)).zip(history.key_of(row.id))
             {
                 check_delivery(history, sample, row, ms)
-                    .map_err(|text| format!("job {} of key {key} was delivered at {ms}, {text}", row.id))?;
+                    .map_err(|text| evidence!("job {} of key {key} was delivered at {ms}, {text}", row.id))?;
             }
         }
     }
     Ok(())
 }
 
-fn check_delivery(history: &History, sample: &Sample, row: &Row, ms: u64) -> Result<(), String> {
+fn check_delivery(history: &History, sample: &Sample, row: &Row, ms: u64) -> Result<(), Evidence> {
     let (key, per_key) = (history.key_of(row.id), history.limits.per_key);
     let pending: Vec<&Row> = sample.pending.iter().filter(|other| history.key_of(other.id) == key).collect();
     let in_flight = pending.iter().filter(|other| other.delivered_ms.is_some()).count();
@@ -30,7 +33,11 @@ fn check_delivery(history: &History, sample: &Sample, row: &Row, ms: u64) -> Res
     let is_start = row.attempt == 1 && history.times_of(Op::Replay(row.id)).all(|replay_ms| replay_ms > ms);
     if in_flight > per_key || earlier >= per_key || is_start && pending.len() > per_key {
         let ids: Vec<String> = pending.iter().map(|row| row.id.to_string()).collect();
-        return Err(format!("and {} were pending at {} with PERKEY {per_key}", ids.join(", "), sample.at_ms));
+        return Err(evidence!(
+            "and {} were pending at {} with PERKEY {per_key}",
+            ids.join(", "),
+            sample.at_ms
+        ));
     }
     let earlier_jobs = history.jobs.range(..row.id).filter(|(_, job)| is_start && job.key == key);
     let unfinished = earlier_jobs.map(|(id, _)| *id).filter(|id| history.is_unfinished(*id, ms, ms));
@@ -38,7 +45,7 @@ fn check_delivery(history: &History, sample: &Sample, row: &Row, ms: u64) -> Res
         let is_passed_over =
             history.is_unfinished(id, ms, sample.at_ms) && pending.iter().all(|row| row.id != id);
         if place >= per_key || is_passed_over {
-            return Err(format!("ahead of the unfinished job {id}"));
+            return Err(evidence!("ahead of the unfinished job {id}"));
         }
     }
     Ok(())

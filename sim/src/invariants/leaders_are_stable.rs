@@ -1,5 +1,7 @@
 //! Without a fault, the only election is the transfer of a shard to its preferred leader.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "leaders_are_stable";
 
 #[derive(Debug, Clone, Copy)]
@@ -11,11 +13,11 @@ pub(crate) struct Leader {
 }
 
 /// Checks an election. `recovering`: the failover time of the last fault has not passed yet.
-pub(crate) fn check(shard: u32, old: Leader, new: Leader, recovering: bool) -> Result<(), String> {
+pub(crate) fn check(shard: u32, old: Leader, new: Leader, recovering: bool) -> Result<(), Evidence> {
     if recovering || (new.preferred && !old.preferred) {
         return Ok(());
     }
-    Err(format!(
+    Err(evidence!(
         "shard {shard} went from n{} in term {} to n{} in term {} without a fault",
         old.node + 1,
         old.term,

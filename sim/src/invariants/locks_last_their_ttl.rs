@@ -3,6 +3,8 @@
 
 use std::{ops::Range, time::Duration};
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "locks_last_their_ttl";
 /// Cluster time gains or loses this much on real time while it moves towards the wall clocks.
 const SLEW: f64 = 0.1;
@@ -32,7 +34,7 @@ impl Lock {
 }
 
 /// `read` lasts from the request to the reply.
-pub(crate) fn check(lock: &Lock, read: &Range<Duration>, seen: Seen) -> Result<(), String> {
+pub(crate) fn check(lock: &Lock, read: &Range<Duration>, seen: Seen) -> Result<(), Evidence> {
     let ms = |from, to: Duration| to.saturating_sub(from).as_secs_f64() * 1000.0;
     let (age_min, age_max) = (ms(lock.set.end, read.start), ms(lock.set.start, read.end));
     let left_max = lock.ttl_ms as f64 - age_min * (1.0 - SLEW) + MARGIN_MS;
@@ -45,7 +47,7 @@ pub(crate) fn check(lock: &Lock, read: &Range<Duration>, seen: Seen) -> Result<(
     if is_possible {
         return Ok(());
     }
-    Err(format!("{age_min:.0} to {age_max:.0} ms after it was set for {} ms, it is {seen:?}", lock.ttl_ms))
+    Err(evidence!("{age_min:.0} to {age_max:.0} ms after it was set for {} ms, it is {seen:?}", lock.ttl_ms))
 }
 
 #[cfg(test)]

@@ -2,17 +2,19 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "membership_converges";
 
 /// The time that one action of the operator may take after the last fault.
 pub(crate) const WITHIN: Duration = Duration::from_secs(15);
 
 /// Checks the voter sets that one replica uses against the voters in the cluster map.
-pub(crate) fn check_replica(configs: &[BTreeSet<u64>], goal: &BTreeSet<u64>) -> Result<(), String> {
+pub(crate) fn check_replica(configs: &[BTreeSet<u64>], goal: &BTreeSet<u64>) -> Result<(), Evidence> {
     match configs {
         [voters] if voters == goal => Ok(()),
-        [_, _] => Err(format!("is in the joint configuration {configs:?}")),
-        _ => Err(format!("has the voters {configs:?} instead of {goal:?}")),
+        [_, _] => Err(evidence!("is in the joint configuration {configs:?}")),
+        _ => Err(evidence!("has the voters {configs:?} instead of {goal:?}")),
     }
 }
 
@@ -21,11 +23,11 @@ pub(crate) fn check_redundancy(
     voters: &BTreeSet<u64>,
     active: &BTreeSet<u64>,
     wanted: usize,
-) -> Result<(), String> {
+) -> Result<(), Evidence> {
     if voters.len() >= wanted && voters.is_subset(active) {
         return Ok(());
     }
-    Err(format!("has the voters {voters:?}, but needs {wanted} of {active:?}"))
+    Err(evidence!("has the voters {voters:?}, but needs {wanted} of {active:?}"))
 }
 
 #[cfg(test)]

@@ -2,16 +2,18 @@
 
 use weir_stream::{Machine, SlotRange};
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "migrations_leave_nothing";
 
-pub(crate) fn check(machine: &Machine, slots: &[SlotRange]) -> Result<(), String> {
+pub(crate) fn check(machine: &Machine, slots: &[SlotRange]) -> Result<(), Evidence> {
     if machine.owned_ranges() != slots {
-        return Err(format!("serves the slots [{}] instead of {slots:?}", machine.owned_slots()));
+        return Err(evidence!("serves the slots [{}] instead of {slots:?}", machine.owned_slots()));
     }
     if let Some(offered) = machine.offered() {
-        return Err(format!("has not closed {offered:?}"));
+        return Err(evidence!("has not closed {offered:?}"));
     }
-    machine.staging().first().map_or(Ok(()), |attempt| Err(format!("still stages {attempt:?}")))
+    machine.staging().first().map_or(Ok(()), |attempt| Err(evidence!("still stages {attempt:?}")))
 }
 
 #[cfg(test)]

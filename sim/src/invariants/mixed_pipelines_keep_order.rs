@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 
 use weir_checker::check::Violation;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "mixed_pipelines_keep_order";
 
 /// One command of a pipeline.
@@ -53,18 +55,29 @@ pub(crate) struct Journal {
 /// write that appends to them.
 type Place = (usize, bool);
 
-/// Reports the first violation in the history of `key`.
-pub(crate) fn check(key: &str, journal: &Journal) -> Option<Violation> {
-    let (at, text) = check_calls(&journal.calls, journal.tokens.as_ref()?).err()?;
-    Some(Violation { invariant: NAME, at, text: format!("{key}: {text}") })
+/// A call or token that the final journal contradicts.
+#[derive(Debug, PartialEq, Eq)]
+struct Anomaly {
+    /// When it showed, in microseconds since the start of the run.
+    at: u64,
+    evidence: Evidence,
 }
 
-fn check_calls(calls: &[Call], tokens: &[u64]) -> Result<(), (u64, String)> {
+/// Reports the first violation in the history of `key`.
+pub(crate) fn check(key: &str, journal: &Journal) -> Option<Violation> {
+    let Anomaly { at, evidence } = check_calls(&journal.calls, journal.tokens.as_ref()?).err()?;
+    Some(Violation { invariant: NAME, at, text: format!("{key}: {evidence}") })
+}
+
+fn check_calls(calls: &[Call], tokens: &[u64]) -> Result<(), Anomaly> {
     let writes: BTreeMap<u64, &Call> = calls.iter().filter_map(|call| Some((call.token?, call))).collect();
     let mut positions = BTreeMap::new();
     for (position, token) in tokens.iter().enumerate() {
         let Some(call) = writes.get(token) else {
-            return Err((calls.last().map_or(0, |call| call.ended), format!("nobody appended {token}")));
+            return Err(Anomaly {
+                at: calls.last().map_or(0, |call| call.ended),
+                evidence: evidence!("nobody appended {token}"),
+            });
         };
         if positions.insert(*token, position).is_some() {
             return Err(blame(call, "took effect twice"));
@@ -79,11 +92,7 @@ fn check_calls(calls: &[Call], tokens: &[u64]) -> Result<(), (u64, String)> {
 }
 
 /// Finds the place of a call, and checks its reply against the journal. `None` if it had no effect.
-fn locate(
-    call: &Call,
-    tokens: &[u64],
-    positions: &BTreeMap<u64, usize>,
-) -> Result<Option<Place>, (u64, String)> {
+fn locate(call: &Call, tokens: &[u64], positions: &BTreeMap<u64, usize>) -> Result<Option<Place>, Anomaly> {
     let position = call.token.and_then(|token| positions.get(&token).copied());
     let seen = match call.outcome {
         Outcome::Refused if position.is_some() => return Err(blame(call, "was refused, but took effect")),
@@ -102,7 +111,7 @@ fn locate(
     Ok(Some((length, call.token.is_some())))
 }
 
-fn check_each_client(placed: &[(Place, &Call)]) -> Result<(), (u64, String)> {
+fn check_each_client(placed: &[(Place, &Call)]) -> Result<(), Anomaly> {
     let mut latest = BTreeMap::new();
     for &(place, call) in placed {
         follows(place, call, latest.get(&call.client).copied())?;
@@ -114,7 +123,7 @@ fn check_each_client(placed: &[(Place, &Call)]) -> Result<(), (u64, String)> {
 }
 
 /// A call also follows the calls of other clients that succeeded before it was sent.
-fn check_real_time(mut placed: Vec<(Place, &Call)>) -> Result<(), (u64, String)> {
+fn check_real_time(mut placed: Vec<(Place, &Call)>) -> Result<(), Anomaly> {
     let mut done: Vec<_> =
         placed.iter().copied().filter(|(_, call)| call.outcome != Outcome::Unknown).collect();
     done.sort_by_key(|(_, call)| call.ended);
@@ -129,7 +138,7 @@ fn check_real_time(mut placed: Vec<(Place, &Call)>) -> Result<(), (u64, String)>
     Ok(())
 }
 
-fn follows(place: Place, call: &Call, earlier: Option<(Place, &Call)>) -> Result<(), (u64, String)> {
+fn follows(place: Place, call: &Call, earlier: Option<(Place, &Call)>) -> Result<(), Anomaly> {
     match earlier {
         Some((later_place, earlier)) if place < later_place => {
             let (ran_at, other, other_at) = (place.0, describe(earlier), later_place.0);
@@ -142,8 +151,8 @@ fn follows(place: Place, call: &Call, earlier: Option<(Place, &Call)>) -> Result
     }
 }
 
-fn blame(call: &Call, what: &str) -> (u64, String) {
-    (call.ended, format!("{} {what}", describe(call)))
+fn blame(call: &Call, what: &str) -> Anomaly {
+    Anomaly { at: call.ended, evidence: evidence!("{} {what}", describe(call)) }
 }
 
 fn describe(call: &Call) -> String {
@@ -173,7 +182,7 @@ mod tests {
 
     #[track_caller]
     fn expect(calls: &[Call], tokens: &[u64], wanted: &str) {
-        let (_, text) = check_calls(calls, tokens).unwrap_err();
+        let text = check_calls(calls, tokens).unwrap_err().evidence.to_string();
         assert!(text.contains(wanted), "{text}");
     }
 

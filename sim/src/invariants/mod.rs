@@ -75,6 +75,47 @@ pub(crate) mod wait_is_on_disk;
 pub(crate) mod watermarks_keep_order;
 pub(crate) mod zone_loss_stops_no_shard;
 
+/// The observation that made a check fail, in words, with the keys, IDs and times that are needed to investigate it.
+///
+/// It is written for the person who reads the report, and no code inspects it. It does not name the invariant, because
+/// some checks serve several invariants, and some are polled until a deadline. The caller that decides that the run has
+/// failed adds the name and the time, which makes a [`Violation`](weir_checker::check::Violation).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Evidence(String);
+
+/// Builds [`Evidence`] from the arguments of `format!`.
+macro_rules! evidence {
+    ($($argument:tt)*) => {
+        $crate::invariants::Evidence::new(format!($($argument)*))
+    };
+}
+pub(crate) use evidence;
+
+impl Evidence {
+    pub(crate) fn new(text: String) -> Self {
+        Self(text)
+    }
+
+    /// Attributes the observation to an invariant.
+    pub(crate) fn against(self, invariant: &'static str) -> Breach {
+        Breach { invariant, evidence: self }
+    }
+}
+
+impl From<Evidence> for String {
+    fn from(evidence: Evidence) -> String {
+        evidence.0
+    }
+}
+
+/// A failed check and its invariant, returned by code that checks several invariants but does not record the time.
+#[derive(Debug)]
+pub(crate) struct Breach {
+    pub(crate) invariant: &'static str,
+    pub(crate) evidence: Evidence,
+}
+
 /// Checked by the `wal`, `raft` and `power` scenarios against their own models.
 pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";

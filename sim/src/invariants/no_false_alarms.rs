@@ -1,12 +1,14 @@
 //! Background checksums raise no alarm, and a node with an intact directory is never fenced as rolled back.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "no_false_alarms";
 
 /// `tampered`: the node's directory was restored from a copy or damaged.
-pub(crate) fn check(node: &str, alarm: bool, fence: Option<&str>, tampered: bool) -> Result<(), String> {
+pub(crate) fn check(node: &str, alarm: bool, fence: Option<&str>, tampered: bool) -> Result<(), Evidence> {
     match fence {
-        _ if alarm => Err(format!("{node} reports that the checksums of replicas differ")),
-        Some(evidence) if !tampered => Err(format!("{node} was fenced without a rollback: {evidence}")),
+        _ if alarm => Err(evidence!("{node} reports that the checksums of replicas differ")),
+        Some(evidence) if !tampered => Err(evidence!("{node} was fenced without a rollback: {evidence}")),
         _ => Ok(()),
     }
 }

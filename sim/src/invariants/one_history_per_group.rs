@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "one_history_per_group";
 
 /// What the replicas of one group have shown.
@@ -20,21 +22,21 @@ impl Lineage {
         term: u64,
         index: u64,
         configs: &[BTreeSet<u64>],
-    ) -> Result<(), String> {
+    ) -> Result<(), Evidence> {
         let known = self.configs.entry((term, index)).or_insert_with(|| configs.to_vec());
         if known == configs {
             return Ok(());
         }
-        Err(format!(
+        Err(evidence!(
             "has the voters {configs:?} at index {index} of term {term}, where another replica had {known:?}"
         ))
     }
 
     /// Records the log of a leader.
-    pub(crate) fn saw_leader(&mut self, term: u64, last: u64, committed: u64) -> Result<(), String> {
+    pub(crate) fn saw_leader(&mut self, term: u64, last: u64, committed: u64) -> Result<(), Evidence> {
         self.committed.insert(term, committed);
         match self.committed.range(..term).find(|(_, index)| **index > last) {
-            Some((earlier, index)) => Err(format!(
+            Some((earlier, index)) => Err(evidence!(
                 "leads term {term} with a log that ends at {last}, but term {earlier} committed {index}"
             )),
             None => Ok(()),

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "one_identity_per_raft_id";
 
 /// The first node ID that was seen with each Raft ID.
@@ -9,12 +11,12 @@ pub(crate) const NAME: &str = "one_identity_per_raft_id";
 pub(crate) struct Identities(BTreeMap<u64, String>);
 
 impl Identities {
-    pub(crate) fn saw(&mut self, number: u64, id: &str) -> Result<(), String> {
+    pub(crate) fn saw(&mut self, number: u64, id: &str) -> Result<(), Evidence> {
         let first = self.0.entry(number).or_insert_with(|| id.to_owned());
         if first == id {
             Ok(())
         } else {
-            Err(format!("Raft ID {number} belonged to {first} and now to {id}"))
+            Err(evidence!("Raft ID {number} belonged to {first} and now to {id}"))
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "one_leader_per_term";
 
 /// Who was seen leading which term of which group.
@@ -10,11 +12,11 @@ pub(crate) struct Leaders(BTreeMap<(u32, u64), u64>);
 
 impl Leaders {
     /// Notes that `node` says it leads `term` of `group`. `Ok(true)` the first time.
-    pub(crate) fn saw(&mut self, group: u32, term: u64, node: u64) -> Result<bool, String> {
+    pub(crate) fn saw(&mut self, group: u32, term: u64, node: u64) -> Result<bool, Evidence> {
         match self.0.insert((group, term), node) {
             None => Ok(true),
             Some(before) if before == node => Ok(false),
-            Some(before) => Err(format!("group {group} term {term} was led by {before} and {node}")),
+            Some(before) => Err(evidence!("group {group} term {term} was led by {before} and {node}")),
         }
     }
 }

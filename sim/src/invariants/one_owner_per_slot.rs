@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "one_owner_per_slot";
 
 /// `owned`: of each shard that is led, the slot ranges its leader's state owns, both ends included.
-pub(crate) fn check(owned: &BTreeMap<u32, Vec<(u16, u16)>>) -> Result<(), String> {
+pub(crate) fn check(owned: &BTreeMap<u32, Vec<(u16, u16)>>) -> Result<(), Evidence> {
     let mut ranges: Vec<(u16, u16, u32)> =
         owned.iter().flat_map(|(shard, ranges)| ranges.iter().map(|(a, b)| (*a, *b, *shard))).collect();
     ranges.sort_unstable();
     for pair in ranges.windows(2) {
         let ((_, last, one), (first, _, other)) = (pair[0], pair[1]);
         if first <= last && one != other {
-            return Err(format!("slot {first} belongs to shard {one} and to shard {other}"));
+            return Err(evidence!("slot {first} belongs to shard {one} and to shard {other}"));
         }
     }
     Ok(())

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "one_primary_at_a_time";
 
 /// For each cluster and group: the highest index that a replica has applied, and whether it took writes there.
@@ -23,10 +25,10 @@ impl Writable {
         self.0[side].iter().find(|(_, (_, takes_writes))| *takes_writes).map(|(group, _)| *group)
     }
 
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), Evidence> {
         match (self.on(0), self.on(1)) {
             (Some(first), Some(second)) => {
-                Err(format!("groups {first} and {second} take writes, one in each cluster"))
+                Err(evidence!("groups {first} and {second} take writes, one in each cluster"))
             }
             _ => Ok(()),
         }

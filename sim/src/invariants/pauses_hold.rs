@@ -1,10 +1,13 @@
 //! Nothing is delivered from a group or key that XGROUP PAUSE, or a dead letter under ONDEAD PAUSE, has paused.
 
-use super::keyed::{History, Key, Op, Period};
+use super::{
+    Evidence, evidence,
+    keyed::{History, Key, Op, Period},
+};
 
 pub(crate) const NAME: &str = "pauses_hold";
 
-pub(crate) fn check(history: &History) -> Result<(), String> {
+pub(crate) fn check(history: &History) -> Result<(), Evidence> {
     let deliveries = history.deliveries();
     let by_command = (0..history.ops.len()).filter_map(|index| commanded_pause(history, index));
     let by_letter = history
@@ -15,7 +18,7 @@ pub(crate) fn check(history: &History) -> Result<(), String> {
         let mut during = deliveries.iter().filter(|(ms, _)| period.contains(*ms));
         if let Some((ms, id)) = during.find(|(_, id)| key.is_none() || history.key_of(*id) == key) {
             let paused = key.map_or_else(|| "the group".to_owned(), |key| format!("key {key}"));
-            return Err(format!(
+            return Err(evidence!(
                 "job {id} was delivered at {ms}, but {paused} was paused since {}",
                 period.after_ms
             ));

@@ -1,23 +1,26 @@
 //! A group never has more pending entries than MAXPENDING. With a limit of 1, it delivers jobs in order.
 
-use super::queue::{Action, History, Policy, State};
+use super::{
+    Evidence, evidence,
+    queue::{Action, History, Policy, State},
+};
 
 pub(crate) const NAME: &str = "pending_is_bounded";
 
-pub(crate) fn check(policy: &Policy, state: &State) -> Result<(), String> {
+pub(crate) fn check(policy: &Policy, state: &State) -> Result<(), Evidence> {
     match state.work.pending.len() as u64 {
         count if policy.pending_max > 0 && count > policy.pending_max => {
-            Err(format!("{count} entries are pending with MAXPENDING {}", policy.pending_max))
+            Err(evidence!("{count} entries are pending with MAXPENDING {}", policy.pending_max))
         }
         _ => Ok(()),
     }
 }
 
-pub(crate) fn check_order(policy: &Policy, history: &History) -> Result<(), String> {
+pub(crate) fn check_order(policy: &Policy, history: &History) -> Result<(), Evidence> {
     let deliveries = || history.events.iter().filter(|event| event.action == Action::Delivery);
     for late in deliveries().filter(|_| policy.pending_max == 1) {
         if let Some(early) = deliveries().find(|early| early.id > late.id && early.span.precedes(late.span)) {
-            return Err(format!("{} was delivered after {} with MAXPENDING 1", late.id, early.id));
+            return Err(evidence!("{} was delivered after {} with MAXPENDING 1", late.id, early.id));
         }
     }
     Ok(())

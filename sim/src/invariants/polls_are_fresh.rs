@@ -2,11 +2,13 @@
 
 use weir_resp::Value;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "polls_are_fresh";
 
 /// `reply` is that of the group's first read after an acknowledged append.
-pub(crate) fn check(reply: &Value) -> Result<(), &'static str> {
-    if reply.is_nil() { Err("missed an acknowledged entry") } else { Ok(()) }
+pub(crate) fn check(reply: &Value) -> Result<(), Evidence> {
+    if reply.is_nil() { Err(evidence!("missed an acknowledged entry")) } else { Ok(()) }
 }
 
 #[cfg(test)]

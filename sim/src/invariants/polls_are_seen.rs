@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use weir_resp::Value;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "polls_are_seen";
 
 /// How long a consumer is idle before its poll.
@@ -12,11 +14,11 @@ pub(crate) const IDLE_BEFORE: Duration = Duration::from_millis(300);
 const SAME_TERM: Duration = Duration::from_millis(100);
 
 /// `consumers` is the reply of XINFO CONSUMERS from the node that was polled `since_poll` ago.
-pub(crate) fn check(consumers: &Value, since_poll: Duration) -> Result<(), String> {
+pub(crate) fn check(consumers: &Value, since_poll: Duration) -> Result<(), Evidence> {
     match consumers.array().and_then(|all| all.first()?.array()?.get(5)) {
         _ if since_poll > SAME_TERM => Ok(()),
         Some(Value::Int(idle_ms)) if *idle_ms < (SAME_TERM * 2).as_millis() as i64 => Ok(()),
-        idle => Err(format!("the idle time is {idle:?} ms, {since_poll:?} after a poll")),
+        idle => Err(evidence!("the idle time is {idle:?} ms, {since_poll:?} after a poll")),
     }
 }
 

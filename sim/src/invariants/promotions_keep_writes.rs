@@ -1,22 +1,25 @@
 //! A switchover loses no acknowledged write. A forced promotion loses only writes after the moment that it reports, and
 //! new IDs exceed those of the lost entries.
 
-use super::pair::{History, Outcome};
+use super::{
+    Evidence, evidence,
+    pair::{History, Outcome},
+};
 
 pub(crate) const NAME: &str = "promotions_keep_writes";
 
-pub(crate) fn check(history: &History) -> Result<(), String> {
+pub(crate) fn check(history: &History) -> Result<(), Evidence> {
     for (token, write) in history.writes.iter().enumerate() {
         let (is_stored, at) = (history.stored.contains_key(&token), write.ended.as_secs_f64());
         match write.outcome {
             Outcome::Acknowledged(_) if !is_stored && !history.may_be_lost(write.side, write.ended) => {
-                return Err(format!(
+                return Err(evidence!(
                     "token {token} was acknowledged by cluster {} at {at} s, and is lost",
                     write.side
                 ));
             }
             Outcome::Refused if is_stored => {
-                return Err(format!("token {token} was refused at {at} s, and is stored"));
+                return Err(evidence!("token {token} was refused at {at} s, and is stored"));
             }
             _ => {}
         }
@@ -31,7 +34,7 @@ pub(crate) fn check(history: &History) -> Result<(), String> {
     let new = appends.filter(|(write, _)| write.side != takeover.lost_side && write.began > takeover.asked);
     match (old.map(|(_, ms)| ms).max(), new.map(|(_, ms)| ms).min()) {
         (Some(old), Some(new)) if new <= old => {
-            Err(format!("the new primary made an ID at {new} ms, after one at {old}"))
+            Err(evidence!("the new primary made an ID at {new} ms, after one at {old}"))
         }
         _ => Ok(()),
     }

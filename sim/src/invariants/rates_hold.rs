@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::keyed::{History, Key, Rate};
+use super::{
+    Evidence, evidence,
+    keyed::{History, Key, Rate},
+};
 
 pub(crate) const NAME: &str = "rates_hold";
 
@@ -10,14 +13,14 @@ pub(crate) const NAME: &str = "rates_hold";
 const ROUNDING_MS: u64 = 3;
 
 /// Measures windows in cluster time and, with `in_true_time`, also in simulated time.
-pub(crate) fn check(history: &History, in_true_time: bool) -> Result<(), String> {
+pub(crate) fn check(history: &History, in_true_time: bool) -> Result<(), Evidence> {
     let check_rate = |name: &str, Rate { count, window_ms }: Rate, times: &[u64]| {
         for run in times.windows(count + 1).filter(|_| count > 0) {
             let (first_ms, last_ms) = (run[0], run[count]);
             let true_ms = elapsed_ms_max(history, first_ms, last_ms).filter(|_| in_true_time);
             let ms = (last_ms - first_ms).min(true_ms.unwrap_or(u64::MAX));
             if ms < window_ms {
-                return Err(format!(
+                return Err(evidence!(
                     "{name} had {} deliveries within {ms} ms, from {first_ms} to {last_ms}, but may have {count} in \
                      {window_ms} ms",
                     run.len()

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::keyed::{History, Key};
+use super::{
+    Evidence, evidence,
+    keyed::{History, Key},
+};
 
 pub(crate) const NAME: &str = "ready_jobs_are_delivered";
 
-pub(crate) fn check(history: &History) -> Result<(), String> {
+pub(crate) fn check(history: &History) -> Result<(), Evidence> {
     for sample in &history.samples {
         let Some(flow) = sample.empty_read.filter(|flow| !flow.is_blocked) else { continue };
         let pending = |key| sample.pending.iter().filter(|row| history.key_of(row.id) == key).count();
@@ -18,7 +21,7 @@ pub(crate) fn check(history: &History) -> Result<(), String> {
             .collect();
         let blocked = flow.paused_keys + flow.throttled_keys;
         if with_room.contains(&None) || with_room.len() as u64 > blocked {
-            return Err(format!(
+            return Err(evidence!(
                 "a read at {} found nothing, but the keys {with_room:?} had jobs and room, and only {blocked} keys \
                  were paused or throttled",
                 sample.at_ms

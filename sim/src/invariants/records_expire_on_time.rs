@@ -1,5 +1,7 @@
 //! A deduplication record is honored for its whole duration, and is freed soon afterwards without further writes.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "records_expire_on_time";
 
 /// The `IDMP-DURATION` of the workload's stream.
@@ -8,19 +10,19 @@ pub(crate) const DURATION_MS: u64 = 1000;
 pub(crate) const KEPT_MS_MAX: u64 = 10_000;
 
 /// Checks the IDs that two XADDs with the same idempotent ID returned. An ID starts with the cluster's time.
-pub(crate) fn check_repeat(first: (u64, u64), second: (u64, u64)) -> Result<(), String> {
+pub(crate) fn check_repeat(first: (u64, u64), second: (u64, u64)) -> Result<(), Evidence> {
     if first == second || second.0 >= first.0 + DURATION_MS {
         return Ok(());
     }
-    Err(format!("a repeated XADD got {second:?} within {DURATION_MS} ms of {first:?}"))
+    Err(evidence!("a repeated XADD got {second:?} within {DURATION_MS} ms of {first:?}"))
 }
 
 /// Checks the number of records in a stream that has been idle for `idle_ms`.
-pub(crate) fn check_idle(records: i64, idle_ms: u64) -> Result<(), String> {
+pub(crate) fn check_idle(records: i64, idle_ms: u64) -> Result<(), Evidence> {
     if records == 0 || idle_ms <= KEPT_MS_MAX {
         return Ok(());
     }
-    Err(format!("{records} records with a duration of {DURATION_MS} ms remain after {idle_ms} ms"))
+    Err(evidence!("{records} records with a duration of {DURATION_MS} ms remain after {idle_ms} ms"))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::{Evidence, evidence};
 use crate::world::conditions::Conditions;
 
 pub(crate) const NAME: &str = "requests_make_progress";
@@ -13,7 +14,7 @@ pub(crate) fn check(
     now: Duration,
     last_fault: Option<Duration>,
     conditions: &Conditions,
-) -> Result<(), String> {
+) -> Result<(), Evidence> {
     let (waited, stall_max, failover_max) =
         (now.saturating_sub(since), conditions.stall_max(), conditions.failover_max());
     if waited <= stall_max {
@@ -21,10 +22,10 @@ pub(crate) fn check(
     }
     match last_fault.map(|at| at + failover_max) {
         Some(deadline) if now <= deadline => Ok(()),
-        Some(deadline) if since <= deadline => Err(format!(
+        Some(deadline) if since <= deadline => Err(evidence!(
             "{request} has not succeeded for {waited:?}, more than {failover_max:?} after the last fault"
         )),
-        _ => Err(format!("{request} has not succeeded within {stall_max:?}, without a fault")),
+        _ => Err(evidence!("{request} has not succeeded within {stall_max:?}, without a fault")),
     }
 }
 

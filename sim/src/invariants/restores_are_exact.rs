@@ -1,9 +1,11 @@
 //! A restored key is invisible until it is merged and then equals the backup, and each step of a load runs once.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "restores_are_exact";
 
 /// `found` and `wanted` are the replies to a command: its bytes, or `None` for nil.
-pub(crate) fn check(command: &[String], found: Option<&[u8]>, wanted: Option<&[u8]>) -> Result<(), String> {
+pub(crate) fn check(command: &[String], found: Option<&[u8]>, wanted: Option<&[u8]>) -> Result<(), Evidence> {
     if found == wanted {
         return Ok(());
     }
@@ -12,7 +14,7 @@ pub(crate) fn check(command: &[String], found: Option<&[u8]>, wanted: Option<&[u
         Some(bytes) => bytes.escape_ascii().to_string(),
         None => "nil".to_owned(),
     };
-    Err(format!(
+    Err(evidence!(
         "{} returned {}, which differs from the expected {}",
         command.join(" "),
         show(found),

@@ -1,25 +1,28 @@
 //! `RETAIN-UNACKED` never drops an entry that a group still needs, and eventually drops all others.
 
-use super::queue::{History, State};
+use super::{
+    Evidence, evidence,
+    queue::{History, State},
+};
 
 pub(crate) const NAME: &str = "retention_follows_acks";
 
 /// `history` already includes the entries of `state`. Without `retain_unacked`, no entry may be dropped.
-pub(crate) fn check_kept(retain_unacked: bool, history: &History, state: &State) -> Result<(), String> {
+pub(crate) fn check_kept(retain_unacked: bool, history: &History, state: &State) -> Result<(), Evidence> {
     if history.entries.len() as u64 != state.entries_added {
         let (added, seen) = (state.entries_added, history.entries.len());
-        return Err(format!("{added} entries were added, but a group that holds each one saw {seen}"));
+        return Err(evidence!("{added} entries were added, but a group that holds each one saw {seen}"));
     }
     let needed = |id| !retain_unacked || state.work.holds(id) || state.audit.holds(id);
     match history.entries.keys().find(|id| needed(**id) && !state.entries.contains_key(id)) {
-        Some(id) => Err(format!("{id} was dropped although it is still needed")),
+        Some(id) => Err(evidence!("{id} was dropped although it is still needed")),
         None => Ok(()),
     }
 }
 
-pub(crate) fn check_dropped(retain_unacked: bool, state: &State) -> Result<(), String> {
+pub(crate) fn check_dropped(retain_unacked: bool, state: &State) -> Result<(), Evidence> {
     match state.entries.keys().find(|id| !state.work.holds(**id) && !state.audit.holds(**id)) {
-        Some(id) if retain_unacked => Err(format!("{id} was kept although no group needs it")),
+        Some(id) if retain_unacked => Err(evidence!("{id} was kept although no group needs it")),
         _ => Ok(()),
     }
 }

@@ -1,11 +1,14 @@
 //! A job is delivered again only after its release and the back-off of that attempt. A heartbeat postpones the
 //! release, and `XNACK SILENT` has no back-off.
 
-use super::queue::{Action, History, Policy, Span};
+use super::{
+    Evidence, evidence,
+    queue::{Action, History, Policy, Span},
+};
 
 pub(crate) const NAME: &str = "retries_are_not_early";
 
-pub(crate) fn check(policy: &Policy, history: &History) -> Result<(), String> {
+pub(crate) fn check(policy: &Policy, history: &History) -> Result<(), Evidence> {
     for id in history.entries.keys() {
         let deliveries = history.deliveries(*id);
         let nacks = history.spans(*id, |action| matches!(action, Action::Nack { .. } | Action::Return));
@@ -36,7 +39,7 @@ pub(crate) fn check(policy: &Policy, history: &History) -> Result<(), String> {
             let held_ms = released_ms_min(heartbeat);
             if let Some(early) = deliveries.iter().find(|d| heartbeat.precedes(**d) && d.latest_ms < held_ms)
             {
-                return Err(format!("{id} was retried at {early:?} despite a heartbeat at {heartbeat:?}"));
+                return Err(evidence!("{id} was retried at {early:?} despite a heartbeat at {heartbeat:?}"));
             }
         }
         // Replies can overtake each other, so either of two deliveries may have been the first.
@@ -45,7 +48,7 @@ pub(crate) fn check(policy: &Policy, history: &History) -> Result<(), String> {
                 let due_ms = due_ms_min(*one);
                 if other.latest_ms < due_ms && one.latest_ms < due_ms_min(*other) {
                     let early_ms = due_ms - other.latest_ms;
-                    return Err(format!(
+                    return Err(evidence!(
                         "{id} was retried {early_ms} ms early or more: {one:?}, then {other:?}"
                     ));
                 }

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "rollbacks_need_confirmation";
 /// Without other faults, this allows for the primary's start, its elections and the retries of the feeds.
 const REPORT_WITHIN: Duration = Duration::from_secs(12);
@@ -15,12 +17,12 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// `missing` is the number of newer keys that the standby has lost.
-    pub(crate) fn saw(&mut self, after: Duration, missing: usize, is_reported: bool) -> Result<(), String> {
+    pub(crate) fn saw(&mut self, after: Duration, missing: usize, is_reported: bool) -> Result<(), Evidence> {
         let was_reported = std::mem::replace(&mut self.was_reported, is_reported);
         if missing > 0 {
-            Err(format!("{after:?} after the rollback, the standby has discarded {missing} newer keys"))
+            Err(evidence!("{after:?} after the rollback, the standby has discarded {missing} newer keys"))
         } else if !is_reported && (was_reported || after > REPORT_WITHIN) {
-            Err(format!("{after:?} after the rollback, the standby's status does not report it"))
+            Err(evidence!("{after:?} after the rollback, the standby's status does not report it"))
         } else {
             Ok(())
         }

@@ -1,7 +1,10 @@
 //! Each occurrence of a recurring timer appends one entry, not before its time. After downtime, one entry stands for all
 //! missed occurrences. The series does not drift, and a repeated ADD or REPLACE does not move it.
 
-use super::keyed::{Op, Series};
+use super::{
+    Evidence, evidence,
+    keyed::{Op, Series},
+};
 
 pub(crate) const NAME: &str = "series_fire_once";
 
@@ -13,7 +16,7 @@ pub(crate) fn check(
     (before, after): (Option<u64>, Option<u64>),
     fired_ms: &[u64],
     ops: &[(u64, Op)],
-) -> Result<(), String> {
+) -> Result<(), Evidence> {
     let added = ops.iter().find(|(_, op)| matches!(op, Op::Schedule { series: one, .. } if *one == series));
     let is_cancelled = ops.iter().any(|(_, op)| *op == Op::Cancel(series));
     let period_ms = if let Series::Every(ms) = series { ms } else { MINUTE_MS };
@@ -29,7 +32,7 @@ pub(crate) fn check(
     };
     for &ms in fired_ms {
         let Some(due_ms) = due.filter(|due_ms| *due_ms <= ms) else {
-            return Err(format!("{series:?} fired at {ms}, but its next time was {due:?}"));
+            return Err(evidence!("{series:?} fired at {ms}, but its next time was {due:?}"));
         };
         due = Some(due_ms + (ms - due_ms).max(1).next_multiple_of(period_ms));
     }
@@ -37,7 +40,7 @@ pub(crate) fn check(
     let is_merged = due == fired_ms.last().copied() && after == due.map(|ms| ms + period_ms);
     let expected = due.filter(|_| !is_cancelled);
     if after != expected && !is_merged {
-        return Err(format!(
+        return Err(evidence!(
             "{series:?} fired at {fired_ms:?}, and is next due at {after:?} instead of {expected:?}"
         ));
     }

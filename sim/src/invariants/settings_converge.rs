@@ -1,6 +1,8 @@
 //! After the faults, all nodes use the last value that CONFIG SET on a plain port acknowledged, or one whose outcome is
 //! unknown.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "settings_converge";
 
 /// The setting that the workload changes.
@@ -15,14 +17,14 @@ pub(crate) struct Changes {
 }
 
 /// `values` has the value in force on each running node.
-pub(crate) fn check(changes: &Changes, values: &[u64]) -> Result<(), String> {
+pub(crate) fn check(changes: &Changes, values: &[u64]) -> Result<(), Evidence> {
     let allowed = |value: &u64| {
         changes.acknowledged.is_none_or(|last| last == *value) || changes.unknown.contains(value)
     };
     if values.iter().all(|value| allowed(value) && *value == values[0]) {
         return Ok(());
     }
-    Err(format!("the nodes have {SETTING} {values:?} after {changes:?}"))
+    Err(evidence!("the nodes have {SETTING} {values:?} after {changes:?}"))
 }
 
 #[cfg(test)]

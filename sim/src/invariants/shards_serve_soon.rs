@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "shards_serve_soon";
 
 /// Election timeouts that it may take. The last leader's lease is as long as one, then the followers wait for up to one more,
@@ -38,7 +40,7 @@ impl Service {
         majority: bool,
         serves: bool,
         within: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), Evidence> {
         let at = shard as usize;
         // A shard that resharding added is not tracked.
         if self.took.get(at).is_none_or(Option::is_some) {
@@ -54,7 +56,7 @@ impl Service {
         if serves {
             self.took[at] = Some(now - since);
         } else if now - since > within {
-            return Err(format!(
+            return Err(evidence!(
                 "shard {shard}: not serving although a majority of its replicas has been up for {} ms (limit {} ms)",
                 (now - since).as_millis(),
                 within.as_millis()

@@ -1,13 +1,15 @@
 //! No write is refused for lack of disk space while live data is under a fifth of the volume.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "space_is_reclaimed";
 
 /// Checks an `OOM` reply that a client got while at most `live_bytes` were stored.
-pub(crate) fn check(reply: &str, live_bytes: u64, disk_bytes: u64) -> Result<(), String> {
+pub(crate) fn check(reply: &str, live_bytes: u64, disk_bytes: u64) -> Result<(), Evidence> {
     if live_bytes >= disk_bytes / 5 {
         return Ok(());
     }
-    Err(format!(
+    Err(evidence!(
         "a write got {reply:?} with at most {live_bytes} bytes of live data on volumes of {disk_bytes}"
     ))
 }

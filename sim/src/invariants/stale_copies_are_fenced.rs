@@ -3,17 +3,19 @@
 
 use std::time::Duration;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "stale_copies_are_fenced";
 
 /// How long the node may be in reach of such a peer.
 pub(crate) const WITHIN: Duration = Duration::from_secs(2);
 
 /// Checks the node ID and the fence in a directory that was restored from a copy with `stale_id`.
-pub(crate) fn check(stale_id: &str, id: &str, fenced: bool) -> Result<(), String> {
+pub(crate) fn check(stale_id: &str, id: &str, fenced: bool) -> Result<(), Evidence> {
     if fenced || id != stale_id {
         return Ok(());
     }
-    Err(format!("the restored directory still has the identity {id} and no fence"))
+    Err(evidence!("the restored directory still has the identity {id} and no fence"))
 }
 
 #[cfg(test)]

@@ -2,14 +2,16 @@
 
 use std::{collections::BTreeMap, fmt::Debug};
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "standby_converges";
 
 pub(crate) fn check<K: Ord + Debug, V: PartialEq>(
     first: &BTreeMap<K, V>,
     second: &BTreeMap<K, V>,
-) -> Result<(), String> {
+) -> Result<(), Evidence> {
     match first.keys().chain(second.keys()).find(|key| first.get(key) != second.get(key)) {
-        Some(key) => Err(format!("{key:?} differs between the clusters")),
+        Some(key) => Err(evidence!("{key:?} differs between the clusters")),
         None => Ok(()),
     }
 }

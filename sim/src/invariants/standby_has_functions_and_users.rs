@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::pair::History;
+use super::{Evidence, evidence, pair::History};
 
 pub(crate) const NAME: &str = "standby_has_functions_and_users";
 
@@ -12,12 +12,13 @@ pub(crate) fn check(
     standby: usize,
     moment: Duration,
     names: &BTreeSet<String>,
-) -> Result<(), String> {
+) -> Result<(), Evidence> {
     let mut due = history.definitions.iter().filter(|one| one.side != standby && one.acknowledged < moment);
     match due.find(|one| !names.contains(&one.name) && !history.may_be_lost(one.side, one.acknowledged)) {
-        Some(one) => Err(format!(
+        Some(one) => Err(evidence!(
             "cluster {standby} reports all writes up to {moment:?}, and lacks {}, which was acknowledged at {:?}",
-            one.name, one.acknowledged
+            one.name,
+            one.acknowledged
         )),
         None => Ok(()),
     }

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_stream::transfer::{Arrival, Mode, ShardRole, SlotSet};
 use weir_types::{Slot, SlotRange};
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "standby_shows_source_states";
 
 /// A replica's state between two log entries.
@@ -34,7 +36,7 @@ pub(crate) struct States {
 }
 
 impl States {
-    pub(crate) fn saw(&mut self, side: usize, shard: u32, state: State) -> Result<(), String> {
+    pub(crate) fn saw(&mut self, side: usize, shard: u32, state: State) -> Result<(), Evidence> {
         if state.role.mode != Mode::Following {
             self.written.extend(state.digests.iter().map(|(slot, digest)| (*slot, *digest)));
             self.sources.entry((side, state.stamp_ms, state.version)).or_default().push(state.clone());
@@ -45,7 +47,7 @@ impl States {
             return Ok(());
         }
         if state.role.mode == Mode::Following {
-            let at = |text| format!("shard {shard} of cluster {side}, at index {}: {text}", state.applied);
+            let at = |text| evidence!("shard {shard} of cluster {side}, at index {}: {text}", state.applied);
             self.check(1 - side, before, &state).map_err(at)?;
         }
         self.newest.insert((side, shard), state);
@@ -57,7 +59,7 @@ impl States {
         self.newest.retain(|(other, _), _| *other != side);
     }
 
-    fn check(&self, primary: usize, before: &State, after: &State) -> Result<(), String> {
+    fn check(&self, primary: usize, before: &State, after: &State) -> Result<(), Evidence> {
         let kept = before.owned.intersection(&after.owned);
         let earlier = if before.role.epoch == after.role.epoch { &before.arrivals[..] } else { &[] };
         let mut unchanged = kept.clone();
@@ -74,20 +76,28 @@ impl States {
         if before.role.mode != Mode::Writable
             && let Some(slot) = first_difference(before, after, &unchanged)
         {
-            return Err(format!("slot {} has changed, although no round has ended", slot.0));
+            return Err(evidence!("slot {} has changed, although no round has ended", slot.0));
         }
         // A migration brings slots from another round than those that the shard has.
         let is_invented = |(slot, digest): &(&Slot, &u64)| {
             !kept.contains(**slot) && !self.written.contains(&(**slot, **digest))
         };
         match after.digests.iter().find(is_invented) {
-            Some((slot, _)) => Err(format!("slot {} has moved here with contents that it never had", slot.0)),
+            Some((slot, _)) => {
+                Err(evidence!("slot {} has moved here with contents that it never had", slot.0))
+            }
             None => Ok(()),
         }
     }
 
     /// Rounds from several shards can have equal arrivals, so each source state accounts for its own slots.
-    fn check_round(&self, primary: usize, state: &State, slots: &SlotSet, of: Arrival) -> Result<(), String> {
+    fn check_round(
+        &self,
+        primary: usize,
+        state: &State,
+        slots: &SlotSet,
+        of: Arrival,
+    ) -> Result<(), Evidence> {
         let (mut unexplained, mut differing) = (slots.clone(), None);
         for source in self.sources.get(&(primary, of.stamp_ms, of.version)).into_iter().flatten() {
             match first_difference(source, state, &slots.intersection(&source.owned)) {
@@ -98,8 +108,8 @@ impl States {
         let source = format!("state with timestamp {} and version {}", of.stamp_ms, of.version);
         match differing {
             _ if unexplained.is_empty() => Ok(()),
-            Some(slot) => Err(format!("slot {} differs from the primary's {source}", slot.0)),
-            None => Err(format!("the primary had no {source}")),
+            Some(slot) => Err(evidence!("slot {} differs from the primary's {source}", slot.0)),
+            None => Err(evidence!("the primary had no {source}")),
         }
     }
 }
@@ -136,7 +146,7 @@ mod tests {
     }
 
     /// Checks a standby that goes from the first state to `digests`, and reports the arrival of `version`.
-    fn follow(version: u64, digests: [u64; 2]) -> Result<(), String> {
+    fn follow(version: u64, digests: [u64; 2]) -> Result<(), Evidence> {
         let standby = |applied, version, digests: [u64; 2]| State {
             applied,
             role: ShardRole { mode: Mode::Following, ..ShardRole::default() },

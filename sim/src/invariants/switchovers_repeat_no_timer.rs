@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::pair::History;
+use super::{Evidence, evidence, pair::History};
 
 pub(crate) const NAME: &str = "switchovers_repeat_no_timer";
 
-pub(crate) fn check(history: &History) -> Result<(), String> {
+pub(crate) fn check(history: &History) -> Result<(), Evidence> {
     if let Some((token, count)) = history.stored.iter().find(|(_, count)| **count > 1) {
-        return Err(format!("token {token} is stored {count} times"));
+        return Err(evidence!("token {token} is stored {count} times"));
     }
     for (token, deliveries) in &history.fired {
         let kept = deliveries.iter().filter(|(_, side, at)| !history.may_be_lost(*side, *at));
         let ids: BTreeSet<_> = kept.map(|(id, ..)| id).collect();
         if ids.len() > 1 {
-            return Err(format!("token {token} fired as {ids:?}"));
+            return Err(evidence!("token {token} fired as {ids:?}"));
         }
     }
     Ok(())

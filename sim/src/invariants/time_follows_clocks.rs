@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::{Evidence, evidence};
 use crate::world::clock::EPOCH_MS;
 
 pub(crate) const NAME: &str = "time_follows_clocks";
@@ -39,16 +40,16 @@ impl MajorityClock {
         }
     }
 
-    pub(crate) fn check(&self, sample: Sample) -> Result<(), String> {
+    pub(crate) fn check(&self, sample: Sample) -> Result<(), Evidence> {
         let skew_at = |time: Duration| sample.id_ms as i64 - EPOCH_MS as i64 - time.as_millis() as i64;
         let ahead_ms = skew_at(sample.ended) - self.skew_ms_max;
         if ahead_ms > TOLERANCE_MS {
-            return Err(format!("an id is {ahead_ms} ms ahead of the majority of clocks"));
+            return Err(evidence!("an id is {ahead_ms} ms ahead of the majority of clocks"));
         }
         let due = self.stepped_at.is_none_or(|at| sample.started >= at + FOLLOW_WITHIN);
         let behind_ms = self.skew_ms - skew_at(sample.started);
         if due && self.skew_ms <= STEP_MS_MAX && behind_ms > TOLERANCE_MS {
-            return Err(format!("an id is {behind_ms} ms behind the majority of clocks"));
+            return Err(evidence!("an id is {behind_ms} ms behind the majority of clocks"));
         }
         Ok(())
     }

@@ -1,14 +1,17 @@
 //! An acknowledged timer appends exactly one entry, not before its time, however often its ADD is repeated. A cancelled
 //! timer appends none.
 
-use super::queue::{Firing, History, State};
+use super::{
+    Evidence, evidence,
+    queue::{Firing, History, State},
+};
 
 pub(crate) const NAME: &str = "timers_fire_once";
 
 /// `last` is the state once the queue has had time to drain.
-pub(crate) fn check(history: &History, last: &State) -> Result<(), String> {
+pub(crate) fn check(history: &History, last: &State) -> Result<(), Evidence> {
     if last.timers > 0 {
-        return Err(format!("{} timers still wait long after their time", last.timers));
+        return Err(evidence!("{} timers still wait long after their time", last.timers));
     }
     for (token, timer) in &history.timers {
         let fired: Vec<_> = history.entries.iter().filter(|(_, of)| *of == token).map(|(id, _)| id).collect();
@@ -18,10 +21,13 @@ pub(crate) fn check(history: &History, last: &State) -> Result<(), String> {
             Firing::Possible => 0..=1,
         };
         if !allowed.contains(&fired.len()) {
-            return Err(format!("timer {token} ({:?}) fired {} times", timer.firing, fired.len()));
+            return Err(evidence!("timer {token} ({:?}) fired {} times", timer.firing, fired.len()));
         }
         if let Some(id) = fired.iter().find(|id| id.ms < timer.due_ms_min) {
-            return Err(format!("timer {token} fired as {id}, but was due at {} or later", timer.due_ms_min));
+            return Err(evidence!(
+                "timer {token} fired as {id}, but was due at {} or later",
+                timer.due_ms_min
+            ));
         }
     }
     Ok(())

@@ -2,20 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "trims_are_exact";
 
 /// The most that a block spends on an entry besides its value.
 const OVERHEAD_BYTES: u64 = 48;
 
 /// Compares the IDs that a command returned with those of the model.
-pub(crate) fn check(command: &str, found: &[u64], expected: &[u64]) -> Result<(), String> {
-    if found == expected { Ok(()) } else { Err(format!("{command} returned {found:?}, not {expected:?}")) }
+pub(crate) fn check(command: &str, found: &[u64], expected: &[u64]) -> Result<(), Evidence> {
+    if found == expected { Ok(()) } else { Err(evidence!("{command} returned {found:?}, not {expected:?}")) }
 }
 
 /// A group read or a claim returns only entries that exist.
-pub(crate) fn check_live(command: &str, found: &[u64], live: &BTreeSet<u64>) -> Result<(), String> {
+pub(crate) fn check_live(command: &str, found: &[u64], live: &BTreeSet<u64>) -> Result<(), Evidence> {
     match found.iter().find(|id| !live.contains(id)) {
-        Some(id) => Err(format!("{command} returned {id}, which was deleted or never added")),
+        Some(id) => Err(evidence!("{command} returned {id}, which was deleted or never added")),
         None => Ok(()),
     }
 }
@@ -27,11 +29,11 @@ pub(crate) fn check_retained(
     trimmed: bool,
     limit: u64,
     block_entries: usize,
-) -> Result<(), String> {
+) -> Result<(), Evidence> {
     let most: u64 = kept.iter().map(|bytes| bytes + OVERHEAD_BYTES).sum();
     let without_first_block: u64 = kept.iter().skip(block_entries).sum();
     if trimmed && most < limit || without_first_block > limit {
-        return Err(format!("RETAIN-BYTES {limit} kept values of {kept:?} bytes"));
+        return Err(evidence!("RETAIN-BYTES {limit} kept values of {kept:?} bytes"));
     }
     Ok(())
 }

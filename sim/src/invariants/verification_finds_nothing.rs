@@ -3,20 +3,22 @@
 
 use weir_admin::StandbyVerification;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "verification_finds_nothing";
 
 /// `differences` is from the standby's status.
-pub(crate) fn check_status(differences: u64) -> Result<(), String> {
+pub(crate) fn check_status(differences: u64) -> Result<(), Evidence> {
     match differences {
         0 => Ok(()),
-        _ => Err(format!("the standby has found {differences} slots or databases that differ")),
+        _ => Err(evidence!("the standby has found {differences} slots or databases that differ")),
     }
 }
 
-pub(crate) fn check(verification: &StandbyVerification) -> Result<(), String> {
+pub(crate) fn check(verification: &StandbyVerification) -> Result<(), Evidence> {
     match &verification.differences[..] {
         [] => Ok(()),
-        differences => Err(format!("WEIR STANDBY VERIFY has found {differences:?}")),
+        differences => Err(evidence!("WEIR STANDBY VERIFY has found {differences:?}")),
     }
 }
 

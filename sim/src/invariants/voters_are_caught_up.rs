@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "voters_are_caught_up";
 
 /// The index that each member of one group must reach before it votes.
@@ -22,12 +24,12 @@ impl Targets {
     }
 
     /// Checks the promotion of `node`, whose log matches the leader's up to `matched`.
-    pub(crate) fn check(&self, node: u64, matched: u64) -> Result<(), String> {
+    pub(crate) fn check(&self, node: u64, matched: u64) -> Result<(), Evidence> {
         let target = self.members.get(&node).copied().unwrap_or(self.committed);
         if matched >= target {
             return Ok(());
         }
-        Err(format!(
+        Err(evidence!(
             "node {node} became a voter at index {matched}, but {target} was committed before it joined"
         ))
     }

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "wait_converges";
 
 /// Time for restarted nodes to catch up and for leadership to return to them.
 const CONVERGING_MAX: Duration = Duration::from_secs(10);
 
-pub(crate) fn check(node: &str, count: u64, others: u64, elapsed: Duration) -> Result<(), String> {
+pub(crate) fn check(node: &str, count: u64, others: u64, elapsed: Duration) -> Result<(), Evidence> {
     if count >= others || elapsed < CONVERGING_MAX {
         return Ok(());
     }
-    Err(format!(
+    Err(evidence!(
         "WAIT on {node} still returns {count} of {others} after {} s without faults",
         elapsed.as_secs()
     ))

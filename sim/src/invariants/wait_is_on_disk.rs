@@ -1,14 +1,16 @@
 //! For each answer k of WAIT, the write is on the simulated platters of k or more other nodes at that moment: power
 //! could fail everywhere and it would still be there.
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "wait_is_on_disk";
 
 /// `holders`: nodes other than the one that answered on whose platter the bytes of the write stand.
-pub(crate) fn check(key: &str, token: u64, answered: u64, holders: usize) -> Result<(), String> {
+pub(crate) fn check(key: &str, token: u64, answered: u64, holders: usize) -> Result<(), Evidence> {
     if answered <= holders as u64 {
         return Ok(());
     }
-    Err(format!(
+    Err(evidence!(
         "{key}: WAIT returned {answered} for token {token}, but only {holders} other nodes have it on disk"
     ))
 }

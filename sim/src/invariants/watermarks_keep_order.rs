@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "watermarks_keep_order";
 
 /// Where one replica is.
@@ -29,9 +31,9 @@ impl Watermarks {
     }
 
     /// Notes where the replica of `shard` on `node` is, in the node's `life`th process.
-    pub(crate) fn saw(&mut self, node: usize, life: u32, shard: u32, now: Marks) -> Result<(), String> {
+    pub(crate) fn saw(&mut self, node: usize, life: u32, shard: u32, now: Marks) -> Result<(), Evidence> {
         if now.snapshot > now.applied {
-            return Err(format!(
+            return Err(evidence!(
                 "shard {shard} on n{}: snapshot index {} is ahead of applied index {}",
                 node + 1,
                 now.snapshot,
@@ -47,7 +49,7 @@ impl Watermarks {
         ];
         match falls.into_iter().find(|(_, before, now)| now < before) {
             Some((what, before, now)) => {
-                Err(format!("shard {shard} on n{}: its {what} went back from {before} to {now}", node + 1))
+                Err(evidence!("shard {shard} on n{}: its {what} went back from {before} to {now}", node + 1))
             }
             None => Ok(()),
         }
@@ -56,12 +58,12 @@ impl Watermarks {
 
 /// `applied`: the furthest that any replica of `shard` applied. `durable`: the last index on the disk of each voter that
 /// runs; `None`, of one that does not: it may have anything.
-pub(crate) fn check_majority(shard: u32, applied: u64, durable: &[Option<u64>]) -> Result<(), String> {
+pub(crate) fn check_majority(shard: u32, applied: u64, durable: &[Option<u64>]) -> Result<(), Evidence> {
     let holders = durable.iter().filter(|index| index.is_none_or(|index| index >= applied)).count();
     if 2 * holders > durable.len() {
         return Ok(());
     }
-    Err(format!("shard {shard}: applied up to {applied}, but the voters' durable indexes are {durable:?}"))
+    Err(evidence!("shard {shard}: applied up to {applied}, but the voters' durable indexes are {durable:?}"))
 }
 
 #[cfg(test)]

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
+use super::{Evidence, evidence};
+
 pub(crate) const NAME: &str = "zone_loss_stops_no_shard";
 
 /// The time for the failover and for a client to find each new leader.
 pub(crate) const WITHIN: Duration = Duration::from_secs(8);
 
 /// Checks the zones of one group's voters.
-pub(crate) fn check(group: u32, zones: &[&str]) -> Result<(), String> {
+pub(crate) fn check(group: u32, zones: &[&str]) -> Result<(), Evidence> {
     match zones.iter().find(|zone| 2 * zones.iter().filter(|other| other == zone).count() >= zones.len()) {
         Some(zone) => {
-            Err(format!("group {group} has no majority without zone {zone}: its voters are in {zones:?}"))
+            Err(evidence!("group {group} has no majority without zone {zone}: its voters are in {zones:?}"))
         }
         None => Ok(()),
     }

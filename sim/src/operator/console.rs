@@ -11,6 +11,7 @@ use tokio::{sync::Notify, time::sleep};
 use weir_admin::{Operation, Plan};
 use weir_checker::reply::Fate;
 
+use super::blocker::Blocker;
 use crate::{workload::client::Client, world::trace::Trace};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -47,11 +48,12 @@ impl Console {
     }
 
     /// Fails while a command has not succeeded.
-    pub(crate) fn check_idle(&self) -> Result<(), String> {
+    pub(crate) fn check_idle(&self) -> Result<(), Blocker> {
         match self.queue.borrow().front() {
-            Some(command) => {
-                Err(format!("{} has not succeeded: {}", command.join(" "), self.last_failure.borrow()))
-            }
+            Some(command) => Err(Blocker::CommandPending {
+                command: command.join(" "),
+                last_failure: self.last_failure.borrow().clone(),
+            }),
             None => Ok(()),
         }
     }

@@ -9,9 +9,11 @@ use weir_cluster::{
     map::{ClusterMap, membership::NodeState},
 };
 
+use super::blocker::{Blocker, NodeBlocker};
 use crate::{
     cluster::{Cluster, groups_of},
     invariants::{
+        Evidence, evidence,
         membership_converges::{check_redundancy, check_replica},
         migrations_leave_nothing,
     },
@@ -55,25 +57,25 @@ impl Goal {
     }
 
     /// Returns the first difference from the goal. Machines that the operator has stopped are not inspected.
-    pub(crate) fn check(&self, cluster: &Cluster, map: &ClusterMap) -> Result<(), String> {
-        self.check_map(cluster, map)?;
+    pub(crate) fn check(&self, cluster: &Cluster, map: &ClusterMap) -> Result<(), Blocker> {
+        self.check_map(cluster, map).map_err(Blocker::Map)?;
         (0..cluster.nodes()).filter(|index| !cluster.machines[*index].parked.get()).try_for_each(|index| {
             self.check_node(cluster, map, index)
-                .map_err(|text| format!("{}: {text}", cluster.world.nodes[index].name))
+                .map_err(|cause| Blocker::Node { name: cluster.world.nodes[index].name.clone(), cause })
         })
     }
 
-    fn check_map(&self, cluster: &Cluster, map: &ClusterMap) -> Result<(), String> {
+    fn check_map(&self, cluster: &Cluster, map: &ClusterMap) -> Result<(), Evidence> {
         if let Some((group, moving)) = map.membership.moves.first_key_value() {
-            return Err(format!("group {group} is still moving to {:?}", moving.goal));
+            return Err(evidence!("group {group} is still moving to {:?}", moving.goal));
         }
         if let Some(migration) = map.migration() {
-            return Err(format!("{migration:?} is still running"));
+            return Err(evidence!("{migration:?} is still running"));
         }
         if !map.resharding.retiring.is_empty()
             || self.shards.is_some_and(|count| count as usize != map.shards.len())
         {
-            return Err(format!(
+            return Err(evidence!(
                 "there are {} shards, and {:?} are retiring",
                 map.shards.len(),
                 map.resharding.retiring
@@ -82,7 +84,7 @@ impl Goal {
         let found = (map.level(), map.nodes.len(), map.replication());
         let wanted = (Level::NEWEST, self.members.len(), self.replicas);
         if found != wanted {
-            return Err(format!("level, nodes and replicas are {found:?} instead of {wanted:?}"));
+            return Err(evidence!("level, nodes and replicas are {found:?} instead of {wanted:?}"));
         }
         let mut active = BTreeSet::new();
         for node in &map.nodes {
@@ -91,43 +93,48 @@ impl Goal {
             if node.details.state != state
                 || cluster.machine_of(map, node.number) != self.members.get(&node.name).copied()
             {
-                return Err(format!("{} is {:?} on host {}", node.name, node.details.state, node.peer_host));
+                return Err(evidence!(
+                    "{} is {:?} on host {}",
+                    node.name,
+                    node.details.state,
+                    node.peer_host
+                ));
             }
             active.extend(state.takes_replicas().then_some(node.number));
         }
         map.groups().try_for_each(|group| {
             check_redundancy(&map.voters(group).into_iter().collect(), &active, self.replicas)
-                .map_err(|text| format!("group {group} {text}"))
+                .map_err(|text| evidence!("group {group} {text}"))
         })
     }
 
-    fn check_node(&self, cluster: &Cluster, map: &ClusterMap, index: usize) -> Result<(), String> {
+    fn check_node(&self, cluster: &Cluster, map: &ClusterMap, index: usize) -> Result<(), NodeBlocker> {
         if !self.includes(index) {
-            return Err("still runs after its removal".to_owned());
+            return Err(NodeBlocker::StillRunning);
         }
-        let node = cluster.node(index).filter(|node| node.has_been_ready()).ok_or("is not ready")?;
+        let node = cluster.node(index).filter(|node| node.has_been_ready()).ok_or(NodeBlocker::NotReady)?;
         if node.topology.view().map.epoch < map.epoch {
-            return Err("has an old cluster map".to_owned());
+            return Err(NodeBlocker::OldMap);
         }
         for replica in node.shards.all() {
-            let shard = map.shard(replica.id()).ok_or("still has a replica of a removed shard")?;
+            let shard = map.shard(replica.id()).ok_or(NodeBlocker::RemovedShard)?;
             replica
                 .machine(|machine| migrations_leave_nothing::check(machine, &shard.slots))
-                .map_err(|text| format!("{}: shard {} {text}", migrations_leave_nothing::NAME, shard.id.0))?;
+                .map_err(|evidence| NodeBlocker::MigrationLeftovers { shard: shard.id.0, evidence })?;
         }
         let replicas = groups_of(&node);
         for group in map.groups() {
             let wanted = group == META || map.holds(node.number(), group);
             match (replicas.iter().find(|replica| replica.id() == group), wanted) {
                 (Some(replica), true) if *replica.tail_lost().borrow() => {
-                    return Err(format!("group {group} has not recovered from a power loss"));
+                    return Err(NodeBlocker::TailLost(group));
                 }
                 (Some(replica), true) => {
                     check_replica(&replica.configuration().1, &map.voters(group).into_iter().collect())
-                        .map_err(|text| format!("group {group} {text}"))?;
+                        .map_err(|evidence| NodeBlocker::WrongVoters { group, evidence })?;
                 }
-                (Some(_), false) => return Err(format!("still has a replica of group {group}")),
-                (None, true) => return Err(format!("has no replica of group {group}")),
+                (Some(_), false) => return Err(NodeBlocker::ExtraReplica(group)),
+                (None, true) => return Err(NodeBlocker::MissingReplica(group)),
                 (None, false) => {}
             }
         }

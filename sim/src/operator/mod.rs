@@ -3,6 +3,7 @@
 //! The [`Operator`] works through a [`script`], sends commands through the [`console`], and compares the result with
 //! its [`goal`]. It also injects the faults that wait for a step of a change.
 
+pub(crate) mod blocker;
 pub(crate) mod console;
 pub(crate) mod goal;
 pub(crate) mod script;
@@ -19,6 +20,7 @@ use weir_checker::check::Violation;
 use weir_cluster::{ids::META, local::Fence};
 
 use self::{
+    blocker::{Blocker, NodeBlocker},
     console::Console,
     goal::Goal,
     script::{Action, Script},
@@ -31,6 +33,7 @@ use crate::{
     },
     faults::{Damage, injector::Injector, trigger::Trigger},
     invariants::{
+        Evidence,
         damaged_nodes_stop::{self, Excuse},
         membership_converges, migrations_leave_nothing, no_false_alarms, stale_copies_are_fenced,
         zone_loss_stops_no_shard,
@@ -115,12 +118,16 @@ impl Operator {
             return Ok(());
         }
         self.next_poll = now + POLL_EVERY;
-        if let Err(text) = self.check_done(action, now - *since, cluster) {
+        if let Err(blocker) = self.check_done(action, now - *since, cluster) {
             let (invariant, limit) = match action {
                 Action::Sleep(_) => return Ok(()),
                 Action::Restore { .. } => (stale_copies_are_fenced::NAME, stale_copies_are_fenced::WITHIN),
                 Action::LoseZone { .. } => (zone_loss_stops_no_shard::NAME, zone_loss_stops_no_shard::WITHIN),
-                _ if text.contains(migrations_leave_nothing::NAME) => {
+                _ if matches!(
+                    blocker,
+                    Blocker::Node { cause: NodeBlocker::MigrationLeftovers { .. }, .. }
+                ) =>
+                {
                     (migrations_leave_nothing::NAME, membership_converges::WITHIN)
                 }
                 _ => (membership_converges::NAME, membership_converges::WITHIN),
@@ -129,7 +136,7 @@ impl Operator {
                 return Ok(());
             }
             let text = format!(
-                "{action:?} is not done after {limit:?} without faults: {text}; {}",
+                "{action:?} is not done after {limit:?} without faults: {blocker}; {}",
                 cluster.progress()
             );
             return Err(cluster.violation(invariant, text));
@@ -209,29 +216,30 @@ impl Operator {
     }
 
     /// Returns what `action` still waits for.
-    fn check_done(&self, action: &Action, elapsed: Duration, cluster: &Cluster) -> Result<(), String> {
+    fn check_done(&self, action: &Action, elapsed: Duration, cluster: &Cluster) -> Result<(), Blocker> {
         let map = &self.observer.map;
         match action {
-            Action::Sleep(ms) if elapsed < Duration::from_millis(*ms) => Err("sleeping".to_owned()),
+            Action::Sleep(ms) if elapsed < Duration::from_millis(*ms) => Err(Blocker::Sleeping),
             Action::Converge | Action::Await(_) if map.epoch < self.console.epoch.get() => {
-                Err("no node has the map of the last operation".to_owned())
+                Err(Blocker::OperationMapMissing)
             }
             Action::Converge | Action::Await(_) => self.goal.check(cluster, map),
             // The reply may have been lost, and the name is unknown from now on.
             Action::Command(Operation::Remove(name)) if map.node_by_name(name).is_none() => Ok(()),
             Action::Command(_) | Action::Write | Action::LoseZone { .. } => self.console.check_idle(),
             Action::Join(new) | Action::Replace { new, .. } | Action::Relocate { new, .. } => {
-                cluster.node(*new).map(drop).ok_or_else(|| "the node has not started".to_owned())
+                cluster.node(*new).map(drop).ok_or(Blocker::NotStarted)
             }
             Action::Restore { must_fence: false, .. } if elapsed >= stale_copies_are_fenced::WITHIN => Ok(()),
             Action::Restore { machine, .. } => {
                 let copies = stored(&self.backups[machine]).zip(stored(&cluster.world.nodes[*machine].disk));
-                let (stale, now) = copies.ok_or("node.json is missing")?;
+                let (stale, now) = copies.ok_or(Blocker::IdentityMissing)?;
                 stale_copies_are_fenced::check(
                     &stale.identity.id,
                     &now.identity.id,
                     now.local.fenced.is_some(),
                 )
+                .map_err(Blocker::NotFenced)
             }
             _ => Ok(()),
         }
@@ -287,7 +295,7 @@ impl Operator {
         }
     }
 
-    fn check_spread(&self, cluster: &Cluster) -> Result<(), String> {
+    fn check_spread(&self, cluster: &Cluster) -> Result<(), Evidence> {
         let map = &self.observer.map;
         map.groups().try_for_each(|group| {
             let machines = map.goal(group).into_iter().filter_map(|node| cluster.machine_of(map, node));

@@ -72,17 +72,28 @@ pub(crate) enum Action {
     Reconnect,
 }
 
+/// Why a script does not fit its cluster.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScriptError {
+    #[error("spares is {0}, but must be between 0 and 9")]
+    TooManySpares(usize),
+    #[error("{0:?} needs an earlier Backup of that machine")]
+    RestoreWithoutBackup(Action),
+    #[error("{action:?} names machine {machine}, but the last one is {last}")]
+    UnknownMachine { action: Action, machine: usize, last: usize },
+}
+
 impl Script {
     /// Checks that the script fits a cluster of `founders` initial members.
-    pub(crate) fn validate(&self, founders: usize) -> Result<(), String> {
+    pub(crate) fn validate(&self, founders: usize) -> Result<(), ScriptError> {
         if self.layout.spares > 9 {
-            return Err(format!("spares is {}, but must be between 0 and 9", self.layout.spares));
+            return Err(ScriptError::TooManySpares(self.layout.spares));
         }
         let machines = founders + self.layout.spares;
         for (at, action) in self.actions.iter().enumerate() {
             let highest = match *action {
                 Action::Restore { machine, .. } if !self.actions[..at].contains(&Action::Backup(machine)) => {
-                    return Err(format!("{action:?} needs an earlier Backup of that machine"));
+                    return Err(ScriptError::RestoreWithoutBackup(action.clone()));
                 }
                 Action::Replace { old, new, .. } | Action::Relocate { old, new } => old.max(new),
                 Action::Join(machine)
@@ -94,10 +105,11 @@ impl Script {
                 _ => continue,
             };
             if highest >= machines {
-                return Err(format!(
-                    "{action:?} names machine {highest}, but the last one is {}",
-                    machines - 1
-                ));
+                return Err(ScriptError::UnknownMachine {
+                    action: action.clone(),
+                    machine: highest,
+                    last: machines - 1,
+                });
             }
         }
         Ok(())
@@ -112,8 +124,8 @@ mod tests {
     fn an_unknown_machine_and_a_restore_without_a_backup_are_refused() {
         let validate = |actions| Script { actions, ..Script::default() }.validate(3);
         let restore = Action::Restore { machine: 2, replace: false, must_fence: true };
-        assert!(validate(vec![Action::Join(3)]).unwrap_err().contains("the last one is 2"));
-        assert!(validate(vec![restore.clone()]).unwrap_err().contains("earlier Backup"));
+        assert!(validate(vec![Action::Join(3)]).unwrap_err().to_string().contains("the last one is 2"));
+        assert!(validate(vec![restore.clone()]).unwrap_err().to_string().contains("earlier Backup"));
         assert_eq!(validate(vec![Action::Backup(2), restore]), Ok(()));
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io::IsTerminal, process::Command};
 
 use super::{run::Measured, spec::Spec};
-use crate::runner::subprocess;
+use crate::runner::subprocess::{self, BatchError};
 
 /// Passes the specification to a run. The file may be a pipe, or may be edited meanwhile.
 pub(super) const SPEC_VARIABLE: &str = "SIM_REPORT_SPEC";
@@ -23,7 +23,7 @@ pub(super) struct Batch<'a> {
 
 impl Batch<'_> {
     /// Returns the runs of each variant, in order of their seeds.
-    pub(super) fn run(&self) -> Result<Vec<Vec<Measured>>, String> {
+    pub(super) fn run(&self) -> Result<Vec<Vec<Measured>>, BatchError> {
         let seeds = (0..self.runs).map(|run| self.first_seed.wrapping_add(run));
         let work = seeds.flat_map(|seed| (0..self.variants.len()).map(move |variant| (variant, seed)));
         let command = |&(variant, seed): &(usize, u64)| {
@@ -52,14 +52,16 @@ impl Batch<'_> {
                     done += 1;
                     self.show_progress(done);
                 }
-                Err(_) => failure = Some(format!("{label}: {}", process.last_words())),
+                Err(_) => {
+                    failure = Some(BatchError::NoResult { run: label, last_words: process.last_words() })
+                }
             }
             failure.is_none()
         });
         if std::io::stderr().is_terminal() {
             eprintln!();
         }
-        ended.map_err(|error| format!("cannot start a simulation process: {error}"))?;
+        ended.map_err(BatchError::Spawn)?;
         match failure {
             Some(failure) => Err(failure),
             None => Ok(results.into_iter().map(|runs| runs.into_values().collect()).collect()),

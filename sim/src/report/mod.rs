@@ -5,6 +5,7 @@
 //! real hardware as input.
 
 mod batch;
+mod error;
 mod escape;
 pub(crate) mod example;
 mod load;
@@ -21,7 +22,13 @@ use std::{
     process::ExitCode,
 };
 
-use self::{batch::Batch, example::Example, spec::Spec, statistics::Figures};
+use self::{
+    batch::Batch,
+    error::{InputError, OutputError, ReportError},
+    example::Example,
+    spec::Spec,
+    statistics::Figures,
+};
 use crate::runner::subprocess;
 
 /// The size of a specification. It has to fit into an environment variable.
@@ -63,28 +70,30 @@ pub(crate) fn report(args: &Args) -> ExitCode {
     match try_report(args) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
-        Err(message) => {
-            eprintln!("{message}");
+        Err(error) => {
+            eprintln!("{error}");
             ExitCode::from(2)
         }
     }
 }
 
 /// Returns whether all guarantees held.
-fn try_report(args: &Args) -> Result<bool, String> {
+fn try_report(args: &Args) -> Result<bool, ReportError> {
     let origin = args.file.as_deref().map_or_else(|| "the built-in example".to_owned(), display);
+    let invalid = |error| ReportError::Input { origin: origin.clone(), error };
     let text = match (&args.file, std::env::var(batch::SPEC_VARIABLE)) {
-        (Some(file), _) => read(file).map_err(|error| format!("{origin}: {error}"))?,
+        (Some(file), _) => read(file).map_err(invalid)?,
         (None, Ok(text)) if args.one.is_some() => text,
         (None, _) => Example::Tour.text().to_owned(),
     };
-    let specs = spec::read(&text).map_err(|error| format!("{origin}: {error}"))?;
+    let specs = spec::read(&text).map_err(InputError::Spec).map_err(invalid)?;
     if let Some(index) = args.one {
-        let result = run::run(specs.get(index).ok_or("no such variant")?, args.seed, args.break_fsync);
-        println!("{}", serde_json::to_string(&result).map_err(|error| error.to_string())?);
+        let result =
+            run::run(specs.get(index).ok_or(ReportError::VariantIndex)?, args.seed, args.break_fsync);
+        println!("{}", serde_json::to_string(&result)?);
         return Ok(true);
     }
-    let variants = select(&specs, args.variant.as_deref()).map_err(|error| format!("{origin}: {error}"))?;
+    let variants = select(&specs, args.variant.as_deref()).map_err(invalid)?;
     check_outputs(args)?;
     if args.file.is_none() {
         eprintln!("No file given: running the built-in example.");
@@ -97,7 +106,7 @@ fn try_report(args: &Args) -> Result<bool, String> {
         jobs: args.jobs.unwrap_or_else(subprocess::cores),
         break_fsync: args.break_fsync,
     };
-    let runs = batch.run().map_err(|error| format!("{origin}: {error}"))?;
+    let runs = batch.run().map_err(|error| ReportError::Runs { origin, error })?;
     let results: Vec<(&Spec, Figures)> =
         variants.iter().zip(runs).map(|((_, spec), runs)| (*spec, Figures::of(spec, &runs))).collect();
 
@@ -117,20 +126,18 @@ fn try_report(args: &Args) -> Result<bool, String> {
     Ok(results.iter().all(|(_, figures)| figures.violations.is_empty()))
 }
 
-fn read(file: &Path) -> Result<String, String> {
+fn read(file: &Path) -> Result<String, InputError> {
     let mut bytes = Vec::new();
-    File::open(file).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)).map_err(
-        |error| format!("{error}; `weir-sim example > cluster.toml` creates a file to start from"),
-    )?;
+    File::open(file)
+        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes))
+        .map_err(InputError::Read)?;
     if bytes.len() > FILE_BYTES_MAX {
-        return Err(format!(
-            "a specification can have at most {FILE_BYTES_MAX} bytes; is this the right file?"
-        ));
+        return Err(InputError::TooLarge { bytes_max: FILE_BYTES_MAX });
     }
     // `weir-sim example > FILE` writes UTF-16 in Windows PowerShell.
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-        String::from_utf16(&units).map_err(|_| "invalid UTF-16; save the file as UTF-8".to_owned())
+        String::from_utf16(&units).map_err(|_| InputError::InvalidUtf16)
     };
     match bytes[..] {
         [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
@@ -138,13 +145,13 @@ fn read(file: &Path) -> Result<String, String> {
         _ => String::from_utf8(bytes).map_err(|error| {
             let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = valid.split(|byte| *byte == b'\n').count();
-            format!("line {line}: invalid UTF-8; save the file as UTF-8")
+            InputError::InvalidUtf8 { line }
         }),
     }
 }
 
 /// The variants to run, with their indexes.
-fn select<'a>(specs: &'a [Spec], name: Option<&str>) -> Result<Vec<(usize, &'a Spec)>, String> {
+fn select<'a>(specs: &'a [Spec], name: Option<&str>) -> Result<Vec<(usize, &'a Spec)>, InputError> {
     let selected: Vec<_> = specs
         .iter()
         .enumerate()
@@ -156,33 +163,34 @@ fn select<'a>(specs: &'a [Spec], name: Option<&str>) -> Result<Vec<(usize, &'a S
     let known: Vec<String> =
         specs.iter().flat_map(|spec| &spec.variant).map(|name| format!("{name:?}")).collect();
     if known.is_empty() {
-        return Err("there is no [[variant]]; leave out --variant".to_owned());
+        return Err(InputError::NoVariants);
     }
-    Err(format!("no variant {:?}; the variants are {}", name.unwrap_or_default(), known.join(", ")))
+    Err(InputError::UnknownVariant { name: name.unwrap_or_default().to_owned(), known })
 }
 
 /// Refuses an output path before the runs have taken their time.
-fn check_outputs(args: &Args) -> Result<(), String> {
+fn check_outputs(args: &Args) -> Result<(), ReportError> {
     let input = args.file.as_ref().and_then(|file| file.canonicalize().ok());
     for out in args.html.iter().chain(&args.json) {
-        let problem = if out.is_dir() {
-            "is a directory; name a file"
+        let error = if out.is_dir() {
+            OutputError::IsDirectory
         } else if out.parent().is_some_and(|dir| !dir.as_os_str().is_empty() && !dir.is_dir()) {
-            "its directory does not exist; create it first"
+            OutputError::NoDirectory
         } else if input.is_some() && out.canonicalize().ok() == input {
-            "is the specification; choose another file for the report"
+            OutputError::IsInput
         } else if args.html == args.json {
-            "is given for both --html and --json; choose two files"
+            OutputError::GivenTwice
         } else {
             continue;
         };
-        return Err(format!("{}: {problem}", display(out)));
+        return Err(ReportError::Output { path: display(out), error });
     }
     Ok(())
 }
 
-fn save(out: &Path, text: &str) -> Result<(), String> {
-    std::fs::write(out, text).map_err(|error| format!("{}: {error}", display(out)))
+fn save(out: &Path, text: &str) -> Result<(), ReportError> {
+    std::fs::write(out, text)
+        .map_err(|error| ReportError::Output { path: display(out), error: OutputError::Write(error) })
 }
 
 fn display(path: &Path) -> String {

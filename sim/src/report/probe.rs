@@ -46,11 +46,20 @@ pub(crate) struct Args {
     toml: bool,
 }
 
-fn parse_seconds(text: &str) -> std::result::Result<u64, String> {
+/// Why a value of `--seconds` is invalid.
+#[derive(Debug, thiserror::Error)]
+enum SecondsError {
+    #[error(transparent)]
+    Unit(weir_types::units::UnitError),
+    #[error("must be between 1 second and 1 hour")]
+    OutOfRange,
+}
+
+fn parse_seconds(text: &str) -> std::result::Result<u64, SecondsError> {
     match weir_types::units::parse_duration_in(text, Duration::from_secs(1)) {
         Ok(seconds @ 1..=3600) => Ok(seconds),
-        Ok(_) => Err("must be between 1 second and 1 hour".to_owned()),
-        Err(error) => Err(error.to_string()),
+        Ok(_) => Err(SecondsError::OutOfRange),
+        Err(error) => Err(SecondsError::Unit(error)),
     }
 }
 
@@ -96,8 +105,8 @@ struct Probed {
 pub(crate) fn probe(wanted: &Args) -> ExitCode {
     let probed = match measure(wanted) {
         Ok(probed) => probed,
-        Err(text) => {
-            eprintln!("{text}");
+        Err(error) => {
+            eprintln!("{error}");
             return ExitCode::from(2);
         }
     };
@@ -117,16 +126,27 @@ pub(crate) fn probe(wanted: &Args) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn measure(wanted: &Args) -> std::result::Result<Probed, String> {
+/// The measurement that failed.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error("{address}: {error}; --peer needs a plaintext Weir or Redis port")]
+    Peer { address: String, error: std::io::Error },
+    #[error("{}: {error}", .dir.display())]
+    Disk { dir: PathBuf, error: std::io::Error },
+    #[error("loopback: {0}")]
+    Loopback(std::io::Error),
+}
+
+fn measure(wanted: &Args) -> std::result::Result<Probed, ProbeError> {
     let long = Duration::from_secs(wanted.seconds);
-    let peer = wanted.peer.as_ref().map(|peer| {
-        pings(peer, long)
-            .map_err(|error| format!("{peer}: {error}; --peer needs a plaintext Weir or Redis port"))
-    });
+    let peer = wanted
+        .peer
+        .as_ref()
+        .map(|peer| pings(peer, long).map_err(|error| ProbeError::Peer { address: peer.clone(), error }));
     let peer = peer.transpose()?.map(Times::of);
     let syncs = syncs(&wanted.dir, usize::from(wanted.writers), long)
-        .map_err(|error| format!("{}: {error}", wanted.dir.display()))?;
-    let loopback = round_trips(long).map_err(|error| format!("loopback: {error}"))?;
+        .map_err(|error| ProbeError::Disk { dir: wanted.dir.clone(), error })?;
+    let loopback = round_trips(long).map_err(ProbeError::Loopback)?;
     Ok(Probed { fdatasync: Times::of(syncs), loopback: Times::of(loopback), peer })
 }
 

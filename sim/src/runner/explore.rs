@@ -35,28 +35,35 @@ pub(crate) struct Args {
     pub(crate) coverage: bool,
 }
 
+/// Why a seed range or a scenario name is invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ArgumentError {
+    #[error("{text:?}: {error}")]
+    NotANumber { text: String, error: std::num::ParseIntError },
+    #[error("the seed range {0} is empty (the end is exclusive)")]
+    EmptyRange(String),
+    #[error("unknown scenario {0:?}; see `weir-sim list`")]
+    UnknownScenario(String),
+}
+
 /// `A..B` or `N`.
-pub(crate) fn parse_range(text: &str) -> Result<Range<u64>, String> {
-    let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text:?}: {error}"));
+pub(crate) fn parse_range(text: &str) -> Result<Range<u64>, ArgumentError> {
+    let number = |text: &str| {
+        text.parse::<u64>().map_err(|error| ArgumentError::NotANumber { text: text.to_owned(), error })
+    };
     let range = match text.split_once("..") {
         Some((first, end)) => number(first)?..number(end.trim_start_matches('='))?,
         None => 0..number(text)?,
     };
-    if range.is_empty() {
-        Err(format!("the seed range {text} is empty (the end is exclusive)"))
-    } else {
-        Ok(range)
-    }
+    if range.is_empty() { Err(ArgumentError::EmptyRange(text.to_owned())) } else { Ok(range) }
 }
 
 /// A scenario's name, or `all`.
-pub(crate) fn parse_scenario(text: &str) -> Result<Option<Scenario>, String> {
+pub(crate) fn parse_scenario(text: &str) -> Result<Option<Scenario>, ArgumentError> {
     if text == "all" {
         return Ok(None);
     }
-    Scenario::from_str(text, false)
-        .map(Some)
-        .map_err(|_| format!("unknown scenario {text:?}; see `weir-sim list`"))
+    Scenario::from_str(text, false).map(Some).map_err(|_| ArgumentError::UnknownScenario(text.to_owned()))
 }
 
 pub(crate) fn explore(wanted: Args) -> ExitCode {

@@ -29,8 +29,8 @@ pub(crate) fn meta(scenario: Scenario, seeds: Range<u64>, other: Option<&Path>) 
                 println!("seed {seed}: {text}");
                 return ExitCode::from(1);
             }
-            Err(Difference::NotRun(text)) => {
-                eprintln!("seed {seed}: {text}");
+            Err(Difference::NotRun(error)) => {
+                eprintln!("seed {seed}: {error}");
                 return ExitCode::from(2);
             }
         }
@@ -41,12 +41,21 @@ pub(crate) fn meta(scenario: Scenario, seeds: Range<u64>, other: Option<&Path>) 
 /// Why two runs were not shown equal.
 enum Difference {
     Found(String),
-    NotRun(String),
+    NotRun(RunError),
+}
+
+/// Why a run produced no timeline.
+#[derive(Debug, thiserror::Error)]
+enum RunError {
+    #[error("cannot run {}: {error}", .program.display())]
+    Spawn { program: PathBuf, error: io::Error },
+    #[error("no timeline ({error}); {}: {}", .output.status, String::from_utf8_lossy(&.output.stderr))]
+    NoTimeline { error: io::Error, output: std::process::Output },
 }
 
 fn twice(scenario: Scenario, seed: u64, programs: &[PathBuf; 2]) -> Result<usize, Difference> {
     let dir = std::env::temp_dir();
-    let run = |which: &str, program: &Path| -> Result<String, String> {
+    let run = |which: &str, program: &Path| -> Result<String, RunError> {
         let path = dir.join(format!("weir-sim-{}-{}-{seed}-{which}", std::process::id(), scenario.name()));
         let text = timeline(program, scenario, seed, &path);
         let _ = std::fs::remove_file(&path);
@@ -60,13 +69,11 @@ fn twice(scenario: Scenario, seed: u64, programs: &[PathBuf; 2]) -> Result<usize
     }
 }
 
-fn timeline(program: &Path, scenario: Scenario, seed: u64, path: &Path) -> Result<String, String> {
+fn timeline(program: &Path, scenario: Scenario, seed: u64, path: &Path) -> Result<String, RunError> {
     let mut command = subprocess::one_seed_of(program, scenario, seed, None);
     let output: io::Result<_> = command.arg("--trace-file").arg(path).output();
-    let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
-    std::fs::read_to_string(path).map_err(|error| {
-        format!("no timeline ({error}); {}: {}", output.status, String::from_utf8_lossy(&output.stderr))
-    })
+    let output = output.map_err(|error| RunError::Spawn { program: program.to_owned(), error })?;
+    std::fs::read_to_string(path).map_err(|error| RunError::NoTimeline { error, output })
 }
 
 /// The first line in which two timelines differ, with both versions.

@@ -28,7 +28,7 @@ use weir_store::{Durability, GroupId, LogPosition, SnapshotStore, Wal, WalOption
 use super::{Options, Verdict};
 use crate::{
     faults::planted::Bug,
-    invariants::one_leader_per_term::Leaders,
+    invariants::{Evidence, evidence, one_leader_per_term::Leaders},
     world::{
         Loss, World,
         disk::{Changes, medium::lock},
@@ -70,7 +70,7 @@ pub(super) fn run(seed: u64, bug: Option<Bug>, options: Options, weak: bool) -> 
     let mut run = Run { world, ledger, groups, faults, weak, leaders: Leaders::default() };
     let mut violations = Vec::new();
     if let Err(why) = run.execute() {
-        violations.push(why);
+        violations.push(why.to_string());
     }
     trace.mark_traffic();
     let ledger = lock(&run.ledger);
@@ -109,7 +109,7 @@ struct Run {
 }
 
 impl Run {
-    fn execute(&mut self) -> Result<(), String> {
+    fn execute(&mut self) -> Result<(), Evidence> {
         self.run_for(2_000)?;
         for _ in 0..self.faults {
             self.fault()?;
@@ -128,7 +128,7 @@ impl Run {
 
     /// All lose power at once, each another end of its log. What is left goes on by itself; nothing is promised of
     /// what was done before.
-    fn lose_all(&mut self) -> Result<(), String> {
+    fn lose_all(&mut self) -> Result<(), Evidence> {
         lock(&self.ledger).stop = false;
         let more_ms = self.world.rng.random_range(100..1500);
         self.run_for(more_ms)?;
@@ -149,14 +149,14 @@ impl Run {
         let end = self.world.now() + Duration::from_secs(20);
         while self.leader().is_none() {
             if self.world.now() > end {
-                return Err(format!("no leader after all nodes lost power: {}", self.places()));
+                return Err(evidence!("no leader after all nodes lost power: {}", self.places()));
             }
             self.run_for(20)?;
         }
         self.heal()
     }
 
-    fn heal(&mut self) -> Result<(), String> {
+    fn heal(&mut self) -> Result<(), Evidence> {
         // Proposers go on for a while, then stop; the replicas must become equal and complete.
         self.run_for(2_000)?;
         lock(&self.ledger).stop = true;
@@ -168,27 +168,27 @@ impl Run {
         {
             before = now;
             if self.world.now() > end {
-                return Err(format!("did not recover: {}", self.places()));
+                return Err(evidence!("did not recover: {}", self.places()));
             }
             self.run_for(200)?;
         }
         let ledger = lock(&self.ledger);
         for (id, position) in &ledger.done {
             if ledger.log.get(&position.index).is_none_or(|(_, there)| there != &Some(*id)) {
-                return Err(format!("{id} was acknowledged at {position:?} but is lost"));
+                return Err(evidence!("{id} was acknowledged at {position:?} but is lost"));
             }
         }
         let states: BTreeSet<_> = ledger.replicas.values().map(|r| (r.applied, r.digest)).collect();
         if states.len() != 1 {
-            return Err(format!("replicas differ: {states:?}"));
+            return Err(evidence!("replicas differ: {states:?}"));
         }
         if !ledger.done_after_heal() {
-            return Err("no proposal was applied after the faults".to_owned());
+            return Err(evidence!("no proposal was applied after the faults"));
         }
         Ok(())
     }
 
-    fn fault(&mut self) -> Result<(), String> {
+    fn fault(&mut self) -> Result<(), Evidence> {
         let node = self.world.rng.random_range(0..self.world.nodes.len());
         let node = match self.leader() {
             Some(leader) if self.world.rng.random_bool(0.7) => leader,
@@ -219,7 +219,7 @@ impl Run {
 
     /// One machine may lose power if none misses anything from an earlier time; the leader or another may die with
     /// it, or be cut off before.
-    fn weak_fault(&mut self, node: usize) -> Result<(), String> {
+    fn weak_fault(&mut self, node: usize) -> Result<(), Evidence> {
         let whole =
             self.groups.iter().all(|window| lock(window).as_ref().is_some_and(|(_, lost)| !*lost.borrow()));
         let nodes = self.world.nodes.len();
@@ -258,7 +258,7 @@ impl Run {
         }
     }
 
-    fn after_fault(&mut self, down_ms: u64) -> Result<(), String> {
+    fn after_fault(&mut self, down_ms: u64) -> Result<(), Evidence> {
         self.run_for(down_ms)?;
         self.world.mend_all_but(&[]);
         for node in 0..self.world.nodes.len() {
@@ -273,20 +273,22 @@ impl Run {
         self.run_for(pause)
     }
 
-    fn run_for(&mut self, millis: u64) -> Result<(), String> {
+    fn run_for(&mut self, millis: u64) -> Result<(), Evidence> {
         for _ in 0..millis {
-            if let Some((node, end)) = self.world.step()?.into_iter().next() {
-                return Err(format!("{} exited unexpectedly: {end}", self.world.nodes[node].name));
+            if let Some((node, end)) =
+                self.world.step().map_err(|error| evidence!("{error}"))?.into_iter().next()
+            {
+                return Err(evidence!("{} exited unexpectedly: {end}", self.world.nodes[node].name));
             }
             self.watch()?;
             if let Some(violation) = lock(&self.ledger).violations.first() {
-                return Err(format!("(the first of) {violation}"));
+                return Err(evidence!("(the first of) {violation}"));
             }
         }
         Ok(())
     }
 
-    fn watch(&mut self) -> Result<(), String> {
+    fn watch(&mut self) -> Result<(), Evidence> {
         for (node, window) in self.groups.iter().enumerate() {
             let Some(group) = lock(window).clone().filter(|_| self.world.is_up(node)) else {
                 continue;
@@ -407,18 +409,30 @@ struct Place {
     window: Window,
 }
 
+/// Why the process of a machine exited.
+#[derive(Debug, thiserror::Error)]
+enum NodeError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Store(#[from] weir_store::Error),
+    #[error(transparent)]
+    Raft(#[from] weir_raft::Error),
+    #[error("the log failed: {0}")]
+    LogFailed(weir_store::Error),
+}
+
 /// The software of one machine.
-async fn node(env: Env, place: Place, ledger: Arc<Mutex<Ledger>>, trace: Trace) -> Result<(), String> {
-    let text = |error: &dyn std::fmt::Display| error.to_string();
+async fn node(env: Env, place: Place, ledger: Arc<Mutex<Ledger>>, trace: Trace) -> Result<(), NodeError> {
     let me = place.me;
     *lock(&place.window) = None;
     // The directories that the node's data directory stands for; what is below is the stores'.
-    env.disk.create_dir_all(Path::new("/data")).map_err(|e| text(&e))?;
-    env.disk.sync_dir(Path::new("/")).map_err(|e| text(&e))?;
+    env.disk.create_dir_all(Path::new("/data"))?;
+    env.disk.sync_dir(Path::new("/"))?;
     let options =
         WalOptions { segment_bytes: 32 << 10, durability: place.durability, ..WalOptions::default() };
-    let wal = Wal::open(&env, Path::new("/data/wal"), options).await.map_err(|e| text(&e))?;
-    let snapshots = SnapshotStore::open(&env, Path::new("/data/snapshots")).await.map_err(|e| text(&e))?;
+    let wal = Wal::open(&env, Path::new("/data/wal"), options).await?;
+    let snapshots = SnapshotStore::open(&env, Path::new("/data/snapshots")).await?;
     let identity = PeerIdentity { cluster_id: "toy".to_owned(), node_hex: format!("{me:040x}") };
     let peers = Peers::new(env.clone(), me, identity);
     let members: BTreeMap<u64, String> =
@@ -428,7 +442,7 @@ async fn node(env: Env, place: Place, ledger: Arc<Mutex<Ledger>>, trace: Trace) 
     }
     let registry = Registry::new();
     let addr = ([0, 0, 0, 0], PEER_PORT).into();
-    let listener = env.net.bind(addr).await.map_err(|e| text(&e))?;
+    let listener = env.net.bind(addr).await?;
     let serving = serve_peers(
         env.clone(),
         listener,
@@ -451,15 +465,14 @@ async fn node(env: Env, place: Place, ledger: Arc<Mutex<Ledger>>, trace: Trace) 
         founders: members.keys().copied().collect(),
         snapshot_log_bytes: place.snapshot_log_bytes,
     })
-    .await
-    .map_err(|e| text(&e))?;
+    .await?;
     registry.insert(group.clone());
-    group.initialize(members).await.map_err(|e| text(&e))?;
+    group.initialize(members).await?;
     *lock(&place.window) = Some((group.status(), group.tail_lost()));
     trace.line(&name(me), "started");
     loop {
         if let Some(error) = wal.failed().borrow().clone() {
-            return Err(format!("the log failed: {error}"));
+            return Err(NodeError::LogFailed(error));
         }
         let leads = group.status().borrow().is_leader;
         if leads && !lock(&ledger).stop {

@@ -12,7 +12,7 @@ use super::{Options, Verdict, subprocess};
 use crate::{
     faults::{coverage::Coverage, planted::Bug},
     invariants::{self, nothing_panics},
-    scenarios::{Scenario, plan::Plan},
+    scenarios::{Scenario, plan::Plan, plan::PlanError},
 };
 
 /// Output options of a single run.
@@ -92,7 +92,7 @@ fn show_logs(level: Option<tracing::Level>) {
 }
 
 pub(crate) fn replay(file: &Path, output: &Output) -> ExitCode {
-    let read = std::fs::read_to_string(file).map_err(|error| error.to_string());
+    let read = std::fs::read_to_string(file).map_err(PlanError::Read);
     let plan = match read.and_then(|text| Plan::from_json(&text)) {
         Ok(plan) => plan,
         Err(error) => {

@@ -19,6 +19,16 @@ use crate::{
     scenarios::Scenario,
 };
 
+/// Why a batch of simulation processes returned no results.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BatchError {
+    #[error("cannot start a simulation process: {0}")]
+    Spawn(std::io::Error),
+    /// A process exited without printing its result. `run` names its seed or size.
+    #[error("{run}: {last_words}")]
+    NoResult { run: String, last_words: String },
+}
+
 /// What a run's process tells about it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RunResult {

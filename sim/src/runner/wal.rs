@@ -18,6 +18,7 @@ use weir_store::{Error, GroupId, GroupLog, LogEntry, LogPosition, Wal, WalOption
 use super::{Options, Verdict};
 use crate::{
     faults::planted::Bug,
+    invariants::{Evidence, evidence},
     world::{
         World,
         disk::{Changes, medium::lock},
@@ -149,7 +150,7 @@ fn damage(world: &mut World, node: usize, model: &Arc<Mutex<Model>>) -> bool {
 fn step(world: &mut World, model: &Arc<Mutex<Model>>) -> bool {
     match world.step() {
         Err(error) => {
-            lock(model).violations.push(error);
+            lock(model).violations.push(error.to_string());
             return false;
         }
         Ok(ends) => {
@@ -257,7 +258,7 @@ impl GroupModel {
 
     /// What was found must be the effect of all certain calls and some further ones, in order; an
     /// append may be there in part. What was found is certain from then on.
-    fn found(&mut self, found: Content) -> Result<(), String> {
+    fn found(&mut self, found: Content) -> Result<(), Evidence> {
         let mut candidate = self.certain.clone();
         let mut fits = candidate == found;
         for (_, call) in &self.open_calls {
@@ -275,7 +276,7 @@ impl GroupModel {
             }
         }
         if !fits {
-            return Err(format!(
+            return Err(evidence!(
                 "recovered {}, acknowledged {}, {} calls in flight: {}",
                 describe(&found),
                 describe(&self.certain),
@@ -311,6 +312,25 @@ fn brief(call: &Call) -> String {
     }
 }
 
+/// Why the process that drives the log exited with an error.
+#[derive(Debug, thiserror::Error)]
+enum DriverError {
+    #[error(transparent)]
+    Directory(#[from] std::io::Error),
+    #[error("open: {0}")]
+    Open(Error),
+    #[error(transparent)]
+    Read(Error),
+    #[error("close: {0}")]
+    Close(Error),
+    #[error("the log failed: {0}")]
+    LogFailed(Error),
+    #[error("no entry at {index} of ..{end}")]
+    MissingEntry { index: u64, end: u64 },
+    #[error("last is {reported:?}, entries end at {read:?}")]
+    WrongLast { reported: Option<LogPosition>, read: Option<LogPosition> },
+}
+
 /// One life of the process: opens the log, compares it with the model, then works on it.
 async fn drive(
     env: Env,
@@ -318,11 +338,11 @@ async fn drive(
     trace: Trace,
     seed: u64,
     segment_bytes: u64,
-) -> Result<(), String> {
+) -> Result<(), DriverError> {
     let mut rng = StdRng::seed_from_u64(seed ^ lock(&model).life.wrapping_mul(0x9e37_79b9));
     // The node's data directory; what is below is the log's.
-    env.disk.create_dir_all(Path::new("/data")).map_err(|error| error.to_string())?;
-    env.disk.sync_dir(Path::new("/")).map_err(|error| error.to_string())?;
+    env.disk.create_dir_all(Path::new("/data"))?;
+    env.disk.sync_dir(Path::new("/"))?;
     let options = WalOptions {
         segment_bytes,
         cache_bytes: 1 << rng.random_range(8..16),
@@ -336,7 +356,7 @@ async fn drive(
             lock(&model).refused = true;
             return Ok(());
         }
-        Err(error) => return Err(format!("open: {error}")),
+        Err(error) => return Err(DriverError::Open(error)),
     };
     for group in 0..GROUPS {
         let found = contents(&wal.group(GroupId(group))).await?;
@@ -356,11 +376,11 @@ async fn drive(
         }
         work(&wal.group(GroupId(group)), group, &model, &mut rng).await?;
         if lock(&model).close {
-            wal.close().await.map_err(|error| format!("close: {error}"))?;
+            wal.close().await.map_err(DriverError::Close)?;
             return Ok(());
         }
         if let Some(error) = wal.failed().borrow().clone() {
-            return Err(format!("the log failed: {error}"));
+            return Err(DriverError::LogFailed(error));
         }
         if rng.random_bool(0.3) {
             time::sleep(Duration::from_millis(rng.random_range(1..5))).await;
@@ -371,7 +391,12 @@ async fn drive(
 }
 
 /// One random call to one group.
-async fn work(log: &GroupLog, group: u32, model: &Arc<Mutex<Model>>, rng: &mut StdRng) -> Result<(), String> {
+async fn work(
+    log: &GroupLog,
+    group: u32,
+    model: &Arc<Mutex<Model>>,
+    rng: &mut StdRng,
+) -> Result<(), DriverError> {
     let expected = match lock(model).groups.get(&group) {
         Some(group) => group.expected(),
         None => return Ok(()),
@@ -461,21 +486,21 @@ fn answered(model: &Mutex<Model>, group: u32, number: u64) {
 }
 
 /// Everything a group holds.
-async fn contents(log: &GroupLog) -> Result<Content, String> {
+async fn contents(log: &GroupLog) -> Result<Content, DriverError> {
     let state = log.state();
     let mut content = Content { purged: state.purged, vote: state.vote, entries: BTreeMap::new() };
     let mut next = state.purged.map_or(1, |purged| purged.index + 1);
     let end = state.last.map_or(0, |last| last.index) + 1;
     while next < end {
-        let entries = log.read(next..end, 4096).await.map_err(|error| error.to_string())?;
+        let entries = log.read(next..end, 4096).await.map_err(DriverError::Read)?;
         let Some(last) = entries.last() else {
-            return Err(format!("no entry at {next} of ..{end}"));
+            return Err(DriverError::MissingEntry { index: next, end });
         };
         next = last.position.index + 1;
         content.entries.extend(entries.into_iter().map(|entry| (entry.position.index, entry)));
     }
     if content.last() != state.last {
-        return Err(format!("last is {:?}, entries end at {:?}", state.last, content.last()));
+        return Err(DriverError::WrongLast { reported: state.last, read: content.last() });
     }
     Ok(content)
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use self::run::Measured;
 use crate::{
     cluster::{NODES_MAX, SHARDS_MAX},
-    runner::subprocess,
+    runner::subprocess::{self, BatchError},
 };
 
 /// Nodes are spread over this many zones, and a size needs a node in each.
@@ -49,18 +49,27 @@ struct Size {
     shards: u32,
 }
 
-impl FromStr for Size {
-    type Err = String;
+/// Why a value of `--sizes` is invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SizeError {
+    #[error("expected NODES/SHARDS, such as 9/27")]
+    Syntax,
+    #[error("choose {ZONES} to {NODES_MAX} nodes and 1 to {SHARDS_MAX} shards")]
+    OutOfRange,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Size {
+    type Err = SizeError;
+
+    fn from_str(text: &str) -> Result<Self, SizeError> {
         let size = text
             .split_once('/')
             .and_then(|(nodes, shards)| {
                 Some(Self { nodes: nodes.parse().ok()?, shards: shards.parse().ok()? })
             })
-            .ok_or("expected NODES/SHARDS, such as 9/27")?;
+            .ok_or(SizeError::Syntax)?;
         if !(ZONES..=NODES_MAX).contains(&size.nodes) || !(1..=SHARDS_MAX).contains(&size.shards) {
-            return Err(format!("choose {ZONES} to {NODES_MAX} nodes and 1 to {SHARDS_MAX} shards"));
+            return Err(SizeError::OutOfRange);
         }
         Ok(size)
     }
@@ -80,8 +89,8 @@ pub(crate) fn scale(args: &Args) -> ExitCode {
     }
     let measured = match run_all(args) {
         Ok(measured) => measured,
-        Err(text) => {
-            eprintln!("{text}");
+        Err(error) => {
+            eprintln!("{error}");
             return ExitCode::from(2);
         }
     };
@@ -101,7 +110,7 @@ pub(crate) fn scale(args: &Args) -> ExitCode {
 }
 
 /// Runs each size in its own process, the largest first because it takes longest.
-fn run_all(args: &Args) -> Result<Vec<Measured>, String> {
+fn run_all(args: &Args) -> Result<Vec<Measured>, BatchError> {
     let mut sizes = args.sizes.clone();
     sizes.sort_unstable();
     sizes.dedup();
@@ -119,11 +128,14 @@ fn run_all(args: &Args) -> Result<Vec<Measured>, String> {
                 measured.push(one);
                 eprintln!("finished {size} ({} of {})", measured.len(), sizes.len());
             }
-            Err(_) => failure = Some(format!("size {size}: {}", ended.last_words())),
+            Err(_) => {
+                failure =
+                    Some(BatchError::NoResult { run: format!("size {size}"), last_words: ended.last_words() })
+            }
         }
         failure.is_none()
     })
-    .map_err(|error| format!("cannot start a simulation process: {error}"))?;
+    .map_err(BatchError::Spawn)?;
     measured.sort_by_key(|one| one.size);
     failure.map_or(Ok(measured), Err)
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use serde::{Deserialize, Serialize};
+use weir_checker::check::Violation;
 use weir_cluster::{
     ShardId,
     map::{ClusterMap, encode_map},
@@ -15,6 +16,7 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, ClusterConfig, PORT, groups_of},
+    invariants::Evidence,
     workload::keys_of_every_shard,
     world::{LinkTime, World, quantiles::Quantiles, trace::Trace, traffic::Counts},
 };
@@ -88,8 +90,24 @@ pub(super) struct Failover {
 /// Measures one size.
 pub(super) fn run(size: Size, seed: u64) -> Measured {
     let mut measured = Measured { size, ..Measured::default() };
-    measured.violation = Run::new(size, seed).measure(&mut measured).err();
+    measured.violation = Run::new(size, seed).measure(&mut measured).err().map(|error| error.to_string());
     measured
+}
+
+/// Why a measurement ended early.
+#[derive(Debug, thiserror::Error)]
+enum RunError {
+    #[error("{0}")]
+    Violation(Violation),
+    /// The replicas differ, or a stream has the wrong length.
+    #[error(transparent)]
+    Data(Evidence),
+    #[error("the meta group has no leader")]
+    NoMetaLeader,
+    #[error("{node} exited: {message}")]
+    NodeExited { node: String, message: String },
+    #[error("{what} took more than {WAIT_MAX:?}: {progress}")]
+    TimedOut { what: &'static str, progress: String },
 }
 
 struct Run {
@@ -133,7 +151,7 @@ impl Run {
         Self { cluster, writers }
     }
 
-    fn measure(&mut self, measured: &mut Measured) -> Result<(), String> {
+    fn measure(&mut self, measured: &mut Measured) -> Result<(), RunError> {
         self.wait_until("bootstrap", Self::is_balanced)?;
         self.pass(SETTLE)?;
         measured.idle = self.idle()?;
@@ -148,7 +166,7 @@ impl Run {
         self.check_data()
     }
 
-    fn idle(&mut self) -> Result<Idle, String> {
+    fn idle(&mut self) -> Result<Idle, RunError> {
         let before = self.total();
         self.pass(IDLE)?;
         let after = self.total();
@@ -160,7 +178,7 @@ impl Run {
         })
     }
 
-    fn change_map(&mut self) -> Result<Map, String> {
+    fn change_map(&mut self) -> Result<Map, RunError> {
         let bytes = self.maps().next().map_or(0, |map| encode_map(&map).len());
         let (mut times, mut traffic) = (Vec::new(), Vec::new());
         for _ in 0..MAP_CHANGES {
@@ -181,7 +199,7 @@ impl Run {
     }
 
     /// Stops `nodes` under load, measures the failover and starts them again.
-    fn fail(&mut self, nodes: &[usize], stop: fn(&mut World, usize)) -> Result<Failover, String> {
+    fn fail(&mut self, nodes: &[usize], stop: fn(&mut World, usize)) -> Result<Failover, RunError> {
         self.writers.order.set(Order::Write);
         self.pass(WARM_UP)?;
         self.wait_for_writes()?;
@@ -222,15 +240,15 @@ impl Run {
     }
 
     /// Checks that the replicas converge and hold every acknowledged write.
-    fn check_data(&mut self) -> Result<(), String> {
+    fn check_data(&mut self) -> Result<(), RunError> {
         self.wait_until("catch-up", |run| run.all_run() && run.cluster.replicas_are_level())?;
-        self.cluster.compare_states()?;
-        self.cluster.check_owners().map_err(|violation| violation.to_string())?;
+        self.cluster.compare_states().map_err(RunError::Data)?;
+        self.cluster.check_owners().map_err(RunError::Violation)?;
         self.writers.order.set(Order::Count);
         self.wait_until("XLEN", |run| {
             run.writers.streams.iter().all(|stream| stream.length.get().is_some())
         })?;
-        self.writers.streams.iter().try_for_each(|stream| stream.check_length())
+        self.writers.streams.iter().try_for_each(|stream| stream.check_length()).map_err(RunError::Data)
     }
 
     fn all_run(&self) -> bool {
@@ -250,11 +268,11 @@ impl Run {
         (0..self.cluster.nodes()).all(is_content) && self.meta_leader().is_ok()
     }
 
-    fn meta_leader(&self) -> Result<usize, String> {
+    fn meta_leader(&self) -> Result<usize, RunError> {
         let leads = |index: &usize| {
             self.cluster.node(*index).is_some_and(|node| node.meta.status().borrow().is_leader)
         };
-        (0..self.cluster.nodes()).find(leads).ok_or_else(|| "the meta group has no leader".to_owned())
+        (0..self.cluster.nodes()).find(leads).ok_or(RunError::NoMetaLeader)
     }
 
     /// The sum of the highest term of each group.
@@ -290,14 +308,17 @@ impl Run {
         self.cluster.world.now()
     }
 
-    fn step(&mut self) -> Result<(), String> {
-        match self.cluster.step().map_err(|violation| violation.to_string())?.first() {
-            Some((node, error)) => Err(format!("{} exited: {error}", self.cluster.world.nodes[*node].name)),
+    fn step(&mut self) -> Result<(), RunError> {
+        match self.cluster.step().map_err(RunError::Violation)?.first() {
+            Some((node, error)) => Err(RunError::NodeExited {
+                node: self.cluster.world.nodes[*node].name.clone(),
+                message: error.clone(),
+            }),
             None => Ok(()),
         }
     }
 
-    fn pass(&mut self, time: Duration) -> Result<(), String> {
+    fn pass(&mut self, time: Duration) -> Result<(), RunError> {
         let end = self.now() + time;
         while self.now() < end {
             self.step()?;
@@ -305,18 +326,18 @@ impl Run {
         Ok(())
     }
 
-    fn wait_for_writes(&mut self) -> Result<(), String> {
+    fn wait_for_writes(&mut self) -> Result<(), RunError> {
         let from = self.now();
         self.wait_until("a write to every shard", |run| {
             run.writers.streams.iter().all(|stream| stream.acknowledged_since(from))
         })
     }
 
-    fn wait_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> Result<(), String> {
+    fn wait_until(&mut self, what: &'static str, is_done: impl Fn(&Self) -> bool) -> Result<(), RunError> {
         let end = self.now() + WAIT_MAX;
         while !is_done(self) {
             if self.now() > end {
-                return Err(format!("{what} took more than {WAIT_MAX:?}: {}", self.cluster.progress()));
+                return Err(RunError::TimedOut { what, progress: self.cluster.progress() });
             }
             self.pass(CHECK_EVERY)?;
         }

@@ -10,7 +10,11 @@ use tokio::{task::spawn_local, time::sleep};
 use weir_checker::reply::{Fate, parse_moved};
 use weir_resp::Value;
 
-use crate::{workload::client::Client, world::net::Grid};
+use crate::{
+    invariants::{Evidence, evidence},
+    workload::client::Client,
+    world::net::Grid,
+};
 
 /// Pause between a reply and the writer's next append.
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
@@ -74,7 +78,7 @@ impl Writers {
             let user = format!("user{number}");
             match operator.attempt_at(&nodes[0], &["ACL", "SETUSER", &user]).await {
                 Fate::Done(_) => self.order.set(Order::Rest),
-                other => return Err(format!("ACL SETUSER failed: {other:?}").into()),
+                other => return Err(evidence!("ACL SETUSER failed: {other:?}").into()),
             }
         }
         Ok(())
@@ -121,11 +125,11 @@ impl Stream {
     }
 
     /// Checks that the stream has every acknowledged append, and no more than were sent.
-    pub(super) fn check_length(&self) -> Result<(), String> {
+    pub(super) fn check_length(&self) -> Result<(), Evidence> {
         let (acknowledged, unknown) = (self.acknowledged.borrow().len(), self.unknown.get());
         match self.length.get() {
             Some(length) if (acknowledged..=acknowledged + unknown).contains(&length) => Ok(()),
-            length => Err(format!(
+            length => Err(evidence!(
                 "stream {} has length {length:?} after {acknowledged} acknowledged and {unknown} unknown appends",
                 self.key
             )),

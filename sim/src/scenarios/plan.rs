@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::ClusterConfig,
     faults::{Fault, Planned, planted::Bug},
-    operator::script::Script,
+    operator::script::{Script, ScriptError},
     scenarios::Scenario,
     workload::{Crowd, Mix},
     world::conditions::Conditions,
@@ -48,6 +48,23 @@ pub(crate) struct Plan {
     pub(crate) calls_max: Option<u64>,
     /// The planted bug.
     pub(crate) bug: Option<Bug>,
+}
+
+/// Why a plan file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PlanError {
+    #[error(transparent)]
+    Read(#[from] std::io::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("line 1: no \"format\"; this build reads plans of format {FORMAT}")]
+    NoFormat,
+    #[error("line {line}: unsupported plan format {format}; this build reads format {FORMAT}")]
+    UnsupportedFormat { line: usize, format: u32 },
+    #[error("line {line}: {field} is {value}, but must be between {least} and {most}")]
+    OutOfRange { line: usize, field: &'static str, value: u64, least: u64, most: u64 },
+    #[error("line {line}: {error}")]
+    Script { line: usize, error: ScriptError },
 }
 
 impl Plan {
@@ -155,7 +172,7 @@ impl Plan {
     }
 
     /// Reads a file's text. An error names the line.
-    pub(crate) fn from_json(text: &str) -> Result<Self, String> {
+    pub(crate) fn from_json(text: &str) -> Result<Self, PlanError> {
         #[derive(Deserialize)]
         struct Head {
             format: Option<u32>,
@@ -164,18 +181,15 @@ impl Plan {
             let name = format!("\"{field}\"");
             text.lines().position(|line| line.contains(&name)).map_or(1, |line| line + 1)
         };
-        let head: Head = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let head: Head = serde_json::from_str(text)?;
         match head.format {
             Some(FORMAT) => {}
             Some(other) => {
-                let line = line_of("format");
-                return Err(format!(
-                    "line {line}: unsupported plan format {other}; this build reads format {FORMAT}"
-                ));
+                return Err(PlanError::UnsupportedFormat { line: line_of("format"), format: other });
             }
-            None => return Err(format!("line 1: no \"format\"; this build reads plans of format {FORMAT}")),
+            None => return Err(PlanError::NoFormat),
         }
-        let plan: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let plan: Self = serde_json::from_str(text)?;
         let sizes = [
             ("nodes", plan.nodes as u64, 1, 9),
             ("queue_database", u64::from(plan.crowd.queue_database), 0, 15),
@@ -185,14 +199,13 @@ impl Plan {
         let conditions = plan.conditions.iter().flat_map(Conditions::ranges);
         for (field, value, least, most) in sizes.into_iter().chain(conditions) {
             if !(least..=most).contains(&value) {
-                let line = line_of(field);
-                return Err(format!(
-                    "line {line}: {field} is {value}, but must be between {least} and {most}"
-                ));
+                return Err(PlanError::OutOfRange { line: line_of(field), field, value, least, most });
             }
         }
         if let Some(script) = &plan.operator {
-            script.validate(plan.nodes).map_err(|error| format!("line {}: {error}", line_of("operator")))?;
+            script
+                .validate(plan.nodes)
+                .map_err(|error| PlanError::Script { line: line_of("operator"), error })?;
         }
         Ok(plan)
     }
@@ -210,7 +223,7 @@ mod tests {
     fn impossible_conditions_are_refused() {
         let mut plan = Plan::calm(Scenario::LargeValues, 1, &mut Plan::rng(1));
         plan.impose(Conditions { link_bytes_per_s: Some(0), ..Conditions::default() });
-        let error = Plan::from_json(&plan.to_json()).unwrap_err();
+        let error = Plan::from_json(&plan.to_json()).unwrap_err().to_string();
         assert!(error.contains("link_bytes_per_s is 0, but must be between 1024 and"), "{error}");
     }
 
@@ -229,7 +242,7 @@ mod tests {
             ("\"nodes\": 3", "\"nodes\": -3", "at line 5"),
             ("\"nodes\"", "\"knots\"", "unknown field `knots`"),
         ] {
-            let told = Plan::from_json(&text.replacen(from, to, 1)).unwrap_err();
+            let told = Plan::from_json(&text.replacen(from, to, 1)).unwrap_err().to_string();
             assert!(told.contains(wanted), "{to}: {told}");
         }
     }

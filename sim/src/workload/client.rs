@@ -1,7 +1,7 @@
 //! A RESP client of the simulated cluster. It never repeats a call by itself: a history needs to know the fate of each
 //! attempt, in the words of the process test ([`Fate`]).
 
-use std::{collections::BTreeMap, io, time::Duration};
+use std::{collections::BTreeMap, fmt, io, time::Duration};
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
@@ -11,14 +11,40 @@ use tokio::{
 use turmoil::net::TcpStream;
 use weir_checker::reply::{Fate, is_passing, parse_moved};
 use weir_client::key_slot;
-use weir_resp::{Connection, ReadError, Value, encode_command};
+use weir_resp::{Connection, ErrorKind, ReadError, Value, encode_command};
 
 use crate::cluster::PLAIN_PORT;
+use crate::invariants::Evidence;
 use crate::world::net::{Grid, dial};
 
 const CONNECT_MAX: Duration = Duration::from_millis(800);
 /// A node that timed out is tried again after this long. The others may all be gone, and refuse connections at once.
 const AVOID_FOR: Duration = Duration::from_secs(5);
+
+/// An error reply that a retry would get again. It holds the whole reply, including its code.
+#[derive(thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct ErrorReply(pub(super) String);
+
+impl ErrorReply {
+    pub(crate) fn kind(&self) -> ErrorKind {
+        ErrorKind::of(&self.0)
+    }
+}
+
+/// Traces and violations quote the reply as a plain string.
+impl fmt::Debug for ErrorReply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
+
+/// An error reply is evidence wherever the command should have succeeded.
+impl From<ErrorReply> for Evidence {
+    fn from(reply: ErrorReply) -> Evidence {
+        Evidence::new(reply.0)
+    }
+}
 
 /// One client. Runs one call at a time.
 pub(crate) struct Client {
@@ -214,12 +240,14 @@ impl Client {
     }
 
     /// Repeats a command that is safe to repeat until it is answered. An error that will not pass is an answer.
-    pub(crate) async fn insist(&mut self, key: &str, command: &[String]) -> Result<Value, String> {
+    pub(crate) async fn insist(&mut self, key: &str, command: &[String]) -> Result<Value, ErrorReply> {
         loop {
             match self.attempt(key, command).await {
                 Fate::Done(value) => return Ok(value),
-                Fate::Refused(error) if !is_passing(&error) && !error.starts_with("OOM") => {
-                    return Err(error);
+                Fate::Refused(error)
+                    if !is_passing(&error) && ErrorKind::of(&error) != ErrorKind::OutOfMemory =>
+                {
+                    return Err(ErrorReply(error));
                 }
                 Fate::Refused(error) if parse_moved(&error).is_some() => {}
                 _ => sleep(Duration::from_millis(20)).await,
@@ -332,7 +360,9 @@ impl Client {
                     self.connections.remove(at);
                 }
                 match Fate::of(answer.map_err(ReadError::into_io)) {
-                    Fate::Refused(error) if self.primary_name.is_some() && error.starts_with("READONLY") => {
+                    Fate::Refused(error)
+                        if self.primary_name.is_some() && ErrorKind::of(&error) == ErrorKind::ReadOnly =>
+                    {
                         Fate::Refused(format!("TRYAGAIN {error}"))
                     }
                     fate => fate,
@@ -356,7 +386,8 @@ mod tests {
     #[test]
     fn a_node_that_timed_out_is_avoided_for_a_while() {
         let mut world = World::new(1, Trace::default());
-        let [off, killed] = ["n1", "n2"].map(|name| world.add_node(name, |_| std::future::pending()));
+        let [off, killed] =
+            ["n1", "n2"].map(|name| world.add_node(name, |_| std::future::pending::<io::Result<()>>()));
         world.power_off(off);
         world.kill(killed);
         let mut client = Client::new(vec!["n1:1".to_owned(), "n2:1".to_owned()], world.grid.clone(), 1);

@@ -3,7 +3,7 @@
 
 use rand::Rng;
 use weir_checker::reply::{Fate, is_passing};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Worker, words};
 use crate::invariants::collections::{Asked, Call, End, Told};
@@ -41,7 +41,9 @@ pub(super) async fn run(mut me: Worker) {
         let fate = me.client.attempt(&format!("{{{name}}}"), &command).await;
         let told = match &fate {
             // Not done: if it was, no order explains what others saw.
-            Fate::Refused(error) if is_passing(error) || error.starts_with("OOM") => continue,
+            Fate::Refused(error) if is_passing(error) || ErrorKind::of(error) == ErrorKind::OutOfMemory => {
+                continue;
+            }
             Fate::Unreachable => continue,
             Fate::Unknown(_) => None,
             Fate::Refused(error) => Some(Told::Strange(error.clone())),

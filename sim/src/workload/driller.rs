@@ -6,9 +6,9 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::sleep;
 use weir_checker::reply::{Fate, is_passing};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
-use super::{OLD_LEVEL, Phase, QUEUE_DATABASE, Worker, command, in_script, restorer};
+use super::{Phase, QUEUE_DATABASE, Worker, command, in_script, restorer};
 use crate::{
     invariants::{
         blocked_readers_wake::STALL_MAX,
@@ -162,7 +162,7 @@ impl Driller {
                 command(&format!("WEIR LOAD FOLLOW {shard} {id} 0 source{id} drill {FOLLOWED_DATABASE}"));
             match restorer::request(&mut self.me, open, None).await {
                 Ok(_) => {}
-                Err(error) if error.contains("being migrated") || error.contains(OLD_LEVEL) => {
+                Err(error) if matches!(error.kind(), ErrorKind::SlotsMigrating | ErrorKind::NeedsUpgrade) => {
                     return Err(Stop::Abandoned);
                 }
                 Err(error) => return Err(Stop::Violated(format!("WEIR LOAD FOLLOW: {error}"))),
@@ -188,12 +188,23 @@ impl Driller {
         self.me.stage.trace.line(&self.me.name, format_args!("{}: {line} > {reply}", self.key));
         match fate {
             Fate::Unknown(_) => Err(Stop::Abandoned),
-            _ if reply.contains(OLD_LEVEL) => Err(Stop::Abandoned),
+            _ if needs_upgrade(&fate) => Err(Stop::Abandoned),
             Fate::Unreachable => Ok(None),
             Fate::Refused(error) if is_passing(&error) => Ok(None),
             Fate::Done(_) | Fate::Refused(_) => Ok(Some(reply)),
         }
     }
+}
+
+/// Whether the node has not yet learned of the format level that the command needs.
+fn needs_upgrade(fate: &Fate) -> bool {
+    let kind = match fate {
+        Fate::Refused(error) => Some(ErrorKind::of(error)),
+        // `last_reply` puts the error of a command inside a transaction here.
+        Fate::Done(reply) => ErrorKind::of_value(reply),
+        Fate::Unknown(_) | Fate::Unreachable => None,
+    };
+    kind == Some(ErrorKind::NeedsUpgrade)
 }
 
 fn check(line: &str, expected: &str, reply: &str) -> Result<(), Stop> {

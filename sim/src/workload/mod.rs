@@ -58,7 +58,7 @@ pub(crate) use self::{
 };
 use crate::{
     cluster::liveness::Reports,
-    invariants::drills,
+    invariants::{Breach, Evidence, drills},
     workload::{client::Client, recorder::Recorder},
     world::{
         conditions::Conditions,
@@ -77,8 +77,6 @@ const NOACK_GROUP: u8 = 2;
 const LATE_CLIENT: u32 = 800;
 /// The numbered database for queues. Tenants use 1 and 2.
 pub(crate) const QUEUE_DATABASE: u8 = 3;
-/// In the error of a node that has not yet learned of the format level that a command needs.
-const OLD_LEVEL: &str = "needs format level";
 
 /// How far the run is. The world moves it on, except for `Ready`, `Healed` and `Finished`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -357,11 +355,11 @@ impl Worker {
         match fate {
             Fate::Unreachable => None,
             Fate::Refused(error) => {
-                if self.client.is_plain() && error.starts_with("MOVED") {
+                if self.client.is_plain() && ErrorKind::of(&error).is_moved() {
                     let text = format!("{} was redirected on the plain port: {error}", self.name);
                     self.stage.recorder.violation("errors_are_expected", text);
                 }
-                if error.starts_with("OOM") {
+                if ErrorKind::of(&error) == ErrorKind::OutOfMemory {
                     self.stage.reports.borrow_mut().refusal = Some(error.clone());
                 }
                 Some(Outcome::Refused(error))
@@ -435,7 +433,7 @@ impl Worker {
             let command = words(&["XGROUP", "CREATE", stream, group, "0", "MKSTREAM"]);
             // An earlier attempt of unknown end may have made it.
             if let Err(error) = self.client.insist(stream, &command).await
-                && !error.starts_with("BUSYGROUP")
+                && error.kind() != ErrorKind::GroupExists
             {
                 self.stage.recorder.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
             }
@@ -443,17 +441,15 @@ impl Worker {
     }
 }
 
-/// An invariant and how it was violated.
-type Violation = (&'static str, String);
-
-fn named(invariant: &'static str, result: Result<(), String>) -> Result<(), Violation> {
-    result.map_err(|text| (invariant, text))
+/// Attributes the result of a check to its invariant.
+fn named(invariant: &'static str, result: Result<(), Evidence>) -> Result<(), Breach> {
+    result.map_err(|evidence| evidence.against(invariant))
 }
 
 /// A pause that grows with how bad the last answer was.
 async fn pause_after(outcome: Option<&Outcome>) {
     let ms = match outcome {
-        Some(Outcome::Refused(error)) if error.starts_with("MOVED") => 1,
+        Some(Outcome::Refused(error)) if ErrorKind::of(&error).is_moved() => 1,
         Some(Outcome::Refused(error)) if !is_passing(error) => 5,
         Some(Outcome::Refused(_) | Outcome::Unknown(_)) | None => 15,
         Some(_) => return,

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use rand::Rng;
 use tokio::time::{Instant, sleep, sleep_until};
 use weir_checker::reply::{Fate, is_passing};
+use weir_resp::ErrorKind;
 
 use super::{Phase, Worker, words};
 use crate::world::conditions::Load;
@@ -68,7 +69,7 @@ impl Worker {
             match fate {
                 Fate::Done(_) => break,
                 Fate::Unknown(_) => version.in_doubt = true,
-                Fate::Refused(error) if error.starts_with("OOM") => {
+                Fate::Refused(error) if ErrorKind::of(&error) == ErrorKind::OutOfMemory => {
                     self.stage.reports.borrow_mut().refusal = Some(error);
                 }
                 Fate::Refused(error) if !is_passing(&error) => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::sleep;
 use weir_checker::reply::{Fate, is_passing};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Stage, Worker, words};
 use crate::invariants::mixed_pipelines_keep_order::{Call, NAME, Outcome, Seen};
@@ -96,8 +96,8 @@ async fn send(me: &mut Worker, journal: &str, steps: &[Step]) {
             Fate::Unreachable => continue,
             Fate::Unknown(why) => (Outcome::Unknown, why),
             Fate::Refused(error) => {
-                let redirected = me.client.is_plain() && error.starts_with("MOVED");
-                if redirected || !is_passing(&error) && !error.starts_with("OOM") {
+                let redirected = me.client.is_plain() && ErrorKind::of(&error).is_moved();
+                if redirected || !is_passing(&error) && ErrorKind::of(&error) != ErrorKind::OutOfMemory {
                     recorder.violation("errors_are_expected", format!("{name} of {}: {error}", me.name));
                 }
                 (Outcome::Refused, error)

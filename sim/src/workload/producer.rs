@@ -6,6 +6,7 @@ use weir_checker::{
     history::What,
     reply::{Fate, is_passing},
 };
+use weir_resp::ErrorKind;
 
 use super::{Worker, add_command, pause_after, words};
 
@@ -59,7 +60,7 @@ impl Worker {
             .await;
         let Some(mut end) = last else { return };
         if let (Fate::Refused(error), Some(why)) = (&end, passing)
-            && error.starts_with("EXECABORT")
+            && ErrorKind::of(error) == ErrorKind::TransactionAborted
         {
             end = Fate::Refused(why);
         }

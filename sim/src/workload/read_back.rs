@@ -11,7 +11,7 @@ use weir_checker::{
 use weir_resp::Value;
 
 use super::{GROUPS, Worker, pause_after, words};
-use crate::invariants::pending_is_settled;
+use crate::invariants::{Evidence, evidence, pending_is_settled};
 
 /// Number of the first client that reads back in parallel, above those of the workload.
 const FIRST_PARALLEL_CLIENT: u32 = 900;
@@ -82,9 +82,9 @@ impl Worker {
             let from = state.entries.last_key_value().map_or(Id::ZERO, |(id, _)| id.next());
             let command = words(&["XRANGE", name, &from.to_string(), "+", "COUNT", "500"]);
             let page = self.client.insist(name, &command).await;
-            let page = page.and_then(|reply| {
+            let page = page.map_err(Evidence::from).and_then(|reply| {
                 self.look_for_damage(&reply);
-                read_entries(&reply)
+                read_entries(&reply).map_err(Evidence::new)
             });
             let page = self.or_violation("XRANGE", page);
             if page.is_empty() {
@@ -94,7 +94,7 @@ impl Worker {
         }
     }
 
-    fn or_violation<T: Default>(&self, what: &str, result: Result<T, String>) -> T {
+    fn or_violation<T: Default>(&self, what: &str, result: Result<T, Evidence>) -> T {
         result.unwrap_or_else(|error| {
             self.stage.recorder.violation("errors_are_expected", format!("{what}: {error}"));
             T::default()
@@ -122,8 +122,8 @@ impl Worker {
             let command = words(&["XPENDING", name, group, &from.to_string(), "+", "500"]);
             let rows = match self.client.insist(name, &command).await {
                 Ok(Value::Array(rows)) => rows,
-                Ok(other) => self.or_violation("XPENDING", Err(format!("{other:?}"))),
-                Err(error) => self.or_violation("XPENDING", Err(error)),
+                Ok(other) => self.or_violation("XPENDING", Err(evidence!("{other:?}"))),
+                Err(error) => self.or_violation("XPENDING", Err(error.into())),
             };
             if rows.is_empty() {
                 return pending;
@@ -162,14 +162,17 @@ impl Worker {
 
     async fn settle_for(&mut self, name: &str, group: &str, owner: &str) {
         let command = words(&["XREADGROUP", "GROUP", group, owner, "STREAMS", name, "0"]);
-        let reply = self.client.insist(name, &command).await;
-        let entries = self.or_violation("XREADGROUP", reply.and_then(|reply| read_stream_entries(&reply)));
+        let reply = self.client.insist(name, &command).await.map_err(Evidence::from);
+        let entries = self.or_violation(
+            "XREADGROUP",
+            reply.and_then(|reply| read_stream_entries(&reply).map_err(Evidence::new)),
+        );
         if entries.is_empty() {
             return;
         }
         let mut command = words(&["XACK", name, group]);
         command.extend(entries.iter().map(|(id, _)| id.to_string()));
         let answer = self.client.insist(name, &command).await;
-        self.or_violation("XACK", answer.map(|_| ()));
+        self.or_violation("XACK", answer.map(drop).map_err(Evidence::from));
     }
 }

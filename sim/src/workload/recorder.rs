@@ -146,8 +146,8 @@ impl Recorder {
     }
 
     /// Something that was seen to be wrong when it happened.
-    pub(crate) fn violation(&self, invariant: &'static str, text: String) {
-        let at = self.now();
+    pub(crate) fn violation(&self, invariant: &'static str, text: impl Into<String>) {
+        let (at, text) = (self.now(), text.into());
         self.trace.line("check", format_args!("{invariant}: {text}"));
         lock(&self.inner).violations.push(Violation { invariant, at, text });
     }

@@ -13,8 +13,8 @@ use weir_stream::{
     transfer::{SlotSet, encode},
 };
 
-use super::{Worker, words};
-use crate::invariants::restores_are_exact;
+use super::{Worker, client::ErrorReply, words};
+use crate::invariants::{Evidence, restores_are_exact};
 
 /// Small enough that a stream spans several steps.
 const CHUNK_WEIGHT: usize = 3000;
@@ -102,14 +102,14 @@ pub(super) async fn request(
     me: &mut Worker,
     command: Vec<String>,
     payload: Option<Vec<u8>>,
-) -> Result<Value, String> {
+) -> Result<Value, ErrorReply> {
     let args: Vec<Vec<u8>> = command.iter().map(|word| word.clone().into_bytes()).chain(payload).collect();
     loop {
         let fate = me.client.attempt("load", &args).await;
         me.stage.trace.line(&me.name, format_args!("{} > {fate:?}", command.join(" ")));
         match fate {
             Fate::Done(value) => return Ok(value),
-            Fate::Refused(error) if !is_passing(&error) => return Err(error),
+            Fate::Refused(error) if !is_passing(&error) => return Err(ErrorReply(error)),
             _ => sleep(Duration::from_millis(20)).await,
         }
     }
@@ -124,13 +124,14 @@ async fn verify(me: &mut Worker, backup: &Backup, restored: bool) {
         (words(&["DUMP", &key]), wanted)
     });
     for (command, wanted) in dumps.into_iter().chain([(words(&["GET", &backup.counter()]), b"1".to_vec())]) {
-        let checked = me.client.insist(&backup.tag, &command).await.and_then(|found| {
-            restores_are_exact::check(
-                &command,
-                found.bytes().map(|bytes| &bytes[..]),
-                restored.then_some(&wanted),
-            )
-        });
+        let checked =
+            me.client.insist(&backup.tag, &command).await.map_err(Evidence::from).and_then(|found| {
+                restores_are_exact::check(
+                    &command,
+                    found.bytes().map(|bytes| &bytes[..]),
+                    restored.then_some(&wanted),
+                )
+            });
         if let Err(text) = checked {
             me.stage.recorder.violation(restores_are_exact::NAME, text);
         }

@@ -6,7 +6,7 @@ use weir_checker::{
     history::{read_entries, read_stream_entries},
     reply::{Fate, is_passing},
 };
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Worker, add_command, words};
 use crate::invariants::linearizable::{Asked, Call, Told};
@@ -48,7 +48,9 @@ pub(super) async fn run(mut me: Worker) {
         let fate = me.client.attempt(&name, &command).await;
         let told = match &fate {
             // Not done: if it was, no order explains what others saw.
-            Fate::Refused(error) if is_passing(error) || error.starts_with("OOM") => continue,
+            Fate::Refused(error) if is_passing(error) || ErrorKind::of(error) == ErrorKind::OutOfMemory => {
+                continue;
+            }
             Fate::Unreachable => continue,
             Fate::Unknown(_) => None,
             Fate::Refused(error) => Some(Told::Error(error.split(' ').next().unwrap_or_default().to_owned())),

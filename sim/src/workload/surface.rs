@@ -3,7 +3,7 @@
 
 use rand::Rng;
 use weir_checker::reply::{Fate, is_passing};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Worker, words};
 use crate::{
@@ -48,7 +48,7 @@ impl Worker {
                 let stream = stream_of(&unit);
                 let command = words(&["XGROUP", "CREATE", &stream, group, "0", "MKSTREAM"]);
                 if let Err(error) = self.client.insist(&stream, &command).await
-                    && !error.starts_with("BUSYGROUP")
+                    && error.kind() != ErrorKind::GroupExists
                 {
                     self.stage.recorder.violation("errors_are_expected", format!("XGROUP CREATE: {error}"));
                 }
@@ -113,7 +113,7 @@ impl Member {
         let Some(mut end) = last.await else { return };
         // A command that was not queued, since it belongs elsewhere, aborts all.
         if let (Fate::Refused(error), Some(why)) = (&end, passing)
-            && error.starts_with("EXECABORT")
+            && ErrorKind::of(error) == ErrorKind::TransactionAborted
         {
             end = Fate::Refused(why);
         }
@@ -151,7 +151,9 @@ impl Member {
     fn note(&mut self, key: usize, started: u64, asked: Asked, command: &[String], fate: Fate) {
         let told = match &fate {
             // Not done: if it was, no order explains what others saw.
-            Fate::Refused(error) if is_passing(error) || error.starts_with("OOM") => return,
+            Fate::Refused(error) if is_passing(error) || ErrorKind::of(error) == ErrorKind::OutOfMemory => {
+                return;
+            }
             Fate::Unreachable => return,
             Fate::Unknown(_) => None,
             Fate::Refused(error) => Some(Told::Error(error.split(' ').next().unwrap_or_default().to_owned())),

@@ -2,7 +2,7 @@
 
 use rand::Rng;
 use weir_checker::reply::{Fate, is_passing};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Worker, words};
 use crate::invariants::databases_act_as_servers::{NAME, check_item, check_origin};
@@ -75,7 +75,7 @@ fn reply(me: &Worker, command: &[&str], fate: Fate) -> Option<Value> {
     me.stage.trace.line(&me.name, format_args!("{} > {fate:?}", command.join(" ")));
     match fate {
         Fate::Done(reply) => return Some(reply),
-        Fate::Refused(error) if !is_passing(&error) || error.starts_with("MOVED") => {
+        Fate::Refused(error) if !is_passing(&error) || ErrorKind::of(&error).is_moved() => {
             me.stage.recorder.violation("errors_are_expected", format!("{}: {error}", command[0]));
         }
         _ => {}

@@ -5,10 +5,13 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Worker, shortened, words};
-use crate::invariants::trims_are_exact::{NAME, check, check_live, check_retained};
+use crate::invariants::{
+    Evidence, evidence,
+    trims_are_exact::{NAME, check, check_live, check_retained},
+};
 
 /// Scenarios with trimmers set `stream-node-max-entries` to at most this.
 pub(crate) const BLOCK_ENTRIES_MAX: usize = 6;
@@ -36,9 +39,9 @@ pub(super) async fn run(mut me: Worker, retains: bool) {
 }
 
 impl Trimmer {
-    async fn work(&mut self) -> Result<(), String> {
+    async fn work(&mut self) -> Result<(), Evidence> {
         let key = self.key.clone();
-        self.send(&["XGROUP", "CREATE", &key, GROUP, "0", "MKSTREAM"], Some("BUSYGROUP")).await?;
+        self.send(&["XGROUP", "CREATE", &key, GROUP, "0", "MKSTREAM"], Some(ErrorKind::GroupExists)).await?;
         if let Some(limit) = self.retain_bytes {
             self.send(&["XCFGSET", &key, "RETAIN-BYTES", &limit.to_string()], None).await?;
         }
@@ -56,25 +59,25 @@ impl Trimmer {
         self.read_all().await
     }
 
-    /// `done_before` is in the error that a repetition gets.
-    async fn send(&mut self, command: &[&str], done_before: Option<&str>) -> Result<Value, String> {
+    /// Retries a command until it has a reply. The error `done_before` means that an earlier attempt was applied.
+    async fn send(&mut self, command: &[&str], done_before: Option<ErrorKind>) -> Result<Value, Evidence> {
         let command = words(command);
         let reply = self.me.client.insist(&self.key, &command).await;
         let shown = shortened(&command[..command.len().min(4)]);
-        let end = reply.as_ref().map_or_else(String::as_str, |_| "done");
+        let end = reply.as_ref().map_or_else(|error| error.0.as_str(), |_| "done");
         self.me.stage.trace.line(&self.me.name, format_args!("{shown} > {end}"));
         reply.or_else(|error| match done_before {
-            Some(text) if error.contains(text) => Ok(Value::Array(Vec::new())),
-            _ => Err(format!("{shown} failed: {error}")),
+            Some(kind) if error.kind() == kind => Ok(Value::Array(Vec::new())),
+            _ => Err(evidence!("{shown} failed: {error}")),
         })
     }
 
-    async fn append(&mut self) -> Result<(), String> {
+    async fn append(&mut self) -> Result<(), Evidence> {
         let key = self.key.clone();
         for _ in 0..self.me.client.rng().random_range(1..=3) {
             self.last += 1;
             let (id, value) = (format!("{}-0", self.last), self.value_of(self.last));
-            self.send(&["XADD", &key, &id, "v", &value], Some("equal or smaller")).await?;
+            self.send(&["XADD", &key, &id, "v", &value], Some(ErrorKind::IdTooSmall)).await?;
             self.live.insert(self.last);
         }
         Ok(())
@@ -86,7 +89,7 @@ impl Trimmer {
     }
 
     /// Deletes a run of entries, which may empty blocks in the middle of a payload.
-    async fn delete(&mut self, key: &str) -> Result<(), String> {
+    async fn delete(&mut self, key: &str) -> Result<(), Evidence> {
         let from = self.pick();
         let to = self.last.min(from + self.me.client.rng().random_range(0..10));
         self.live.retain(|id| !(from..=to).contains(id));
@@ -95,13 +98,13 @@ impl Trimmer {
         self.send(&command, None).await.map(drop)
     }
 
-    async fn trim(&mut self, key: &str) -> Result<(), String> {
+    async fn trim(&mut self, key: &str) -> Result<(), Evidence> {
         let first = self.pick();
         self.live = self.live.split_off(&first);
         self.send(&["XTRIM", key, "MINID", &first.to_string()], None).await.map(drop)
     }
 
-    async fn read_range(&mut self, key: &str) -> Result<(), String> {
+    async fn read_range(&mut self, key: &str) -> Result<(), Evidence> {
         let from = self.pick();
         let (name, end, expected): (_, _, Vec<u64>) = match self.me.client.rng().random() {
             true => ("XRANGE", "+", self.live.range(from..).copied().take(COUNT).collect()),
@@ -112,7 +115,7 @@ impl Trimmer {
         check(name, &self.ids(&reply)?, &expected)
     }
 
-    async fn read_all(&mut self) -> Result<(), String> {
+    async fn read_all(&mut self) -> Result<(), Evidence> {
         let reply = self.send(&["XRANGE", &self.key.clone(), "-", "+"], None).await?;
         let found = self.ids(&reply)?;
         if let Some(limit) = self.retain_bytes {
@@ -124,7 +127,7 @@ impl Trimmer {
     }
 
     /// Reads new entries as a group, or claims the oldest pending ones.
-    async fn consume(&mut self, key: &str) -> Result<(), String> {
+    async fn consume(&mut self, key: &str) -> Result<(), Evidence> {
         let claims = self.me.client.rng().random();
         let command: &[&str] = match claims {
             true => &["XAUTOCLAIM", key, GROUP, "b", "0", "0", "COUNT", "8"],
@@ -137,13 +140,13 @@ impl Trimmer {
     }
 
     /// The IDs of the entries in a reply, which must have their original values.
-    fn ids(&self, reply: &Value) -> Result<Vec<u64>, String> {
-        let Value::Array(rows) = reply else { return Err(format!("not entries: {reply:?}")) };
+    fn ids(&self, reply: &Value) -> Result<Vec<u64>, Evidence> {
+        let Value::Array(rows) = reply else { return Err(evidence!("not entries: {reply:?}")) };
         let id = |row: &Value| {
             let id = std::str::from_utf8(item(row, 0)?.bytes()?).ok()?.strip_suffix("-0")?.parse().ok()?;
             (item(item(row, 1)?, 1)?.bytes()? == self.value_of(id).as_bytes()).then_some(id)
         };
-        rows.iter().map(|row| id(row).ok_or_else(|| format!("a damaged entry was read: {row:?}"))).collect()
+        rows.iter().map(|row| id(row).ok_or_else(|| evidence!("a damaged entry was read: {row:?}"))).collect()
     }
 
     /// Hardly compressible, so that files fill up.

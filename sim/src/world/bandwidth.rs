@@ -102,7 +102,7 @@ mod tests {
                     count.set(count.get() + bytes);
                 };
                 tokio::join!(receive(), receive());
-                Ok(())
+                std::io::Result::Ok(())
             }
         });
         world.add_node("n2", |env| async move {
@@ -110,7 +110,7 @@ mod tests {
                 env.net.connect("n1:1").await.unwrap().write_all(&vec![0; 500_000]).await.unwrap();
             };
             tokio::join!(send(), send());
-            std::future::pending().await
+            std::future::pending::<std::io::Result<()>>().await
         });
         let link_bytes_per_s = Some(1_000_000);
         world.impose(&Conditions {

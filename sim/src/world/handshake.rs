@@ -61,7 +61,7 @@ mod tests {
             let node = world.add_node("n1", |env| async move {
                 let listener = env.net.bind("0.0.0.0:1".parse().unwrap()).await.unwrap();
                 let _connection = listener.accept().await.unwrap();
-                std::future::pending().await
+                std::future::pending::<std::io::Result<()>>().await
             });
             let outcome = Rc::new(Cell::new(None));
             let (slot, grid) = (outcome.clone(), world.grid.clone());

@@ -146,9 +146,10 @@ impl World {
     }
 
     /// Adds a machine and starts its software; `boot` is called again at every restart.
-    pub(crate) fn add_node<F>(&mut self, name: &str, boot: impl Fn(Env) -> F + 'static) -> usize
+    pub(crate) fn add_node<F, E>(&mut self, name: &str, boot: impl Fn(Env) -> F + 'static) -> usize
     where
-        F: Future<Output = Result<(), String>> + 'static,
+        F: Future<Output = Result<(), E>> + 'static,
+        E: std::fmt::Display + 'static,
     {
         let index = self.nodes.len();
         let disk = SimDisk::new(self.derived_seed());
@@ -175,7 +176,7 @@ impl World {
             async move {
                 let end = match software.await {
                     Ok(()) => "ended".to_owned(),
-                    Err(error) => error,
+                    Err(error) => error.to_string(),
                 };
                 *lock(&end_slot) = Some(end);
                 Ok(())
@@ -222,10 +223,10 @@ impl World {
     }
 
     /// Moves time on by one tick. Answers the ends of software that ended by itself, by node.
-    pub(crate) fn step(&mut self) -> Result<Vec<(usize, String)>, String> {
+    pub(crate) fn step(&mut self) -> turmoil::Result<Vec<(usize, String)>> {
         self.draw_link_times();
         self.grid.holds.release(self.now());
-        self.sim.step().map_err(|error| error.to_string())?;
+        self.sim.step()?;
         let now = self.sim.elapsed();
         self.trace.set_now(now);
         if now >= self.traffic_marked + Duration::from_secs(1) {
@@ -546,15 +547,15 @@ mod tests {
     use crate::world::net::dial;
 
     /// A node that answers every byte with the number of times its file was started.
-    async fn counting_echo(env: Env) -> Result<(), String> {
+    async fn counting_echo(env: Env) -> turmoil::Result {
         let path = Path::new("/starts");
         let mut starts = env.disk.read(path).unwrap_or_default();
         starts.push(b'x');
-        env.disk.write_atomic(path, &starts).map_err(|e| e.to_string())?;
-        let addr = "0.0.0.0:7001".parse().map_err(|_| "address")?;
-        let listener = env.net.bind(addr).await.map_err(|e| e.to_string())?;
+        env.disk.write_atomic(path, &starts)?;
+        let addr = "0.0.0.0:7001".parse()?;
+        let listener = env.net.bind(addr).await?;
         loop {
-            let (mut stream, _) = listener.accept().await.map_err(|e| e.to_string())?;
+            let (mut stream, _) = listener.accept().await?;
             let count = starts.len() as u8;
             env.spawn.spawn(
                 "echo",
@@ -610,9 +611,9 @@ mod tests {
     #[test]
     fn a_stop_in_the_middle_of_a_write_silences_the_node_at_once() {
         let mut world = World::new(8, Trace::default());
-        let node = world.add_node("n1", |env| async move {
+        let node = world.add_node::<_, std::io::Error>("n1", |env| async move {
             let path = Path::new("/f");
-            let mut file = env.disk.open(path, OpenMode::CreateNew).map_err(|e| e.to_string())?;
+            let mut file = env.disk.open(path, OpenMode::CreateNew)?;
             loop {
                 let _ = file.write_at(b"abc", 0);
                 weir_env::time::sleep(Duration::from_millis(1)).await;

@@ -23,7 +23,10 @@ use weir_stream::{
 
 use crate::{
     cluster::Cluster,
-    invariants::standby_shows_source_states::{State, States},
+    invariants::{
+        Evidence, evidence,
+        standby_shows_source_states::{State, States},
+    },
     world::disk::medium::lock,
 };
 
@@ -36,7 +39,7 @@ const LARGE_STRING_BYTES: usize = 2048;
 #[derive(Default)]
 pub(crate) struct Recording {
     pub(crate) states: States,
-    pub(crate) violation: Option<String>,
+    pub(crate) violation: Option<Evidence>,
     /// The kinds of state that a standby has served.
     pub(crate) copied: BTreeSet<&'static str>,
 }
@@ -100,7 +103,7 @@ impl Recorder {
             let (machine, mut recording) = (shard.machine(Machine::clone), lock(&self.recording));
             let checked = match replica.advance(shard.applied(), &machine, &mut recording.copied) {
                 Ok(state) => recording.states.saw(self.side, id.0, state),
-                Err(error) => Err(format!("shard {} of cluster {} {error}", id.0, self.side)),
+                Err(error) => Err(evidence!("shard {} of cluster {} {error}", id.0, self.side)),
             };
             recording.violation = recording.violation.take().or_else(|| checked.err());
         }

@@ -7,6 +7,19 @@ use std::{
 
 use weir_client::EntryId;
 
+use crate::workload::client::ErrorReply;
+
+/// Why the clients of a host could not start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SetupError {
+    /// The first read of a shard was rejected.
+    #[error(transparent)]
+    Probe(#[from] ErrorReply),
+    /// The client library could not connect, or could not open a producer or a worker.
+    #[error(transparent)]
+    Library(#[from] weir_client::Error),
+}
+
 /// Times are simulated time since the start of the run.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
@@ -32,7 +45,7 @@ pub(crate) struct Ledger {
     /// Streams whose final read has succeeded or failed.
     pub(crate) reads_ended: usize,
     /// Why the clients could not start.
-    pub(crate) setup_error: Option<String>,
+    pub(crate) setup_error: Option<SetupError>,
     /// Outcomes that arrive after the final read has begun cannot be compared with it.
     closed: bool,
 }

@@ -18,8 +18,9 @@ use std::{
 use tokio::{task::spawn_local, time::sleep};
 use weir_client::{Options, Worker};
 use weir_env::Env;
+use weir_resp::ErrorKind;
 
-use self::ledger::Ledger;
+use self::ledger::{Ledger, SetupError};
 use super::spec::Spec;
 use crate::{
     workload::{client::Client, keys_of_every_shard, words},
@@ -99,7 +100,7 @@ impl Clients {
         }
     }
 
-    async fn start(&self, env: Env, host: usize) -> Result<Vec<Worker>, String> {
+    async fn start(&self, env: Env, host: usize) -> Result<Vec<Worker>, SetupError> {
         let mut first = self.patient_client(host as u64);
         for key in self.shard_keys.iter() {
             // Waits until the cluster has formed.
@@ -108,11 +109,11 @@ impl Clients {
         drop(first);
         let options = Options::default().env(env).timeout(RETRY_MAX).attempt_timeout(Duration::from_secs(1));
         let seeds = [&self.nodes[..self.spec.initial_nodes], &self.nodes[self.spec.standby_nodes()]].concat();
-        let library = weir_client::Client::connect_with(seeds, options).await.map_err(|e| e.to_string())?;
+        let library = weir_client::Client::connect_with(seeds, options).await?;
         let mut workers = Vec::new();
         for number in self.on_host(host, self.spec.consumers) {
             for stream in self.streams_of(number, self.spec.consumers) {
-                workers.push(self.consumer(&library, stream, number).await.map_err(|e| e.to_string())?);
+                workers.push(self.consumer(&library, stream, number).await?);
             }
         }
         for number in self.on_host(host, self.spec.producers) {
@@ -206,7 +207,7 @@ fn stream_keys(spec: &Spec) -> Vec<String> {
 
 /// Whether a client tries another node after this error, which for `READONLY` may be in the other cluster.
 fn is_passing(error: &str) -> bool {
-    weir_checker::reply::is_passing(error) || error.starts_with("READONLY")
+    weir_checker::reply::is_passing(error) || ErrorKind::of(error) == ErrorKind::ReadOnly
 }
 
 fn now() -> Duration {

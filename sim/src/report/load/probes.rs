@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use weir_checker::reply::Fate;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Clients, Phase, is_passing, now, words};
 
@@ -56,7 +56,7 @@ impl Clients {
             match client.attempt(&key, &command).await {
                 Fate::Done(_) => self.ledger().probes[probe].acknowledge(sent, now()),
                 Fate::Refused(error) if !is_passing(&error) => self.ledger().probes[probe].rejected = true,
-                Fate::Refused(error) if error.starts_with("MOVED") => continue,
+                Fate::Refused(error) if ErrorKind::of(&error).is_moved() => continue,
                 _ => {}
             }
             sleep(GAP_WRITE_EVERY).await;

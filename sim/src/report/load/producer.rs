@@ -42,17 +42,27 @@ struct Pool {
     node: Cell<usize>,
 }
 
+/// Why an append was certainly not applied. The report counts rejections by this text.
+#[derive(Debug, thiserror::Error)]
+enum Rejection {
+    #[error("{code}")]
+    Reply { code: String },
+    /// No node accepted the append before the deadline.
+    #[error("unavailable")]
+    Unavailable,
+}
+
 impl Clients {
     pub(super) async fn open_producer(
         &self,
         library: &weir_client::Client,
         number: usize,
-    ) -> Result<Vec<Rc<Sink>>, String> {
+    ) -> Result<Vec<Rc<Sink>>, weir_client::Error> {
         let mut sinks = Vec::new();
         for stream in self.streams_of(number, self.spec.producers) {
             let key = &self.streams[stream];
             let sender = if self.spec.client == ClientKind::ExactlyOnce {
-                Sender::Library(library.producer(key).open().await.map_err(|error| error.to_string())?)
+                Sender::Library(library.producer(key).open().await?)
             } else {
                 let leader = library.leader_of(key);
                 Sender::Pool(Pool {
@@ -93,8 +103,10 @@ impl Clients {
                         Ok((Outcome::Acknowledged, 0))
                     }
                     Err(error) if error.fate() != weir_client::Fate::NotDone => Ok((Outcome::Unknown, 0)),
-                    Err(weir_client::Error::Server(error)) => Err(error.code().to_owned()),
-                    Err(_) => Err("unavailable".to_owned()),
+                    Err(weir_client::Error::Server(error)) => {
+                        Err(Rejection::Reply { code: error.code().to_owned() })
+                    }
+                    Err(_) => Err(Rejection::Unavailable),
                 }
             }
             Sender::Pool(pool) => {
@@ -106,20 +118,20 @@ impl Clients {
         };
         match result {
             Ok((outcome, synced_copies)) => self.ledger().end(number, outcome, synced_copies, now()),
-            Err(code) => self.ledger().reject(number, &code, now()),
+            Err(rejection) => self.ledger().reject(number, &rejection.to_string(), now()),
         }
     }
 
-    /// Sends XADD as a Redis client does. Returns the outcome and the synced copies, or the code of a rejection.
+    /// Sends XADD as a Redis client does. Returns the outcome and the synced copies.
     async fn send(
         &self,
         pool: &Pool,
         number: usize,
         command: &[String],
         deadline: Instant,
-    ) -> Result<(Outcome, usize), String> {
+    ) -> Result<(Outcome, usize), Rejection> {
         let mut may_be_applied = false;
-        let mut code = "unavailable".to_owned();
+        let mut rejection = Rejection::Unavailable;
         while Instant::now() < deadline {
             let node = pool.node.get();
             let mut client = pool.idle.borrow_mut().pop().unwrap_or_else(|| self.client(0));
@@ -140,7 +152,8 @@ impl Clients {
             let mut pause = RETRY_PAUSE;
             match fate {
                 Fate::Refused(error) if !is_passing(&error) => {
-                    code = error.split(' ').next().unwrap_or_default().to_owned();
+                    rejection =
+                        Rejection::Reply { code: error.split(' ').next().unwrap_or_default().to_owned() };
                     pool.idle.borrow_mut().push(client);
                     break;
                 }
@@ -163,7 +176,7 @@ impl Clients {
             }
             sleep(pause).await;
         }
-        if may_be_applied { Ok((Outcome::Unknown, 0)) } else { Err(code) }
+        if may_be_applied { Ok((Outcome::Unknown, 0)) } else { Err(rejection) }
     }
 
     async fn confirm(&self, client: &mut Client, node: usize, confirm: Confirm) -> (Outcome, usize) {

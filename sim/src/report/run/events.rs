@@ -9,7 +9,7 @@ use weir_raft::NodeId;
 use super::faults::Faults;
 use crate::{
     cluster::Cluster,
-    operator::{console::Console, goal::Goal},
+    operator::{blocker::Blocker, console::Console, goal::Goal},
     report::spec::{Change, Spec},
 };
 
@@ -97,7 +97,7 @@ impl<'a> Events<'a> {
                 Ok(Some(stage)) => self.begun[index].stage = stage,
                 Err(blocker) => {
                     let progress = &mut self.begun[index];
-                    progress.blocker = blocker;
+                    progress.blocker = blocker.to_string();
                     if now >= progress.began + self.spec.events[index].timeout {
                         if let Stage::Sent(_) = progress.stage {
                             self.console.cancel();
@@ -115,26 +115,24 @@ impl<'a> Events<'a> {
         index: usize,
         cluster: &Cluster,
         map: &ClusterMap,
-    ) -> Result<Option<Stage>, String> {
+    ) -> Result<Option<Stage>, Blocker> {
         let next = match (&self.begun[index].stage, self.spec.events[index].change) {
             (Stage::Replacing(old), Change::Replace { node, .. }) => {
                 let name = &self.spec.nodes[node].host();
                 if map.node_by_name(name).is_none_or(|entry| Some(entry.number) == *old) {
-                    return Err(format!(
-                        "the cluster has not admitted the new {name}, which needs a majority of the other replicas"
-                    ));
+                    return Err(Blocker::ReplacementNotAdmitted(name.clone()));
                 }
                 Stage::Converging(map.epoch)
             }
             (Stage::Joining(node), _) => {
                 let name = &self.spec.nodes[*node].host();
-                map.node_by_name(name).ok_or_else(|| format!("the cluster has not admitted {name}"))?;
+                map.node_by_name(name).ok_or_else(|| Blocker::NotAdmitted(name.clone()))?;
                 self.goal.members.insert(name.clone(), *node);
                 Stage::Queued(Operation::Rebalance { replicas: None })
             }
             (Stage::Queued(operation), _) => {
                 if self.begun.iter().any(|other| matches!(other.stage, Stage::Sent(_))) {
-                    return Err("the command of an earlier event has not succeeded".to_owned());
+                    return Err(Blocker::EarlierCommandPending);
                 }
                 self.console.operate(operation);
                 Stage::Sent(operation.clone())
@@ -150,7 +148,7 @@ impl<'a> Events<'a> {
             }
             (Stage::Converging(epoch), _) => {
                 if map.epoch < *epoch {
-                    return Err("no node has the new cluster map".to_owned());
+                    return Err(Blocker::EventMapMissing);
                 }
                 self.goal.check(cluster, map)?;
                 Stage::Ended { at: cluster.world.now(), finished: true }

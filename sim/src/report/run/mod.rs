@@ -16,6 +16,7 @@ mod standby;
 
 use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
+use weir_checker::check::Violation;
 use weir_cluster::map::ClusterMap;
 use weir_metrics::percentile;
 use weir_stream::key_slot;
@@ -29,7 +30,7 @@ use self::{
     events::Events, faults::Faults, gaps::Observation, page_cache::PageCaches, standby::StandbyOperator,
 };
 use super::{
-    load::{Clients, Phase, ledger::Probe},
+    load::{Clients, Phase, ledger::Probe, ledger::SetupError},
     spec::{ClientKind, Spec},
 };
 use crate::{cluster::Cluster, invariants::nothing_panics};
@@ -64,11 +65,9 @@ pub(crate) fn run(spec: &Spec, seed: u64, break_fsync: bool) -> Measured {
         violated: BTreeSet::new(),
         measured: Measured::default(),
     };
-    let formed = run.form().map_err(|error| {
-        format!("the cluster did not form: {error}; check `settings`, [network] and [disk]")
-    });
-    if let Err(violation) = formed.and_then(|()| run.measure(break_fsync)) {
-        run.measured.violations.push(violation);
+    let formed = run.form().map_err(|error| RunError::NotFormed(Box::new(error)));
+    if let Err(error) = formed.and_then(|()| run.measure(break_fsync)) {
+        run.measured.violations.push(error.to_string());
     }
     run.measured
 }
@@ -80,6 +79,22 @@ fn client_host(zone: &str) -> String {
 
 fn millis(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
+}
+
+/// Why a run cannot continue. It is reported among the run's violations.
+#[derive(Debug, thiserror::Error)]
+enum RunError {
+    /// One of the other errors occurred before the clients were ready.
+    #[error("the cluster did not form: {0}; check `settings`, [network] and [disk]")]
+    NotFormed(Box<RunError>),
+    #[error("the clients could not start: {0}")]
+    ClientSetup(SetupError),
+    #[error("it did not serve its clients within {} s", .limit.as_secs())]
+    NotServing { limit: Duration },
+    #[error("{0}")]
+    Panic(Violation),
+    #[error("{node} exited: {message}")]
+    NodeExited { node: String, message: String },
 }
 
 struct Run<'a> {
@@ -101,7 +116,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    fn form(&mut self) -> Result<(), String> {
+    fn form(&mut self) -> Result<(), RunError> {
         let hosts = self.spec.client_zones.len();
         let sinks = self.spec.streams + self.spec.producers + self.spec.consumers + self.spec.shards as usize;
         let limit = FORMING_MAX + self.recovery_max() + self.write_time() * sinks as u32;
@@ -109,13 +124,13 @@ impl Run<'_> {
             run.clients.ready.get() == hosts || run.clients.ledger().setup_error.is_some()
         })?;
         match self.clients.ledger().setup_error.take() {
-            Some(error) => Err(format!("the clients could not start: {error}")),
+            Some(error) => Err(RunError::ClientSetup(error)),
             None if ready => Ok(()),
-            None => Err(format!("it did not serve its clients within {} s", limit.as_secs())),
+            None => Err(RunError::NotServing { limit }),
         }
     }
 
-    fn measure(&mut self, break_fsync: bool) -> Result<(), String> {
+    fn measure(&mut self, break_fsync: bool) -> Result<(), RunError> {
         for &writers in &self.spec.writers_at_once {
             self.measure_throughput(writers)?;
         }
@@ -164,7 +179,7 @@ impl Run<'_> {
     }
 
     /// Reads the streams, lets the consumers finish, and compares.
-    fn read_back(&mut self) -> Result<(), String> {
+    fn read_back(&mut self) -> Result<(), RunError> {
         self.clients.phase.set(Phase::ReadBack);
         self.clients.ledger().progress = self.now();
         let streams = self.spec.streams;
@@ -190,7 +205,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn measure_throughput(&mut self, writers: usize) -> Result<(), String> {
+    fn measure_throughput(&mut self, writers: usize) -> Result<(), RunError> {
         self.clients.writers.set(writers);
         self.until(THROUGHPUT_PAUSE, |_| false)?;
         self.clients.ledger().throughput.clear();
@@ -210,7 +225,7 @@ impl Run<'_> {
     }
 
     /// Advances by one tick. Fails if the run cannot continue.
-    fn step(&mut self) -> Result<(), String> {
+    fn step(&mut self) -> Result<(), RunError> {
         if let Some(start) = self.start {
             self.events.begin(&mut self.cluster, &self.map, &mut self.faults, start);
             let (map, clients) = (&self.map, &self.clients);
@@ -223,7 +238,7 @@ impl Run<'_> {
         let exits = match self.cluster.step() {
             Ok(exits) => exits,
             Err(violation) if violation.invariant == nothing_panics::NAME => {
-                return Err(violation.to_string());
+                return Err(RunError::Panic(violation));
             }
             // The run continues, to show what the violation means for clients.
             Err(violation) => {
@@ -236,11 +251,11 @@ impl Run<'_> {
         let now = self.now();
         for (node, message) in exits {
             if !self.events.exited(node, &message, now) {
-                let text = format!("{} exited: {message}", self.spec.nodes[node].name);
+                let error = RunError::NodeExited { node: self.spec.nodes[node].name.clone(), message };
                 if self.start.is_none() {
-                    return Err(text);
+                    return Err(error);
                 }
-                self.measured.violations.push(text);
+                self.measured.violations.push(error.to_string());
             }
             self.faults.set_in_service(node, false, &mut self.cluster);
         }
@@ -293,7 +308,7 @@ impl Run<'_> {
     }
 
     /// Runs until `reached` holds, and returns `false` if `limit` passes first.
-    fn until(&mut self, limit: Duration, mut reached: impl FnMut(&Self) -> bool) -> Result<bool, String> {
+    fn until(&mut self, limit: Duration, mut reached: impl FnMut(&Self) -> bool) -> Result<bool, RunError> {
         let end = self.now().saturating_add(limit);
         while !reached(self) {
             if self.now() >= end {
@@ -308,7 +323,11 @@ impl Run<'_> {
     }
 
     /// As [`Self::until`], but also ends once the clients have made no progress for as long as a recovery may take.
-    fn while_progressing(&mut self, limit: Duration, reached: impl Fn(&Self) -> bool) -> Result<(), String> {
+    fn while_progressing(
+        &mut self,
+        limit: Duration,
+        reached: impl Fn(&Self) -> bool,
+    ) -> Result<(), RunError> {
         let patience = self.recovery_max();
         self.until(limit, |run| reached(run) || run.now() > run.clients.ledger().progress + patience)
             .map(drop)

@@ -10,13 +10,18 @@ use crate::report::escape;
 const QUOTE_CHARS_MAX: usize = 160;
 
 /// Why a file cannot be used, and where.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct SpecError(pub(crate) String);
-
-impl fmt::Display for SpecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SpecError {
+    #[error("the [{0}] section is missing; `weir-sim example` prints a complete file")]
+    MissingSection(&'static str),
+    /// A line is invalid. Both texts are escaped for a terminal.
+    #[error("line {number}: {message}\n  | {quote}")]
+    Line { number: usize, message: String, quote: String },
+    /// A line is invalid, and is not quoted because it may contain a password.
+    #[error("line {number}: {message}")]
+    SecretLine { number: usize, message: String },
+    #[error("{error}\n  in variant {name:?}")]
+    InVariant { name: String, error: Box<SpecError> },
 }
 
 /// The text of a file, for errors that point into it.
@@ -25,12 +30,12 @@ pub(super) struct Source<'a>(pub(super) &'a str);
 impl Source<'_> {
     pub(super) fn error(&self, span: &Range<usize>, message: &str) -> SpecError {
         let (number, line) = self.line(span);
-        let message = format!("line {number}: {}", escape::terminal(message));
+        let message = escape::terminal(message);
         if line.contains("requirepass") || line.contains("cluster-secret") {
-            return SpecError(message);
+            return SpecError::SecretLine { number, message };
         }
         let quote: String = line.chars().take(QUOTE_CHARS_MAX).collect();
-        SpecError(format!("{message}\n  | {}", escape::terminal(&quote.replace('\t', " "))))
+        SpecError::Line { number, message, quote: escape::terminal(&quote.replace('\t', " ")) }
     }
 
     /// Rewords an error of the TOML parser and adds a remedy.
@@ -39,9 +44,7 @@ impl Source<'_> {
         let mut message = error.message().to_owned();
         for section in ["cluster", "network", "disk", "load"] {
             if message == format!("missing field `{section}`") {
-                return SpecError(format!(
-                    "the [{section}] section is missing; `weir-sim example` prints a complete file"
-                ));
+                return SpecError::MissingSection(section);
             }
         }
         for (rust, plain) in [

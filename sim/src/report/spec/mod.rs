@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use weir_config::Durability;
 
+pub(crate) use self::diagnostics::SpecError;
 pub(crate) use self::{
     confirm::Confirm,
     file::{ClientKind, FaultKind, Node},
@@ -21,7 +22,7 @@ pub(crate) use self::{
     timeline::{Change, Event, Fault, Target},
 };
 use self::{
-    diagnostics::{Source, SpecError},
+    diagnostics::Source,
     file::{File, Variant},
     topology::Links,
 };
@@ -98,7 +99,9 @@ pub(crate) fn read(text: &str) -> Result<Vec<Spec>, SpecError> {
             format!("duplicate variant name {name:?}; rename one of them")
         } else {
             let spec = check(&file, Some(variant), &source);
-            specs.push(spec.map_err(|error| SpecError(format!("{error}\n  in variant {name:?}")))?);
+            specs.push(
+                spec.map_err(|error| SpecError::InVariant { name: name.clone(), error: Box::new(error) })?,
+            );
             continue;
         };
         return Err(source.error(&variant.name.span(), &problem));

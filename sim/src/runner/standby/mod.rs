@@ -19,7 +19,7 @@ use crate::{
     cluster::{Cluster, Recording},
     faults::{coverage::Coverage, planted::Bug},
     invariants::{
-        damaged_nodes_stop,
+        Evidence, damaged_nodes_stop, evidence,
         one_primary_at_a_time::{self, Writable},
         promotions_keep_writes, standby_converges, standby_has_functions_and_users,
         standby_shows_source_states, switchovers_repeat_no_timer,
@@ -112,7 +112,8 @@ impl Run {
             self.step()?;
         }
         let history = self.pair.history.borrow();
-        let violation = |name| move |text| Violation { invariant: name, at: 0, text };
+        let violation =
+            |name| move |evidence: Evidence| Violation { invariant: name, at: 0, text: evidence.into() };
         promotions_keep_writes::check(&history).map_err(violation(promotions_keep_writes::NAME))?;
         switchovers_repeat_no_timer::check(&history).map_err(violation(switchovers_repeat_no_timer::NAME))?;
         drop(history);
@@ -132,9 +133,9 @@ impl Run {
         }
     }
 
-    fn compare(&self) -> Result<(), String> {
+    fn compare(&self) -> Result<(), Evidence> {
         let (Some(first), Some(second)) = (self.cluster.contents(0), self.cluster.contents(1)) else {
-            return Err(format!("some slots are not served: {}", self.cluster.progress()));
+            return Err(evidence!("some slots are not served: {}", self.cluster.progress()));
         };
         standby_converges::check(&first, &second)?;
         let [first, second] = [0, 1].map(|side| {
@@ -153,8 +154,8 @@ impl Run {
         if let Some(text) = lock(&self.recording).violation.take() {
             return Err(self.cluster.violation(standby_shows_source_states::NAME, text));
         }
-        if let Some((invariant, text)) = self.pair.violation.take() {
-            return Err(self.cluster.violation(invariant, text));
+        if let Some(breach) = self.pair.violation.take() {
+            return Err(self.cluster.violation(breach.invariant, breach.evidence));
         }
         self.watch_writable().map_err(|text| self.cluster.violation(one_primary_at_a_time::NAME, text))?;
         self.watch_catalogs()
@@ -164,7 +165,7 @@ impl Run {
         Ok(())
     }
 
-    fn watch_writable(&mut self) -> Result<(), String> {
+    fn watch_writable(&mut self) -> Result<(), Evidence> {
         for side in [0, 1] {
             for index in self.cluster.side(side) {
                 for replica in self.cluster.node(index).iter().flat_map(|node| node.shards.all()) {
@@ -182,7 +183,7 @@ impl Run {
         if self.pair.may_both_write.get() { Ok(()) } else { self.writable.check() }
     }
 
-    fn watch_catalogs(&mut self) -> Result<(), String> {
+    fn watch_catalogs(&mut self) -> Result<(), Evidence> {
         for (side, catalog) in self.catalogs.iter_mut().enumerate() {
             let map = self.cluster.map_of(side);
             let newest = (map.epoch, map.users.version(), map.functions.version());

@@ -8,11 +8,12 @@ use weir_resp::Value;
 use super::{AUDIT, Queue, WORK, protocol};
 use crate::{
     invariants::{
+        Breach, evidence,
         keyed::{Flow, Job, Op, Sample, Series},
         keyed_jobs_end, keys_keep_order, pauses_hold, rates_hold, ready_jobs_are_delivered, series_fire_once,
     },
     workload::{
-        Violation, Worker, named,
+        Worker, named,
         values::{field, id, parse},
     },
 };
@@ -34,12 +35,7 @@ pub(super) struct Audit {
 
 impl Audit {
     /// Sends `ops` once, in the same transaction as the next audit. Only the audit is repeated if that fails.
-    pub(super) async fn next(
-        &self,
-        me: &mut Worker,
-        queue: &Queue,
-        mut ops: &[Op],
-    ) -> Result<Self, Violation> {
+    pub(super) async fn next(&self, me: &mut Worker, queue: &Queue, mut ops: &[Op]) -> Result<Self, Breach> {
         let (sample, replies) = loop {
             if let Some(done) = queue.transact(me, std::mem::take(&mut ops), &self.commands(&queue.key)).await
             {
@@ -105,7 +101,7 @@ impl Audit {
     }
 
     /// Checks the history up to this audit, which is the last.
-    pub(super) fn check_end(&self, me: &Worker, queue: &Queue) -> Result<(), Violation> {
+    pub(super) fn check_end(&self, me: &Worker, queue: &Queue) -> Result<(), Breach> {
         queue.history.borrow_mut().samples.retain(|sample| sample.at_ms < self.sample.at_ms);
         count_events(me, queue);
         let history = &*queue.history.borrow();
@@ -114,16 +110,12 @@ impl Audit {
         named(rates_hold::NAME, rates_hold::check(history, me.stage.crowd.true_time_rates))?;
         named(ready_jobs_are_delivered::NAME, ready_jobs_are_delivered::check(history))?;
         if !self.timers.is_empty() {
-            return Err((
-                series_fire_once::NAME,
-                format!("{:?} still wait long after their time", self.timers),
-            ));
+            return Err(evidence!("{:?} still wait long after their time", self.timers)
+                .against(series_fire_once::NAME));
         }
         if self.has_work() {
-            return Err((
-                keyed_jobs_end::NAME,
-                format!("jobs are left: {:?}, {:?}", self.flow, self.sample.pending),
-            ));
+            return Err(evidence!("jobs are left: {:?}, {:?}", self.flow, self.sample.pending)
+                .against(keyed_jobs_end::NAME));
         }
         named(keyed_jobs_end::NAME, keyed_jobs_end::check(history))
     }

@@ -10,10 +10,10 @@ use weir_checker::history::Id;
 use super::{Queue, auditor::Audit};
 use crate::{
     invariants::{
-        blocked_readers_wake,
+        Breach, blocked_readers_wake,
         keyed::{History, Key, Op},
     },
-    workload::{Phase, Violation, Worker, named},
+    workload::{Phase, Worker, named},
     world::pick,
 };
 
@@ -25,7 +25,7 @@ const BACKLOG_MAX: usize = 12;
 const DRAIN_MAX: Duration = Duration::from_secs(20);
 const DRAIN_POLL: Duration = Duration::from_millis(100);
 
-pub(super) async fn run(me: &mut Worker, queue: &Queue) -> Result<(), Violation> {
+pub(super) async fn run(me: &mut Worker, queue: &Queue) -> Result<(), Breach> {
     let (mut audit, mut letters) = (Audit::default(), Vec::new());
     loop {
         let ops = choose(me.client.rng(), queue, &audit, &mut letters);
@@ -81,7 +81,7 @@ fn endless_pauses(history: &History) -> Vec<Option<Key>> {
 }
 
 /// Ends the series and the pauses that would not end by themselves. Returns the last audit.
-async fn drain(me: &mut Worker, queue: &Queue, mut audit: Audit) -> Result<Audit, Violation> {
+async fn drain(me: &mut Worker, queue: &Queue, mut audit: Audit) -> Result<Audit, Breach> {
     let (since, healed_ms) = (Instant::now(), audit.sample.at_ms);
     let mut watch = blocked_readers_wake::Watch::new(me.client.is_plain(), queue.received.get());
     loop {

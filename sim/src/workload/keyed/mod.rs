@@ -18,11 +18,14 @@ use std::{
 use rand::{Rng, rngs::StdRng};
 use tokio::{task::spawn_local, time::sleep};
 use weir_checker::reply::{Fate, is_passing};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
-use super::{OLD_LEVEL, Worker, command};
+use super::{Worker, client::ErrorReply, command};
 use crate::{
-    invariants::keyed::{History, Limits, Op, Rate, Sample, Series},
+    invariants::{
+        Breach,
+        keyed::{History, Limits, Op, Rate, Sample, Series},
+    },
     world::pick,
 };
 
@@ -58,8 +61,8 @@ pub(super) async fn run(mut manager: Worker, mut consumers: Vec<Worker>) {
     queue.create(&mut manager).await;
     let consumers: Vec<_> =
         consumers.into_iter().map(|me| spawn_local(consumer::run(me, queue.clone()))).collect();
-    if let Err((invariant, text)) = manager::run(&mut manager, &queue).await {
-        manager.stage.recorder.violation(invariant, format!("{}: {text}", queue.key));
+    if let Err(Breach { invariant, evidence }) = manager::run(&mut manager, &queue).await {
+        manager.stage.recorder.violation(invariant, format!("{}: {evidence}", queue.key));
     }
     for consumer in consumers {
         consumer.abort();
@@ -67,7 +70,7 @@ pub(super) async fn run(mut manager: Worker, mut consumers: Vec<Worker>) {
 }
 
 /// Cancels the recurring timers of a queue whose manager was stopped.
-pub(super) async fn cancel_series(mut me: Worker) -> Result<(), String> {
+pub(super) async fn cancel_series(mut me: Worker) -> Result<(), ErrorReply> {
     me.client.set_database(me.stage.crowd.queue_database);
     let queue = Queue::new(&me.stage.keys[0], false, me.client.rng());
     for series in queue.series {
@@ -126,9 +129,9 @@ impl Queue {
             me.stage.trace.line(&me.name, &line);
             // An earlier attempt with an unknown outcome may have created the group.
             while let Err(error) = me.client.insist(key, &command(&line)).await
-                && !error.starts_with("BUSYGROUP")
+                && error.kind() != ErrorKind::GroupExists
             {
-                if !error.contains(OLD_LEVEL) {
+                if error.kind() != ErrorKind::NeedsUpgrade {
                     return unexpected(me, &line, &error);
                 }
                 sleep(5 * RETRY_AFTER).await;
@@ -171,7 +174,7 @@ async fn conclude(me: &Worker, request: &str, fate: Fate) -> Option<Value> {
     me.stage.recorder.count_call();
     match fate {
         Fate::Done(reply) => return Some(reply),
-        Fate::Refused(error) if !is_passing(&error) && !error.contains(OLD_LEVEL) => {
+        Fate::Refused(error) if !is_passing(&error) && ErrorKind::of(&error) != ErrorKind::NeedsUpgrade => {
             unexpected(me, request, &error)
         }
         _ => me.stage.trace.line(&me.name, format_args!("{request} > {fate:?}")),

@@ -15,9 +15,6 @@ use crate::{
     },
 };
 
-/// The reply to the pause of a key that arrives after keys were turned off.
-const NO_KEYS: &str = "the group has no keys";
-
 fn token(series: Series) -> &'static str {
     if series == Series::Cron { "cron" } else { "every" }
 }
@@ -61,7 +58,9 @@ pub(super) fn encode(queue: &Queue, op: Op) -> Vec<String> {
 
 /// Parses the first two replies of a transaction, if none of its commands failed.
 pub(super) fn sample(replies: &[Value]) -> Option<Sample> {
-    let failed = |reply: &Value| matches!(reply, Value::Error(_)) && !format!("{reply:?}").contains(NO_KEYS);
+    // The pause of a key may arrive after keys were turned off, which is not a failure.
+    let failed =
+        |reply: &Value| ErrorKind::of_value(reply).is_some_and(|kind| kind != ErrorKind::NoOrderingKeys);
     let [journal, pending] = replies.first_chunk().filter(|_| !replies.iter().any(failed))?;
     let at_ms = id(journal)?.ms;
     let row = |row: &Value| {

@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::task::LocalSet;
 
 use super::Pair;
-use crate::workload::{Crowd, Phase, Stage, Worker, keyed, keys_of_every_shard};
+use crate::workload::{Crowd, Phase, Stage, Worker, client::ErrorReply, keyed, keys_of_every_shard};
 
 /// Returns the stage of each crowd when the work is over.
 pub(super) async fn run(pair: Rc<Pair>, draw_crowd: fn(&mut StdRng) -> Crowd) -> Vec<Stage> {
@@ -29,7 +29,7 @@ pub(super) async fn run(pair: Rc<Pair>, draw_crowd: fn(&mut StdRng) -> Crowd) ->
 }
 
 /// The primary keeps changing while it has recurring timers.
-pub(super) async fn cancel_series(pair: &Pair, stages: Vec<Stage>) -> Result<(), String> {
+pub(super) async fn cancel_series(pair: &Pair, stages: Vec<Stage>) -> Result<(), ErrorReply> {
     for stage in stages.iter().filter(|stage| stage.crowd.keyed_workers > 0) {
         keyed::cancel_series(Worker::new(stage, 0)).await?;
         pair.count("keyed queues");

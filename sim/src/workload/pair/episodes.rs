@@ -11,7 +11,7 @@ use weir_resp::Value;
 use weir_stream::{Database, key_slot};
 
 use super::{
-    Disruption,
+    Disruption, OperatorError,
     operator::{Operator, POLL, ask},
     tokens,
 };
@@ -73,7 +73,7 @@ impl Episode {
 }
 
 impl Operator<'_> {
-    pub(super) async fn play(&mut self, episode: Episode, standby: usize) -> Result<(), String> {
+    pub(super) async fn play(&mut self, episode: Episode, standby: usize) -> Result<(), OperatorError> {
         match episode {
             Episode::SwitchOver => self.switch_over(standby, false).await,
             Episode::AbortSwitchover => self.switch_over(standby, true).await,
@@ -148,17 +148,19 @@ impl Operator<'_> {
     }
 
     /// Writes the first keys of two shards, which therefore get the same versions, and moves them to one shard.
-    pub(super) async fn create_twins(&mut self) -> Result<(), String> {
+    pub(super) async fn create_twins(&mut self) -> Result<(), OperatorError> {
         let mut client = self.client_of(0);
         for database in TWINS {
             client.set_database(database);
             client.insist("", &command(&format!("MSETNX first {database} second {database}"))).await?;
         }
-        let slot = Database::new(TWINS[1]).and_then(Database::home_slot).ok_or("no such database")?;
-        self.client_of(0).insist("", &move_command(slot.0, Some(0))).await.map(drop)
+        let slot =
+            Database::new(TWINS[1]).and_then(Database::home_slot).ok_or(OperatorError::NoSuchDatabase)?;
+        self.client_of(0).insist("", &move_command(slot.0, Some(0))).await?;
+        Ok(())
     }
 
-    async fn swap_twins(&mut self, standby: usize) -> Result<(), String> {
+    async fn swap_twins(&mut self, standby: usize) -> Result<(), OperatorError> {
         self.pair.waiting_for.set("the two databases to be on one shard");
         let mut client = self.client_of(1 - standby);
         client.set_database(TWINS[0]);
@@ -174,7 +176,7 @@ impl Operator<'_> {
         Ok(())
     }
 
-    async fn flush(&mut self, standby: usize) -> Result<(), String> {
+    async fn flush(&mut self, standby: usize) -> Result<(), OperatorError> {
         let (pair, side) = (self.pair, 1 - standby);
         pair.waiting_for.set("FLUSHALL to succeed");
         pair.history.borrow_mut().losses.push(Loss { side, during: Duration::ZERO..Duration::MAX });
@@ -220,7 +222,7 @@ impl Operator<'_> {
         pair.count("forced promotions");
     }
 
-    async fn roll_back(&mut self, standby: usize) -> Result<(), String> {
+    async fn roll_back(&mut self, standby: usize) -> Result<(), OperatorError> {
         let (pair, side) = (self.pair, 1 - standby);
         // The copy must be of a cluster that all its nodes know to be the primary.
         self.wait_for_standby(standby).await;
@@ -246,7 +248,7 @@ impl Operator<'_> {
     }
 
     /// Returns some time after the standby has first reported the rollback. The primary takes new writes meanwhile.
-    async fn watch_rollback(&mut self, standby: usize) -> Result<(), String> {
+    async fn watch_rollback(&mut self, standby: usize) -> Result<(), OperatorError> {
         self.pair.waiting_for.set("the standby to report the rollback");
         let (began, mut watch) = (self.pair.now(), rollbacks_need_confirmation::Watch::default());
         let mut reports_left = self.both.rng.random_range(1..8u32);
@@ -268,7 +270,7 @@ impl Operator<'_> {
     }
 
     /// Changes the password of one link user or of both, and only later tells the clusters.
-    async fn rotate_password(&mut self, standby: usize) -> Result<(), String> {
+    async fn rotate_password(&mut self, standby: usize) -> Result<(), OperatorError> {
         use failing_logins_are_reported::{NAME, check_promotion, check_status};
         let pair = self.pair;
         self.disrupt(Some(Disruption::Calm)).await;

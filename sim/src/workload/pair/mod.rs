@@ -25,11 +25,16 @@ use tokio::{
 };
 use weir_checker::reply::Fate;
 use weir_cluster::map::pairing::Role;
+use weir_resp::ErrorKind;
 
 use self::operator::Operator;
-use super::{Crowd, Violation, client::Client, recorder::Recorder};
+use super::{
+    Crowd,
+    client::{Client, ErrorReply},
+    recorder::Recorder,
+};
 use crate::{
-    invariants::pair::History,
+    invariants::{Breach, Evidence, pair::History},
     world::{clock::EPOCH_MS, disk::SimDisk, net::Grid, trace::Trace},
 };
 
@@ -37,6 +42,17 @@ use crate::{
 const LINK_USERS: [&str; 2] = ["link0", "link1"];
 /// The cluster's clock is the median of estimates.
 const CLOCK_ERROR: Duration = Duration::from_millis(20);
+
+/// Why the operator of the pair had to give up, which fails the run.
+#[derive(Debug, thiserror::Error)]
+enum OperatorError {
+    #[error("{line} on cluster {side}: {error}")]
+    Command { line: String, side: usize, error: ErrorReply },
+    #[error(transparent)]
+    Reply(#[from] ErrorReply),
+    #[error("no such database")]
+    NoSuchDatabase,
+}
 
 /// What the clients, the operator and the runner share.
 pub(crate) struct Pair {
@@ -55,7 +71,7 @@ pub(crate) struct Pair {
     /// What the operator waits for.
     pub(crate) waiting_for: Cell<&'static str>,
     /// The first one that a client has found.
-    pub(crate) violation: RefCell<Option<Violation>>,
+    pub(crate) violation: RefCell<Option<Breach>>,
     /// For the runner to check: a standby, and the time up to which it has reported all writes.
     pub(crate) reported_moments: RefCell<Vec<(usize, Duration)>>,
     /// Counts events. The histories and violations of the crowd in it are ignored.
@@ -213,9 +229,9 @@ impl Pair {
         self.recorder.count_events(event, 1);
     }
 
-    fn check(&self, invariant: &'static str, result: Result<(), String>) {
-        if let Err(text) = result {
-            self.violation.borrow_mut().get_or_insert((invariant, text));
+    fn check(&self, invariant: &'static str, result: Result<(), Evidence>) {
+        if let Err(evidence) = result {
+            self.violation.borrow_mut().get_or_insert_with(|| evidence.against(invariant));
         }
     }
 
@@ -252,7 +268,7 @@ impl Both {
         };
         match &fate {
             Fate::Done(_) => self.primary = side,
-            Fate::Refused(error) if error.starts_with("READONLY") => self.primary = 1 - side,
+            Fate::Refused(error) if ErrorKind::of(&error) == ErrorKind::ReadOnly => self.primary = 1 - side,
             _ => {}
         }
         fate

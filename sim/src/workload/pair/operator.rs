@@ -11,7 +11,7 @@ use weir_cluster::map::pairing::Role;
 use weir_resp::Value;
 use weir_stream::SLOT_COUNT;
 
-use super::{Both, Disruption, LINK_USERS, Pair, episodes::Episode, tokens};
+use super::{Both, Disruption, LINK_USERS, OperatorError, Pair, episodes::Episode, tokens};
 use crate::{
     invariants::verification_finds_nothing,
     workload::{client::Client, command, words},
@@ -45,7 +45,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Does what must precede the clients' first writes. Returns the episodes of the run.
-    pub(super) async fn prepare(&mut self) -> Result<Vec<Episode>, String> {
+    pub(super) async fn prepare(&mut self) -> Result<Vec<Episode>, OperatorError> {
         let episodes = Episode::draw(&mut self.both.rng, self.pair.regions[0].shards);
         if episodes.contains(&Episode::SwapTwins) {
             self.create_twins().await?;
@@ -62,7 +62,7 @@ impl<'a> Operator<'a> {
         Ok(episodes)
     }
 
-    pub(super) async fn run(&mut self, episodes: &[Episode]) -> Result<(), String> {
+    pub(super) async fn run(&mut self, episodes: &[Episode]) -> Result<(), OperatorError> {
         self.both.rest(800).await;
         self.follow(1).await;
         for episode in episodes {
@@ -124,13 +124,13 @@ impl<'a> Operator<'a> {
     }
 
     /// Repeats another command until it succeeds or fails for good.
-    pub(super) async fn execute(&mut self, side: usize, line: &str) -> Result<Value, String> {
+    pub(super) async fn execute(&mut self, side: usize, line: &str) -> Result<Value, OperatorError> {
         let words = command(line);
         let reply = self.both.clients[side].insist(words.get(1).map_or("", String::as_str), &words).await;
-        reply.map_err(|error| format!("{line} on cluster {side}: {error}"))
+        reply.map_err(|error| OperatorError::Command { line: line.to_owned(), side, error })
     }
 
-    pub(super) async fn change_password(&mut self, side: usize) -> Result<(), String> {
+    pub(super) async fn change_password(&mut self, side: usize) -> Result<(), OperatorError> {
         self.passwords[side] = format!("password{}", self.pair.recorder.token());
         let line =
             format!("ACL SETUSER {} on resetpass >{} +weir ~*", LINK_USERS[side], self.passwords[side]);

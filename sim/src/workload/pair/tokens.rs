@@ -16,7 +16,7 @@ use crate::{
         pair::{Outcome, Write},
         standby_shows_whole_transactions,
     },
-    workload::{client::Client, command, values},
+    workload::{client::Client, client::ErrorReply, command, values},
 };
 
 /// The hash tag and database of each set of keys that transactions change together.
@@ -134,7 +134,7 @@ impl Pair {
         }
     }
 
-    pub(super) async fn read_back(&self) -> Result<(), String> {
+    pub(super) async fn read_back(&self) -> Result<(), ErrorReply> {
         let primary = 1 - self.standby();
         let mut client = self.client(primary, 40);
         while client.insist(JOBS, &command(&format!("XSCHEDULE LEN {JOBS}"))).await? != Value::Int(0) {

@@ -13,12 +13,12 @@ use tokio::{
 use super::{AUDIT, Outcome, Queue, command, replies};
 use crate::{
     invariants::{
-        attempts_are_bounded, blocked_readers_wake, idle_consumers_are_removed, jobs_end_once,
+        Breach, attempts_are_bounded, blocked_readers_wake, idle_consumers_are_removed, jobs_end_once,
         pending_is_bounded,
         queue::{Action, Firing, State},
         retention_follows_acks, retries_are_not_early, timers_fire_once,
     },
-    workload::{Phase, Violation, Worker, named},
+    workload::{Phase, Worker, named},
 };
 
 /// After the cluster has recovered, all timers must fire and all jobs must end within this time.
@@ -26,7 +26,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(15);
 /// Entries whose token is a multiple of this stay pending in the auditor's group, so that retention has to leave gaps.
 const HOLD_EVERY: u64 = 7;
 
-pub(super) async fn run(me: &mut Worker, queue: &Queue, producer: &JoinHandle<()>) -> Result<(), Violation> {
+pub(super) async fn run(me: &mut Worker, queue: &Queue, producer: &JoinHandle<()>) -> Result<(), Breach> {
     let mut state = State::default();
     while me.stage.phase.get() < Phase::Healed || !producer.is_finished() {
         state = audit(me, queue, &state).await?;
@@ -52,7 +52,7 @@ pub(super) async fn run(me: &mut Worker, queue: &Queue, producer: &JoinHandle<()
 }
 
 /// Advances the auditor's group over the entries of the `previous` state, and reads and checks the new state.
-async fn audit(me: &mut Worker, queue: &Queue, previous: &State) -> Result<State, Violation> {
+async fn audit(me: &mut Worker, queue: &Queue, previous: &State) -> Result<State, Breach> {
     let (key, mut commands) = (&queue.key, Vec::new());
     let unacknowledged = unacknowledged(previous);
     if previous.entries.keys().any(|id| *id > previous.audit.cursor) {
@@ -99,7 +99,7 @@ fn is_drained(queue: &Queue, state: &State) -> bool {
         && retention_follows_acks::check_dropped(queue.retain_unacked, state).is_ok()
 }
 
-fn check_end(queue: &Queue, last: &State) -> Result<(), Violation> {
+fn check_end(queue: &Queue, last: &State) -> Result<(), Breach> {
     let (policy, history) = (&queue.policy, &*queue.history.borrow());
     named(timers_fire_once::NAME, timers_fire_once::check(history, last))?;
     named(

@@ -21,11 +21,14 @@ use weir_checker::{
     history::Id,
     reply::{Fate, is_passing},
 };
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Worker, command, in_script, values, words};
 use crate::{
-    invariants::queue::{Action, Event, History, Policy, Span},
+    invariants::{
+        Breach, Evidence, evidence,
+        queue::{Action, Event, History, Policy, Span},
+    },
     world::pick,
 };
 
@@ -90,8 +93,8 @@ pub(super) async fn run(mut clients: [Worker; 4], number: usize) {
     }
     let producer = spawn_local(producer::run(producer, queue.clone()));
     let consumers = consumers.map(|consumer| spawn_local(consumer::run(consumer, queue.clone())));
-    if let Err((invariant, text)) = auditor::run(&mut auditor, &queue, &producer).await {
-        auditor.stage.recorder.violation(invariant, format!("{}: {text}", queue.key));
+    if let Err(Breach { invariant, evidence }) = auditor::run(&mut auditor, &queue, &producer).await {
+        auditor.stage.recorder.violation(invariant, format!("{}: {evidence}", queue.key));
     }
     producer.abort();
     for consumer in consumers {
@@ -137,7 +140,7 @@ impl Queue {
         }
     }
 
-    async fn create(&self, me: &mut Worker) -> Result<(), String> {
+    async fn create(&self, me: &mut Worker) -> Result<(), Evidence> {
         let (key, policy) = (&self.key, &self.policy);
         let backoff: Vec<String> = policy.backoff_ms.iter().map(u64::to_string).collect();
         let lines = [
@@ -158,9 +161,9 @@ impl Queue {
             me.stage.trace.line(&me.name, &line);
             // An earlier attempt with an unknown outcome may have created the group.
             if let Err(error) = me.client.insist(key, &command(&line)).await
-                && !error.starts_with("BUSYGROUP")
+                && error.kind() != ErrorKind::GroupExists
             {
-                return Err(format!("{line}: {error}"));
+                return Err(evidence!("{line}: {error}"));
             }
         }
         Ok(())
@@ -195,7 +198,9 @@ impl Queue {
             }
             Fate::Done(reply) if timed => unexpected(me, "EXEC", &reply),
             Fate::Done(reply) => Outcome::Applied(vec![reply]),
-            Fate::Refused(error) if !is_passing(&error) && !error.starts_with("OOM") => {
+            Fate::Refused(error)
+                if !is_passing(&error) && ErrorKind::of(&error) != ErrorKind::OutOfMemory =>
+            {
                 unexpected(me, &commands[0][0], &error)
             }
             Fate::Refused(_) | Fate::Unreachable => Outcome::Rejected,
