@@ -122,7 +122,7 @@ impl<'a> Call<'a> {
                     }
                     Verdict::Final => {
                         let values = self.finish(values)?;
-                        // An ASK is for one command; the slot stays where it was.
+                        // ASK redirects only this command, so the slot map is not updated for it.
                         if let Some(slot) = slot
                             && !ask
                         {
@@ -182,7 +182,8 @@ impl<'a> Call<'a> {
         if now >= self.limits.deadline {
             return Attempt::NotSent("deadline exceeded".into());
         }
-        // What cannot be repeated is waited for as long as there is time: a later answer is better than none.
+        // A command that cannot be retried waits until the call's deadline, because a late reply is better than an
+        // unknown outcome.
         let patience = match self.unit.repeat {
             Repeat::Read | Repeat::Idempotent => now + patience + self.unit.block.unwrap_or_default(),
             Repeat::NotDone => self.limits.deadline,
@@ -238,7 +239,7 @@ impl<'a> Call<'a> {
                 Attempt::Answered(values)
             }
             Err(broken) => {
-                // It may be dead without having said so.
+                // The connection may be dead even if it has reported no error.
                 inner.nodes.set_aside(&connection).await;
                 match broken {
                     Broken::NotSent(why) => Attempt::NotSent(why),
@@ -334,7 +335,7 @@ fn of_error(text: &[u8]) -> Verdict {
     match code {
         "MOVED" | "ASK" => {
             let slot = words.next().and_then(|slot| slot.parse().ok()).filter(|slot| *slot < crate::SLOTS);
-            // Redis leaves the host out when it does not know it; the map will tell.
+            // Redis omits the host if it does not know it. The call then waits for a new slot map.
             let addr = words.next().filter(|addr| !addr.starts_with(':') && addr.contains(':'));
             match (slot, addr) {
                 (Some(slot), Some(addr)) => {

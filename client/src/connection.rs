@@ -369,33 +369,33 @@ impl Task {
             let sent = self.output.len() - self.unsent();
             let may_take = self.unsent() == 0 && self.in_flight.len() < self.in_flight_max;
             tokio::select! {
-                            biased;
-                            read = read_some(&mut reader, &mut self.input) => {
-                                if read? == 0 {
-                                    return Err(End::Io(std::io::ErrorKind::UnexpectedEof.into()));
-                                }
-                                self.deliver()?;
-                            }
-                            written = write_some(&mut writer, &self.output[sent..], self.not_after, &*self.clock),
-                                if sent < self.output.len() || self.unflushed =>
-                            {
-                                let (written, flushed) = written?;
-                                if written == 0 && sent < self.output.len() {
-                                    return Err(End::Io(std::io::ErrorKind::WriteZero.into()));
-                                }
-                                self.written += written as u64;
-                                self.unflushed = !flushed;
-                            }
-                            request = self.queue.recv(), if may_take => match request {
-                                Some(request) => {
-                                    self.gather(request);
-                                    // The peer may have closed the connection since the runtime last polled its sockets. Yielding lets the
-            // runtime poll them, so that a request that was not written is known not to have been applied.
-                                    yield_now().await;
-                                }
-                                None => return Ok(()),
-                            },
-                        }
+                biased;
+                read = read_some(&mut reader, &mut self.input) => {
+                    if read? == 0 {
+                        return Err(End::Io(std::io::ErrorKind::UnexpectedEof.into()));
+                    }
+                    self.deliver()?;
+                }
+                written = write_some(&mut writer, &self.output[sent..], self.not_after, &*self.clock),
+                    if sent < self.output.len() || self.unflushed =>
+                {
+                    let (written, flushed) = written?;
+                    if written == 0 && sent < self.output.len() {
+                        return Err(End::Io(std::io::ErrorKind::WriteZero.into()));
+                    }
+                    self.written += written as u64;
+                    self.unflushed = !flushed;
+                }
+                request = self.queue.recv(), if may_take => match request {
+                    Some(request) => {
+                        self.gather(request);
+                        // The peer may have closed the connection since the runtime last polled its sockets.
+                        // Yield so that it polls them now: a request that was not written is known not to be applied.
+                        yield_now().await;
+                    }
+                    None => return Ok(()),
+                },
+            }
         }
     }
 

@@ -216,7 +216,7 @@ impl Member {
                     break owns_nothing;
                 }
             }
-            // Sooner while partitions are on their way out, so that others need not wait for long.
+            // Beat sooner while partitions are being released, so that other members do not wait long for them.
             let pause = if over || !self.leaving.is_empty() { beat / 10 } else { beat };
             if stop {
                 sleep(pause).await;
@@ -225,7 +225,7 @@ impl Member {
             }
         };
         if has_left {
-            // Its pending entries would go with it; it has just been seen to have none.
+            // DELCONSUMER would drop this member's pending entries, but the last heartbeat showed that it has none.
             let leave = Cmd::write("XGROUP DELCONSUMER").key(&self.owners).arg(&self.settings.group);
             let left = self.client.call::<u64>(leave.arg(&self.settings.member)).await;
             tracing::debug!(target: "weir_client", ?left, "topic consumer left the group");
@@ -273,7 +273,7 @@ impl Member {
         let cmd = Cmd::write("XREADGROUP").arg("GROUP").arg(group).arg(member).arg("STREAMS");
         let cmd = cmd.key(&self.owners).arg("0").idempotent();
         let entries = self.client.call::<Streams>(cmd).timeout(self.settings.lease / 2).await?.into_only();
-        // Others count the lease from when the server did this, which is later than `began`.
+        // Other members count the lease from the time at which the server renewed it, which is later than `began`.
         self.valid.send_replace(began + self.settings.lease * 7 / 10);
         Ok(entries.iter().filter_map(|entry| partition_at(entry.id)).collect())
     }
@@ -301,7 +301,7 @@ impl Member {
             let all = u64::from(self.settings.topic.partitions);
             let idle = self.client.xpending_entries(&self.owners, group, all).idle(lease).await?;
             let mut free: Vec<EntryId> = idle.into_iter().map(|row| row.id).collect();
-            // Members that look at the same moment should not all want the same.
+            // Shuffle, so that members that look at the same time do not all claim the same partitions.
             for i in (1..free.len()).rev() {
                 free.swap(i, usize::try_from(self.client.env().rng.u64() % (i as u64 + 1)).unwrap_or(0));
             }
@@ -334,7 +334,7 @@ impl Member {
     fn begin_leaving(&mut self, partition: u32) {
         let (done, left) = oneshot::channel();
         let Some(worker) = self.partitions.remove(&partition) else {
-            // Owned and not worked on yet.
+            // The partition is owned but has no worker yet, so there is nothing to drain.
             let _ = done.send(Ok(WorkDone::default()));
             self.leaving.insert(partition, left);
             return;
@@ -362,7 +362,8 @@ impl Member {
                 let (group, id) = (&self.settings.group, place_of(partition));
                 let free = Cmd::write("XCLAIM").key(&self.owners).arg(group).arg(NOBODY).int(0).id(id);
                 let free = free.arg("IDLE").int(millis(FREE)).arg("JUSTID");
-                // Not repeated when the answer is lost: someone may have claimed it by then.
+                // This is not retried after a lost reply, because another member may have claimed the partition by
+                // then.
                 match self.client.call::<Vec<EntryId>>(free).await {
                     Ok(_) | Err(Error::Unknown { .. }) => {}
                     Err(error) => {

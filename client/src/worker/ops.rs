@@ -38,7 +38,8 @@ pub(super) async fn read_new(
 ) -> Result<Vec<Taken>, Error> {
     let read = client.xreadgroup(&config.group, &config.consumer).new_of(&config.stream);
     let read = read.count(count as u64).block(block);
-    // Longer than the block, so that a silent node is noticed; what it delivered is then found pending.
+    // Wait this much longer than the read blocks, to detect an unresponsive node. Any entries that it delivered are
+    // later found in the pending list.
     let timeout = Duration::from_secs(3);
     if counted {
         let entries = read.claim(NEVER_IDLE).timeout(timeout).await?.into_only();
@@ -232,7 +233,7 @@ pub(super) async fn bury(
     ));
     match client.call::<EntryId>(add.cmd(&dead_letters).idempotent()).await {
         Ok(_) => {}
-        // A server that takes the word IDMP for an id.
+        // A server without IDMP support parses that word as an entry ID, so retry without it.
         Err(Error::Server(error)) if error.kind() == ErrorKind::InvalidId => {
             add.idmp = None;
             client.call::<EntryId>(add.cmd(&dead_letters)).await?;

@@ -40,8 +40,8 @@ impl Cluster {
         self.running().flat_map(|node| node.shards.all()).map(|replica| replica.block_stats().files).sum()
     }
 
-    /// Reads every cold block, and compares the replicas that are at one index. The inner error is damage that may
-    /// still be repaired.
+    /// Reads every cold block, and compares the replicas that have the same applied index. The inner error reports
+    /// damage that may still be repaired, and the outer error a violation that is final.
     pub(crate) fn audit_block_files(&self) -> Result<Result<(), Violation>, Violation> {
         let mut replicas = Vec::new();
         for index in 0..self.machines.len() {

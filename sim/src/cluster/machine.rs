@@ -41,7 +41,7 @@ pub(crate) struct Machine {
     pub(crate) blocks_damaged: Cell<bool>,
     /// How often a node has started here.
     pub(super) starts: Cell<u32>,
-    /// Runs in each of its processes.
+    /// If set, every process of this machine records the states of its replicas.
     pub(super) recorder: RefCell<Option<Recorder>>,
     /// Weak, because a crash must drop everything that the process held.
     node: RefCell<Weak<Node>>,
@@ -108,7 +108,7 @@ impl Machine {
 async fn transfer_leaders(node: &Node, mut transfers: mpsc::UnboundedReceiver<(u32, NodeId)>) {
     while let Some((shard, to)) = transfers.recv().await {
         if let Some(replica) = node.shards.get(ShardId(shard)) {
-            // It may have lost the leadership by now.
+            // The replica may have lost its leadership since the request, so an error is ignored.
             let _ = replica.group().transfer_leader(to).await;
         }
     }

@@ -301,7 +301,7 @@ impl Observer {
         if old_leader != index && cluster.world.is_up(old_leader) && self.map.moving(id).is_some() {
             report(Step::Transferred, Some(old_leader));
         }
-        // An inherited entry is not a step of this leader.
+        // A membership entry from an earlier term is not a step that this leader took.
         if entry.term != status.term {
             return Ok(());
         }
@@ -320,7 +320,7 @@ impl Observer {
                 .flatten()
                 .filter(|node| !old_configs.iter().any(|set| set.contains(node)))
             {
-                // Its last acknowledgement may still be in flight.
+                // The new voter's last acknowledgement may still be in flight, so its own applied index also counts.
                 let replicas =
                     machine(*node).and_then(|index| cluster.node(index)).map(|node| groups_of(&node));
                 let own = replicas

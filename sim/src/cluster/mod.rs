@@ -40,20 +40,20 @@ use crate::{
 /// The largest cluster that a user can ask for. The cost of a simulated second grows with the square of the nodes.
 pub(crate) const NODES_MAX: usize = 64;
 pub(crate) const SHARDS_MAX: u32 = 256;
-/// Size of a log file: small, so that runs come to new ones often.
+/// The size of a WAL segment. It is small, so that runs roll over to new segments often.
 pub(crate) const SEGMENT_BYTES: u64 = 64 << 10;
-/// Where the clients find every node; each is a host of its own.
+/// The client port of every node. Nodes can share the number, because each runs on its own host.
 pub(crate) const PORT: u16 = 7001;
-/// And the one for clients that know no cluster, where there are such.
+/// The plain port of every node, in runs that enable it.
 pub(crate) const PLAIN_PORT: u16 = 6379;
-/// How often it is looked who leads: more often than anybody can win an election and lose it again.
+/// How often leadership is sampled. No node can win an election and lose the leadership again within this time.
 const WATCH_EVERY: Duration = Duration::from_millis(4);
-/// How often points of progress and bounds are looked at.
+/// How often the replicas' indexes, the nodes' limits and the block files are checked.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How often the states of a shard's replicas are compared while things go on. States that differ go on differing, and
-/// a hash of all there is costs more than all else: seldom is enough.
+/// How often the states of a shard's replicas are compared during a run. Hashing a whole state is the most expensive
+/// check, and states that have diverged stay different, so a long interval is enough.
 const COMPARE_EVERY: Duration = Duration::from_millis(500);
-/// The same under a load, whose states have megabytes.
+/// Replaces [`COMPARE_EVERY`] under a load, where a state has several megabytes.
 const COMPARE_LOADED_EVERY: Duration = Duration::from_secs(5);
 
 /// A cluster under observation.
@@ -76,13 +76,13 @@ pub(crate) struct Cluster {
     logs: BTreeMap<(usize, u32), Option<u32>>,
     /// The index of the newest membership entry that each shard has applied.
     configured: BTreeMap<u32, u64>,
-    /// Whether what is applied has to be on the disks of a majority.
+    /// Whether every write is synced, so that an applied entry must be on the disks of a majority.
     syncs_always: bool,
-    /// After the faults: how soon every shard serves.
+    /// Measures how soon each shard serves again. It is set once the faults have ended.
     service: Option<Service>,
-    /// Who was last seen leading each group.
+    /// The term and the Raft ID of the last leader that was seen in each group.
     leading: BTreeMap<u32, (u64, u64)>,
-    /// What each replica had applied when its state was last hashed.
+    /// The applied index of each replica when its state was last hashed, by machine and shard.
     hashed: BTreeMap<(usize, u32), u64>,
     /// When two replicas of each shard were last compared.
     compared_at: BTreeMap<u32, Duration>,
@@ -91,14 +91,14 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts nodes with empty disks, n1, n2 and so on.
+    /// Starts nodes with empty disks, named `n1`, `n2` and so on.
     pub(crate) fn new(world: World, cluster: &ClusterConfig) -> Self {
         let names: Vec<String> =
             (1..=cluster.nodes + cluster.layout.spares).map(|number| format!("n{number}")).collect();
         Self::with_names(world, cluster, &names.iter().map(String::as_str).collect::<Vec<_>>())
     }
 
-    /// The same with names of one's own.
+    /// Like [`Self::new`], but the caller chooses the names of the nodes.
     pub(crate) fn with_names(mut world: World, cluster: &ClusterConfig, names: &[&str]) -> Self {
         let list: Vec<String> = names.iter().map(|name| format!("{name}={name}:{PORT}")).collect();
         let founders = list[..cluster.nodes].join(",");
@@ -180,12 +180,13 @@ impl Cluster {
         self.machines.len()
     }
 
-    /// The longest election timeout of its groups.
+    /// The longest election timeout of the cluster's Raft groups.
     pub(crate) fn election_timeout_max(&self) -> Duration {
         self.election_timeout_max
     }
 
-    /// Moves time on and watches. Answers the nodes that ended by themselves and what they said.
+    /// Advances time by one tick and runs the checks that are due. Returns the nodes whose process exited by itself,
+    /// each with its exit message.
     pub(crate) fn step(&mut self) -> Result<Vec<(usize, String)>, Violation> {
         let ends =
             self.world.step().map_err(|error| self.violation(nothing_panics::NAME, error.to_string()))?;
@@ -209,7 +210,7 @@ impl Cluster {
         Violation { invariant, at: micros(self.world.now()), text: text.into() }
     }
 
-    /// The machine whose replica leads `shard`, in the highest term if several think so.
+    /// The machine whose replica leads `shard`. If several claim to lead, this is the one with the highest term.
     pub(crate) fn leader_of(&self, shard: u32) -> Option<usize> {
         self.leader_in(self.active_side, shard)
     }
@@ -227,7 +228,7 @@ impl Cluster {
         self.watermarks.has(index, shard)
     }
 
-    /// Orders the leader of `shard` to hand it to the node after it.
+    /// Asks the leader of `shard` to transfer its leadership to the next node.
     pub(crate) fn transfer(&self, shard: u32) -> bool {
         let Some(leader) = self.leader_of(shard) else { return false };
         let Some(to) = self.follower_of(shard).and_then(|index| self.node(index)).map(|node| node.number())
@@ -265,7 +266,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Looks at the points of progress of every replica, and at the disks below them.
+    /// Checks the term, snapshot index and applied index of every replica, and that applied entries are durable.
     fn watch_marks(&mut self) -> Result<(), Evidence> {
         let mut furthest: BTreeMap<u32, ShardHandle> = BTreeMap::new();
         let mut durable = BTreeMap::new();
@@ -315,7 +316,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Looks at what can grow on every node.
+    /// Checks that the connections and queues of every node are within their configured limits.
     fn watch_bounds(&self) -> Result<(), Evidence> {
         for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
@@ -338,7 +339,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// From now on nothing goes wrong: watches how soon every shard serves.
+    /// Starts to measure how soon each shard serves. Call it when the faults have ended.
     pub(crate) fn expect_service(&mut self, shards: u32) {
         self.service = Some(Service::new(shards));
     }
@@ -372,7 +373,7 @@ impl Cluster {
         self.states.forget(shard);
     }
 
-    /// Compares the state of every replica that moved with what was seen at the same index before.
+    /// Hashes every replica that has applied new entries, and compares it with the hashes seen at the same index.
     pub(crate) fn compare_states(&mut self) -> Result<(), Evidence> {
         for index in 0..self.machines.len() {
             let Some(node) = self.node(index) else { continue };
@@ -383,7 +384,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Compares replicas of each shard as soon as some are at one index, if that was long ago.
+    /// Compares the replicas of each shard that is due for a comparison, if at least two have the same applied index.
     fn compare_those_at_one_index(&mut self) -> Result<(), Evidence> {
         let now = self.world.now();
         let mut places: BTreeMap<(u32, u64), Vec<(usize, ShardHandle)>> = BTreeMap::new();
@@ -410,14 +411,14 @@ impl Cluster {
         if self.hashed.insert((index, shard), applied) == Some(applied) {
             return Ok(());
         }
-        // The index is published after the state has changed, on one thread: they belong together.
+        // The index and the snapshot match: the index is published after the state changes, on this same thread.
         let snapshot = replica.machine(|machine| machine.snapshot());
         // A fingerprint reads no block file, so it works on a disk that is damaged or has stopped.
         let hash = blocks::hash_of(snapshot.fingerprint()).unwrap_or_default();
         self.states.saw(shard, applied, hash, &self.world.nodes[index].name)
     }
 
-    /// Slots that the leaders' states own.
+    /// Checks that no slot is owned by two shards, according to the states of their leaders.
     pub(crate) fn check_owners(&self) -> Result<(), Violation> {
         let mut owned = BTreeMap::new();
         let mut shard = 0;
@@ -445,8 +446,8 @@ impl Cluster {
         all
     }
 
-    /// Whether every shard has all its replicas but those of nodes that stay out, all with the same applied index and
-    /// nothing more in their logs.
+    /// Whether the replicas of each shard have the same applied index and no unapplied entries. Only the replicas of
+    /// nodes that stay down may be missing.
     pub(crate) fn replicas_are_level(&self) -> bool {
         let map = self.map();
         let out = map.nodes.len().saturating_sub(self.running().count());
@@ -466,7 +467,7 @@ impl Cluster {
             .sum()
     }
 
-    /// Where every replica is, for a message.
+    /// Describes the progress of every replica, for the text of a violation.
     pub(crate) fn progress(&self) -> String {
         let mut text = String::new();
         for (shard, replicas) in self.replicas() {

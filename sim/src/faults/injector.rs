@@ -23,13 +23,13 @@ use crate::{
     },
 };
 
-/// Answers may be late for this long after a fault is over: elections, reconnects, what gathered meanwhile.
+/// Replies may be late for this long after a fault has ended, because of elections, reconnects and queued requests.
 const AFTERMATH: Duration = Duration::from_millis(2500);
 /// A cut that loses packets can break one direction of a peer connection while replies still arrive in the other. Commands
 /// forwarded on it wait until the receiver closes it, after 6 s of silence.
 const AFTERMATH_OF_LOSS: Duration = Duration::from_millis(6500);
 
-/// What is done when a fault's time is over.
+/// The action that ends a fault.
 #[derive(Debug)]
 enum Undo {
     Start(usize),
@@ -64,13 +64,13 @@ pub(crate) struct Injector {
     next: usize,
     started: Duration,
     undo: Vec<(Duration, Undo)>,
-    /// Why a node may stop by itself, and whether it is started again after that.
+    /// The fault that allows each node to exit, and the delay after which the node is then restarted, if it is.
     excuses: BTreeMap<usize, (Excuse, Option<Duration>)>,
-    /// Nodes that may stay out.
+    /// The nodes with a damaged disk, which may stay down.
     damaged: BTreeSet<usize>,
-    /// When nodes went down that have not come back.
+    /// The time at which each node that is still down went down.
     down_since: BTreeMap<usize, Duration>,
-    /// The fault that each node's ordered stop belongs to, and how long the node is down then.
+    /// For each node with a scheduled crash: the name of the fault, and how long the node then stays down.
     ordered: BTreeMap<usize, (String, Duration)>,
     /// The step at which each node was last ordered to lose power.
     steps: BTreeMap<usize, DiskStep>,
@@ -119,15 +119,15 @@ impl Injector {
         }
     }
 
-    /// Whether everything has struck and is over.
+    /// Whether all faults have been injected and have ended.
     pub(crate) fn over(&self) -> bool {
         self.next == self.planned.len() && self.undo.is_empty()
     }
 
-    /// Does what is due.
+    /// Injects and ends the faults that are due.
     pub(crate) fn act(&mut self, cluster: &mut Cluster) {
         let now = cluster.world.now();
-        // Before anything starts a node again that stopped this very moment, or it would count as down from then on.
+        // Record crashes first. Otherwise a node that has just crashed and is restarted below would count as down.
         for (node, power, point) in std::mem::take(&mut cluster.world.stops) {
             let how = if power { "power off" } else { "kill" };
             let (fault, down) = self.ordered.remove(&node).unwrap_or_else(|| (how.to_owned(), Duration::MAX));
@@ -155,7 +155,7 @@ impl Injector {
         }
     }
 
-    /// Takes everything back at once, except for the faults that last.
+    /// Ends all faults at once, except for the permanent ones.
     pub(crate) fn end(&mut self, cluster: &mut Cluster) {
         self.next = self.planned.len();
         for (_, undo) in std::mem::take(&mut self.undo) {
@@ -188,7 +188,7 @@ impl Injector {
         nodes
     }
 
-    /// A node ended by itself: judges that, and starts it again where that should help.
+    /// Checks the exit message of a node that exited by itself, and schedules a restart if that should help.
     pub(crate) fn ended(&mut self, node: usize, said: &str, cluster: &mut Cluster) -> Option<Violation> {
         let name = cluster.world.nodes[node].name.clone();
         let now = cluster.world.now();
@@ -257,7 +257,7 @@ impl Injector {
         }
     }
 
-    /// False when the fault found no one.
+    /// Injects a fault. Returns `false` if it found no target.
     fn carry_out(&mut self, fault: &Fault, now: Duration, end: Duration, cluster: &mut Cluster) -> bool {
         match fault {
             Fault::Crash { who, how, down_ms } => {
@@ -425,7 +425,7 @@ impl Injector {
         }
     }
 
-    /// Only a minority may be lost for good.
+    /// Whether `node` may be lost permanently, which is allowed only for a minority.
     fn may_lose(&self, node: usize) -> bool {
         self.damaged.is_empty() || self.damaged.contains(&node)
     }
@@ -460,7 +460,7 @@ impl Injector {
         match undo {
             Undo::Start(node) => {
                 if world.is_up(node) {
-                    // Ordered to stop at a disk change that it did not come to.
+                    // Cancel a crash that was scheduled for a disk operation which the node never reached.
                     world.nodes[node].disk.call_off_halt();
                     self.ordered.remove(&node);
                 } else {

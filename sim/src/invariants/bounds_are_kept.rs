@@ -1,13 +1,13 @@
-//! What can grow stays within its named bound.
+//! Queues and connection counts stay within their configured limits.
 
 use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "bounds_are_kept";
 
-/// One thing that grows: the setting that bounds it, how much there is, and the bound.
+/// One bounded resource: the name of the setting that limits it, the current count, and the limit.
 pub(crate) type Level = (&'static str, usize, usize);
 
-/// Judges what one node holds.
+/// Checks the bounded resources of one node.
 pub(crate) fn check(node: &str, levels: &[Level]) -> Result<(), Evidence> {
     match levels.iter().find(|(_, now, most)| now > most) {
         Some((setting, now, most)) => {

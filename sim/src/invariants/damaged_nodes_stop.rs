@@ -1,21 +1,21 @@
-//! A node stops by itself only for a reason that it was given, and then says what is wrong.
+//! A node exits by itself only after a disk fault that the simulator injected, and its error names the cause.
 
 use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "damaged_nodes_stop";
 
-/// Why a node may stop by itself.
+/// The injected fault that allows a node to exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Excuse {
     /// One of its files was damaged.
     Damaged,
     /// Its disk was replaced by an empty one.
     Wiped,
-    /// A sync fails.
+    /// A sync of its disk was made to fail.
     SyncFails,
 }
 
-/// Judges the last words of a node that stopped by itself.
+/// Checks `said`, the error message of a node that exited by itself.
 pub(crate) fn check(node: &str, excuse: Option<Excuse>, said: &str) -> Result<(), Evidence> {
     let named = match excuse {
         None => return Err(evidence!("{node} exited unexpectedly: {said}")),

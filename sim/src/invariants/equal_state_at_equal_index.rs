@@ -6,7 +6,7 @@ use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "equal_state_at_equal_index";
 
-/// First hash seen of each (shard, applied index), and by which node.
+/// The first state hash that was seen for each shard and applied index, with the name of the node that had it.
 #[derive(Default)]
 pub(crate) struct States(BTreeMap<(u32, u64), (u64, String)>);
 
@@ -15,7 +15,7 @@ impl States {
         self.0.retain(|(of, _), _| *of != shard);
     }
 
-    /// Notes the hash of `node`'s replica.
+    /// Records the state hash of `node`'s replica. Fails if another hash was seen at the same index.
     pub(crate) fn saw(&mut self, shard: u32, applied: u64, hash: u64, node: &str) -> Result<(), Evidence> {
         let (first, by) = self.0.entry((shard, applied)).or_insert_with(|| (hash, node.to_owned()));
         if *first == hash {

@@ -1,5 +1,5 @@
-//! Once all faults are over, every key can be written again within ten of the longest election timeouts, and soon
-//! after that everything was read back and acknowledged.
+//! Once all faults are over, every key can be written again within ten times the longest election timeout. Soon after
+//! that, all entries have been read back and acknowledged.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "heals_in_time";
 
-/// Election timeouts that it may take until every key was written again.
+/// The number of election timeouts within which every key must have been written again.
 pub(crate) const ELECTIONS_MAX: u32 = 10;
 
-/// What it says when something took until `now` and is not done yet.
+/// Fails if a wait that began at `from` has lasted longer than `within`. `what` says what has not happened.
 pub(crate) fn check(what: &str, from: Duration, now: Duration, within: Duration) -> Result<(), Evidence> {
     if now.saturating_sub(from) <= within {
         return Ok(());

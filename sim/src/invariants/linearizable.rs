@@ -1,5 +1,5 @@
-//! For every key some order of the calls, each placed within its own time, explains every answer. The search
-//! is that of `search.rs`.
+//! The commands on each stream are linearizable: some order of the calls, each placed between its request and its
+//! reply, explains every reply. [`super::search`] looks for that order.
 
 use weir_checker::check::Violation;
 
@@ -26,19 +26,19 @@ pub(crate) enum Asked {
     Take(usize),
 }
 
-/// An answer.
+/// A reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Told {
     Done,
     Count(i64),
     Tokens(Vec<u64>),
-    /// The first word of an error that the state decides.
+    /// The code of an error reply that depends on the state.
     Error(String),
 }
 
 pub(crate) type Call = search::Call<Asked, Told>;
 
-/// What a correct key holds.
+/// The model of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct State {
     /// `None`: there is no such key.
@@ -48,7 +48,7 @@ struct State {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Stream {
     tokens: Vec<u64>,
-    /// How many entries the group was given, if there is one.
+    /// The number of entries that were delivered to the group, if the group exists.
     group: Option<usize>,
 }
 
@@ -95,7 +95,7 @@ impl Model for State {
     }
 }
 
-/// What was found, and how many keys the search gave up on.
+/// Returns the violations, and the number of keys that the search gave up on.
 pub(crate) fn check(calls: &[Call], keys: &[String]) -> (Vec<Violation>, usize) {
     search::check(NAME, calls, keys, &State::default())
 }
@@ -159,7 +159,7 @@ mod tests {
         for token in 0..300 {
             calls.push(call(100 + token * 10, 105 + token * 10, Asked::Add(token), Some(Told::Done)));
             there.push(token);
-            // Every fifth of the unknown shows up late.
+            // Every fifth call with an unknown outcome takes effect late.
             if token % 25 == 0 {
                 calls.push(call(106 + token * 10, 107 + token * 10, Asked::All, tokens(&there)));
                 there.push(1000 + token / 5);

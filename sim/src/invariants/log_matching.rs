@@ -1,14 +1,14 @@
-//! Two logs that hold an entry of the same index and term hold the same bytes there, and what is committed everywhere
-//! is one sequence. Judged at the end on the nodes' disks, read by the real recovery.
+//! Log entries with the same index and term have the same bytes, and all nodes have committed the same sequence. This
+//! is checked at the end of a run, by reading the nodes' disks with the real recovery code.
 
 use std::collections::BTreeMap;
 
 pub(crate) const NAME: &str = "log_matching";
 
-/// Of one node, by group: index to (term, digest of the entry).
+/// The logs of one node. For each group, it maps an index to the term and the digest of the entry.
 pub(crate) type Logs = BTreeMap<u32, BTreeMap<u64, (u64, u64)>>;
 
-/// `logs`: of each node its name and what it holds. All replicas are level, so they agree up to the end.
+/// `logs` has the name and the logs of each node. All replicas have converged, so their logs must agree up to the end.
 pub(crate) fn check(logs: &[(String, Logs)]) -> Vec<String> {
     let mut first: BTreeMap<(u32, u64), (&str, u64, u64)> = BTreeMap::new();
     let mut found = Vec::new();

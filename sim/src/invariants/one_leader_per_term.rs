@@ -1,4 +1,4 @@
-//! At most one node leads a group in a term. Watched while the simulation runs.
+//! At most one node leads a group in a term. This is checked while the simulation runs.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,13 @@ use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "one_leader_per_term";
 
-/// Who was seen leading which term of which group.
+/// The leader that was seen in each group and term.
 #[derive(Default)]
 pub(crate) struct Leaders(BTreeMap<(u32, u64), u64>);
 
 impl Leaders {
-    /// Notes that `node` says it leads `term` of `group`. `Ok(true)` the first time.
+    /// Records that `node` claims to lead `group` in `term`. Returns whether this is the first leader seen in that
+    /// term.
     pub(crate) fn saw(&mut self, group: u32, term: u64, node: u64) -> Result<bool, Evidence> {
         match self.0.insert((group, term), node) {
             None => Ok(true),

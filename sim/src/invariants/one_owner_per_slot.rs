@@ -6,7 +6,7 @@ use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "one_owner_per_slot";
 
-/// `owned`: of each shard that is led, the slot ranges its leader's state owns, both ends included.
+/// `owned` has, for each shard with a leader, the inclusive slot ranges that the leader's state owns.
 pub(crate) fn check(owned: &BTreeMap<u32, Vec<(u16, u16)>>) -> Result<(), Evidence> {
     let mut ranges: Vec<(u16, u16, u32)> =
         owned.iter().flat_map(|(shard, ranges)| ranges.iter().map(|(a, b)| (*a, *b, *shard))).collect();

@@ -1,14 +1,15 @@
-//! After the faults every pending entry with a live consumer gets acknowledged: its owner reads it again and XACK
-//! takes it off the list.
+//! After the faults, a consumer can read each of its pending entries again, and XACK then removes it from the pending
+//! list.
 
 use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "pending_is_settled";
 
-/// Rounds in which all owners come back. More than one, since an owner may be someone else by then.
+/// How often all consumers reread their pending entries. One round is not enough, because an entry may change its owner
+/// meanwhile.
 pub(crate) const ROUNDS_MAX: usize = 4;
 
-/// `left`: entries still pending after `round` rounds.
+/// `left` is the number of entries that are still pending after `round` rounds.
 pub(crate) fn check(key: &str, group: &str, round: usize, left: usize) -> Result<(), Evidence> {
     if left == 0 || round < ROUNDS_MAX {
         return Ok(());

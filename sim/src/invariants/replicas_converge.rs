@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 pub(crate) const NAME: &str = "replicas_converge";
 
-/// How far one replica is.
+/// The progress of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) last: u64,
     pub(crate) applied: u64,
 }
 
-/// `replicas`: of each shard, those that run, by node. `out`: nodes that stay out. `voters`: replicas per shard.
+/// `replicas` has the running replicas of each shard, with their nodes. `out` is the number of nodes that stay down,
+/// and `voters` the number of replicas per shard.
 pub(crate) fn are_level(replicas: &BTreeMap<u32, Vec<(usize, Progress)>>, out: usize, voters: usize) -> bool {
     !replicas.is_empty()
         && replicas.values().all(|replicas| {

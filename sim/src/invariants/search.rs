@@ -1,9 +1,11 @@
-//! Looks for an order of the calls on a key, each placed within its own time, that explains every answer. A call of
-//! unknown end may be placed anywhere after it was made, or nowhere.
+//! A linearizability checker. It looks for an order of the calls on a key, each placed between its request and its
+//! reply, that explains every reply. A call with an unknown outcome may be placed anywhere after its request, or left
+//! out.
 //!
-//! The search is Wing and Gong's with Lowe's memory of (calls placed, state): depth first over the calls that may come
-//! next. Three things keep it short: a call that changes nothing is placed as soon as its answer fits; calls of unknown
-//! end are tried only where no other call leads on; and orders with few of these in a row are tried first.
+//! The algorithm is Wing and Gong's depth-first search over the calls that may come next, with Lowe's cache of visited
+//! pairs of placed calls and state. Three rules keep it short. A call that changes nothing is placed as soon as its
+//! reply fits. Calls with an unknown outcome are tried only where no other call makes progress. Orders with few of
+//! those in a row are tried first.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -13,45 +15,46 @@ use std::{
 
 use weir_checker::check::Violation;
 
-/// What a correct key is.
+/// A sequential model of one key, which defines the correct behavior.
 pub(crate) trait Model: Clone + Eq + Hash {
     /// A call.
     type Asked: Debug;
-    /// An answer.
+    /// A reply.
     type Told: PartialEq + Debug;
-    /// States looked at before a key is left undecided.
+    /// The number of states that the search visits before it leaves a key undecided.
     const STATES_MAX: usize;
-    /// The next state and the answer of a correct server.
+    /// Returns the next state, and the reply of a correct server.
     fn apply(&self, asked: &Self::Asked) -> (Self, Self::Told);
-    /// Whether its answer may be the same with and without a change.
+    /// Whether the call can get the same reply both when it changes the state and when it does not.
     fn may_hide_a_change(_asked: &Self::Asked) -> bool {
         false
     }
 }
 
-/// One call of a client. Refused calls are left out: they did nothing.
+/// One call of a client. Rejected calls are left out, because they had no effect.
 #[derive(Debug, Clone)]
 pub(crate) struct Call<Asked, Told> {
-    /// Which key.
+    /// The index of the key.
     pub(crate) key: usize,
     pub(crate) client: u32,
-    /// Microseconds.
+    /// The time of the request, in microseconds.
     pub(crate) started: u64,
     pub(crate) ended: u64,
     pub(crate) asked: Asked,
-    /// `None`: nobody knows.
+    /// The reply, or `None` if the outcome is unknown.
     pub(crate) told: Option<Told>,
 }
 
 enum Search<'a, Asked, Told> {
     Explained,
     GaveUp,
-    /// The first call in order of its end that no order could place.
+    /// Of the calls that no order could place, the one that ended first.
     Stuck(&'a Call<Asked, Told>),
 }
 
-/// Violations of `invariant` in the calls on each key, which all begin as `first`, and how many keys the search gave up
-/// on. `names`: of the keys.
+/// Checks the calls on each key, starting from the state `first`. `names` has the names of the keys.
+///
+/// Returns the violations of `invariant`, and the number of keys that the search gave up on.
 pub(crate) fn check<M: Model>(
     invariant: &'static str,
     calls: &[Call<M::Asked, M::Told>],
@@ -75,7 +78,7 @@ pub(crate) fn check<M: Model>(
     (found, undecided)
 }
 
-/// How many violations calls show that came one after another, on one key.
+/// Counts the violations in a sequence of calls on one key that do not overlap in time.
 #[cfg(test)]
 pub(crate) fn violations_of<M: Model + Default>(calls: Vec<(M::Asked, M::Told)>) -> usize {
     let one_after_another = calls.into_iter().zip(0u64..).map(|((asked, told), at)| Call {
@@ -115,7 +118,7 @@ fn search<'a, M: Model>(calls: &[&'a Call<M::Asked, M::Told>], first: M) -> Sear
     outcome
 }
 
-/// `in_a_row_max`: calls of unknown end that are placed one after another.
+/// `in_a_row_max` limits how many calls with an unknown outcome are placed consecutively.
 fn search_within<'a, M: Model>(
     known: &[&'a Call<M::Asked, M::Told>],
     unknown: &[&'a Call<M::Asked, M::Told>],
@@ -146,16 +149,16 @@ fn search_within<'a, M: Model>(
     Search::Stuck(known[furthest.1])
 }
 
-/// Which calls have their place.
+/// The set of calls that have been placed in the order.
 #[derive(Clone, Default, Hash)]
 struct Placed {
-    /// Of those with an answer, in the order of their start: all before this one, ...
+    /// The calls with a reply are sorted by their start. All of them before this index are placed.
     base: usize,
-    /// ... and these behind it, sorted.
+    /// The indexes of the placed calls with a reply that come after `base`, sorted.
     ahead: Vec<usize>,
-    /// Of those without, sorted.
+    /// The indexes of the placed calls without a reply, sorted.
     unknown: Vec<usize>,
-    /// How many of these were the last to be placed.
+    /// The number of consecutive calls without a reply at the end of the order.
     in_a_row: usize,
 }
 
@@ -180,20 +183,20 @@ impl Placed {
     }
 }
 
-/// A place in the search: what was placed, and what may come next.
+/// A node of the search tree: the calls placed so far, and the candidates for the next one.
 struct Frame<M> {
     placed: Placed,
     state: M,
-    /// The call with an answer that ends first. Whatever is placed next began before that.
+    /// The unplaced call with a reply that ends first. The next call to be placed must have started before its end.
     first_end: usize,
-    /// Calls with an answer that fits, best first from the end, and the states after them.
+    /// The candidates whose reply fits, each with the state after it. The most promising one is last.
     answered: Vec<(usize, M)>,
-    /// The next call without an answer to try, after all others; `None` if there is no need to.
+    /// The next call without a reply to try, after all other candidates. `None` if none has to be tried.
     unknown: Option<usize>,
 }
 
 impl<M: Model> Frame<M> {
-    /// `None`: everything that must be placed is.
+    /// Returns `None` if every call with a reply has been placed.
     fn new(
         placed: Placed,
         state: M,
@@ -215,7 +218,7 @@ impl<M: Model> Frame<M> {
         }
         let end = known.get(first_end)?.ended;
         open.retain(|at| known[*at].started <= end);
-        // The first to end is the likeliest to have been the first.
+        // The call that ended first most likely took effect first.
         open.sort_by_key(|at| std::cmp::Reverse(known[*at].ended));
         let mut frame = Self {
             placed,
@@ -230,7 +233,7 @@ impl<M: Model> Frame<M> {
                 continue;
             }
             if next == frame.state && !M::may_hide_a_change(&known[at].asked) {
-                // It changes nothing wherever it is placed: if there is an order at all, there is one with it here.
+                // This call changes nothing wherever it is placed, so if any valid order exists, one has it here.
                 frame.answered = vec![(at, next)];
                 frame.unknown = None;
                 break;
@@ -272,7 +275,7 @@ impl<M: Model> Frame<M> {
     }
 }
 
-/// 128 bits that stand for a place in the search: whole states would fill the memory.
+/// A 128-bit hash of a node of the search. Caching whole states would use too much memory.
 fn fingerprint<M: Hash>(placed: &Placed, state: &M) -> (u64, u64) {
     let mut lanes = Lanes(0x9e37_79b9_7f4a_7c15, 0xc2b2_ae3d_27d4_eb4f);
     placed.hash(&mut lanes);
@@ -280,7 +283,7 @@ fn fingerprint<M: Hash>(placed: &Placed, state: &M) -> (u64, u64) {
     (lanes.0 ^ lanes.0 >> 29, lanes.1 ^ lanes.1 >> 31)
 }
 
-/// Two multiplicative hashes side by side. Equal on every machine.
+/// Two independent multiplicative hashes, which give the same result on every machine.
 struct Lanes(u64, u64);
 
 impl Hasher for Lanes {

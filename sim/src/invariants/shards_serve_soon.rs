@@ -1,5 +1,5 @@
-//! After the faults, liveness: as soon as a majority of a shard's replicas runs and reaches each other, it is led and
-//! serves within four of the longest election timeouts.
+//! After the faults, once a majority of a shard's replicas are running and can reach each other, the shard has a leader
+//! and serves within four times the longest election timeout.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "shards_serve_soon";
 
-/// Election timeouts that it may take. The last leader's lease is as long as one, then the followers wait for up to one more,
-/// and when two of them ask for votes at once they wait again. The fourth is for votes, syncs and the steps of their
-/// timers.
+/// The number of election timeouts within which a shard must serve. The previous leader's lease lasts for one, the
+/// followers then wait for up to one more, and a split vote makes them wait a third time. The fourth covers the votes,
+/// the syncs and the resolution of the timers.
 pub(crate) const ELECTIONS_MAX: u32 = 4;
 
-/// When each shard could be led and when it was.
+/// Tracks when each shard had a majority again, and how long it then took to serve.
 #[derive(Debug, Default)]
 pub(crate) struct Service {
-    /// By shard: since when a majority is there.
+    /// For each shard, the time since which a majority of its replicas has been running.
     since: Vec<Option<Duration>>,
-    /// By shard: how long it took.
+    /// For each shard that serves again, the time from its majority until it served.
     took: Vec<Option<Duration>>,
 }
 
@@ -27,12 +27,13 @@ impl Service {
         Self { since: none.clone(), took: none }
     }
 
-    /// Whether nothing more has to be looked at.
+    /// Whether every shard has served, so that nothing is left to check.
     pub(crate) fn over(&self) -> bool {
         self.took.iter().all(Option::is_some)
     }
 
-    /// Notes whether a majority of `shard`'s replicas is there at `now` and whether the shard serves.
+    /// Records whether a majority of `shard`'s replicas is running at `now`, and whether the shard serves. Fails if it
+    /// has had a majority for longer than `within` without serving.
     pub(crate) fn saw(
         &mut self,
         shard: u32,

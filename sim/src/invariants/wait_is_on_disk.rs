@@ -1,11 +1,12 @@
-//! For each answer k of WAIT, the write is on the simulated platters of k or more other nodes at that moment: power
-//! could fail everywhere and it would still be there.
+//! When WAIT returns k, the write is already durable on the simulated disks of at least k other nodes, so it would
+//! survive a power loss of all nodes.
 
 use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "wait_is_on_disk";
 
-/// `holders`: nodes other than the one that answered on whose platter the bytes of the write stand.
+/// `answered` is the reply of WAIT. `holders` is the number of nodes, besides the one that replied, on whose disk the
+/// write is durable.
 pub(crate) fn check(key: &str, token: u64, answered: u64, holders: usize) -> Result<(), Evidence> {
     if answered <= holders as u64 {
         return Ok(());

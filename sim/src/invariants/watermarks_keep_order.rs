@@ -1,5 +1,5 @@
-//! The points of progress keep their order: a snapshot covers only what was applied, what was applied only what a
-//! majority has on disk (in mode `always`); and within the life of a process none of them goes back.
+//! A snapshot covers only applied entries, and in the durability mode `always`, an applied entry is on the disks of a
+//! majority. Within one process, a replica's term, snapshot index and applied index never decrease.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::{Evidence, evidence};
 
 pub(crate) const NAME: &str = "watermarks_keep_order";
 
-/// Where one replica is.
+/// The progress of one replica.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Marks {
     pub(crate) term: u64,
@@ -15,7 +15,7 @@ pub(crate) struct Marks {
     pub(crate) applied: u64,
 }
 
-/// What was seen of every replica, with the life of the process that it was seen in.
+/// The last progress of each replica, by node and shard, with the number of the node's process that it was seen in.
 #[derive(Default)]
 pub(crate) struct Watermarks(BTreeMap<(usize, u32), (u32, Marks)>);
 
@@ -30,7 +30,8 @@ impl Watermarks {
         self.0.remove(&(node, shard));
     }
 
-    /// Notes where the replica of `shard` on `node` is, in the node's `life`th process.
+    /// Records and checks the progress of the replica of `shard` on `node`. `life` counts the starts of the node's
+    /// process.
     pub(crate) fn saw(&mut self, node: usize, life: u32, shard: u32, now: Marks) -> Result<(), Evidence> {
         if now.snapshot > now.applied {
             return Err(evidence!(
@@ -56,8 +57,9 @@ impl Watermarks {
     }
 }
 
-/// `applied`: the furthest that any replica of `shard` applied. `durable`: the last index on the disk of each voter that
-/// runs; `None`, of one that does not: it may have anything.
+/// Checks that `applied`, the highest applied index of any replica of `shard`, is durable on a majority.
+///
+/// `durable` has the last durable index of each voter. It is `None` for a voter that is down, which may have any entry.
 pub(crate) fn check_majority(shard: u32, applied: u64, durable: &[Option<u64>]) -> Result<(), Evidence> {
     let holders = durable.iter().filter(|index| index.is_none_or(|index| index >= applied)).count();
     if 2 * holders > durable.len() {
@@ -78,7 +80,7 @@ mod tests {
         assert!(seen.saw(0, 1, 0, marks(2, 10, 9)).is_err());
         assert!(seen.saw(1, 1, 0, marks(2, 5, 9)).is_ok());
         assert!(seen.saw(1, 1, 0, marks(2, 5, 8)).is_err());
-        // Another process begins where its disk is.
+        // A new process starts from the state of its disk, which may be older.
         assert!(seen.saw(1, 2, 0, marks(2, 0, 0)).is_ok());
         assert!(seen.saw(1, 2, 0, marks(1, 0, 0)).is_err());
     }

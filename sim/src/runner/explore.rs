@@ -1,4 +1,4 @@
-//! Many seeds of one scenario or of all, several at a time; stops at the first that fails.
+//! `weir-sim explore`: runs many seeds of one scenario or of all, in parallel, and stops at the first failure.
 
 use std::{
     collections::BTreeSet,
@@ -18,18 +18,18 @@ use crate::{
     scenarios::Scenario,
 };
 
-/// Time between two lines about how far it is, where nobody looks at a bar.
+/// The time between two progress lines when the output is not a terminal.
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 const BAR: usize = 30;
 
 /// What to explore.
 pub(crate) struct Args {
-    /// `None`: all.
+    /// `None` selects all scenarios.
     pub(crate) scenario: Option<Scenario>,
     pub(crate) seeds: Range<u64>,
     pub(crate) jobs: usize,
     pub(crate) bug: Option<Bug>,
-    /// Where clean seeds are kept, so that a later call goes on behind them.
+    /// A file that lists the seeds that passed, so that a later invocation skips them.
     pub(crate) resume: Option<PathBuf>,
     /// Print the table of coverage and fail on an empty cell.
     pub(crate) coverage: bool,
@@ -46,7 +46,7 @@ pub(crate) enum ArgumentError {
     UnknownScenario(String),
 }
 
-/// `A..B` or `N`.
+/// Parses `A..B`, or `N` for `0..N`.
 pub(crate) fn parse_range(text: &str) -> Result<Range<u64>, ArgumentError> {
     let number = |text: &str| {
         text.parse::<u64>().map_err(|error| ArgumentError::NotANumber { text: text.to_owned(), error })
@@ -142,7 +142,7 @@ fn line_of(scenario: Scenario, seed: u64) -> String {
 }
 
 fn read_clean(path: &Path) -> BTreeSet<String> {
-    // A file that is not there yet holds nothing.
+    // A file that does not exist yet counts as empty.
     std::fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 

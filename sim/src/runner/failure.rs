@@ -1,5 +1,5 @@
-//! A failure that people can read: the invariant in words, the few lines of the timeline that break it, and who led and
-//! what went wrong around that time.
+//! Formats a failed run for a reader: the description of the invariant, the lines of the timeline that violate it, and
+//! the leaders and faults around that time.
 
 use std::{collections::BTreeSet, fmt::Write, time::Duration};
 
@@ -7,13 +7,13 @@ use weir_checker::check::Violation;
 
 use crate::{invariants::in_words, runner::Verdict};
 
-/// Violations shown in full; of the rest only the number.
+/// The number of violations that are shown in full. The others are only counted.
 const SHOWN: usize = 3;
-/// Lines about the keys, ids and tokens of a violation.
+/// The most lines that are shown about the keys, IDs and tokens of a violation.
 const EVIDENCE_MAX: usize = 12;
-/// Lines about leaders and faults around it.
+/// The most lines that are shown about the leaders and faults around a violation.
 const AROUND_MAX: usize = 24;
-/// How far around.
+/// How far from a violation's time those lines may be.
 const AROUND: Duration = Duration::from_secs(3);
 
 /// The report of a run that failed.
@@ -34,7 +34,7 @@ pub(crate) fn failure(verdict: &Verdict) -> String {
                 let _ = writeln!(out, "    {line}");
             }
         }
-        // A violation of the end state has no time of its own: the whole run is around it.
+        // A violation in the final state has no time, so the whole run is its context.
         let around = around(&verdict.lines, (violation.at > 0).then_some(at));
         let _ = writeln!(out, "  elections and faults around that time:");
         for line in around {
@@ -70,7 +70,7 @@ fn evidence<'a>(lines: &'a [String], text: &str) -> Vec<&'a str> {
         .filter(|line| ids.len() < 2 || key.is_none_or(|key| line.contains(key)))
         .collect();
     if found.is_empty() {
-        // Nothing by id: the last calls on the key.
+        // No line names an ID of the violation, so show the last calls on its key.
         if let Some(key) = key.filter(|key| key.starts_with(['s', 'x'])) {
             found = lines
                 .iter()
@@ -84,7 +84,7 @@ fn evidence<'a>(lines: &'a [String], text: &str) -> Vec<&'a str> {
     found
 }
 
-/// Lines of nodes and of the world near a moment.
+/// The lines about nodes and faults near the time `at`.
 fn around(lines: &[String], at: Option<Duration>) -> Vec<&str> {
     let near = |line: &str| {
         let time: f64 = line.split_whitespace().next().and_then(|time| time.parse().ok()).unwrap_or(0.0);

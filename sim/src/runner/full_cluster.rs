@@ -35,15 +35,16 @@ use crate::{
     },
 };
 
-/// A fresh cluster must serve every key within this.
+/// A new cluster must serve every key within this time.
 const FORMING_MAX: Duration = Duration::from_secs(30);
-/// Then everything must be read back and acknowledged within this; a client may first have to give up an answer.
+/// After recovery, all entries must be read back and acknowledged within this time. A client may first have to wait for
+/// the timeout of a lost reply.
 const READING_MAX: Duration = Duration::from_secs(25);
 /// After that, replicas must reach equal indexes within this.
 const CONVERGING_MAX: Duration = Duration::from_secs(15);
 /// How often block files are read while a repair is awaited.
 const REPAIR_POLL: Duration = Duration::from_millis(250);
-/// Simulated time that the look into the logs may take.
+/// The simulated time that reading the nodes' logs may take.
 const AUDIT_MAX: Duration = Duration::from_secs(20);
 /// Under conditions, forming and reading back may each take this many write times longer.
 const SEQUENTIAL_WRITES_MAX: u32 = 60;
@@ -97,9 +98,9 @@ impl Run {
         }
         let keys = keys_of_every_shard("s", plan.shards, plan.keys_per_shard);
         let trace = cluster.world.trace.clone();
-        // There and back, each up to a tick longer than the network takes.
+        // A round trip. Each direction may take up to one tick longer than the network's latency.
         let there_and_back = micros(cluster.world.latency_max() * 2) + 4_000;
-        // Behind a plain port there is one way more.
+        // A plain port forwards commands, which adds a second round trip.
         let there_and_back = if plan.crowd.plain { 2 * there_and_back } else { there_and_back };
         let conditions = plan.worst_conditions();
         let operator = plan.operator.as_ref().map(|script| Operator::new(script, &cluster));
@@ -171,7 +172,7 @@ impl Run {
             }
             clients.run().await
         });
-        // The plan begins with the work.
+        // The plan's faults start with the workload, so this injector has none.
         let injector = Injector::new(Vec::new(), Duration::ZERO, stage.cuts.clone(), stage.recorder.clone());
         Self {
             plan: plan.clone(),
@@ -189,7 +190,7 @@ impl Run {
         let phase = self.stage.phase.clone();
         let slowness = self.stage.write_time * SEQUENTIAL_WRITES_MAX;
         self.until(FORMING_MAX + slowness, "the cluster did not form", || phase.get() == Phase::Ready)?;
-        // Only now, or there would be no cluster to lose anything.
+        // The bug is planted only now, because the cluster might otherwise never form.
         match self.plan.bug {
             Some(Bug::FSYNC) => {
                 for node in &self.cluster.world.nodes {
@@ -251,7 +252,7 @@ impl Run {
         self.monitor.as_mut().map_or(Ok(()), |monitor| monitor.check(&self.cluster, self.injector.last_fault))
     }
 
-    /// Lets the plan happen.
+    /// Runs the workload while the plan's faults are injected.
     fn faults(&mut self) -> Result<(), Violation> {
         let started = self.cluster.world.now();
         self.injector = Injector::new(
@@ -415,7 +416,7 @@ impl Run {
         self.counts = self.stage.recorder.answered();
         let (history, scratch, mut found) = self.stage.recorder.close();
         found.extend(failure);
-        // A run that ended early has no final state to judge by.
+        // A run that ended early has no final state to check the history against.
         if history.last.len() == history.keys.len() {
             found.extend(check::check(&history));
         }

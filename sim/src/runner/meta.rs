@@ -1,7 +1,9 @@
-//! The same seed twice must give the same timeline, byte for byte: else no failure could be
-//! replayed. Each run is a process of its own, so nothing that a process draws at its start
-//! (hash keys, addresses) goes unnoticed. With another build of the same sources as the second, nothing that a
-//! compiler decides does either (the order of fields, of statics, of what is inlined).
+//! Checks determinism: two runs of a seed must give the same timeline, byte for byte, or failures could not be
+//! replayed.
+//!
+//! Each run has its own process, which exposes any dependence on per-process randomness such as hash keys and
+//! addresses. If the second run uses another build of the same sources, this also exposes any dependence on the
+//! compiler's choices, such as the order of fields and statics, or inlining.
 
 use std::{
     io,
@@ -12,7 +14,7 @@ use std::{
 
 use crate::{runner::subprocess, scenarios::Scenario};
 
-/// `other`: the program that makes the second runs, instead of this one.
+/// Runs each seed twice. If `other` is set, that program makes the second run instead of this one.
 pub(crate) fn meta(scenario: Scenario, seeds: Range<u64>, other: Option<&Path>) -> ExitCode {
     let this = match std::env::current_exe() {
         Ok(this) => this,
@@ -38,7 +40,7 @@ pub(crate) fn meta(scenario: Scenario, seeds: Range<u64>, other: Option<&Path>) 
     ExitCode::SUCCESS
 }
 
-/// Why two runs were not shown equal.
+/// Why the timelines of two runs could not be confirmed as equal.
 enum Difference {
     Found(String),
     NotRun(RunError),

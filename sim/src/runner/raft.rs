@@ -1,11 +1,12 @@
-//! Three machines with one Raft group each over a toy state: no server, so much faster. Every leader
-//! proposes numbered payloads; nodes are killed, lose power, stop in the middle of their disk work
-//! and are cut off from each other. What a proposer was told must hold: done stays done, not done
-//! never shows up, nothing shows up twice, and all replicas apply the same log.
+//! The `raft` scenario: one Raft group on three machines, with a toy state machine. It runs no server, so it is fast.
 //!
-//! The scenario `power` is the same in the modes that do not sync each batch. There that is promised only as long as
-//! one machine at a time loses power: the next cut waits until the last victim is restored. At the end all lose power;
-//! then the longest log that is left must go on.
+//! Every leader proposes numbered payloads, while nodes are killed, lose power, crash during disk operations and are
+//! partitioned. The outcome reported to a proposer must hold: an applied payload is never lost, and a rejected one
+//! never appears. No payload appears twice, and all replicas apply the same log.
+//!
+//! The `power` scenario does the same in the durability modes that do not sync each batch. Those give these guarantees
+//! only while one machine at a time loses power, so the next power loss waits until the last victim has caught up. At
+//! the end all machines lose power, and the group must continue from the longest remaining log.
 
 use std::{
     any::Any,
@@ -103,7 +104,7 @@ struct Run {
     ledger: Arc<Mutex<Ledger>>,
     groups: Vec<Window>,
     faults: usize,
-    /// A power loss takes what was confirmed.
+    /// Batches are not synced, so a power loss can take acknowledged entries.
     weak: bool,
     leaders: Leaders,
 }
@@ -126,8 +127,8 @@ impl Run {
         if self.weak { self.lose_all() } else { Ok(()) }
     }
 
-    /// All lose power at once, each another end of its log. What is left goes on by itself; nothing is promised of
-    /// what was done before.
+    /// Cuts the power of all machines at once, so that each loses a different part of its log's tail. The group must
+    /// recover by itself, but entries that were acknowledged before may be lost.
     fn lose_all(&mut self) -> Result<(), Evidence> {
         lock(&self.ledger).stop = false;
         let more_ms = self.world.rng.random_range(100..1500);
@@ -138,7 +139,7 @@ impl Run {
         self.run_for(50)?;
         {
             let mut ledger = lock(&self.ledger);
-            // Numbers are never given twice.
+            // Keep the counter, so that no payload number is used twice.
             *ledger = Ledger { proposed: ledger.proposed, ..Ledger::default() };
         }
         for node in 0..self.world.nodes.len() {
@@ -157,7 +158,7 @@ impl Run {
     }
 
     fn heal(&mut self) -> Result<(), Evidence> {
-        // Proposers go on for a while, then stop; the replicas must become equal and complete.
+        // Let the proposers continue for a while, then stop them. The replicas must become equal and complete.
         self.run_for(2_000)?;
         lock(&self.ledger).stop = true;
         let end = self.world.now() + Duration::from_secs(20);
@@ -217,8 +218,8 @@ impl Run {
         self.after_fault(down_ms)
     }
 
-    /// One machine may lose power if none misses anything from an earlier time; the leader or another may die with
-    /// it, or be cut off before.
+    /// Injects a fault in a mode that does not sync each batch. `node` may lose power only if no replica is still
+    /// missing the tail of its log. A second node may be partitioned before that, and the third may be killed with it.
     fn weak_fault(&mut self, node: usize) -> Result<(), Evidence> {
         let whole =
             self.groups.iter().all(|window| lock(window).as_ref().is_some_and(|(_, lost)| !*lost.borrow()));
@@ -338,12 +339,12 @@ impl Run {
     }
 }
 
-/// What the whole world knows about the log.
+/// The simulator's record of the log and of the proposals' outcomes, shared by all machines.
 #[derive(Default)]
 struct Ledger {
-    /// By index: the term and the payload's number that some replica applied.
+    /// For each index, the term and the payload number that the first replica applied there.
     log: BTreeMap<u64, (u64, Option<u64>)>,
-    /// Where each payload was applied.
+    /// The index at which each payload was applied.
     places: BTreeMap<u64, u64>,
     done: BTreeMap<u64, LogPosition>,
     not_done: BTreeSet<u64>,
@@ -422,11 +423,11 @@ enum NodeError {
     LogFailed(weir_store::Error),
 }
 
-/// The software of one machine.
+/// The process that runs on one machine.
 async fn node(env: Env, place: Place, ledger: Arc<Mutex<Ledger>>, trace: Trace) -> Result<(), NodeError> {
     let me = place.me;
     *lock(&place.window) = None;
-    // The directories that the node's data directory stands for; what is below is the stores'.
+    // Create the data directory, as a node does. The stores create their own directories inside it.
     env.disk.create_dir_all(Path::new("/data"))?;
     env.disk.sync_dir(Path::new("/"))?;
     let options =
@@ -506,12 +507,12 @@ impl PeerHandler for NoCalls {
     }
 }
 
-/// Keeps every payload's number, in order, with a digest over all that was applied.
+/// A state machine that keeps the numbers of all applied payloads, in order, and a digest of them.
 struct Toy {
     me: u64,
     ledger: Arc<Mutex<Ledger>>,
     state: ToyState,
-    /// The last position this process was told.
+    /// The last index that was passed to the state machine in this process.
     last: Option<u64>,
 }
 

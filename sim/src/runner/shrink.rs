@@ -1,4 +1,4 @@
-//! Cuts a failing run down: the fewest faults, clients and calls with which the same invariant still breaks.
+//! Shrinks a failing run to the fewest faults, clients and calls that still violate the same invariant.
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -10,7 +10,7 @@ use crate::{
     workload::Crowd,
 };
 
-/// Runs that may be spent.
+/// The most candidate plans that are run.
 const TRIES_MAX: usize = 160;
 const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 24] = [
     |crowd| &mut crowd.drills,
@@ -93,10 +93,10 @@ fn triggers(plan: &Plan) -> Vec<usize> {
     actions.filter(|(_, action)| matches!(action, Action::Arm(_))).map(|(at, _)| at).collect()
 }
 
-/// One run a try, in a process of its own.
+/// Runs candidate plans, each in its own process.
 struct Trial {
     path: PathBuf,
-    /// Invariants that broke at first; one of them must break again.
+    /// The invariants that the original plan violated. A candidate must violate one of them.
     wanted: Vec<String>,
     tries: usize,
 }
@@ -120,7 +120,7 @@ impl Trial {
     }
 }
 
-/// Takes away what is not needed for `fails` to stay true.
+/// Removes everything from `plan` that is not needed for `fails` to stay true.
 pub(crate) fn cut_down(mut plan: Plan, mut fails: impl FnMut(&Plan) -> bool) -> Plan {
     let mut keep = |plan: &mut Plan, change: &dyn Fn(&mut Plan)| {
         let mut smaller = plan.clone();
@@ -131,7 +131,7 @@ pub(crate) fn cut_down(mut plan: Plan, mut fails: impl FnMut(&Plan) -> bool) -> 
         }
         kept
     };
-    // Faults: halves first, then one by one.
+    // Remove faults, first in large groups and finally one by one.
     let mut piece = plan.faults.len().div_ceil(2);
     while piece > 0 {
         let mut at = 0;
@@ -146,14 +146,14 @@ pub(crate) fn cut_down(mut plan: Plan, mut fails: impl FnMut(&Plan) -> bool) -> 
     for at in triggers(&plan).into_iter().rev() {
         keep(&mut plan, &|plan| _ = plan.operator.as_mut().map(|script| script.actions.remove(at)));
     }
-    // Whole kinds of clients, then all but one of a kind.
+    // Remove each kind of client, or else all but one client of the kind.
     for kind in CLIENT_KINDS {
         if !keep(&mut plan, &|plan| *kind(&mut plan.crowd) = 0) {
             keep(&mut plan, &|plan| *kind(&mut plan.crowd) = 1.min(*kind(&mut plan.crowd)));
         }
     }
     keep(&mut plan, &|plan| plan.keys_per_shard = 1);
-    // The work ends soon after the last fault.
+    // End the workload soon after the last fault.
     let last = plan.faults.iter().map(|planned| planned.at_ms + planned.fault.lasts_ms()).max().unwrap_or(0);
     keep(&mut plan, &|plan| plan.work_ms = plan.work_ms.min(last + 100));
     let mut calls = 4096;

@@ -74,7 +74,7 @@ pub(crate) fn run(
     finish(&super::run_plan(&plan, options), scenario, seed, &replay, output)
 }
 
-/// Simulated time in front of what nodes log.
+/// Prefixes the nodes' log lines with the simulated time.
 struct SimulatedTime;
 
 impl FormatTime for SimulatedTime {
@@ -111,7 +111,7 @@ pub(crate) fn replay(file: &Path, output: &Output) -> ExitCode {
     finish(&verdict, plan.scenario, plan.seed, &command, output)
 }
 
-/// A panic anywhere in a node is a violation, and the end of the run: say so, and how to see it again.
+/// Installs a panic hook. A panic in any node is a violation, so the hook reports it with the replay command and exits.
 fn exit_on_panic(replay: String, json: bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let text = nothing_panics::text(&panic.to_string());

@@ -29,7 +29,7 @@ pub(crate) enum BatchError {
     NoResult { run: String, last_words: String },
 }
 
-/// What a run's process tells about it.
+/// The result that a child process prints for its run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RunResult {
     pub(crate) violations: Vec<Seen>,
@@ -37,7 +37,7 @@ pub(crate) struct RunResult {
     /// Time from the end of the faults until every key was written again.
     pub(crate) healed_ms: Option<u64>,
     pub(crate) coverage: Coverage,
-    /// What a person reads.
+    /// The description of a failure, for a human reader.
     pub(crate) report: String,
 }
 
@@ -71,10 +71,11 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Seconds of processor time that ended child processes took together; `None` where the system does not tell.
+/// The total CPU seconds of the child processes that have exited, or `None` if the system does not report them.
 pub(crate) fn cpu_of_children() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // Fields behind the name, which is in parentheses: the 14th and 15th are the children's times, in hundredths.
+    // The process name is in parentheses. The 14th and 15th fields after it are the children's times, in hundredths of
+    // a second.
     let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
     let field = |at: usize| fields.get(at)?.parse::<f64>().ok();
     Some((field(13)? + field(14)?) / 100.0)
@@ -106,15 +107,15 @@ fn shell_quote(word: &str) -> String {
     }
 }
 
-/// This program again, set to run one seed.
+/// A command that runs one seed with this program.
 pub(crate) fn one_seed(scenario: Scenario, seed: u64, bug: Option<Bug>) -> io::Result<Command> {
     Ok(one_seed_of(&std::env::current_exe()?, scenario, seed, bug))
 }
 
-/// A build of this program, set to run one seed.
+/// A command that runs one seed with `program`, which is a build of the simulator.
 pub(crate) fn one_seed_of(program: &Path, scenario: Scenario, seed: u64, bug: Option<Bug>) -> Command {
     let mut command = Command::new(program);
-    // A run lives for a second: memory that it gives back to the system costs it a tenth of that.
+    // A run lasts about a second, and returning freed memory to the system would cost a tenth of that.
     command.env("_RJEM_MALLOC_CONF", "thp:always,dirty_decay_ms:-1,muzzy_decay_ms:-1");
     command.args(["run", &scenario.name(), "--seed", &seed.to_string()]);
     if let Some(bug) = bug {
@@ -123,20 +124,20 @@ pub(crate) fn one_seed_of(program: &Path, scenario: Scenario, seed: u64, bug: Op
     command
 }
 
-/// This program again, set to run a plan from a file.
+/// A command that runs a plan file with this program.
 pub(crate) fn one_plan(path: &Path) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("replay").arg(path);
     Ok(command)
 }
 
-/// Runs one command to its end.
+/// Runs one command and waits for its result.
 pub(crate) fn one(mut command: Command) -> io::Result<RunResult> {
     let output = command.arg("--json").stdin(Stdio::null()).output()?;
     Ok(Ended { status: output.status, stdout: output.stdout, stderr: output.stderr }.told())
 }
 
-/// How a process ended and what it said.
+/// The exit status and the output of a child process.
 pub(crate) struct Ended {
     status: ExitStatus,
     pub(crate) stdout: Vec<u8>,
@@ -144,7 +145,7 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// How it ended, for people.
+    /// Describes the exit for a human reader, with the last lines of stderr.
     pub(crate) fn last_words(&self) -> String {
         let errors = String::from_utf8_lossy(&self.stderr);
         let mut tail: Vec<&str> = errors.lines().rev().take(30).collect();
@@ -152,7 +153,7 @@ impl Ended {
         format!("the simulation process failed: {}\n{}", self.status, tail.join("\n"))
     }
 
-    /// What a run told; a process that died tells that.
+    /// The result that the run printed. If the process died without one, the result reports that as a violation.
     fn told(&self) -> RunResult {
         if let Ok(told) = serde_json::from_slice(&self.stdout) {
             return told;
@@ -168,7 +169,7 @@ impl Ended {
     }
 }
 
-/// Reads a pipe to its end beside everything else, so that the writer never waits.
+/// Reads a pipe to its end on another thread, so that the child never blocks on a full pipe.
 fn drain(pipe: Option<impl io::Read + Send + 'static>) -> JoinHandle<Vec<u8>> {
     std::thread::spawn(move || {
         let mut all = Vec::new();
@@ -186,7 +187,7 @@ struct Running<T> {
     stderr: JoinHandle<Vec<u8>>,
 }
 
-/// Runs all of `work`, `jobs` at a time, and tells `each_told` what came of each. It answers whether to go on.
+/// Runs all of `work`, `jobs` at a time, and passes each result to `each_told`, which returns whether to continue.
 pub(crate) fn all<T>(
     work: impl IntoIterator<Item = T>,
     jobs: usize,
@@ -201,7 +202,8 @@ pub(crate) fn all<T>(
     each(work, jobs, json, |one, ended| each_told(one, ended.told()))
 }
 
-/// Runs a command for each of `work`, `jobs` at a time, and tells `one_ended` of every end. It answers whether to go on.
+/// Runs a command for each item of `work`, `jobs` at a time, and passes each exit to `one_ended`, which returns whether
+/// to continue.
 pub(crate) fn each<T>(
     work: impl IntoIterator<Item = T>,
     jobs: usize,

@@ -7,9 +7,9 @@ use weir_checker::check::Violation;
 use super::failure::failure;
 use crate::{faults::coverage::Coverage, scenarios::Scenario};
 
-/// What came of a run.
+/// The outcome of a run.
 pub(crate) struct Verdict {
-    /// Empty when all was well; earliest first.
+    /// The violations, earliest first. It is empty if the run passed.
     pub(crate) violations: Vec<Violation>,
     /// The timeline.
     pub(crate) lines: Vec<String>,
@@ -19,9 +19,9 @@ pub(crate) struct Verdict {
     pub(crate) simulated: Duration,
     /// Real time that it took. Not part of the timeline.
     pub(crate) real: Duration,
-    /// One line of figures.
+    /// One line of statistics.
     pub(crate) summary: String,
-    /// What struck where.
+    /// Which faults were injected at which points.
     pub(crate) coverage: Coverage,
     /// How long it took, after the faults, until every key was written again.
     pub(crate) healed: Option<Duration>,
@@ -40,7 +40,7 @@ impl Verdict {
             self.digest,
             self.simulated.as_secs_f64(),
         );
-        // Not on stdout: the same seed prints the same bytes there.
+        // The real time goes to stderr, so that a seed always prints the same bytes on stdout.
         if std::io::stderr().is_terminal() {
             let (simulated, real) = (self.simulated.as_secs_f64(), self.real.as_secs_f64());
             eprintln!("took {real:.2} s ({:.0} simulated seconds per second)", simulated / real.max(1e-6));

@@ -1,7 +1,9 @@
-//! One machine with nothing but a log: several groups append, cut, purge and vote at once while the
-//! process is killed, loses power, or is stopped in the middle of its disk work; syncs fail and bits
-//! flip. What was answered must be there afterwards, and whatever is there must be the effect of the
-//! calls in their order, up to some point. Much faster than whole nodes, so it goes deep.
+//! The `wal` scenario: one machine that runs only the write-ahead log. It is much faster than whole nodes, so it
+//! explores many more cases.
+//!
+//! Several groups append, truncate, purge and vote concurrently. Meanwhile the process is killed, loses power or
+//! crashes during a disk operation, syncs fail, and bits flip. After recovery, the log must contain every acknowledged
+//! call, and must equal the effect of some prefix of the calls.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -81,7 +83,7 @@ pub(super) fn run(seed: u64, bug: Option<Bug>, options: Options) -> Verdict {
     }
 }
 
-/// One life of the process and how it ends. `false` when the run is over.
+/// Runs the process for a while, and then ends it with a random fault. Returns `false` when the run is over.
 fn live_and_die(world: &mut World, node: usize, model: &Arc<Mutex<Model>>) -> bool {
     let millis = world.rng.random_range(5..400);
     for _ in 0..millis {
@@ -126,8 +128,8 @@ fn live_and_die(world: &mut World, node: usize, model: &Arc<Mutex<Model>>) -> bo
     !lock(model).refused
 }
 
-/// Kills the process and flips a bit. The log was left alone for a moment before: whatever it
-/// answered is then known to be on disk, so damage to it cannot pass for a torn tail.
+/// Kills the process and flips a bit on its disk. The log is idle for a moment before, so that everything it
+/// acknowledged is known to be on disk, and damage to that cannot be mistaken for a torn tail.
 fn damage(world: &mut World, node: usize, model: &Arc<Mutex<Model>>) -> bool {
     lock(model).quiet = true;
     for _ in 0..40 {
@@ -146,7 +148,7 @@ fn damage(world: &mut World, node: usize, model: &Arc<Mutex<Model>>) -> bool {
     true
 }
 
-/// Moves time on; software that ends must have had a reason.
+/// Advances time by one tick. An exit of the process that no fault explains is a violation.
 fn step(world: &mut World, model: &Arc<Mutex<Model>>) -> bool {
     match world.step() {
         Err(error) => {
@@ -167,25 +169,25 @@ fn step(world: &mut World, model: &Arc<Mutex<Model>>) -> bool {
     lock(model).violations.is_empty()
 }
 
-/// What the log was asked to do, and what it must therefore hold.
+/// The calls that were made to the log, and the content that it must therefore have.
 #[derive(Default)]
 struct Model {
     groups: BTreeMap<u32, GroupModel>,
     life: u64,
     answered: u64,
-    /// A sync was made to fail: the log may stop.
+    /// A sync was made to fail, so the log may stop.
     may_fail: bool,
-    /// A bit was flipped: the log may refuse to open.
+    /// A bit was flipped, so the log may refuse to open.
     may_refuse: bool,
     refused: bool,
-    /// The driver shall do nothing.
+    /// Tells the driver to make no calls.
     quiet: bool,
-    /// The driver shall close the log and end.
+    /// Tells the driver to close the log and exit.
     close: bool,
     violations: Vec<String>,
 }
 
-/// One group: what is certain, and the calls whose end is not known yet.
+/// The model of one group: its acknowledged content, and the calls that are still in flight.
 #[derive(Default)]
 struct GroupModel {
     certain: Content,
@@ -249,15 +251,15 @@ impl GroupModel {
         self.next_call
     }
 
-    /// A call was answered: with it, all before it are certain.
+    /// Records that a call was acknowledged, which also makes all earlier calls certain.
     fn answered(&mut self, number: u64) {
         while let Some((_, call)) = self.open_calls.pop_front_if(|(open, _)| *open <= number) {
             self.certain.apply(&call);
         }
     }
 
-    /// What was found must be the effect of all certain calls and some further ones, in order; an
-    /// append may be there in part. What was found is certain from then on.
+    /// Checks the content that recovery `found`. It must be the effect of all acknowledged calls and a prefix of those
+    /// in flight, of which an append may be incomplete. That content is certain from then on.
     fn found(&mut self, found: Content) -> Result<(), Evidence> {
         let mut candidate = self.certain.clone();
         let mut fits = candidate == found;
@@ -331,7 +333,7 @@ enum DriverError {
     WrongLast { reported: Option<LogPosition>, read: Option<LogPosition> },
 }
 
-/// One life of the process: opens the log, compares it with the model, then works on it.
+/// The process of the machine. It opens the log, compares it with the model, and then makes random calls.
 async fn drive(
     env: Env,
     model: Arc<Mutex<Model>>,
@@ -340,7 +342,7 @@ async fn drive(
     segment_bytes: u64,
 ) -> Result<(), DriverError> {
     let mut rng = StdRng::seed_from_u64(seed ^ lock(&model).life.wrapping_mul(0x9e37_79b9));
-    // The node's data directory; what is below is the log's.
+    // Create the data directory, as a node does. The log creates its own directory inside it.
     env.disk.create_dir_all(Path::new("/data"))?;
     env.disk.sync_dir(Path::new("/"))?;
     let options = WalOptions {
@@ -390,7 +392,7 @@ async fn drive(
     }
 }
 
-/// One random call to one group.
+/// Makes one random call to one group.
 async fn work(
     log: &GroupLog,
     group: u32,
@@ -443,7 +445,7 @@ async fn work(
             }
         }
         84..90 => {
-            // Only what is certain may be purged, as only what is committed is.
+            // Purge only acknowledged entries, as Raft purges only committed ones.
             let certain = lock(model).groups.get(&group).map(|g| g.certain.clone());
             let certain = certain.unwrap_or_default();
             let candidates: Vec<LogPosition> = certain
@@ -485,7 +487,7 @@ fn answered(model: &Mutex<Model>, group: u32, number: u64) {
     model.groups.entry(group).or_default().answered(number);
 }
 
-/// Everything a group holds.
+/// Reads the whole content of a group.
 async fn contents(log: &GroupLog) -> Result<Content, DriverError> {
     let state = log.state();
     let mut content = Content { purged: state.purged, vote: state.vote, entries: BTreeMap::new() };

@@ -1,5 +1,5 @@
-//! A whole run as data: who does what and what goes wrong when. A seed draws one; a file holds one, so that a run can
-//! be cut down and kept.
+//! A plan describes a whole run as data: the cluster, its clients, and the faults with their times. A scenario
+//! generates one from a seed. It can be saved in a file, so that a run can be shrunk and replayed.
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
@@ -13,14 +13,14 @@ use crate::{
     world::conditions::Conditions,
 };
 
-/// Format of the files that hold a plan. It rises when a plan of before would be another run, or none.
+/// The version of the plan file format. Raise it when an older file would give a different run, or become invalid.
 pub(crate) const FORMAT: u32 = 1;
 
-/// Everything that decides a run. The same plan gives the same bytes.
+/// Everything that determines a run. The same plan always gives the same timeline, byte for byte.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plan {
-    /// [`FORMAT`].
+    /// The version of the file format, which must be [`FORMAT`].
     pub(crate) format: u32,
     pub(crate) scenario: Scenario,
     /// Seeds every random source of the world.
@@ -42,9 +42,9 @@ pub(crate) struct Plan {
     /// Membership changes. The clients work until the last one is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) operator: Option<Script>,
-    /// In the order in which they strike.
+    /// The faults, in the order in which they are injected.
     pub(crate) faults: Vec<Planned>,
-    /// Calls of all clients together, then they only wait; for cutting a run down.
+    /// The most calls that all clients make together, after which they only wait. Shrinking sets it.
     pub(crate) calls_max: Option<u64>,
     /// The planted bug.
     pub(crate) bug: Option<Bug>,
@@ -68,12 +68,12 @@ pub(crate) enum PlanError {
 }
 
 impl Plan {
-    /// The seed's own draws for what is planned, apart from those of the world.
+    /// The random source for generating a seed's plan. It is separate from the world's.
     pub(crate) fn rng(seed: u64) -> StdRng {
         StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x706c_616e)
     }
 
-    /// A plan without faults, as most scenarios begin.
+    /// A plan without faults, which most scenarios start from.
     pub(crate) fn calm(scenario: Scenario, seed: u64, rng: &mut StdRng) -> Self {
         Self {
             format: FORMAT,
@@ -158,7 +158,7 @@ impl Plan {
         }
     }
 
-    /// Plans a fault. Work goes on for a while after the last.
+    /// Adds a fault, and extends the workload so that it continues for a while after that fault.
     pub(crate) fn inject(&mut self, at_ms: u64, fault: Fault) {
         self.work_ms = self.work_ms.max(at_ms + fault.lasts_ms() + 500);
         self.faults.push(Planned { at_ms, fault });
@@ -171,7 +171,7 @@ impl Plan {
         self.settings.push((name.to_owned(), value.to_string()));
     }
 
-    /// Reads a file's text. An error names the line.
+    /// Parses and validates the text of a plan file. An error names the line.
     pub(crate) fn from_json(text: &str) -> Result<Self, PlanError> {
         #[derive(Deserialize)]
         struct Head {

@@ -1,5 +1,5 @@
-//! A RESP client of the simulated cluster. It never repeats a call by itself: a history needs to know the fate of each
-//! attempt, in the words of the process test ([`Fate`]).
+//! A RESP client of the simulated cluster. It retries only when asked to, because a history needs the outcome of each
+//! attempt. Outcomes are reported as [`Fate`], as in the tests of real processes.
 
 use std::{collections::BTreeMap, fmt, io, time::Duration};
 
@@ -54,14 +54,14 @@ pub(crate) struct Client {
     leaders: BTreeMap<u16, String>,
     grid: Grid,
     connections: BTreeMap<String, Connection<TcpStream>>,
-    /// How long it waits for an answer.
+    /// How long the client waits for a reply.
     pub(crate) patience: Duration,
     readonly: bool,
-    /// Now and then it asks a node that it does not believe to lead.
+    /// Whether the client occasionally sends a command to a node that it does not believe to be the leader.
     strays: bool,
     /// If set, the nodes that have timed out since the last success, and when. They are not picked at random.
     silent: Option<BTreeMap<String, Instant>>,
-    /// It knows no cluster.
+    /// Whether the client has no cluster support, and so uses the plain ports.
     plain: bool,
     /// Selected on every connection, unless it is 0.
     database: u8,
@@ -90,13 +90,13 @@ impl Client {
         }
     }
 
-    /// Says READONLY on every connection and asks any node, none of them at its plain port.
+    /// Makes the client send READONLY on every connection and read from any node. It does not use plain ports.
     pub(crate) fn set_readonly(&mut self) {
         self.readonly = true;
         self.plain = false;
     }
 
-    /// Connects to plain ports. It stays with a node that answered, whoever leads.
+    /// Makes the client connect to plain ports. It stays with a node that has replied, whichever node leads.
     pub(crate) fn set_plain(&mut self) {
         self.plain = true;
     }
@@ -120,7 +120,7 @@ impl Client {
         self.plain
     }
 
-    /// Asks nobody else while it knows a leader.
+    /// Makes the client always send to the leader, if it knows one.
     pub(crate) fn never_stray(&mut self) {
         self.strays = false;
     }
@@ -136,8 +136,8 @@ impl Client {
         &mut self.rng
     }
 
-    /// One attempt at a command on `key`, at the node believed to lead it, now and then at another. A redirect is
-    /// an attempt's end, but the next goes where it says.
+    /// Makes one attempt at a command on `key`, usually at the node believed to lead its slot, and occasionally at
+    /// another. A redirect ends the attempt, and the next attempt follows it.
     pub(crate) async fn attempt(&mut self, key: &str, command: &[impl AsRef<[u8]> + Clone]) -> Fate {
         let (at, began) = (self.choose(key), Instant::now());
         let fate = self.attempt_at(&at, command).await;
@@ -165,7 +165,7 @@ impl Client {
         }
     }
 
-    /// Sends several commands at once; `each` is told every answer as it comes.
+    /// Sends several commands at once, and passes each outcome to `each` as it arrives.
     pub(crate) async fn pipeline(
         &mut self,
         key: &str,
@@ -184,7 +184,7 @@ impl Client {
         let mut last = None;
         for number in 0..commands.len() {
             let fate = match &last {
-                // Nothing more comes from a connection that broke.
+                // A broken connection delivers no more replies.
                 Some(Fate::Unknown(why)) if !self.connections.contains_key(&at) => Fate::Unknown(why.clone()),
                 _ => self.receive(&at, deadline).await,
             };
@@ -205,7 +205,7 @@ impl Client {
             }
         };
         match (self.pipeline(key, &all, note).await, first_error) {
-            // The commands ran one by one.
+            // MULTI was rejected, so the commands may have run one by one.
             (_, Some((0, error))) => Fate::Unknown(error),
             (Some(Fate::Refused(_)), Some((_, error))) => {
                 self.leaders.extend(parse_moved(&error));
@@ -215,7 +215,7 @@ impl Client {
         }
     }
 
-    /// Sends a command and closes the connection after `after`, unless it was answered. `None`: closed.
+    /// Sends a command, and closes the connection if no reply has arrived within `after`. Returns `None` in that case.
     pub(crate) async fn attempt_and_quit(
         &mut self,
         key: &str,
@@ -239,7 +239,7 @@ impl Client {
         Some(fate)
     }
 
-    /// Repeats a command that is safe to repeat until it is answered. An error that will not pass is an answer.
+    /// Retries an idempotent command until it succeeds, or gets an error reply that is neither transient nor `OOM`.
     pub(crate) async fn insist(&mut self, key: &str, command: &[String]) -> Result<Value, ErrorReply> {
         loop {
             match self.attempt(key, command).await {
@@ -260,7 +260,7 @@ impl Client {
         self.leaders.get(&key_slot(key)).cloned()
     }
 
-    /// Drops all connections, as a client that restarts.
+    /// Drops all connections, as a restarting client would.
     pub(crate) fn disconnect(&mut self) {
         self.connections.clear();
     }
@@ -296,7 +296,7 @@ impl Client {
                     self.leaders.remove(&slot);
                 }
             },
-            // That node may be gone, with all that it led.
+            // The node may be down, so forget all slots that it was believed to lead.
             Fate::Unknown(_) | Fate::Unreachable => self.leaders.retain(|_, leader| leader != at),
         }
     }

@@ -1,5 +1,5 @@
-//! Queues, scores and counters on lists, sorted sets and hashes of their own. What comes of it is judged by a search for an
-//! order of the calls that explains all answers.
+//! Uses dedicated lists, sorted sets and hashes as queues, scores and counters. The history is checked for
+//! linearizability.
 
 use rand::Rng;
 use weir_checker::reply::{Fate, is_passing};
@@ -8,14 +8,14 @@ use weir_resp::{ErrorKind, Value};
 use super::{Worker, words};
 use crate::invariants::collections::{Asked, Call, End, Told};
 
-/// Lists, sorted set and hash of one hash tag are judged one by one.
+/// The lists, the sorted set and the hash of one hash tag are checked separately.
 pub(super) const PARTS: usize = 3;
-/// LMOVE, and ZINCRBY, said in Lua: a script is whole or not at all, as a command is.
+/// LMOVE and ZINCRBY as Lua scripts, which must be as atomic as the commands.
 const MOVE: &str = "local element = redis.call('LPOP', KEYS[1]) \
     if element then redis.call('RPUSH', KEYS[2], element) end return element";
 const SCORE: &str = "local score = tonumber(redis.call('ZSCORE', KEYS[1], ARGV[2]) or 0) + ARGV[1] \
     redis.call('ZADD', KEYS[1], score, ARGV[2]) return score";
-/// Members of sorted sets and fields of hashes: few, so that clients meet.
+/// The number of sorted set members and hash fields. It is small, so that clients contend for them.
 const MEMBERS: u64 = 6;
 
 /// Names of the parts of all hash tags.
@@ -40,7 +40,7 @@ pub(super) async fn run(mut me: Worker) {
         let started = me.stage.recorder.now();
         let fate = me.client.attempt(&format!("{{{name}}}"), &command).await;
         let told = match &fate {
-            // Not done: if it was, no order explains what others saw.
+            // A rejected call is left out. If it took effect anyway, no order will explain the other replies.
             Fate::Refused(error) if is_passing(error) || ErrorKind::of(error) == ErrorKind::OutOfMemory => {
                 continue;
             }
@@ -59,7 +59,7 @@ pub(super) async fn run(mut me: Worker) {
     }
 }
 
-/// Which member goes is the leader's draw; what shows a wrong one is that replicas differ.
+/// Adds or pops random set members. The replies are not checked: a nondeterministic SPOP shows as differing replicas.
 async fn draw(me: &mut Worker, unit: &str) {
     let (key, token) = (format!("{{{unit}}}drawn"), me.stage.recorder.token());
     let more = words(&["SADD", &key, &token.to_string(), &(token + 1).to_string(), &(token + 2).to_string()]);
@@ -132,7 +132,7 @@ fn read(asked: &Asked, reply: &Value) -> Option<Told> {
     let id = |value: &Value| u64::try_from(number(value)?).ok();
     Some(match (asked, reply) {
         (Asked::Pop { .. } | Asked::Move, reply) if reply.is_nil() => Told::One(None),
-        // BLPOP answers the key too.
+        // The reply of BLPOP also contains the key.
         (Asked::Pop { .. }, Value::Array(key_and_element)) => Told::One(Some(id(key_and_element.get(1)?)?)),
         (Asked::Pop { .. } | Asked::Move, reply) => Told::One(Some(id(reply)?)),
         (Asked::Elements { .. }, Value::Array(ids)) => Told::Many(ids.iter().map(id).collect::<Option<_>>()?),
@@ -140,7 +140,7 @@ fn read(asked: &Asked, reply: &Value) -> Option<Told> {
             let pair = |pair: &[Value]| Some((id(pair.first()?)?, number(pair.get(1)?)?));
             let mut pairs = flat.chunks(2).map(pair).collect::<Option<Vec<_>>>()?;
             if *asked == Asked::Fields {
-                // In no order that can be relied on.
+                // The order of a hash's fields is unspecified.
                 pairs.sort_unstable();
             }
             Told::Pairs(pairs)

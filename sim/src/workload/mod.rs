@@ -78,18 +78,18 @@ const LATE_CLIENT: u32 = 800;
 /// The numbered database for queues. Tenants use 1 and 2.
 pub(crate) const QUEUE_DATABASE: u8 = 3;
 
-/// How far the run is. The world moves it on, except for `Ready`, `Healed` and `Finished`.
+/// The phase of a run. The runner advances it, except that the clients set `Ready`, `Healed` and `Finished`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// The cluster forms; one client makes the streams.
+    /// The cluster bootstraps, and one client creates the streams.
     Forming,
     /// Every stream has its groups and was written once.
     Ready,
-    /// Clients work while things go wrong.
+    /// The clients work while faults are injected.
     Work,
-    /// No more faults; clients finish what they do.
+    /// The faults have ended, and the clients finish their current calls.
     Heal,
-    /// Every key was written once more; what is there is read back.
+    /// Every key has been written once more, and the data is being read back.
     Healed,
     /// Everything was read back and acknowledged.
     Finished,
@@ -107,11 +107,11 @@ pub(crate) struct Stage {
     /// If there are two clusters, the nodes of the one that takes writes.
     pub(crate) primary_name: Option<watch::Receiver<Vec<String>>>,
     pub(crate) keys: Vec<String>,
-    /// Keys that are deleted and made again.
+    /// Keys that are repeatedly deleted and created again.
     pub(crate) scratch: Vec<String>,
     /// Hash tags of pairs of a stream and a counter.
     pub(crate) surface: Vec<String>,
-    /// Keys that end, one for each client that sets one.
+    /// Keys with a TTL, one for each client that sets one.
     pub(crate) timed: Vec<String>,
     /// Hash tags of lists, sorted sets and hashes.
     pub(crate) collections: Vec<String>,
@@ -132,15 +132,15 @@ pub(crate) struct Stage {
     pub(crate) patience_max: Duration,
     pub(crate) reports: Rc<RefCell<Reports>>,
     pub(crate) calls_max: Option<u64>,
-    /// The planted bug that is in the clients, if that one is planted.
+    /// Enables the bug that is planted in the clients: they retry appends without deduplication.
     pub(crate) repeat_plainly: bool,
-    /// Moves when all clients' connections break.
+    /// Incremented whenever a fault breaks the connections of all clients.
     pub(crate) cuts: Rc<Cell<u64>>,
     pub(crate) seed: u64,
 }
 
 impl Stage {
-    /// The clients' whole life.
+    /// Runs all clients, from the creation of the keys to the final read.
     pub(crate) async fn run(self) -> turmoil::Result {
         let mut first = self.prepare().await;
         self.phase.set(Phase::Ready);
@@ -159,7 +159,7 @@ impl Stage {
         if self.crowd.drills > 0 {
             driller::run_after_faults(Worker::new(&self, LATE_CLIENT)).await;
         }
-        // A client may still wait for an answer that was lost.
+        // A client may still be waiting for a reply that was lost.
         for worker in workers {
             worker.await?;
         }
@@ -280,7 +280,7 @@ impl Stage {
     }
 }
 
-/// One client with its place in the run.
+/// A client, with its name and the shared state of the run.
 struct Worker {
     stage: Stage,
     client: Client,
@@ -309,7 +309,8 @@ impl Worker {
         u16::try_from(self.number).unwrap_or(u16::MAX)
     }
 
-    /// Waits a little; false when the work is over. A run that is cut down makes no more calls at some point.
+    /// Pauses briefly, and returns `false` once the workload is over. In a shrunk run, clients only wait after the
+    /// plan's limit of calls.
     async fn again(&mut self) -> bool {
         let pause = self.client.rng().random_range(0..=self.stage.crowd.pause_ms_max);
         sleep(Duration::from_millis(pause)).await;
@@ -329,7 +330,7 @@ impl Worker {
         self.client.rng().random_range(0..self.stage.keys.len())
     }
 
-    /// Makes a call and writes it down; `None` when nothing was sent.
+    /// Makes a call and records it in the history. Returns `None` if nothing was sent.
     async fn call(&mut self, key: usize, what: What, command: &[String]) -> Option<Outcome> {
         let started = self.stage.recorder.now();
         let name = self.stage.keys[key].clone();
@@ -350,7 +351,7 @@ impl Worker {
         Some(outcome)
     }
 
-    /// What a fate means for a call; `None` when nothing was sent.
+    /// Converts the result of an attempt into the history's outcome. Returns `None` if nothing was sent.
     fn outcome(&self, what: &What, fate: Fate) -> Option<Outcome> {
         match fate {
             Fate::Unreachable => None,
@@ -367,7 +368,7 @@ impl Worker {
             Fate::Unknown(error) => Some(Outcome::Unknown(error)),
             Fate::Done(reply) => {
                 self.look_for_damage(&reply);
-                // A reply of a wrong shape is a refusal in nobody's dictionary; the checks will complain.
+                // A malformed reply is recorded as an error with an unknown code, which the checker reports.
                 let outcome = read_outcome(what, &reply);
                 Some(outcome.unwrap_or_else(|error| Outcome::Refused(format!("BADREPLY {error}"))))
             }
@@ -385,7 +386,7 @@ impl Worker {
         self.stage.recorder.write(Op { client: self.number, key, started, ended, limit, what, outcome });
     }
 
-    /// Entries carry filler that follows from their token; whatever else is found in them is damage.
+    /// Reports an entry whose filler does not match its token, because the filler is derived from the token.
     fn look_for_damage(&self, reply: &Value) {
         let Value::Array(items) = reply else { return };
         let texts: Vec<&[u8]> = items.iter().filter_map(Value::bytes).map(AsRef::as_ref).collect();
@@ -431,7 +432,7 @@ impl Worker {
     async fn create_groups(&mut self, stream: &str) {
         for group in GROUPS {
             let command = words(&["XGROUP", "CREATE", stream, group, "0", "MKSTREAM"]);
-            // An earlier attempt of unknown end may have made it.
+            // An earlier attempt with an unknown outcome may have created the group.
             if let Err(error) = self.client.insist(stream, &command).await
                 && error.kind() != ErrorKind::GroupExists
             {
@@ -446,7 +447,7 @@ fn named(invariant: &'static str, result: Result<(), Evidence>) -> Result<(), Br
     result.map_err(|evidence| evidence.against(invariant))
 }
 
-/// A pause that grows with how bad the last answer was.
+/// Backs off after a call, for longer if the outcome suggests an outage.
 async fn pause_after(outcome: Option<&Outcome>) {
     let ms = match outcome {
         Some(Outcome::Refused(error)) if ErrorKind::of(&error).is_moved() => 1,
@@ -494,7 +495,7 @@ fn appended_bytes(what: &What) -> u64 {
     tokens.iter().flat_map(|token| fields_of(*token)).map(|field| field.len() as u64).sum()
 }
 
-/// Bytes that stand in a log or snapshot only where the entry with `token` does.
+/// A byte string that occurs in a log or snapshot only inside the entry with `token`.
 fn mark_of(token: u64) -> String {
     format!("~{token}~")
 }
@@ -505,7 +506,7 @@ fn add_command(key: &str, token: u64) -> Vec<String> {
     command
 }
 
-/// Filler that follows from the token, mostly short, now and then longer than a block of entries.
+/// The filler of an entry, derived from its token. It is usually short, but sometimes longer than a block of entries.
 fn filler_of(token: u64) -> String {
     let mut digest = Digest::default();
     digest.add(&token.to_le_bytes());
@@ -516,7 +517,7 @@ fn filler_of(token: u64) -> String {
     filler
 }
 
-/// A command without filler.
+/// Formats a command for the trace, without its filler.
 fn shortened(command: &[String]) -> String {
     let shown = match command.first().map(String::as_str) {
         Some("XADD") => command.get(..5).unwrap_or(command),
@@ -525,7 +526,7 @@ fn shortened(command: &[String]) -> String {
     shown.join(" ")
 }
 
-/// An outcome on one line.
+/// Formats an outcome on one line.
 fn show(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Added(id) => id.to_string(),

@@ -1,5 +1,5 @@
-//! XADD alone, in pipelines, and in transactions. What is not answered is added again under another token, as an
-//! application without idempotent adds would do.
+//! Sends XADD alone, in pipelines and in transactions. An entry that is not acknowledged is added again with a new
+//! token, as an application without idempotent appends would do.
 
 use rand::Rng;
 use weir_checker::{

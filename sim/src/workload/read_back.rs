@@ -1,4 +1,4 @@
-//! After the faults: everything is read back, and everything that is pending is acknowledged.
+//! After the faults, reads all data back and acknowledges every pending entry.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -45,8 +45,8 @@ impl Worker {
         sleep(Duration::from_millis(1)).await;
     }
 
-    /// Reads a stream whole; delivers what a group had not delivered to one more consumer (written down like every
-    /// delivery); then reads each group's pending list.
+    /// Reads a whole stream. Then delivers each group's undelivered entries to one more consumer, recording that like
+    /// any other delivery, and reads each group's pending list.
     async fn read_back(&mut self, key: usize) -> LastState {
         let name = self.stage.keys[key].clone();
         let mut state = LastState::default();
@@ -108,7 +108,7 @@ impl Worker {
         loop {
             match self.call(key, What::Deliver { group, consumer: LAST_CONSUMER }, &command).await {
                 Some(Outcome::Entries(entries)) if entries.is_empty() => return,
-                // The group is gone, say; the checks complain about it.
+                // For example, the group no longer exists. The checker reports the error.
                 Some(Outcome::Refused(error)) if !is_passing(&error) => return,
                 other => pause_after(other.as_ref()).await,
             }
@@ -136,8 +136,7 @@ impl Worker {
         }
     }
 
-    /// Every owner of pending entries comes back once more, reads them again and acknowledges them: then nothing is
-    /// pending any more.
+    /// Lets the owner of each pending entry read it again and acknowledge it, after which nothing may be pending.
     async fn settle(&mut self, key: usize) {
         let name = self.stage.keys[key].clone();
         for group in GROUPS {

@@ -23,7 +23,7 @@ use crate::{
     world::{disk::medium::lock, micros, trace::Trace},
 };
 
-/// Shared by all clients of a run and the world around them.
+/// The history of a run, shared by all clients and the runner.
 #[derive(Clone)]
 pub(crate) struct Recorder {
     inner: Arc<Mutex<Inner>>,
@@ -33,7 +33,7 @@ pub(crate) struct Recorder {
 #[derive(Default)]
 struct Inner {
     history: History,
-    /// Calls on keys that are deleted and made again.
+    /// Calls on keys that are repeatedly deleted and created again.
     scratch: Vec<Call>,
     surface: Vec<surface::Call>,
     timed: Vec<Timed>,
@@ -56,7 +56,7 @@ impl Recorder {
         micros(self.trace.precise_now())
     }
 
-    /// The content of one entry.
+    /// Returns a new token, which is unique in the run and identifies one entry.
     pub(crate) fn token(&self) -> u64 {
         let mut inner = lock(&self.inner);
         inner.tokens += 1;
@@ -114,13 +114,13 @@ impl Recorder {
         std::mem::take(&mut lock(&self.inner).journals)
     }
 
-    /// The calls on collections, and about leases.
+    /// The calls on collections, and those on leases.
     pub(crate) fn collections(&self) -> (Vec<collections::Call>, Vec<Lease>) {
         let mut inner = lock(&self.inner);
         (std::mem::take(&mut inner.collections), std::mem::take(&mut inner.leases))
     }
 
-    /// The calls on keys of the surface, and on those that end.
+    /// The calls of the `surface` workload, and those on keys with a TTL.
     pub(crate) fn surface(&self) -> (Vec<surface::Call>, Vec<Timed>) {
         let mut inner = lock(&self.inner);
         (std::mem::take(&mut inner.surface), std::mem::take(&mut inner.timed))
@@ -145,7 +145,7 @@ impl Recorder {
         lock(&self.inner).calls
     }
 
-    /// Something that was seen to be wrong when it happened.
+    /// Records a violation that a client has detected during the run.
     pub(crate) fn violation(&self, invariant: &'static str, text: impl Into<String>) {
         let (at, text) = (self.now(), text.into());
         self.trace.line("check", format_args!("{invariant}: {text}"));
@@ -164,7 +164,7 @@ impl Recorder {
         lock(&self.inner).history.last.push(state);
     }
 
-    /// Entries that were answered so far, for faults that look whether work goes on.
+    /// Counts the calls so far that succeeded, that were rejected, and whose outcome is unknown.
     pub(crate) fn answered(&self) -> (usize, usize, usize) {
         use weir_checker::history::Outcome;
         let inner = lock(&self.inner);
@@ -179,7 +179,7 @@ impl Recorder {
         counts
     }
 
-    /// The finished history, the calls on scratch keys, and what was seen on the way.
+    /// Returns the finished history, the calls on scratch keys, and the violations that were detected during the run.
     pub(crate) fn close(&self) -> (History, Vec<Call>, Vec<Violation>) {
         let mut inner = lock(&self.inner);
         let mut history = std::mem::take(&mut inner.history);

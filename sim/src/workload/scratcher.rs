@@ -1,5 +1,5 @@
-//! Makes, fills, reads and deletes streams and groups that nobody else uses. What comes of it is judged by a search for
-//! an order of the calls that explains all answers.
+//! Creates, fills, reads and deletes streams and groups that no other workload uses. The history is checked for
+//! linearizability.
 
 use rand::Rng;
 use weir_checker::{
@@ -47,7 +47,7 @@ pub(super) async fn run(mut me: Worker) {
         let started = me.stage.recorder.now();
         let fate = me.client.attempt(&name, &command).await;
         let told = match &fate {
-            // Not done: if it was, no order explains what others saw.
+            // A rejected call is left out. If it took effect anyway, no order will explain the other replies.
             Fate::Refused(error) if is_passing(error) || ErrorKind::of(error) == ErrorKind::OutOfMemory => {
                 continue;
             }

@@ -1,5 +1,5 @@
-//! Transactions, references and released entries on streams and counters of their own. What comes of it is judged by a
-//! search for an order of the calls that explains all answers.
+//! Runs transactions, entry deletions and XNACK on dedicated streams and counters. The history is checked for
+//! linearizability.
 
 use rand::Rng;
 use weir_checker::reply::{Fate, is_passing};
@@ -11,7 +11,7 @@ use crate::{
     workload::Mix,
 };
 
-/// No entry gets this old: only those that were given back may be claimed.
+/// An idle time that no entry reaches, so that only entries released with XNACK can be claimed.
 const NEVER_MS: &str = "86400000";
 
 /// A client and the ids that it has seen.
@@ -41,7 +41,7 @@ pub(super) async fn run(me: Worker, mix: Mix) {
 }
 
 impl Worker {
-    /// Every stream has both groups before anybody uses it.
+    /// Creates both groups of every stream before any client uses it.
     pub(super) async fn make_surface(&mut self) {
         for unit in self.stage.surface.clone() {
             for group in GROUPS {
@@ -64,7 +64,7 @@ impl Member {
         let seen = self.seen.clone();
         let rng = self.me.client.rng();
         let group = rng.random_range(0..GROUPS.len());
-        // Now and then one that is not there.
+        // Use an ID that does not exist until the client has seen some.
         let id = match seen.len() {
             0 => token,
             len => seen[rng.random_range(0..len)],
@@ -95,7 +95,7 @@ impl Member {
         self.exec(key, unit, Asked::Both(token)).await;
     }
 
-    /// MULTI to EXEC in one go; the end of the last is the end of all.
+    /// Sends a transaction from MULTI to EXEC as one pipeline. The outcome of EXEC is the outcome of the call.
     async fn exec(&mut self, key: usize, unit: &str, asked: Asked) {
         let mut commands = vec![words(&["MULTI"])];
         commands.extend(queued(unit, &asked));
@@ -111,7 +111,7 @@ impl Member {
             }
         });
         let Some(mut end) = last.await else { return };
-        // A command that was not queued, since it belongs elsewhere, aborts all.
+        // A command that was redirected instead of queued aborts the transaction, so report the redirect.
         if let (Fate::Refused(error), Some(why)) = (&end, passing)
             && ErrorKind::of(error) == ErrorKind::TransactionAborted
         {
@@ -121,7 +121,8 @@ impl Member {
         self.note(key, started, asked, &shown, end);
     }
 
-    /// One more, if nobody else was faster. Everything goes over one connection; if that breaks, so does the attempt.
+    /// Increments the counter under WATCH, unless another client changes it first. All commands use one connection, and
+    /// the attempt fails if that breaks.
     async fn swap(&mut self, key: usize, unit: &str) {
         let (tag, counter) = (format!("{{{unit}}}"), counter_of(unit));
         let Some(at) = self.me.client.leader_of(&tag) else { return };
@@ -130,7 +131,7 @@ impl Member {
             return;
         }
         let Fate::Done(value) = self.me.client.attempt_at(&at, &words(&["GET", &counter])).await else {
-            // What is watched must not be left behind on a connection that goes on.
+            // Disconnect, so that the WATCH does not affect later transactions on this connection.
             self.me.client.disconnect();
             return;
         };
@@ -150,14 +151,15 @@ impl Member {
 
     fn note(&mut self, key: usize, started: u64, asked: Asked, command: &[String], fate: Fate) {
         let told = match &fate {
-            // Not done: if it was, no order explains what others saw.
+            // A rejected call is left out. If it took effect anyway, no order will explain the other replies.
             Fate::Refused(error) if is_passing(error) || ErrorKind::of(error) == ErrorKind::OutOfMemory => {
                 return;
             }
             Fate::Unreachable => return,
             Fate::Unknown(_) => None,
             Fate::Refused(error) => Some(Told::Error(error.split(' ').next().unwrap_or_default().to_owned())),
-            // Somebody may have been faster between WATCH and GET: that says nothing of the number that was seen.
+            // The counter may have changed between WATCH and GET, so an abort says nothing about the value that GET
+            // returned.
             Fate::Done(reply) if matches!(asked, Asked::Swap { .. }) && reply.is_nil() => return,
             Fate::Done(reply) => Some(told(&asked, reply)),
         };
@@ -250,7 +252,7 @@ fn queued(unit: &str, asked: &Asked) -> Vec<Vec<String>> {
     }
 }
 
-/// Nothing counts as 0.
+/// Parses a counter. A missing key counts as 0.
 fn number(value: &Value) -> i64 {
     value.bytes().and_then(|bytes| std::str::from_utf8(bytes).ok()?.parse().ok()).unwrap_or(0)
 }
@@ -296,7 +298,7 @@ fn id(value: &Value) -> Option<u64> {
     std::str::from_utf8(value.bytes()?).ok()?.strip_suffix("-0")?.parse().ok()
 }
 
-/// Id and, after a claim, deliveries before.
+/// Parses an entry's ID and, in the reply to a claim, its number of earlier deliveries.
 fn entry(row: &Value) -> Option<(u64, Option<i64>)> {
     let Value::Array(row) = row else { return None };
     match row.as_slice() {

@@ -122,7 +122,7 @@ mod tests {
         while received.get() < 1_000_000 && world.now() < Duration::from_secs(5) {
             world.step().unwrap();
         }
-        // The look-up, the handshake, one second of data and its way there.
+        // The total of the DNS lookup, the handshake, one second of data, and the latency of its last bytes.
         assert!((1890..1950).contains(&world.now().as_millis()), "{:?}", world.now());
     }
 }

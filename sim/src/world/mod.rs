@@ -55,7 +55,7 @@ pub(crate) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// One machine: what stays when its process dies.
+/// One machine. It holds the state that outlives its process.
 pub(crate) struct Node {
     pub(crate) name: String,
     pub(crate) disk: SimDisk,
@@ -64,11 +64,11 @@ pub(crate) struct Node {
     power: Power,
     pub(crate) controls: Controls,
     pub(crate) traffic: Traffic,
-    /// The disk delay when nothing is wrong, in milliseconds.
+    /// The longest disk delay without a fault, in milliseconds.
     disk_delay_ms_max: u64,
-    /// An ordered mid-operation stop cuts the power (or else only kills the process).
+    /// Whether a crash that [`World::halt`] scheduled cuts the power. Otherwise it only kills the process.
     halt_cuts_power: bool,
-    /// Why its software ended by itself.
+    /// The exit message of the process, once it has exited by itself.
     ended: Arc<Mutex<Option<String>>>,
     starts: u32,
 }
@@ -79,7 +79,7 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     pub(crate) grid: Grid,
     pub(crate) nodes: Vec<Node>,
-    /// For the scenario's own draws.
+    /// The random source for the scenario's own decisions.
     pub(crate) rng: StdRng,
     /// Size of each node's volume.
     pub(crate) disk_bytes: u64,
@@ -87,14 +87,14 @@ pub(crate) struct World {
     seed: u64,
     traffic_marked: Duration,
     latency_ms_max: u64,
-    /// Cuts by number: directed links and what happens to messages there.
+    /// The active network cuts, by number: their directed links, and what happens to messages on them.
     cuts: BTreeMap<u64, (BTreeSet<(String, String)>, Loss)>,
     next_cut: u64,
-    /// What each link was last set to.
+    /// The state that each link was last set to.
     links: BTreeMap<(String, String), Link>,
-    /// Where ordered stops happened, since asked last: node, with power or not, point.
+    /// The scheduled crashes since the caller last took them: the node, whether it lost power, and the disk operation.
     pub(crate) stops: Vec<(usize, bool, Point)>,
-    /// Links with times of their own, and what each was last set to.
+    /// The links that have their own latency, each with the latency that it was last set to.
     link_times: Vec<(LinkTime, u64)>,
 }
 
@@ -109,7 +109,7 @@ enum Link {
 }
 
 impl World {
-    /// An empty world in which everything follows from `seed`.
+    /// Creates an empty world, all of whose randomness derives from `seed`.
     pub(crate) fn new(seed: u64, trace: Trace) -> Self {
         weir_raft::seed_rng(seed);
         let mut rng = StdRng::seed_from_u64(seed);
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// Adds a machine and starts its software; `boot` is called again at every restart.
+    /// Adds a machine and starts its process. `boot` is called again at every restart.
     pub(crate) fn add_node<F, E>(&mut self, name: &str, boot: impl Fn(Env) -> F + 'static) -> usize
     where
         F: Future<Output = Result<(), E>> + 'static,
@@ -197,7 +197,7 @@ impl World {
         index
     }
 
-    /// The edges of a process that looks into a disk.
+    /// An environment with `disk` for a client or an audit, which belongs to no machine.
     pub(crate) fn bare_env(&mut self, disk: SimDisk) -> Env {
         let rng = SimRng::new(self.derived_seed());
         let controls = Controls::default();
@@ -211,18 +211,18 @@ impl World {
         }
     }
 
-    /// Adds a host that runs `future`, whose end counts for [`Self::step`].
+    /// Adds a client host that runs `future`. If that fails, [`Self::step`] returns its error.
     pub(crate) fn add_client(&mut self, name: &str, future: impl Future<Output = turmoil::Result> + 'static) {
         self.clients.push(name.to_owned());
         self.sim.client(name, self.grid.on_host(name, future));
     }
 
-    /// A seed for some part of the world.
+    /// Draws a seed for a component that needs its own random source.
     pub(crate) fn derived_seed(&mut self) -> u64 {
         self.rng.random::<u64>() ^ self.seed
     }
 
-    /// Moves time on by one tick. Answers the ends of software that ended by itself, by node.
+    /// Advances time by one tick. Returns the nodes whose process exited by itself, each with its exit message.
     pub(crate) fn step(&mut self) -> turmoil::Result<Vec<(usize, String)>> {
         self.draw_link_times();
         self.grid.holds.release(self.now());
@@ -254,7 +254,7 @@ impl World {
             if let Some(end) = end {
                 let node = &mut self.nodes[index];
                 self.trace.line(&node.name, format_args!("software ended: {end}"));
-                // A process that has ended leaves no task behind.
+                // Drop the remaining tasks, as the exit of a real process would.
                 self.sim.crash(node.name.as_str());
                 node.disk.process_died();
                 node.power = Power::Killed;
@@ -275,7 +275,7 @@ impl World {
         self.nodes[index].power == Power::On
     }
 
-    /// How the node is doing.
+    /// Whether the node runs, was killed, or has lost power.
     pub(crate) fn power(&self, index: usize) -> Power {
         self.nodes[index].power
     }
@@ -290,7 +290,7 @@ impl World {
         self.grid.set(&node.name, Power::Killed);
     }
 
-    /// Cuts the node's power: unsynced bytes are lost, nobody is told.
+    /// Cuts the node's power. Unsynced bytes may be lost, and its peers are not notified.
     pub(crate) fn power_off(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let name = node.name.clone();
@@ -302,7 +302,7 @@ impl World {
         self.nodes[index].disk.power_lost();
     }
 
-    /// Stops the node in the middle of what its disk is doing, after `changes` more of `which`.
+    /// Schedules a crash of the node during a disk operation, after `changes` more operations of the kind `which`.
     pub(crate) fn halt(&mut self, index: usize, which: Changes, changes: u64, cut_power: bool) {
         let node = &mut self.nodes[index];
         let how = if cut_power { "power off" } else { "killed" };
@@ -311,7 +311,7 @@ impl World {
         node.disk.halt_after(which, changes);
     }
 
-    /// Starts the node's software again on the same disk.
+    /// Starts the node's process again on the same disk.
     pub(crate) fn start(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         let name = node.name.clone();
@@ -324,7 +324,7 @@ impl World {
         self.sim.bounce(name.as_str());
     }
 
-    /// Cuts directed links. Answers a number for [`Self::mend`].
+    /// Cuts directed links. Returns a number for [`Self::mend`].
     pub(crate) fn cut(&mut self, links: BTreeSet<(String, String)>, how: Loss) -> u64 {
         self.next_cut += 1;
         let shown: Vec<String> = links.iter().map(|(from, to)| format!("{from}>{to}")).collect();
@@ -397,7 +397,7 @@ impl World {
         }
     }
 
-    /// Makes the network what power and cuts say.
+    /// Updates every link to reflect the nodes' power and the active cuts.
     fn set_links(&mut self) {
         let hosts = self.hosts();
         for (at, a) in hosts.iter().enumerate() {
@@ -431,7 +431,7 @@ impl World {
         }
     }
 
-    /// Lets messages take up to this long; `None`: as at the start.
+    /// Sets the longest latency of a message. `None` restores the initial value.
     pub(crate) fn set_latency(&mut self, ms_max: Option<u64>) {
         let ms_max = ms_max.unwrap_or(self.latency_ms_max);
         self.trace.line("world", format_args!("messages take up to {ms_max} ms"));
@@ -479,13 +479,13 @@ impl World {
         self.nodes.iter().map(|node| node.skew_ms.load(Ordering::Relaxed)).collect()
     }
 
-    /// Gives links times of their own.
+    /// Gives some links their own latency.
     pub(crate) fn set_link_times(&mut self, times: Vec<LinkTime>) {
         times.iter().for_each(|time| self.grid.set_link_time(time));
         self.link_times = times.into_iter().map(|time| (time, u64::MAX)).collect();
     }
 
-    /// A message can only take whole ticks: each link takes turns between the two nearest numbers.
+    /// A latency is a whole number of ticks, so each link alternates between the two that are nearest to its own.
     fn draw_link_times(&mut self) {
         for (link, last) in &mut self.link_times {
             let ticks = link.draw(&mut self.rng);
@@ -496,12 +496,12 @@ impl World {
         }
     }
 
-    /// The longest that a message takes when nothing is wrong.
+    /// The longest latency of a message without a fault.
     pub(crate) fn latency_max(&self) -> Duration {
         Duration::from_millis(self.latency_ms_max)
     }
 
-    /// Makes a node's disk slow; `None`: as at the start.
+    /// Sets the longest delay of a node's disk. `None` restores the initial value.
     pub(crate) fn set_disk_delay(&mut self, index: usize, ms_max: Option<u64>) {
         let node = &self.nodes[index];
         let ms_max = ms_max.unwrap_or(node.disk_delay_ms_max);
@@ -509,7 +509,7 @@ impl World {
         node.controls.set_disk_delay(ms_max);
     }
 
-    /// Stops a node's tasks and holds its messages back. Answers the cut that does the latter.
+    /// Pauses a node's tasks and holds back its messages. Returns the number of that cut, for [`Self::resume`].
     pub(crate) fn pause(&mut self, index: usize) -> u64 {
         self.trace.line(&self.nodes[index].name, "stands still");
         self.nodes[index].controls.freeze();
@@ -531,7 +531,7 @@ impl World {
     }
 }
 
-/// One of `choices`.
+/// Picks one of `choices` at random.
 pub(crate) fn pick<'a, T>(rng: &mut StdRng, choices: &'a [T]) -> &'a T {
     &choices[rng.random_range(0..choices.len())]
 }
@@ -546,7 +546,7 @@ mod tests {
     use super::*;
     use crate::world::net::dial;
 
-    /// A node that answers every byte with the number of times its file was started.
+    /// A node that replies to every byte with the number of its starts, which it counts in a file.
     async fn counting_echo(env: Env) -> turmoil::Result {
         let path = Path::new("/starts");
         let mut starts = env.disk.read(path).unwrap_or_default();

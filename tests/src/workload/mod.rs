@@ -1,4 +1,4 @@
-//! Ordinary clients, each a task with connections of its own, writing down every call.
+//! Ordinary clients. Each is a task with its own connections, and records every call in the history.
 
 mod consumer;
 mod producer;
@@ -29,7 +29,7 @@ pub const GROUPS: [&str; 2] = ["g0", "g1"];
 /// How many clients of each kind.
 #[derive(Debug, Clone, Copy)]
 pub struct Crowd {
-    /// Streams a shard.
+    /// The number of streams per shard.
     pub keys_per_shard: usize,
     /// XADD in a loop.
     pub producers: usize,
@@ -39,9 +39,9 @@ pub struct Crowd {
     pub readers: usize,
     /// XADD and WAIT in a loop.
     pub waiters: usize,
-    /// All of the above at one node each, whatever it answers; as many as nodes, or 0.
+    /// Clients that send all of the above to one fixed node, whatever it replies. There is one per node, or none.
     pub stubborn: usize,
-    /// XADDs a second of all producers together, at most.
+    /// The most XADDs per second of all producers together.
     pub rate: u32,
 }
 
@@ -56,7 +56,7 @@ pub struct Stage {
     pub shard_count: usize,
     /// Addresses of the nodes.
     pub seeds: Vec<String>,
-    /// Where calls are written down.
+    /// Records the calls.
     pub recorder: Recorder,
     tokens: AtomicU64,
     seed: u64,
@@ -125,7 +125,7 @@ impl Stage {
         StdRng::seed_from_u64(self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(u64::from(client)))
     }
 
-    /// Makes a call and writes it down; `None` when nothing was sent.
+    /// Makes a call and records it in the history. Returns `None` if nothing was sent.
     async fn call(
         &self,
         client: &mut ClusterClient,
@@ -155,7 +155,7 @@ impl Stage {
             }
             Fate::Refused(error) => Outcome::Refused(error),
             Fate::Unknown(error) => Outcome::Unknown(error),
-            // A reply of a wrong shape is a refusal in nobody's dictionary; the checker will complain.
+            // A malformed reply is recorded as an error with an unknown code, which the checker reports.
             Fate::Done(reply) => read_outcome(&what, &reply)
                 .unwrap_or_else(|error| Outcome::Refused(format!("BADREPLY {error}"))),
         };
@@ -180,7 +180,7 @@ fn add_line(key: &str, token: Token, padding: usize) -> Vec<String> {
     line(&["XADD", key, "*", "t", &token.to_string(), "pad", &"x".repeat(padding)])
 }
 
-/// How long a client waits after a call that was not answered.
+/// Backs off after a call that did not succeed.
 async fn pause_after(outcome: Option<&Outcome>) {
     let ms = match outcome {
         Some(Outcome::Refused(error)) if ErrorKind::of(&error).is_moved() => 2,
@@ -190,7 +190,7 @@ async fn pause_after(outcome: Option<&Outcome>) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
 
-/// The clients of a run, until they are told to go home.
+/// The running clients of a run.
 #[derive(Debug)]
 pub struct Clients {
     stop: watch::Sender<bool>,
@@ -198,7 +198,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Starts them.
+    /// Starts the clients.
     pub fn start(stage: &Arc<Stage>, crowd: &Crowd) -> Clients {
         let (stop, stopped) = watch::channel(false);
         let mut tasks = Vec::new();
@@ -279,7 +279,7 @@ pub async fn read_back(stage: &Stage) -> Result<Vec<LastState>> {
 pub async fn every_stream_answers(stage: &Stage, within: Duration) -> Result<()> {
     let mut client = ClusterClient::new(&stage.seeds, Duration::from_secs(6));
     for key in &stage.keys {
-        // Answers like a write and changes nothing.
+        // This command goes through the log like any write, but changes nothing.
         let command = ["XACK", key, "g0", "0-1"];
         if let Err(error) = client.insist(key, &command, within).await {
             return Err(anyhow!("the cluster does not heal: {error}"));
@@ -307,7 +307,7 @@ async fn drain(stage: &Stage, client: &mut ClusterClient, key: usize, group: usi
         match stage.call(client, 0, key, what, &command).await {
             Some(Outcome::Entries(entries)) if entries.is_empty() => return Ok(()),
             Some(Outcome::Entries(_)) => {}
-            // The group is gone, say; the checker complains about it.
+            // For example, the group no longer exists. The checker reports the error.
             Some(Outcome::Refused(error)) if !is_passing(&error) => return Ok(()),
             other if tokio::time::Instant::now() > deadline => {
                 return Err(anyhow!("{} {}: {other:?}", stage.keys[key], GROUPS[group]));
@@ -342,7 +342,7 @@ async fn pending_of(client: &mut ClusterClient, key: &str, group: &str) -> Resul
     }
 }
 
-/// Puts a run together for the checker.
+/// Assembles the history of a run for the checker.
 pub fn history(
     stage: &Stage,
     ops: Vec<Op>,

@@ -149,7 +149,7 @@ impl Runner {
             ends: mpsc::unbounded_channel(),
             quiet_until: now,
             failed_in_a_row: 0,
-            // What a worker gave back that ended before this one began need not wait.
+            // Claim at once, so that entries released by an earlier worker do not have to wait.
             next_claim: now,
             next_renewal,
             next_sweep,
@@ -261,9 +261,9 @@ impl Runner {
             return;
         }
         let Some(idle) = self.config.forget_after.filter(|_| now >= self.next_sweep) else { return };
-        // Whoever waits for entries, or works on one, is heard of this often.
+        // A live consumer contacts the server at least this often, whether it is blocked or handling an entry.
         let idle = idle.max(self.config.lease).max(self.config.block * 2);
-        // Every worker of the group does it, so each does it seldom.
+        // Every worker of the group sweeps, so each one can do it rarely.
         self.next_sweep = now + jittered(self.client.env(), idle / 2, idle / 2, 1);
         let forget = self.client.forget_consumers(&self.config.stream, &self.config.group, idle);
         self.ask(async move { Event::Forgot(forget.await) });
@@ -352,7 +352,7 @@ impl Runner {
             return;
         }
         self.giving_back += 1;
-        // They did fail: the delivery counts.
+        // Release them as failed, so that the attempt counts as a delivery.
         let back = self.client.xnack(&self.config.stream, &self.config.group, Nack::Fail, ids);
         self.ask(async move { Event::GaveBack(back.await) });
     }
@@ -420,7 +420,7 @@ impl Runner {
                 self.done.failures += 1;
                 tracing::warn!(target: "weir_client", %id, deliveries = job.deliveries, why, "handler failed");
                 if job.lost.load(Ordering::Acquire) {
-                    // Someone else has it now.
+                    // Another consumer owns the entry now.
                     self.jobs.remove(&id);
                 } else if self.config.dead_letters.is_some() && job.deliveries >= self.config.deliveries_max {
                     job.state = State::Doomed(why, Instant::now());
