@@ -2,7 +2,7 @@
 //!
 //! They are expected while the change is in progress. The last one is reported if the change misses its deadline.
 
-use weir_raft::GroupId;
+use weir_store::GroupId;
 
 use crate::invariants::{Evidence, migrations_leave_nothing};
 

@@ -73,7 +73,7 @@ pub(crate) enum Action {
 }
 
 /// Why a script does not fit its cluster.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum ScriptError {
     #[error("spares is {0}, but must be between 0 and 9")]
     TooManySpares(usize),

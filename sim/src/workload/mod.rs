@@ -50,7 +50,7 @@ use weir_checker::{
     history::{Op, Outcome, What},
     reply::{Fate, is_passing, read_outcome, time_limit},
 };
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 pub(crate) use self::{
     crowd::{Crowd, Mix},
@@ -450,7 +450,7 @@ fn named(invariant: &'static str, result: Result<(), Evidence>) -> Result<(), Br
 /// Backs off after a call, for longer if the outcome suggests an outage.
 async fn pause_after(outcome: Option<&Outcome>) {
     let ms = match outcome {
-        Some(Outcome::Refused(error)) if ErrorKind::of(&error).is_moved() => 1,
+        Some(Outcome::Refused(error)) if ErrorKind::of(error).is_moved() => 1,
         Some(Outcome::Refused(error)) if !is_passing(error) => 5,
         Some(Outcome::Refused(_) | Outcome::Unknown(_)) | None => 15,
         Some(_) => return,

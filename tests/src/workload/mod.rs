@@ -183,7 +183,7 @@ fn add_line(key: &str, token: Token, padding: usize) -> Vec<String> {
 /// Backs off after a call that did not succeed.
 async fn pause_after(outcome: Option<&Outcome>) {
     let ms = match outcome {
-        Some(Outcome::Refused(error)) if ErrorKind::of(&error).is_moved() => 2,
+        Some(Outcome::Refused(error)) if ErrorKind::of(error).is_moved() => 2,
         Some(Outcome::Refused(_) | Outcome::Unknown(_)) | None => 20,
         Some(_) => return,
     };

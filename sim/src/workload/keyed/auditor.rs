@@ -42,9 +42,9 @@ impl Audit {
                 break done;
             }
         };
-        let next = self
-            .parse_next(queue, sample, &replies)
-            .ok_or_else(|| ("errors_are_expected", format!("an audit got a malformed reply: {replies:?}")))?;
+        let next = self.parse_next(queue, sample, &replies).ok_or_else(|| {
+            evidence!("an audit got a malformed reply: {replies:?}").against("errors_are_expected")
+        })?;
         for series in queue.series {
             let due = (self.timers.get(&series).copied(), next.timers.get(&series).copied());
             let fired = next.jobs.iter().filter(|(_, job)| job.series == Some(series));

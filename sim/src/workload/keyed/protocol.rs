@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use weir_checker::history::Id;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 use super::{Queue, WORK};
 use crate::{

@@ -10,7 +10,10 @@ use weir_resp::Value;
 
 use super::{Both, Clocks, Pair};
 use crate::{
-    invariants::locks_last_their_ttl::{Lock, NAME, Seen, check},
+    invariants::{
+        evidence,
+        locks_last_their_ttl::{Lock, NAME, Seen, check},
+    },
     workload::command,
     world::pick,
 };
@@ -79,7 +82,7 @@ impl Holder {
         if is_judged && !pair.history.borrow().is_broken_during(self.side, &(self.lock.set.start..read.end)) {
             pair.check(
                 NAME,
-                check(&self.lock, &read, seen).map_err(|text| format!("{line} on cluster {side}: {text}")),
+                check(&self.lock, &read, seen).map_err(|text| evidence!("{line} on cluster {side}: {text}")),
             );
             pair.count(if side == self.side { "lock reads" } else { "lock reads on the other cluster" });
         }

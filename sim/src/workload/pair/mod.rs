@@ -268,7 +268,7 @@ impl Both {
         };
         match &fate {
             Fate::Done(_) => self.primary = side,
-            Fate::Refused(error) if ErrorKind::of(&error) == ErrorKind::ReadOnly => self.primary = 1 - side,
+            Fate::Refused(error) if ErrorKind::of(error) == ErrorKind::ReadOnly => self.primary = 1 - side,
             _ => {}
         }
         fate

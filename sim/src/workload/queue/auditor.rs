@@ -13,8 +13,8 @@ use tokio::{
 use super::{AUDIT, Outcome, Queue, command, replies};
 use crate::{
     invariants::{
-        Breach, attempts_are_bounded, blocked_readers_wake, idle_consumers_are_removed, jobs_end_once,
-        pending_is_bounded,
+        Breach, attempts_are_bounded, blocked_readers_wake, evidence, idle_consumers_are_removed,
+        jobs_end_once, pending_is_bounded,
         queue::{Action, Firing, State},
         retention_follows_acks, retries_are_not_early, timers_fire_once,
     },
@@ -68,7 +68,7 @@ async fn audit(me: &mut Worker, queue: &Queue, previous: &State) -> Result<State
         }
     };
     let state = replies::state(queue, &replies).ok_or_else(|| {
-        ("errors_are_expected", format!("an audit got an error or a damaged entry: {replies:?}"))
+        evidence!("an audit got an error or a damaged entry: {replies:?}").against("errors_are_expected")
     })?;
     queue.backlog.set(state.entries.keys().filter(|id| state.work.holds(**id)).count());
     let mut history = queue.history.borrow_mut();
