@@ -258,7 +258,8 @@ impl GroupReader {
                     }
                 }
                 Err(error) if passes(&error) => {
-                    // What a lost answer delivered is pending above what was handed on.
+                    // Entries delivered by a lost reply are pending, with IDs above the last one that was passed to the
+                    // caller.
                     recover = true;
                     pause(&self.client, &mut failures, &error).await;
                 }

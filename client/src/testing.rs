@@ -16,7 +16,7 @@ use weir_resp::Decoder;
 
 /// What a scripted node does with a command.
 pub(crate) enum Act {
-    /// Answers these bytes (line ends may be written `|`).
+    /// Replies with these bytes. A line end may be written as `|`.
     Say(String),
     /// Replies with these bytes after a delay.
     Late(Duration, &'static str),
@@ -55,7 +55,7 @@ impl World {
         self.hosts.lock().insert(addr.into(), Host::Silent);
     }
 
-    /// A node that knows the map (see [`slots`]) and answers all else by `script`.
+    /// A node that serves the slot map (see [`slots`]), and replies to all other commands with `script`.
     pub(crate) fn cluster_node(
         &self,
         addr: &str,

@@ -24,7 +24,8 @@ pub struct Phase {
     pub to: u64,
 }
 
-/// Answered, unknown, refused, unreachable calls, longest time without an answered XADD on any one shard, violations.
+/// Formats the numbers of successful, unknown, rejected and unreachable calls, the longest time without an acknowledged
+/// XADD on any shard, and the violations.
 pub fn table(
     phases: &[Phase],
     history: &History,
@@ -62,7 +63,7 @@ pub fn table(
     out
 }
 
-/// Longest time, on the worst shard, in which no XADD was answered; microseconds.
+/// The longest time without an acknowledged XADD on any shard, in microseconds.
 pub fn longest_gap(from: u64, to: u64, history: &History, shards: &[usize]) -> u64 {
     let count = shards.iter().max().map_or(0, |max| max + 1);
     let mut last = vec![from; count];

@@ -157,7 +157,7 @@ impl ProducerBuilder {
         }
         let env = self.client.env().clone();
         let instance = format!("{:016x}", env.rng.u64());
-        // A lasting name sees ids of earlier lives, so the ones made here must differ.
+        // Under a persistent producer name, the server remembers the IDs of earlier processes, so these must differ.
         let (id, prefix) = match self.id {
             Some(id) => (id, format!("{instance}:")),
             None => (instance.into_bytes(), String::new()),

@@ -135,7 +135,7 @@ async fn a_read_without_an_answer_is_sent_again() {
 #[tokio::test(start_paused = true)]
 async fn a_dead_leader_is_replaced_by_whom_the_others_name() {
     let world = World::default();
-    // a says that b leads; nobody is at b; then a names c.
+    // Node a names b as the leader, but nothing listens at b. Then a names c.
     world.cluster_node("a:1", slots(&[(0, 16383, "b", 2), (0, 0, "a", 1)]), |_| say("-MOVED 12182 c:3|"));
     world.cluster_node("c:3", halves(), |_| say("$3|1-1|"));
     let client = client(&world).await;
@@ -145,7 +145,7 @@ async fn a_dead_leader_is_replaced_by_whom_the_others_name() {
 #[tokio::test(start_paused = true)]
 async fn who_serves_a_slot_leads_it_whatever_an_old_map_says() {
     let world = World::default();
-    // The map still names b, where nobody is; a has taken over.
+    // The map still names b, where nothing listens. Node a has taken over.
     world.cluster_node("a:1", slots(&[(0, 16383, "b", 2), (0, 0, "a", 1)]), |_| say(":7|"));
     let client = client(&world).await;
     assert_eq!(client.xlen("foo").await, Ok(7));

@@ -11,17 +11,17 @@ use weir_env::time::Instant;
 /// What goes wrong with one append or transaction.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Fault {
-    /// Done and answered.
+    /// Applied and acknowledged.
     None,
-    /// The connection closes before it is done.
+    /// The connection closes before the append is applied.
     LostBefore,
-    /// It is done, and the connection closes.
+    /// Applied, and then the connection closes.
     LostAfter,
-    /// Done, with the third answer.
+    /// Applied, but the reply is `UNKNOWN`.
     UnknownDone,
-    /// Not done, with the third answer.
+    /// Not applied, and the reply is `UNKNOWN`.
     UnknownNotDone,
-    /// Not done, and the server says so.
+    /// Rejected with an error reply.
     Refused,
 }
 
@@ -182,7 +182,7 @@ async fn an_append_that_was_refused_to_the_end_was_not_done() {
 async fn nothing_is_sent_again_after_the_machine_was_asleep() {
     let world = World::default();
     let wall = world.wall_ahead_ms.clone();
-    // The answer is lost, and the machine sleeps: only the wall clock goes on.
+    // The reply is lost and the machine is suspended, so only the wall clock advances.
     let memory = stream(&world, 100, move || {
         *wall.lock() += 60_000;
         Fault::LostAfter

@@ -42,7 +42,7 @@ async fn a_write_after_its_connection_was_closed_goes_over_a_new_one() {
     }
 }
 
-/// Answers as a node with all slots would, until the connection ends.
+/// Replies like a node that owns all slots, until the connection closes.
 fn answer(mut stream: TcpStream, map: &str) {
     let (mut decoder, mut input) = (Decoder::default(), BytesMut::new());
     let mut chunk = [0; 1024];

@@ -99,7 +99,7 @@ impl Client {
                 Cmd::write("XADD").key(&owners).id(EntryId::new(place, 0)).arg("partition").int(place - 1);
             match self.call::<EntryId>(add).await {
                 Ok(_) => {}
-                // Someone else, or an attempt of ours without an answer, added it before.
+                // Another client has already added the entry, or an earlier attempt whose reply was lost.
                 Err(Error::Server(error)) if error.kind() == ErrorKind::IdTooSmall => {}
                 Err(error) => return Err(error),
             }

@@ -1,4 +1,4 @@
-//! Which faults struck where: a table over many runs, and the cells that must not stay empty.
+//! A table of the faults that were injected at each point, over many runs, and the cells that must not stay empty.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(crate) const CUT_AT_STEP: &str = "power off at a step";
 /// What one or more runs exercised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Coverage {
-    /// How often each fault struck at each point.
+    /// How often each fault was injected at each point.
     faults: BTreeMap<String, BTreeMap<String, u64>>,
     /// How often events such as redeliveries occurred.
     events: BTreeMap<String, u64>,
@@ -72,7 +72,7 @@ impl Coverage {
     }
 }
 
-/// Faults that strike between two steps.
+/// The faults that are injected between two ticks.
 const BETWEEN: [&str; 38] = [
     "bridge (held)",
     "bridge (lost)",

@@ -48,7 +48,7 @@ pub(crate) enum Fault {
     Hold(Hold),
     /// Messages take up to this long.
     Delay { delay_ms_max: u64, ms: u64 },
-    /// A node stands still, as under SIGSTOP.
+    /// Pauses a node, as SIGSTOP does.
     Pause { who: Who, ms: u64 },
     /// A node's wall clock jumps to this far from the true time.
     ClockJump { who: Who, skew_ms: i64 },
@@ -66,7 +66,7 @@ pub(crate) enum Fault {
     LoseLinks { shard: u32, mesh: Mesh, how: Loss },
 }
 
-/// A fault and the time after the start of the work at which it strikes.
+/// A fault, and the time after the start of the workload at which it is injected.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Planned {
     pub(crate) at_ms: u64,
@@ -92,7 +92,7 @@ impl Mesh {
     }
 }
 
-/// Which node. A leader is looked up when the fault strikes.
+/// The target of a fault. A leader is looked up when the fault is injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Who {
     Leader(u32),
@@ -238,7 +238,7 @@ impl Crash {
         matches!(self, Self::Kill | Self::Power)
     }
 
-    /// How long a node may take to come to the change that it dies at, beyond the time that it is down.
+    /// How long a node may take to reach the disk operation at which it crashes. This is in addition to its downtime.
     pub(crate) fn waits_ms(self) -> u64 {
         match self {
             Self::KillAtRareChange(_) | Self::PowerAtRareChange(_) => 2000,

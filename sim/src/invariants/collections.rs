@@ -1,5 +1,5 @@
-//! What lists, sorted sets and hashes come to: for each of them some order of the calls, each placed within its own time,
-//! explains every answer. So a queue gives each element once, whoever pops it and whichever leader answers.
+//! The commands on each list, sorted set and hash are linearizable. A queue therefore returns each element once,
+//! whichever client pops it and whichever leader replies.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -43,7 +43,7 @@ pub(crate) enum Asked {
     Fields,
 }
 
-/// An answer.
+/// A reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Told {
     Number(i64),
@@ -57,7 +57,7 @@ pub(crate) enum Told {
 
 pub(crate) type Call = search::Call<Asked, Told>;
 
-/// Of one hash tag; each part is judged by itself, so that only one of them is ever filled.
+/// The collections of one hash tag. Each kind is checked separately, so only one of the fields is ever filled.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(crate) struct State {
     lists: [VecDeque<u64>; 2],

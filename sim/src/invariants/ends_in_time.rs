@@ -1,7 +1,7 @@
-//! A value that was set to end is there until about then, gone soon after, and never comes back.
+//! A key with a TTL is readable until about its expiry, is gone soon after, and never reappears.
 //!
-//! Each key has one client that sets it; anybody reads it. Replicated time may be off by a bounded amount, so "about"
-//! is wide; that nothing comes back has no allowance at all.
+//! One client sets each key, and any client reads it. Cluster time may be off by a bounded amount, so the expiry has a
+//! wide margin. The rule that a key never reappears has none.
 
 use weir_checker::check::Violation;
 
@@ -21,7 +21,7 @@ pub(crate) struct Timed {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum What {
-    /// SET with PX. `known`: it was answered.
+    /// SET with PX. `known` is `true` if it was acknowledged.
     Set { token: u64, lasts: u64, known: bool },
     /// GET.
     Get { token: Option<u64> },
@@ -70,7 +70,7 @@ pub(crate) fn check(calls: &[Timed], names: &[String]) -> Vec<Violation> {
                 wrong(call.started, format!("{token} was read but never set"));
                 continue;
             };
-            // A set of unknown end may have been done late.
+            // A SET with an unknown outcome may have been applied late.
             if *known && call.started > set.ended + lasts + lasts / 8 + OFF_MAX {
                 wrong(call.started, format!("{token} was still readable long after its expiry"));
             }

@@ -1,9 +1,9 @@
-//! A lease (SET NX PX, kept by SET IFEQ, given back by DELEX IFEQ) has one holder: nobody takes it while another may
-//! still count on it.
+//! A lease has at most one holder: no client acquires it while another may still rely on it. It is acquired with SET NX
+//! PX, renewed with SET IFEQ, and released with DELEX IFEQ.
 //!
-//! A holder counts on its lease from the answer until its time, taken from before the call, is over, less what replicated
-//! time may be ahead of the holder's own. Whoever takes it within that time has broken it. Once another
-//! client has taken a lease, its former holder cannot renew it.
+//! A holder relies on its lease from the reply until the TTL has passed, counted from before the request, minus the
+//! amount by which cluster time may be ahead of the holder's clock. An acquisition by another client within that time
+//! is a violation. Once another client has acquired a lease, its former holder cannot renew it.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ const SLEW_SHARE: u64 = 8;
 #[derive(Debug, Clone)]
 pub(crate) struct Lease {
     pub(crate) key: usize,
-    /// Who; a client that takes a lease again is somebody else.
+    /// Identifies the holder. A client that acquires a lease again counts as a new holder.
     pub(crate) holder: u64,
     pub(crate) started: u64,
     pub(crate) ended: u64,
@@ -29,9 +29,9 @@ pub(crate) struct Lease {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum What {
-    /// SET NX PX was answered OK.
+    /// SET NX PX replied OK.
     Taken { lasts: u64 },
-    /// SET IFEQ PX was answered OK.
+    /// SET IFEQ PX replied OK.
     Kept { lasts: u64 },
     /// DELEX IFEQ was sent, or it is not known whether it was kept. The holder counts on nothing more.
     GivenBack,

@@ -1,6 +1,5 @@
-//! What transactions, references and released entries come to: for every pair of a stream and a counter some order of
-//! the calls, each placed within its own time, explains every answer. The model is naive on purpose; the search is that
-//! of `search.rs`.
+//! Transactions, entry deletions, XNACK and bit commands are linearizable, for every pair of a stream and a counter.
+//! The model is deliberately naive, and [`super::search`] looks for the order.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +51,7 @@ pub(crate) enum Asked {
     Both(u64),
     /// MULTI, XLEN, GET, EXEC.
     Look,
-    /// WATCH of the counter and GET, which answered this, then MULTI, SET of one more, EXEC.
+    /// WATCH and GET of the counter, which returned `seen`, and then a transaction that sets it to `seen + 1`.
     Swap { seen: i64 },
     /// BITFIELD INCRBY of an unaligned byte, which wraps.
     AddToField(u8),
@@ -60,7 +59,7 @@ pub(crate) enum Asked {
     CountBits,
 }
 
-/// An answer.
+/// A reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Told {
     Done,

@@ -1,6 +1,5 @@
-//! The client library, unchanged, in the simulated world: its connections, clocks, pauses and random numbers are the
-//! world's. Leaders die and answers get lost while it appends and works; every entry must be there once, in order, and
-//! be worked on.
+//! Runs the unmodified client library with the simulator's network, clocks and randomness. Leaders die and replies are
+//! lost while it appends and consumes. Every entry must be stored once and in order, and must be processed.
 
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
@@ -59,7 +58,7 @@ async fn produce_and_work(env: Env, nodes: Vec<String>, done: Rc<Cell<bool>>) ->
     Ok(())
 }
 
-/// The leader's answers are lost, it is killed, it loses power, one after the other, while the client works.
+/// While the client works, the leader in turn loses its replies, is killed, and loses power.
 fn run(seed: u64) -> Result<(), String> {
     let mut world = World::new(seed, Trace::new(false));
     let disk = SimDisk::new(world.derived_seed());
@@ -88,7 +87,7 @@ fn run(seed: u64) -> Result<(), String> {
             None if now >= next_fault && faults < 5 => {
                 if let Some(node) = cluster.leader_of(shard) {
                     let cut = match faults % 3 {
-                        // What the client says arrives, and the answers do not.
+                        // The client's requests arrive, but the replies are lost.
                         0 => {
                             let name = cluster.world.nodes[node].name.clone();
                             let answers = BTreeSet::from([(name, CLIENT.to_owned())]);

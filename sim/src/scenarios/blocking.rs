@@ -1,4 +1,4 @@
-//! Parked readers of all kinds while their leaders die, stand still or hand over, and while they themselves go away.
+//! Blocked readers of all kinds, while their leaders die, pause or transfer leadership, and while readers disconnect.
 
 use rand::{Rng, rngs::StdRng};
 

@@ -1,4 +1,4 @@
-//! Disks fail: one node's files are damaged or gone for good, and syncs fail and disks fill up on the others.
+//! Disk failures: one node's files are damaged or lost permanently, while syncs fail and disks fill up on the others.
 
 use rand::{Rng, rngs::StdRng};
 

@@ -1,4 +1,4 @@
-//! Idempotent adds, repeated until they are answered, while leaders die, snapshots are taken and answers are lost.
+//! Idempotent appends that are retried until acknowledged, while leaders die, snapshots are taken and replies are lost.
 
 use rand::{Rng, rngs::StdRng};
 

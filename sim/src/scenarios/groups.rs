@@ -11,7 +11,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.crowd.consumers = rng.random_range(5..=8);
     plan.crowd.readers = 0;
     if rng.random_bool(0.5) {
-        // Two at least: what scratchers take has to be one step, as their answers are judged.
+        // At least two, because the linearizability check needs each read of a scratcher to be one atomic step.
         plan.set("command-part-max", rng.random_range(2..=4));
     }
     let mut at_ms = rng.random_range(500..1500);

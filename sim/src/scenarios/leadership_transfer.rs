@@ -1,4 +1,4 @@
-//! Leadership is handed over again and again, and somebody dies in the middle of it.
+//! Leadership is transferred repeatedly, and a node dies in the middle of a transfer.
 
 use rand::{Rng, rngs::StdRng};
 

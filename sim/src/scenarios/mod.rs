@@ -258,7 +258,7 @@ impl Scenario {
     }
 }
 
-/// Leaders die and are cut off, one after another, so that somebody else goes on with what they had.
+/// Kills and partitions one leader after another, so that other nodes have to take over their work.
 fn change_leaders(plan: &mut Plan, rng: &mut StdRng) {
     let mut at_ms = rng.random_range(400..1200);
     for _ in 0..rng.random_range(3..=5u32) {

@@ -1,4 +1,5 @@
-//! Far more clients than the bounds allow, on slow disks: whoever is turned away is told so, and nothing is lost.
+//! Far more clients than the limits allow, on slow disks. Every rejected client gets an error reply, and nothing is
+//! lost.
 
 use rand::{Rng, rngs::StdRng};
 

@@ -1,4 +1,4 @@
-//! Links between nodes fail for good, but some node still reaches a majority.
+//! Links between nodes fail permanently, but some node still reaches a majority.
 
 use rand::{Rng, rngs::StdRng};
 

@@ -21,7 +21,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         let how = Loss::draw(rng);
         let ms = rng.random_range(150..3000);
         let fault = match rng.random_range(0..6u32) {
-            // The case that stale reads live on: a leader that stands still while another is elected.
+            // The typical cause of stale reads: a leader that is paused while another is elected.
             0 => Fault::Pause { who: Who::Leader(rng.random_range(0..plan.shards)), ms },
             1 => Fault::Cut { cut: Cut::FromNodes(Who::Leader(rng.random_range(0..plan.shards))), how, ms },
             2 => Fault::Delay { delay_ms_max: rng.random_range(20..150), ms },

@@ -1,5 +1,5 @@
-//! Clients that know no cluster ask any node, which forwards to whoever leads, while leaders die, stand still, are cut
-//! off and hand over.
+//! Clients without cluster support send to any node, which forwards to the leader. Meanwhile leaders die, pause, are
+//! partitioned and transfer leadership.
 
 use rand::{Rng, rngs::StdRng};
 

@@ -1,5 +1,5 @@
-//! A member of a group: takes new entries, acknowledges most, now and then looks at its own pending list or claims
-//! what others left behind.
+//! A member of a consumer group. It reads new entries and acknowledges most of them. Occasionally it rereads its own
+//! pending entries, or claims those of other consumers.
 
 use rand::Rng;
 use weir_checker::history::{Id, Outcome, What};
@@ -69,7 +69,7 @@ pub(super) async fn run(mut me: Worker, group: u8) {
 }
 
 impl Worker {
-    /// Acknowledges most of `ids`, in a few calls, repeating what is not answered.
+    /// Acknowledges most of `ids` in a few calls, and retries those that get no reply.
     pub(super) async fn acknowledge(&mut self, key: usize, group: u8, mut ids: Vec<Id>) {
         // Some are left pending, so that pending lists have something to lose.
         let rng = self.client.rng();

@@ -14,7 +14,7 @@ pub(super) async fn run(mut me: Worker) {
     while me.again().await {
         let lasts_ms: u64 = me.client.rng().random_range(2_000..9_000);
         if held.is_some() && me.client.rng().random_ratio(1, 25) {
-            // A holder that stands still, and then goes on as if it still had its lease.
+            // Simulate a holder that pauses, and then continues as if it still had its lease.
             sleep(Duration::from_millis(lasts_ms)).await;
         }
         let (key, holder, what) = match held {
@@ -35,7 +35,7 @@ pub(super) async fn run(mut me: Worker) {
         let fate = me.client.attempt(&name, &command).await;
         let has_it = matches!(&fate, Fate::Done(reply) if !reply.is_nil()) && what != What::GivenBack;
         me.stage.trace.line(&me.name, format_args!("{} > {has_it}", super::shortened(&command)));
-        // Whoever does not know whether it still has a lease acts as if it had none.
+        // A holder that does not know whether it still has the lease acts as if it had lost it.
         let what = if has_it { what } else { What::GivenBack };
         let ended = me.stage.recorder.now();
         me.stage.recorder.write_lease(Lease { key, holder, started, ended, what });

@@ -1,5 +1,5 @@
-//! Parks in a group under a new name each time and mostly closes the connection before anything comes. Its name in a
-//! pending list then tells which call got the entry.
+//! Blocks in a group under a new consumer name each time, and usually disconnects before an entry arrives. The name in
+//! a pending list then identifies the call that got the entry.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Plain readers: at the leader they must see all that was answered before they asked; on a READONLY connection they
-//! may be behind, but see no holes.
+//! Readers without a group. At the leader, they must see every entry that was acknowledged before their request. On a
+//! READONLY connection they may lag, but must see no gaps.
 
 use rand::Rng;
 use weir_checker::{

@@ -1,11 +1,11 @@
-//! XADD with IDMP: what has no known end is sent again under the same name, until it is answered. However often that
-//! takes, the entry is there once, with the id that was answered.
+//! Sends XADD with IDMP, and retries it under the same idempotent ID until it is acknowledged. However many attempts
+//! that takes, the entry must be stored once, with the ID in the reply.
 
 use weir_checker::history::{Outcome, What};
 
 use super::{Worker, fields_of, pause_after, words};
 
-/// Attempts before it gives an add up, with an unknown end.
+/// The number of attempts after which an append is abandoned, with an unknown outcome.
 const ATTEMPTS_MAX: usize = 60;
 
 pub(super) async fn run(mut me: Worker) {

@@ -1,4 +1,4 @@
-//! XADD, then WAIT on the same connection. The moment it is answered, the disks of the other nodes are looked at.
+//! Sends XADD and then WAIT on the same connection, and inspects the other nodes' disks as soon as WAIT returns.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(super) async fn run(mut me: Worker) {
         let limit_ms = me.client.rng().random_range(1..300u32);
         let command = words(&["WAIT", &wanted.to_string(), &limit_ms.to_string()]);
         let started = me.stage.recorder.now();
-        // The connection that answered is still there, or this call learns that it is not: WAIT never speaks of another.
+        // WAIT must use the connection of the XADD. If that has broken, this call fails instead of using another.
         let fate = me.client.attempt_at(&leader, &command).await;
         let outcome = me.write_down(key, started, What::Wait { wanted, written }, &command, fate);
         if let Some(Outcome::Count(count)) = outcome {

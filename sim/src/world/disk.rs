@@ -52,14 +52,14 @@ struct State {
     boots: u64,
     /// The planted bug: syncs do nothing.
     sync_is_off: bool,
-    /// The planted bug: nobody learns that power failed.
+    /// Enables a planted bug: the node cannot detect that it has lost power.
     boots_are_hidden: bool,
     /// A power loss leaves no unsynced data, instead of a random part of it.
     loses_all_unsynced: bool,
     /// Whether the WAL is written in whole blocks.
     has_direct_io: bool,
     stats: Stats,
-    /// What files were before somebody damaged or replaced them: what was on the platter once counts as kept.
+    /// The disk's contents before each injected damage or replacement. Data that was once durable counts as kept.
     before: Vec<Medium>,
 }
 
@@ -228,7 +228,7 @@ impl SimDisk {
         (state.fail_sync_in, state.fails_block_sync) = (Some(0), true);
     }
 
-    /// Where the ordered stop happened; told once.
+    /// Returns the disk operation at which a scheduled crash happened, only once.
     pub(crate) fn take_halt_point(&self) -> Option<Point> {
         lock(&self.0).halted_at.take()
     }
@@ -277,7 +277,7 @@ impl SimDisk {
         copy
     }
 
-    /// Cuts a random part off the end of a file whose path `pick` accepts; answers which one.
+    /// Truncates a file whose path `pick` accepts by a random amount, and returns which one.
     pub(crate) fn cut_short(&self, pick: impl Fn(&Path) -> bool) -> Option<(PathBuf, usize)> {
         self.keep_copy();
         let State { medium, rng, .. } = &mut *lock(&self.0);
@@ -294,7 +294,7 @@ impl SimDisk {
         Some((path, len))
     }
 
-    /// Flips a random bit in a file whose path `pick` accepts; answers which one.
+    /// Flips a random bit in a file whose path `pick` accepts, and returns which one.
     pub(crate) fn flip_a_bit(&self, pick: impl Fn(&Path) -> bool) -> Option<(PathBuf, usize)> {
         self.keep_copy();
         let State { medium, rng, .. } = &mut *lock(&self.0);

@@ -40,9 +40,9 @@ const REFUSAL_DELAY: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Power {
     On,
-    /// The process is gone, its machine answers for it: connects are refused.
+    /// The process is gone but its machine runs, so connections are refused.
     Killed,
-    /// Nothing answers.
+    /// The machine has no power, so nothing replies.
     Off,
 }
 

@@ -64,8 +64,8 @@ struct Held {
 }
 
 impl Controls {
-    /// Lets no task of the node run any more, as SIGSTOP does. (Those that libraries started run on, with nobody to
-    /// talk to.)
+    /// Pauses all tasks of the node, as SIGSTOP does. Tasks that libraries have spawned keep running, but get no
+    /// messages.
     pub(crate) fn freeze(&self) {
         lock(&self.0).frozen = true;
     }
@@ -112,7 +112,7 @@ impl Controls {
     }
 }
 
-/// A task that can be made to stand still.
+/// A task that can be paused.
 struct Freezable<F> {
     inner: F,
     controls: Controls,

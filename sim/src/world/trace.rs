@@ -1,8 +1,8 @@
-//! What happened, as lines: the timeline a person reads and the bytes that the meta test compares.
+//! The timeline of a run, which people read and the determinism test compares.
 //!
-//! Every client operation with its answer, every fault, every change of leader and, once a
-//! simulated second, a digest of all network traffic. Two runs of one seed must agree on all of
-//! it; the last line is a digest of the lines before it.
+//! It has a line for every client operation with its reply, every fault and every change of leader, and a digest of all
+//! network traffic once per simulated second. Two runs of one seed must agree on all of it. The last line is a digest
+//! of the lines before it.
 
 use std::{
     fmt::Write,
@@ -22,7 +22,7 @@ struct Inner {
     now: Duration,
     lines: Vec<String>,
     echo: bool,
-    /// Nobody asks for lines.
+    /// Whether lines are discarded, because nothing will read them.
     forgets: bool,
     traffic: Traffic,
 }

@@ -177,7 +177,7 @@ pub struct LastState {
     pub deliveries: Vec<BTreeMap<Id, u64>>,
 }
 
-/// Time in which answers may be late: something was slow, cut off or down.
+/// A period in which replies may be late, because something was slow, partitioned or down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disturbance {
     /// Start, microseconds.
@@ -199,11 +199,11 @@ pub struct History {
     pub ops: Vec<Op>,
     /// When nodes were down.
     pub outages: Vec<Outage>,
-    /// When answers may have been late.
+    /// The periods in which replies may have been late.
     pub disturbances: Vec<Disturbance>,
     /// First words of error replies that this run may bring, beside those of outages.
     pub expected_errors: Vec<String>,
-    /// How late an answer may be otherwise, microseconds.
+    /// How late a reply may be outside those periods, in microseconds.
     pub late_max: u64,
     /// The same of WAIT, which nothing holds up but the way there and back.
     pub wait_late_max: u64,

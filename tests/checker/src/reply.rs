@@ -8,7 +8,7 @@ use weir_types::SLOT_COUNT;
 /// What a caller knows after one attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fate {
-    /// The server answered, and not with an error.
+    /// The server sent a reply that is not an error.
     Done(Value),
     /// An error reply other than UNKNOWN: the server says that nothing was done.
     Refused(String),
@@ -19,7 +19,7 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// What the end of an exchange that began to be sent tells.
+    /// Classifies the result of a request of which at least a part was sent.
     pub fn of(reply: io::Result<Value>) -> Fate {
         match reply {
             Ok(Value::Error(text)) => {
@@ -79,7 +79,7 @@ pub fn read_outcome(what: &What, reply: &Value) -> Result<Outcome, String> {
             read_stream_entries(reply).map(Outcome::Entries)
         }
         What::Claim { .. } => match reply {
-            // XAUTOCLAIM wraps what XCLAIM answers bare.
+            // XAUTOCLAIM wraps the entries in an outer array, which XCLAIM does not.
             Value::Array(parts)
                 if matches!(parts.as_slice(), [Value::Bulk(_), Value::Array(_), Value::Array(_)]) =>
             {

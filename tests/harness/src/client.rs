@@ -1,4 +1,4 @@
-//! A cluster client that never repeats a call by itself, because a history needs to know each attempt's fate.
+//! A cluster client that retries only when asked to, because a history needs the outcome of each attempt.
 
 use crate::connection::{Connection, show};
 use crate::slots::slot_of;
@@ -82,10 +82,11 @@ impl ClusterClient {
         Fate::of(reply)
     }
 
-    /// Repeats a command that is safe to repeat until it is answered.
+    /// Retries an idempotent command until it succeeds.
     ///
     /// # Errors
-    /// An error reply that will not pass, as it is; or the last fate, when `within` is over.
+    ///
+    /// An error reply that is not transient, unchanged, or the last outcome once `within` has passed.
     pub async fn insist<A: AsRef<[u8]>>(
         &mut self,
         key: &str,
@@ -139,10 +140,12 @@ impl ClusterClient {
     }
 }
 
-/// Who leads what, by the first node that answers `CLUSTER SLOTS`: (first slot, last slot, address of the leader).
+/// Returns the first slot, the last slot and the leader's address of each range, from the first node that replies to
+/// `CLUSTER SLOTS`.
 ///
 /// # Errors
-/// No node answered with a whole map.
+///
+/// No node replied with a complete map.
 pub async fn slot_map(seeds: &[String]) -> Result<Vec<(u16, u16, String)>, String> {
     let mut last = String::from("no seeds");
     for seed in seeds {

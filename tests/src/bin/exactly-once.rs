@@ -81,7 +81,7 @@ async fn run(arguments: &Arguments) -> Result<()> {
     let mut longest = Duration::ZERO;
     for kill in 0..arguments.failovers {
         let due = total * (kill + 1) / slices;
-        // A producer that failed ends the wait too, and is told of below.
+        // A failed producer also ends the wait. Its error is reported below.
         while appended.load(Ordering::Relaxed) < due && !producing.iter().any(|task| task.is_finished()) {
             sleep(Duration::from_millis(5)).await;
         }
@@ -124,7 +124,7 @@ async fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Appends `0..each`; the ids that were answered.
+/// Appends `0..each`, and returns the IDs that were acknowledged.
 async fn produce(
     producer: Producer,
     each: u64,
@@ -135,7 +135,7 @@ async fn produce(
     let sending = async {
         for n in 0..each {
             allowed.wait_for(|&allowed| n < allowed).await?;
-            // Waits while too much is on its way.
+            // This waits while too many entries are in flight.
             let _ = answers.send(producer.send([("n", n.to_string())]).await?);
         }
         drop(answers);
@@ -153,7 +153,7 @@ async fn produce(
     Ok(ids)
 }
 
-/// How long until a write to the shard of `key` is answered.
+/// Measures the time until a write to the shard of `key` is acknowledged.
 async fn gap(client: &Client, key: &str) -> Result<Duration> {
     let began = Instant::now();
     // Of the same slot, and no part of what is checked.

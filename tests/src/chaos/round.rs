@@ -1,9 +1,8 @@
-//! One round: clients work, a fault strikes, everything heals, and what clients saw is checked, by the same invariants
-//! as everywhere.
+//! One round of a chaos test: clients work, a fault is injected, the cluster heals, and the clients' history is checked
+//! against the same invariants as in the simulator.
 //!
-//! Each round has streams of its own, and keeps them for one more round: they are read back and checked a second time
-//! when the next fault has passed over them, and only then deleted. So a run needs room for two rounds, however long
-//! it is.
+//! Each round has its own streams and keeps them for one more round. They are read back and checked a second time after
+//! the next fault, and only then deleted. A run of any length therefore needs space for two rounds.
 
 use super::fault::{self, Fault};
 use super::table::Row;
@@ -44,7 +43,7 @@ pub struct Past {
     history: History,
 }
 
-/// What came of a round.
+/// The result of a round.
 #[derive(Debug)]
 pub struct Played {
     /// Its line in the table.

@@ -1,5 +1,5 @@
-//! A place of our own: network, mounts and processes that nobody else sees, and of which nothing is left when we end,
-//! however we end.
+//! A sandbox with private network, mount and process namespaces. Nothing in it is visible from outside, and nothing is
+//! left of it after this program exits, however it exits.
 
 use anyhow::{Context, Result, bail};
 use std::os::unix::process::CommandExt;

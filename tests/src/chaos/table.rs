@@ -15,11 +15,11 @@ pub struct Row {
     pub what: String,
     /// How long it took, checks included.
     pub seconds: f64,
-    /// XADDs that were answered with an id.
+    /// The number of acknowledged XADDs.
     pub answered: usize,
-    /// XADDs of unknown end.
+    /// The number of XADDs with an unknown outcome.
     pub unknown: usize,
-    /// Longest time, on the worst shard, without an answered XADD; milliseconds.
+    /// The longest time without an acknowledged XADD on any shard, in milliseconds.
     pub gap_ms: u64,
     /// From the end of the fault until every stream took writes; milliseconds.
     pub heal_ms: u64,
@@ -70,7 +70,7 @@ impl Row {
     }
 }
 
-/// A run as a file: what `--json` writes and `--resume` goes on with.
+/// The state of a run, which `--json` writes and `--resume` continues from.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Run {
     /// Draws the faults.

@@ -1,5 +1,5 @@
-//! A member of a group: takes new entries, acknowledges most, now and then looks at its own pending list or claims
-//! what others left behind.
+//! A member of a consumer group. It reads new entries and acknowledges most of them. Occasionally it rereads its own
+//! pending entries, or claims those of other consumers.
 
 use super::{GROUPS, Stage, line, pause_after, pick};
 use rand::{Rng, rngs::StdRng};
@@ -69,7 +69,7 @@ async fn acknowledge(
     mut ids: Vec<Id>,
     rng: &mut StdRng,
 ) {
-    // A tenth is left pending for good, so that pending lists have something to lose.
+    // A tenth is never acknowledged, so that the pending lists have entries that could be lost.
     ids.retain(|_| rng.random_ratio(9, 10));
     while !ids.is_empty() {
         let some = ids.split_off(ids.len() - rng.random_range(1..=ids.len().min(8)));

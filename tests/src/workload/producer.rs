@@ -1,5 +1,5 @@
-//! XADD in a loop, each call with a token of its own. What is not answered is added again under another token, as an
-//! application without idempotent adds would do; the checker follows each attempt.
+//! Sends XADD in a loop, each call with its own token. An entry that is not acknowledged is added again with a new
+//! token, as an application without idempotent appends would do. The checker tracks each attempt.
 
 use super::{Stage, add_line, pause_after, pick};
 use rand::Rng;

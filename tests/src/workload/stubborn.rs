@@ -1,6 +1,7 @@
-//! A client that stays with one node whatever the node answers, follows no redirect, and goes on sending while nothing
-//! comes back. When its node is paused or cut off from the others, this is who would see stale answers: what it sent
-//! in the middle of a pause is answered when the pause is over, and must be as fresh as the moment it was sent.
+//! A client that stays with one node, follows no redirect, and keeps sending while no replies arrive.
+//!
+//! It is the client that would see stale replies when its node is paused or partitioned. A request sent during a pause
+//! gets its reply after the pause, and that reply must be at least as fresh as the moment of the request.
 
 use super::{GROUPS, Stage, add_line, line, pick};
 use rand::{Rng, rngs::StdRng};
@@ -14,9 +15,9 @@ use weir_checker::history::{Id, Outcome, What};
 use weir_harness::client::Fate;
 use weir_harness::connection::Connection;
 
-/// Between two calls, whether or not the first was answered.
+/// The time between two calls, whether or not the first has had its reply.
 const PACE: Duration = Duration::from_millis(15);
-/// Calls without an answer; one that is paused for long gets no more.
+/// The most calls in flight. A node that is paused for long gets no more than these.
 const UNANSWERED_MAX: usize = 600;
 /// How long a call may take; longer than any pause.
 const LIMIT: Duration = Duration::from_secs(12);
@@ -56,7 +57,7 @@ pub(super) async fn run(stage: Arc<Stage>, number: u32, address: String, stop: w
 }
 
 impl Stubborn {
-    /// Until the connection breaks, an answer takes too long, or everybody goes home.
+    /// Sends calls until the connection breaks, a reply times out, or the run stops.
     async fn talk(&mut self, mut connection: Connection, mut stop: watch::Receiver<bool>) {
         let mut pace = interval(PACE);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);

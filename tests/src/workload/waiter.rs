@@ -1,4 +1,4 @@
-//! XADD, then WAIT on the same connection: the number answered must be true.
+//! Sends XADD and then WAIT on the same connection. The number of replicas that WAIT returns must be true.
 
 use super::{Stage, add_line, line, pause_after, pick};
 use rand::Rng;

@@ -29,7 +29,7 @@ impl Runner {
                         entries.into_iter().for_each(|(entry, deliveries)| self.receive(entry, deliveries));
                     }
                     Err(error) => {
-                        // What the lost answer delivered is pending under this name.
+                        // Entries delivered by the lost reply are now pending for this consumer.
                         self.recover |= matches!(error, Error::Unknown { .. });
                         self.failed(&error);
                     }
@@ -98,7 +98,7 @@ impl Runner {
                             continue;
                         }
                         if lost.contains(&id) {
-                            // Whoever claims by age has to wait longer than a consumer may stand still.
+                            // The idle time at which others claim entries must exceed the longest pause of a consumer.
                             let silent = at.saturating_duration_since(job.held_since);
                             let lease = silent * LEASE_OVER_SILENCE;
                             tracing::warn!(
@@ -194,7 +194,7 @@ impl Runner {
         self.received += 1;
         let mut job = Job { counted: server_retries, arrival: self.received, ..Job::new(entry, deliveries) };
         if !server_retries && self.config.dead_letters.is_some() && deliveries > self.config.deliveries_max {
-            // Whoever had it did not live to tell.
+            // The earlier consumers exited without reporting a failure.
             job.state = State::Doomed("delivered too often without success".to_owned(), Instant::now());
         }
         self.jobs.insert(id, job);

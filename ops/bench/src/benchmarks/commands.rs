@@ -37,7 +37,7 @@ pub(crate) async fn measure(plan: &Plan, programs: &Programs, report: &mut Repor
         for round in 0..plan.rounds {
             eprintln!("  redis-benchmark, {}, round {} of {}", load.name(), round + 1, plan.rounds);
             for (test, rates) in TESTS.iter().zip(&mut rates) {
-                // Whoever comes first in one round comes later in the next.
+                // Rotate the order of the servers, so that none is first in every round.
                 for turn in 0..servers.len() {
                     let at = (turn + round) % servers.len();
                     rates[at].push(per_second(&servers[at], test, load, plan).await?);

@@ -59,7 +59,7 @@ pub(crate) async fn idle(plan: &Plan, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// How long writers stand still when their leader is killed or told to stop.
+/// Measures how long writers stall when their leader is killed or shut down.
 pub(crate) async fn failover(plan: &Plan, report: &mut Report) -> Result<()> {
     const SHARDS: u32 = 3;
     let mut cluster = weir::with_shards(plan, &plan.dir.join("failover"), SHARDS).await?;
@@ -84,9 +84,9 @@ pub(crate) async fn failover(plan: &Plan, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Writers that were not answered for as long are not waited for.
+/// The longest time to wait for a writer's next acknowledgement.
 const GAP_MAX: Duration = Duration::from_secs(10);
-/// An answer so long after the end of a leader comes from its successor.
+/// A reply that arrives this long after the leader has exited comes from its successor.
 const SETTLED: Duration = Duration::from_millis(800);
 
 /// How a leader ends.
@@ -102,7 +102,8 @@ impl End {
     }
 }
 
-/// Ends the leader of one shard under writers of that shard; seconds of the longest time without an answer.
+/// Stops the leader of one shard while clients write to it. Returns the longest time without an acknowledgement, in
+/// seconds.
 async fn write_gap(cluster: &mut Cluster, round: usize, end: End) -> Result<f64> {
     let seeds = cluster.addresses();
     let key = format!("{}:{round}", end.name());

@@ -124,8 +124,8 @@ async fn both(
     Ok(vec![weir, redis, weir / redis])
 }
 
-/// By how much the memory of a server grows with so many commands, after as many before them: what a server takes once, for
-/// its buffers and whatever else it needs to work, is nobody's share.
+/// Measures how much a server's memory grows with a number of commands. The same number is sent first, so that one-time
+/// allocations such as buffers are not counted.
 async fn taken(
     process: &Process,
     address: &str,

@@ -1,8 +1,9 @@
-//! What the throughput of appends follows from.
+//! A model that predicts the throughput of appends.
 //!
-//! Clients whose answers come from one log entry send their next commands together. So a round of `n` clients with `p`
-//! commands each takes `wait + n * (message + p * command)`: what every write waits for (two disks and the way between them),
-//! and what the processors do for each client and for each command. Three loads tell these three; the others are predicted.
+//! Clients whose replies come from one log entry send their next commands together. A round of `n` clients with `p`
+//! commands each therefore takes `wait + n * (message + p * command)`. Here `wait` is the latency of every write (two
+//! disks and the network between them), and `message` and `command` are the CPU time per client and per command. Three
+//! measured loads determine these parameters, and the other loads are predicted.
 
 use anyhow::Result;
 

@@ -1,8 +1,8 @@
-//! How long heavy commands keep other clients of their shard waiting.
+//! Measures how long heavy commands delay the other clients of their shard.
 //!
-//! One process of Weir with one shard that syncs nothing (`durability os`). While one client sends the heavy command, another
-//! adds entries to a stream of its own, one at a time, and notes how long each took. That includes the wait for a processor, which
-//! this machine's other work decides; how long the shard itself was held by one step is what the node tells.
+//! It uses one Weir process with one shard and no syncs (`durability os`). While one client sends the heavy command,
+//! another appends to its own stream, one entry at a time, and records each latency. That includes waiting for a CPU,
+//! which depends on the machine's other work. The node's own metrics report how long a single step held the shard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +31,7 @@ const FIELDS: usize = 500_000;
 /// Commands sent together, and entries delivered at once.
 const TOGETHER: usize = 1000;
 const DELIVERED: usize = 10_000;
-/// Pending entries that are looked at and acknowledged in one go.
+/// The number of pending entries that one command lists or acknowledges.
 const PAGE: usize = 1000;
 
 /// Measures all; `large`: a stream of ten million entries, a million keys, six million pending entries.
@@ -152,7 +152,7 @@ fn longest(before: &[(f64, u64)], after: &[(f64, u64)]) -> f64 {
     (bound * 1e6).round() / 1e3
 }
 
-/// On a thread of its own: what is done with long answers here must not look like a stall.
+/// Runs the other client on its own thread, so that parsing large replies here does not look like a stall.
 fn another_client(address: String, stop: Arc<AtomicBool>) -> JoinHandle<Result<Histogram<u64>>> {
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -174,7 +174,7 @@ async fn call(c: &mut Connection, line: &str) -> Result<()> {
     expect(c.call(&words(line), LIMIT).await?).map(drop)
 }
 
-/// Sends commands at once and awaits their answers.
+/// Sends commands as one pipeline and waits for their replies.
 pub(crate) async fn together(c: &mut Connection, lines: impl Iterator<Item = String>) -> Result<()> {
     let (mut bytes, mut count) = (Vec::new(), 0);
     for line in lines {

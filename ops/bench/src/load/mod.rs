@@ -23,7 +23,7 @@ use crate::load::target::Target;
 use speech::{Answer, Speech};
 use work::{Job, Work};
 
-/// An answer that takes longer than this ends the measurement.
+/// A reply that takes longer than this ends the measurement.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 /// So much is read at once, if it is there.
@@ -139,7 +139,7 @@ pub(crate) async fn run(Prepared(ready): Prepared, load: Load, long: Duration) -
     let tasks: Vec<_> = ready
         .into_iter()
         .map(|(connection, job)| {
-            // One timer for all its answers: one for each would cost as much as reading them.
+            // Use one timer for all replies, because a timer per reply would cost as much as reading them.
             let work = one(connection, job, load.pipeline, warm, until);
             tokio::spawn(timeout_at(until + ANSWER_WITHIN, work))
         })
@@ -226,7 +226,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends and awaits that many answers. The caller bounds how long.
+    /// Sends `bytes` and waits for `answers` replies. The caller sets the timeout.
     async fn exchange(&mut self, bytes: &[u8], answers: usize) -> Result<Vec<Answer>> {
         self.stream.write_all(bytes).await?;
         let mut got = Vec::with_capacity(answers);

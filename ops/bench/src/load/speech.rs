@@ -22,7 +22,7 @@ pub(crate) enum Speech {
     NatsBatches,
 }
 
-/// One answer.
+/// One reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Done,
@@ -32,18 +32,18 @@ pub(crate) enum Answer {
 }
 
 impl Speech {
-    /// What the connection of a stream begins with, and the bytes that end the server's answer to it.
+    /// The bytes to send first on a stream's connection, and the bytes that end the server's reply to them.
     pub(crate) fn greeting(self, key: &str) -> Option<(String, &'static [u8])> {
         let connect = format!(
             "CONNECT {{\"verbose\":false,\"pedantic\":false,\"headers\":{}}}",
             self == Speech::NatsBatches
         );
-        // Only this connection hears the answers to its own publications.
+        // Only this connection receives the replies to its own publications.
         matches!(self, Speech::Nats | Speech::NatsBatches)
             .then(|| (format!("{connect}\r\nSUB _R.{key} 1\r\nPING\r\n"), b"PONG\r\n".as_slice()))
     }
 
-    /// An append of [`ENTRY_BYTES`] to a stream, and the number of answers to it.
+    /// An append of [`ENTRY_BYTES`] to a stream, and the number of replies that it gets.
     pub(crate) fn append(self, key: &str) -> (Vec<u8>, usize) {
         let value = vec![b'x'; ENTRY_BYTES - 1];
         let mut out = Vec::new();
@@ -71,7 +71,7 @@ impl Speech {
         (out, answers)
     }
 
-    /// The next answer, if it is there whole.
+    /// Parses the next reply, if it has arrived completely.
     pub(crate) fn answer(self, input: &mut BytesMut) -> Result<Option<Answer>> {
         match self {
             Speech::Resp | Speech::RespWait => resp_answer(input),
@@ -118,7 +118,7 @@ fn resp_answer(input: &mut BytesMut) -> Result<Option<Answer>> {
     }))
 }
 
-/// `MSG subject sid bytes\r\n...\r\n`; pings are nobody's answer and come too seldom to be answered within a round.
+/// Parses `MSG subject sid bytes\r\n...\r\n`. Pings are skipped: they are too rare to need a response within a round.
 fn nats_answer(input: &mut BytesMut) -> Result<Option<Answer>> {
     loop {
         let Some(end) = input.windows(2).position(|two| two == b"\r\n") else { return Ok(None) };

@@ -60,7 +60,7 @@ impl Target {
         }
     }
 
-    /// The address that answers for a key.
+    /// The address of the node that serves a key.
     pub(crate) fn address_of(&self, key: &str) -> String {
         match self {
             Target::Single(address, _) => address.clone(),

@@ -87,7 +87,7 @@ impl Job {
         Job { work, speech, key, appends: None, at: 0, draw: number as u64 + 1 }
     }
 
-    /// Lays out the stream: requests, and the number of answers to them.
+    /// The requests that prepare the stream, and the number of their replies.
     pub(crate) fn preparation(&mut self) -> (Vec<u8>, usize) {
         let mut requests = Vec::new();
         if self.work == Work::Script {
@@ -111,8 +111,8 @@ impl Job {
         (requests.concat(), requests.len())
     }
 
-    /// What to send next, each with its number of answers; the next is sent when the answers to the one before are
-    /// there. Together they are `pipeline` operations.
+    /// The next requests, each with its number of replies. Each is sent once the replies to the previous one have
+    /// arrived. Together they make `pipeline` operations.
     pub(crate) fn next(&mut self, pipeline: usize) -> Vec<(Bytes, usize)> {
         if let Some(appends) = &self.appends {
             return appends.clone();

@@ -1,9 +1,11 @@
-//! The machine's own limit for three durable copies: three processes that append what clients send to a file, sync
-//! it, and answer once two of the three have done so. Framing and nothing else: no consensus, no parsing, no memory.
+//! A baseline for what the machine can do with three durable copies. Three processes append the clients' bytes to a
+//! file and sync it, and a client gets its reply once two of them have done so. There is only framing: no consensus, no
+//! parsing and no state in memory.
 //!
-//! A client's request is a length (u32, little endian) and that many bytes; its answer is a number (u64). The leader
-//! sends what has gathered as one batch: the number of its last request (u64), a length (u32), the requests. A
-//! follower answers with that number. One batch is on its way at a time, as large as what came meanwhile.
+//! A request is a length (u32, little endian) and that many bytes, and its reply is a number (u64). The leader sends
+//! the waiting requests as one batch: the number of the last request (u64), a length (u32), and the requests. A
+//! follower replies with that number. One batch is in flight at a time, and the next holds all requests that arrived
+//! meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -99,7 +101,7 @@ impl Copy {
     }
 }
 
-/// Takes whole batches as they come, syncs them together, answers the last.
+/// Reads the complete batches that have arrived, syncs them together, and acknowledges the last one.
 fn follow(listener: &std::net::TcpListener, mut copy: Copy) -> Result<()> {
     let (mut leader, _) = listener.accept()?;
     leader.set_nodelay(true)?;
@@ -177,7 +179,7 @@ async fn lead(port: u16, followers: &[u16], copy: Copy) -> Result<()> {
     loop {
         gathered.rung.notified().await;
         while !gathered.asked.borrow().is_empty() {
-            // Whoever is about to ask joins.
+            // Let clients that are about to send a request join this batch.
             tokio::task::yield_now().await;
             let batch = gathered.requests.take();
             let asked = gathered.asked.take();
@@ -188,7 +190,7 @@ async fn lead(port: u16, followers: &[u16], copy: Copy) -> Result<()> {
             to_disk.send((last, batch)).context("the disk's thread ended")?;
             let mut copies = 0;
             while copies < 2 {
-                // Answers to earlier batches come late from the slowest.
+                // The slowest copy may still be acknowledging earlier batches.
                 copies += usize::from(storing.recv().await.context("nobody stores")? >= last);
             }
             for (client, numbers) in asked {

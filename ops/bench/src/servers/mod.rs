@@ -23,7 +23,7 @@ use crate::load::{speech::Speech, target::Target};
 use crate::plan::Plan;
 use peers::Programs;
 
-/// How long a peer may take until it answers.
+/// How long a server under comparison may take until it replies.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 
 /// A running server or cluster. Stops when dropped.
@@ -49,7 +49,7 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Starts it with empty directories and waits until it answers.
+    /// Starts the server with empty directories and waits until it replies.
     pub(crate) async fn start(kind: Kind, plan: &Plan, programs: &Programs) -> Result<Server> {
         let dir = tempfile::Builder::new()
             .prefix(&kind.name().replace([' ', ','], "-"))
@@ -185,7 +185,7 @@ async fn ideal(dir: &Path) -> Result<(Vec<Process>, String)> {
     Ok((processes, format!("127.0.0.1:{port}")))
 }
 
-/// Waits until a server of Redis' protocol answers.
+/// Waits until a RESP server replies.
 async fn answers(process: &Process, address: &str) -> Result<Connection> {
     let deadline = Instant::now() + ANSWERS_WITHIN;
     loop {

@@ -51,7 +51,7 @@ pub(crate) async fn start_with_port(
             "duplicate_window": 0, "allow_atomic": true,
         });
         leaders.push(loop {
-            // While the cluster forms there is nobody who could make a stream.
+            // Creating a stream fails until the cluster has formed.
             match crate::load::nats::create_stream(client, &name, &settings).await {
                 Ok(leader) => break format!("127.0.0.1:{}", client + leader),
                 Err(error) if Instant::now() > deadline => {

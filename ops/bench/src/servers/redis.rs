@@ -13,13 +13,13 @@ use weir_resp::Value;
 use super::{ANSWERS_WITHIN, answers};
 use crate::load::Load;
 
-/// An append is on disk before it is answered.
+/// Settings with which an append is on disk before it is acknowledged.
 pub(crate) const ALWAYS: [&str; 6] =
     ["--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"];
 /// Nothing is on disk.
 pub(crate) const MEMORY: [&str; 2] = ["--appendonly", "no"];
 
-/// Starts one and waits until it answers; its address.
+/// Starts a server, waits until it replies, and returns its address.
 pub(crate) async fn start(program: &Path, dir: &Path, settings: &[&str]) -> Result<(Process, String)> {
     std::fs::create_dir_all(dir)?;
     let port = free_ports(1);

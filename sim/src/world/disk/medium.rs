@@ -27,7 +27,7 @@ const SECTOR: usize = 512;
 pub(crate) struct Inode {
     /// As the running machine reads them.
     pub(crate) live: Vec<u8>,
-    /// As they are on the platter.
+    /// The durable bytes, which survive a power loss.
     stable: Vec<u8>,
     /// What the live view has over the stable one, in order.
     unsynced: Vec<Change>,
@@ -52,7 +52,7 @@ impl Inode {
         self.unsynced.push(Change::Length(len));
     }
 
-    /// Carries everything over to the platter.
+    /// Makes all written bytes durable.
     pub(crate) fn sync(&mut self) {
         for change in self.unsynced.drain(..) {
             match change {
@@ -69,15 +69,15 @@ impl Inode {
         self.live.clone_from(&self.stable);
     }
 
-    /// A sync that failed: the kernel has dropped its knowledge of what was dirty, so a part of
-    /// it is on the platter and no later sync will write the rest.
+    /// Simulates a failed sync. The kernel forgets which pages were dirty, so only some of them become durable, and no
+    /// later sync writes the rest.
     pub(crate) fn sync_failed(&mut self, rng: &mut dyn RngCore) {
         let survived = self.after_power_loss(rng);
         self.stable = survived;
         self.unsynced.clear();
     }
 
-    /// Flips one bit on the platter and in the live view.
+    /// Flips one bit, both in the durable bytes and in those that the process reads.
     pub(crate) fn flip_bit(&mut self, byte: usize, bit: u8) {
         for view in [&mut self.live, &mut self.stable] {
             if let Some(byte) = view.get_mut(byte) {
@@ -315,7 +315,7 @@ impl Medium {
             .sum()
     }
 
-    /// Whether a file that survives a power loss holds `needle` on the platter.
+    /// Whether the durable bytes of a file that survives a power loss contain `needle`.
     pub(crate) fn holds_stably(&self, needle: &[u8]) -> bool {
         let finder = memchr::memmem::Finder::new(needle);
         self.stable.iter().any(|(path, node)| match node {
@@ -363,8 +363,7 @@ impl Medium {
             .collect()
     }
 
-    /// Power went away and came back: the stable view, plus whatever of the unsynced changes had
-    /// reached the platter by chance, is all there is.
+    /// Simulates a power loss. Only the durable state remains, plus a random part of the unsynced changes.
     pub(crate) fn power_loss(&mut self, rng: &mut dyn RngCore) {
         let pending = std::mem::take(&mut self.pending);
         let mut per_dir: BTreeMap<PathBuf, usize> = BTreeMap::new();
@@ -443,7 +442,7 @@ mod tests {
         inode
     }
 
-    /// Runs `build` over many seeds and answers what `path` held after a power loss.
+    /// Runs `build` with many seeds, and returns the contents of `path` after each power loss.
     fn found(build: impl Fn(&mut Medium), path: &str) -> Vec<Option<Vec<u8>>> {
         (0..64)
             .map(|seed| {

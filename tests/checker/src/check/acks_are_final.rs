@@ -1,5 +1,5 @@
-//! An id whose XACK was answered never comes back in that group: not by `>`, not in a consumer's pending entries, not
-//! by XAUTOCLAIM, not in the pending list at the end. And an XACK of pending entries counts them.
+//! An entry whose XACK succeeded never reappears in that group: not in a read with `>`, in a consumer's pending
+//! entries, in XAUTOCLAIM, or in the final pending list. The reply of XACK also counts the entries that were pending.
 
 use super::{Violation, acks};
 use crate::history::{History, Outcome, What};

@@ -1,4 +1,4 @@
-//! An answered XADD is there at the end, with the same id and content.
+//! The entry of an acknowledged XADD is in the final state, with the same ID and content.
 
 use super::{Violation, adds};
 use crate::history::History;

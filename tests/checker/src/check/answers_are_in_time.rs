@@ -1,5 +1,5 @@
-//! A call that gives the server a time (BLOCK, WAIT) is answered when that time is up, also by a leader that loses its
-//! place meanwhile. Not counted: calls during which something was slow, cut off or down.
+//! A call with a timeout (BLOCK or WAIT) gets its reply when that expires, even if its node loses the leadership
+//! meanwhile. Calls during which something was slow, partitioned or down are exempt.
 
 use super::{Violation, disturbed};
 use crate::history::{History, Outcome, What};

@@ -1,5 +1,5 @@
-//! The delivery count of a pending entry is the number of times that it was delivered, shown to its owner again or
-//! claimed. Calls of unknown end on the same stream and group may have been deliveries, one each.
+//! The delivery count of a pending entry is the number of times that it was delivered, reread by its owner or claimed.
+//! Each call with an unknown outcome on the same stream and group may have been one more delivery.
 
 use super::Violation;
 use crate::history::{History, Outcome, What};

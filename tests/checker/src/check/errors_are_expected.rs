@@ -1,5 +1,5 @@
-//! Clients that only add, read, acknowledge and claim on streams that exist meet redirects and outages, no other
-//! errors: a NOGROUP or WRONGTYPE would mean that state was lost, and a reply of a wrong shape is no answer.
+//! Clients that only append, read, acknowledge and claim on existing streams get no errors besides redirects and
+//! outages. NOGROUP or WRONGTYPE would mean that state was lost. A malformed reply is also a violation.
 
 use super::Violation;
 use crate::history::{History, Outcome};

@@ -1,5 +1,5 @@
-//! A reader that closed its connection while it was parked gets no delivery any more: nothing that was added well
-//! after that is pending under its name. Each such call has a consumer of its own, so that the name tells the call.
+//! A blocked reader that has disconnected gets no more deliveries: no entry that was added well after the disconnect is
+//! pending under its name. Each such call uses its own consumer name, which identifies the call.
 
 use super::{Violation, adds, disturbed, first_sent};
 use crate::history::{History, Outcome, What};

@@ -1,4 +1,4 @@
-//! Ids of one stream increase in real time: an XADD sent after another was answered gets a higher id.
+//! The IDs of a stream increase in real time: an XADD that is sent after another was acknowledged gets a higher ID.
 
 use super::{Violation, adds, by_key, first_sent};
 use crate::history::{History, Id};
@@ -15,7 +15,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         let mut ends = adds.clone();
         adds.sort();
         ends.sort_by_key(|&(_, ended, _)| ended);
-        // Walk in order of the start, beside the highest id answered until then.
+        // Visit the calls in the order of their start, tracking the highest ID acknowledged until then.
         let mut highest = Id::ZERO;
         let mut ended = ends.iter().peekable();
         for (started, _, id) in adds {

@@ -148,7 +148,7 @@ fn by_key(history: &History) -> Vec<Vec<&Op>> {
     keys
 }
 
-/// The tokens that a call tried to add, each with its id if that was answered.
+/// The tokens that a call tried to append, each with its ID if it was acknowledged.
 fn adds(op: &Op) -> Vec<(Token, Option<Id>)> {
     match (&op.what, &op.outcome) {
         (What::Add { token }, Outcome::Added(id)) => vec![(*token, Some(*id))],
@@ -177,7 +177,8 @@ fn disturbed(history: &History, from: u64, to: u64) -> bool {
     history.disturbances.iter().any(|time| time.from <= to && from <= time.to)
 }
 
-/// When an acknowledgement of an id may first have taken effect and when one was first answered, by (stream, group, id).
+/// For each stream, group and ID: the earliest time at which an XACK may have taken effect, and the time of the first
+/// reply to one.
 fn acks(history: &History) -> HashMap<(u16, u8, Id), Acked> {
     let mut acks: HashMap<(u16, u8, Id), Acked> = HashMap::new();
     for op in &history.ops {
@@ -202,9 +203,9 @@ fn acks(history: &History) -> HashMap<(u16, u8, Id), Acked> {
 
 #[derive(Debug, Default, Clone, Copy)]
 struct Acked {
-    /// When the first answer arrived.
+    /// When the first reply arrived.
     answered: Option<u64>,
-    /// An attempt with an unknown end exists.
+    /// Whether an attempt had an unknown outcome.
     maybe: bool,
     /// Attempts that were or may have been done.
     attempts: u32,

@@ -1,4 +1,4 @@
-//! What a reader took with NOACK is pending for nobody, also when it was parked before the entry came.
+//! An entry that was read with NOACK is not pending, even if the reader was blocked before the entry arrived.
 
 use super::Violation;
 use crate::history::{History, Outcome, What};

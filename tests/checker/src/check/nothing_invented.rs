@@ -1,4 +1,5 @@
-//! Whatever is read was added by somebody, under one id only, and is the same for every reader and at the end.
+//! Every entry that is read was appended by a client, has only one ID, and is the same for every reader and in the
+//! final state.
 
 use super::{Violation, adds, by_key};
 use crate::history::{History, Outcome};

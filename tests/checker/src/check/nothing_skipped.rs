@@ -1,5 +1,5 @@
-//! A group loses no entry: after it has been drained at the end, each entry of the stream is pending in it, or
-//! somebody tried to acknowledge it. A delivery nobody heard of leaves the entry pending, so it is not lost.
+//! A group loses no entry. After the final drain, each entry of the stream is pending in the group, or a client has
+//! tried to acknowledge it. A delivery whose reply was lost leaves the entry pending, so it does not count as lost.
 
 use super::{Violation, acks};
 use crate::history::{History, Outcome, What};
@@ -8,7 +8,8 @@ use std::collections::HashSet;
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let acks = acks(history);
     let mut found = Vec::new();
-    // What NOACK gave away, and groups in which such a read has an unknown end: it may have taken anything.
+    // Collect the entries read with NOACK, and the groups in which such a read has an unknown outcome, because it may
+    // have taken any entry.
     let mut taken = HashSet::new();
     let mut unsure = HashSet::new();
     for op in &history.ops {

@@ -1,7 +1,9 @@
-//! Reads at a leader are linearizable. On a stream that is only added to, where ids fix the order of the adds, that is:
-//! such a read shows every entry whose XADD had been answered, or that another such read had shown, before it was sent;
-//! nothing that was sent after it was answered; and no read anywhere has holes: it shows all entries from where it was
-//! asked to begin up to the last one that it shows.
+//! Reads at a leader are linearizable.
+//!
+//! On an append-only stream, the IDs fix the order of the appends. A read at a leader must then show every entry that
+//! was acknowledged, or shown by another such read, before it was sent. It must show no entry that was sent after its
+//! reply. No read, at any node, may have gaps: it shows all entries from its start ID up to the last one that it
+//! returns.
 
 use super::{Violation, adds, by_key, first_sent};
 use crate::history::{History, Id, Outcome, What};
@@ -23,8 +25,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         }
         let sent = first_sent(ops);
         ends.sort();
-        // Ids of one stream increase in the log, so a read that shows all up to the highest answered id shows all:
-        // it is enough to know that id for each moment, and that there are no holes.
+        // The IDs of a stream increase in log order. So it is enough to check that a read has no gaps, and that it
+        // reaches the highest ID that was acknowledged when it was sent.
         let mut highest = Id::ZERO;
         let steps: Vec<(u64, Id)> = ends
             .into_iter()

@@ -1,5 +1,5 @@
-//! WAIT never counts more replicas than can have the write: the other nodes, less those that were down from before
-//! the write was sent until after WAIT was answered.
+//! WAIT never counts more replicas than can have the write. Those are the other nodes, except any that were down from
+//! before the write was sent until after WAIT returned.
 
 use super::Violation;
 use crate::history::{History, Outcome, What};
