@@ -1,4 +1,4 @@
-//! What a connection remembers between commands.
+//! The state that a connection keeps between commands.
 
 use crate::client::Client;
 use crate::messaging::hub::{Hub, Subscriptions};
@@ -21,44 +21,47 @@ use weir_command::{Control, Refused};
 use weir_resp::Proto;
 use weir_stream::{Condition, Database, Op, Reply, Slot, key_slot};
 
-/// See the module. Changed by the connection's own task alone.
+/// The user, options, transaction and subscriptions of one connection. Only the connection's own task changes them.
 #[derive(Debug)]
 pub struct Session {
-    /// What others see of the connection.
+    /// The connection's entry in the client registry, which other tasks can read.
     pub client: Arc<Client>,
-    /// Protocol version of the answers from here on.
+    /// The protocol version in which replies are encoded.
     pub proto: Proto,
-    /// READONLY: followers may answer reads.
+    /// The client has sent READONLY, so followers may serve its reads.
     pub readonly: bool,
-    /// SELECT.
+    /// The selected database.
     pub database: Database,
-    /// The database that the number 0 stands for.
+    /// The database that the client reaches as number 0.
     pub(crate) zero: Database,
     /// Whether `zero` comes from `plain-database`.
     pub(crate) follows_plain_database: bool,
-    /// HELLO gave the name of one of Weir's tools.
+    /// The client has named itself in HELLO as one of Weir's own tools.
     pub(crate) is_tool: bool,
-    /// Between MULTI and EXEC.
+    /// Commands are forwarded to their shard's leader instead of being redirected. This is true on the plain port, and for
+    /// one of Weir's tools once it has sent SELECT.
+    pub(crate) forwards: bool,
+    /// The open transaction, between MULTI and EXEC.
     pub transaction: Option<Transaction>,
-    /// WATCH: keys of one slot, and the versions that they had.
+    /// The keys that are watched in database 0, with their versions at the time of WATCH.
     pub watched: Vec<(Bytes, u64)>,
-    /// Likewise, outside database 0.
+    /// The keys that are watched in other databases.
     pub watched_elsewhere: Vec<Condition>,
-    /// HIMPORT PREPARE.
+    /// The field sets from HIMPORT PREPARE.
     pub fieldsets: Fieldsets,
-    /// What it listens to.
+    /// The channels and patterns that the client is subscribed to.
     pub subscriptions: Subscriptions,
-    /// CLIENT TRACKING.
+    /// The state of client-side caching, if CLIENT TRACKING is on.
     pub(crate) cache: Option<Box<Cache>>,
-    /// What WAIT has to wait for.
+    /// The log positions of the connection's writes, for WAIT.
     pub written: Written,
-    /// What the connection may do.
+    /// The ACL user, whose permissions apply to each command.
     pub user: Arc<Checked>,
-    /// It said a password, or there was none to say when it was opened.
+    /// The client has authenticated, or the default user needed no password when the connection was opened.
     logged_in: bool,
-    /// Of the directory, when `user` was last looked up.
+    /// The generation of the user directory when `user` was last looked up.
     generation: u64,
-    /// Close once all answers before are sent.
+    /// The connection starts no more commands, and closes once its replies are sent.
     pub closing: bool,
     reply_mode: ReplyMode,
     skip_next: bool,
@@ -66,7 +69,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Of a new connection.
+    /// Creates the session of a new connection, with the default user.
     pub fn new(client: Arc<Client>, users: &Directory) -> Self {
         let generation = users.generation();
         let user = users.default_user();
@@ -85,6 +88,7 @@ impl Session {
             zero: Database::ZERO,
             follows_plain_database: false,
             is_tool: false,
+            forwards: false,
             fieldsets: Fieldsets::default(),
             subscriptions: Subscriptions::default(),
             written: Written::default(),
@@ -96,24 +100,24 @@ impl Session {
         }
     }
 
-    /// AUTH.
+    /// Switches to `user` after a successful AUTH.
     pub fn log_in(&mut self, user: Arc<Checked>) {
         self.client.update(|state| state.user = user.name.clone());
         self.user = user;
         self.logged_in = true;
     }
 
-    /// Whether nothing may be done before AUTH.
+    /// Whether the client has to authenticate before it can run commands.
     pub fn must_log_in(&self, users: &Directory) -> bool {
         !self.logged_in && users.wants_login()
     }
 
-    /// Of the directory, when the user was last looked up.
+    /// The generation of the user directory when the user was last looked up.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Looks the user up again if users were changed; false if it is gone.
+    /// Looks the user up again if the directory has changed. Returns `false` if the user has been deleted.
     pub fn refresh(&mut self, users: &Directory) -> bool {
         let generation = users.generation();
         if generation == self.generation {
@@ -129,7 +133,7 @@ impl Session {
         }
     }
 
-    /// RESET: as it was when the connection was opened. What was written stays written.
+    /// Restores the state of a new connection, for RESET. The record of earlier writes is kept.
     pub fn reset(&mut self, users: &Directory) {
         let user = users.default_user();
         self.logged_in = user.user.nopass && user.user.enabled;
@@ -151,16 +155,27 @@ impl Session {
         });
     }
 
-    /// HELLO.
+    /// Sets the protocol version, for HELLO.
     pub fn set_proto(&mut self, proto: Proto) {
         self.proto = proto;
         self.client.update(|state| state.proto = proto.number());
     }
 
-    /// SELECT.
+    /// Selects a database, for SELECT.
     pub fn select(&mut self, database: Database) {
         self.database = database;
         self.client.update(|state| state.database = self.shown_database());
+    }
+
+    /// The database of the next command. Inside MULTI, a queued SELECT already counts.
+    pub(crate) fn current_database(&self) -> Database {
+        let queued = self.transaction.as_ref().and_then(|transaction| transaction.database);
+        queued.unwrap_or(self.database)
+    }
+
+    /// The commands of the open transaction, or none outside MULTI.
+    pub(crate) fn queued(&self) -> impl Iterator<Item = &(Queued, Origin)> {
+        self.transaction.iter().flat_map(|transaction| &transaction.queued)
     }
 
     /// The number of the selected database in CLIENT LIST and MONITOR.
@@ -183,13 +198,13 @@ impl Session {
         }
     }
 
-    /// UNWATCH.
+    /// Clears the watched keys.
     pub fn unwatch(&mut self) {
         self.watched.clear();
         self.watched_elsewhere.clear();
     }
 
-    /// The slot of the watched keys. With one shard, they may have others too.
+    /// The slot of the first watched key. The others share it, unless the cluster has only one shard.
     pub fn watched_slot(&self) -> Option<Slot> {
         match (self.watched.first(), self.watched_elsewhere.first()) {
             (Some((key, _)), _) => Some(key_slot(key)),
@@ -198,7 +213,7 @@ impl Session {
         }
     }
 
-    /// READONLY and READWRITE.
+    /// Allows or forbids follower reads, for READONLY and READWRITE.
     pub fn set_readonly(&mut self, readonly: bool) {
         self.readonly = readonly;
         self.client.update(|state| state.readonly = readonly);
@@ -212,7 +227,7 @@ impl Session {
         self.show_subscriptions();
     }
 
-    /// Lets others see how much it listens to.
+    /// Copies the subscription counts to the client registry, for CLIENT LIST.
     pub fn show_subscriptions(&self) {
         let count = |topic| self.subscriptions.count(Some(topic));
         let counts =
@@ -220,7 +235,7 @@ impl Session {
         self.client.update(|state| state.subscriptions = counts);
     }
 
-    /// Remembers the versions that WATCH was answered; the answer of anything else stays as it is.
+    /// If `answer` has the versions of the `keys` of a WATCH, records them and returns OK. Returns any other reply unchanged.
     pub fn watch(&mut self, keys: Vec<Bytes>, answer: Reply) -> Reply {
         let Reply::Array(versions) = answer else { return answer };
         if keys.is_empty() || keys.len() != versions.len() {
@@ -228,7 +243,7 @@ impl Session {
         }
         let version = |reply: &Reply| match reply {
             Reply::Int(version) => version.unsigned_abs(),
-            // Nothing has this version, so that EXEC would do nothing.
+            // No key has this version, so EXEC will abort.
             _ => u64::MAX,
         };
         let watched = keys.into_iter().zip(versions.iter().map(version));
@@ -241,7 +256,7 @@ impl Session {
         Reply::Ok
     }
 
-    /// CLIENT REPLY. Its own answer is sent only for `On`.
+    /// Applies CLIENT REPLY. That command has a reply itself only for `On`.
     pub fn set_reply_mode(&mut self, mode: ReplyMode) {
         match mode {
             ReplyMode::Skip if self.reply_mode == ReplyMode::On => self.skip_next = true,
@@ -250,12 +265,12 @@ impl Session {
         }
     }
 
-    /// Whether the answer to the command now starting is kept back; to be asked once a command, before it runs.
+    /// Whether the reply to the command that is starting is suppressed. Call it once per command: it consumes a SKIP.
     pub fn takes_silence(&mut self) -> bool {
         std::mem::take(&mut self.skip_next) || self.reply_mode == ReplyMode::Off
     }
 
-    /// The numbers of a command; remembered, since a connection uses few.
+    /// The metrics of the command `name`. The session caches them, since a connection uses few different commands.
     pub fn metrics(&mut self, all: &Metrics, name: &'static str) -> Arc<CommandMetrics> {
         match self.commands.iter().find(|(known, _)| std::ptr::eq(*known, name)) {
             Some((_, metrics)) => metrics.clone(),
@@ -268,11 +283,12 @@ impl Session {
     }
 }
 
-/// What this connection wrote, a shard: the highest log index, or `None` while the last write's index is not known.
+/// The highest log index that a connection has written in each shard. It is `None` while the outcome of the last write
+/// to that shard is unknown.
 #[derive(Debug, Clone, Default)]
 pub struct Written {
     shards: Vec<(ShardId, Option<u64>)>,
-    /// The last migration that is accounted for.
+    /// The ID of the last migration that `shards` takes into account.
     migration: u64,
 }
 
@@ -284,7 +300,7 @@ fn last_migration(map: &ClusterMap) -> u64 {
 }
 
 impl Written {
-    /// For a connection that opens now.
+    /// An empty record for a connection that opens now, which earlier migrations do not concern.
     pub(crate) fn since(map: &ClusterMap) -> Written {
         Written { migration: last_migration(map), ..Written::default() }
     }
@@ -324,20 +340,19 @@ impl Written {
         self.note(shard, index);
     }
 
-    /// Remembers a write that was answered. It stands above all that this connection sent before, so it covers a
-    /// write of unknown fate too.
+    /// Records an acknowledged write. It is later in the shard's log than all earlier writes of this connection, so its index
+    /// also covers a write with an unknown outcome.
     pub fn note(&mut self, shard: ShardId, index: u64) {
         let entry = self.entry(shard);
         *entry = Some(index.max(entry.filter(|known| *known != WHOLE_LOG).unwrap_or(0)));
     }
 
-    /// Remembers a write that may or may not be in the log: nobody can be said to hold it until a later one is
-    /// answered.
+    /// Records a write that may or may not be in the log. No replica counts as having it until a later write is acknowledged.
     pub fn note_unknown(&mut self, shard: ShardId) {
         *self.entry(shard) = None;
     }
 
-    /// Remembers all of `later`.
+    /// Adds the writes of `later`, which followed those recorded here.
     pub fn append(&mut self, later: &Written) {
         for (shard, index) in later.iter() {
             match index {
@@ -355,7 +370,7 @@ impl Written {
         &mut self.shards[at].1
     }
 
-    /// All shards written to; `None` for an index that is not known.
+    /// Each shard that was written to, with its index if that is known.
     pub fn iter(&self) -> impl Iterator<Item = (ShardId, Option<u64>)> + '_ {
         self.shards.iter().copied()
     }
@@ -369,46 +384,46 @@ impl Written {
 /// Commands queued since MULTI.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// A command was refused when it was queued: EXEC does nothing.
+    /// A command was refused when it was queued, so EXEC aborts.
     pub broken: bool,
-    /// Two commands have keys of different slots: EXEC does nothing.
+    /// Two commands have keys in different slots, so EXEC aborts unless one shard has all slots.
     pub crosses_slots: bool,
     /// The database of the last queued SELECT.
     pub database: Option<Database>,
-    /// Slot of all keys so far.
+    /// The slot of the last queued command that has one.
     pub slot: Option<Slot>,
-    /// In order, each with the call that it came from, since rights may change before EXEC.
+    /// The commands in order. Each keeps its arguments, because permissions are checked again at EXEC.
     pub queued: Vec<(Queued, Origin)>,
-    /// Bytes of arguments queued.
+    /// The total size of the queued commands.
     pub bytes: usize,
 }
 
-/// The call behind a queued command.
+/// A queued or blocked command as the client sent it.
 #[derive(Debug)]
 pub struct Origin {
-    /// Its row.
+    /// The command's row in the command table.
     pub row: &'static Row,
-    /// All arguments.
+    /// All arguments, including the command's name.
     pub args: Vec<Bytes>,
 }
 
 /// One queued command.
 #[derive(Debug)]
 pub enum Queued {
-    /// Runs in the log entry.
+    /// A read or write that runs in the transaction's log entry.
     Op(Op),
     /// A script.
     Script(Box<ScriptCall>),
-    /// Runs here, when EXEC comes.
+    /// A command that this node executes itself at EXEC.
     Control(Control),
-    /// Known already: a syntax error, a help text.
+    /// A reply that is already known, such as a syntax error or a help text.
     Ready(Reply),
-    /// A refusal that has to look at the state first, in the log entry.
+    /// A command with invalid arguments. The log entry reads its key to decide which error to report.
     Late(Box<Late>),
 }
 
 impl Queued {
-    /// A command that makes no sense, which may have to look at the state before it says so.
+    /// Queues the error for a command with invalid arguments. The key's state may still select a different error.
     pub fn refused(row: &Row, args: &[Bytes], refused: Refused) -> Queued {
         match Late::of(row.name, args, &refused) {
             Some(late) => Queued::Late(Box::new(late)),
@@ -449,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn skip_silences_one_answer_and_off_all() {
+    fn reply_skip_suppresses_one_reply_and_reply_off_all() {
         let mut session = session();
         session.set_reply_mode(ReplyMode::Skip);
         assert_eq!([session.takes_silence(), session.takes_silence()], [true, false]);
@@ -483,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_unknown_fate_is_covered_by_the_next_one_alone() {
+    fn only_a_later_write_to_the_same_shard_covers_an_unknown_write() {
         let mut written = Written::default();
         assert!(written.is_empty());
         written.note_unknown(ShardId(1));

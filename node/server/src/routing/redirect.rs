@@ -4,27 +4,27 @@ use weir_command::errors::SHARDED_REMEDIES;
 use weir_raft::NodeId;
 use weir_stream::Slot;
 
-/// Where else to go, or why not now. None of these did anything; all are safe to retry.
+/// Why this node did not execute a command. The command had no effect, so it is safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Redirect {
-    /// The leader is there.
+    /// Another node leads the slot's shard.
     Moved {
         /// The leader.
         node: NodeId,
-        /// Of the command's keys.
+        /// The slot of the command's keys.
         slot: Slot,
         /// Host of the leader.
         host: String,
-        /// Its client port.
+        /// The leader's client port.
         port: u16,
-        /// Its port for clients that speak TLS.
+        /// The leader's client port for TLS.
         tls_port: u16,
     },
     /// The command's keys lie in different slots.
     CrossSlot,
-    /// Leadership is changing hands here; ask again.
+    /// Leadership was changing on this node, and the client should send the command here again.
     TryAgain,
-    /// Nobody serves the slot now. With the text after `CLUSTERDOWN `.
+    /// No node serves the slot at the moment. The value is the text after `CLUSTERDOWN `.
     ClusterDown(&'static str),
 }
 
@@ -37,7 +37,7 @@ impl Redirect {
         }
     }
 
-    /// The error line that a client sees, with its prefix.
+    /// The error line for a cluster client, including the error code. With `tls`, MOVED names the TLS port.
     pub fn line(&self, tls: bool) -> String {
         match self {
             Redirect::Moved { slot, host, tls_port, .. } if tls => {
@@ -49,7 +49,7 @@ impl Redirect {
 }
 
 impl std::fmt::Display for Redirect {
-    /// The error line that a client sees which does not speak TLS, with its prefix.
+    /// Writes the error line for a cluster client without TLS, including the error code.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Redirect::Moved { slot, host, port, .. } => write!(f, "MOVED {} {host}:{port}", slot.0),
@@ -60,9 +60,9 @@ impl std::fmt::Display for Redirect {
     }
 }
 
-/// No leader within the time that a command is held.
+/// The shard had no leader for as long as a command may be held.
 pub(crate) const NO_LEADER: Redirect = Redirect::ClusterDown("The cluster is down");
-/// Too many commands wait for a leader already.
+/// Too many commands are already waiting for a leader.
 pub(crate) const TOO_MANY_HELD: Redirect =
     Redirect::ClusterDown("The cluster is down: too many commands wait for a leader");
 /// The map has no owner for the slot.
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirects_spell_what_clients_expect() {
+    fn redirects_have_the_text_that_clients_expect() {
         let moved = Redirect::Moved {
             node: 2,
             slot: Slot(866),

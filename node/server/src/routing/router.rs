@@ -1,7 +1,8 @@
-//! From a slot to whoever may answer for it: a local shard, or a redirect.
+//! Maps a slot to the local replica that can serve it, or to a redirect.
 //!
-//! While a migration hands a slot over, or a shard has no live leader (a leader that no quorum answers is none) its commands are held, unproposed,
-//! for up to two elections, four of the longest election timeouts. How many may be held, and how many bytes of them, is bounded.
+//! A command is *held*, without being proposed, while a migration hands its slot over or its shard has no live leader. A
+//! leader that has lost its quorum does not count as live. The command is held for up to two elections, which is four times
+//! the longest election timeout. `held-commands-max` and `held-bytes-max` limit how much is held.
 
 use super::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use crate::telemetry::metrics::Metrics;
@@ -18,19 +19,20 @@ use weir_stream::Slot;
 /// What a command wants to do with a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Change it.
+    /// A write, which needs the leader.
     Write,
-    /// Read it, linearizably.
+    /// A linearizable read, which needs the leader.
     Read,
-    /// Read it from any voter (after READONLY).
+    /// A read that any voter may serve, because the client has sent READONLY.
     FollowerRead,
 }
 
-/// The round trips and WAL writes that an election takes, with a margin.
+/// The number of round trips and WAL writes that an election takes, with a margin.
 pub(crate) const ELECTION_STEPS: u32 = 8;
-/// A leader that loses its quorum only for a moment may cause no change of the topology.
+/// How often a held command is routed again without a topology change. A leader that loses its quorum only briefly may
+/// recover without causing one.
 const RECHECK: Duration = Duration::from_millis(250);
-/// A stopping node waits for this long a pause in its redirects, at most [`QUIET_CHECKS_MAX`] times.
+/// A stopping node waits until it has sent no redirect for this long, and checks at most [`QUIET_CHECKS_MAX`] times.
 const QUIET: Duration = Duration::from_millis(50);
 const QUIET_CHECKS_MAX: u32 = 8;
 
@@ -57,17 +59,16 @@ impl Router {
             timeout_at(Instant::now() + limit, join_all(followers.iter().map(ShardHandle::catch_up))).await;
     }
 
-    /// How long a command waits for a leader at the measured latency.
+    /// How long a command may wait for a leader. The configured time is extended by the measured latency between nodes.
     pub(crate) fn hold_max(&self) -> Duration {
         self.config.hold_max() + self.peers.extra_latency() * ELECTION_STEPS
     }
 
-    /// Finds who answers for `slot`. Returns at once when this node does or when the leader is known; else
-    /// holds the caller until then, `until` at the longest ([`Self::hold_max`] after the command
-    /// came). `bytes` of it count against `held-bytes-max` while it is held.
+    /// Returns the local replica that serves `slot`. If no node is known to serve it, waits for one up to the deadline `until`,
+    /// which is [`Self::hold_max`] after the command arrived. Meanwhile `bytes` count against `held-bytes-max`.
     ///
     /// # Errors
-    /// The redirect to answer with. Nothing was done.
+    /// The redirect to reply with. The command had no effect.
     pub(crate) async fn route(
         &self,
         slot: Slot,
@@ -81,8 +82,8 @@ impl Router {
         }
     }
 
-    /// Where to send a command that was not done here. Never back to this node: if it serves the slot (again)
-    /// by now, the answer is `TRYAGAIN`. Held as [`Self::route`] does.
+    /// Returns the redirect for a command that the local replica has rejected. It never names this node: if this node serves
+    /// the slot by now, the result is `TRYAGAIN`. It waits for a leader as [`Self::route`] does.
     pub(crate) async fn redirect(&self, slot: Slot, until: Instant) -> Redirect {
         match self.route(slot, Access::Write, 0, until).await {
             Ok(_) => Redirect::TryAgain,
@@ -90,11 +91,11 @@ impl Router {
         }
     }
 
-    /// The answer if it is known without waiting.
+    /// Like [`Self::route`], but returns `None` instead of waiting.
     pub(crate) fn route_now(&self, slot: Slot, access: Access) -> Option<Result<ShardHandle, Redirect>> {
         let view = self.topology.view();
         let Some(shard) = view.shard_of(slot) else {
-            // Before the map is known everything waits; a slot without owner in a known map does not.
+            // Commands wait until the node has a cluster map. Once it has one, a slot without an owner is an error.
             return (view.map.epoch > 0).then_some(Err(NOT_SERVED));
         };
         if let Some(local) = self.shards.get(shard.id)
@@ -102,7 +103,7 @@ impl Router {
         {
             return (!local.is_paused(|slots| slots.contains(slot))).then_some(Ok(local));
         }
-        // The slot has arrived here before the new map. A redirect would only come back.
+        // A migration has moved the slot here, but the map does not show it yet. The old owner would redirect the client back.
         let arrived = view.map.migration().and_then(|migration| self.shards.get(migration.to));
         if arrived.is_some_and(|local| local.serving() && local.machine(|machine| machine.owns(slot))) {
             return None;
@@ -117,8 +118,8 @@ impl Router {
         }))
     }
 
-    /// After this node has transferred its shards, waits until active clients have their replies and have followed
-    /// their redirects. A connection that closed earlier would leave its last write without an outcome.
+    /// After this node has transferred its leaderships, waits until active clients have their replies and have followed their
+    /// redirects. If their connections closed earlier, they would not learn the outcome of their last writes.
     pub(crate) async fn redirects_settled(&self) {
         let redirects = || self.metrics.errors().get("MOVED").copied();
         let unanswered = |shard: &ShardHandle| !shard.serving() && shard.unanswered().commands > 0;
@@ -160,15 +161,16 @@ impl Router {
     }
 }
 
-/// Counts what is held, against its bounds. Clones share the count.
+/// Counts the commands that wait for a leader, and enforces their limits. Clones share the count.
 #[derive(Debug, Clone)]
 pub struct Held {
+    /// The number of held commands, and their total size.
     now: Arc<parking_lot::Mutex<(usize, usize)>>,
     commands_max: usize,
     bytes_max: usize,
 }
 
-/// A place among the held commands; given back when dropped.
+/// Counts one command as held until it is dropped.
 #[derive(Debug)]
 pub struct HeldPlace<'a> {
     held: &'a Held,
@@ -176,12 +178,12 @@ pub struct HeldPlace<'a> {
 }
 
 impl Held {
-    /// Bounds: `held-commands-max` and `held-bytes-max`.
+    /// The limits are the settings `held-commands-max` and `held-bytes-max`.
     pub fn new(commands_max: usize, bytes_max: usize) -> Self {
         Held { now: Arc::default(), commands_max, bytes_max }
     }
 
-    /// A place, unless a bound is reached.
+    /// Counts a command of size `bytes` as held. Returns `None` if that would exceed a limit.
     pub fn enter(&self, bytes: usize) -> Option<HeldPlace<'_>> {
         let mut now = self.now.lock();
         if now.0 >= self.commands_max || now.1 + bytes > self.bytes_max {
@@ -191,7 +193,7 @@ impl Held {
         Some(HeldPlace { held: self, bytes })
     }
 
-    /// Number held now.
+    /// The number of commands that are currently held.
     pub fn commands(&self) -> usize {
         self.now.lock().0
     }
@@ -209,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn held_commands_are_bounded_by_count_and_bytes_and_places_come_back() {
+    fn held_commands_are_limited_by_count_and_bytes_and_released_on_drop() {
         let held = Held::new(2, 100);
         let first = held.enter(60);
         assert!(first.is_some());

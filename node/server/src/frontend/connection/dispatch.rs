@@ -5,14 +5,23 @@
 
 use super::Connection;
 use super::libraries::adapter;
+use super::monitored::is_monitored;
 use super::pipeline::class::Class;
-use super::pipeline::deferred::covers_all_nodes;
-use super::pipeline::in_flight::{Done, Finish, ShardRequest, Stage, redirected};
-use super::prepare::Prepared;
-use super::subscriptions::pong;
+use super::pipeline::deferred::{Started, covers_all_nodes};
+use super::pipeline::finish::Finish;
+use super::pipeline::in_flight::{CallInfo, Stage};
+use super::pipeline::outcome::{Done, redirect_reply};
+use super::pipeline::request::ShardRequest;
+use super::prepare::{self, Prepared};
+use super::routing::follower_reads;
+use super::transaction::exec::{self, Target};
+use super::transaction::{self, cross_slot, queue};
+use super::{OUTPUT_PAUSE_BYTES, caching, subscriptions};
 use crate::handlers::cluster::Caller;
 use crate::handlers::{all_nodes, client, dispatch};
+use crate::node::Node;
 use crate::routing::redirect::NO_LEADER;
+use crate::session::{Session, Transaction};
 use bytes::Bytes;
 use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::request::acl::AclCall;
@@ -22,6 +31,7 @@ use weir_command::request::weir::WeirCall;
 use weir_command::table::{Row, WRITE};
 use weir_command::{Block, Control, Request, error, table};
 use weir_env::time::Instant;
+use weir_env::{BoxFuture, in_place};
 use weir_shard::Park;
 use weir_stream::{Reply, Slot};
 
@@ -35,120 +45,147 @@ impl Connection {
         }
         let found = table::find(&args[0]);
         let name = found.map_or("unknown", |row| row.name);
-        self.advance_caching(name);
-        let (row, slot) = match self.admit(found, &args) {
+        caching::advance(&mut self.session, name);
+        let (row, slot) = match prepare::admit(&self.node, &mut self.session, found, &args) {
             Ok(admitted) => admitted,
             Err(reply) => {
-                self.break_transaction();
-                self.answer(name, reply);
-                return self.reject();
+                transaction::mark_broken(&mut self.session);
+                return self.reject(name, reply);
             }
         };
-        if self.must_queue(row) {
+        if queue::must_queue(&self.session, row) {
             return self.queue_or_hold(Prepared::for_queue(row, args, slot));
         }
+        // Weir's own tools must reach every database, even if the cluster has no plain port.
         if self.session.is_tool && name == "select" {
             self.start_forwarding();
         }
         // Redis parses a command while it runs it, so MONITOR also shows one with invalid arguments.
-        let monitored = self.is_monitored(row).then(|| args.clone());
-        match self.prepare(row, args, slot) {
+        let monitored = is_monitored(&self.node, row).then(|| args.clone());
+        match prepare::prepare(&self.node, &mut self.session, row, args, slot) {
             Ok(command) => self.start_or_hold(command),
             Err(reply) => {
                 if let Some(args) = monitored {
-                    self.show_in_turn(row, &args);
+                    self.monitor.show_in_turn(&self.node, &self.session, row, &args);
                 }
-                self.answer(name, reply);
+                self.reply(name, reply);
             }
         }
     }
 
     /// Starts `command`, or holds it back for the connection's loop to try again.
     pub(super) fn start_or_hold(&mut self, command: Prepared) {
-        if self.must_queue(command.row) {
+        if queue::must_queue(&self.session, command.row) {
             return self.queue_or_hold(command);
         }
         if self.session.client.is_dismissed() && !is_about_connection(&command.request) {
             return self.refuse_while_dismissed(&command);
         }
-        let exec_must_wait = command.row.name == "exec"
-            && self.class != Class::Idle
-            && (self.has_crossed() || self.has_scripts() || self.may_exec_on_follower());
-        let class = command.class(self.node.config.command_part_max);
-        if (class.may_join(self.class)
-            || self.may_pipeline(command.row, &command.request, class, command.slot))
-            && !exec_must_wait
-            && !self.is_paused(&command)
-            && !self.awaits_scripts(&command.request)
-            && !self.awaits_memory(&command)
+        if self.may_overlap(&command)
+            && !is_paused(&self.node, &self.session, &command)
+            && !self.script_lookup.must_wait(&self.node, &self.session, &command.request)
+            && !self.memory.must_wait(&self.node, &self.session, &self.pipeline, &command)
         {
-            self.start_seen(command);
+            self.start_observed(command);
         } else {
             self.held = Some(command);
         }
     }
 
-    /// A dismissed connection closes once nothing is in flight. If its new commands waited for a leader, that of a
-    /// busy client never would.
+    /// Whether `command` may start before the commands in flight have finished.
+    fn may_overlap(&self, command: &Prepared) -> bool {
+        let Self { node, session, pipeline, .. } = self;
+        let exec_must_wait = command.row.name == "exec"
+            && pipeline.class() != Class::Idle
+            && (cross_slot::must_check_watched(session)
+                || transaction::has_scripts(session)
+                || follower_reads::may_exec_on_follower(session));
+        let class = command.class(node.config.command_part_max);
+        (class.may_join(pipeline.class()) || pipeline.may_mix(node, session, command, class))
+            && !exec_must_wait
+    }
+
+    /// Replies CLUSTERDOWN on a connection that was asked to close as soon as it has nothing in flight. If new commands
+    /// waited for a leader instead, the connection of a busy client would never close.
     fn refuse_while_dismissed(&mut self, command: &Prepared) {
         if matches!(command.request, Request::Control(Control::Exec)) {
-            self.end_transaction();
+            transaction::end(&mut self.session);
         }
         self.node.metrics.cluster_down.inc();
-        self.answer(command.row.name, redirected(&NO_LEADER, &self.session.client));
-        self.reject();
+        self.reject(command.row.name, redirect_reply(&NO_LEADER, &self.session.client));
     }
 
     /// Adds `command` to the open transaction, or holds it back until its memory check has a result.
     fn queue_or_hold(&mut self, command: Prepared) {
-        if self.awaits_memory(&command) {
+        if self.memory.must_wait(&self.node, &self.session, &self.pipeline, &command) {
             self.held = Some(command);
             return;
         }
         let Prepared { row, args, slot, .. } = command;
         let name = row.name.split_once('|').map_or(row.name, |(container, _)| container);
-        let reply = self.queue(row, args, slot);
-        self.answer(name, reply);
+        let lacks_memory = self.memory.rejects(row);
+        let reply = queue::add(&self.node, &mut self.session, row, args, slot, lacks_memory);
+        self.reply(name, reply);
     }
 
-    /// Whether CLIENT PAUSE delays `command`. Commands that can end the pause are exempt.
-    fn is_paused(&self, command: &Prepared) -> bool {
-        if matches!(command.row.name, "client|pause" | "client|unpause") {
-            return false;
+    /// Starts a command, shows it to MONITOR and keeps its arguments for SLOWLOG.
+    fn start_observed(&mut self, mut command: Prepared) {
+        let (row, args) = (command.row, std::mem::take(&mut command.args));
+        let before = self.pipeline.len();
+        if is_monitored(&self.node, row) {
+            self.start_monitored(command, &args);
+        } else {
+            self.start(command);
         }
-        let is_write = |row: &Row| row.is(WRITE) || matches!(row.name, "publish" | "spublish");
-        let queued = || {
-            self.session.transaction.iter().flat_map(|t| &t.queued).any(|(_, origin)| is_write(origin.row))
-        };
-        let writes = is_write(command.row) || command.row.name == "exec" && queued();
-        self.node.pause.holds(writes, || self.node.env.clock.mono())
+        if self.pipeline.len() > before
+            && let Some(info) = self.pipeline.last_info()
+        {
+            (info.row, info.args) = (Some(row), args);
+        }
+    }
+
+    /// Starts `command` and passes it to MONITOR, which shows a transaction or script only once it has finished.
+    fn start_monitored(&mut self, command: Prepared, args: &[Bytes]) {
+        let row = command.row;
+        if matches!(command.request, Request::Control(Control::Exec) | Request::Script(_)) {
+            self.monitor.begin_collecting(self.session.database, row, args);
+            self.start(command);
+            self.monitor.end_collecting(self.pipeline.last_info());
+        } else if self.memory.rejects(row) {
+            self.start(command);
+        } else {
+            // The command starts first, because SELECT is shown with the database that it selects.
+            self.start(command);
+            self.monitor.show_in_turn(&self.node, &self.session, row, args);
+        }
     }
 
     /// Passes `command` to the code that executes it.
-    pub(super) fn start(&mut self, command: Prepared) {
+    fn start(&mut self, command: Prepared) {
         let Prepared { row, request, slot, bytes, late, origin, args: _ } = command;
-        if self.lacks_memory(row) {
-            return self.answer(row.name, error(OUT_OF_MEMORY));
+        if self.memory.rejects(row) {
+            return self.reply(row.name, error(OUT_OF_MEMORY));
         }
-        self.note_write(&request);
+        self.memory.note_write(&self.session, &request);
         match request {
-            Request::Ready(reply) => self.answer(row.name, reply),
+            Request::Ready(reply) => self.reply(row.name, reply),
             Request::Write(_, Some(_)) | Request::Read(_, Some(_)) if !self.may_block() => {
-                self.answer(row.name, error("ERR too many blocked clients (blocked-clients-max)"))
+                self.reply(row.name, error("ERR too many blocked clients (blocked-clients-max)"))
             }
             Request::Write(command, block) => {
-                let write = ShardRequest::Write(command.in_database(self.database()), self.park(block));
-                self.submit(row, slot, write, bytes, None);
-                self.remember(origin);
+                let command = command.in_database(self.session.current_database());
+                self.submit(row, slot, ShardRequest::Write(command, self.park(block)), bytes, None);
+                self.pipeline.keep_origin(origin);
             }
             Request::Read(query, block) => {
-                let access = self.read_access(row, late.is_some());
-                let read = ShardRequest::Read(query.in_database(self.database()), access, self.park(block));
+                let access = follower_reads::read_access(&self.session, row, late.is_some());
+                let query = query.in_database(self.session.current_database());
+                let read = ShardRequest::Read(query, access, self.park(block));
                 let adapted = adapter(&self.session.client, row).map(Finish::Adapted);
                 self.submit(row, slot, read, bytes, late.map(Finish::Late).or(adapted));
-                self.remember(origin);
+                self.pipeline.keep_origin(origin);
             }
-            Request::Script(call) => self.script(row, *call, slot, bytes),
+            Request::Script(call) => self.submit_script(row, *call, slot, bytes),
             Request::Control(control) => self.start_control(row, control, slot),
         }
     }
@@ -156,9 +193,19 @@ impl Connection {
     /// Starts a command that the connection or the node handles itself.
     fn start_control(&mut self, row: &'static Row, control: Control, slot: Option<Slot>) {
         match control {
-            Control::Multi => self.multi(row),
-            Control::Discard => self.discard(row),
-            Control::Exec => self.exec(row),
+            Control::Multi => {
+                let reply = transaction::multi(&mut self.session);
+                self.reply(row.name, reply);
+            }
+            Control::Discard => {
+                let reply = transaction::discard(&mut self.session);
+                self.reply(row.name, reply);
+            }
+            Control::Exec => match transaction::end(&mut self.session) {
+                None => self.reply(row.name, error("ERR EXEC without MULTI")),
+                Some(long) if exec::is_long(&long) => in_place(|| self.start_exec(row, long)),
+                Some(transaction) => self.start_exec(row, transaction),
+            },
             call if covers_all_nodes(&self.session, &call) => {
                 let reply = all_nodes::start(&self.node, &mut self.session, call);
                 self.defer(row.name, reply, Class::Alone);
@@ -170,21 +217,44 @@ impl Connection {
                 let reply = self.node.lister.clone().list(self.session.user.clone(), *query);
                 self.defer(row.name, Box::pin(reply), Class::Alone);
             }
-            Control::PubSub(call) => self.pubsub(row, call, slot),
-            Control::Ping(text) if let Some(pong) = pong(&self.session, text.as_ref()) => {
-                self.answer(row.name, pong)
+            Control::PubSub(call) => match subscriptions::start(&self.node, &mut self.session, call, slot) {
+                Started::Ready(reply) => self.reply(row.name, reply),
+                Started::Deferred(reply) => self.defer(row.name, reply, Class::Publishes),
+            },
+            Control::Ping(text) if let Some(pong) = subscriptions::pong(&self.session, text.as_ref()) => {
+                self.reply(row.name, pong)
             }
             Control::Client(ClientCall::Reply(mode)) => {
                 self.session.takes_silence();
                 self.session.set_reply_mode(mode);
                 if mode == ReplyMode::On {
-                    self.answer(row.name, Reply::Ok);
+                    self.reply(row.name, Reply::Ok);
                 }
             }
             call => match dispatch::now(&self.node, &mut self.session, call) {
-                Ok(reply) => self.answer(row.name, reply),
+                Ok(reply) => self.reply(row.name, reply),
                 Err(call) => self.start_async(row, call),
             },
+        }
+    }
+
+    /// Starts the transaction that EXEC has just ended.
+    fn start_exec(&mut self, row: &'static Row, transaction: Transaction) {
+        let out_of_memory = self.memory.is_exceeded();
+        let plan =
+            match exec::plan(&self.node, &mut self.session, &mut self.monitor, transaction, out_of_memory) {
+                Ok(plan) => plan,
+                Err(reply) => return self.reply(row.name, reply),
+            };
+        let finish = Some(plan.finish);
+        match plan.target {
+            Target::Shard { slot, request, bytes } => self.submit(row, slot, request, bytes, finish),
+            Target::Local(class) => {
+                self.push(row.name, Stage::Ready(Reply::Array(Vec::new())), class, finish)
+            }
+        }
+        if plan.runs_alone {
+            self.pipeline.set_alone();
         }
     }
 
@@ -209,7 +279,34 @@ impl Connection {
             let (reply, written_more) = handler.await;
             Done { written_more, ..Done::reply(reply) }
         }));
-        self.push(row.name, stage, Class::Alone, blocks, None);
+        let info = CallInfo::start(&self.node, &mut self.session, row.name, blocks);
+        self.pipeline.push(stage, Class::Alone, info);
+    }
+
+    /// Adds a non-blocking command to the pipeline. `name` selects its metrics, and `finish` post-processes its reply.
+    pub(super) fn push(&mut self, name: &'static str, stage: Stage, class: Class, finish: Option<Finish>) {
+        let info = CallInfo { finish, ..CallInfo::start(&self.node, &mut self.session, name, false) };
+        self.pipeline.push(stage, class, info);
+    }
+
+    /// Queues a reply that is already known, after the commands in flight.
+    pub(super) fn reply(&mut self, name: &'static str, reply: Reply) {
+        // A pipeline must not pile up large replies before the first one is encoded.
+        let large = reply.size().memory_bytes() > OUTPUT_PAUSE_BYTES;
+        self.push(name, Stage::Ready(reply), if large { Class::Alone } else { Class::Local }, None);
+    }
+
+    /// Queues an error reply, and counts the command as rejected instead of failed.
+    fn reject(&mut self, name: &'static str, reply: Reply) {
+        self.reply(name, reply);
+        if let Some(info) = self.pipeline.last_info() {
+            info.rejected = true;
+        }
+    }
+
+    /// Queues a reply that is not known yet. `class` decides which commands may start meanwhile.
+    fn defer(&mut self, name: &'static str, reply: BoxFuture<'static, Reply>, class: Class) {
+        self.push(name, Stage::Future(Box::pin(async move { Done::reply(reply.await) })), class, None);
     }
 
     fn may_block(&self) -> bool {
@@ -221,6 +318,17 @@ impl Connection {
         let deadline = block?.0.and_then(|timeout| Instant::now().checked_add(timeout));
         Some(Park { deadline, client: self.session.client.id })
     }
+}
+
+/// Whether CLIENT PAUSE delays `command`. Commands that can end the pause are exempt.
+fn is_paused(node: &Node, session: &Session, command: &Prepared) -> bool {
+    if matches!(command.row.name, "client|pause" | "client|unpause") {
+        return false;
+    }
+    let is_write = |row: &Row| row.is(WRITE) || matches!(row.name, "publish" | "spublish");
+    let queued = || session.queued().any(|(_, origin)| is_write(origin.row));
+    let writes = is_write(command.row) || command.row.name == "exec" && queued();
+    node.pause.holds(writes, || node.env.clock.mono())
 }
 
 /// Whether `request` concerns only the state of its connection, and so waits for no other node.
@@ -246,8 +354,8 @@ fn is_about_connection(request: &Request) -> bool {
     }
 }
 
-/// The first word of an HTTP request or of its header. A web page can make a browser send one here, with commands
-/// in its body, so the connection ends before they are read (Redis does the same).
+/// Whether `word` starts an HTTP request or its Host header. A web page can make a browser send a request to this port with
+/// commands in its body, so the connection closes before it reads them. Redis does the same.
 fn is_http(word: &[u8]) -> bool {
     word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:")
 }

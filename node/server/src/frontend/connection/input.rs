@@ -6,9 +6,13 @@
 //! unexecuted commands otherwise. If the limits are reached too, it discards the rest of the input, sends the replies it
 //! has and an error, and closes.
 
-use super::{Connection, OUTPUT_PAUSE_BYTES, READ_AHEAD_BYTES};
+use super::output::Output;
+use super::pipeline::Pipeline;
+use super::{OUTPUT_PAUSE_BYTES, READ_AHEAD_BYTES};
 use crate::client::Kind;
-use bytes::Bytes;
+use crate::node::Node;
+use crate::session::Session;
+use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io;
@@ -17,21 +21,22 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
-use weir_command::error;
+use weir_config::settings::Settings;
 use weir_env::time::{Instant, Sleep, sleep_until};
 use weir_env::{BoxStream, in_place};
+use weir_resp::{Decoder, Limits, ProtocolError};
 
-/// Size of a read through the stack.
+/// The size of the stack buffer that [`poll_chunk`] reads into.
 const READ_BYTES: usize = 16 * 1024;
 /// Input that a connection may queue even when other connections have used up the node's budget.
 const QUEUE_BYTES_MIN: usize = 1 << 20;
 /// With more input than this behind a blocking command, an exhausted budget closes the connection.
 const BLOCKED_BYTES_MAX: usize = 64 << 20;
-/// Growing a larger buffer may copy for milliseconds.
+/// A larger buffer is grown off the runtime's threads, because copying it may take milliseconds.
 const GROW_INLINE_BYTES_MAX: usize = 1 << 20;
 /// A client that accepts no output for this long has stopped reading.
 const STALLED_AFTER: Duration = Duration::from_millis(100);
-/// With full buffers, the rest of its pipeline is rejected after this long.
+/// If the buffers are full and the client accepts no output for this long, the rest of its pipeline is rejected.
 const REJECT_AFTER: Duration = Duration::from_secs(5);
 /// A rejected client that neither reads nor disconnects is closed after this long.
 const CLOSE_AFTER: Duration = Duration::from_secs(30);
@@ -39,27 +44,50 @@ const CLOSE_AFTER: Duration = Duration::from_secs(30);
 const PIPELINE_TOO_LONG: &str = "ERR pipeline too long: this command and all later ones were not executed; read \
                                  replies while sending, or raise client-query-buffer-limit (and maxmemory, if set)";
 
-/// Flow control state of one connection.
+/// The bytes that a connection has received and not yet executed.
+pub(super) struct Input {
+    decoder: Decoder,
+    /// The bytes that the decoder works on.
+    buffer: BytesMut,
+    flow: Flow,
+    /// The decoder applies the stricter limits for unauthenticated clients.
+    before_login: bool,
+    /// The next bytes will be the first of the connection.
+    is_first_read: bool,
+    /// The decoder cannot continue until more bytes arrive.
+    needs_bytes: bool,
+    /// The client has closed its side of the connection.
+    has_ended: bool,
+    /// The bytes that this connection has charged to the node's budget for client buffers.
+    charged_bytes: usize,
+}
+
+/// The result of [`Input::read`].
+pub(super) enum Received {
+    /// No input is available, or flow control does not allow a read.
+    Nothing,
+    Bytes,
+    /// The client has closed its side of the connection.
+    End,
+    /// The input was discarded. The connection must reply with this error and close.
+    Rejected(&'static str),
+}
+
+/// The extra buffering for a client that sends without reading.
 #[derive(Default)]
-pub(super) struct Flow {
-    /// Input that follows the decoder's buffer. Chunks, so that it never has to be moved as it grows.
+struct Flow {
+    /// Input that follows the decoder's buffer. It is kept in chunks, so that growing never copies it.
     queue: VecDeque<Bytes>,
     queue_bytes: usize,
-    /// Input received while the client was not reading; as much output may be buffered.
+    /// The bytes received while the client was not reading. The connection may buffer the same amount of output.
     credit_bytes: usize,
-    /// Since when the connection has been waiting for the client to read.
+    /// When the connection began to wait for the client to read, and the timer that limits the wait.
     stall: Option<(Instant, Pin<Box<Sleep>>)>,
+    /// The rest of the client's pipeline was rejected.
     rejected: bool,
-    /// This connection's share of the node's budget.
-    pub(super) charged_bytes: usize,
 }
 
 impl Flow {
-    pub(super) fn on_sent(&mut self, bytes: usize) {
-        self.stall = None;
-        self.credit_bytes = self.credit_bytes.saturating_sub(bytes);
-    }
-
     /// Whether nothing was sent for `duration`. If not, the task is woken when that time is up.
     fn is_stalled_for(&mut self, duration: Duration, cx: &mut Context<'_>) -> bool {
         let now = Instant::now();
@@ -72,120 +100,179 @@ impl Flow {
     }
 }
 
-impl Connection {
-    /// Whether another reply may be encoded.
-    pub(super) fn has_output_room(&self) -> bool {
-        let unsent = self.output.len();
-        unsent < OUTPUT_PAUSE_BYTES
-            || self.flow.stall.is_some()
-                && unsent < self.flow.credit_bytes.min(self.node.settings.client_output_buffer_limit.size())
-                && self.node_has_room()
+impl Input {
+    pub(super) fn new(node: &Node, session: &Session) -> Input {
+        let before_login = session.must_log_in(&node.acl);
+        let limits = if before_login { Limits::before_login() } else { limits(&node.settings) };
+        Input {
+            decoder: Decoder::new(limits),
+            buffer: BytesMut::new(),
+            flow: Flow::default(),
+            before_login,
+            is_first_read: true,
+            needs_bytes: true,
+            has_ended: false,
+            charged_bytes: 0,
+        }
     }
 
-    fn node_has_room(&self) -> bool {
-        self.node.clients.memory.available(&self.node.settings) > 0
+    /// Decodes the arguments of the next command. Returns `None` if the buffer has no complete command. Unless
+    /// [`Input::needs_bytes`] is then true, the buffer was refilled from the queue and the caller can try again.
+    pub(super) fn next_command(
+        &mut self,
+        node: &Node,
+        session: &Session,
+    ) -> Result<Option<Vec<Bytes>>, ProtocolError> {
+        if self.before_login && !session.must_log_in(&node.acl) {
+            self.before_login = false;
+            self.decoder.set_limits(limits(&node.settings));
+        }
+        let args = self.decoder.next(&mut self.buffer)?;
+        if args.is_none() && !self.refill() {
+            self.needs_bytes = true;
+        }
+        Ok(args)
+    }
+
+    pub(super) fn needs_bytes(&self) -> bool {
+        self.needs_bytes
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Whether the decoder has consumed all input that has arrived.
+    pub(super) fn is_between_commands(&self) -> bool {
+        self.needs_bytes && self.buffer.is_empty()
+    }
+
+    pub(super) fn exceeds_read_ahead(&self) -> bool {
+        self.buffer.len() > READ_AHEAD_BYTES
+    }
+
+    /// Frees the buffer if it is empty.
+    pub(super) fn shrink(&mut self) {
+        if self.buffer.is_empty() && self.buffer.capacity() > 0 {
+            self.buffer = BytesMut::new();
+        }
+    }
+
+    /// Records that the client has accepted output, and so is not stalled.
+    pub(super) fn on_sent(&mut self, bytes: usize) {
+        self.flow.stall = None;
+        self.flow.credit_bytes = self.flow.credit_bytes.saturating_sub(bytes);
+    }
+
+    /// Whether flow control allows another reply to be encoded.
+    pub(super) fn has_output_room(&self, node: &Node, output: &Output) -> bool {
+        let unsent = output.len();
+        unsent < OUTPUT_PAUSE_BYTES
+            || self.flow.stall.is_some()
+                && unsent < self.flow.credit_bytes.min(node.settings.client_output_buffer_limit.size())
+                && node_has_room(node)
     }
 
     /// Charges unusually large buffers to the node's budget.
-    pub(super) fn charge_buffers(&mut self) {
-        let bytes = self.flow.queue_bytes + self.output.len().saturating_sub(OUTPUT_PAUSE_BYTES);
-        self.node.clients.memory.update(&mut self.flow.charged_bytes, bytes);
+    pub(super) fn charge_buffers(&mut self, node: &Node, output: &Output) {
+        let bytes = self.flow.queue_bytes + output.len().saturating_sub(OUTPUT_PAUSE_BYTES);
+        node.clients.memory.update(&mut self.charged_bytes, bytes);
     }
 
-    /// Moves queued input to the decoder; false if there is none.
-    pub(super) fn refill(&mut self) -> bool {
-        let Some(chunk) = self.flow.queue.pop_front() else { return false };
-        self.flow.queue_bytes -= chunk.len();
-        if self.flow.queue.is_empty() {
-            self.flow.queue = VecDeque::new();
-        }
-        self.reserve_input(chunk.len());
-        self.input.extend_from_slice(&chunk);
-        true
+    /// Returns the charged bytes to the node's budget when the connection closes.
+    pub(super) fn release_budget(&mut self, node: &Node) {
+        node.clients.memory.update(&mut self.charged_bytes, 0);
     }
 
-    fn reserve_input(&mut self, bytes: usize) {
-        let len = self.input.len();
-        match len > GROW_INLINE_BYTES_MAX && self.input.capacity() - len < bytes {
-            true => in_place(|| self.input.reserve(bytes)),
-            false => self.input.reserve(bytes),
-        }
-    }
-
-    /// Reads once if flow control allows it, and returns whether anything changed. An error closes the connection.
-    pub(super) fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+    /// Reads once if flow control allows it. An error means that the connection must close at once.
+    pub(super) fn read(
+        &mut self,
+        cx: &mut Context<'_>,
+        stream: &mut BoxStream,
+        node: &Node,
+        session: &Session,
+        output: &Output,
+        pipeline: &Pipeline,
+    ) -> io::Result<Received> {
         if self.flow.rejected && self.flow.is_stalled_for(CLOSE_AFTER, cx) {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        if self.input_ended || self.session.closing && self.output.len() == 0 {
-            return Ok(false);
+        if self.has_ended || session.closing && output.len() == 0 {
+            return Ok(Received::Nothing);
         }
-        let has_room = self.starved || self.input.len() < READ_AHEAD_BYTES;
-        let read = if self.session.closing {
-            // The client may not read its last replies before it has finished sending.
-            poll_chunk(&mut self.stream, cx, |_| {})
+        let has_room = self.needs_bytes || self.buffer.len() < READ_AHEAD_BYTES;
+        let read = if session.closing {
+            // Discard the input, because the client may not read its last replies until it has finished sending.
+            poll_chunk(stream, cx, |_| {})
         } else if has_room && self.flow.queue.is_empty() {
-            self.poll_read(cx)
-        } else if self.may_queue(cx)? {
+            self.poll_buffer(stream, cx)
+        } else if self.may_queue(cx, node, session, output, pipeline)? {
             let flow = &mut self.flow;
-            poll_chunk(&mut self.stream, cx, |chunk| {
+            poll_chunk(stream, cx, |chunk| {
                 flow.queue_bytes += chunk.len();
                 flow.queue.push_back(Bytes::copy_from_slice(chunk));
             })
+        } else if self.flow.rejected {
+            return Ok(Received::Rejected(PIPELINE_TOO_LONG));
         } else {
-            return Ok(self.flow.rejected);
+            return Ok(Received::Nothing);
         };
-        let Poll::Ready(bytes) = read? else { return Ok(false) };
-        self.on_received(bytes);
-        Ok(true)
+        let Poll::Ready(bytes) = read? else { return Ok(Received::Nothing) };
+        Ok(self.on_received(node, session, bytes))
     }
 
-    fn on_received(&mut self, bytes: usize) {
+    fn on_received(&mut self, node: &Node, session: &Session, bytes: usize) -> Received {
         if bytes == 0 {
-            self.input_ended = true;
-            return;
+            self.has_ended = true;
+            return Received::End;
         }
-        if std::mem::take(&mut self.fresh) && self.speaks_tls() {
-            tracing::warn!(client = %self.session.client.addr, "closing client connection: received a TLS handshake on a plaintext port");
-            self.input.clear();
-            self.answer("unknown", error("ERR this port does not speak TLS"));
-            self.session.closing = true;
-            return;
+        if std::mem::take(&mut self.is_first_read) && self.is_unexpected_tls(session) {
+            tracing::warn!(client = %session.client.addr, "closing client connection: received a TLS handshake on a plaintext port");
+            self.buffer.clear();
+            return Received::Rejected("ERR this port does not speak TLS");
         }
-        self.starved = false;
-        self.memory.expire();
-        if self.flow.stall.is_some() && !self.session.closing {
+        self.needs_bytes = false;
+        if self.flow.stall.is_some() && !session.closing {
             self.flow.credit_bytes += bytes;
         }
-        self.node.metrics.input_bytes.add(bytes as u64);
-        let now = self.node.env.clock.mono();
-        self.session.client.update(|state| state.active = now);
+        node.metrics.input_bytes.add(bytes as u64);
+        let now = node.env.clock.mono();
+        session.client.update(|state| state.active = now);
+        Received::Bytes
     }
 
-    fn speaks_tls(&self) -> bool {
-        self.session.client.kind != Kind::Tls && self.input.first() == Some(&weir_tls::FIRST_BYTE)
+    fn is_unexpected_tls(&self, session: &Session) -> bool {
+        session.client.kind != Kind::Tls && self.buffer.first() == Some(&weir_tls::FIRST_BYTE)
     }
 
-    /// Whether to read past the read-ahead: for a client that has stopped reading, and behind a blocking command, where
-    /// only reading reveals a disconnect.
-    fn may_queue(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
-        let bytes = self.input.len() + self.flow.queue_bytes;
-        let within_limit = !self.before_login && bytes < self.node.settings.client_query_buffer_limit.size();
-        let fits = within_limit && (bytes < QUEUE_BYTES_MIN || self.node_has_room());
-        if !self.has_output_room() {
+    /// Whether to read past the read-ahead. That is done for a client that has stopped reading, and after a blocking
+    /// command, where only reading reveals a disconnect. Rejects the pipeline of a stalled client whose buffers are full.
+    fn may_queue(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: &Node,
+        session: &Session,
+        output: &Output,
+        pipeline: &Pipeline,
+    ) -> io::Result<bool> {
+        let bytes = self.buffer.len() + self.flow.queue_bytes;
+        let within_limit = !self.before_login && bytes < node.settings.client_query_buffer_limit.size();
+        let fits = within_limit && (bytes < QUEUE_BYTES_MIN || node_has_room(node));
+        if !self.has_output_room(node, output) {
             if fits {
                 return Ok(self.flow.is_stalled_for(STALLED_AFTER, cx));
             }
             if self.flow.is_stalled_for(REJECT_AFTER, cx) {
-                self.reject_pipeline(bytes);
+                self.reject_pipeline(session, output, bytes);
             }
             return Ok(false);
         }
-        let blocked = self.in_flight.iter().any(|call| call.about.waits);
-        // A connection that holds much of an exhausted budget could not notice a disconnect, and would never return it.
+        let blocked = pipeline.has_blocking();
+        // Once the budget is exhausted the connection stops reading, so it would never notice a disconnect and free its
+        // buffers. Close it if they are large.
         if blocked && (!within_limit || !fits && bytes > BLOCKED_BYTES_MAX) {
             tracing::warn!(
-                client = %self.session.client.addr,
+                client = %session.client.addr,
                 bytes,
                 "closing client connection: too much input after a blocked command \
                  (client-query-buffer-limit, maxmemory)"
@@ -195,45 +282,76 @@ impl Connection {
         Ok(blocked && fits)
     }
 
-    fn reject_pipeline(&mut self, input_bytes: usize) {
+    fn reject_pipeline(&mut self, session: &Session, output: &Output, input_bytes: usize) {
         tracing::warn!(
-            client = %self.session.client.addr,
+            client = %session.client.addr,
             input_bytes,
-            output_bytes = self.output.len(),
+            output_bytes = output.len(),
             "closing client connection: it keeps sending without reading its replies \
              (client-query-buffer-limit)"
         );
-        let rejected = Flow { rejected: true, charged_bytes: self.flow.charged_bytes, ..Flow::default() };
-        in_place(|| self.flow = rejected);
-        self.input.clear();
-        self.held = None;
-        self.answer("unknown", error(PIPELINE_TOO_LONG));
-        self.session.closing = true;
+        // Freeing a long queue takes time.
+        in_place(|| self.flow = Flow { rejected: true, ..Flow::default() });
+        self.buffer.clear();
     }
 
-    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if self.input.is_empty() {
-            return poll_chunk(&mut self.stream, cx, |chunk| self.input.extend_from_slice(chunk));
+    /// Reads into the decoder's buffer.
+    fn poll_buffer(&mut self, stream: &mut BoxStream, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.buffer.is_empty() {
+            return poll_chunk(stream, cx, |chunk| self.buffer.extend_from_slice(chunk));
         }
-        let missing = self.decoder.missing(self.input.len());
-        self.reserve_input(missing.clamp(READ_BYTES, READ_AHEAD_BYTES));
-        pin!(self.stream.read_buf(&mut self.input)).poll(cx)
+        let missing = self.decoder.missing(self.buffer.len());
+        self.reserve(missing.clamp(READ_BYTES, READ_AHEAD_BYTES));
+        pin!(stream.read_buf(&mut self.buffer)).poll(cx)
     }
 
-    /// Drains input that will not be executed. Closing with unread input resets the connection, and the client could
-    /// lose its last reply.
-    pub(super) fn discard_input(&mut self, cx: &mut Context<'_>) {
-        let mut left = READ_AHEAD_BYTES;
-        while self.session.closing && left > 0 {
-            match poll_chunk(&mut self.stream, cx, |_| {}) {
-                Poll::Ready(Ok(n)) if n > 0 => left = left.saturating_sub(n),
-                _ => break,
-            }
+    /// Moves one chunk of queued input to the decoder's buffer. Returns `false` if the queue is empty.
+    fn refill(&mut self) -> bool {
+        let Some(chunk) = self.flow.queue.pop_front() else { return false };
+        self.flow.queue_bytes -= chunk.len();
+        if self.flow.queue.is_empty() {
+            self.flow.queue = VecDeque::new();
+        }
+        self.reserve(chunk.len());
+        self.buffer.extend_from_slice(&chunk);
+        true
+    }
+
+    fn reserve(&mut self, bytes: usize) {
+        let len = self.buffer.len();
+        match len > GROW_INLINE_BYTES_MAX && self.buffer.capacity() - len < bytes {
+            true => in_place(|| self.buffer.reserve(bytes)),
+            false => self.buffer.reserve(bytes),
         }
     }
 }
 
-/// Reads through the stack, so that waiting for input takes no memory.
+/// Drains input that will not be executed. Closing with unread input resets the connection, and the client could
+/// lose its last reply.
+pub(super) fn discard_unread(stream: &mut BoxStream, cx: &mut Context<'_>) {
+    let mut left = READ_AHEAD_BYTES;
+    while left > 0 {
+        match poll_chunk(stream, cx, |_| {}) {
+            Poll::Ready(Ok(n)) if n > 0 => left = left.saturating_sub(n),
+            _ => break,
+        }
+    }
+}
+
+fn node_has_room(node: &Node) -> bool {
+    node.clients.memory.available(&node.settings) > 0
+}
+
+fn limits(settings: &Settings) -> Limits {
+    Limits {
+        bulk_bytes_max: settings.proto_max_bulk_len.size(),
+        args_max: settings.proto_max_args.size(),
+        frame_bytes_max: settings.client_query_buffer_limit.size(),
+        ..Limits::default()
+    }
+}
+
+/// Reads into a buffer on the stack, so that a connection needs no heap buffer while it waits for input.
 fn poll_chunk(
     stream: &mut BoxStream,
     cx: &mut Context<'_>,

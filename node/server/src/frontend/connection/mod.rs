@@ -7,9 +7,24 @@
 //!                              -> transaction (queued until EXEC)
 //! ```
 //!
+//! `Connection` only coordinates these steps: this file has the loop, `dispatch.rs` starts commands, and `routing/mod.rs`
+//! submits them to a shard. Each part of the state has one owner:
+//!
+//! | Type | Owns |
+//! |---|---|
+//! | `Input` | received bytes, the decoder and flow control |
+//! | `Session` | what the client has set up: user, database, transaction, subscriptions |
+//! | `Pipeline` | the commands in flight, and the rules for overlapping them |
+//! | `Output` | encoded replies that have not been sent |
+//! | `MemoryCheck`, `ScriptLookup` | background work that the next command has to wait for |
+//! | `MonitorQueue` | commands that MONITOR has not shown yet |
+//!
+//! The other modules consist of functions whose parameters name the parts that they use.
+//!
 //! Replies are sent in command order. Consecutive writes, or consecutive reads, start without waiting for each other. A
-//! change of class waits for the commands in flight, so that a read sees earlier writes, unless the shard can order them
-//! (`pipeline/mixed.rs`). A blocking command runs alone. Input is still read meanwhile, to notice a closed connection.
+//! read after a write, or the reverse, waits for the commands in flight, so that reads see earlier writes, unless the shard
+//! can order them (`pipeline/mixed.rs`). A blocking command runs alone. Input is still read meanwhile, to notice a closed
+//! connection.
 //!
 //! The bounds are `pipeline-commands-max` commands in flight ([`READS_IN_FLIGHT_MAX`] reads), [`OUTPUT_PAUSE_BYTES`] of
 //! unsent output, `weir_shard::backlog` for replies not yet encoded, and [`READ_AHEAD_BYTES`] of input. `input.rs` widens
@@ -17,6 +32,7 @@
 
 mod caching;
 mod dispatch;
+mod idle;
 mod input;
 mod libraries;
 mod monitored;
@@ -30,155 +46,123 @@ mod transaction;
 
 use crate::client::Kind;
 use crate::node::Node;
-use crate::routing::forward::lane::{Lane, READS_TOGETHER_MAX};
+use crate::routing::forward::lane::{BATCH_READS_MAX, Lane};
 use crate::session::Session;
-use bytes::BytesMut;
-use input::Flow;
+use idle::IdleTimer;
+use input::{Input, Received};
+use monitored::MonitorQueue;
 use output::Output;
+use pipeline::Pipeline;
 use pipeline::class::Class;
-use pipeline::in_flight::InFlight;
-use prepare::Prepared;
-use std::collections::VecDeque;
+use pipeline::in_flight::CallInfo;
+use prepare::memory::MemoryCheck;
+use prepare::{Prepared, databases, permissions};
+use routing::script_lookup::ScriptLookup;
 use std::future::{Future, poll_fn};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
-use weir_command::{error, reply};
-use weir_config::settings::Settings;
-use weir_env::time::{Instant, Sleep, sleep_until};
+use weir_command::error;
+use weir_command::reply::is_long;
 use weir_env::{BoxStream, in_place};
-use weir_resp::{Decoder, Limits};
-use weir_stream::{Refusal, Reply};
+use weir_stream::Reply;
 
-/// Unsent answers above this stop the taking of commands.
+/// The connection starts no more commands while it has this many bytes of unsent replies.
 pub const OUTPUT_PAUSE_BYTES: usize = 256 * 1024;
-/// Input is read ahead of what can be taken up to this much, so that a closed connection is noticed. While a
-/// call waits, which may take for ever, the bound is `client-query-buffer-limit`, as in Redis.
+/// How much input is read before it can be executed. Reading ahead reveals a closed connection. A blocked command may
+/// wait forever, so behind one the limit is `client-query-buffer-limit` instead, as in Redis.
 pub const READ_AHEAD_BYTES: usize = 256 * 1024;
-/// Reads of one connection in flight. A small request can have a large answer, and answers wait in memory.
+/// The most reads that one connection has in flight. A small request can have a large reply, which waits in memory.
 pub const READS_IN_FLIGHT_MAX: usize = 64;
-/// Output written in one round of the loop, so that a fast reader of a large reply cannot monopolize the thread.
-const SEND_BYTES_MAX: usize = 256 * 1024;
-/// An idle connection keeps room for so many calls: the pipeline of most clients that have one.
-const IN_FLIGHT_KEEP: usize = 16;
-/// Rounds of the loop before other tasks get a turn.
+/// After this many rounds of its loop, the connection yields to other tasks.
 const ROUNDS_MAX: usize = 32;
 
-/// See the module.
+/// The state of one client connection.
 pub(crate) struct Connection {
     node: Arc<Node>,
     stream: BoxStream,
     session: Session,
-    decoder: Decoder,
-    input: BytesMut,
-    /// The decoder has the narrow bounds of somebody who has not logged in.
-    before_login: bool,
-    /// Nothing was read yet.
-    fresh: bool,
-    /// What was written may still wait inside the stream.
-    unflushed: bool,
-    /// The decoder needs more bytes to go on.
-    starved: bool,
-    input_ended: bool,
+    input: Input,
     output: Output,
-    flow: Flow,
-    in_flight: VecDeque<InFlight>,
-    /// Of what is in flight.
-    class: Class,
-    sequence: pipeline::mixed::Sequence,
-    /// The next command, which may not join what is in flight.
+    pipeline: Pipeline,
+    /// The next command, if it has been parsed but cannot start yet.
     held: Option<Prepared>,
-    memory: prepare::memory::MemoryCheck,
-    unshown: monitored::Unshown,
-    /// Of a client that knows no cluster.
+    memory: MemoryCheck,
+    monitor: MonitorQueue,
+    /// The queue that forwards commands to the shard leaders. It exists exactly when `session.forwards` is set.
     lane: Option<Lane>,
-    /// Ends when the scripts that the held command needs have been looked for on the other nodes.
-    script_lookup: Option<tokio::sync::oneshot::Receiver<()>>,
-    /// `timeout`: closes the connection when it was idle that long.
-    idle: Option<(Duration, Pin<Box<Sleep>>)>,
+    script_lookup: ScriptLookup,
+    idle: IdleTimer,
 }
 
 impl Connection {
     pub(crate) fn new(node: Arc<Node>, stream: BoxStream, session: Session) -> Self {
-        let before_login = session.must_log_in(&node.acl);
-        let limits = if before_login { Limits::before_login() } else { limits(&node.settings) };
+        let input = Input::new(&node, &session);
         node.metrics.connections_open.inc();
-        let lane = (session.client.kind == Kind::Whole).then(|| Lane::open(&node.forwarder));
-        Connection {
+        let mut connection = Connection {
             node,
             stream,
             session,
-            decoder: Decoder::new(limits),
-            before_login,
-            fresh: true,
-            unflushed: false,
-            input: BytesMut::new(),
-            starved: true,
-            input_ended: false,
+            input,
             output: Output::default(),
-            flow: Flow::default(),
-            in_flight: VecDeque::new(),
-            class: Class::Idle,
-            sequence: Default::default(),
+            pipeline: Pipeline::default(),
             held: None,
-            memory: Default::default(),
-            unshown: Default::default(),
-            lane,
-            script_lookup: None,
-            idle: None,
+            memory: MemoryCheck::default(),
+            monitor: MonitorQueue::default(),
+            lane: None,
+            script_lookup: ScriptLookup::default(),
+            idle: IdleTimer::default(),
+        };
+        if connection.session.client.kind == Kind::Whole {
+            connection.start_forwarding();
         }
+        connection
     }
 
-    /// Serves until either side closes.
+    /// Serves the client until either side closes the connection.
     pub(crate) async fn serve(mut self) {
         poll_fn(|cx| self.poll(cx)).await;
     }
 
+    /// Runs the loop until it makes no progress. Returns `Ready` when the connection should close.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.session.client.clone().poll_killed(cx) {
             return Poll::Ready(());
         }
         for _ in 0..ROUNDS_MAX {
-            let collected = self.collect_answers(cx) | self.send_messages() | self.send_invalidations();
+            let collected = self.collect_replies(cx)
+                | subscriptions::send_messages(
+                    &self.node,
+                    &mut self.session,
+                    &self.pipeline,
+                    &mut self.output,
+                )
+                | caching::send_invalidations(&self.node, &mut self.session, &mut self.output);
             if self.session.client.backlog.overflowed() {
                 self.warn_of_output(self.session.client.backlog.bytes());
                 return Poll::Ready(());
             }
-            let sent = match self.send(cx) {
-                Ok(sent) => sent,
-                Err(_) => return Poll::Ready(()),
-            };
-            self.recheck_waiting();
-            self.follow_plain_database();
-            if !self.may_still_listen() {
+            let Ok(sent) = self.send(cx) else { return Poll::Ready(()) };
+            permissions::recheck_blocked(&self.node, &mut self.session, &mut self.pipeline);
+            databases::close_if_plain_database_changed(&self.node, &mut self.session, &self.pipeline);
+            if !subscriptions::are_still_permitted(&self.node, &mut self.session) {
                 return Poll::Ready(());
             }
-            let read = match self.read(cx) {
-                Ok(read) => read,
-                Err(_) => return Poll::Ready(()),
+            let Ok(read) = self.read(cx) else { return Poll::Ready(()) };
+            let started = match self.has_large_command() {
+                true => in_place(|| self.start_commands()),
+                false => self.start_commands(),
             };
-            // More than is read ahead is one command of very many arguments, or of very large ones.
-            let taken = match self.input.len() > READ_AHEAD_BYTES
-                && (self.may_take() || self.held.is_some() && self.in_flight.is_empty())
-            {
-                true => in_place(|| self.take_commands()),
-                false => self.take_commands(),
-            };
-            self.charge_buffers();
-            if self.is_over() {
-                self.discard_input(cx);
-                let kind = self.session.client.kind;
-                if kind == Kind::Tls || kind == Kind::Whole && self.node.config.plain_port_tls {
-                    // TLS' own goodbye, for whom it matters; nobody waits for it.
-                    let _ = Pin::new(&mut self.stream).poll_shutdown(cx);
-                }
+            self.input.charge_buffers(&self.node, &self.output);
+            if self.is_finished() {
+                self.close(cx);
                 return Poll::Ready(());
             }
-            if !(collected || sent || taken || read) {
-                self.rest();
-                return self.poll_idle(cx);
+            if !(collected || sent || started || read) {
+                self.shrink_buffers();
+                return self.idle.poll_expired(cx, &self.node, &self.session, &self.pipeline);
             }
         }
         // Unlike a plain wake-up, this lets the runtime poll sockets and timers before the next round.
@@ -186,76 +170,51 @@ impl Connection {
         Poll::Pending
     }
 
-    /// Encodes finished answers, in order, until one is not ready or enough is unsent.
-    fn collect_answers(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Encodes replies in command order, until one is not ready or the output is full. Returns whether it encoded any.
+    fn collect_replies(&mut self, cx: &mut Context<'_>) -> bool {
         let mut any = false;
-        while self.has_output_room() {
-            let alone = self.in_flight.len() == 1;
-            let Some(front) = self.in_flight.front_mut() else { break };
-            let Poll::Ready(answer) = front.poll(cx, &self.node, &mut self.session, alone) else {
-                if front.is_being_sent_again() {
-                    // Nothing may overtake it now.
-                    self.class = Class::Alone;
-                }
-                break;
-            };
-            if let Some(mut done) = self.in_flight.pop_front() {
-                let answer = self.session.watch(std::mem::take(&mut done.about.watched), answer);
-                let mut answer = done.about.or_revoked(answer);
-                if reply::is_long(&answer) {
-                    in_place(|| {
-                        answer.share();
-                        self.finish(&done, &answer);
-                        drop(answer);
-                    });
-                } else {
-                    self.finish(&done, &answer);
-                }
-                if let Some(ticket) = done.about.tracked {
-                    self.end_tracked(*ticket);
-                }
+        while self.input.has_output_room(&self.node, &self.output)
+            && let Some((mut info, reply)) = self.pipeline.pop_finished(cx, &self.node, &mut self.session)
+        {
+            let reply = self.session.watch(std::mem::take(&mut info.watched), reply);
+            let mut reply = info.or_revoked(reply);
+            if is_long(&reply) {
+                in_place(|| {
+                    reply.share();
+                    self.finish(&info, &reply);
+                    drop(reply);
+                });
+            } else {
+                self.finish(&info, &reply);
+            }
+            if let Some(ticket) = info.tracked {
+                caching::end_tracking(&self.node, &mut self.session, &mut self.output, *ticket);
             }
             any = true;
         }
-        if self.in_flight.is_empty() {
-            self.class = Class::Idle;
+        if self.pipeline.is_empty() {
+            self.pipeline.set_idle();
             self.session.client.backlog.drained();
         }
         any
     }
 
-    fn finish(&mut self, call: &InFlight, answer: &Reply) {
-        let about = &call.about;
-        let failure = match answer {
-            Reply::Error(refusal) => Some(refusal),
-            _ => None,
-        };
-        let took = about.started.elapsed();
-        match about.rejected {
-            true => about.metrics.rejected.inc(),
-            false => about.metrics.record(took, failure.is_some()),
+    /// Records a finished command in the statistics, and encodes its reply.
+    fn finish(&mut self, info: &CallInfo, reply: &Reply) {
+        observed::record(&self.node, &self.session, info, reply);
+        if info.awaits_monitor {
+            self.monitor.show_finished(&self.node, &self.session, reply, info.is_outcome_unknown);
         }
-        self.note_slow(about, took);
-        if about.is_unshown {
-            self.show_finished(answer);
+        if info.blocks {
+            self.clear_blocked_state();
         }
-        if let Some(refusal) = failure {
-            match refusal {
-                Refusal::Text(text) => self.node.metrics.error(text),
-                Refusal::Known(cause) => self.node.metrics.error(cause.text()),
-                Refusal::NotOwned(_) => self.node.metrics.error("MOVED"),
-            }
-        }
-        if about.waits {
-            self.stop_waiting();
-        }
-        // Messages are no answers.
-        if !about.silent || matches!(answer, Reply::Many(_)) {
-            self.output.push(answer, self.session.proto);
+        // `Reply::Many` carries Pub/Sub pushes, which CLIENT REPLY does not suppress.
+        if !info.silent || matches!(reply, Reply::Many(_)) {
+            self.output.push(reply, self.session.proto);
         }
     }
 
-    fn stop_waiting(&self) {
+    fn clear_blocked_state(&self) {
         self.node.metrics.clients_blocked.dec();
         self.session.client.update(|state| {
             state.blocked_at = None;
@@ -263,27 +222,12 @@ impl Connection {
         });
     }
 
-    /// Sends what the socket takes.
-    fn send(&mut self, cx: &mut Context<'_>) -> std::io::Result<bool> {
-        let mut sent = 0;
-        while self.output.len() > 0 && sent < SEND_BYTES_MAX {
-            let front = self.output.front();
-            match Pin::new(&mut self.stream).poll_write(cx, &front[..front.len().min(SEND_BYTES_MAX)])? {
-                Poll::Ready(0) => return Err(std::io::ErrorKind::WriteZero.into()),
-                Poll::Ready(n) => {
-                    self.output.advance(n);
-                    self.flow.on_sent(n);
-                    self.unflushed = true;
-                    self.node.metrics.output_bytes.add(n as u64);
-                    sent += n;
-                }
-                Poll::Pending => break,
-            }
-        }
-        if self.unflushed && self.output.len() == 0 {
-            self.unflushed = Pin::new(&mut self.stream).poll_flush(cx)?.is_pending();
-        }
-        Ok(sent > 0)
+    /// Writes as much output as the socket accepts. Returns whether it wrote anything.
+    fn send(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        self.output.send(cx, &mut self.stream, |bytes| {
+            self.input.on_sent(bytes);
+            self.node.metrics.output_bytes.add(bytes as u64);
+        })
     }
 
     fn warn_of_output(&self, bytes: usize) {
@@ -294,113 +238,117 @@ impl Connection {
         );
     }
 
-    /// Starts buffered commands while they may.
-    fn take_commands(&mut self) -> bool {
+    /// Reads from the socket once. Returns whether anything changed.
+    fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        let Self { node, stream, session, input, output, pipeline, .. } = self;
+        match input.read(cx, stream, node, session, output, pipeline)? {
+            Received::Nothing => return Ok(false),
+            Received::End => {}
+            Received::Bytes => self.memory.expire(),
+            Received::Rejected(message) => {
+                self.held = None;
+                self.close_with(error(message));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether the next command is so large that starting it could stall the runtime's thread. Only a command with very
+    /// many or very large arguments makes the input buffer outgrow the read-ahead.
+    fn has_large_command(&self) -> bool {
+        self.input.exceeds_read_ahead()
+            && (self.may_start_more() || self.held.is_some() && self.pipeline.is_empty())
+    }
+
+    /// Starts the held command and then buffered ones, as far as the limits allow. Returns whether it made progress.
+    fn start_commands(&mut self) -> bool {
         let mut any = false;
-        if let Some(call) = self.held.take() {
-            self.start_or_hold(call);
+        if let Some(command) = self.held.take() {
+            self.start_or_hold(command);
             any = self.held.is_none();
         }
-        while self.may_take() {
-            if self.before_login && !self.session.must_log_in(&self.node.acl) {
-                self.before_login = false;
-                self.decoder.set_limits(limits(&self.node.settings));
-            }
-            match self.decoder.next(&mut self.input) {
+        while self.may_start_more() {
+            match self.input.next_command(&self.node, &self.session) {
                 Ok(Some(args)) => self.receive(args),
-                Ok(None) if self.refill() => return true,
-                Ok(None) => {
-                    self.starved = true;
-                    // Counts as progress: with a full read-ahead, this round has not polled the socket.
-                    return true;
-                }
-                Err(broken) => {
-                    self.answer("unknown", error(format!("ERR {broken}")));
-                    self.session.closing = true;
-                }
+                // This counts as progress, because with a full read-ahead this round has not polled the socket.
+                Ok(None) => return true,
+                Err(invalid) => self.close_with(error(format!("ERR {invalid}"))),
             }
             any = true;
         }
         any
     }
 
-    fn may_take(&self) -> bool {
+    fn may_start_more(&self) -> bool {
         self.held.is_none()
             && !self.session.closing
-            && !self.starved
-            && self.class != Class::Alone
-            && self.in_flight.len() < self.in_flight_max()
-            && self.has_output_room()
+            && !self.input.needs_bytes()
+            && self.pipeline.class() != Class::Alone
+            && self.pipeline.len() < self.in_flight_max()
+            && self.input.has_output_room(&self.node, &self.output)
             && self.lane.as_ref().is_none_or(Lane::has_room)
     }
 
     fn in_flight_max(&self) -> usize {
         let max = self.node.settings.pipeline_commands_max.size();
-        let reads_max = if self.lane.is_some() { READS_TOGETHER_MAX } else { READS_IN_FLIGHT_MAX };
-        if self.class == Class::Reads { max.min(reads_max) } else { max }
+        let reads_max = if self.lane.is_some() { BATCH_READS_MAX } else { READS_IN_FLIGHT_MAX };
+        if self.pipeline.class() == Class::Reads { max.min(reads_max) } else { max }
     }
 
-    /// Whether nothing is left to do. A client that went away takes its waiting reader along.
-    fn is_over(&self) -> bool {
-        let gone = self.input_ended && self.in_flight.iter().any(|call| call.about.waits);
-        let quiet =
-            self.in_flight.is_empty() && self.held.is_none() && self.output.len() == 0 && !self.unflushed;
-        let is_between_requests = self.starved && self.input.is_empty() && self.session.transaction.is_none();
-        let is_dismissed = is_between_requests && self.session.client.is_dismissed();
-        gone || quiet && (self.session.closing || is_dismissed || self.input_ended && self.starved)
-    }
-
-    /// Gives memory back before a wait of unknown length.
-    fn rest(&mut self) {
-        if self.input.is_empty() && self.input.capacity() > 0 {
-            self.input = BytesMut::new();
+    /// Forwards all later commands to their leaders instead of redirecting them. It does nothing while commands are in
+    /// flight, because forwarded commands could overtake them.
+    fn start_forwarding(&mut self) {
+        if self.lane.is_none() && self.pipeline.is_empty() {
+            self.lane = Some(Lane::open(&self.node.forwarder));
+            self.session.forwards = true;
         }
-        if self.in_flight.is_empty() && self.output.len() == 0 {
+    }
+
+    /// Queues `reply` as the connection's last reply.
+    fn close_with(&mut self, reply: Reply) {
+        self.reply("unknown", reply);
+        self.session.closing = true;
+    }
+
+    /// Whether the connection can close. A blocked command is abandoned if its client has disconnected.
+    fn is_finished(&self) -> bool {
+        let Self { input, session, .. } = self;
+        let is_abandoned = input.has_ended() && self.pipeline.has_blocking();
+        let is_drained = self.pipeline.is_empty() && self.held.is_none() && self.output.is_flushed();
+        let is_between_requests = input.is_between_commands() && session.transaction.is_none();
+        let is_dismissed = is_between_requests && session.client.is_dismissed();
+        is_abandoned
+            || is_drained && (session.closing || is_dismissed || input.has_ended() && input.needs_bytes())
+    }
+
+    fn close(&mut self, cx: &mut Context<'_>) {
+        if self.session.closing {
+            input::discard_unread(&mut self.stream, cx);
+        }
+        let kind = self.session.client.kind;
+        if kind == Kind::Tls || kind == Kind::Whole && self.node.config.plain_port_tls {
+            // Tries once to send TLS's close_notify, which some clients expect, and does not wait for the result.
+            let _ = Pin::new(&mut self.stream).poll_shutdown(cx);
+        }
+    }
+
+    /// Frees spare capacity, because the connection may now be idle for a long time.
+    fn shrink_buffers(&mut self) {
+        self.input.shrink();
+        if self.pipeline.is_empty() && self.output.len() == 0 {
             self.output.shrink();
-            self.in_flight.shrink_to(IN_FLIGHT_KEEP);
+            self.pipeline.shrink();
         }
-    }
-
-    /// `timeout`: a connection without input and without a call in flight.
-    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let limit = Duration::from_secs(self.node.settings.timeout.size() as u64);
-        if limit.is_zero() {
-            self.idle = None;
-            return Poll::Pending;
-        }
-        // CONFIG SET may have changed it.
-        self.idle.take_if(|(known, _)| *known != limit);
-        let first = || (limit, Box::pin(sleep_until(Instant::now() + limit)));
-        let (_, idle) = self.idle.get_or_insert_with(first);
-        loop {
-            ready!(idle.as_mut().poll(cx));
-            let quiet = self.node.env.clock.mono().saturating_sub(self.session.client.state().active);
-            let listens = self.session.subscriptions.count(None) > 0;
-            if self.in_flight.is_empty() && !listens && quiet >= limit {
-                return Poll::Ready(());
-            }
-            let next = limit.saturating_sub(quiet).max(Duration::from_secs(1));
-            idle.as_mut().reset(Instant::now() + next);
-        }
-    }
-}
-
-fn limits(settings: &Settings) -> Limits {
-    Limits {
-        bulk_bytes_max: settings.proto_max_bulk_len.size(),
-        args_max: settings.proto_max_args.size(),
-        frame_bytes_max: settings.client_query_buffer_limit.size(),
-        ..Limits::default()
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        for _ in self.in_flight.iter().filter(|call| call.about.waits) {
-            self.stop_waiting();
+        for _ in self.pipeline.iter().filter(|call| call.info.blocks) {
+            self.clear_blocked_state();
         }
-        self.show_unfinished();
-        self.node.clients.memory.update(&mut self.flow.charged_bytes, 0);
+        self.monitor.show_unfinished(&self.node, &self.session);
+        self.input.release_budget(&self.node);
         self.session.unsubscribe_all(&self.node.pubsub);
         if self.session.client.state().monitors {
             self.node.observe.monitors.remove(self.session.client.id);

@@ -1,11 +1,12 @@
-//! What a connection listens to: commands that change it, and the sending of what arrived.
+//! Pub/Sub on one connection: the commands that change its subscriptions, and the delivery of messages.
 
-use super::Connection;
-use super::pipeline::class::Class;
-use super::pipeline::deferred::{Started, covers_all_nodes};
-use super::pipeline::in_flight::{InFlight, Place};
+use super::OUTPUT_PAUSE_BYTES;
+use super::output::Output;
+use super::pipeline::Pipeline;
+use super::pipeline::deferred::Started;
+use super::pipeline::in_flight::InFlight;
+use super::pipeline::outcome::redirect_reply;
 use crate::client::Kind;
-use crate::handlers::{all_nodes, dispatch};
 use crate::node::Node;
 use crate::routing::redirect::NO_LEADER;
 use crate::routing::router::Access;
@@ -13,165 +14,158 @@ use crate::session::Session;
 use bytes::Bytes;
 use std::sync::Arc;
 use weir_cluster::topology::View;
+use weir_command::error;
 use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::request::pubsub::{PubSubCall, SubscriptionKind};
 use weir_command::table::Row;
-use weir_command::{Control, error};
 use weir_resp::Proto;
 use weir_stream::{Reply, Slot, key_slot};
 
-impl Connection {
-    /// In version 2 of the protocol a client that listens cannot tell answers from messages, so that only these are
-    /// allowed.
-    pub(super) fn may_while_listening(&self, row: &Row) -> Result<(), Reply> {
-        const ALLOWED: [&str; 9] = [
-            "ping",
-            "subscribe",
-            "ssubscribe",
-            "psubscribe",
-            "unsubscribe",
-            "sunsubscribe",
-            "punsubscribe",
-            "quit",
-            "reset",
-        ];
-        let listens = self.session.proto == Proto::Resp2 && self.session.subscriptions.count(None) > 0;
-        if !listens || ALLOWED.contains(&row.name) {
-            return Ok(());
-        }
-        Err(error(format!(
-            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
+/// Refuses most commands from a subscribed RESP2 client, which could not distinguish their replies from messages.
+pub(super) fn check_allowed(session: &Session, row: &Row) -> Result<(), Reply> {
+    const ALLOWED: [&str; 9] = [
+        "ping",
+        "subscribe",
+        "ssubscribe",
+        "psubscribe",
+        "unsubscribe",
+        "sunsubscribe",
+        "punsubscribe",
+        "quit",
+        "reset",
+    ];
+    if !is_subscribed_in_resp2(session) || ALLOWED.contains(&row.name) {
+        return Ok(());
+    }
+    Err(error(format!(
+        "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
              context",
-            row.name
-        )))
-    }
+        row.name
+    )))
+}
 
-    /// Runs a call of the family. All calls before it are answered.
-    pub(super) fn pubsub(&mut self, row: &'static Row, call: PubSubCall, slot: Option<Slot>) {
-        let reply = match self.shard_is_here(&call, slot) {
-            Ok(()) => {
-                // What arrived before comes before the word that nothing more will.
-                let ends = matches!(call, PubSubCall::Unsubscribe(..));
-                let mut answers = if ends { take_messages(&self.session) } else { Vec::new() };
-                match run(&self.node, &mut self.session, call) {
-                    Started::Ready(Reply::Many(told)) => {
-                        answers.extend(told);
-                        Reply::Many(answers)
-                    }
-                    Started::Ready(reply) => reply,
-                    Started::Deferred(reply) => return self.defer(row.name, reply, Class::Publishes),
-                }
-            }
-            Err(redirect) => redirect,
-        };
-        self.answer(row.name, reply);
-    }
+fn is_subscribed_in_resp2(session: &Session) -> bool {
+    session.proto == Proto::Resp2 && session.subscriptions.count(None) > 0
+}
 
-    /// Sends a client to the leader of a shard channel. Who listens stays when the leader changes: messages reach all
-    /// replicas of the shard.
-    fn shard_is_here(&self, call: &PubSubCall, slot: Option<Slot>) -> Result<(), Reply> {
-        if self.lane.is_some() {
-            return self.shard_is_heard(call);
-        }
-        let (Some(slot), true) = (slot, call.is_routed()) else { return Ok(()) };
-        // As in Redis, a replica accepts subscribers. Redisson does not follow a redirect here.
-        if matches!(call, PubSubCall::Subscribe(..)) && holds(&self.node.topology.view(), slot) {
-            return Ok(());
-        }
-        match self.node.router.route_now(slot, Access::Write) {
-            Some(Ok(_)) => Ok(()),
-            Some(Err(redirect)) => {
-                Err(super::pipeline::in_flight::redirected(&redirect, &self.session.client))
-            }
-            None if holds(&self.node.topology.view(), slot) => Ok(()),
-            None => Err(error(NO_LEADER.to_string())),
-        }
+/// Starts a Pub/Sub command outside a transaction.
+pub(super) fn start(
+    node: &Arc<Node>,
+    session: &mut Session,
+    call: PubSubCall,
+    slot: Option<Slot>,
+) -> Started {
+    if let Err(redirect) = check_route(node, session, &call, slot) {
+        return Started::Ready(redirect);
     }
+    // Messages that have already arrived must be sent before the confirmation of UNSUBSCRIBE.
+    let unsubscribes = matches!(call, PubSubCall::Unsubscribe(..));
+    let mut replies = if unsubscribes { take_messages(session) } else { Vec::new() };
+    match run(node, session, call) {
+        Started::Ready(Reply::Many(confirmations)) => {
+            replies.extend(confirmations);
+            Started::Ready(Reply::Many(replies))
+        }
+        other => other,
+    }
+}
 
-    /// A client of the plain port is sent nowhere: any node publishes to all replicas of the shard, and each of these
-    /// hears what is published.
-    fn shard_is_heard(&self, call: &PubSubCall) -> Result<(), Reply> {
-        let PubSubCall::Subscribe(SubscriptionKind::ShardChannel, names) = call else { return Ok(()) };
-        let view = self.node.topology.view();
-        match names.iter().all(|name| holds(&view, key_slot(name))) {
-            true => Ok(()),
-            false => Err(error("ERR this node has no replica of the channel's shard, use SUBSCRIBE")),
-        }
+/// Redirects a command for a shard channel to the shard's leader. Subscribers can stay when the leader changes, because
+/// messages reach all replicas of the shard.
+fn check_route(node: &Node, session: &Session, call: &PubSubCall, slot: Option<Slot>) -> Result<(), Reply> {
+    if session.forwards {
+        return check_local_replica(node, call);
     }
+    let (Some(slot), true) = (slot, call.is_routed()) else { return Ok(()) };
+    // As in Redis, a replica accepts subscribers. Redisson does not follow a redirect here.
+    if matches!(call, PubSubCall::Subscribe(..)) && has_replica(&node.topology.view(), slot) {
+        return Ok(());
+    }
+    match node.router.route_now(slot, Access::Write) {
+        Some(Ok(_)) => Ok(()),
+        Some(Err(redirect)) => Err(redirect_reply(&redirect, &session.client)),
+        None if has_replica(&node.topology.view(), slot) => Ok(()),
+        None => Err(error(NO_LEADER.to_string())),
+    }
+}
 
-    /// Sends messages that arrived, but none before the word that it is listened to, which is among the answers that
-    /// are ready.
-    pub(super) fn send_messages(&mut self) -> bool {
-        // On the plain port, a reply that waits for other nodes also comes before the messages that the call caused.
-        let is_deferred =
-            |call: &InFlight| self.lane.is_some() && call.is_being_sent_again() && !call.about.waits;
-        if self.in_flight.front().is_some_and(|call| call.is_ready() || is_deferred(call)) {
-            return false;
-        }
-        let mut any = false;
-        while self.output.len() < super::OUTPUT_PAUSE_BYTES
-            && let Some(delivery) = self.session.client.inbox.take()
-        {
-            self.output.push(&delivery.reply(), self.session.proto);
-            any = true;
-        }
-        any || self.leave_moved_channels()
+/// The plain port never redirects. Any node can publish to a shard channel, but only a node with a replica of the shard
+/// receives its messages, so SSUBSCRIBE fails on the others.
+fn check_local_replica(node: &Node, call: &PubSubCall) -> Result<(), Reply> {
+    let PubSubCall::Subscribe(SubscriptionKind::ShardChannel, names) = call else { return Ok(()) };
+    let view = node.topology.view();
+    match names.iter().all(|name| has_replica(&view, key_slot(name))) {
+        true => Ok(()),
+        false => Err(error("ERR this node has no replica of the channel's shard, use SUBSCRIBE")),
     }
+}
 
-    /// Unsubscribes from the channels whose slot or shard has left this node, as Redis does when a slot moves.
-    fn leave_moved_channels(&mut self) -> bool {
-        let (kind, subscriptions) = (SubscriptionKind::ShardChannel, &mut self.session.subscriptions);
-        if subscriptions.of(kind).is_empty() || self.session.client.inbox.bytes() > 0 {
-            return false;
-        }
-        let view = self.node.topology.view();
-        if std::mem::replace(&mut subscriptions.epoch, view.map.epoch) == view.map.epoch {
-            return false;
-        }
-        let moved = subscriptions.of(kind).iter().filter(|name| !holds(&view, key_slot(name)));
-        let moved: Vec<Bytes> = moved.cloned().collect();
-        if moved.is_empty() {
-            return false;
-        }
-        let notices = unsubscribe(&self.node, &mut self.session, kind, moved);
-        self.output.push(&notices, self.session.proto);
-        true
+/// Moves received messages to the output, and returns whether it added anything.
+///
+/// It waits while the next reply is ready, because that may be the confirmation of SUBSCRIBE, which must come first.
+pub(super) fn send_messages(
+    node: &Node,
+    session: &mut Session,
+    pipeline: &Pipeline,
+    output: &mut Output,
+) -> bool {
+    // On the plain port, a reply that waits for other nodes also comes before the messages that its command caused.
+    let is_deferred = |call: &InFlight| session.forwards && call.runs_as_future() && !call.info.blocks;
+    if pipeline.iter().next().is_some_and(|call| call.is_ready() || is_deferred(call)) {
+        return false;
     }
+    let mut any = false;
+    while output.len() < OUTPUT_PAUSE_BYTES
+        && let Some(delivery) = session.client.inbox.take()
+    {
+        output.push(&delivery.reply(), session.proto);
+        any = true;
+    }
+    any || leave_moved_channels(node, session, output)
+}
 
-    /// Whether the user may still hear all that is listened to; looked at when users were changed.
-    pub(super) fn may_still_listen(&mut self) -> bool {
-        let now = self.node.acl.generation();
-        if self.session.subscriptions.generation == now {
-            return true;
-        }
-        self.session.subscriptions.generation = now;
-        let Some(user) = self.node.acl.get(&self.session.user.name) else { return true };
-        let may = |kind| {
-            let is_pattern = kind == SubscriptionKind::Pattern;
-            self.session.subscriptions.of(kind).iter().all(|name| user.may_hear(name, is_pattern))
-        };
-        may(SubscriptionKind::Channel)
-            && may(SubscriptionKind::Pattern)
-            && may(SubscriptionKind::ShardChannel)
+/// Unsubscribes from the channels whose slot or shard has left this node, as Redis does when a slot moves.
+fn leave_moved_channels(node: &Node, session: &mut Session, output: &mut Output) -> bool {
+    let (kind, subscriptions) = (SubscriptionKind::ShardChannel, &mut session.subscriptions);
+    if subscriptions.of(kind).is_empty() || session.client.inbox.bytes() > 0 {
+        return false;
     }
+    let view = node.topology.view();
+    if std::mem::replace(&mut subscriptions.epoch, view.map.epoch) == view.map.epoch {
+        return false;
+    }
+    let moved = subscriptions.of(kind).iter().filter(|name| !has_replica(&view, key_slot(name)));
+    let moved: Vec<Bytes> = moved.cloned().collect();
+    if moved.is_empty() {
+        return false;
+    }
+    let notices = unsubscribe(node, session, kind, moved);
+    output.push(&notices, session.proto);
+    true
+}
+
+/// Whether the user may still receive from all its subscriptions. They are checked only after the ACL users have changed.
+pub(super) fn are_still_permitted(node: &Node, session: &mut Session) -> bool {
+    let now = node.acl.generation();
+    if session.subscriptions.generation == now {
+        return true;
+    }
+    session.subscriptions.generation = now;
+    let Some(user) = node.acl.get(&session.user.name) else { return true };
+    let may = |kind| {
+        let is_pattern = kind == SubscriptionKind::Pattern;
+        session.subscriptions.of(kind).iter().all(|name| user.may_hear(name, is_pattern))
+    };
+    may(SubscriptionKind::Channel) && may(SubscriptionKind::Pattern) && may(SubscriptionKind::ShardChannel)
 }
 
 /// Whether messages for the shard channels of `slot` reach this node.
-fn holds(view: &View, slot: Slot) -> bool {
+fn has_replica(view: &View, slot: Slot) -> bool {
     view.shard_of(slot).is_some_and(|shard| view.map.holds(view.me, shard.id.group()))
 }
 
-/// What a transaction has of the family, and PING, whose answer depends on it: when the rest is done, and only if it is.
-pub(super) fn afterwards(call: Control) -> Place {
-    Place::Then(Box::new(move |node, session| match call {
-        call if covers_all_nodes(session, &call) => Started::Deferred(all_nodes::start(node, session, call)),
-        Control::PubSub(call) => run(node, session, call),
-        Control::Ping(text) if let Some(pong) = pong(session, text.as_ref()) => Started::Ready(pong),
-        other => Started::Ready(dispatch::now(node, session, other).unwrap_or(Reply::None)),
-    }))
-}
-
-fn run(node: &Arc<Node>, session: &mut Session, call: PubSubCall) -> Started {
+/// Executes a Pub/Sub command on this node.
+pub(super) fn run(node: &Arc<Node>, session: &mut Session, call: PubSubCall) -> Started {
     Started::Ready(match call {
         PubSubCall::Publish(message) if session.client.kind == Kind::Whole && node.is_one_server() => {
             let receivers = node.publisher.publish_counted(&message);
@@ -184,7 +178,7 @@ fn run(node: &Arc<Node>, session: &mut Session, call: PubSubCall) -> Started {
     })
 }
 
-/// All that arrived and was not sent yet.
+/// Removes and returns the messages that have arrived for the client and have not been sent.
 pub(super) fn take_messages(session: &Session) -> Vec<Reply> {
     std::iter::from_fn(|| session.client.inbox.take()).map(|delivery| delivery.reply()).collect()
 }
@@ -198,15 +192,15 @@ fn subscribe(node: &Node, session: &mut Session, kind: SubscriptionKind, names: 
     if maxmemory > 0 && node.shards.pinned_bytes() as usize + node.pubsub.bytes_with(&names) > maxmemory {
         return error(OUT_OF_MEMORY);
     }
-    let mut answers = Vec::with_capacity(names.len());
+    let mut replies = Vec::with_capacity(names.len());
     for name in names {
         if session.subscriptions.add(kind, name.clone()) {
             node.pubsub.subscribe(kind, name.clone(), session.client.clone());
         }
-        answers.push(confirmation(session, "subscribe", kind, Reply::Bulk(name)));
+        replies.push(confirmation(session, "subscribe", kind, Reply::Bulk(name)));
     }
     session.show_subscriptions();
-    Reply::Many(answers)
+    Reply::Many(replies)
 }
 
 fn unsubscribe(node: &Node, session: &mut Session, kind: SubscriptionKind, names: Vec<Bytes>) -> Reply {
@@ -217,17 +211,18 @@ fn unsubscribe(node: &Node, session: &mut Session, kind: SubscriptionKind, names
     if names.is_empty() {
         return Reply::Many(vec![confirmation(session, "unsubscribe", kind, Reply::NilBulk)]);
     }
-    let mut answers = Vec::with_capacity(names.len());
+    let mut replies = Vec::with_capacity(names.len());
     for name in names {
         if session.subscriptions.remove(kind, &name) {
             node.pubsub.unsubscribe(kind, &name, session.client.id);
         }
-        answers.push(confirmation(session, "unsubscribe", kind, Reply::Bulk(name)));
+        replies.push(confirmation(session, "unsubscribe", kind, Reply::Bulk(name)));
     }
     session.show_subscriptions();
-    Reply::Many(answers)
+    Reply::Many(replies)
 }
 
+/// The push that confirms a subscription or its end. `verb` is `subscribe` or `unsubscribe`.
 pub(crate) fn confirmation(session: &Session, verb: &str, kind: SubscriptionKind, name: Reply) -> Reply {
     let prefix = match kind {
         SubscriptionKind::Channel => "",
@@ -238,10 +233,9 @@ pub(crate) fn confirmation(session: &Session, verb: &str, kind: SubscriptionKind
     Reply::Push(vec![Reply::Bulk(format!("{prefix}{verb}").into()), name, Reply::Int(count)])
 }
 
-/// PING of a client that listens in version 2 is answered like a message.
+/// The reply to PING from a subscribed RESP2 client, which has the form of a message. Returns `None` for other clients.
 pub(crate) fn pong(session: &Session, text: Option<&Bytes>) -> Option<Reply> {
-    let listens = session.proto == Proto::Resp2 && session.subscriptions.count(None) > 0;
-    listens.then(|| {
+    is_subscribed_in_resp2(session).then(|| {
         let text = text.cloned().unwrap_or_default();
         Reply::Array(vec![Reply::Bulk(Bytes::from_static(b"pong")), Reply::Bulk(text)])
     })

@@ -15,7 +15,8 @@ use weir_stream::Slot;
 const REPLY_TIMEOUT: Duration = Duration::from_millis(700);
 
 impl Forwarder {
-    /// Returns those of `clients` that are blocked at the leader of their slot. A leader that does not reply has none.
+    /// Returns those of `clients` that are blocked at the leader of their slot. If a leader does not reply, its clients are
+    /// reported as not blocked.
     pub(crate) async fn blocked_among(&self, clients: &[(u64, Slot)]) -> BTreeSet<u64> {
         let mut by_leader: BTreeMap<NodeId, Vec<u64>> = BTreeMap::new();
         for (client, slot) in clients {
@@ -56,7 +57,7 @@ impl Forwarder {
         let limit = REPLY_TIMEOUT + peers.extra_latency();
         match timeout(limit, peers.call_work(leader, Rpc::Blocked.number(), request.into(), limit)).await {
             Ok(Ok(reply)) => postcard::from_bytes(&reply).unwrap_or_default(),
-            // An older version cannot tell, and most such commands do block.
+            // An older version does not support this call. Most such commands do block, so report them all.
             Ok(Err(weir_raft::Error::Remote { reason, .. })) if Rpc::is_unknown_call(&reason) => waiters,
             _ => Vec::new(),
         }

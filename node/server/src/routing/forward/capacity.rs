@@ -1,3 +1,5 @@
+//! Limits how much of a forwarded call the leader starts.
+//!
 //! The replies to a call are sent together, and those of destructive reads must not be dropped. The leader therefore
 //! starts only as much of a call as it expects to have room for, and the caller sends the rest again.
 
@@ -6,14 +8,15 @@ use weir_shard::ShardHandle;
 use weir_shard::backlog::FORWARDED_BYTES_MAX;
 use weir_stream::{Command, Machine};
 
-/// The estimated size of the values that one call takes. It leaves a wide margin for elements above the average.
+/// The limit on the estimated size of the values that one call consumes. It leaves a wide margin for elements that are
+/// larger than the average.
 const CONSUMED_BYTES_MAX: u64 = 32 << 20;
 
 /// The reply to a command for which [`first_is_oversized`] is true.
 pub(super) const OVERSIZED: &str =
     "ERR reply too large to forward between nodes: request less data per command";
 
-/// How many pieces of `work` may start. The first always does.
+/// How many commands of `work` may start. The first always may.
 pub(super) fn fitting(shard: &ShardHandle, work: &[Forwarded]) -> usize {
     if !work.iter().skip(1).any(|one| destructive_read(one).is_some()) {
         return work.len();
@@ -29,7 +32,7 @@ pub(super) fn fitting(shard: &ShardHandle, work: &[Forwarded]) -> usize {
     shard.machine(first_beyond).map_or(work.len(), |at| at.max(1))
 }
 
-/// Whether the first piece alone would take more than a message between nodes can hold.
+/// Whether the first command alone would consume more data than a message between nodes can hold.
 pub(super) fn first_is_oversized(shard: &ShardHandle, work: &[Forwarded]) -> bool {
     let Some(read) = work.first().and_then(destructive_read) else { return false };
     shard.machine(|machine| machine.consumed_bytes(read)) > FORWARDED_BYTES_MAX as u64

@@ -1,7 +1,9 @@
-//! What one client of the plain port has under way. Commands leave in the order in which they came: those that wait in
-//! the queue while others are on their way go together, one call for each shard.
+//! A *lane* is the forwarding queue of one client of the plain port, served by its own task.
+//!
+//! Commands are forwarded in the order in which they arrived. Those that queue up while a call is in flight form the next
+//! batch, which is sent as one call per shard.
 
-use super::{AGAIN_PAUSE, Attempt, Forwarded, Forwarder, Tried};
+use super::{Attempt, Forwarded, Forwarder, RETRY_PAUSE, Tried};
 use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -14,21 +16,21 @@ use weir_shard::Answer;
 use weir_shard::backlog::{DEFER_BYTES, counted};
 use weir_stream::{Query, Refusal, Reply, Slot};
 
-/// Most commands of one call.
-const TOGETHER_MAX: usize = 256;
-/// Reads of one call, and of one client under way: a small request can have a large answer.
-pub(crate) const READS_TOGETHER_MAX: usize = 16;
-/// Bytes of arguments after which a call is large enough.
-const TOGETHER_BYTES: usize = 1 << 20;
+/// The most commands in one batch.
+const BATCH_COMMANDS_MAX: usize = 256;
+/// The most reads in one batch, and in flight for one client. A small request can have a large reply.
+pub(crate) const BATCH_READS_MAX: usize = 16;
+/// A batch takes no more commands once its arguments reach this size.
+const BATCH_BYTES: usize = 1 << 20;
 
-/// As Redis ends a wait when the server is no master any more.
+/// Redis' error for a blocked command when the server stops being the master.
 const UNBLOCKED: &str =
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
 
-/// Bytes of arguments in a lane after which its client's next command is not taken.
-const ROOM_BYTES: usize = 4 << 20;
+/// The connection starts no more commands while the arguments in its lane reach this size.
+const QUEUED_BYTES_MAX: usize = 4 << 20;
 
-/// One command.
+/// One command in a lane.
 pub(crate) struct Item {
     work: Forwarded,
     slot: Slot,
@@ -39,7 +41,7 @@ pub(crate) struct Item {
     done: oneshot::Sender<Ended>,
 }
 
-/// Its end.
+/// The result of a forwarded command.
 pub(crate) struct Ended {
     pub(crate) shard: ShardId,
     pub(crate) answer: Answer,
@@ -53,7 +55,7 @@ impl Item {
         let bytes = if let Answer::Reply { reply, .. } = &answer { counted(reply) } else { 0 };
         let unread = (bytes > 0).then(|| Unread::new(self.share.0.clone(), bytes));
         self.share.0.last_ended.fetch_max(self.number, Ordering::Relaxed);
-        // First, or the client would look for room too early.
+        // Release the command's bytes first. The reply wakes the connection, which then checks whether the lane has room.
         drop(self.share);
         let _ = self.done.send(Ended { shard, answer, reflected, _unread: unread });
     }
@@ -76,8 +78,8 @@ struct Usage {
     last_ended: AtomicU64,
 }
 
-/// Waits while the client has too many unread replies, unless one of those is behind an item: the connection takes
-/// replies in order, so it could not take that one.
+/// Waits while the client has too many unread replies. It does not wait if one of them follows a command in `items`: the
+/// connection takes replies in order, so it could not take that one until `items` have run.
 async fn await_reader(items: &[Item]) {
     let Some(Item { number, share: Share(usage, _), .. }) = items.iter().min_by_key(|item| item.number)
     else {
@@ -107,7 +109,7 @@ impl Drop for Unread {
     }
 }
 
-/// Part of a lane's room, until it is dropped.
+/// Counts a command's bytes against the lane's limit until it is dropped.
 struct Share(Arc<Usage>, usize);
 
 impl Drop for Share {
@@ -116,59 +118,59 @@ impl Drop for Share {
     }
 }
 
-/// A handle; the lane ends with it.
+/// The connection's handle to its lane. The lane's task exits after the handle is dropped.
 pub(crate) struct Lane {
     queue: mpsc::UnboundedSender<Item>,
     usage: Arc<Usage>,
 }
 
 impl Lane {
-    /// Starts a lane of its own.
+    /// Opens a lane and spawns its task.
     pub(crate) fn open(forwarder: &Arc<Forwarder>) -> Lane {
         let (sender, queue) = mpsc::unbounded_channel();
         forwarder.env.spawn.spawn("plain client", Box::pin(run(forwarder.clone(), queue)));
         Lane { queue: sender, usage: Arc::default() }
     }
 
-    /// Puts a command of `bytes` behind those before. Bounded by `pipeline-commands-max` and [`Lane::has_room`].
+    /// Queues a command of size `bytes`. The caller limits the queue with `pipeline-commands-max` and [`Lane::has_room`].
     pub(crate) fn send(&self, work: Forwarded, slot: Slot, bytes: usize) -> oneshot::Receiver<Ended> {
         let (done, ended) = oneshot::channel();
         self.usage.command_bytes.fetch_add(bytes, Ordering::Relaxed);
         let share = Share(self.usage.clone(), bytes);
         let number = self.usage.last_sent.fetch_add(1, Ordering::Relaxed) + 1;
-        // A lane that is gone drops the item, and with it the sender of its answer.
+        // If the task has exited, the item is dropped, and the receiver reports that.
         let _ = self.queue.send(Item { work, slot, bytes, number, share, done });
         ended
     }
 
-    /// Whether another command may be taken.
+    /// Whether the lane has room for another command.
     pub(crate) fn has_room(&self) -> bool {
-        self.usage.command_bytes.load(Ordering::Relaxed) < ROOM_BYTES
+        self.usage.command_bytes.load(Ordering::Relaxed) < QUEUED_BYTES_MAX
     }
 }
 
 async fn run(forwarder: Arc<Forwarder>, mut queue: mpsc::UnboundedReceiver<Item>) {
     while let Some(first) = queue.recv().await {
         let mut bytes = first.bytes;
-        let mut together = vec![first];
-        await_reader(&together).await;
-        let most = if together[0].work.is_read() { READS_TOGETHER_MAX } else { TOGETHER_MAX };
-        while together.len() < most && bytes < TOGETHER_BYTES {
+        let mut batch = vec![first];
+        await_reader(&batch).await;
+        let most = if batch[0].work.is_read() { BATCH_READS_MAX } else { BATCH_COMMANDS_MAX };
+        while batch.len() < most && bytes < BATCH_BYTES {
             let Ok(next) = queue.try_recv() else { break };
             bytes += next.bytes;
-            together.push(next);
+            batch.push(next);
         }
-        settle(&forwarder, together).await;
+        settle(&forwarder, batch).await;
     }
 }
 
-/// Sees all through. What was certainly not done goes again, in the same order.
+/// Forwards the commands in `left` until each has a result. Those that certainly had no effect are retried in order.
 async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
     // Time spent waiting for a leader counts from here.
     let mut since = Instant::now();
     let mut place = None;
     loop {
-        // Whoever does not listen any more has gone: a waiting reader is taken back by dropping its call.
+        // Skip commands whose connection no longer waits for the reply.
         left.retain(|item| !item.done.is_closed());
         if left.is_empty() {
             return;
@@ -181,11 +183,11 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
         }
         let answered = rounds.iter().any(|round| round.answered);
         if rounds.iter().any(|round| round.begun) {
-            // A reader may have waited for long before its leader was lost.
+            // A command may have been blocked for a long time before its leader was lost. That was no wait for a leader.
             since += began.elapsed();
         }
         left = rounds.into_iter().flat_map(|round| round.left).collect();
-        // The rest of a mixed pipeline, or reads that were put off.
+        // The call made progress. What remains is the rest of a mixed pipeline, or postponed reads, so continue at once.
         if answered {
             place = None;
             await_reader(&left).await;
@@ -204,7 +206,7 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
             }
             return;
         }
-        sleep(AGAIN_PAUSE).await;
+        sleep(RETRY_PAUSE).await;
         let now = forwarder.router.topology.view();
         let led = left.iter().all(|item| {
             now.shard_of(item.slot).is_some_and(|shard| {
@@ -213,14 +215,14 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
             })
         });
         if !led {
-            // A blocking command waits past its own timeout too. Nil would say that there is nothing, and some workers
-            // exit on any error.
+            // A blocking command waits for a leader even past its own timeout. A nil reply would claim that there is no data,
+            // and some workers exit on any error.
             let _ = timeout_at(until, changed.changed()).await;
         }
     }
 }
 
-/// Makes one call to each shard, all at once.
+/// Groups `items` by shard, and calls all these shards concurrently.
 async fn at_shards(forwarder: &Arc<Forwarder>, items: Vec<Item>) -> Vec<Round> {
     let view = forwarder.router.topology.view();
     let shard_of = |item: &Item| view.shard_of(item.slot).map(|shard| shard.id);
@@ -241,23 +243,25 @@ async fn at_shards(forwarder: &Arc<Forwarder>, items: Vec<Item>) -> Vec<Round> {
     join_all(by_shard.into_iter().map(|(shard, items)| at_shard(forwarder, shard, items))).await
 }
 
-/// What a round left to do.
+/// The result of one call to one shard.
 struct Round {
+    /// The commands that still have to be sent.
     left: Vec<Item>,
+    /// At least one command has finished.
     answered: bool,
-    /// Something was under way at a leader that was lost.
+    /// A command had started at a leader that then lost the shard or the slot.
     begun: bool,
 }
 
 async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Item>) -> Round {
-    // The leader cannot order anything after a read that begins a call.
+    // The leader cannot order other commands after reads that begin a call, so those commands wait for the next call.
     let reads = items.iter().take_while(|item| item.work.is_read()).count();
     let later = if reads > 0 { items.split_off(reads) } else { Vec::new() };
     let work = items.iter().map(|item| item.work.clone()).collect();
     let attempt = forwarder.call(shard, work);
-    // A waiting reader runs alone; if its client goes, so does the call.
+    // A blocking command runs alone. If its client disconnects, dropping the call cancels it at the leader.
     let Attempt { tried, reflected } = match &mut items[..] {
-        [alone] if alone.work.ends().is_some() => {
+        [alone] if alone.work.blocks_until().is_some() => {
             tokio::select! {
                 biased;
                 tried = attempt => tried,
@@ -284,7 +288,7 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
     for (at, end) in ends.iter().enumerate().filter(|(_, end)| writes && matches!(end, End::NotOwned(_))) {
         let passed = |later: usize| known[later] && items[later].slot == items[at].slot;
         if matches!(end, End::NotOwned(slot) if *slot == items[at].slot) && !(at..items.len()).any(passed) {
-            order[at] = Next::Again;
+            order[at] = Next::Retry;
         }
     }
     let spans_shards = |one: Slot, other: Slot| {
@@ -293,11 +297,11 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
     };
     for ((mut item, end), next) in items.into_iter().zip(ends).zip(order) {
         match (next, end) {
-            (Next::Tell, End::Known(answer)) => {
+            (Next::Deliver, End::Known(answer)) => {
                 round.answered = true;
                 item.end(shard, answer, reflected);
             }
-            // It was accepted while the cluster had one shard.
+            // The command has keys in several slots, and was accepted while the cluster had only one shard.
             (_, End::NotOwned(slot)) if spans_shards(slot, item.slot) => {
                 item.refuse(&Redirect::CrossSlot.plain_line())
             }
@@ -311,7 +315,7 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
                 round.left.push(item);
             }
             (Next::Overtaken, _) => item.refuse(&Redirect::TryAgain.to_string()),
-            (_, End::Moved) if item.work.begins_at_the_end() => item.refuse(UNBLOCKED),
+            (_, End::Moved) if item.work.reads_from_stream_end() => item.refuse(UNBLOCKED),
             _ => round.left.push(item),
         }
     }
@@ -319,7 +323,7 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
     round
 }
 
-/// How an attempt ended.
+/// How one attempt to execute a command ended.
 enum End {
     Known(Answer),
     Moved,
@@ -346,29 +350,29 @@ impl End {
     }
 }
 
-/// What becomes of one command of a call.
+/// What to do next with one command of a call.
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
-    /// Its answer is told.
-    Tell,
-    /// It goes again.
-    Again,
-    /// It was not done, and a later write of the same client was or may have been: sent again it would swap the two.
+    /// Pass its result to the client.
+    Deliver,
+    /// Send it again.
+    Retry,
+    /// It had no effect, but a later write of the same client may have been applied. A retry would reorder the two.
     Overtaken,
 }
 
-/// What becomes of the commands of one call to one shard; `known`: which of them have an answer.
+/// Decides what to do with each command of one call, without breaking their order. `known` says which have a result.
 fn in_order(writes: bool, known: &[bool]) -> Vec<Next> {
     let last_known = known.iter().rposition(|known| *known);
     let mut gap = false;
     let each = known.iter().enumerate().map(|(at, known)| match known {
-        // Reads behind one that goes again go again too: they would show an older state than it.
-        true if gap && !writes => Next::Again,
-        true => Next::Tell,
+        // Reads after a retried read are retried too. Otherwise they could show an older state than it does.
+        true if gap && !writes => Next::Retry,
+        true => Next::Deliver,
         false if writes && last_known.is_some_and(|last| at < last) => Next::Overtaken,
         false => {
             gap = true;
-            Next::Again
+            Next::Retry
         }
     });
     each.collect()
@@ -376,20 +380,20 @@ fn in_order(writes: bool, known: &[bool]) -> Vec<Next> {
 
 #[cfg(test)]
 mod tests {
-    use super::Next::{Again, Overtaken, Tell};
+    use super::Next::{Deliver, Overtaken, Retry};
     use super::*;
 
     #[test]
-    fn writes_of_one_client_never_swap() {
-        assert_eq!(in_order(true, &[true, false, false]), [Tell, Again, Again]);
-        assert_eq!(in_order(true, &[false, true, false]), [Overtaken, Tell, Again]);
-        assert_eq!(in_order(true, &[false, false]), [Again, Again]);
+    fn writes_of_one_client_are_never_reordered() {
+        assert_eq!(in_order(true, &[true, false, false]), [Deliver, Retry, Retry]);
+        assert_eq!(in_order(true, &[false, true, false]), [Overtaken, Deliver, Retry]);
+        assert_eq!(in_order(true, &[false, false]), [Retry, Retry]);
     }
 
     #[test]
     fn reads_of_one_client_never_go_back_in_time() {
-        assert_eq!(in_order(false, &[true, false, true]), [Tell, Again, Again]);
-        assert_eq!(in_order(false, &[false, true]), [Again, Again]);
-        assert_eq!(in_order(false, &[true, true]), [Tell, Tell]);
+        assert_eq!(in_order(false, &[true, false, true]), [Deliver, Retry, Retry]);
+        assert_eq!(in_order(false, &[false, true]), [Retry, Retry]);
+        assert_eq!(in_order(false, &[true, true]), [Deliver, Deliver]);
     }
 }

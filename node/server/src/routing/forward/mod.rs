@@ -1,21 +1,23 @@
-//! Work at shards that another node leads, done there on behalf of a client here: what the plain port stands on.
+//! Forwards commands to the leader of their shard, on whichever node that is. The plain port is built on this.
 //!
-//! * [`wire`]: requests and answers between nodes.
-//! * [`lane`]: what one client has under way, in order.
-//! * [`blocked`]: which forwarded commands wait at their leader.
-//! * [`capacity`]: how much of a call has room for its replies.
-//! * [`order`]: a call that mixes writes, reads and scripts.
-//! * [`recovery`]: the outcome of writes whose reply was lost.
-//! * This file: one shard, wherever it is led.
+//! * [`wire`]: the encoding of requests and replies between nodes.
+//! * [`lane`]: the ordered queue of one client's commands.
+//! * [`blocked`]: finds out which forwarded commands are blocked at their leader.
+//! * [`capacity`]: limits a call to the commands whose replies will fit.
+//! * [`order`]: keeps the order in a call that mixes writes, reads and scripts.
+//! * [`recovery`]: finds the outcome of writes whose reply was lost.
+//! * This file: [`Forwarder`], which makes one call to one shard, and serves the calls of other nodes.
 //!
-//! The node that leads does what it would do for a client of its own; the node in front routes, tries again what was
-//! certainly not done, and tells the client UNKNOWN where nobody can tell. Rights were checked in front. A call that is
-//! given up in front is given up at the leader too, so that a parked reader goes with its client.
+//! The leader executes a forwarded command as it would for a client of its own. The forwarding node checks permissions, routes,
+//! retries commands that certainly had no effect, and replies UNKNOWN if it cannot find out the outcome. Dropping a call
+//! cancels it at the leader too, so a blocked command ends when its client disconnects.
 
 mod blocked;
 mod capacity;
+mod error;
 pub(crate) mod lane;
 mod order;
+mod planted;
 mod recovery;
 pub(crate) mod wire;
 
@@ -24,6 +26,7 @@ pub(crate) use recovery::RequestIds;
 use super::redirect::{NO_LEADER, Redirect};
 use super::router::Router;
 use bytes::Bytes;
+use error::ForwardError;
 use order::{Order, Path};
 use recovery::{Recovery, Tracking};
 use std::sync::Arc;
@@ -33,7 +36,6 @@ use weir_cluster::acl::directory::Directory;
 use weir_cluster::level::Feature;
 use weir_cluster::rpc::Rpc;
 use weir_config::settings::Settings;
-use weir_env::planted::{Bug, planted};
 use weir_env::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use weir_env::{BoxFuture, Env};
 use weir_raft::NodeId;
@@ -43,61 +45,61 @@ use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
 use weir_shard::{Answer, Park, Pending, Pipelined, ReadMode, ShardHandle, Unblock};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Cause, Command, Op, Query, ReadId, Refusal, Reply};
-use wire::{Request, Told, Trailer, UNKNOWN_SCRIPT};
+use wire::{Outcome, Request, Trailer};
 
-/// A forwarded call is given this much longer than the leader takes at most.
+/// The timeout of a forwarded call exceeds the longest time that the leader may take by this much.
 const MARGIN: Duration = Duration::from_secs(1);
-/// Longest wait of one call: for ever, as timers understand it. A peer that is gone is noticed long before.
+/// The timeout for a command that blocks forever, since a timer needs a finite value. A dead peer is noticed long before.
 const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How long a call waits at the leader for a migration's handover, before the caller routes it again.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Pause before a leader that said it does not lead is asked again.
-const AGAIN_PAUSE: Duration = Duration::from_millis(10);
+/// The pause before a retry when the presumed leader has rejected a call.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// The recorded calls of scripts that one reply carries for MONITOR. The rest are left out.
+/// The size limit for the recorded script calls that one reply carries for MONITOR. The rest are left out.
 const SCRIPT_CALLS_BYTES_MAX: usize = 4 << 20;
 
 /// A request for a shard's leader, which may be another node.
 #[derive(Debug, Clone)]
 pub(crate) enum Forwarded {
-    /// A write; with the end of its wait if it parks.
+    /// A write, with its deadline if it may block.
     Write(Command, Option<Wait>),
-    /// A leader's read; likewise.
+    /// A linearizable read, with its deadline if it may block.
     Read(Query, Option<Wait>),
     /// A script.
     Script(Runnable),
-    /// WAIT: how many other voters hold the log up to this index.
+    /// For WAIT: counts the other voters whose log reaches `index`.
     Replicas {
-        /// Index.
+        /// The log index of the client's last write.
         index: u64,
-        /// As many are enough.
+        /// The wait ends when this many voters have it.
         wanted: usize,
-        /// How long to wait for them; `None` is for ever.
+        /// The deadline, or `None` to wait forever.
         until: Option<Instant>,
     },
-    /// WAITAOF: whether the leader has synced its log up to this index. Needs format level 7.
+    /// For WAITAOF: asks whether the leader has synced its log up to this index. Needs format level 7.
     Synced(u64),
-    /// CLIENT UNBLOCK: whether it ended somebody's wait.
+    /// For CLIENT UNBLOCK: unblocks a client, and returns whether it was blocked.
     Unblock {
-        /// Whose.
+        /// The client's ID from [`Forwarder::waiter`].
         waiter: u64,
-        /// How.
+        /// Whether the blocked command times out or fails.
         how: Unblock,
     },
 }
 
-/// How a reader waits.
+/// The deadline and the client of a blocking command.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wait {
-    /// `None` is for ever.
+    /// The deadline, or `None` to wait forever.
     pub(crate) until: Option<Instant>,
-    /// Its name among all readers of the cluster.
+    /// The client's ID from [`Forwarder::waiter`].
     pub(crate) waiter: u64,
 }
 
 impl Forwarded {
-    /// Until when it waits, if it does.
-    fn ends(&self) -> Option<Option<Instant>> {
+    /// The deadline if the command may block. `Some(None)` means that it may block forever.
+    fn blocks_until(&self) -> Option<Option<Instant>> {
         match self {
             Forwarded::Write(_, wait) | Forwarded::Read(_, wait) => wait.map(|wait| wait.until),
             Forwarded::Replicas { until, .. } => Some(*until),
@@ -105,8 +107,8 @@ impl Forwarded {
         }
     }
 
-    /// Whether it reads from wherever a stream ends when it begins: begun again later it would miss entries.
-    fn begins_at_the_end(&self) -> bool {
+    /// Whether this is a blocking read from `$`. A retry would start at the stream's new end, and miss entries.
+    fn reads_from_stream_end(&self) -> bool {
         let last = |keys: &[(Bytes, ReadId)]| keys.iter().any(|(_, id)| *id == ReadId::Last);
         match self {
             Forwarded::Read(query, Some(_)) => query.stream_read().is_some_and(last),
@@ -138,27 +140,27 @@ impl Forwarded {
         }
     }
 
-    /// Whether doing it twice is the same as once.
+    /// Whether the command is safe to repeat, because it is neither a write nor a script.
     fn is_read(&self) -> bool {
         !matches!(self, Forwarded::Write(..) | Forwarded::Script(_))
     }
 }
 
-/// What became of a piece of work that was tried once.
+/// The result of one attempt to execute a forwarded command.
 #[derive(Debug)]
 pub(crate) enum Tried {
-    /// It was answered by whoever leads.
+    /// The leader returned this result, or the outcome is unknown.
     Answered(Answer),
-    /// It was not done: whoever was asked does not lead any more, or the answer to a read is lost or would be too much at
-    /// once. A reader may have waited there.
+    /// The command had no effect and can be retried: the node lost its leadership, or the reply to a read was lost or did not
+    /// fit into this call. The command may have been blocked there for some time.
     Moved,
-    /// It was not begun: nobody was reached, or whoever was asked does not lead.
+    /// The command never started, because no leader was reached.
     NotReached,
 }
 
 /// The result of one call to a shard.
 struct Attempt {
-    /// One for each piece of work.
+    /// The result of each command, in order.
     tried: Vec<Tried>,
     /// A log index that all replies reflect, if the leader named one.
     reflected: Option<u64>,
@@ -178,13 +180,13 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    /// The name of a client of this node among all readers of the cluster. The numbers of clients that wait at their own
-    /// node's shards are far below.
+    /// Converts the ID of a client of this node into one that is unique in the cluster, for blocking at another node. The top
+    /// bit keeps it apart from the IDs of that node's own clients.
     pub(crate) fn waiter(&self, client: u64) -> u64 {
         1 << 63 | self.router.topology.view().me << 48 | client
     }
 
-    /// Does `work` at one shard, in order, once. There are as many answers.
+    /// Makes one attempt to execute `work` in order at the leader of `shard`. Returns one result per command.
     pub(crate) async fn attempt(&self, shard: ShardId, work: Vec<Forwarded>) -> Vec<Tried> {
         self.call(shard, work).await.tried
     }
@@ -192,7 +194,7 @@ impl Forwarder {
     async fn call(&self, shard: ShardId, work: Vec<Forwarded>) -> Attempt {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
             let reflected = Some(local.reflected_index());
-            return Attempt { tried: Box::pin(self.here(&local, work, None)).await, reflected };
+            return Attempt { tried: Box::pin(self.run_locally(&local, work, None)).await, reflected };
         }
         let view = self.router.topology.view();
         let Some(leader) =
@@ -200,13 +202,13 @@ impl Forwarder {
         else {
             return Attempt { tried: work.iter().map(|_| Tried::NotReached).collect(), reflected: None };
         };
-        self.there(leader, shard, work).await
+        self.run_remotely(leader, shard, work).await
     }
 
-    /// As [`Self::attempt`] for one piece, until it is answered or `until` has passed without a leader.
+    /// Like [`Self::attempt`] for one command, but retries until a leader replies or the deadline `until` has passed.
     ///
     /// # Errors
-    /// Why nobody did it. Nothing was done.
+    /// No leader was found in time. The command had no effect.
     pub(crate) async fn insist(
         &self,
         shard: ShardId,
@@ -222,7 +224,7 @@ impl Forwarder {
                 self.router.metrics.cluster_down.inc();
                 return Err(NO_LEADER);
             }
-            sleep(AGAIN_PAUSE).await;
+            sleep(RETRY_PAUSE).await;
             let led = || {
                 self.router.shards.get(shard).is_some_and(|shard| shard.serving())
                     || self.router.topology.view().live_leader(shard).is_some()
@@ -231,8 +233,9 @@ impl Forwarder {
         }
     }
 
-    /// All is submitted before the first answer is waited for: the order of submission is the order in the log.
-    async fn here(
+    /// Executes `work` on this node's replica. All commands are submitted before the first result is awaited, and they enter
+    /// the log in that order.
+    async fn run_locally(
         &self,
         shard: &ShardHandle,
         work: Vec<Forwarded>,
@@ -294,28 +297,29 @@ impl Forwarder {
         all
     }
 
-    /// Bounds the replies to a call with `count` pieces of work.
+    /// Limits the memory for the replies to a call with `count` commands.
     ///
-    /// Reads past the backlog's threshold are left for the next call. Replies to writes cannot be: past the limit they
-    /// become UNKNOWN, except those of destructive reads.
-    /// The limit is twice a connection's, because here the client cannot read while replies accumulate.
+    /// Reads past the backlog's threshold are left for the next call. That is not possible for writes, so past the limit their
+    /// replies become UNKNOWN, except those of destructive reads. The limit is twice that of a connection, because the client
+    /// cannot read any reply until the whole call has finished.
     fn backlog(&self, count: usize) -> Option<Arc<Backlog>> {
         let bytes_max =
             self.settings.client_output_buffer_limit.size().max(REPLY_BYTES_MIN).saturating_mul(2);
         (count > 1).then(|| Arc::new(Backlog::batched(bytes_max)))
     }
 
-    async fn there(&self, leader: NodeId, shard: ShardId, work: Vec<Forwarded>) -> Attempt {
+    /// Sends `work` to the `leader` on another node, and recovers the outcome of writes if the reply is lost.
+    async fn run_remotely(&self, leader: NodeId, shard: ShardId, work: Vec<Forwarded>) -> Attempt {
         let now = Instant::now();
         let longest = work
             .iter()
-            .filter_map(Forwarded::ends)
+            .filter_map(Forwarded::blocks_until)
             .map(|until| until.map_or(WAIT_MAX, |until| until.saturating_duration_since(now)))
             .max();
         let write_timeout = Duration::from_millis(self.router.config.write_timeout_ms);
         let limit = longest.unwrap_or_default().min(WAIT_MAX) + write_timeout + MARGIN;
         let mut recovery = Recovery::prepare(self, leader, shard, &work);
-        let nobody = |_: &Forwarded| Tried::NotReached;
+        let not_reached = |_: &Forwarded| Tried::NotReached;
         let level = self.router.topology.map().level();
         let full = work.iter().any(is_script_without_memory) && level.has(Feature::OneServer);
         let rpc = if full { Rpc::ForwardOutOfMemory } else { Rpc::Forward }.number();
@@ -325,10 +329,10 @@ impl Forwarder {
             None if level.has(Feature::MixedCalls) => {
                 peers.call_shared(leader, rpc, encode(true), limit).await
             }
-            // Dropping the call ends the wait at the leader.
+            // A blocking command needs a call of its own, because dropping the call is what cancels it at the leader.
             _ => peers.call_work(leader, rpc, encode(false), limit).await,
         };
-        if matches!(&result, Err(weir_raft::Error::Remote { reason, .. }) if reason == UNKNOWN_SCRIPT) {
+        if result.as_ref().is_err_and(error::is_unknown_script) {
             result = peers.call_work(leader, rpc, encode(false), limit).await;
         }
         let mut reflected = None;
@@ -340,16 +344,16 @@ impl Forwarder {
             {
                 work.iter().map(|_| buffers_full()).collect()
             }
-            Ok(bytes) => match self.memory.holding(2 * bytes.len(), || Told::decode(&bytes)) {
-                Ok((told, trailer)) if told.len() == work.len() => {
+            Ok(bytes) => match self.memory.holding(2 * bytes.len(), || Outcome::decode(&bytes)) {
+                Ok((outcomes, trailer)) if outcomes.len() == work.len() => {
                     reflected = trailer.reflected;
                     for (job, calls) in work.iter().flat_map(Forwarded::scripts).zip(trailer.script_calls) {
                         self.scripts.recorder().report(job, calls);
                     }
                     let mut all: Vec<Tried> = weir_env::in_place_if_large(bytes.len(), || {
-                        told.into_iter().map(Tried::from).collect()
+                        outcomes.into_iter().map(Tried::from).collect()
                     });
-                    // A leader that was deposed or is stopping may know less than this node's replica will.
+                    // A leader that was deposed or is stopping reports UNKNOWN, but this node's replica may still learn the outcome.
                     let mut until = None;
                     for (position, tried) in all.iter_mut().enumerate() {
                         if matches!(tried, Tried::Answered(Answer::Unknown)) {
@@ -361,25 +365,29 @@ impl Forwarder {
                     all
                 }
                 other => {
-                    tracing::warn!(leader, error = ?other.err(), "invalid reply to forwarded commands");
+                    let error = other.err().map(|error| error.to_string());
+                    tracing::warn!(leader, ?error, "invalid reply to forwarded commands");
                     work.iter().map(|_| Tried::Answered(Answer::Unknown)).collect()
                 }
             },
-            // The call did not leave this node, was turned away at the door, or `serve` says below that it did nothing.
+            // Nothing was executed: the call was not sent, the peer refused the connection, or its `serve` returned an error.
             Err(
                 weir_raft::Error::NotConnected { .. }
                 | weir_raft::Error::NoAddress(_)
                 | weir_raft::Error::Refused { .. }
                 | weir_raft::Error::Removed
                 | weir_raft::Error::Remote { .. },
-            ) => work.iter().map(nobody).collect(),
+            ) => work.iter().map(not_reached).collect(),
             Err(error) => {
                 tracing::info!(%error, leader, "no reply to forwarded commands");
                 let until = (Instant::now() + write_timeout).min(now + limit);
                 let mut all = Vec::with_capacity(work.len());
                 for (position, work) in work.iter().enumerate() {
+                    if planted::resends_unanswered_write(work) {
+                        all.push(Tried::Moved);
+                        continue;
+                    }
                     all.push(match work {
-                        Forwarded::Write(..) if planted(Bug::ForwardAgain) => Tried::Moved,
                         Forwarded::Write(..) | Forwarded::Script(_) => {
                             recovery.outcome(position, until).await
                         }
@@ -394,17 +402,27 @@ impl Forwarder {
         Attempt { tried, reflected }
     }
 
-    /// Does what another node forwards. If that node is `caller_full`, its scripts may not add data. If this one
-    /// `is_monitored`, the reply includes their calls.
-    ///
-    /// # Errors
-    /// The request is of another version or malformed. Nothing was done.
+    /// [`Self::try_serve`] for the peer RPC handler, which sends an error as text.
     pub(crate) async fn serve(
         &self,
         payload: &[u8],
         caller_full: bool,
         is_monitored: bool,
     ) -> Result<Bytes, String> {
+        Ok(self.try_serve(payload, caller_full, is_monitored).await?)
+    }
+
+    /// Executes a call that another node has forwarded. If `caller_full`, that node is above `maxmemory`, and its scripts may
+    /// not add data. If this node `is_monitored`, the reply includes the commands that the scripts called.
+    ///
+    /// # Errors
+    /// The request cannot be decoded, or refers to a script or user that this node cannot resolve. Nothing was executed.
+    pub(crate) async fn try_serve(
+        &self,
+        payload: &[u8],
+        caller_full: bool,
+        is_monitored: bool,
+    ) -> Result<Bytes, ForwardError> {
         let request = Request::decode(payload)?;
         let tracking = request.tracking;
         let (shard, work) = request.into_work(Instant::now(), self, caller_full)?;
@@ -420,7 +438,7 @@ impl Forwarder {
         let all = if !reads && self.router.shards.out_of_memory(&self.settings) {
             Box::pin(self.above_maxmemory(shard, work, tracking, caller_full)).await
         } else {
-            self.at_home(shard, work, tracking).await
+            self.run_for_peer(shard, work, tracking).await
         };
         let trailer = Trailer { reflected, script_calls: finish_recordings(recordings) };
         let size = |tried: &Tried| match tried {
@@ -429,14 +447,15 @@ impl Forwarder {
         };
         let (bytes, memory) = (all.iter().map(size).sum::<usize>(), &self.memory);
         if reads && bytes > REPLY_BYTES_MIN && memory.refuses_large_reads(&self.settings) {
-            return Ok(Told::encode(all.iter().map(|_| buffers_full()).collect(), &trailer));
+            return Ok(Outcome::encode(all.iter().map(|_| buffers_full()).collect(), &trailer));
         }
-        // The replies and their encoding exist side by side.
-        Ok(memory.holding(2 * bytes, || charged(&self.memory, Told::encode(all, &trailer))))
+        // The replies and their encoding are in memory at the same time.
+        Ok(memory.holding(2 * bytes, || charged(&self.memory, Outcome::encode(all, &trailer))))
     }
 
-    /// Checks each write that needs memory once the work before it is applied, since that may have freed some. Scripts
-    /// are checked when they run. Both wait for this node's followers first, unless the caller's limit stops the scripts anyway.
+    /// Executes a call while this node is above `maxmemory`. A write that needs memory is checked only after the commands before
+    /// it are applied, since they may free some. Scripts are checked when they run. In both cases this node's followers first
+    /// catch up, which may also free memory, unless the caller's own limit stops the scripts anyway.
     async fn above_maxmemory(
         &self,
         shard: ShardId,
@@ -449,7 +468,7 @@ impl Forwarder {
             self.router.catch_up(self.router.followers()).await;
         }
         if !checks_writes {
-            return self.at_home(shard, work, tracking).await;
+            return self.run_for_peer(shard, work, tracking).await;
         }
         let mut all = Vec::with_capacity(work.len());
         for (position, one) in work.into_iter().enumerate() {
@@ -457,23 +476,30 @@ impl Forwarder {
                 all.push(Tried::Answered(Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 }));
             } else {
                 all.extend(
-                    self.at_home(shard, vec![one], tracking.map(|tracking| tracking.skip(position))).await,
+                    self.run_for_peer(shard, vec![one], tracking.map(|tracking| tracking.skip(position)))
+                        .await,
                 );
             }
         }
         all
     }
 
-    async fn at_home(&self, shard: ShardId, work: Vec<Forwarded>, tracking: Option<Tracking>) -> Vec<Tried> {
+    /// Executes another node's call on the local replica, and converts the replies to a form that all nodes can decode.
+    async fn run_for_peer(
+        &self,
+        shard: ShardId,
+        work: Vec<Forwarded>,
+        tracking: Option<Tracking>,
+    ) -> Vec<Tried> {
         let mut all = match self.router.shards.get(shard) {
-            // With a receipt, the caller takes such a reply from its own replica.
+            // A tracked call need not be refused, because its caller can take an oversized reply from its own replica.
             Some(shard) if tracking.is_none() && capacity::first_is_oversized(&shard, &work) => {
                 let refused = Answer::Reply { reply: weir_command::error(capacity::OVERSIZED), index: 0 };
                 std::iter::once(Tried::Answered(refused))
                     .chain(work[1..].iter().map(|_| Tried::Moved))
                     .collect()
             }
-            Some(shard) => self.here(&shard, work, tracking).await,
+            Some(shard) => self.run_locally(&shard, work, tracking).await,
             None => work.iter().map(|_| Tried::NotReached).collect(),
         };
         if !self.router.topology.map().level().has(Feature::OneServer) {
@@ -487,7 +513,7 @@ impl Forwarder {
     }
 }
 
-/// What was submitted.
+/// The state of one command after the leader has submitted its call.
 enum Started<'a> {
     Pending(Pending),
     Replicas(BoxFuture<'a, i64>),

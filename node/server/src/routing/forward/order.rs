@@ -5,15 +5,15 @@ use std::mem::discriminant;
 use weir_script::Reach;
 use weir_stream::Slot;
 
-/// How one piece of work is submitted.
+/// How one command of a call is submitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Path {
     Usual,
     Pipelined(Reach),
 }
 
-/// The first pieces of a call, up to the first change of kind, take their usual path. If those are reads, the call has
-/// nothing else.
+/// The path of each command in a call. The leading commands of the same kind take their usual path, and the rest go through
+/// the shard's script queue. A call that starts with reads contains nothing else.
 pub(super) struct Order {
     usual: usize,
     rest: Path,
@@ -31,7 +31,7 @@ impl Order {
     }
 }
 
-/// The one slot of all keys, or else the whole shard.
+/// The slot that all keys of `work` share, or the whole shard if they have several.
 fn reach(work: &[Forwarded]) -> Reach {
     let mut first = None;
     let mut differs = |slot: Slot| *first.get_or_insert(slot) != slot;

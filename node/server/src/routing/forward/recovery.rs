@@ -29,7 +29,7 @@ impl RequestIds {
     }
 }
 
-/// Asks the leader to log receipts for the writes of one call, whose pieces of work have consecutive IDs.
+/// Asks the leader to log receipts for the writes of one call, whose commands have consecutive IDs.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Tracking {
     first: RequestId,
@@ -37,7 +37,7 @@ pub(super) struct Tracking {
 }
 
 impl Tracking {
-    /// Starts `count` pieces of work later.
+    /// The tracking for the rest of the call after `count` commands.
     pub(super) fn skip(self, count: usize) -> Tracking {
         let sequence = self.first.sequence.wrapping_add(count as u64);
         Tracking { first: RequestId { sequence, ..self.first }, ..self }
@@ -48,21 +48,22 @@ impl Tracking {
     }
 }
 
-/// The registrations of one call's writes with this node's replica.
+/// Watches this node's replica for the receipts of one call's writes.
 #[derive(Default)]
 pub(super) struct Recovery {
     pub(super) tracking: Option<Tracking>,
-    /// By position in the call.
+    /// The expected receipt of each command, if it has one.
     expectations: Vec<Option<Expectation>>,
 }
 
-/// The steps of migrations and loads are safe to repeat. Waiting for their receipts would keep slots frozen for longer.
+/// Whether the outcome of `work` is recovered from a receipt. The steps of migrations and loads are not: they are safe to
+/// repeat, and waiting for their receipts would keep slots frozen for longer.
 fn is_recovered(work: &Forwarded) -> bool {
     !work.is_read() && !matches!(work, Forwarded::Write(Command::Transfer(_), _))
 }
 
 impl Recovery {
-    /// Registers nothing unless this node has a replica of the shard that follows `leader`.
+    /// Registers the writes of `work` with the local replica. Does nothing unless that replica exists and follows `leader`.
     pub(super) fn prepare(
         forwarder: &Forwarder,
         leader: NodeId,
@@ -85,8 +86,8 @@ impl Recovery {
         let backlog = forwarder.backlog(work.len());
         let order = Order::of(work);
         let expect = |(position, work): (usize, &Forwarded)| {
-            let blocks = work.ends().is_some();
-            // A read between writes cannot be repeated after them.
+            let blocks = work.blocks_until().is_some();
+            // A read between writes needs a receipt too, because it cannot be repeated once the later writes are applied.
             (is_recovered(work) || matches!(order.path(position), Path::Pipelined(_)))
                 .then(|| replica.expect(tracking.tag(position), blocks, backlog.clone()))
         };
@@ -97,7 +98,7 @@ impl Recovery {
         matches!(self.expectations.get(position), Some(Some(_)))
     }
 
-    /// As [`Recovery::outcome`]. A read without a known reply counts as not done.
+    /// Like [`Recovery::outcome`], but a read whose reply cannot be recovered is retried.
     pub(super) async fn outcome_of_read(&mut self, position: usize, until: Instant) -> Tried {
         match self.outcome(position, until).await {
             Tried::Answered(Answer::Unknown) => Tried::Moved,
@@ -105,7 +106,7 @@ impl Recovery {
         }
     }
 
-    /// The outcome of the write at `position`, as far as the replica shows it by `until`.
+    /// The outcome of the write at `position`. It is unknown if the local replica has not shown it by `until`.
     pub(super) async fn outcome(&mut self, position: usize, until: Instant) -> Tried {
         let Some(Some(expectation)) = self.expectations.get_mut(position) else {
             return Tried::Answered(Answer::Unknown);

@@ -1,32 +1,34 @@
-//! Which calls of a connection may be in flight together.
+//! Which commands of a connection may be in flight together.
 
-/// What may be in flight together: answers come in order anyway, but a read must see the writes before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The kind of a command, as far as overlapping is concerned. Replies are always sent in order, but execution must keep
+/// that order too: for example, a read must see the writes before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Class {
-    /// Nothing that matters is in flight.
+    /// Nothing is in flight, except perhaps replies that are already known.
+    #[default]
     Idle,
-    /// Writes: their order of submission is their order in the log.
+    /// Writes, which enter the log in the order in which they are submitted.
     Writes,
-    /// Reads.
+    /// Non-blocking reads.
     Reads,
-    /// Scripts.
+    /// Scripts and functions.
     Scripts,
     /// Writes, reads and scripts for the same keys, which their shard orders.
     Mixed,
-    /// Messages that are on their way, and whose receivers are being counted.
+    /// PUBLISH commands that wait for other nodes to count their receivers.
     Publishes,
-    /// One that nothing may overtake: it waits, is routed late, or looks at all before it.
+    /// A command that overlaps no other, because it blocks, waits for a leader, or depends on all commands before it.
     Alone,
-    /// Answered here at once.
-    Here,
+    /// A command that this node replies to immediately, without a shard.
+    Local,
 }
 
 impl Class {
-    /// Whether a call of this class may start while those in flight are of class `running`.
+    /// Whether a command of this class may start while those in flight are of class `running`.
     pub(crate) fn may_join(self, running: Class) -> bool {
         match (running, self) {
             (Class::Alone, _) => false,
-            (Class::Idle, _) | (_, Class::Here) => true,
+            (Class::Idle, _) | (_, Class::Local) => true,
             (Class::Publishes, class) => class != Class::Alone,
             (running, class) => running == class && class != Class::Alone,
         }
@@ -38,8 +40,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_join_only_their_own() {
-        use Class::{Alone, Here, Idle, Reads, Writes};
+    fn only_commands_of_compatible_classes_overlap() {
+        use Class::{Alone, Idle, Local, Reads, Writes};
         for (running, next, may) in [
             (Idle, Alone, true),
             (Idle, Writes, true),
@@ -48,8 +50,8 @@ mod tests {
             (Writes, Reads, false),
             (Reads, Writes, false),
             (Writes, Alone, false),
-            (Writes, Here, true),
-            (Alone, Here, false),
+            (Writes, Local, true),
+            (Alone, Local, false),
             (Alone, Writes, false),
         ] {
             assert_eq!(next.may_join(running), may, "{next:?} while {running:?}");

@@ -1,34 +1,24 @@
-//! Replies on the plain port that need other nodes, alone or as elements of a transaction.
+//! Replies on the plain port that have to wait for other nodes, for a single command or inside a transaction.
 
-use super::class::Class;
-use super::in_flight::{Done, Stage};
 use crate::client::Kind;
-use crate::frontend::connection::Connection;
 use crate::handlers::all_nodes;
 use crate::session::Session;
 use weir_command::Control;
 use weir_env::BoxFuture;
 use weir_stream::{Reply, ReplyLimit, ReplyMeter};
 
-/// The reply to a call that has started.
+/// The reply to a command that has started: either the value, or a future that yields it.
 pub(crate) enum Started {
     Ready(Reply),
     Deferred(BoxFuture<'static, Reply>),
 }
 
-/// Whether `call` covers all nodes on this connection.
+/// Whether `call` runs on all nodes. It does so only on the plain port, which presents the cluster as one server.
 pub(crate) fn covers_all_nodes(session: &Session, call: &Control) -> bool {
     session.client.kind == Kind::Whole && all_nodes::covers(call)
 }
 
-impl Connection {
-    /// Queues a reply that is not known yet. `class` decides which calls may start meanwhile.
-    pub(crate) fn defer(&mut self, name: &'static str, reply: BoxFuture<'static, Reply>, class: Class) {
-        self.push(name, Stage::Future(Box::pin(async move { Done::reply(reply.await) })), class, false, None);
-    }
-}
-
-/// Puts the deferred replies of a transaction in their places, one after the other.
+/// Awaits the deferred replies of a transaction one after the other, and stores each at its index in EXEC's `reply`.
 pub(crate) async fn complete(
     mut reply: Reply,
     deferred: Vec<(usize, BoxFuture<'static, Reply>)>,

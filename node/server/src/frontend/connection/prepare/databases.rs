@@ -1,85 +1,84 @@
 //! Numbered databases on the plain port: parsing in the selected database, and the slot that routes a command.
 
-use crate::frontend::connection::Connection;
-use crate::frontend::connection::pipeline::in_flight::redirected;
-use crate::routing::forward::lane::Lane;
+use crate::frontend::connection::pipeline::Pipeline;
+use crate::frontend::connection::pipeline::outcome::redirect_reply;
+use crate::node::Node;
 use crate::routing::redirect::Redirect;
+use crate::session::Session;
 use bytes::Bytes;
 use weir_cluster::level::Feature;
 use weir_command::table::{Keys, PUBSUB, Row};
 use weir_command::{Control, Refused, Request, Standalone, error, parse_as};
 use weir_stream::{Database, Reply, Slot};
 
-impl Connection {
-    /// The database of the next command. Inside MULTI, that of the last queued SELECT.
-    pub(crate) fn database(&self) -> Database {
-        let queued = self.session.transaction.as_ref().and_then(|transaction| transaction.database);
-        queued.unwrap_or(self.session.database)
-    }
+/// Whether the connection forwards its commands, and the cluster's format level supports numbered databases.
+pub(crate) fn has_databases(node: &Node, session: &Session) -> bool {
+    session.forwards && node.topology.map().level().has(Feature::Databases)
+}
 
-    /// Whether this is the plain port of a cluster whose format level has databases.
-    pub(crate) fn has_databases(&self) -> bool {
-        self.lane.is_some() && self.node.topology.map().level().has(Feature::Databases)
-    }
+/// Whether the connection forwards its commands, and the cluster has only one shard. The keys of a command may then be in
+/// different slots.
+pub(crate) fn one_shard(node: &Node, session: &Session) -> bool {
+    session.forwards && node.topology.map().shards.len() == 1
+}
 
-    /// Makes a client port route like the plain port, so that Weir's tools reach every database without one. Commands that are
-    /// in flight could be overtaken, so it does nothing while there are any.
-    pub(crate) fn start_forwarding(&mut self) {
-        if self.lane.is_none() && self.in_flight.is_empty() {
-            self.lane = Some(Lane::open(&self.node.forwarder));
-        }
+/// Parses a command as a standalone Redis would if the connection forwards its commands, and as Redis Cluster otherwise.
+pub(super) fn parse_in_database(
+    node: &Node,
+    session: &Session,
+    row: &'static Row,
+    args: &[Bytes],
+) -> Result<Request, Refused> {
+    if !session.forwards {
+        return parse_as(row, args);
     }
-
-    pub(crate) fn parse_in_database(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
-        if self.lane.is_none() {
-            return parse_as(row, args);
-        }
-        let map = self.node.topology.map();
-        if let Err(upgrade) = map.level().require(Feature::Databases) {
-            return parse_as(row, args).map_err(|refused| {
-                let selects = row.name == "select" && weir_resp::parse_i64(&args[1]).is_some();
-                match selects || Standalone::needs_other_database(Database::ZERO, row, args) {
-                    true => Refused::from(format!("ERR DB index is out of range: {upgrade}")),
-                    false => refused,
-                }
-            });
-        }
-        let shard = |database: Database| map.shard_of(database.home_slot()?).map(|shard| shard.id);
-        let atomic = self.session.transaction.is_some();
-        let together = &|first, second| !atomic && shard(first) == shard(second);
-        Standalone { database: self.database(), one_shard: map.shards.len() == 1, atomic, together }
-            .parse_with_zero(self.session.zero, row, args)
-    }
-
-    /// Closes the connection once `plain-database` has changed, or one pool would show two sets of data.
-    pub(crate) fn follow_plain_database(&mut self) {
-        let session = &mut self.session;
-        if session.follows_plain_database
-            && session.zero != self.node.settings.database_zero()
-            && session.zero != self.node.plain_database()
-        {
-            session.closing = true;
-            // A blocked command might never end.
-            if self.in_flight.iter().any(|command| command.about.waits) {
-                session.client.kill();
+    let map = node.topology.map();
+    if let Err(upgrade) = map.level().require(Feature::Databases) {
+        return parse_as(row, args).map_err(|refused| {
+            let selects = row.name == "select" && weir_resp::parse_i64(&args[1]).is_some();
+            match selects || Standalone::needs_other_database(Database::ZERO, row, args) {
+                true => Refused::from(format!("ERR DB index is out of range: {upgrade}")),
+                false => refused,
             }
+        });
+    }
+    let shard = |database: Database| map.shard_of(database.home_slot()?).map(|shard| shard.id);
+    let atomic = session.transaction.is_some();
+    let together = &|first, second| !atomic && shard(first) == shard(second);
+    Standalone { database: session.current_database(), one_shard: map.shards.len() == 1, atomic, together }
+        .parse_with_zero(session.zero, row, args)
+}
+
+/// Closes the connection if `plain-database` has changed since it was opened. Otherwise old and new connections of one
+/// client's pool would see different data.
+pub(crate) fn close_if_plain_database_changed(node: &Node, session: &mut Session, pipeline: &Pipeline) {
+    if session.follows_plain_database
+        && session.zero != node.settings.database_zero()
+        && session.zero != node.plain_database()
+    {
+        session.closing = true;
+        // A blocked command might never finish, so the connection does not wait for its reply.
+        if pipeline.has_blocking() {
+            session.client.kill();
         }
     }
+}
 
-    /// The slot of all keys of a command outside database 0. Channels belong to no database.
-    pub(crate) fn home_slot(&self, row: &Row) -> Option<Slot> {
-        self.database().home_slot().filter(|_| row.keys != Keys::None && !row.is(PUBSUB))
-    }
+/// The slot that routes a command in databases 1 to 15, each of which keeps all its keys in one slot. Returns `None` in
+/// database 0, for a command without keys, and for Pub/Sub, whose channels belong to no database.
+pub(super) fn home_slot(session: &Session, row: &Row) -> Option<Slot> {
+    session.current_database().home_slot().filter(|_| row.keys != Keys::None && !row.is(PUBSUB))
+}
 
-    /// The error for a transaction or WATCH whose keys are in several slots, perhaps of several `databases`.
-    pub(crate) fn crossed(&self, databases: bool) -> Reply {
-        match databases {
-            true => error(format!(
-                "{}. With several shards, a transaction and its watched keys stay in one database from 1 to 15, or in one slot of database 0",
-                Redirect::CrossSlot
-            )),
-            false => redirected(&Redirect::CrossSlot, &self.session.client),
-        }
+/// The error for a transaction or WATCH whose keys are in several slots. If numbered `databases` are involved, it explains
+/// their rule.
+pub(crate) fn cross_slot_error(session: &Session, databases: bool) -> Reply {
+    match databases {
+        true => error(format!(
+            "{}. With several shards, a transaction and its watched keys stay in one database from 1 to 15, or in one slot of database 0",
+            Redirect::CrossSlot
+        )),
+        false => redirect_reply(&Redirect::CrossSlot, &session.client),
     }
 }
 
@@ -92,7 +91,7 @@ pub(crate) fn slot_without_keys(request: &Request) -> Option<Slot> {
     }
 }
 
-/// The error for a command that cannot be queued. On the `plain` port, it names the way to an equivalent.
+/// The error for a command that is not allowed in a transaction. On the `plain` port, it suggests an alternative.
 pub(crate) fn not_in_transaction(call: &Control, plain: bool) -> Reply {
     let remedy = match call {
         Control::Flush if plain => " while there are several shards. Use FLUSHDB in a database from 1 to 15",

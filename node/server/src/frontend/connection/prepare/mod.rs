@@ -4,14 +4,15 @@ pub(super) mod databases;
 pub(super) mod memory;
 pub(super) mod permissions;
 
-use super::Connection;
 use super::pipeline::class::Class;
-use super::pipeline::in_flight::redirected;
-use super::transaction::imports;
+use super::pipeline::outcome::redirect_reply;
+use super::transaction::{self, imports};
+use super::{monitored, subscriptions};
+use crate::node::Node;
 use crate::routing::redirect::Redirect;
-use crate::session::Origin;
+use crate::session::{Origin, Session};
 use bytes::Bytes;
-use databases::slot_without_keys;
+use databases::{home_slot, one_shard, parse_in_database, slot_without_keys};
 use weir_cluster::level::Feature;
 use weir_command::late::Late;
 use weir_command::request::pubsub::PubSubCall;
@@ -19,13 +20,14 @@ use weir_command::table::{Keys, PUBSUB, Row};
 use weir_command::{Control, Refused, Request, error, table};
 use weir_shard::chunked;
 use weir_stream::delivery::DEAD_LETTER_CROSS_SLOT;
-use weir_stream::{Query, Reply, Slot, key_slot};
+use weir_stream::{Format, Query, Reply, Slot, key_slot};
 
 /// A command that has been checked and parsed, and has not started yet.
 pub(super) struct Prepared {
     pub(super) row: &'static Row,
     pub(super) request: Request,
     pub(super) slot: Option<Slot>,
+    /// The size of the command, which counts against the limits of the queues that it waits in.
     pub(super) bytes: usize,
     /// Set if the arguments are invalid. `request` then reads the key, to decide which error to report.
     pub(super) late: Option<Box<Late>>,
@@ -36,7 +38,7 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// A command inside MULTI. It is parsed when it is queued.
+    /// Wraps a command inside MULTI. Its `request` is a placeholder, because it is parsed only when it is queued.
     pub(super) fn for_queue(row: &'static Row, args: Vec<Bytes>, slot: Option<Slot>) -> Prepared {
         Prepared { row, request: Request::Ready(Reply::None), slot, bytes: 0, late: None, origin: None, args }
     }
@@ -47,85 +49,103 @@ impl Prepared {
             Request::Write(_, Some(_)) | Request::Read(_, Some(_)) => Class::Alone,
             Request::Write(command, None) if chunked::is_long(command, part_max) => Class::Alone,
             Request::Write(..) | Request::Control(Control::Exec) => Class::Writes,
-            // This is WATCH, and EXEC needs its result.
+            // This is WATCH. A later EXEC needs the versions that it returns.
             Request::Read(Query::Versions { .. }, _) => Class::Alone,
             Request::Read(..) => Class::Reads,
             Request::Script(_) => Class::Scripts,
-            Request::Ready(_) => Class::Here,
+            Request::Ready(_) => Class::Local,
             Request::Control(Control::PubSub(PubSubCall::Publish(_))) => Class::Publishes,
             // Earlier replies must be encoded before the protocol changes or the connection closes.
             Request::Control(Control::Hello { .. } | Control::Reset | Control::Quit) => Class::Alone,
             Request::Control(call) if call.looks_at_state() => Class::Alone,
-            Request::Control(_) => Class::Here,
+            Request::Control(_) => Class::Local,
         }
     }
 }
 
-impl Connection {
-    /// Runs the checks that precede parsing, and returns the command's table row and slot.
-    /// `found` is the row of the first argument, before subcommands are resolved.
-    pub(super) fn admit(
-        &mut self,
-        found: Option<&'static Row>,
-        args: &[Bytes],
-    ) -> Result<(&'static Row, Option<Slot>), Reply> {
-        let row = table::resolve_found(found, args).map_err(|refused| self.abort_if_exec(args, refused))?;
-        self.session.client.update(|state| state.command = row.name);
-        self.may(row, args).map_err(|refused| self.abort_if_exec(args, refused))?;
-        let slot = match self.home_slot(row) {
-            Some(home) => Some(home),
-            // The plain port does not route channels.
-            None if self.lane.is_some() && row.is(PUBSUB) => None,
-            None => slot_of(row, args, self.one_shard()).map_err(|redirect| match row.keys {
-                Keys::Policy => error(DEAD_LETTER_CROSS_SLOT),
-                _ => redirected(&redirect, &self.session.client),
-            })?,
-        };
-        self.may_while_listening(row)?;
-        self.may_while_monitoring(row)?;
-        Ok((row, slot))
-    }
+/// Runs the checks that precede parsing, and returns the command's table row and slot.
+/// `found` is the row of the first argument, before subcommands are resolved.
+pub(super) fn admit(
+    node: &Node,
+    session: &mut Session,
+    found: Option<&'static Row>,
+    args: &[Bytes],
+) -> Result<(&'static Row, Option<Slot>), Reply> {
+    let row = table::resolve_found(found, args)
+        .map_err(|refused| transaction::abort_if_exec(session, args, refused))?;
+    session.client.update(|state| state.command = row.name);
+    permissions::check_command(node, session, row, args)
+        .map_err(|refused| transaction::abort_if_exec(session, args, refused))?;
+    let slot = match home_slot(session, row) {
+        Some(home) => Some(home),
+        // The plain port does not route channels.
+        None if session.forwards && row.is(PUBSUB) => None,
+        None => slot_of(row, args, one_shard(node, session)).map_err(|redirect| match row.keys {
+            Keys::Policy => error(DEAD_LETTER_CROSS_SLOT),
+            _ => redirect_reply(&redirect, &session.client),
+        })?,
+    };
+    subscriptions::check_allowed(session, row)?;
+    monitored::check_allowed(session, row)?;
+    Ok((row, slot))
+}
 
-    /// Parses an admitted command, and runs the checks that need the parsed request.
-    pub(super) fn prepare(
-        &mut self,
-        row: &'static Row,
-        args: Vec<Bytes>,
-        slot: Option<Slot>,
-    ) -> Result<Prepared, Reply> {
-        if row.name == "watch" {
-            self.may_watch(slot, args.len() - 1)?;
-        }
-        let parsed = self.parse(row, &args).and_then(|request| self.session.fieldsets.resolve(request));
-        let (request, late) = match parsed {
-            Ok(request) => (request, None),
-            Err(refused) => match Late::of(row.name, &args, &refused) {
-                Some(late) => (Request::Read(late.query.clone(), None), Some(Box::new(late))),
-                None => return Err(refused.into()),
-            },
-        };
-        self.may_name(row, &args, &request)?;
-        self.check_level(&request)?;
-        let slot = slot.or_else(|| slot_without_keys(&request));
-        let bytes = args.iter().map(Bytes::len).sum();
-        let bytes = match &request {
-            Request::Write(command, _) => imports::size(command).max(bytes),
-            _ => bytes,
-        };
-        let waits = matches!(&request, Request::Write(_, Some(_)) | Request::Read(_, Some(_)));
-        let origin = waits.then(|| Box::new(Origin { row, args: args.clone() }));
-        Ok(Prepared { row, request, slot, bytes, late, origin, args })
+/// Parses an admitted command, and runs the checks that need the parsed request.
+pub(super) fn prepare(
+    node: &Node,
+    session: &mut Session,
+    row: &'static Row,
+    args: Vec<Bytes>,
+    slot: Option<Slot>,
+) -> Result<Prepared, Reply> {
+    if row.name == "watch" {
+        transaction::check_watch(node, session, slot, args.len() - 1)?;
     }
+    let parsed = parse(node, session, row, &args).and_then(|request| session.fieldsets.resolve(request));
+    let (request, late) = match parsed {
+        Ok(request) => (request, None),
+        Err(refused) => match Late::of(row.name, &args, &refused) {
+            Some(late) => (Request::Read(late.query.clone(), None), Some(Box::new(late))),
+            None => return Err(refused.into()),
+        },
+    };
+    permissions::check_parsed_keys(session, row, &args, &request)?;
+    check_level(node, &request)?;
+    let slot = slot.or_else(|| slot_without_keys(&request));
+    let bytes = args.iter().map(Bytes::len).sum();
+    let bytes = match &request {
+        Request::Write(command, _) => imports::size(command).max(bytes),
+        _ => bytes,
+    };
+    let blocks = matches!(&request, Request::Write(_, Some(_)) | Request::Read(_, Some(_)));
+    let origin = blocks.then(|| Box::new(Origin { row, args: args.clone() }));
+    Ok(Prepared { row, request, slot, bytes, late, origin, args })
+}
 
-    pub(super) fn parse(&self, row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
-        let settings = self.node.settings.for_streams();
-        if settings.is_empty() || !self.node.topology.map().level().has(Feature::StreamSettings) {
-            return self.parse_in_database(row, args);
+/// Parses a command. A write gets the node's stream settings attached, so that all replicas apply it in the same way.
+pub(super) fn parse(
+    node: &Node,
+    session: &Session,
+    row: &'static Row,
+    args: &[Bytes],
+) -> Result<Request, Refused> {
+    let settings = node.settings.for_streams();
+    if settings.is_empty() || !node.topology.map().level().has(Feature::StreamSettings) {
+        return parse_in_database(node, session, row, args);
+    }
+    parse_in_database(node, session, row, args).map(|request| match request {
+        Request::Write(command, block) => Request::Write(settings.attach(command), block),
+        other => other,
+    })
+}
+
+/// Refuses a request that needs a newer format level than the cluster has, since some node might be unable to read it.
+pub(super) fn check_level(node: &Node, request: &Request) -> Result<(), Reply> {
+    match request.format() {
+        Format::First => Ok(()),
+        format => {
+            node.topology.map().level().require_format(format).map_err(|why| error(format!("ERR {why}")))
         }
-        self.parse_in_database(row, args).map(|request| match request {
-            Request::Write(command, block) => Request::Write(settings.attach(command), block),
-            other => other,
-        })
     }
 }
 
@@ -151,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_two_slots_cross() {
+    fn keys_in_different_slots_are_a_cross_slot_error() {
         let args =
             |line: &str| line.split(' ').map(|w| Bytes::copy_from_slice(w.as_bytes())).collect::<Vec<_>>();
         let slot = |line: &str| slot_of(table::resolve(&args(line)).unwrap(), &args(line), false);

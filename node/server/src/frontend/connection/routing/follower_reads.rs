@@ -1,65 +1,73 @@
-//! Decides which commands a follower may serve. None may unless the connection has sent READONLY.
+//! Decides which commands a follower may serve. It serves none unless the client has sent READONLY.
 
-use crate::frontend::connection::Connection;
+use crate::node::Node;
 use crate::routing::router::Access;
-use crate::session::Queued;
+use crate::session::{Queued, Session};
 use bytes::Bytes;
 use weir_command::table::{LEADER_ONLY, Row, WRITE};
 use weir_command::{Refused, Request};
 use weir_script::Step;
 use weir_stream::{Op, Slot};
 
-impl Connection {
-    /// For a read. `is_invalid`: it only looks at the key to choose the error for a malformed command.
-    pub(crate) fn read_access(&self, row: &Row, is_invalid: bool) -> Access {
-        let needs_leader = row.is(LEADER_ONLY) || is_invalid && row.is(WRITE);
-        if self.session.readonly && !needs_leader { Access::FollowerRead } else { Access::Read }
-    }
+/// How to route a read. If `is_invalid`, the command is malformed, and the read only decides which error to report.
+pub(crate) fn read_access(session: &Session, row: &Row, is_invalid: bool) -> Access {
+    let needs_leader = row.is(LEADER_ONLY) || is_invalid && row.is(WRITE);
+    if session.readonly && !needs_leader { Access::FollowerRead } else { Access::Read }
+}
 
-    pub(crate) fn script_access(&self, job: &weir_script::Invocation) -> Access {
-        self.access_if(cannot_write(job))
-    }
+/// How to route a script.
+pub(crate) fn script_access(session: &Session, job: &weir_script::Invocation) -> Access {
+    follower_if(session, cannot_write(job))
+}
 
-    /// For a command that is being queued in a transaction.
-    pub(crate) fn queued_access(&self, row: &Row, parsed: &Result<Request, Refused>) -> Access {
-        self.access_if(match parsed {
-            _ if !self.session.readonly => false,
-            Ok(Request::Read(..)) => true,
-            // EXEC reports a missing script.
-            Ok(Request::Script(call)) => {
-                call.read_only || call.text.source(&self.node).is_ok_and(|source| source.no_writes)
-            }
-            Ok(Request::Write(..) | Request::Control(_)) => false,
-            Ok(Request::Ready(_)) | Err(_) => !row.is(WRITE),
-        })
-    }
+/// How to check the route of a command that is being queued in a transaction.
+pub(crate) fn queued_access(
+    node: &Node,
+    session: &Session,
+    row: &Row,
+    parsed: &Result<Request, Refused>,
+) -> Access {
+    let changes_nothing = match parsed {
+        _ if !session.readonly => false,
+        Ok(Request::Read(..)) => true,
+        // A script that is not cached counts as a write here. EXEC reports that it is missing.
+        Ok(Request::Script(call)) => {
+            call.read_only || call.text.source(node).is_ok_and(|source| source.no_writes)
+        }
+        Ok(Request::Write(..) | Request::Control(_)) => false,
+        Ok(Request::Ready(_)) | Err(_) => !row.is(WRITE),
+    };
+    follower_if(session, changes_nothing)
+}
 
-    /// Whether the open transaction has no write command. EXEC may then bypass the log, so it has to wait for the
-    /// commands before it.
-    pub(crate) fn may_exec_on_follower(&self) -> bool {
-        let mut queued = self.session.transaction.iter().flat_map(|transaction| &transaction.queued);
-        self.session.readonly && !queued.any(|(queued, _)| matches!(queued, Queued::Op(Op::Command(_))))
-    }
+/// Whether the client has sent READONLY and its open transaction has no write command. EXEC may then bypass the log, so it
+/// has to wait for the commands before it.
+pub(crate) fn may_exec_on_follower(session: &Session) -> bool {
+    session.readonly && !session.queued().any(|(queued, _)| matches!(queued, Queued::Op(Op::Command(_))))
+}
 
-    /// For EXEC. A leader treats it as on any other connection.
-    pub(crate) fn exec_access(&self, watched: &[(Bytes, u64)], steps: &[Step], slot: Option<Slot>) -> Access {
-        let only_reads = |step: &Step| match step {
-            Step::Op(op) => !matches!(op, Op::Command(_)),
-            Step::Script(job) => cannot_write(job),
-            Step::Check(_) => false,
-        };
-        let leads = |slot| matches!(self.node.router.route_now(slot, Access::Write), Some(Ok(_)));
-        self.access_if(
-            self.session.readonly
-                && watched.is_empty()
-                && steps.iter().all(only_reads)
-                && !slot.is_some_and(leads),
-        )
-    }
+/// How to route EXEC. If this node leads the shard, READONLY makes no difference.
+pub(crate) fn exec_access(
+    node: &Node,
+    session: &Session,
+    watched: &[(Bytes, u64)],
+    steps: &[Step],
+    slot: Option<Slot>,
+) -> Access {
+    let only_reads = |step: &Step| match step {
+        Step::Op(op) => !matches!(op, Op::Command(_)),
+        Step::Script(job) => cannot_write(job),
+        Step::Check(_) => false,
+    };
+    let leads = |slot| matches!(node.router.route_now(slot, Access::Write), Some(Ok(_)));
+    follower_if(
+        session,
+        session.readonly && watched.is_empty() && steps.iter().all(only_reads) && !slot.is_some_and(leads),
+    )
+}
 
-    fn access_if(&self, changes_nothing: bool) -> Access {
-        if self.session.readonly && changes_nothing { Access::FollowerRead } else { Access::Write }
-    }
+fn follower_if(session: &Session, changes_nothing: bool) -> Access {
+    if session.readonly && changes_nothing { Access::FollowerRead } else { Access::Write }
 }
 
 fn cannot_write(job: &weir_script::Invocation) -> bool {

@@ -1,18 +1,25 @@
 //! Sends a request to its shard: to the local replica, or on the plain port to the leader on any node.
 
-mod follower_reads;
-mod script_lookup;
-mod scripts;
+pub(super) mod follower_reads;
+pub(super) mod script_lookup;
+pub(super) mod scripts;
 
-use super::Connection;
 use super::pipeline::class::Class;
-use super::pipeline::in_flight::{Finish, ShardRequest, Stage, redirected, send};
+use super::pipeline::finish::Finish;
+use super::pipeline::in_flight::{CallInfo, Stage};
+use super::pipeline::outcome::redirect_reply;
+use super::pipeline::request::{ShardRequest, send};
+use super::prepare::memory;
+use super::{Connection, caching};
+use crate::node::Node;
 use crate::routing::router::Access;
 use weir_command::cost::amplifies;
 use weir_command::error;
+use weir_command::request::scripts::ScriptCall;
 use weir_command::table::Row;
 use weir_env::time::Instant;
-use weir_shard::chunked;
+use weir_script::{Reach, Runnable};
+use weir_shard::{ShardHandle, chunked};
 use weir_stream::{Cause, Query, Slot};
 
 impl Connection {
@@ -25,36 +32,24 @@ impl Connection {
         bytes: usize,
         mut finish: Option<Finish>,
     ) {
-        // Every command of a shard has a key, or it could not be routed.
-        let Some(slot) = slot else { return self.answer(row.name, error("ERR command without a key")) };
-        if matches!(&request, ShardRequest::Write(command, _) if self.overdraws_follower(slot, command)) {
-            return self.push(row.name, Stage::Ready(Cause::OutOfMemory.into()), Class::Here, false, finish);
+        // A command without a key has no slot, and so cannot be routed.
+        let Some(slot) = slot else { return self.reply(row.name, error("ERR command without a key")) };
+        if matches!(&request, ShardRequest::Write(command, _) if memory::overdraws_follower(&self.node, &self.session, slot, command))
+        {
+            return self.push(row.name, Stage::Ready(Cause::OutOfMemory.into()), Class::Local, finish);
         }
-        let mut waits = request.park().is_some();
+        let mut blocks = request.park().is_some();
         let watched = match &request {
             ShardRequest::Read(query, ..) if let Query::Versions { keys } = query.inner() => keys.clone(),
             _ => Vec::new(),
         };
-        let class = match &request {
-            _ if waits || !watched.is_empty() => Class::Alone,
-            ShardRequest::Write(command, _)
-                if chunked::is_long(command, self.node.config.command_part_max) =>
-            {
-                Class::Alone
-            }
-            ShardRequest::Write(command, ..) if self.node.settings.maxmemory.on() && amplifies(command) => {
-                Class::Alone
-            }
-            ShardRequest::Write(..) => Class::Writes,
-            ShardRequest::Read(..) => Class::Reads,
-            ShardRequest::Script(..) => Class::Scripts,
-        };
-        let tracked = self.track(&request);
-        let class = self.extend_sequence(&request, class, slot);
+        let class = if blocks || !watched.is_empty() { Class::Alone } else { class_of(&self.node, &request) };
+        let tracked = caching::begin_tracking(&self.node, &mut self.session, &mut self.output, &request);
+        let class = self.pipeline.extend_sequence(&self.node, &self.session, &request, class, slot);
         let (stage, class) = match &self.lane {
             Some(lane) => {
                 let writes = request.access() == Access::Write;
-                if waits {
+                if blocks {
                     self.session.client.update(|state| state.forwarded = Some(slot));
                 }
                 let ended = lane.send(request.into_forwarded(&self.node), slot, bytes);
@@ -62,22 +57,11 @@ impl Connection {
             }
             None => match self.node.router.route_now(slot, request.access()) {
                 Some(Ok(shard)) => {
-                    let (access, park) = (request.access(), request.park());
-                    // Keep a copy for a retry only if nothing else is in flight. EXEC may be too large to copy.
-                    let may_again =
-                        request.waits_the_same_later() && finish.is_none() && self.in_flight.is_empty();
-                    let again = may_again.then(|| Box::new(request.clone()));
-                    let backlog = self.session.client.backlog.clone();
-                    let reflected = shard.reflected_index();
-                    let pending = match class {
-                        Class::Mixed => request.pipeline(&shard, slot, backlog),
-                        _ => request.submit(&shard, &self.session.client, Some(backlog)),
-                    };
-                    (Stage::Shard { pending, shard: shard.id(), slot, access, again, park, reflected }, class)
+                    (self.submit_locally(&shard, slot, request, class, finish.is_some()), class)
                 }
                 Some(Err(redirect)) => {
-                    (waits, finish) = (false, None);
-                    (Stage::Ready(redirected(&redirect, &self.session.client)), Class::Here)
+                    (blocks, finish) = (false, None);
+                    (Stage::Ready(redirect_reply(&redirect, &self.session.client)), Class::Local)
                 }
                 // The slot cannot be served yet, for example during an election.
                 None => {
@@ -88,14 +72,71 @@ impl Connection {
                 }
             },
         };
-        self.push(row.name, stage, class, waits, finish);
-        if let Some(command) = self.in_flight.back_mut() {
-            (command.about.watched, command.about.tracked) = (watched, tracked);
-        }
+        let info = CallInfo::start(&self.node, &mut self.session, row.name, blocks);
+        self.pipeline.push(stage, class, CallInfo { finish, watched, tracked, ..info });
     }
 
-    /// Whether keys may be in different slots: on the plain port of a cluster with one shard.
-    pub(super) fn one_shard(&self) -> bool {
-        self.lane.is_some() && self.node.topology.map().shards.len() == 1
+    /// Submits `request` to this node's replica of its shard.
+    fn submit_locally(
+        &self,
+        shard: &ShardHandle,
+        slot: Slot,
+        request: ShardRequest,
+        class: Class,
+        has_finish: bool,
+    ) -> Stage {
+        let (access, park) = (request.access(), request.park());
+        // Keep a copy for a retry only if nothing else is in flight. EXEC may be too large to copy.
+        let may_retry = request.is_retryable() && !has_finish && self.pipeline.is_empty();
+        let retry = may_retry.then(|| Box::new(request.clone()));
+        let backlog = self.session.client.backlog.clone();
+        let reflected = shard.reflected_index();
+        let pending = match class {
+            Class::Mixed => request.pipeline(shard, slot, backlog),
+            _ => request.submit(shard, &self.session.client, Some(backlog)),
+        };
+        Stage::Shard { pending, shard: shard.id(), slot, access, retry, park, reflected }
+    }
+
+    /// Starts a script or function at the shard of its keys.
+    pub(super) fn submit_script(
+        &mut self,
+        row: &'static Row,
+        call: ScriptCall,
+        slot: Option<Slot>,
+        bytes: usize,
+    ) {
+        let (database, out_of_memory) = (self.session.database, self.memory.is_exceeded());
+        let job = match scripts::invocation(&self.node, &self.session, call, slot, database, out_of_memory) {
+            Ok(job) => job,
+            Err(refused) => return self.reply(row.name, refused),
+        };
+        self.monitor.record_script(&self.node, &job);
+        let access = follower_reads::script_access(&self.session, &job);
+        if slot.is_none() && job.reach == Reach::Unknown {
+            let until = Instant::now() + self.node.router.hold_max();
+            let (node, client) = (self.node.clone(), self.session.client.clone());
+            let task = scripts::run_without_keys(node, client, job, access, bytes, until);
+            return self.push(row.name, Stage::Future(Box::pin(task)), Class::Alone, None);
+        }
+        // A script without keys gets here only if one shard has all slots, so any slot routes it.
+        let slot = slot.unwrap_or(Slot(0));
+        self.submit(row, Some(slot), ShardRequest::Script(Runnable::Script(job), access), bytes, None);
+    }
+}
+
+/// The class of a non-blocking request. A write runs alone if it is split into several log entries, or if `maxmemory` is
+/// set and it can store more than its arguments.
+fn class_of(node: &Node, request: &ShardRequest) -> Class {
+    match request {
+        ShardRequest::Write(command, _) if chunked::is_long(command, node.config.command_part_max) => {
+            Class::Alone
+        }
+        ShardRequest::Write(command, ..) if node.settings.maxmemory.on() && amplifies(command) => {
+            Class::Alone
+        }
+        ShardRequest::Write(..) => Class::Writes,
+        ShardRequest::Read(..) => Class::Reads,
+        ShardRequest::Script(..) => Class::Scripts,
     }
 }

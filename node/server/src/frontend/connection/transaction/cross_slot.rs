@@ -1,28 +1,29 @@
-//! EXEC of a transaction that crosses slots while keys are watched: whether they changed is said first, as in Redis.
+//! EXEC of a cross-slot transaction with watched keys. As in Redis, a changed watched key takes precedence over the
+//! CROSSSLOT error, so the versions of those keys have to be read first.
 
 use super::ABORTED;
-use crate::frontend::connection::Connection;
-use crate::frontend::connection::pipeline::in_flight::{Finish, ShardRequest, redirected};
+use crate::frontend::connection::pipeline::outcome::redirect_reply;
+use crate::frontend::connection::pipeline::request::ShardRequest;
 use crate::routing::redirect::Redirect;
 use crate::routing::router::Access;
+use crate::session::Session;
 use bytes::Bytes;
 use weir_command::error;
-use weir_command::table::Row;
 use weir_stream::{Query, Reply, key_slot};
 
-/// What the look at the watched keys decides.
+/// Chooses EXEC's reply once the current versions of the watched keys are known.
 pub(crate) struct Crossed {
-    /// As WATCH was answered.
+    /// The versions that WATCH recorded.
     versions: Vec<u64>,
     /// A command was refused when it was queued.
     broken: bool,
-    /// The reply if nothing has changed.
+    /// The CROSSSLOT error, which is the reply if no watched key has changed.
     crossed: Reply,
 }
 
 impl Crossed {
-    /// EXEC's answer, once the versions are known.
-    pub(crate) fn answer(self, found: Reply) -> Reply {
+    /// Returns EXEC's reply. `found` is the shard's reply with the current versions.
+    pub(crate) fn reply(self, found: Reply) -> Reply {
         let Reply::Array(found) = found else { return found };
         let same =
             |(reply, known): (&Reply, &u64)| matches!(reply, Reply::Int(n) if n.unsigned_abs() == *known);
@@ -35,26 +36,25 @@ impl Crossed {
     }
 }
 
-impl Connection {
-    /// Whether the transaction, or it and what is watched, is spread over slots, so that EXEC has to look at what is
-    /// watched and to wait for the writes before it.
-    pub(crate) fn has_crossed(&self) -> bool {
-        let Some(transaction) = &self.session.transaction else { return false };
-        let watched = self.session.watched.first().map(|(key, _)| key_slot(key));
-        watched.is_some_and(|slot| {
-            transaction.crosses_slots || transaction.slot.is_some_and(|other| other != slot)
-        })
-    }
+/// Whether keys are watched, and they and the transaction's keys span several slots. EXEC then reads the watched keys, so it
+/// has to wait for the writes before it.
+pub(crate) fn must_check_watched(session: &Session) -> bool {
+    let Some(transaction) = &session.transaction else { return false };
+    let watched = session.watched.first().map(|(key, _)| key_slot(key));
+    watched
+        .is_some_and(|slot| transaction.crosses_slots || transaction.slot.is_some_and(|other| other != slot))
+}
 
-    /// Answers EXEC of such a transaction.
-    pub(crate) fn refuse_crossed(&mut self, row: &'static Row, watched: Vec<(Bytes, u64)>, broken: bool) {
-        let (keys, versions): (Vec<Bytes>, Vec<u64>) = watched.into_iter().unzip();
-        let slot = keys.first().map(|key| key_slot(key));
-        let crossed =
-            Crossed { versions, broken, crossed: redirected(&Redirect::CrossSlot, &self.session.client) };
-        let look = ShardRequest::Read(Query::Versions { keys }, Access::Read, None);
-        self.submit(row, slot, look, 0, Some(Finish::Crossed(Box::new(crossed))));
-    }
+/// Returns the read of the `watched` keys, and the value that turns its result into EXEC's reply.
+pub(super) fn check_watched(
+    session: &Session,
+    watched: Vec<(Bytes, u64)>,
+    broken: bool,
+) -> (ShardRequest, Crossed) {
+    let (keys, versions): (Vec<Bytes>, Vec<u64>) = watched.into_iter().unzip();
+    let crossed =
+        Crossed { versions, broken, crossed: redirect_reply(&Redirect::CrossSlot, &session.client) };
+    (ShardRequest::Read(Query::Versions { keys }, Access::Read, None), crossed)
 }
 
 #[cfg(test)]
@@ -62,10 +62,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_changed_key_is_said_before_the_slots() {
+    fn a_changed_watched_key_takes_precedence_over_the_cross_slot_error() {
         let answer = |broken, found: Vec<Reply>| {
             Crossed { versions: vec![3, 4], broken, crossed: error(Redirect::CrossSlot.to_string()) }
-                .answer(Reply::Array(found))
+                .reply(Reply::Array(found))
         };
         let same = || vec![Reply::Int(3), Reply::Int(4)];
         let crossed = error(Redirect::CrossSlot.to_string());

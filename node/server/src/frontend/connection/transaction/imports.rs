@@ -1,5 +1,5 @@
-//! HIMPORT between MULTI and EXEC. What is prepared there holds for the imports behind it, and for the connection once the
-//! transaction is done, if it is.
+//! HIMPORT inside a transaction. A field set that is prepared there applies to the later imports of that transaction. The
+//! connection keeps it only if the transaction commits.
 
 use crate::session::{Origin, Queued};
 use bytes::Bytes;
@@ -7,23 +7,23 @@ use weir_command::request::import::Fieldsets;
 use weir_command::{Control, error};
 use weir_stream::{Command, Op};
 
-/// What is prepared at one point of a transaction.
+/// The prepared field sets as of one command of a transaction.
 pub(crate) struct Imports {
     fieldsets: Fieldsets,
-    /// The transaction changes what is prepared.
+    /// The transaction prepares or discards a field set.
     pub(crate) prepares: bool,
-    /// Of all commands. An import is larger than what was sent: it gets the names of its fields.
+    /// The size of all commands. An import grows beyond what the client sent, because its field names are added.
     pub(crate) bytes: usize,
     bytes_max: usize,
 }
 
 impl Imports {
-    /// `fieldsets`: the connection's. `bytes`: what was queued; `bytes_max`: what may become of it.
+    /// Starts from the connection's `fieldsets`. The queued commands take `bytes`, and may grow to `bytes_max`.
     pub(crate) fn new(fieldsets: Fieldsets, bytes: usize, bytes_max: usize) -> Self {
         Imports { fieldsets, prepares: false, bytes, bytes_max }
     }
 
-    /// What a queued command comes to, now that all before it are known.
+    /// Turns an import into a complete write, and records changes to field sets. It must see all commands in order.
     pub(crate) fn resolve(&mut self, queued: Queued, origin: &Origin) -> Queued {
         match queued {
             Queued::Control(Control::Fieldset(call)) => {
@@ -50,7 +50,7 @@ impl Imports {
     }
 }
 
-/// Bytes of a hash's change; 0 of anything else.
+/// The size of the change if `command` edits a hash, and otherwise 0.
 pub(crate) fn size(command: &Command) -> usize {
     match command {
         Command::EditHash { edit, .. } => edit.weight(),
@@ -66,7 +66,7 @@ mod tests {
     use weir_stream::Reply;
 
     #[test]
-    fn a_transaction_imports_no_more_than_it_could_have_sent() {
+    fn imports_cannot_grow_a_transaction_beyond_the_query_buffer_limit() {
         let mut fieldsets = Fieldsets::default();
         let field = Bytes::from(vec![b'f'; 400]);
         assert_eq!(fieldsets.change(FieldsetCall::Prepare("f".into(), vec![field]), 1000), Reply::Ok);

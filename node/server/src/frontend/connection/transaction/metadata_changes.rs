@@ -4,7 +4,7 @@
 //! transaction aborts. Later commands that read what they change wait with them.
 
 use crate::frontend::connection::pipeline::deferred::{Started, covers_all_nodes};
-use crate::frontend::connection::pipeline::in_flight::Place;
+use crate::frontend::connection::pipeline::finish::ReplySource;
 use crate::handlers::{dispatch, scripts};
 use crate::session::{Queued, Session, Transaction};
 use bytes::Bytes;
@@ -32,18 +32,18 @@ pub(crate) fn check(transaction: &Transaction) -> Result<(), Reply> {
     Ok(())
 }
 
-/// What a transaction has deferred so far, while EXEC goes through its commands.
+/// The changes that a transaction has deferred so far, while EXEC goes through its commands.
 #[derive(Default)]
-pub(crate) struct Plan {
+pub(super) struct DeferredChanges {
     defers: bool,
     flushes_scripts: bool,
     /// Scripts that the transaction will have cached by this point, by SHA-1.
     scripts: BTreeMap<Vec<u8>, Bytes>,
 }
 
-impl Plan {
+impl DeferredChanges {
     /// Whether `call` has to wait for the log entry.
-    pub(crate) fn defers(&self, session: &Session, call: &Control) -> bool {
+    pub(super) fn defers(&self, session: &Session, call: &Control) -> bool {
         let reads_metadata = matches!(
             call,
             Control::Acl(_) | Control::Scripting(_) | Control::Function(_) | Control::ConfigGet(_)
@@ -51,7 +51,8 @@ impl Plan {
         call.changes_metadata() || self.defers && reads_metadata && !covers_all_nodes(session, call)
     }
 
-    pub(crate) fn defer(&mut self, call: Control) -> Place {
+    /// Postpones `call` until the log entry is applied, and notes its effect on the script cache.
+    pub(super) fn defer(&mut self, call: Control) -> ReplySource {
         self.defers = true;
         match &call {
             Control::Scripting(Scripting::Load(text)) => self.add_script(text),
@@ -60,9 +61,9 @@ impl Plan {
             }
             _ => {}
         }
-        Place::Then(Box::new(move |node, session| {
+        ReplySource::Then(Box::new(move |node, session| {
             if matches!(&call, Control::Acl(AclCall::DelUser(names)) if names.contains(&session.user.name)) {
-                // The connection closes with its user, but only after the reply.
+                // A client that deletes its own user is disconnected only after the reply.
                 session.closing = true;
                 session.client.update(|state| state.leaving = true);
             }
@@ -76,7 +77,7 @@ impl Plan {
     }
 
     /// Lets EVALSHA see the effect of an earlier SCRIPT LOAD or SCRIPT FLUSH.
-    pub(crate) fn resolve(&mut self, text: &mut Text) -> Result<(), Reply> {
+    pub(super) fn resolve(&mut self, text: &mut Text) -> Result<(), Reply> {
         match text {
             Text::Given(given) if self.flushes_scripts => self.add_script(given),
             Text::Named(sha) if self.defers => match self.scripts.get(&sha.to_ascii_lowercase()) {
@@ -90,7 +91,7 @@ impl Plan {
     }
 
     /// Whether the connection's next command has to wait for EXEC.
-    pub(crate) fn has_deferred(&self) -> bool {
+    pub(super) fn has_deferred(&self) -> bool {
         self.defers
     }
 }

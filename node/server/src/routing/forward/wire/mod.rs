@@ -1,12 +1,14 @@
-//! Forwarded requests and their answers as bytes. The first byte is the version; numbers of variants are permanent.
+//! The encoding of forwarded requests and their replies. The first byte is the version, and the positions of enum
+//! variants are permanent.
 
 mod reply;
 mod request;
 
 pub(crate) use reply::Value;
-pub(super) use reply::{REPLY_CODEC, Told, Trailer, replace_lines};
-pub(super) use request::{Request, UNKNOWN_SCRIPT};
+pub(super) use reply::{Outcome, REPLY_CODEC, Trailer, replace_lines};
+pub(super) use request::Request;
 
+use super::error::ForwardError;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use weir_env::in_place_if_large;
@@ -14,7 +16,7 @@ use weir_env::in_place_if_large;
 const VERSION: u8 = 1;
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
-    // Measured first: a vector that grows would copy a large value again and reserve twice its size.
+    // Measure the size first. A growing vector would copy a large value again, and reserve twice its size.
     let encoded =
         postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).and_then(|len| {
             in_place_if_large(len, || {
@@ -30,21 +32,22 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
     }
 }
 
+/// [`try_decode`] for callers that pass the error on as text.
 pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
+    Ok(try_decode(bytes)?)
+}
+
+pub(crate) fn try_decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, ForwardError> {
     decode_start(bytes).map(|(value, _)| value)
 }
 
-fn malformed(error: postcard::Error) -> String {
-    format!("cannot decode forwarded commands: {error}")
-}
-
-/// Also returns the bytes after the value.
-fn decode_start<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<(T, &[u8]), String> {
+/// Decodes a value from the start of `bytes`, and also returns the bytes after it.
+fn decode_start<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<(T, &[u8]), ForwardError> {
     match bytes.split_first() {
         Some((&VERSION, body)) => {
-            in_place_if_large(body.len(), || postcard::take_from_bytes(body)).map_err(malformed)
+            in_place_if_large(body.len(), || postcard::take_from_bytes(body)).map_err(ForwardError::Malformed)
         }
-        Some((other, _)) => Err(format!("forwarded request has version {other}, this build reads {VERSION}")),
-        None => Err("forwarded request is empty".to_owned()),
+        Some((&found, _)) => Err(ForwardError::Version { found, supported: VERSION }),
+        None => Err(ForwardError::Empty),
     }
 }

@@ -1,7 +1,8 @@
 //! The replies to forwarded work.
 
-use super::{decode, decode_start, encode};
+use super::{decode_start, encode, try_decode};
 use crate::routing::forward::Tried;
+use crate::routing::forward::error::ForwardError;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -12,15 +13,15 @@ use weir_script::RecordedCall;
 use weir_shard::{Answer, ReplyCodec};
 use weir_stream::{Entries, EntryId, Query, Refusal, Reply, Slot};
 
-/// The form of a script's reply in a receipt.
+/// Encodes and decodes the reply of a script for its receipt.
 pub(in crate::routing::forward) static REPLY_CODEC: ReplyCodec = ReplyCodec {
     encode: |reply| encode(&Value::from(reply)),
-    decode: |bytes| decode::<Value>(bytes).ok().map(Reply::from),
+    decode: |bytes| try_decode::<Value>(bytes).ok().map(Reply::from),
 };
 
-/// The end of one piece of work on its way between nodes.
+/// The wire form of a [`Tried`]: the result of one forwarded command.
 #[derive(Serialize, Deserialize)]
-pub(in crate::routing::forward) enum Told {
+pub(in crate::routing::forward) enum Outcome {
     Reply { reply: Value, index: u64 },
     Moved,
     Busy,
@@ -31,16 +32,16 @@ pub(in crate::routing::forward) enum Told {
     Resume(Box<Query>),
 }
 
-/// Follows the replies to a call. Versions before 0.1.3 neither send nor read it.
+/// Extra information after the replies to a call. Versions before 0.1.3 neither send nor read it.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::routing::forward) struct Trailer {
     /// A log index that all replies reflect.
     pub(in crate::routing::forward) reflected: Option<u64>,
-    /// What each script of the call ran. Empty unless the leader is monitored.
+    /// The commands that each script of the call ran. Empty unless a client runs MONITOR on the leader.
     pub(in crate::routing::forward) script_calls: Vec<Vec<RecordedCall>>,
 }
 
-/// A reply on its way between nodes.
+/// The wire form of a [`Reply`].
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Value {
     None,
@@ -69,48 +70,48 @@ pub(crate) enum Value {
     Line(Bytes),
 }
 
-impl Told {
+impl Outcome {
     pub(in crate::routing::forward) fn encode(all: Vec<Tried>, trailer: &Trailer) -> Bytes {
         let long = all
             .iter()
             .any(|tried| matches!(tried, Tried::Answered(Answer::Reply { reply, .. }) if is_long(reply)));
-        let work = || encode(&(all.into_iter().map(Told::from).collect::<Vec<_>>(), trailer));
+        let work = || encode(&(all.into_iter().map(Outcome::from).collect::<Vec<_>>(), trailer));
         if long { in_place(work) } else { work() }
     }
 
-    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<(Vec<Told>, Trailer), String> {
-        decode_start(bytes).map(|(told, rest)| (told, postcard::from_bytes(rest).unwrap_or_default()))
+    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<(Vec<Outcome>, Trailer), ForwardError> {
+        decode_start(bytes).map(|(outcomes, rest)| (outcomes, postcard::from_bytes(rest).unwrap_or_default()))
     }
 }
 
-impl From<Tried> for Told {
-    fn from(tried: Tried) -> Told {
+impl From<Tried> for Outcome {
+    fn from(tried: Tried) -> Outcome {
         match tried {
-            Tried::NotReached => Told::NotLed,
+            Tried::NotReached => Outcome::NotLed,
             Tried::Moved | Tried::Answered(Answer::Moved | Answer::Later(_) | Answer::Returned(_)) => {
-                Told::Moved
+                Outcome::Moved
             }
-            Tried::Answered(Answer::Reply { reply, index }) => Told::Reply { reply: reply.into(), index },
-            Tried::Answered(Answer::Busy) => Told::Busy,
-            Tried::Answered(Answer::Unknown) => Told::Unknown,
-            Tried::Answered(Answer::OutOfSpace) => Told::OutOfSpace,
-            Tried::Answered(Answer::TooLarge) => Told::TooLarge,
-            Tried::Answered(Answer::Resume(query)) => Told::Resume(query),
+            Tried::Answered(Answer::Reply { reply, index }) => Outcome::Reply { reply: reply.into(), index },
+            Tried::Answered(Answer::Busy) => Outcome::Busy,
+            Tried::Answered(Answer::Unknown) => Outcome::Unknown,
+            Tried::Answered(Answer::OutOfSpace) => Outcome::OutOfSpace,
+            Tried::Answered(Answer::TooLarge) => Outcome::TooLarge,
+            Tried::Answered(Answer::Resume(query)) => Outcome::Resume(query),
         }
     }
 }
 
-impl From<Told> for Tried {
-    fn from(told: Told) -> Tried {
-        Tried::Answered(match told {
-            Told::NotLed => return Tried::NotReached,
-            Told::Moved => return Tried::Moved,
-            Told::Reply { reply, index } => Answer::Reply { reply: reply.into(), index },
-            Told::Busy => Answer::Busy,
-            Told::Unknown => Answer::Unknown,
-            Told::OutOfSpace => Answer::OutOfSpace,
-            Told::TooLarge => Answer::TooLarge,
-            Told::Resume(query) => Answer::Resume(query),
+impl From<Outcome> for Tried {
+    fn from(outcome: Outcome) -> Tried {
+        Tried::Answered(match outcome {
+            Outcome::NotLed => return Tried::NotReached,
+            Outcome::Moved => return Tried::Moved,
+            Outcome::Reply { reply, index } => Answer::Reply { reply: reply.into(), index },
+            Outcome::Busy => Answer::Busy,
+            Outcome::Unknown => Answer::Unknown,
+            Outcome::OutOfSpace => Answer::OutOfSpace,
+            Outcome::TooLarge => Answer::TooLarge,
+            Outcome::Resume(query) => Answer::Resume(query),
         })
     }
 }
@@ -130,7 +131,7 @@ impl From<Reply> for Value {
             Reply::NilBulk => Value::NilBulk,
             Reply::NilArray => Value::NilArray,
             Reply::Array(items) => Value::Array(all(items)),
-            // No shard answers these: they are a connection's own.
+            // Only a connection creates these replies, never a shard.
             Reply::Push(items) | Reply::Many(items) => Value::Array(all(items)),
             Reply::Line(text) => Value::Line(text),
             Reply::Set(items) => Value::Set(all(items)),
@@ -159,7 +160,7 @@ impl From<Value> for Reply {
         match value {
             Value::None => Reply::None,
             Value::Ok => Reply::Ok,
-            Value::Simple(text) => Reply::Simple(kept(text)),
+            Value::Simple(text) => Reply::Simple(intern(text)),
             Value::Int(n) => Reply::Int(n),
             Value::Bulk(bytes) => Reply::Bulk(bytes),
             Value::Line(text) => Reply::Line(text),
@@ -199,8 +200,8 @@ pub(in crate::routing::forward) fn replace_lines(reply: &mut Reply) {
     }
 }
 
-/// Simple strings are the few fixed words that the state machine says; each is kept once.
-fn kept(text: String) -> &'static str {
+/// Returns a static copy of `text`. Each distinct text is leaked once, and the state machine has only a few simple strings.
+fn intern(text: String) -> &'static str {
     static KEPT: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut kept = KEPT.lock();
     match kept.get(text.as_str()) {
@@ -228,15 +229,15 @@ mod tests {
     #[test]
     fn versions_with_and_without_the_trailer_read_each_other() {
         let trailer = Trailer { reflected: Some(7), script_calls: vec![Vec::new()] };
-        let new = Told::encode(vec![Tried::Moved], &trailer);
-        assert_eq!(Told::decode(&new).unwrap().1, trailer);
-        assert!(matches!(decode::<Vec<Told>>(&new).unwrap()[..], [Told::Moved]));
-        let (told, absent) = Told::decode(&encode(&vec![Told::Moved])).unwrap();
-        assert_eq!((told.len(), absent), (1, Trailer::default()));
+        let new = Outcome::encode(vec![Tried::Moved], &trailer);
+        assert_eq!(Outcome::decode(&new).unwrap().1, trailer);
+        assert!(matches!(try_decode::<Vec<Outcome>>(&new).unwrap()[..], [Outcome::Moved]));
+        let (outcomes, absent) = Outcome::decode(&encode(&vec![Outcome::Moved])).unwrap();
+        assert_eq!((outcomes.len(), absent), (1, Trailer::default()));
     }
 
     #[test]
-    fn every_kind_of_answer_reads_back() {
+    fn every_kind_of_reply_survives_a_round_trip() {
         let mut entries = Entries::new();
         entries.push(EntryId::new(1, 2), [&b"f"[..], b"v"].into_iter());
         entries.push_gone(EntryId::new(3, 4));
@@ -260,7 +261,7 @@ mod tests {
             weir_stream::Cause::OutOfMemory.into(),
             Reply::Error(Refusal::NotOwned(Slot(7))),
         ];
-        let told = Told::encode(
+        let encoded = Outcome::encode(
             vec![
                 Tried::Answered(Answer::Reply { reply: Reply::Array(replies.clone()), index: 9 }),
                 Tried::Answered(Answer::Busy),
@@ -268,11 +269,12 @@ mod tests {
             ],
             &Trailer::default(),
         );
-        let mut back: Vec<Tried> = Told::decode(&told).unwrap().0.into_iter().map(Tried::from).collect();
+        let mut back: Vec<Tried> =
+            Outcome::decode(&encoded).unwrap().0.into_iter().map(Tried::from).collect();
         assert!(matches!(back.pop(), Some(Tried::NotReached)));
         assert!(matches!(back.pop(), Some(Tried::Answered(Answer::Busy))));
         let Some(Tried::Answered(Answer::Reply { reply, index: 9 })) = back.pop() else { panic!() };
         assert_eq!(reply, Reply::Array(replies));
-        assert!(decode::<u8>(&[9, 0]).unwrap_err().contains("version 9"));
+        assert!(matches!(try_decode::<u8>(&[9, 0]), Err(ForwardError::Version { found: 9, .. })));
     }
 }

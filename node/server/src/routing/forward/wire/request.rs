@@ -1,6 +1,7 @@
 //! Forwarded work as it is sent to a shard's leader.
 
-use super::{decode_start, encode, malformed};
+use super::{decode_start, encode};
+use crate::routing::forward::error::ForwardError;
 use crate::routing::forward::recovery::Tracking;
 use crate::routing::forward::{Forwarded, Forwarder, Wait};
 use bytes::Bytes;
@@ -13,15 +14,12 @@ use weir_script::{Reach, Runnable};
 use weir_shard::Unblock;
 use weir_stream::{Command, Condition, Database, Op, Query};
 
-/// The error for a [`Encoded::Digest`] that the leader does not know. Nothing was done, and the caller sends the text.
-pub(in crate::routing::forward) const UNKNOWN_SCRIPT: &str = "unknown script";
-
-/// Work for one shard, in order.
+/// The commands of one call to one shard, in order.
 #[derive(Serialize, Deserialize)]
 pub(in crate::routing::forward) struct Request {
     shard: ShardId,
     jobs: Vec<Encoded>,
-    /// Follows the other fields if present, which needs format level 4.
+    /// If present, it is encoded after the other fields. That needs format level 4.
     #[serde(skip)]
     pub(in crate::routing::forward) tracking: Option<Tracking>,
 }
@@ -64,12 +62,12 @@ enum Step {
     Op(Op),
     Script(Script),
     Function(Bytes, Script),
-    /// This and the next need format level 4.
+    /// This variant and the next need format level 4.
     InDatabase(Database, Option<Bytes>, Script),
     Check(Vec<Condition>),
 }
 
-/// A script, or the library of a function, with the name of its user, whose rights are looked up where it runs.
+/// A script, or the library of a function. The node that runs it looks up the user's permissions by name.
 #[derive(Serialize, Deserialize)]
 struct Script {
     text: Bytes,
@@ -80,16 +78,16 @@ struct Script {
     reach: Reach,
 }
 
-/// How a reader waits. Clocks of nodes differ, so moments do not travel.
+/// The wire form of a [`Wait`]. It has a duration instead of a deadline, because the clocks of nodes differ.
 #[derive(Serialize, Deserialize)]
 struct Within {
-    /// From when it is sent; `None` is for ever.
+    /// The timeout from when the request is sent, or `None` to wait forever.
     ms: Option<u64>,
     waiter: u64,
 }
 
 impl Request {
-    /// `by_digest`: scripts are sent without their text.
+    /// Builds the request for `work`. With `by_digest`, scripts are sent as their SHA-1 instead of their text.
     pub(in crate::routing::forward) fn of(
         shard: ShardId,
         work: &[Forwarded],
@@ -144,20 +142,20 @@ impl Request {
         Request { tracking, ..self }
     }
 
-    /// `full`: the calling node has no memory left.
+    /// Resolves the request's scripts, users and deadlines on this node. `full` means that the caller is above `maxmemory`.
     ///
     /// # Errors
-    /// It names a user that is unknown here, or a script that makes no sense. Nothing was done.
+    /// A user or a script digest is unknown on this node, or a script is invalid.
     pub(in crate::routing::forward) fn into_work(
         self,
         now: Instant,
         forwarder: &Forwarder,
         full: bool,
-    ) -> Result<(ShardId, Vec<Forwarded>), String> {
+    ) -> Result<(ShardId, Vec<Forwarded>), ForwardError> {
         let until = |ms: Option<u64>| ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
         let wait = |within: Within| Wait { until: until(within.ms), waiter: within.waiter };
         let work =
-            |job| -> Result<Forwarded, String> {
+            |job| -> Result<Forwarded, ForwardError> {
                 Ok(match job {
                     Encoded::Script(script) => {
                         Forwarded::Script(Runnable::Script(script.into_job(None, None, forwarder, full)?))
@@ -165,8 +163,12 @@ impl Request {
                     Encoded::Digest(database, script) => {
                         let known =
                             forwarder.scripts.find(&script.text, &forwarder.router.topology.map().scripts);
-                        let job =
-                            script.with_source(known.ok_or(UNKNOWN_SCRIPT)?, database, forwarder, full)?;
+                        let job = script.with_source(
+                            known.ok_or(ForwardError::UnknownScript)?,
+                            database,
+                            forwarder,
+                            full,
+                        )?;
                         Forwarded::Script(Runnable::Script(job))
                     }
                     Encoded::Function(name, library) => Forwarded::Script(Runnable::Script(
@@ -177,7 +179,7 @@ impl Request {
                     )),
                     Encoded::Exec(exec) => {
                         let step = |step| {
-                            Ok::<_, String>(match step {
+                            Ok::<_, ForwardError>(match step {
                                 Step::Op(op) => weir_script::Step::Op(op),
                                 Step::Check(conditions) => weir_script::Step::Check(conditions),
                                 Step::InDatabase(database, name, script) => weir_script::Step::Script(
@@ -214,9 +216,10 @@ impl Request {
         self.tracking.map_or_else(|| encode(self), |tracking| encode(&(self, tracking)))
     }
 
-    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<Request, String> {
+    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<Request, ForwardError> {
         let (request, rest) = decode_start(bytes)?;
-        let tracking = (!rest.is_empty()).then(|| postcard::from_bytes(rest).map_err(malformed));
+        let tracking =
+            (!rest.is_empty()).then(|| postcard::from_bytes(rest).map_err(ForwardError::Malformed));
         Ok(Request { tracking: tracking.transpose()?, ..request })
     }
 }
@@ -243,11 +246,13 @@ impl Script {
         function: Option<&Bytes>,
         forwarder: &Forwarder,
         full: bool,
-    ) -> Result<Arc<weir_script::Invocation>, String> {
+    ) -> Result<Arc<weir_script::Invocation>, ForwardError> {
         let map = forwarder.router.topology.map();
         let source = match function {
-            None => forwarder.scripts.remember(&self.text, &map.scripts)?,
-            // This node may know another version of the library.
+            None => {
+                forwarder.scripts.remember(&self.text, &map.scripts).map_err(ForwardError::InvalidScript)?
+            }
+            // This node may have another version of the library, so use its copy only if the text is the same.
             Some(name) => match forwarder.scripts.function(name, &map.functions) {
                 Some(known) if known.text == self.text => known,
                 _ => {
@@ -265,13 +270,13 @@ impl Script {
         database: Option<Database>,
         forwarder: &Forwarder,
         full: bool,
-    ) -> Result<Arc<weir_script::Invocation>, String> {
+    ) -> Result<Arc<weir_script::Invocation>, ForwardError> {
         Ok(Arc::new(weir_script::Invocation {
             source,
             keys: self.keys,
             args: self.args,
             read_only: self.read_only,
-            user: forwarder.acl.get(&self.user).ok_or("the user is gone")?,
+            user: forwarder.acl.get(&self.user).ok_or(ForwardError::UnknownUser)?,
             reach: self.reach,
             out_of_memory: full,
             database,
