@@ -14,15 +14,15 @@ use weir_config::descriptors::Budget;
 use weir_env::{Addressed, BoxFuture, BoxStream, Listener};
 use weir_shard::backlog::Backlog;
 
-/// Wait after a failed accept: without free file descriptors it would fail again at once.
+/// The pause after a failed accept. If the process is out of file descriptors, an immediate retry would fail too.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// The buffer of an in-process connection, in each direction.
+/// The buffer size of an in-process connection, in each direction.
 const PIPE_BYTES: usize = 256 * 1024;
 
 const TOO_MANY: &str = "-ERR max number of clients reached\r\n";
 
-/// As Redis words it, since its users know what to do then.
+/// Redis' exact text for protected mode, which its users know and can look up.
 const PROTECTED: &str = "-DENIED Redis is running in protected mode because protected mode is enabled and no password \
      is set for the default user. In this mode connections are only accepted from the loopback interface. If you want \
      to connect from external computers to Redis you may adopt one of the following solutions: 1) Just disable \
@@ -34,7 +34,7 @@ const PROTECTED: &str = "-DENIED Redis is running in protected mode because prot
      '--protected-mode no' option. 4) Set up an authentication password for the default user. NOTE: You only need to \
      do one of the above things in order for the server to start accepting connections from the outside.\r\n";
 
-/// Accepts for as long as it is polled. Connections go on when this is dropped;
+/// Accepts connections until the future is dropped. Accepted connections stay open after that;
 /// [`crate::client::Clients::kill_all`] closes them.
 pub async fn serve(node: Arc<Node>, listener: Box<dyn Listener>, kind: Kind) {
     let start = |stream, mut session: Session| -> BoxFuture<'static, ()> {
@@ -70,8 +70,8 @@ pub(super) async fn accept(node: &Arc<Node>, listener: Box<dyn Listener>, kind: 
         };
         let Err((stream, why)) = admit(node, stream, addr, kind, start) else { continue };
         node.metrics.connections_rejected.inc();
-        // A refusal holds a descriptor too. Over TLS it waits for the client's handshake, so when too many are
-        // in progress the connection is closed without a reply.
+        // A refused connection also holds a file descriptor, so their number is limited. Over TLS the error has to wait for
+        // the client's handshake, so at the limit the connection is closed without a reply.
         let permit = match encrypted {
             true => refusals.clone().try_acquire_owned().ok(),
             false => refusals.clone().acquire_owned().await.ok(),
@@ -111,8 +111,8 @@ fn admit(
     }
 }
 
-/// Opens a connection within the process, on behalf of `addr`. The caller has authenticated `user`, applied
-/// protected mode, and bounds the number of such connections; they are admitted even at `maxclients`.
+/// Opens a connection within the process, on behalf of `addr`. It is admitted even at `maxclients`, so the caller must limit
+/// the number of such connections. The caller must also have authenticated `user` and applied protected mode.
 pub(crate) fn connect_in_process(
     node: &Arc<Node>,
     name: &'static str,
@@ -136,11 +136,11 @@ pub(crate) fn connect_in_process(
     near
 }
 
-/// One line and the end. A client that does not even take that is not waited for.
+/// Sends the error reply `why` and closes the connection. Gives up after a second if the client does not accept the reply.
 async fn refuse(mut stream: BoxStream, why: &'static str) {
-    let told = async {
+    let send = async {
         stream.write_all(why.as_bytes()).await?;
         stream.shutdown().await
     };
-    let _ = weir_env::time::timeout(Duration::from_secs(1), told).await;
+    let _ = weir_env::time::timeout(Duration::from_secs(1), send).await;
 }

@@ -38,7 +38,7 @@ pub(super) fn between(name: &str, old: &State, new: &State) -> Vec<Event> {
         (true, false) => events.push(("-sdown", after.master())),
         _ => {}
     }
-    // A new master has all its replicas announced again.
+    // After the master changes, all its replicas are announced again.
     let known: &[Instance] = if is_switch { &[] } else { &old.replicas };
     events.extend(changes("+slave", known, &new.replicas, |one| after.replica(&one.host, one.port)));
     events.extend(changes("+sentinel", &old.sentinels, &new.sentinels, |one| after.sentinel(one)));

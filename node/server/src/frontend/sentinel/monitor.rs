@@ -11,7 +11,7 @@ use weir_standby::PlainPort;
 /// How long a replaced master has to show that it is alive. Nodes exchange announcements at each leader change.
 const SIGN_OF_LIFE_WAIT: Duration = Duration::from_millis(250);
 const SIGN_OF_LIFE_POLL: Duration = Duration::from_millis(5);
-/// A node that finds no leader for the time of this many elections counts as cut off from it.
+/// A node that finds no leader for as long as this many elections take counts as cut off from the cluster.
 const ELECTIONS_AWAITED: u32 = 2;
 /// How long a node that is cut off keeps its clients. By then the majority has named another master.
 const CUT_OFF_GRACE: Duration = Duration::from_secs(3);
@@ -25,7 +25,7 @@ pub(super) async fn follow_topology(node: &Node, state: &watch::Sender<Arc<State
         let master = current.live_master();
         let is_leaderless = current.master.is_some() && lacks_leader(node);
         leaderless_since = is_leaderless.then(|| leaderless_since.unwrap_or_else(Instant::now));
-        // Clients drop their connections at each change, so an election gets the time to name the next master.
+        // Clients drop their connections at each change, so give an election time to produce the next master first.
         let election_end = leaderless_since.map(|since| since + node.router.hold_max() * ELECTIONS_AWAITED);
         if let Some(end) = election_end.filter(|end| Instant::now() < *end) {
             if let Ok(Err(_)) = timeout_at(end, changed.changed()).await {
@@ -90,7 +90,7 @@ fn select_master(node: &Node, current: Option<&PlainPort>) -> Option<PlainPort> 
     }
 }
 
-/// Tells a failover from a leadership transfer. A frozen node is often replaced before it counts as unreachable.
+/// Distinguishes a failover from a leadership transfer. A frozen node is often replaced before it counts as unreachable.
 async fn is_silent(node: &Node, master: &PlainPort) -> bool {
     let number = node.topology.map().node_by_id(master.id.as_bytes()).map(|entry| entry.number);
     let Some(peer) = number.filter(|number| *number != node.number()) else { return false };

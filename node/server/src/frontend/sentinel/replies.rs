@@ -13,7 +13,7 @@ const NO_SUCH_MASTER: &str = "ERR No such master with that name";
 const SUBCOMMANDS: &str =
     "MASTERS, MYID, and with a name GET-MASTER-ADDR-BY-NAME, MASTER, SENTINELS, REPLICAS and CKQUORUM";
 
-/// This node's sentinel at one moment.
+/// Builds replies from one state of this node's sentinel.
 pub(super) struct Sentinel<'a> {
     pub(super) node: &'a Node,
     pub(super) state: &'a State,

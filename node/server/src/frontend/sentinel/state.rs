@@ -8,15 +8,15 @@ use weir_standby::PlainPort;
 /// What this node's sentinel knows at one moment. Replies describe one state, and events the difference between two.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct State {
-    /// The plain port that was named last.
+    /// The plain port that was last reported as the master.
     pub(super) master: Option<PlainPort>,
     /// Whether `master` is down and has no known successor.
     pub(super) is_master_down: bool,
     /// The number of masters that were replaced because they had failed, and not by a leadership transfer.
     pub(super) failovers: u64,
-    /// Grows with each election.
+    /// A counter that grows with each election.
     pub(super) epoch: u64,
-    /// The plain ports besides the master.
+    /// The plain ports other than the master.
     pub(super) replicas: Vec<Instance>,
     /// The Sentinel ports of the other nodes.
     pub(super) sentinels: Vec<Instance>,
