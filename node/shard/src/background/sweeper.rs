@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_env::time::{Duration, sleep};
 use weir_stream::delivery::{Cron, DeliveryCommand, DueSweep};
-use weir_stream::{Command, Reply};
+use weir_stream::{Command, Reply, Rule};
 
 /// The most streams of a database in one round.
 const STREAMS_MAX: usize = 512;
@@ -63,7 +63,7 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
     let (blocked, machine) = (Vec::from_iter(due.iter().map(readers)), machine.clone());
     drop(state);
     let is_full = core.node.space_low() || core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
-    let is_full = is_full && machine.rules().is_corrected();
+    let is_full = is_full && machine.rules().has(Rule::FullNodeHoldsSeries);
     // Timers that are due together mostly have the same rule.
     let mut last: Option<(Cron, Option<u64>)> = None;
     let mut next_ms = |cron: &Cron| {

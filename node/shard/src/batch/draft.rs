@@ -77,7 +77,7 @@ impl Draft {
         // The shard's time jumps forward when a standby is promoted. That jump must not be logged as a clock
         // step.
         let applied_ms = draft.commands.iter().map(Command::stamp_floor_ms).fold(applied_ms, u64::max);
-        if rules.is_corrected() {
+        if rules.has(Rule::RatesSkipClockSteps) {
             for (from_ms, to_ms) in core.clock.steps_between(applied_ms, draft.stamp.now_ms) {
                 draft.push_internal(Command::Delivery(Box::new(DeliveryCommand::ClockStepped {
                     from_ms,
