@@ -20,7 +20,9 @@ type Graph = BTreeMap<String, BTreeMap<String, String>>;
 fn top_level_modules_form_no_cycle() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let node_crates = std::fs::read_dir(root.join("node")).unwrap().map(|entry| entry.unwrap().path());
-    for dir in node_crates.filter(|path| path.join("src").is_dir()).chain(OTHER_CRATES.map(|name| root.join(name))) {
+    for dir in
+        node_crates.filter(|path| path.join("src").is_dir()).chain(OTHER_CRATES.map(|name| root.join(name)))
+    {
         let (name, mut sources) = (dir.display(), Sources::new());
         read(&dir.join("src"), &[], &mut sources);
         let graph = imports(&sources);

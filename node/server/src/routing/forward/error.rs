@@ -23,13 +23,6 @@ pub(crate) enum ForwardError {
     UnknownUser,
 }
 
-/// A failed peer call reports its cause as text.
-impl From<ForwardError> for String {
-    fn from(error: ForwardError) -> String {
-        error.to_string()
-    }
-}
-
 /// Whether a peer failed with [`ForwardError::UnknownScript`]. The peer protocol carries only the text of an error.
 pub(super) fn is_unknown_script(error: &weir_raft::Error) -> bool {
     matches!(error, weir_raft::Error::Remote { reason, .. } if reason == UNKNOWN_SCRIPT)

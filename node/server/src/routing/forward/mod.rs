@@ -402,22 +402,12 @@ impl Forwarder {
         Attempt { tried, reflected }
     }
 
-    /// [`Self::try_serve`] for the peer RPC handler, which sends an error as text.
-    pub(crate) async fn serve(
-        &self,
-        payload: &[u8],
-        caller_full: bool,
-        is_monitored: bool,
-    ) -> Result<Bytes, String> {
-        Ok(self.try_serve(payload, caller_full, is_monitored).await?)
-    }
-
     /// Executes a call that another node has forwarded. If `caller_full`, that node is above `maxmemory`, and its scripts may
     /// not add data. If this node `is_monitored`, the reply includes the commands that the scripts called.
     ///
     /// # Errors
     /// The request cannot be decoded, or refers to a script or user that this node cannot resolve. Nothing was executed.
-    pub(crate) async fn try_serve(
+    pub(crate) async fn serve(
         &self,
         payload: &[u8],
         caller_full: bool,

@@ -32,12 +32,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
     }
 }
 
-/// [`try_decode`] for callers that pass the error on as text.
-pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, String> {
-    Ok(try_decode(bytes)?)
-}
-
-pub(crate) fn try_decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, ForwardError> {
+pub(crate) fn decode<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Result<T, ForwardError> {
     decode_start(bytes).map(|(value, _)| value)
 }
 

@@ -1,6 +1,6 @@
 //! The replies to forwarded work.
 
-use super::{decode_start, encode, try_decode};
+use super::{decode, decode_start, encode};
 use crate::routing::forward::Tried;
 use crate::routing::forward::error::ForwardError;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use weir_stream::{Entries, EntryId, Query, Refusal, Reply, Slot};
 /// Encodes and decodes the reply of a script for its receipt.
 pub(in crate::routing::forward) static REPLY_CODEC: ReplyCodec = ReplyCodec {
     encode: |reply| encode(&Value::from(reply)),
-    decode: |bytes| try_decode::<Value>(bytes).ok().map(Reply::from),
+    decode: |bytes| decode::<Value>(bytes).ok().map(Reply::from),
 };
 
 /// The wire form of a [`Tried`]: the result of one forwarded command.
@@ -231,7 +231,7 @@ mod tests {
         let trailer = Trailer { reflected: Some(7), script_calls: vec![Vec::new()] };
         let new = Outcome::encode(vec![Tried::Moved], &trailer);
         assert_eq!(Outcome::decode(&new).unwrap().1, trailer);
-        assert!(matches!(try_decode::<Vec<Outcome>>(&new).unwrap()[..], [Outcome::Moved]));
+        assert!(matches!(decode::<Vec<Outcome>>(&new).unwrap()[..], [Outcome::Moved]));
         let (outcomes, absent) = Outcome::decode(&encode(&vec![Outcome::Moved])).unwrap();
         assert_eq!((outcomes.len(), absent), (1, Trailer::default()));
     }
@@ -275,6 +275,6 @@ mod tests {
         assert!(matches!(back.pop(), Some(Tried::Answered(Answer::Busy))));
         let Some(Tried::Answered(Answer::Reply { reply, index: 9 })) = back.pop() else { panic!() };
         assert_eq!(reply, Reply::Array(replies));
-        assert!(matches!(try_decode::<u8>(&[9, 0]), Err(ForwardError::Version { found: 9, .. })));
+        assert!(matches!(decode::<u8>(&[9, 0]), Err(ForwardError::Version { found: 9, .. })));
     }
 }
