@@ -1,4 +1,6 @@
 //! Requests and replies of Weir's operator commands, and the code that the command line and the console share.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -5,6 +5,8 @@
 //! Leaders publish their progress to all nodes (`progress`), so that every
 //! replica retains the log that its successor would have to upload. Nothing here is on the request path, and no failure
 //! here affects writes. `weir-backup` has the formats.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

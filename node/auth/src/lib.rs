@@ -6,6 +6,8 @@
 //! * [`admission`]: for bootstrap and join, when no key is pinned yet. Each side proves a shared credential.
 //!
 //! The caller owns the pinned keys and all timeouts. The messages are part of format level 2.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -4,6 +4,8 @@
 //! knows nothing about running clusters. `docs/backup.md` describes the layout.
 //!
 //! Its IO goes through `object_store` instead of `weir-env`, so the simulator cannot run it.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

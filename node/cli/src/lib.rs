@@ -1,6 +1,8 @@
 //! The operator subcommands of the `weir` binary.
 //!
 //! A command's result goes to standard output; questions and progress go to standard error.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -4,6 +4,8 @@
 //! [`functions`]. The [`identity`] is agreed during [`bootstrap`] and stored in the data directory.
 //! The [`topology`] and the [`clock`] are soft state.
 //! This crate starts no tasks: the server drives it.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -2,6 +2,8 @@
 //!
 //! [`parse()`] looks a command up in the [`table`] and turns its arguments into a [`Request`]. The server executes the
 //! request, and [`reply`] encodes the result for RESP2 or RESP3.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

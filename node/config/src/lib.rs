@@ -2,6 +2,8 @@
 //!
 //! The embedded `default.toml` lists every setting with its default and meaning. Each setting is also a flag and an
 //! environment variable. A flag overrides the environment, which overrides the file, which overrides the default.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

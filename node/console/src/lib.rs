@@ -3,6 +3,8 @@
 //! The API has no access of its own to data. Each request opens an in-process client connection as the caller's user and
 //! sends ordinary commands, so ACL rules, forwarding and limits are those of the plain port. The server owns the socket,
 //! TLS and the other routes of the admin port.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -3,6 +3,8 @@
 //! A node does all its IO through an [`Env`], a cheap handle to five trait objects. [`Env::system`] is the real
 //! implementation, and the simulator provides its own. Other code must not use the system clock, sockets, files, random
 //! sources or threads directly. The root `clippy.toml` names the replacement for each.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -10,6 +10,8 @@
 //!
 //! [`join`] makes a node a member, [`integrity`] detects members that cannot be trusted, and [`recover`] rebuilds a cluster
 //! that lost its majority. The first two log under their released targets, `weir_join` and `weir_integrity`.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

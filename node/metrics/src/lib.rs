@@ -1,4 +1,6 @@
 //! Counters, gauges and histograms on atomics. Recording never blocks and never allocates.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -5,6 +5,8 @@
 //! ```
 //!
 //! All state is in the map and in the two shards' logs, so a new leader can always finish or restart the work.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

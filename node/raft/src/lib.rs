@@ -26,6 +26,8 @@
 //!
 //! The body of an `async fn` is compiled again in each crate that awaits it. Some functions therefore return a
 //! boxed future and are `#[inline(never)]`, which keeps the code of tonic and openraft in this crate.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -2,6 +2,8 @@
 //!
 //! Both directions are blocking and streamed. This crate handles the file around the values: header, opcodes and
 //! checksum. The encodings of values are in [`weir_stream::dump`], which DUMP and RESTORE use too.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -7,6 +7,8 @@
 //!
 //! Every length in the input is checked against a named limit (see [`Limits`]). Decoded strings share the input
 //! buffer instead of being copied, and no input makes these functions panic.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

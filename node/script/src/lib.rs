@@ -9,6 +9,8 @@
 //! * `budget`: time and memory limits. `native` and `pattern` enforce them inside Lua's standard library.
 //! * [`Recorder`]: collects the calls of a script for MONITOR.
 //! * `convert`, `values`: conversion between replies and Lua values.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 mod api;
 mod budget;

@@ -13,6 +13,8 @@
 //! | [`telemetry`], [`net`] | metrics, slow log, MONITOR; sockets and TLS |
 //! | [`client`], `feed` | the registry of connections; changes that peers follow |
 //! | `planted` | the hooks of planted bugs |
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -23,6 +23,8 @@
 //! | `request`, `services` | queued requests and their outcomes; the services that the node provides |
 //! | [`memory`], [`metrics`] | node-wide memory budgets; counters |
 //! | `planted` | hooks for the deliberate bugs that the simulator must find, in debug builds only |
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

@@ -21,6 +21,8 @@
 //! | `link`, `context` | calls to the other cluster; the node's services |
 //! | `roles`, `protocol`, `error` | the changes of role, as pure functions; the messages; the errors |
 //! | `planted` | the hooks of planted bugs |
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

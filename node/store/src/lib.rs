@@ -12,6 +12,8 @@
 //!
 //! This crate never repairs corruption. If a log or snapshot has lost data that was durable, the result is
 //! [`Error::Corrupt`]. A failed write or sync stops the whole WAL ([`Wal::failed`]), and the process must then exit.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

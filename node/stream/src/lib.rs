@@ -35,6 +35,8 @@
 //!
 //! Other crates parse arguments, encode RESP and keep track of blocked clients. Applying a command cannot fail: an
 //! error such as `WRONGTYPE` is an ordinary [`Reply`].
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 #![no_std]
 #![forbid(unsafe_code)]
 

@@ -8,6 +8,8 @@
 //!
 //! Files are read through [`weir_env::Disk`] and validity is checked against [`weir_env::Clock`]. Keys that are
 //! protected by a password are not read.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 
 #![forbid(unsafe_code)]
 

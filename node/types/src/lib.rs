@@ -2,6 +2,8 @@
 //!
 //! The replicated state machine depends on this crate, so it is `no_std` and deterministic.
 //! [`Database`], [`EntryId`], [`Slot`] and [`SlotRange`] are stored on disk: their serialized form must not change.
+//!
+//! This crate is an internal part of Weir. The Rust API for applications is `weir-client`.
 #![no_std]
 #![forbid(unsafe_code)]
 
