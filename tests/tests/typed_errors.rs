@@ -44,7 +44,7 @@ fn a_string_error_is_found_however_it_is_written() {
 
 fn search(root: &Path, path: &Path, found: &mut BTreeSet<String>) {
     let name = path.file_name().unwrap().to_str().unwrap();
-    if name == "tests" || name.ends_with("tests.rs") {
+    if name == "tests" || name.ends_with("tests.rs") || is_test_module(path) {
         return;
     }
     if path.is_dir() {
@@ -59,6 +59,12 @@ fn search(root: &Path, path: &Path, found: &mut BTreeSet<String>) {
     }
 }
 
+/// Whether the folder's `mod.rs` declares this file under `#[cfg(test)]`.
+fn is_test_module(path: &Path) -> bool {
+    let declaration = format!("#[cfg(test)]\nmod {};", path.file_stem().unwrap().display());
+    std::fs::read_to_string(path.with_file_name("mod.rs")).is_ok_and(|parent| parent.contains(&declaration))
+}
+
 /// Collects the name of the function or type around each use. `outer` is the item that contains `source`.
 fn items_with_string_errors(source: TokenStream, outer: &str, found: &mut Vec<String>) {
     let trees: Vec<TokenTree> = source.into_iter().collect();
@@ -67,7 +73,11 @@ fn items_with_string_errors(source: TokenStream, outer: &str, found: &mut Vec<St
     let (mut item, mut is_test_item) = (outer, false);
     for (at, tree) in trees.iter().enumerate() {
         match (&words[at..], tree) {
-            (["[cfg(test)]", ..], _) => is_test_item = true,
+            ([attribute, ..], _)
+                if *attribute == "[cfg(test)]" || attribute.starts_with("[cfg(all(test,") =>
+            {
+                is_test_item = true;
+            }
             ([";" | "{}", ..], _) if is_test_item => is_test_item = false,
             _ if is_test_item => {}
             (["type", name @ ("Err" | "Error"), "=", "String", ..], _) => found.push((*name).to_owned()),
