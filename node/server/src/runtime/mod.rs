@@ -58,7 +58,7 @@ impl RunningNode {
         &self.node
     }
 
-    /// Returns when a client has called SHUTDOWN. The caller should then stop the node.
+    /// Returns when a client has called SHUTDOWN, or the node was removed. The caller should then stop the node.
     pub async fn asked_to_stop(&self) {
         let mut asked = self.node.asked_to_stop.subscribe();
         // The node holds the sender.

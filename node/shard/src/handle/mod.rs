@@ -63,7 +63,7 @@ impl Future for Pending {
             if let (Some(backlog), Ok(Answer::Reply { reply, .. })) = (self.backlog.take(), &answer) {
                 backlog.take(reply);
             }
-            // The sender is dropped without a reply only if the shard stops while the command is in flight.
+            // The sender is dropped without a reply if the shard stops, or a long script's thread panics.
             match payloads::complete(answer.unwrap_or(Answer::Unknown)) {
                 Ok(answer) => return Poll::Ready(answer),
                 Err(from_disk) => self.receiver = from_disk,

@@ -176,8 +176,8 @@ impl Applier {
         // Advance the index before sending any reply, so that `ShardHandle::reflected_index` covers every
         // acknowledged write.
         self.core.applied.capture.advance(index);
-        // A checksum marker does not come from the batcher, so it carries no seen times and confirms no
-        // blocked client.
+        // Only the batcher's entries log the consumers' `seen-time` from empty polls, and confirm leadership so that
+        // blocked clients may time out. A checksum marker does not come from the batcher, so it does neither.
         if let Some(nonce) = nonce.filter(|_| *batch != MARKER) {
             state.seen.applied(nonce);
             state.waiters.confirm(confirms);

@@ -277,8 +277,8 @@ impl Delivery<'_> {
         }
     }
 
-    /// Delivers the retries that are due. A retry whose ordering key is paused or rate-limited is parked until the
-    /// key allows it.
+    /// Delivers the retries that are due. A retry whose ordering key is paused, or at its KEYRATE or PERKEY, is
+    /// parked until the key allows it.
     fn retry(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
         let now_ms = self.unit.now_ms;
         let (mut due, mut gone, mut parked) = (Vec::new(), Vec::new(), Vec::new());

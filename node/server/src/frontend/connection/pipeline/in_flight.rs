@@ -57,7 +57,7 @@ pub(crate) struct CallInfo {
     pub(crate) rejected: bool,
     /// MONITOR shows the command only once it has finished.
     pub(crate) awaits_monitor: bool,
-    /// The reply is the UNKNOWN error: the command may or may not have been applied.
+    /// The shard could not report whether it has applied the command. A handler's own UNKNOWN reply does not set this.
     pub(crate) is_outcome_unknown: bool,
     /// The NOPERM error to reply with, if the user lost its permission while the command was blocked.
     pub(crate) revoked: Option<Box<Reply>>,

@@ -80,7 +80,8 @@ fn reach_of(node: &Node, session: &Session, slot: Slot) -> Reach {
     if one_shard(node, session) { Reach::Shard } else { slot.into() }
 }
 
-/// Whether a write can be logged among the writes of a script, within the keys of one slot.
+/// Whether a pipelined write may go through the script queue. It may not if it can store far more than its own size,
+/// moves or copies a key to another database, or is a step of a migration, restore or import.
 fn fits_a_script(command: &Command) -> bool {
     !amplifies(command)
         && !matches!(command.inner(), Command::Move { .. } | Command::CopyTo { .. } | Command::Transfer(_))

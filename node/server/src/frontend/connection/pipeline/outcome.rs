@@ -13,7 +13,7 @@ use weir_stream::{Query, Refusal, Reply, Slot};
 /// The result of a finished command.
 pub(crate) struct Done {
     pub(crate) reply: Reply,
-    /// The reply is the UNKNOWN error.
+    /// The shard could not report whether it has applied the command. A handler's own UNKNOWN reply does not set this.
     pub(crate) is_unknown: bool,
     /// The shard and log index of a write, for WAIT. The index is `None` if the outcome is unknown.
     pub(crate) written: Option<(ShardId, Option<u64>)>,

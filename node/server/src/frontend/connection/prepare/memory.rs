@@ -100,7 +100,9 @@ impl MemoryCheck {
         };
     }
 
-    /// Whether the local state may still lack writes that change the result for `command`.
+    /// Whether `command` must wait until this node has applied earlier writes, which could change the outcome of its
+    /// memory check. That matters above `maxmemory`, and for a SORT with patterns whose size is estimated on a local
+    /// follower. Asks the local followers to catch up if necessary.
     fn awaits_earlier_writes(
         &mut self,
         node: &Node,
@@ -210,8 +212,8 @@ fn pattern_sort_slot(node: &Node, session: &Session, command: &Prepared) -> Opti
     }
 }
 
-/// Whether writes are checked against this node's followers. Only the plain port accepts writes for a shard that this node
-/// does not lead.
+/// Whether writes are checked against this node's followers. Only a connection that forwards, as on the plain port,
+/// accepts writes for a shard that this node does not lead.
 fn checks_for_follower(node: &Node, session: &Session) -> bool {
     session.forwards && node.settings.maxmemory.on()
 }

@@ -30,7 +30,8 @@ pub(crate) fn queued_access(
     let changes_nothing = match parsed {
         _ if !session.readonly => false,
         Ok(Request::Read(..)) => true,
-        // A script that is not cached counts as a write here. EXEC reports that it is missing.
+        // A script that is not cached counts as a write, unless it was called as read-only. EXEC reports that it is
+        // missing.
         Ok(Request::Script(call)) => {
             call.read_only || call.text.source(node).is_ok_and(|source| source.no_writes)
         }
