@@ -81,6 +81,11 @@ impl ErrorKind {
             "NOAUTH" | "WRONGPASS" => Self::NotAuthenticated,
             "DENIED" => Self::ProtectedMode,
             "WRONGTYPE" => Self::WrongType,
+            "OOM" => Self::OutOfMemory,
+            "READONLY" => Self::ReadOnly,
+            "EXECABORT" => Self::TransactionAborted,
+            "NOGROUP" => Self::NoGroup,
+            "BUSYGROUP" => Self::GroupExists,
             // These two come first, because they repeat the client's arguments.
             "ERR" if text.starts_with("unknown command") => Self::UnknownCommand,
             "ERR" if text.starts_with("unknown subcommand") => Self::UnknownSubcommand,
@@ -98,11 +103,6 @@ impl ErrorKind {
             "ERR" if text.starts_with("slots are being migrated") => Self::SlotsMigrating,
             // A script can return an error with this code, which says nothing about the script itself.
             "NOSCRIPT" if text.starts_with("No matching script") => Self::NoScript,
-            "OOM" => Self::OutOfMemory,
-            "READONLY" => Self::ReadOnly,
-            "EXECABORT" => Self::TransactionAborted,
-            "NOGROUP" => Self::NoGroup,
-            "BUSYGROUP" => Self::GroupExists,
             _ => Self::Other,
         }
     }
@@ -163,6 +163,7 @@ mod tests {
             ("MOVED 5 h:1", Moved("h:1".into())),
             ("MOVED", Other),
             ("ERR no such key", NoSuchKey),
+            ("NOGROUP No such key 'a needs format level b'", NoGroup),
             ("NOGROUP No such key 'no such key'", NoGroup),
             ("ERR XSCHEDULE needs format level 7", NeedsUpgrade),
             ("ERR unknown command 'x needs format level 7'", UnknownCommand),

@@ -3,9 +3,9 @@
 use super::settings::duration_text;
 use crate::Name;
 use crate::dlq::connection::{array, name_in, number, number_in, pairs, string, text};
-use crate::dlq::{Command, Policy, UnexpectedReply};
+use crate::dlq::{Command, UnexpectedReply};
 use bytes::Bytes;
-use weir_resp::{ErrorKind, Value};
+use weir_resp::Value;
 
 /// A waiting timer.
 #[derive(Debug, Clone)]
@@ -31,10 +31,10 @@ impl Timer {
 
     /// Whether an error reply to [`Timer::command`] means that the cluster does not support `with_repeat`.
     ///
-    /// Older releases report the option as an unknown subcommand. `error` may omit the code `ERR`, or quote the reply
-    /// after other words.
+    /// Older releases report the option as an unknown subcommand. This is kept for released programs, which may pass a
+    /// whole message. New code classifies the reply with `ErrorKind::is_unsupported`.
     pub fn lacks_series(error: &str) -> bool {
-        Policy::is_unsupported(error) || ErrorKind::UnknownSubcommand.is_quoted_in(error)
+        error.contains("nknown subcommand") || error.contains(" needs format level ")
     }
 
     /// # Errors
