@@ -65,7 +65,8 @@ pub enum JoinMode {
     Add,
     /// Replaces a dead node of this name if there is one.
     AddOrReplace,
-    /// For a directory that holds data: a dead node must have the name, in the cluster with this ID if that is known.
+    /// Replaces a dead node of this name, for a node whose directory already holds data. If a cluster ID is
+    /// given, the cluster must have that ID.
     Replace(Option<String>),
 }
 

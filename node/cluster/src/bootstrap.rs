@@ -43,15 +43,15 @@ pub struct Hello {
     pub advertise: String,
     /// Its `--cluster`.
     pub list: Vec<Member>,
-    /// Its setting for the new cluster.
+    /// The node's setting for the number of shards in the new cluster.
     pub shards: u32,
-    /// Its setting for the new cluster.
+    /// The node's setting for the number of replicas per shard in the new cluster.
     pub replicas: u32,
-    /// Its setting for the new cluster.
+    /// The node's `--durability` setting for the new cluster.
     pub durability: Durability,
-    /// Its setting for the new cluster. The first node's value is used.
+    /// The node's `stream-node-max-entries` setting. The new cluster uses the first node's value.
     pub stream_node_max_entries: u32,
-    /// Its setting for the new cluster. The first node's value is used.
+    /// The node's `stream-node-max-bytes` setting. The new cluster uses the first node's value.
     pub stream_node_max_bytes: u32,
     /// Its public key. Release 0.1.0 has none.
     #[serde(default)]
@@ -67,10 +67,10 @@ pub struct Hello {
     pub obstacle: Option<String>,
 }
 
-/// The operator's request in one round.
+/// Whether the operator has asked to create the cluster in this bootstrap round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Init {
-    /// There is none.
+    /// This node has not received `weir init`.
     NotRequested,
     /// `weir init` has reached this node.
     Requested,
@@ -81,7 +81,7 @@ pub enum Init {
 pub struct Introduction(Arc<Mutex<Hello>>);
 
 impl Introduction {
-    /// From what is stored and configured.
+    /// Builds the introduction from the stored identity and the node's settings.
     pub fn new(identity: Identity, config: &Config) -> Self {
         Introduction(Arc::new(Mutex::new(Hello {
             identity,
@@ -213,7 +213,8 @@ pub fn decide(me: &Hello, answers: &[(Member, Option<Hello>)], init: Init) -> St
     }
     let founding = founding_of(me, heard().map(|(_, hello)| hello));
     let ids = |founding: &Founding| founding.nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
-    // Release 0.1.0 has no key, and prepares without permission.
+    // A node that is prepared with the same node IDs shows that `weir init` was already given. Nodes of
+    // release 0.1.0, which have no key, do not count, because they prepare without `weir init`.
     let begun = all().any(|hello| {
         hello.key.is_some() && hello.identity.founding.as_ref().map(ids) == Some(ids(&founding))
     });
@@ -309,7 +310,7 @@ fn mismatch(me: &Hello, member: &Member, hello: &Hello) -> Option<String> {
 /// Computes the initial cluster. The result is the same on every node that has the same identities.
 fn founding_of<'a>(me: &'a Hello, others: impl Iterator<Item = &'a Hello>) -> Founding {
     let mut all: Vec<&Hello> = others.chain([me]).collect();
-    // n2 before n10.
+    // Sort by length first, so that n2 comes before n10.
     all.sort_by_key(|hello| (hello.identity.name.len(), hello.identity.name.clone()));
     let level = all.iter().map(|hello| hello.identity.level()).min().unwrap_or_default();
     let nodes = all

@@ -37,8 +37,9 @@ pub fn install(env: &Env, config: &Config, peers: &Peers, secret_key: Key, is_me
     peers.set_authenticator(auth);
 }
 
-/// Accepts the passwords of the current administrators, and the certificates of the current members' hosts. In a cluster
-/// whose users came from a primary, it also accepts this node's own password, if only the copy made it invalid.
+/// Makes the peer port accept the passwords of the current administrators, and the certificates of the
+/// current members' hosts. It also accepts this node's configured password if that became invalid only
+/// because a primary's users replaced this cluster's.
 pub fn update(peers: &Peers, map: &ClusterMap, users: &Directory) {
     let Some(auth) = peers.authenticator() else { return };
     if !map.nodes.is_empty() {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// The flags that a script can declare after `flags=`, and a function with `flags`.
 pub const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// It writes nothing.
+/// The script or function does not write.
 pub const NO_WRITES: &str = FLAGS[0];
 
 /// It may add data although `maxmemory` is exceeded.
@@ -25,11 +25,11 @@ pub type Libraries = BTreeMap<String, FunctionLibrary>;
 /// The function libraries of the cluster, with a version for conditional changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Functions {
-    /// Rises with each change.
+    /// Increases with each change.
     version: u64,
     recent: Recent,
     libraries: Libraries,
-    /// What the last change deleted, if it deleted one library.
+    /// The name of the library that the last change deleted, if it deleted a single library.
     deleted: Option<String>,
 }
 
@@ -38,7 +38,7 @@ pub struct Functions {
 pub struct FunctionLibrary {
     /// The Lua source code.
     pub text: Bytes,
-    /// In the order in which it registers them.
+    /// The library's functions, in the order in which it registers them.
     pub functions: Vec<Declared>,
 }
 
@@ -77,17 +77,17 @@ pub struct FunctionsChange {
     pub base: u64,
     /// The libraries after the change.
     pub libraries: Libraries,
-    /// The one library that it deletes.
+    /// The name of the deleted library, if the change deletes a single library.
     pub deleted: Option<String>,
 }
 
 impl Functions {
-    /// Rises with each change.
+    /// Returns the version, which increases with each change.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// By name.
+    /// Returns the libraries by name.
     pub fn libraries(&self) -> &Libraries {
         &self.libraries
     }
@@ -102,7 +102,7 @@ impl Functions {
         self.recent.has(id)
     }
 
-    /// Takes the libraries of a primary.
+    /// Replaces the libraries with those of a primary.
     pub(crate) fn follow(&mut self, libraries: Libraries) {
         if libraries != self.libraries {
             (self.version, self.libraries, self.deleted) = (self.version + 1, libraries, None);

@@ -58,9 +58,9 @@ pub struct Founding {
     pub replicas: u32,
     /// How durable a write must be before it is acknowledged.
     pub durability: Durability,
-    /// Default of new shards.
+    /// The default `stream-node-max-entries` of new shards.
     pub stream_node_max_entries: u32,
-    /// Default of new shards.
+    /// The default `stream-node-max-bytes` of new shards.
     pub stream_node_max_bytes: u32,
 }
 
@@ -112,7 +112,8 @@ pub struct Identity {
     pub origin: Option<Origin>,
 }
 
-/// The address settings with which a node became a member. They distinguish a move from an outdated command line.
+/// The address settings with which a node became a member. Comparing the current settings with them shows
+/// whether the node has moved, or only has an outdated command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// Its host in `cluster`.
@@ -198,7 +199,8 @@ impl Stored {
         }
     }
 
-    /// Whether peers must authenticate from the start. A member's own level may only mean that a finalize has begun.
+    /// Whether peers must authenticate as soon as this node starts. For a member, the level of its directory
+    /// does not decide this, because that level is already raised while a finalize is still in progress.
     pub fn requires_authentication(&self) -> bool {
         let level = match (self.identity.phase, &self.identity.founding) {
             (Phase::Member, Some(founding)) => founding.level,
@@ -425,7 +427,7 @@ fn check_ours(env: &Env, path: &Path) -> Result<(), Error> {
         return Ok(());
     }
     let ours = |name: &str| match name {
-        // A link or mount that was prepared for the WAL.
+        // The operator may have prepared an empty link or mount point for the WAL.
         "wal" => {
             env.disk.read_dir(&path.join(name)).is_ok_and(|names| names.iter().all(|name| is_ignored(name)))
         }
@@ -474,7 +476,7 @@ fn read_identity(file: &Path, bytes: &[u8]) -> Result<Stored, Error> {
     let damaged = |e: &dyn std::fmt::Display| damage(file, &format!("is damaged ({e})"));
     let Format { format } = serde_json::from_slice(bytes).map_err(|e| damaged(&e))?;
     let newest = DIR_FORMAT + Level::NEWEST.0 - 1;
-    // Before the checksum, which another format may compute differently.
+    // Check the format before the checksum, because another format may compute the checksum differently.
     if !(DIR_FORMAT..=newest).contains(&format) {
         return Err(Error::Refused(format!(
             "{} was written with data format {format}, this build reads {DIR_FORMAT} to {newest} (up to format \
@@ -532,7 +534,7 @@ pub fn same_members(a: &[Member], b: &[Member]) -> bool {
     sorted(a) == sorted(b)
 }
 
-/// As `--cluster` takes it.
+/// Formats the members in the syntax of `--cluster`.
 pub fn list(members: &[Member]) -> String {
     members.iter().map(Member::to_string).collect::<Vec<_>>().join(",")
 }

@@ -87,6 +87,7 @@ impl Contact {
 pub struct Replica {
     /// Its group in the WAL. A shard that returns to this node gets a new one.
     pub log: u32,
-    /// The group's floor when the replica was created.
+    /// The Raft group's floor when the replica was created. The replica rejects leaders and candidates from
+    /// before that log position.
     pub floor: Option<Floor>,
 }

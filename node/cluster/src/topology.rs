@@ -165,7 +165,7 @@ impl View {
         }
     }
 
-    /// Whether only the reserve of that node's disk is left: it should lead nothing.
+    /// Whether the node's disk is full except for its reserve. Such a node should not lead any shard.
     pub fn space_low(&self, node: NodeId) -> bool {
         self.space_low.contains(&node)
     }
@@ -208,7 +208,7 @@ struct Soft {
 const MISSES_MAX: u32 = 2;
 
 impl Topology {
-    /// Nothing known yet.
+    /// Creates a topology that knows nothing about the cluster yet.
     pub fn new(me: NodeId) -> Self {
         let view = RwLock::new(Arc::new(View { me, ..View::default() }));
         Topology(Arc::new(Inner { view, soft: Mutex::default(), version: watch::channel(0).0 }))
@@ -283,7 +283,7 @@ impl Topology {
         }
     }
 
-    /// Whether only the reserve of that node's disk is left.
+    /// Records whether the node's disk is full except for its reserve.
     pub fn set_space_low(&self, node: NodeId, low: bool) {
         if self.0.view.read().space_low(node) != low {
             self.update(|view| {
@@ -340,7 +340,7 @@ impl Topology {
         map.node(node).map_or_else(|| node.to_string(), |entry| entry.name.clone())
     }
 
-    /// A call to a peer failed.
+    /// Records that a call to a peer failed.
     pub fn missed(&self, node: NodeId) {
         let mut soft = self.0.soft.lock();
         if self.map().is_removed(node) {

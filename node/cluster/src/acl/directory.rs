@@ -25,9 +25,10 @@ pub struct Users {
     pub(crate) displaced: Displaced,
 }
 
-/// This cluster's own users that a primary's users have replaced, or `None` for a default user that `requirepass`
-/// defined. No client can log in as one. The nodes are still configured with their passwords, so those keep admitting
-/// nodes until the password under that name is next changed.
+/// This cluster's own users that were overwritten by the users copied from a primary. The value is `None` for
+/// a default user that `requirepass` defined. Clients cannot log in as these users. The nodes are still
+/// configured with their passwords, so each password stays valid for admitting nodes until the password of
+/// the user with that name is next changed.
 pub(crate) type Displaced = BTreeMap<Vec<u8>, Option<User>>;
 
 /// A change to the users. It applies only if the users are still at version `base`.
@@ -68,8 +69,9 @@ impl Users {
         list
     }
 
-    /// Takes the users of a primary, except for the one named `keep`. If `is_own` accepts the name of a user that
-    /// is replaced, that user is displaced. Any other difference is a change that an operator made on the primary.
+    /// Replaces the users with those of a primary, except for the user named `keep`. If `is_own` returns true
+    /// for a user that gets replaced, the old user is saved in `displaced`. Any other difference is a change
+    /// that an operator made on the primary.
     pub(crate) fn follow(
         &mut self,
         mut list: BTreeMap<Vec<u8>, User>,

@@ -39,13 +39,13 @@ impl From<Denied> for Reason {
 pub struct Event {
     /// The kind of check that failed.
     pub reason: Reason,
-    /// Inside MULTI.
+    /// Whether the command was inside MULTI.
     pub in_transaction: bool,
     /// Name of the command, key or channel.
     pub object: Bytes,
     /// The name of the user who made the attempt.
     pub user: Bytes,
-    /// As CLIENT LIST shows the connection.
+    /// The connection, described as in CLIENT LIST.
     pub client: String,
 }
 
@@ -100,12 +100,12 @@ impl AclLog {
         entries.truncate(self.len_max);
     }
 
-    /// ACL LOG RESET.
+    /// Clears the log, for ACL LOG RESET.
     pub fn reset(&self) {
         self.entries.lock().0.clear();
     }
 
-    /// ACL LOG.
+    /// Returns the reply to ACL LOG, with the newest `count` entries.
     pub fn show(&self, count: usize, now_ms: u64) -> Reply {
         let log = self.entries.lock();
         Reply::Array(log.0.iter().take(count).map(|entry| entry.show(now_ms)).collect())

@@ -361,7 +361,7 @@ impl Selector {
         self.keys.iter().map(one).collect::<Vec<_>>().join(&b' ')
     }
 
-    /// `&a &b`.
+    /// Returns the channel patterns as ACL GETUSER shows them, such as `&a &b`.
     pub fn describe_channels(&self) -> Vec<u8> {
         if self.all_channels {
             return b"&*".to_vec();
@@ -373,7 +373,7 @@ impl Selector {
             .join(&b' ')
     }
 
-    /// `-@all +get`.
+    /// Returns the command rules as ACL GETUSER shows them, such as `-@all +get`.
     pub fn describe_commands(&self) -> String {
         let first = if self.all_commands { "+@all" } else { "-@all" };
         std::iter::once(first).chain(self.rules.iter().map(String::as_str)).collect::<Vec<_>>().join(" ")

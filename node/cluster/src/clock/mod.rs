@@ -1,10 +1,12 @@
-//! The clock of stamps: wall time at start, advanced by the monotonic clock, slewed toward wall time.
+//! The cluster clock, which provides batch timestamps ("stamps"). It starts at wall time, advances with the
+//! monotonic clock, and is gradually corrected (slewed) toward wall time.
 //!
-//! While slewing, cluster time gains or loses at most a tenth on real time. It steps only forward, and only with a
-//! majority of the wall clocks (`step.rs`). A node far from its peers' median follows the median instead of its own wall
-//! clock, and gives no stamp before it has heard a peer's. See `docs/guarantees.md`.
+//! While slewing, cluster time runs at most 10% faster or slower than real time. It jumps only forward, and
+//! only if a majority of the wall clocks have jumped (`step.rs`). A node whose wall clock is far from the
+//! cluster's median follows the median instead. A node issues no timestamp until it has heard a peer's clock.
+//! See `docs/guarantees.md`.
 //!
-//! When a standby is promoted, its clock starts again from the old primary's time (`start.rs`).
+//! When a standby is promoted, its clock restarts from the old primary's time (`start.rs`).
 
 mod start;
 mod step;
@@ -21,32 +23,32 @@ use weir_env::Clock;
 use weir_raft::NodeId;
 use weir_stream::transfer::ClockStart;
 
-/// Largest share of elapsed time by which the clock is corrected.
+/// Slewing corrects the clock by at most the elapsed time divided by this number.
 const SLEW_DIVISOR: i64 = 10;
 
-/// What a peer's clock showed longer ago says nothing about what it shows: it may have been set right since. Peers tell
-/// every second.
+/// How long a reading of a peer's clock counts as current. An older reading is unreliable, because the clock
+/// may have been corrected since. Peers announce their clocks every second.
 const FRESH: Duration = Duration::from_secs(5);
 
 const STEPS_KEPT: usize = 8;
 
-/// What was learnt about a peer's wall clock.
+/// A reading of a peer's wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
-    /// It shows this now, in ms since the Unix epoch, as exactly as a quick round trip tells.
+    /// The peer's current time in Unix milliseconds, measured with a fast round trip.
     Measured(u64),
-    /// It shows about this, or more: the message was under way for an unknown time.
+    /// A lower bound for the peer's current time, from a message that was in flight for an unknown time.
     AtLeast(u64),
 }
 
-/// Produces `now_ms` of stamps. Cheap to share.
+/// The cluster clock of one node. It provides the `now_ms` of batch timestamps, and is cheap to share.
 pub struct StampClock {
     clock: Arc<dyn Clock>,
     skew_us_max: i64,
-    /// A first stamp may be given.
+    /// Whether enough of the peers' clocks are known for this node to issue timestamps.
     known: AtomicBool,
     became_known: Notify,
-    /// The latest replicated time seen: time was at least this.
+    /// The latest timestamp seen in a replicated log, which is a lower bound for cluster time.
     floor_ms: AtomicU64,
     /// The epoch of the last [`ClockStart`]. It changes only under the lock of `state`.
     start_epoch: AtomicU64,
@@ -56,32 +58,35 @@ pub struct StampClock {
 struct State {
     at: Duration,
     value_us: i64,
-    /// The clock has issued a stamp or agreed with a majority. Until then it adopts any time at once.
+    /// Whether the clock has issued a timestamp or agreed with a majority of the wall clocks. Until then it
+    /// jumps straight to its target time instead of slewing.
     settled: bool,
     has_stamped: bool,
-    /// When an unsettled clock saw the latest stamp, by the monotonic clock. `None` if that was before it had heard its
-    /// peers: the stamp then came from the node's own log, and the cluster's time may have stood still since.
+    /// The monotonic time at which the clock, while not yet settled, saw the latest timestamp. `None` if it
+    /// had not heard its peers by then: that timestamp came from the node's own log, and cluster time may not
+    /// have advanced since.
     floor_seen_at: Option<Duration>,
     start: ClockStart,
     held_back: Option<HeldBack>,
     steps: StepDetector,
-    /// From and to which time it last stepped forward, in milliseconds.
+    /// The start and end of the most recent forward steps, in Unix milliseconds.
     stepped: Vec<(u64, u64)>,
     /// The number of clocks that count, including this node's.
     nodes: usize,
-    /// The peers whose clocks count. Any peer does until they are set.
+    /// The peers whose clocks count. While this is `None`, every peer's clock counts.
     peers: Option<BTreeSet<NodeId>>,
     heard: BTreeMap<NodeId, Heard>,
-    /// The warning about this node's wall clock was given.
+    /// Whether the warning that this node's wall clock is far from the median has been logged.
     warned: bool,
 }
 
-/// The latest word of a peer.
+/// The latest reading of one peer's wall clock.
 struct Heard {
-    /// Its wall clock minus this node's monotonic one, in microseconds: a jump of this node's wall clock does not move it.
+    /// The peer's wall clock minus this node's monotonic clock, in microseconds. A jump of this node's wall
+    /// clock does not affect it.
     offset_us: i64,
     measured: bool,
-    /// When, by the monotonic clock.
+    /// When the reading was taken, by the monotonic clock.
     at: Duration,
 }
 
@@ -92,9 +97,11 @@ impl Heard {
 }
 
 impl State {
-    /// The clock that the cluster goes by, out of those heard lately and `own`: the median, but never one that less than
-    /// half of all `nodes` could have put ahead, however few were heard. Too early rather than too late, since keys that
-    /// end too early are lost and keys that end late are not.
+    /// Returns the clock offset that the cluster follows: the median of the fresh readings and `own_us`. It
+    /// picks an earlier reading where needed, so that a minority of all `nodes` can never move the result
+    /// forward. Without fresh readings from a majority, it returns the earliest reading of any age.
+    ///
+    /// Running behind is the safer error: a key that expires early is lost, and one that expires late is not.
     fn agreed(&self, own_us: i64, now: Duration) -> i64 {
         let sorted = |all: &mut dyn Iterator<Item = &Heard>| {
             let mut all: Vec<i64> = all.map(|heard| heard.offset_us).chain([own_us]).collect();
@@ -126,7 +133,8 @@ fn majority_us(
 }
 
 impl StampClock {
-    /// Starts at wall time. `skew_ms_max`: see `clock-skew-ms-max`; `peers`: how many other nodes there are.
+    /// Creates a clock that starts at wall time. `skew_ms_max` is the setting `clock-skew-ms-max`, and
+    /// `peers` is the number of other nodes.
     pub fn new(clock: Arc<dyn Clock>, skew_ms_max: u64, peers: usize) -> Self {
         let state = State {
             at: clock.mono(),
@@ -192,8 +200,8 @@ impl StampClock {
         }
     }
 
-    /// Every peer was asked for its clock: whoever has not answered by now is not waited for, once a majority is
-    /// known: all of fewer may be wrong.
+    /// Records that every peer has been asked for its clock. If a majority of the clocks is known, the node
+    /// stops waiting for the rest. A minority is not enough, because all of its clocks could be wrong.
     pub fn everybody_asked(&self) {
         let state = self.state.lock();
         if (state.heard.len() + 1) * 2 > state.nodes {
@@ -221,13 +229,13 @@ impl StampClock {
         }
     }
 
-    /// Takes note of a stamp that a leader gave.
+    /// Records a timestamp that a leader issued, as a lower bound for cluster time.
     pub fn saw(&self, stamp_ms: u64) {
         self.raise_floor(&mut self.state.lock(), stamp_ms);
     }
 
-    /// As [`StampClock::saw`], unless the stamp was given before the clock's last start. `start_epoch` is that of the
-    /// last start in the stamp's log.
+    /// As [`StampClock::saw`], but ignores a timestamp from before the clock was last restarted by a
+    /// promotion. `start_epoch` is the epoch of the last clock start in the log that contains the timestamp.
     pub fn saw_since(&self, start_epoch: u64, stamp_ms: u64) {
         let mut state = self.state.lock();
         if start_epoch >= self.start_epoch() {
@@ -242,18 +250,22 @@ impl StampClock {
         }
     }
 
-    /// The earliest that cluster time can be at `mono`.
+    /// Returns a lower bound for cluster time at the monotonic time `mono`.
     ///
-    /// A clock does not settle while cluster time is far ahead of the wall clocks, unless it leads. It then knows the
-    /// time only from the stamps of others, whose clocks have since run at nine tenths of real time or faster.
+    /// While cluster time is far ahead of the wall clocks, only a leader's clock settles. Other nodes know
+    /// the time only from the timestamps that they see. The clock that issued the latest one has since run at
+    /// 90% of real time or faster, so the bound advances at that rate.
     fn floor_us(&self, state: &State, mono: Duration) -> i64 {
         let seen_at = state.floor_seen_at.filter(|_| !state.settled);
         let elapsed_us = seen_at.map_or(0, |at| mono.saturating_sub(at).as_micros() as i64);
         micros_of(self.floor_ms.load(Ordering::Relaxed)) + elapsed_us - elapsed_us / SLEW_DIVISOR
     }
 
-    /// Continues the time of the cluster that this one has taken over from, unless the clock has had this start or a
-    /// later one. Only this sets the clock back. Of the same start, it takes only a correction of the wall time.
+    /// Restarts the clock from the old primary's time after a promotion. This is the only operation that sets
+    /// a settled clock back.
+    ///
+    /// A start with an older epoch than the current one is ignored. A start with the same epoch is used only
+    /// if its wall time is earlier, which means that the wall clocks were corrected.
     pub fn start_at(&self, start: ClockStart) {
         if start.epoch < self.start_epoch().max(1) {
             return;
@@ -264,7 +276,8 @@ impl StampClock {
                 micros_of(std::mem::replace(&mut state.start.wall_ms, start.wall_ms) - start.wall_ms);
             state.held_back = state.held_back.and_then(|held| held.corrected(correction_us));
             if !state.has_stamped {
-                // After a restart, the clock has resumed too early by the uncorrected start that its shards have logged.
+                // After a process restart, the clock resumed from the uncorrected start in the shards' logs,
+                // and is therefore behind. It has issued no timestamp yet, so it can jump forward.
                 let mono = self.clock.mono();
                 let wall_us = self.target_us(&state, self.own_us(), mono);
                 let free_us = state.value_us + mono.saturating_sub(state.at).as_micros() as i64;
@@ -285,8 +298,8 @@ impl StampClock {
         }
     }
 
-    /// How far all known wall clocks have been set back since the last start, as far as that matters. `None` unless the
-    /// clock is still closing a gap to them.
+    /// Returns how far all known wall clocks have been set back since the last promotion, up to the gap that
+    /// remains between them and cluster time. Returns `None` if the clock is not closing such a gap.
     pub fn correction_ms(&self) -> Option<u64> {
         let (now_us, own_us) = (micros_of(self.now_ms()), self.own_us());
         let state = self.state.lock();
@@ -312,12 +325,12 @@ impl StampClock {
         }
     }
 
-    /// The epoch of the last start, or 0.
+    /// Returns the epoch of the clock's last restart by a promotion, or 0 if there was none.
     pub fn start_epoch(&self) -> u64 {
         self.start_epoch.load(Ordering::Acquire)
     }
 
-    /// Whether a stamp may be given: there are no peers, or it is known what their clocks show.
+    /// Whether this node may issue timestamps: it has no peers, or it knows enough of their clocks.
     pub fn is_known(&self) -> bool {
         self.known.load(Ordering::Acquire)
     }
@@ -342,12 +355,14 @@ impl StampClock {
         (self.state.lock().agreed(own_us, self.clock.mono()) - own_us) / 1000
     }
 
-    /// [`StampClock::now_ms`] for a stamp. From the first one on, the clock never goes back.
+    /// As [`StampClock::now_ms`], for a batch timestamp. After the first call, the clock no longer jumps back
+    /// to follow the wall clocks.
     pub fn stamp_ms(&self) -> u64 {
         self.read(true)
     }
 
-    /// Milliseconds since the Unix epoch; never falls once a stamp was given.
+    /// Returns cluster time in Unix milliseconds. Once a timestamp has been issued, only a promotion can make
+    /// it decrease.
     pub fn now_ms(&self) -> u64 {
         self.read(false)
     }
@@ -359,7 +374,7 @@ impl StampClock {
         self.state.lock().stepped.iter().copied().filter(is_between).collect()
     }
 
-    /// The node's own wall clock, for bugs that are planted.
+    /// Returns the node's own wall clock, for use by planted bugs.
     pub fn wall_ms(&self) -> u64 {
         self.clock.wall_ms()
     }
@@ -401,9 +416,10 @@ impl StampClock {
             state.held_back.filter(|_| !state.settled).map_or(wall_us, |held| held.time_at(wall_us));
         let elapsed_us = mono.saturating_sub(state.at).as_micros() as i64;
         let free_us = state.value_us + elapsed_us;
-        // Frequent reads must not round the correction away.
+        // Carry over the remainder of the division, so that frequent reads do not round the correction down
+        // to zero.
         let most = (state.at.as_micros() as i64 % SLEW_DIVISOR + elapsed_us) / SLEW_DIVISOR;
-        // Below a millisecond the wall clock's own granularity is all there is to see.
+        // Ignore a difference of up to a millisecond, which is the resolution of the wall clock.
         let apart = target_us - free_us;
         let step = match apart.abs() {
             0..=1000 => 0,
@@ -414,7 +430,8 @@ impl StampClock {
         state.settled |= stamp;
         state.has_stamped |= stamp;
         state.at = mono.max(state.at);
-        // Time does not stand still until a clock that is behind has caught up with what was stamped before.
+        // A clock that is behind the replicated timestamps jumps to them. Otherwise time would stand still
+        // until the clock had caught up.
         state.value_us = (free_us + step).max(floor_us);
         if apart.abs() > STEP_US_MIN / 2 || !state.settled || state.steps.is_pending() {
             self.compare_with_majority(&mut state, own_us, mono);
@@ -439,7 +456,8 @@ impl StampClock {
             state.value_us += step_us;
             state.held_back = state.held_back.map(|held| held.shifted(step_us));
         } else {
-            // A node that leads nothing must not carry a refused step into the log when it is elected.
+            // Settle as soon as a majority agrees, even if this node leads no shard. An unsettled clock would
+            // follow a step that the leaders refused, and write it to the log once this node is elected.
             let peers = state.heard.values().filter(|heard| heard.is_fresh(now)).map(|heard| heard.offset_us);
             let agreeing = peers.chain([own_us]).filter(|offset_us| {
                 (-STEP_US_MIN..=gap_us + STEP_US_MIN).contains(&(offset_us - cluster_us))

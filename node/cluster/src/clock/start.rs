@@ -1,7 +1,8 @@
 //! The time of a cluster that was promoted while its wall clocks were ahead of the old primary's time.
 //!
-//! It continues the old primary's time and slews toward the wall clocks. The gap must not be taken for a step of those
-//! clocks, which would end locks and leases early. Times are in microseconds since the Unix epoch.
+//! The cluster continues from the old primary's time and slews toward the wall clocks. The gap must not be
+//! mistaken for a forward step of those clocks, because following it would expire locks and leases early.
+//! Times are in microseconds since the Unix epoch.
 
 use super::{SLEW_DIVISOR, micros_of};
 use weir_stream::transfer::ClockStart;
@@ -13,7 +14,7 @@ pub(super) struct HeldBack {
 }
 
 impl HeldBack {
-    /// `None` unless the start is behind the wall clocks.
+    /// Returns `None` unless the start's cluster time is behind its wall time.
     pub(super) fn of(start: ClockStart) -> Option<HeldBack> {
         let (time_us, wall_us) = (micros_of(start.time_ms), micros_of(start.wall_ms));
         (time_us < wall_us).then_some(HeldBack { time_us, wall_us })
@@ -25,12 +26,13 @@ impl HeldBack {
         wall_us.min(self.time_us + elapsed_us + elapsed_us / SLEW_DIVISOR)
     }
 
-    /// After the wall clocks and cluster time have both stepped forward.
+    /// Returns the state after the wall clocks and cluster time have both stepped forward by `step_us`.
     pub(super) fn shifted(self, step_us: i64) -> HeldBack {
         HeldBack { time_us: self.time_us + step_us, wall_us: self.wall_us + step_us }
     }
 
-    /// After the wall clocks were set back.
+    /// Returns the state after the wall clocks were set back by `correction_us`, or `None` if that closes the
+    /// gap.
     pub(super) fn corrected(self, correction_us: i64) -> Option<HeldBack> {
         Some(HeldBack { wall_us: self.wall_us - correction_us, ..self })
             .filter(|held| held.time_us < held.wall_us)

@@ -32,7 +32,8 @@ impl StepDetector {
         Self { step_us_max: STEP_US_MAX_DEFAULT, pending: None }
     }
 
-    /// Drops a step that was measured from an earlier time.
+    /// Discards the pending step. Called when the clock is reset, which invalidates the step's starting
+    /// point.
     pub(super) fn forget(&mut self) {
         self.pending = None;
     }

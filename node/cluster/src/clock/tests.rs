@@ -298,8 +298,8 @@ fn a_measurement_outlasts_what_merely_came_by() {
     assert_eq!(clock.median_offset_ms(), -10);
 }
 
-/// A cluster whose clocks are off by `off_ms`: what node `me` stamps first after it started and heard `who`, or `None`
-/// if it may not stamp.
+/// Returns the first timestamp of node `me` after it has started and heard the peers in the bit set `who`, or
+/// `None` if it may not issue one. `off_ms` holds the error of each node's wall clock.
 fn first_stamp(off_ms: &[i64], me: usize, who: usize) -> Option<u64> {
     let shows = |node: usize| NOW_MS.saturating_add_signed(off_ms[node]);
     let clock = StampClock::new(Hands::at(shows(me)), 500, off_ms.len() - 1);
@@ -310,7 +310,8 @@ fn first_stamp(off_ms: &[i64], me: usize, who: usize) -> Option<u64> {
     clock.is_known().then(|| clock.stamp_ms())
 }
 
-/// The first stamps of all nodes of `nodes`, whomever they have heard, where the nodes of `wrong` are off.
+/// Returns the first timestamps of all nodes, for every set of peers that each could have heard. The nodes in
+/// the bit set `wrong` have wrong clocks.
 fn first_stamps(nodes: usize, wrong: usize, by_ms: i64) -> Vec<u64> {
     let off_ms: Vec<i64> =
         (0..nodes).map(|node| if wrong >> node & 1 == 1 { by_ms * (node as i64 + 1) } else { 0 }).collect();
@@ -337,7 +338,7 @@ fn a_minority_of_clocks_moves_no_first_stamp_ahead_whoever_was_heard_and_a_major
 fn clocks_that_are_wrong_one_after_another_move_no_first_stamp() {
     let hands = Hands::at(NOW_MS);
     let clock = StampClock::new(hands.clone(), 500, 2);
-    // Cut off after it was heard, and set right since.
+    // Node 2 reports a wrong time and is then cut off. Its clock may have been corrected since.
     clock.heard(2, Reading::Measured(NOW_MS + HOUR_MS));
     clock.heard(3, Reading::Measured(NOW_MS));
     hands.pass(6_000);

@@ -18,8 +18,9 @@ pub struct Archive {
     pub base_interval_ms: u64,
     /// Shards from this number on were added after the start, and are archived from their first log entry.
     pub first_added: ShardId,
-    /// Retiring shards that the archive no longer waits for, each with the last migration ID at that time. A later
-    /// migration may have given the shard slots again.
+    /// The retiring shards whose removal no longer waits for the archive, each with the last migration ID at
+    /// the time of its release. The release is valid only for that ID, because a later migration may have
+    /// given the shard slots again.
     pub released: BTreeMap<ShardId, u64>,
 }
 

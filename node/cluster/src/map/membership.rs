@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_raft::NodeId;
 use weir_store::{GroupId, LogPosition};
 
-/// Empty at format level 1.
+/// The format level and the state of membership changes. Empty at format level 1.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     /// The cluster's format level.
@@ -32,7 +32,8 @@ pub struct Membership {
     pub meta_voters: Vec<NodeId>,
     /// The groups whose membership is changing, by group number.
     pub moves: BTreeMap<u32, Move>,
-    /// By group number. A group without a floor or a move still has its first members.
+    /// The floor of each group, by group number. A group without a floor or a move still has its initial
+    /// members.
     pub floors: BTreeMap<u32, Floor>,
 }
 
@@ -49,8 +50,8 @@ pub struct Move {
 
 /// A committed log position at or after a group's last membership change.
 ///
-/// A node may get back a replica that it once deleted, along with its votes. The new replica therefore rejects leaders
-/// and candidates from before the floor.
+/// A node that deletes a replica also forgets the replica's votes, and may later get a replica of the same
+/// group again. The new replica therefore rejects leaders and candidates from before the floor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Floor {
     /// The entry's term.
@@ -74,7 +75,7 @@ pub struct NodeDetails {
     pub zone: String,
     /// 0 means the client port plus 10,000.
     pub peer_port: u16,
-    /// Its public key. `None` for a dead node that finalize left behind.
+    /// Its public key. `None` for a dead node that `weir upgrade finalize --without` skipped.
     pub key: Option<Key>,
 }
 
@@ -102,11 +103,11 @@ impl NodeState {
 /// Edits that apply together, and only to the membership version that they were planned for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Random, so that the proposer recognizes it.
+    /// A random ID, by which the proposer recognizes that the change was applied.
     pub id: u64,
     /// The expected [`Membership::version`].
     pub base: u64,
-    /// In order.
+    /// The edits, in the order in which they apply.
     pub edits: Vec<Edit>,
 }
 
@@ -150,7 +151,7 @@ impl Edit {
     }
 }
 
-/// The other nodes follow the meta group as learners.
+/// The maximum number of voters in the meta group. The other nodes follow it as learners.
 pub const META_VOTERS_MAX: usize = 5;
 
 impl ClusterMap {

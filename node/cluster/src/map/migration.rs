@@ -12,7 +12,7 @@ use weir_stream::transfer::SlotSet;
 /// Ended migrations that the map keeps for `CLUSTER MIGRATION STATUS`.
 pub const HISTORY_MAX: usize = 32;
 
-/// Empty below format level 3.
+/// The state of slot migrations and shard removals. Empty below format level 3.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resharding {
     /// The highest migration ID ever assigned.

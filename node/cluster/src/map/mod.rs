@@ -49,8 +49,8 @@ const VERSION_DATA_MOVEMENT: u8 = 6;
 const VERSION_LEVEL_4: u8 = 7;
 /// Format level 7. Adds [`Pairing`], and is written only by a cluster that has been paired.
 const VERSION_PAIRING: u8 = 8;
-/// Format level 8. Adds [`Pairing::clock_start`] and the users that a primary's have displaced. It is written only if
-/// the map needs that level.
+/// Format level 8. Adds [`Pairing::clock_start`] and the users that were overwritten by a primary's users. It
+/// is written only if the map needs that level.
 const VERSION_PAIR_HISTORY: u8 = 9;
 
 /// What every node knows about the cluster. `epoch` rises with every change.
@@ -81,7 +81,7 @@ pub struct ClusterMap {
     /// The format level, and changes of placement.
     #[serde(skip)]
     pub membership: Membership,
-    /// Slot migrations, and shards that come and go.
+    /// Slot migrations, and the shards that are being added or removed.
     #[serde(skip)]
     pub resharding: Resharding,
     /// The continuous archive, if one is running.
@@ -158,9 +158,9 @@ pub struct ShardEntry {
 pub struct ClusterSettings {
     /// How durable a write must be before it is acknowledged.
     pub durability: Durability,
-    /// Default for new shards.
+    /// The default `stream-node-max-entries` of new shards.
     pub stream_node_max_entries: u32,
-    /// Default for new shards.
+    /// The default `stream-node-max-bytes` of new shards.
     pub stream_node_max_bytes: u32,
 }
 
@@ -217,7 +217,7 @@ pub fn initial_shards(nodes: &[NodeId], replicas: u32, hexes: Vec<String>) -> Ve
         .collect()
 }
 
-/// All slots in `shards` runs whose lengths differ by at most one.
+/// Splits all slots into `shards` ranges whose lengths differ by at most one.
 pub fn split_slots(shards: u32) -> Vec<SlotRange> {
     let bound = |i: u32| (u64::from(i) * u64::from(SLOT_COUNT) / u64::from(shards.max(1))) as u16;
     (0..shards).map(|i| SlotRange { first: Slot(bound(i)), last: Slot(bound(i + 1) - 1) }).collect()

@@ -19,27 +19,28 @@ pub struct Pairing {
     pub version: u64,
     /// The position that is reported to the other cluster.
     pub position: Position,
-    /// What each shard's leader has to log.
+    /// The role that each shard's leader must write to its shard's log.
     pub shard_role: ShardRole,
     /// How to reach the other cluster.
     pub remote: Remote,
-    /// The user that does not follow the primary's: the one that the other cluster logs in as.
+    /// The name of the user that the other cluster logs in as. This user is not copied from the primary.
     pub admin: Vec<u8>,
     /// When the cluster was paired, or last stopped taking writes, in Unix milliseconds.
     pub since_ms: u64,
-    /// What a standby had before its first round.
+    /// The data that a standby had before its first replication round.
     pub origin: Origin,
-    /// The primary's versions of the users and functions that a standby has.
+    /// The versions of the primary's users and functions that this standby last copied.
     pub catalog_versions: Option<(u64, u64)>,
-    /// The final position in the last earlier pair that had a forced takeover. It fences that pair's old primary.
+    /// This cluster's final position in the most recent earlier pair that had a forced takeover. It is kept
+    /// to fence that pair's old primary.
     pub forced_earlier: Option<Position>,
     /// Where the cluster's time started at its last promotion. Format level 8 stores it after the other fields.
     #[serde(skip)]
     pub clock_start: ClockStart,
 }
 
-/// A cluster's place in a pair. Every decision of one cluster follows from its own position and an earlier one of the
-/// other's.
+/// A cluster's state in a pair. Each cluster makes its decisions from its own position and a possibly
+/// outdated position of the other cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// Chosen at random for each pair.
@@ -64,13 +65,13 @@ pub enum Role {
     Joining,
     /// It follows the primary.
     Standby,
-    /// It follows, and takes over once it has the primary's final state.
+    /// It follows the primary, and takes over once it has the primary's final state.
     Promoting,
     /// It takes writes, and has a standby.
     Primary,
     /// It has stopped taking writes for a switchover.
     Yielding,
-    /// The other cluster has taken over without its consent. It keeps its data, read-only.
+    /// The other cluster was promoted without this one's consent. This cluster keeps its data, read-only.
     Replaced,
 }
 
@@ -81,21 +82,21 @@ pub struct Takeover {
     pub forced: bool,
     /// The new primary has every write before this time on the old primary's clock, in Unix milliseconds.
     pub moment_ms: u64,
-    /// For each range of slots, it has all key versions up to this one.
+    /// For each range of slots, the key version up to which the new primary has all changes.
     pub versions: Vec<(SlotRange, u64)>,
 }
 
 /// The data of a standby when it began to follow.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
-    /// None.
+    /// It had no data.
     #[default]
     Empty,
-    /// Every write up to [`Pairing::since_ms`], because it was the primary.
+    /// It had every write up to [`Pairing::since_ms`], because it was the primary until then.
     Complete,
-    /// Keys whose versions may stand for other contents on the primary.
+    /// It had keys that may differ from the primary's even where their versions are equal.
     Diverged,
-    /// Writes that the primary has lost, and that the operator has given up. Needs format level 8.
+    /// It had writes that the primary has lost, and the operator chose to discard them. Needs format level 8.
     Discarded,
 }
 
@@ -108,7 +109,7 @@ pub struct Remote {
     pub given: Vec<String>,
     /// Whether the advertised addresses of its nodes are tried too.
     pub discovers: bool,
-    /// Those addresses, and the epoch of the map that they are from.
+    /// The advertised addresses of its nodes, and the epoch of the cluster map that they came from.
     pub learned: (Vec<String>, u64),
     /// Whether connections use TLS.
     pub tls: bool,
@@ -155,8 +156,9 @@ impl Pairing {
         !self.is_read_only() || name == self.admin
     }
 
-    /// Whether this cluster's user of that name is unrelated to the primary's, which it is about to copy. That holds for
-    /// all users of a new standby, and after a change of roles for the one that the other cluster has kept.
+    /// Whether this cluster's user `name` is its own, rather than an earlier copy of the primary's user. This
+    /// is asked before the first copy of the primary's users. It is true for all users of a new standby.
+    /// After a change of roles it is true only for the user that the other cluster did not copy.
     fn has_own_user(&self, name: &[u8]) -> bool {
         let kept = self.remote.login.as_ref().map_or("default", |(user, _)| user);
         self.catalog_versions.is_none() && (self.origin == Origin::Empty || name == kept.as_bytes())
@@ -169,7 +171,7 @@ impl Remote {
         *self == Remote { learned: self.learned.clone(), ..other.clone() }
     }
 
-    /// In the order in which they are tried.
+    /// Returns the addresses in the order in which they are tried.
     pub fn addresses(&self) -> Vec<&str> {
         let learned = self.learned.0.iter().filter(|one| self.discovers && !self.given.contains(one));
         self.given.iter().chain(learned).map(String::as_str).collect()

@@ -20,7 +20,7 @@ pub struct SharedSettings {
 pub struct SharedSetting {
     /// [`SharedSettings::version`] after the change. Setting the same value again raises it.
     pub version: u64,
-    /// As CONFIG GET shows it. With `None`, each node uses the value that it was started with.
+    /// The value as CONFIG GET shows it. With `None`, each node uses the value that it was started with.
     pub value: Option<String>,
 }
 
@@ -41,7 +41,7 @@ impl SharedSettings {
         self.version
     }
 
-    /// By the name of the setting.
+    /// Returns the entries by the name of the setting.
     pub fn entries(&self) -> &BTreeMap<String, SharedSetting> {
         &self.entries
     }

@@ -224,7 +224,9 @@ impl Core {
         }
     }
 
-    /// Tells the clock what the log has shown about the time.
+    /// Updates the cluster clock from this shard's log. It passes on the last promotion that `machine` has
+    /// logged, and then `stamp_ms` as a lower bound for cluster time. The clock ignores that bound if it
+    /// knows of a later promotion, because a promotion can set time back.
     pub(crate) fn note_time(&self, machine: &Machine, stamp_ms: u64) {
         let start = machine.clock_start();
         self.clock.start_at(start);
