@@ -23,7 +23,7 @@ pub(crate) const SLOW: Duration = Duration::from_secs(10);
 
 /// What the [`Service`](crate::Service) needs from its node.
 pub struct Context {
-    /// The world.
+    /// The node's clock, network, disk and randomness.
     pub env: Env,
     /// The node's settings.
     pub config: Arc<Config>,
@@ -103,7 +103,8 @@ impl Cluster {
         {
             return Ok(local.handle(request).await);
         }
-        // Not on the connection of heartbeats: these calls wait, and would count as network latency.
+        // Avoid the heartbeat connection: these calls can wait, and the wait would be measured as network
+        // latency.
         let call = self.peers.call_work(to, Rpc::Membership.number(), encode(&request), timeout);
         let reply = weir_env::time::timeout(self.patience(timeout), call).await;
         let name = self.map().name_of(to);

@@ -24,7 +24,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Coordinator {
     pub(crate) cluster: Arc<Cluster>,
-    /// Concurrent changes would only invalidate each other.
+    /// Serializes changes. Concurrent ones would be planned for the same version, and only one would apply.
     pub(crate) turn: Mutex<()>,
 }
 

@@ -62,7 +62,7 @@ impl Draft {
             .filter_map(|edit| if let Edit::Move(group, _) = edit { Some(GroupId(*group)) } else { None })
     }
 
-    /// The lasting shards whose goal has too few replicas.
+    /// Returns the shards whose goal has too few replicas, except for those that are being removed.
     pub(crate) fn short(&self) -> Vec<GroupId> {
         let shards = lasting(&self.map).map(|shard| shard.id.group());
         shards.filter(|group| self.map.goal(*group).len() < self.map.replication()).collect()

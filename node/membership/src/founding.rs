@@ -8,7 +8,8 @@ use weir_cluster::map::membership::{Edit, NodeDetails};
 use weir_cluster::map::{ClusterMap, ClusterSettings, NodeEntry, initial_shards};
 use weir_raft::NodeId;
 
-/// The same on every founder; the shards have no `hex` yet. `None` on a node that is not a founder.
+/// Returns the first cluster map, which is the same on every initial member. Its shards have no `hex` yet.
+/// Returns `None` on a node that is not an initial member.
 pub fn first_map(founding: &Founding) -> Option<ClusterMap> {
     if founding.nodes.is_empty() {
         return None;

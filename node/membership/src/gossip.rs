@@ -54,7 +54,8 @@ pub(crate) fn serve(context: &Context, from: &CallFrom, payload: &[u8]) -> Resul
     match decode(payload).map_err(GossipError::Malformed)? {
         Message::Members(cluster_id, members) => {
             let last = last_known(context);
-            // Until authentication is enforced, any caller counts as admitted.
+            // Until authentication is enforced, any caller counts as having the credential for joining. The
+            // list is therefore trusted only once authentication is required.
             if context
                 .dir
                 .read(|stored| stored.requires_authentication() && stored.identity.cluster_id() == cluster_id)
@@ -131,8 +132,9 @@ pub(crate) async fn run(context: &Context, address: impl Fn() -> Option<String>)
     }
 }
 
-/// Returns when a peer says that this node was removed. A removed node gets no further map, and holds its clients'
-/// commands until it knows, so it asks often once its removal is under way.
+/// Returns when a peer says that this node was removed. A removed node receives no further map, and keeps its
+/// clients' commands queued until it learns of the removal. It therefore polls often once its removal has
+/// begun.
 pub(crate) async fn await_removal(context: &Context) {
     let (mut maps, me) = (context.maps.subscribe(), context.me());
     let is_leaving =
@@ -155,7 +157,8 @@ pub(crate) async fn await_removal(context: &Context) {
     }
 }
 
-/// A node that was down when this one joined does not know its key, and may know no other member that could tell it.
+/// Sends the list of members to a peer that refused this node. A peer that was down when this node joined
+/// does not know its key, and may know no other member from which to learn it.
 async fn send_members(context: &Context, to: &Contact) {
     let members = context.dir.read(|stored| {
         Message::Members(stored.identity.cluster_id().to_owned(), stored.local.contacts.clone())
@@ -176,7 +179,7 @@ fn try_other_address(context: &Context, contact: &Contact) {
     }
     candidates.sort();
     candidates.dedup();
-    // Any other address came from the peer itself.
+    // If the current address is not one of the candidates, the peer itself reported it, so keep it.
     if let Some(at) =
         candidates.iter().position(|address| Some(address) == context.peers.addr(contact.number).as_ref())
     {

@@ -10,7 +10,7 @@ use weir_raft::NodeId;
 /// WAL groups from here on belong to replicas that arrived after the node's first start.
 const LATER_LOGS: u32 = 1 << 20;
 
-/// Brings `local` up to `map`. Ignores a map that is not newer.
+/// Updates the replicas and contacts in `local` to match `map`. Ignores a map that is not newer.
 pub fn follow(local: &mut Local, map: &ClusterMap, me: NodeId) {
     let version = map.membership.version;
     if local.version >= Some(version) {

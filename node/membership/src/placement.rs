@@ -11,7 +11,7 @@ use weir_cluster::map::{ClusterMap, ShardEntry};
 use weir_raft::NodeId;
 use weir_store::GroupId;
 
-/// How much may move.
+/// Which replicas a placement may move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effort {
     /// Only replicas that are missing, surplus, or on a node that is leaving.
@@ -145,7 +145,8 @@ impl Placer<'_> {
     }
 }
 
-/// Passes one leadership along a chain of shards, from a node to one that leads at least two fewer.
+/// Moves one preferred leadership from a node to another that leads at least two shards fewer. The two need
+/// not share a shard: leadership can shift along a chain of shards. Returns whether anything moved.
 fn shift_leader(sets: &mut [Vec<NodeId>], live: &BTreeSet<NodeId>) -> bool {
     let mut led: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     for (shard, leader) in sets.iter().enumerate().filter_map(|(shard, set)| Some((shard, *set.first()?))) {

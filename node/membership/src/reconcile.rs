@@ -17,8 +17,9 @@ use weir_store::GroupId;
 
 const PROGRESS_POLL: Duration = Duration::from_millis(2);
 const RETRY: Duration = Duration::from_millis(100);
-/// A replica has caught up if it applies the leader's commit index this quickly. Writes wait about as long when it
-/// takes over, so the limit starts low and grows only while replicas miss it.
+/// A replica has caught up if it applies the leader's commit index within a time limit. Writes stall for
+/// about as long once the replica is needed, so the limit starts at this value and grows only while replicas
+/// miss it.
 const LAG_MIN: Duration = Duration::from_millis(20);
 const LAG_MAX: Duration = Duration::from_secs(1);
 /// A leader works on one shard at a time, but gives the others a turn after this long.
@@ -38,7 +39,8 @@ enum Step {
     Done,
 }
 
-/// `members` are all nodes that should receive the log, and `up` tells which nodes are reachable.
+/// Returns the next step toward `goal`. `members` are all nodes that should receive the log, and `up` returns
+/// whether a node is reachable.
 fn next_step(
     roster: &Roster,
     me: NodeId,
@@ -49,10 +51,11 @@ fn next_step(
     let voters = roster.configs.last().cloned().unwrap_or_default();
     let with_leader = goal | &Nodes::from([me]);
     if roster.configs.len() > 1 {
-        // A leader that is only among the old voters goes back to them.
+        // If the leader is only among the old voters, it reverts the group to the old voters.
         Step::LeaveJoint(if voters.contains(&me) { voters } else { roster.configs[0].clone() })
     } else if !goal.contains(&me) && voters.intersection(goal).any(|node| up(*node)) {
-        // As early as possible: as an extra voter, this node could give one zone half of the votes.
+        // Transfer leadership as early as possible. If this node stayed as an extra voter, one zone could
+        // hold half of the votes.
         Step::HandOver
     } else if roster.learners != members - &voters {
         Step::SetLearners(members - &voters)
@@ -65,7 +68,7 @@ fn next_step(
     }
 }
 
-/// Every node follows the meta group.
+/// Returns the nodes that should receive the group's log. For the meta group, that is every node.
 fn members(map: &ClusterMap, group: GroupId) -> Nodes {
     if group == META {
         map.nodes.iter().map(|node| node.number).collect()
@@ -124,7 +127,8 @@ impl Reconciler<'_> {
         if planted::abandons_joint_configuration(&first) {
             return None;
         }
-        // An earlier leader may have followed a newer goal than this node knows. Within one term that cannot happen.
+        // Wait for the latest map, because an earlier leader may have acted on a newer goal than this node
+        // knows. Once per term is enough.
         self.cluster.map_at(self.cluster.call_leader(Request::Version).await.ok()?, QUICK).await?;
         let (began, mut lag) = (Instant::now(), LAG_MIN);
         while began.elapsed() < TURN_MAX && self.group.status().borrow().quorum_alive {

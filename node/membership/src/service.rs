@@ -34,7 +34,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Starts nothing: see [`Service::run`].
+    /// Creates the service. No background work starts until [`Service::run`] is called.
     pub fn new(context: Context) -> Arc<Service> {
         Arc::new_cyclic(|service: &Weak<Service>| {
             let cluster = Arc::new(Cluster { context, local: service.clone() });
@@ -69,7 +69,8 @@ impl Service {
                     .call_leader(Request::Operate { operation: operation.clone(), dry_run, usage })
                     .await
                 {
-                    // Finalize closes the unauthenticated connection that its own request came on.
+                    // Retry these errors. Finalize causes one itself, by closing the unauthenticated
+                    // connection that carried its request.
                     Err(Refusal::Unavailable(_) | Refusal::Unknown(_)) if Instant::now() < until => {
                         sleep(RETRY).await
                     }

@@ -14,7 +14,7 @@ use weir_store::GroupId;
 
 /// A node counts as dead once no member has reached it for this long.
 const DEAD_AFTER: Duration = Duration::from_secs(3);
-/// Covers the time that a leader takes to confirm a majority.
+/// The timeout of a survey call. It includes the time that a leader takes to confirm a majority.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// One member's view.

@@ -75,7 +75,7 @@ pub(crate) async fn prepare_all(
     }
     let request = Request::Prepare { level: draft.map.level(), contacts: Contact::all(&draft.map) };
     try_join_all(live.iter().map(|node| cluster.call::<()>(*node, request.clone(), SLOW))).await?;
-    // This round is authenticated, which shows that every member can comply.
+    // This second round of calls is authenticated, which confirms that every member can authenticate.
     keys().await.map(drop)
 }
 

@@ -17,7 +17,7 @@ use weir_cluster::map::decode_map;
 use weir_cluster::rpc::Rpc;
 use weir_env::time::{Instant, sleep};
 
-/// How long the node to replace may go on counting as alive.
+/// How long to wait for the cluster to consider the node to be replaced dead.
 const ALIVE_MAX: Duration = Duration::from_secs(30);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);

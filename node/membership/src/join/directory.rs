@@ -21,7 +21,7 @@ pub fn open_directory(
         return Repair::begin(env, config, dir).map(Some);
     }
     repair::finish(env, dir)?;
-    // Before a new identity ties the directory to a mistyped name.
+    // Check the settings first, because creating an identity would tie the directory to a mistyped name.
     if !dir
         .load()?
         .is_some_and(|Stored { identity, .. }| identity.phase == Phase::Member || identity.is_repaired())

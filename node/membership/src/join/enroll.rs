@@ -102,7 +102,8 @@ impl<'a> Enrollment<'a> {
             if me.identity.phase == Phase::Member {
                 return Ok(Outcome::Bootstrapped);
             }
-            // Taken first, so that they are decided on replies that are newer than they are.
+            // Take the `weir init` requests before polling, so that each is decided on replies that arrived
+            // after it.
             let inits = self.lobby.take_requests();
             join_all(self.targets.iter_mut().map(|target| target.poll(candidate))).await;
             self.check_credentials(&me)?;
@@ -198,12 +199,13 @@ impl<'a> Enrollment<'a> {
             }
         }
         inits.into_iter().for_each(|request| request.reply(reply.clone()));
-        // Also lets the lobby send those replies.
+        // The pause also lets the lobby send those replies.
         sleep(ROUND_PAUSE).await;
         Ok(())
     }
 
-    /// Fails a join if this node is the one with the wrong credentials. One wrong node must not stop the others.
+    /// Fails the join if this node appears to be the one with the wrong credentials. A single misconfigured
+    /// peer must not stop the other nodes.
     fn check_credentials(&mut self, me: &Hello) -> Result<(), Error> {
         let rejections = self.targets.iter().filter(|target| target.rejects()).count();
         let needed = if me.obstacle.is_some() { 1 } else { 2 };

@@ -20,7 +20,7 @@ use weir_env::time::{sleep, timeout};
 use weir_env::{BoxStream, Listener};
 use weir_resp::{Decoder, Encoder, Limits, Proto};
 
-/// Per port. Further connections wait in the listen queue.
+/// The maximum number of connections per port. Further connections wait in the listen queue.
 const CONNECTIONS_MAX: usize = 256;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Long enough for an operator to read a plan and confirm it.
@@ -164,7 +164,8 @@ impl<'a> Lobby<'a> {
         let words: Vec<_> = words.iter().map(String::as_str).collect();
         match words[..] {
             ["WEIR", "PEERPORT"] => session.out().int(self.config.effective_peer_port().into()),
-            // Clients of the old node retry after a closed connection, but give up after a failed handshake.
+            // Close the connection instead of returning an error. Clients of the node that is being replaced
+            // retry after a closed connection, but give up after a failed handshake.
             [name, ..] if self.cluster_exists.get() && (denied || name == "INFO") => session.closing = true,
             _ if denied => {
                 session.output.extend(PROTECTED);
@@ -193,7 +194,8 @@ impl<'a> Lobby<'a> {
         }
     }
 
-    /// `credentials` is a password, or a user and a password. Handles a failure itself.
+    /// Returns whether the login succeeded. `credentials` is a password, or a user and a password. On failure
+    /// it writes the error reply or closes the session.
     fn log_in(&self, session: &mut Session, credentials: &[Bytes]) -> bool {
         let user = match credentials {
             [user, _] if *user != self.config.join_user => &user[..],
@@ -205,7 +207,7 @@ impl<'a> Lobby<'a> {
         if valid {
             session.logged_in = true;
         } else if self.cluster_exists.get() {
-            // The cluster may well know this user.
+            // The credentials may be valid in the cluster, so close the connection instead of rejecting them.
             session.closing = true;
         } else if let Err(throttled) = outcome {
             session.out().error(&format!("ERR {throttled}"));

@@ -35,7 +35,8 @@ fn peer_host(config: &Config, origin: &Origin, stored: &Location) -> String {
         (None, Some(advertised)) if config.advertise != stored.host || *advertised == stored.peer_host => {
             return advertised.clone();
         }
-        // An edited entry is current. The original one may predate a move.
+        // An entry in `--cluster` that was edited is current. An unchanged entry may predate a move of the
+        // node.
         (Some(listed), _) if origin.listed.as_ref() != Some(listed) => listed,
         (Some(listed), _) if is_loopback(&stored.peer_host) && !is_loopback(listed) => listed,
         _ => &stored.peer_host,

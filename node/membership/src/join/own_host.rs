@@ -44,7 +44,7 @@ pub(crate) async fn location(candidate: &Candidate<'_>, seed: &str) -> Result<Lo
 async fn is_current(candidate: &Candidate<'_>, host: &str) -> bool {
     let config = candidate.config;
     let overridden = config.advertise_is_set && !config.join.is_empty();
-    // DNS may need some time to follow a new machine.
+    // Trust a host name without probing it, because DNS may need some time to point to a new machine.
     if unbracketed(host).parse::<IpAddr>().is_err() && !overridden {
         return true;
     }
@@ -52,7 +52,8 @@ async fn is_current(candidate: &Candidate<'_>, host: &str) -> bool {
         ask(candidate.peers, &format!("{host}:{}", config.effective_peer_port()), PROBE_TIMEOUT).await;
     match reply {
         Ok(hello) => hello.key == Some(candidate.key),
-        // Members accept this node's credential. The node itself may not, because it does not know `join-user` yet.
+        // The members accept this node's credential, so a refusal means that the node reached itself. It may
+        // refuse its own credential because it does not know `join-user` yet.
         Err(error) => matches!(error, weir_raft::Error::Refused { .. }),
     }
 }

@@ -16,7 +16,8 @@ impl Progress {
         Progress { due: Instant::now() + FIRST_AFTER }
     }
 
-    /// `message` may quote a peer.
+    /// Logs `message` if a report is due. Control characters are replaced, because the message may quote a
+    /// peer.
     pub(crate) fn report(&mut self, message: &str) {
         if Instant::now() >= self.due {
             self.due = Instant::now() + REPEAT_AFTER;

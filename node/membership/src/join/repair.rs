@@ -18,7 +18,7 @@ use weir_env::{Disk, Env};
 
 /// A node's own files. Anything else in the directory is the operator's, and stays.
 const FILES: [&str; 3] = [FILE, "map", "witness"];
-/// Each may be a link or a mount point, so only its contents move.
+/// A node's own directories. Each may be a link or a mount point, so only its contents are moved.
 const DIRECTORIES: [&str; 2] = ["wal", "groups"];
 
 /// What a damaged directory still knows about its cluster.
@@ -28,7 +28,7 @@ pub struct Repair {
 }
 
 impl Repair {
-    /// Makes `dir` show a new identity. Writes nothing.
+    /// Gives `dir` a new identity in memory, without writing anything.
     ///
     /// # Errors
     /// The directory cannot be read, or belongs to another node.
@@ -77,7 +77,7 @@ pub(crate) fn commit(env: &Env, dir: &DataDir, replacement: &Stored) -> Result<(
 /// Sets the old files aside if a replacement has been admitted. Can be interrupted and repeated.
 ///
 /// # Errors
-/// The disk's.
+/// A disk operation failed.
 pub(crate) fn finish(env: &Env, dir: &DataDir) -> Result<(), Error> {
     let Some(number) = highest(env, dir.path(), REPLACEMENT_PREFIX)? else { return Ok(()) };
     set_aside(&*env.disk, dir.path(), number)

@@ -46,7 +46,8 @@ pub async fn adapt_settings(env: &Env, config: &Config, stored: &Stored) -> Conf
     config
 }
 
-/// The new address of a node that joined under its local address and has lost it, as a container does.
+/// Returns the new local IP address of a node that joined under its local address and no longer has that
+/// address, as happens when a container restarts.
 async fn new_local_ip(env: &Env, config: &Config, stored: &Stored) -> Option<IpAddr> {
     if stored.identity.assigned.is_none()
         || !config.advertise.is_empty()

@@ -9,10 +9,11 @@ use weir_cluster::ids::META;
 use weir_cluster::map::membership::{Edit, NodeDetails, NodeState};
 use weir_cluster::map::{ClusterMap, NodeEntry};
 
-/// Every node talks to every other.
+/// The maximum number of nodes in a cluster. It is limited because every node talks to every other.
 const NODES_MAX: usize = 256;
 
-/// `survey` must have been taken without the member of the same name, if there is one.
+/// Plans the admission of a node. If a member of the same name exists, `survey` must have been taken without
+/// it.
 pub(crate) fn admit(map: &ClusterMap, survey: &Survey, request: &JoinRequest) -> Result<Draft, Refusal> {
     let name = &request.name;
     let node = request.location.clone().assign(NodeEntry {

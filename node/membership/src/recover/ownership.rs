@@ -24,7 +24,8 @@ pub(crate) async fn resolve(plan: &mut Plan, report: &mut Report) -> Result<(), 
     for (shard, replica) in &plan.shards {
         states.insert(*shard, replay(*shard, replica).await?);
     }
-    // Such a shard takes its slots from the map when it starts, as a lost one does.
+    // A shard whose log has not assigned it slots yet takes them from the map when it starts, as a lost shard
+    // does.
     states.retain(|_, state| state.is_founded());
     let mapped =
         |shard: ShardId| SlotSet::new(plan.map.shard(shard).map(|s| s.slots.clone()).unwrap_or_default());
@@ -71,8 +72,9 @@ pub(crate) async fn resolve(plan: &mut Plan, report: &mut Report) -> Result<(), 
     Ok(())
 }
 
-/// The slots that each shard keeps, and those that no copy has. The later copy wins, then the one that the map names.
-/// A copy that has frozen a slot for a handover comes last if its destination has gone further.
+/// Returns the slots that each shard keeps, and the slots that no copy has. If several copies have a slot,
+/// the one with the latest timestamp wins, and in a tie the one that the map names. A copy that has frozen a
+/// slot for a handover ranks last if another copy has moved past that migration attempt.
 fn holders(map: &ClusterMap, states: &BTreeMap<ShardId, Machine>) -> (BTreeMap<ShardId, SlotSet>, SlotSet) {
     let mut claims = Vec::new();
     for (shard, state) in map.shards.iter().filter_map(|shard| Some((shard, states.get(&shard.id)?))) {

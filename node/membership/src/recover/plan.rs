@@ -20,14 +20,15 @@ const POSSIBLE_LOSS: &str = "acknowledged writes that only other nodes had store
 const ARCHIVE_STOPS: &str = "archiving stops, because its destination belongs to the old cluster. Run `weir backup start` \
     with a new folder or prefix";
 
-/// The material of the new cluster.
+/// The data from which the new cluster is built.
 pub(crate) struct Plan {
     pub(crate) cluster_id: String,
     /// The old cluster's last map.
     pub(crate) map: ClusterMap,
-    /// The survivor in the old cluster.
+    /// The surviving node's entry in the old cluster's map.
     pub(crate) node: NodeEntry,
-    /// Kept, because the survivor keeps its command line.
+    /// The survivor's original address settings. They are kept because it restarts with the same command
+    /// line.
     pub(crate) origin: Option<Origin>,
     pub(crate) shards: BTreeMap<ShardId, Replica>,
     /// The corrected states that replace the logs of these shards.

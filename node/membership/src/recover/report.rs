@@ -11,7 +11,7 @@ pub struct Report {
     pub node: String,
     /// The ID of the cluster that the data comes from.
     pub old_cluster_id: String,
-    /// The ID of the new cluster. Each plan draws another.
+    /// The ID of the new cluster. Each plan generates a new one.
     pub cluster_id: String,
     /// The other members of the old cluster, which must stay stopped.
     pub former_nodes: Vec<String>,
@@ -70,7 +70,7 @@ impl ShardReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Condition {
-    /// At least all that one voter had stored.
+    /// The copy has at least everything that one voter had stored.
     Complete,
     /// Only an earlier state, that of a learner or a snapshot whose log is damaged; or a copy with damaged block files.
     Partial,

@@ -46,7 +46,7 @@ pub(crate) fn claim(env: &Env, dir: &Path) -> Result<(Box<dyn Any + Send>, Store
             dir.display()
         ))
     };
-    // Claiming would create the directory.
+    // Check that the directory exists first, because claiming would create it.
     let names = env.disk.read_dir(dir).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => no_member(),
         _ => data_dir_error(dir, "cannot be read", &error),
@@ -67,7 +67,8 @@ pub(crate) fn claim(env: &Env, dir: &Path) -> Result<(Box<dyn Any + Send>, Store
 }
 
 impl Source {
-    /// Damage becomes a warning. Other errors are returned, because the data may be intact.
+    /// Reads a directory. Damage is recorded as a warning. Other errors are returned, because the data may be
+    /// intact.
     pub(crate) async fn read(env: &Env, dir: &Path, stored: Stored) -> Result<Source, Error> {
         let Stored { identity, local } = stored.clone();
         let cached_map = env.disk.read(&dir.join("map")).ok().and_then(|bytes| decode_map(&bytes).ok());
@@ -110,7 +111,8 @@ impl Source {
             let Some(replica) = source.unless_damaged(open(shard.group(), log).await)? else { continue };
             // Entry 0 is only the initial membership.
             if replica.last.is_some_and(|last| last.index > 0) {
-                // Below its floor, a learner may have replayed a membership from an earlier time as a voter.
+                // A learner whose log is still below its floor may have replayed an old membership in which
+                // this node was a voter, so it does not count as a voter.
                 let voter = replica.voters.contains(&identity.number()) && replica.last >= floor;
                 let has_intact_blocks = has_intact_blocks(shard, &replica).await?;
                 if !has_intact_blocks {
@@ -133,7 +135,8 @@ impl Source {
 
     fn unless_damaged<T>(&mut self, result: Result<T, weir_store::Error>) -> Result<Option<T>, Error> {
         use weir_store::Error::{Corrupt, Missing, SnapshotMissing};
-        // The errors' own texts would advise running this command.
+        // Use a new message, because the errors' own messages advise running `weir recover`, which is already
+        // running.
         let (path, what) = match result {
             Ok(value) => return Ok(Some(value)),
             Err(Corrupt { file, what, .. }) => (file, what),

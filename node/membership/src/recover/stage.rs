@@ -22,7 +22,7 @@ use weir_store::{GroupId, LogPosition, Owner, SnapshotStore, Wal, WalOptions};
 const ME: NodeId = 1;
 /// The position of the snapshot that starts the new meta group.
 const META_START: LogPosition = LogPosition { term: 1, index: 1 };
-/// Small, because the old WAL and its spare files still take their space.
+/// The segment size of the new WAL. It is small because the old WAL and its spare files still use disk space.
 const SEGMENT_BYTES: u64 = 8 << 20;
 
 /// Writes all files to the staging directories; durable on return.
@@ -116,7 +116,8 @@ fn new_map(plan: &Plan, node: NodeEntry) -> ClusterMap {
             floors: ends.chain([(META, META_START)]).map(floor).collect(),
             ..Membership::default()
         },
-        // The shards forget their roles too.
+        // The recovered cluster is in no pair, and its shards reset their standby roles too. Only the clock
+        // start is kept.
         pairing: Pairing { clock_start: plan.clock_start, ..Pairing::default() }.into(),
         ..plan.map.clone()
     };

@@ -25,12 +25,14 @@ type Lock = Box<dyn Any + Send>;
 
 #[derive(Serialize, Deserialize)]
 struct Journal {
-    /// Whether all old files have left. Old and new files have the same names.
+    /// Whether all old files have been moved out. The names cannot show this, because old and new files have
+    /// the same names.
     vacated: bool,
     report: Report,
 }
 
-/// The WAL of a data directory. That of a backup has stayed behind if it is on another disk.
+/// Returns the WAL directory of `dir`. If `dir` is a backup from a recovery and the WAL is on another disk,
+/// the backup's WAL is in a subdirectory on that disk.
 pub(crate) fn wal_dir(disk: &dyn Disk, dir: &Path) -> PathBuf {
     let backup = dir.file_name().filter(|name| name.to_string_lossy().starts_with(BACKUP));
     let elsewhere = backup.map(|name| dir.with_file_name("wal").join(name));
@@ -110,7 +112,8 @@ impl Swap {
             if !journal.vacated {
                 self.vacate(&journal.report.backup)?;
             }
-            // Also on resuming: the previous process may have died before the journal's name was synced.
+            // Write the journal even when resuming, because the previous process may have died before it
+            // synced the journal's directory entry.
             self.write_journal(&Journal { vacated: true, ..journal })?;
             let staged_wal = self.wal_staging();
             self.transfer(&staged_wal, &self.dir.join("wal"), &self.wal_files(&staged_wal)?)?;

@@ -14,7 +14,8 @@ pub(super) fn clock_start(mapped: ClockStart, states: &BTreeMap<ShardId, Machine
         .values()
         .map(Machine::clock_start)
         .fold(mapped, |last, logged| if logged.epoch > last.epoch { logged } else { last });
-    // The other shards have yet to log the last promotion, which has already continued their time.
+    // Skip the shards that have not logged the last promotion yet. That promotion already accounts for their
+    // time.
     let current = || states.values().filter(|state| state.clock_start().epoch >= last.epoch);
     let rounds = current().flat_map(Machine::provenance).map(|(_, round)| round);
     let start = match rounds.max_by_key(|round| round.primary_ms) {

@@ -12,11 +12,13 @@ use weir_stream::{SLOT_COUNT, Slot, SlotRange};
 
 /// With less data than this, sizes say nothing about the future, and only the number of slots counts.
 const TINY_BYTES: u64 = 4 << 20;
-/// Otherwise the slots themselves weigh this percentage of the data, so that empty ones are spread too.
+/// With more data, all slots together get an extra weight of this percentage of the data, so that empty slots
+/// are spread evenly too.
 const SLOTS_PERCENT: u64 = 10;
 /// A shard within this percentage of its share is balanced.
 const TOLERANCE_PERCENT: u64 = 5;
-/// With the same shards as before, slots move only if that relieves one of them by this percentage of a share.
+/// If no shard is added or removed, slots move only if that reduces some shard's load by this percentage of
+/// the mean load.
 const WORTHWHILE_PERCENT: u64 = 20;
 
 /// The owner of every slot, while it is being planned.
@@ -94,7 +96,8 @@ impl Layout {
         moves.into_iter().map(|(pair, slots)| (pair, SlotSet::new(slots))).collect()
     }
 
-    /// Reserves a shard for each slot that is larger than a share, its own if possible, and takes it out of `open`.
+    /// Reserves a shard for each slot that is larger than a shard's fair share, preferring the slot's current
+    /// shard. Removes the reserved shards from `open`.
     fn isolate_large_slots(&mut self, open: &mut Vec<ShardId>) -> (BTreeMap<ShardId, u16>, Target) {
         let mut by_weight: Vec<u16> = (0..SLOT_COUNT).collect();
         by_weight.sort_by_key(|slot| Reverse(self.weight(*slot)));
@@ -134,7 +137,8 @@ impl Layout {
             let to = self.lightest(open);
             let room = target.share.saturating_sub(self.load(to));
             let slots = self.cut(rest.iter().copied(), to, room, target.tolerance);
-            // A slot that fits nowhere goes first, so that the others can make up for it.
+            // If the largest slot fits nowhere, assign it first, so that the smaller slots can even out the
+            // imbalance.
             let fits = !slots.is_empty() && self.weight(largest) < 2 * room;
             self.assign(&if fits { slots } else { vec![largest] }, to);
         }

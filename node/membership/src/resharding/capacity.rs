@@ -6,7 +6,7 @@ use weir_cluster::admission::Refusal;
 use weir_cluster::map::{ClusterMap, NodeEntry};
 use weir_stream::SlotRange;
 
-/// Bounds the size of the cluster map.
+/// The maximum number of queued migrations, which bounds the size of the cluster map.
 const QUEUE_MAX: usize = 4096;
 
 /// `before` is the map that `draft` changes.

@@ -44,7 +44,7 @@ pub(crate) struct Planner<'a> {
     pub(crate) survey: &'a Survey,
     pub(crate) usage: &'a Usage,
     pub(crate) now_ms: u64,
-    /// Draws an ID for a task or a shard.
+    /// Generates a random ID for a task or a shard.
     pub(crate) draw_hex: &'a (dyn Fn() -> String + Sync),
 }
 
@@ -86,7 +86,8 @@ impl Planner<'_> {
         self.check_capacity(draft)
     }
 
-    /// Moves slots to the shard `to`, or to a new one. Slots that are there or on their way are left alone.
+    /// Moves slots to the shard `to`, or to a new one. Skips slots that the shard already owns or that are
+    /// moving to it.
     pub(crate) fn move_slots(
         &self,
         slots: &[(u16, u16)],

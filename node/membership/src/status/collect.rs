@@ -17,7 +17,8 @@ use weir_store::GroupId;
 
 /// How long a node may take to reply, and a replica to reach its target. Slow disks and links extend it.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// A request can take three times this, and must finish before the CLI gives up on it.
+/// The upper limit for that wait. A status request can take three times this long, and must finish before the
+/// CLI times out.
 const PATIENCE_MAX: Duration = Duration::from_secs(6);
 const POLL: Duration = Duration::from_millis(100);
 

@@ -82,7 +82,7 @@ fn obstacle(survey: &Survey, group: GroupId) -> Option<String> {
     })
 }
 
-/// The obstacle that a group without a leader is.
+/// If the group has no leader, describes the election that the operation is waiting for, with a remedy.
 pub(super) fn election(survey: &Survey, group: GroupId, whose: &str) -> Option<String> {
     if survey.leader(group).is_some() {
         return None;

@@ -41,7 +41,7 @@ pub(super) fn summarize(survey: &Survey) -> Status {
     status
 }
 
-/// An import has a load in every shard.
+/// Returns the running imports, without duplicates: every shard reports the same import.
 fn imports(survey: &Survey) -> Vec<ImportStatus> {
     let leaders = survey.map.groups().filter_map(|group| survey.leader(group));
     let imports: BTreeSet<_> = leaders.flat_map(|(_, replica)| &replica.imports).collect();
@@ -126,7 +126,8 @@ fn node(survey: &Survey, entry: &NodeEntry, shards: &[GroupStatus]) -> NodeStatu
     }
 }
 
-/// A moving group can spare nobody: its voters may change at any moment.
+/// Whether `group` keeps a working majority if `node` stops. This is never true while the group is moving,
+/// because its voters may change at any moment.
 fn can_spare(survey: &Survey, group: GroupId, node: NodeId) -> bool {
     let voters = survey.map.voters(group);
     let able =
@@ -135,7 +136,8 @@ fn can_spare(survey: &Survey, group: GroupId, node: NodeId) -> bool {
         && voters.iter().filter(|other| able(**other)).count() * 2 > voters.len()
 }
 
-/// In the worst case, `node` receives every shard that it lacks from the node that leaves.
+/// Returns the most data that `node` may have to take over when one other node leaves. In the worst case it
+/// receives all of that node's shards that it does not hold yet.
 fn takeover_bytes(
     survey: &Survey,
     node: &NodeEntry,

@@ -35,7 +35,7 @@ pub(super) struct Survey {
     pub(super) map: Arc<ClusterMap>,
     /// Each node's latest report, or why there is none.
     pub(super) reports: BTreeMap<NodeId, Result<Report, ReportError>>,
-    /// By group number.
+    /// The log index that each group's replicas must reach to count as caught up, by group number.
     pub(super) targets: BTreeMap<u32, u64>,
 }
 

@@ -57,7 +57,7 @@ enum Request {
 struct Prepared {
     /// The index of the new checkpoint.
     index: u64,
-    /// For a leader that has restarted since.
+    /// The voter's latest report, for a leader that has restarted and lost its own copy.
     previous: Option<Report>,
 }
 
@@ -167,7 +167,8 @@ impl Checksums {
         Box::pin(async move { self.handle(payload).await.map_err(|error| error.to_string()) })
     }
 
-    /// The future is boxed because a comparison sends requests to this node too, which makes the call recursive.
+    /// Handles a request. The future is boxed because a comparison sends requests to this node too, which
+    /// makes the call recursive.
     fn handle<'a>(&'a self, payload: &'a [u8]) -> BoxFuture<'a, Result<Bytes, CompareError>> {
         Box::pin(async move {
             let (shard, request): (ShardId, Request) = codec::decode(payload)?;
@@ -305,7 +306,7 @@ impl Checksums {
         self.reports.lock().get(&shard).map(|(report, _)| report.clone())
     }
 
-    /// The successful replies.
+    /// Sends `request` to all of `nodes`, and returns the successful replies.
     async fn call_all<T: DeserializeOwned>(
         &self,
         nodes: BTreeSet<NodeId>,

@@ -27,7 +27,8 @@ pub(super) struct Mismatch {
 }
 
 impl Report {
-    /// An earlier suspect is cleared only when it agrees with a majority or has left the shard.
+    /// Builds the report of one comparison. A suspect from the `previous` report is cleared only when it
+    /// agrees with a majority or has left the shard.
     pub(super) fn new(
         index: u64,
         voters: BTreeSet<NodeId>,

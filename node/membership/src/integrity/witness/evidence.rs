@@ -5,19 +5,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use weir_store::LogPosition;
 
-/// Stays true however late it arrives.
+/// The progress that a node is known to have made. It remains true however late it is delivered.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Evidence {
     /// The last synced WAL position that the node reported.
     pub(super) mark: Option<Mark>,
-    /// By Raft group.
+    /// The node's highest acknowledgement in each Raft group, by group number.
     pub(super) acknowledged: BTreeMap<u32, Acknowledgement>,
 }
 
 /// The highest log entry that one replica acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Acknowledgement {
-    /// The replica's WAL group. A later replica of the same shard on that node starts empty, and ignores this.
+    /// The replica's WAL group. A later replica of the same shard on that node starts empty in another WAL
+    /// group, so it ignores this acknowledgement.
     pub(super) log: u32,
     term: u64,
     index: u64,
@@ -34,7 +35,7 @@ impl Acknowledgement {
 pub(super) struct Incarnation {
     /// Its WAL group.
     pub(super) log: u32,
-    /// Entries up to here may have been sent to its predecessor.
+    /// Entries up to this position may have been acknowledged by an earlier replica on the same node.
     pub(super) after: LogPosition,
 }
 
@@ -46,7 +47,8 @@ impl Incarnation {
 }
 
 impl Evidence {
-    /// Records an acknowledgement from `replica` or a successor. In the second case nobody will check it.
+    /// Records an acknowledgement under the WAL group of `replica`. It may really come from a later replica
+    /// on the same node. That is harmless, because the later replica ignores evidence about other WAL groups.
     pub(super) fn record(&mut self, group: u32, replica: Incarnation, entry: LogPosition) {
         let known = self.acknowledged.get(&group).filter(|known| known.log == replica.log);
         if entry > replica.after && known.is_none_or(|known| entry > known.entry()) {

@@ -11,14 +11,16 @@ pub(super) type WalPosition = (u64, u64);
 /// A WAL position that was on disk during one run of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Mark {
-    /// Random for each start.
+    /// The ID of the run, chosen at random each time the node starts.
     pub(super) run: u64,
     pub(super) position: WalPosition,
 }
 
-/// Where the WAL ended at each start, oldest first. A run must be stored here before any peer gets its marks.
+/// The position at which the WAL ended at each start of the node, oldest first. A run must be stored here
+/// before any peer receives a mark from it.
 ///
-/// The last start alone would not do: an old copy that is restarted a few times overtakes the positions that it lost.
+/// Keeping only the last start would not be enough: after a few restarts, the WAL of an old copy can grow
+/// past the positions that it lost, which would hide the rollback.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History(Vec<Mark>);
 
@@ -28,7 +30,8 @@ impl History {
         self.0.drain(..self.0.len().saturating_sub(RUNS_MAX));
     }
 
-    /// Whether `seen` lies outside the past of this directory, whose WAL is now synced up to `synced`.
+    /// Whether `seen` is a position that this directory never reached, which proves a rollback. The WAL is
+    /// currently synced up to `synced`.
     pub(super) fn contradicts(&self, seen: Mark, synced: WalPosition) -> bool {
         // An unknown run is legitimate only if it came before all known ones.
         let next_run = self.0.iter().position(|start| start.run == seen.run).map_or(0, |at| at + 1);

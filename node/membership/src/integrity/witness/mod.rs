@@ -33,22 +33,24 @@ use weir_raft::{NodeId, Peers, Registry};
 use weir_store::{GroupId, LogPosition, Wal};
 
 const EXCHANGE_INTERVAL: Duration = Duration::from_millis(500);
-/// Beyond this many groups per peer, most are removed shards, and the evidence of those that do not run here is dropped.
+/// The limit on groups in the evidence about one peer. Above it, most groups are removed shards, so the
+/// evidence for groups that do not run on this node is dropped.
 const GROUPS_MAX: usize = 4096;
-/// Also bounds how long a silent peer delays a start.
+/// The timeout of a call to a peer. It also bounds how long an unresponsive peer can delay this node's start.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Evidence is written at most this often, and only if it has changed.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize)]
 struct Request {
-    /// The receiver's last mark. It returns a new one only after checking this, so it cannot erase the evidence.
+    /// The last mark that the caller has from the receiver. The receiver checks it before returning a new
+    /// mark, so a rolled-back node cannot overwrite the evidence against itself.
     seen: Option<Mark>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Reply {
-    /// About the caller.
+    /// The evidence that the receiver has about the caller.
     evidence: Evidence,
     mark: Option<Mark>,
     /// The WAL group of each running replica, by Raft group, where the two differ.
@@ -67,9 +69,9 @@ pub struct Witness {
     /// Whether the history on disk includes this run.
     run_stored: AtomicBool,
     record: Mutex<Record>,
-    /// By peer and Raft group.
+    /// The replica that each peer is known to run, by peer and Raft group.
     incarnations: Mutex<BTreeMap<(NodeId, u32), Incarnation>>,
-    /// The message for the operator.
+    /// The message for the operator, set once this node is fenced.
     fenced: OnceLock<String>,
 }
 
@@ -243,13 +245,15 @@ impl Witness {
         }
     }
 
-    /// Not async, so that a cancelled call cannot leave the node half fenced.
+    /// Fences this node and stops it. The function is not async, so that cancellation cannot leave the node
+    /// half fenced.
     fn fence(&self, peer: NodeId, seen: &str) {
         if planted::skips_fencing() {
             return;
         }
         self.fenced.get_or_init(|| {
-            // Peers get no more votes from here on. The groups stop last, as a stopped group ends the process.
+            // Unregister the groups first, so that peers get no more votes. Shut them down last, because a
+            // stopped group makes the process exit.
             let groups: Vec<_> =
                 self.groups.all().iter().filter_map(|g| self.groups.remove(g.id())).collect();
             let peer = self.members().remove(&peer).unwrap_or_else(|| format!("node {peer}"));

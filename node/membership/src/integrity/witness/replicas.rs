@@ -38,7 +38,7 @@ pub(super) async fn stored_lost(
     Ok(ReplicaProgress { last_index, ..progress }.contradicts(seen.entry()))
 }
 
-/// Completes "a peer saw ...".
+/// Describes the acknowledgement, in words that complete the message "a peer saw ...".
 pub(super) fn describe(group: GroupId, seen: Acknowledgement) -> String {
     let group =
         ShardId::of(group).map_or_else(|| "the meta group".to_owned(), |id| format!("shard {}", id.0));
