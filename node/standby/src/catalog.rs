@@ -18,7 +18,7 @@ pub(crate) fn of(context: &Context, map: &ClusterMap) -> Catalog {
     }
 }
 
-/// Whether `newer` has every change of `older`.
+/// Whether the catalog with the versions `newer` includes every change in the one with the versions `older`.
 pub(crate) fn covers(newer: CatalogVersions, older: CatalogVersions) -> bool {
     newer.0 >= older.0 && newer.1 >= older.1
 }
@@ -28,7 +28,8 @@ pub(crate) fn is_news(pairing: &Pairing, theirs: CatalogVersions) -> bool {
     pairing.catalog_versions.is_none_or(|held| held != theirs && covers(theirs, held))
 }
 
-/// The catalog of the cluster that `pairing` follows. `None` if it does not follow the one that replied.
+/// Fetches the users and functions of the other cluster. Returns `None` unless this cluster follows that one
+/// in the same term.
 pub(crate) async fn fetch(link: &mut Link<'_>, pairing: &Pairing) -> Result<Option<CatalogReply>, Error> {
     let at = &pairing.position;
     let reply: CatalogReply = link.call(&pairing.remote, Request::Catalog { pair: at.pair }).await?;
@@ -36,7 +37,8 @@ pub(crate) async fn fetch(link: &mut Link<'_>, pairing: &Pairing) -> Result<Opti
         .filter(|reply| matches!(at.role, Role::Standby | Role::Promoting) && reply.position.term == at.term))
 }
 
-/// Makes the catalog part of `pairing`. It does nothing if the cluster's pairing has changed since.
+/// Proposes to install the fetched users and functions together with `pairing`. The change has no effect if
+/// the cluster's pairing has changed in the meantime.
 pub(crate) async fn adopt(context: &Context, pairing: Pairing, reply: CatalogReply) -> Result<(), Error> {
     let pairing = Pairing { catalog_versions: Some(reply.versions), ..pairing };
     context.propose(PairingChange { pairing, catalog: Some(reply.catalog) }).await
@@ -68,7 +70,8 @@ pub(crate) async fn verify(context: &Context) -> Result<bool, Error> {
     let Some(reply) = reply.filter(|reply| map.pairing.catalog_versions == Some(reply.versions)) else {
         return Ok(false);
     };
-    // `requirepass` changes the default user, but not the version.
+    // Leave out the default user, because `requirepass` changes it without changing the version. The link's
+    // own user is never copied.
     let comparable = |mut catalog: Catalog| {
         catalog.users.retain(|name, _| *name != map.pairing.admin && name != b"default");
         catalog

@@ -26,7 +26,8 @@ use weir_stream::{Slot, SlotRange};
 /// The other cluster counts as unreachable once its last summary is this old.
 const CONTACT_MAX: Duration = Duration::from_secs(4);
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// For calls that carry data. A dead peer's connection fails much earlier.
+/// The timeout of calls that carry data. It can be long, because the connection to a dead peer fails much
+/// earlier.
 const WORK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What standby replication needs from the layers above it.
@@ -60,7 +61,7 @@ pub struct Services {
     pub users: Arc<Directory>,
     /// The settings that can change.
     pub settings: Settings,
-    /// True while only the disk's reserve is left.
+    /// True while the disk is full except for its reserve.
     pub space_low: watch::Receiver<bool>,
     /// The preferred size of a log entry.
     pub batch_bytes_max: usize,
@@ -77,7 +78,7 @@ pub struct Metrics {
     pub sent_bytes: Counter,
     /// The bytes of changes that it has received as a leader of the standby.
     pub received_bytes: Counter,
-    /// The feeds that it has opened, each of which starts by comparing the two sides.
+    /// The number of feeds that it has opened. Each feed starts by comparing the data of the two clusters.
     pub resyncs: Counter,
     /// The slots and databases in which it has found the standby to differ from the primary.
     pub differences: Counter,
@@ -86,7 +87,7 @@ pub struct Metrics {
 pub(crate) struct Context {
     pub(crate) node: Services,
     pub(crate) metrics: Metrics,
-    /// The position of the other cluster's address that new connections use.
+    /// The index, in the list of the other cluster's addresses, of the address that new connections use.
     pub(crate) address: AtomicUsize,
     /// The latest summary of the other cluster.
     pub(crate) heard: Mutex<Option<Heard>>,
@@ -94,9 +95,10 @@ pub(crate) struct Context {
     pub(crate) link_error: Mutex<Option<Error>>,
     /// Why the last new connection failed, and the settings that it used.
     pub(crate) login_error: Mutex<Option<(Remote, Error)>>,
-    /// The memory that only the clones of this node's sources keep alive.
+    /// The bytes of old data that stay in memory only because this node's outgoing feeds hold clones of it.
     pub(crate) retained_bytes: AtomicU64,
-    /// Since when the bound on that memory has kept a feed from catching up, by the feed's first slot.
+    /// For each feed that was restarted because its clones exceeded the memory limit, the time of the first
+    /// restart since it last kept up. The key is the feed's first slot.
     pub(crate) starved_since: Mutex<BTreeMap<Slot, Instant>>,
     /// The latest report of each shard.
     pub(crate) reports: Mutex<BTreeMap<ShardId, ShardReport>>,
@@ -120,7 +122,8 @@ pub(crate) struct FeedState {
 /// A comparison of the contents of one feed's slots.
 #[derive(Clone, Default)]
 pub(crate) struct Verification {
-    /// It compares states that are no older than this wall time.
+    /// The wall time at which the verification was requested. It compares only states that are at least this
+    /// recent.
     pub(crate) since_ms: u64,
     pub(crate) is_running: bool,
     /// Whether an operator waits for it.
@@ -158,8 +161,8 @@ impl Heard {
     }
 }
 
-/// A slice that is freed in the background when dropped. It may be the last owner of deleted data, which takes long to
-/// free.
+/// A clone of a shard's keys that is freed in the background when dropped. It may hold the last reference to
+/// deleted data, which can take long to free.
 pub(crate) struct Pinned(pub(crate) Slice, pub(crate) ShardHandle);
 
 impl Drop for Pinned {
@@ -188,7 +191,8 @@ impl Context {
         self.node.topology.map().pairing.clone()
     }
 
-    /// The median of the nodes' wall clocks. Unlike the shards' timestamps, it does not follow the other cluster's.
+    /// Returns the median of the nodes' wall clocks. Unlike the shards' timestamps, it does not follow the
+    /// other cluster's time.
     pub(crate) fn now_ms(&self) -> u64 {
         self.node.clock.wall_ms().saturating_add_signed(self.node.clock.median_offset_ms())
     }

@@ -8,10 +8,11 @@ use weir_stream::cold::Unreadable;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     // The receiver acts on these five, and recognizes them by their text. Their texts must not change.
-    /// The standby opens a new feed, and reports nothing.
+    /// The feed has ended. The standby opens a new one without reporting an error.
     #[error("the primary has ended the feed")]
     Ended,
-    /// The standby opens the feed again, with digests in place of fingerprints.
+    /// Key versions cannot show what has changed. The standby opens the feed again, with digests of the
+    /// contents instead of fingerprints.
     #[error("key versions do not tell what has changed")]
     ContentsNeeded,
     #[error(
@@ -26,7 +27,7 @@ pub enum Error {
     #[error("unreadable standby message: upgrade the standby before the primary")]
     Unsupported,
 
-    // Errors that stand for another one.
+    // Errors that wrap another error.
     /// Any other error that arrived as text: from another node, from the other cluster, or from the [`Host`](crate::Host).
     #[error("{cause}")]
     Reported { cause: String, is_transient: bool },
@@ -63,10 +64,10 @@ pub enum Error {
     LeftPair { remedy: &'static str },
 
     // The state of either cluster.
-    /// This cluster's format level has no standbys.
+    /// This cluster's format level is too low for standby replication.
     #[error("{0}")]
     Level(String),
-    /// The same, in a reply to the other cluster.
+    /// This cluster's format level is too low, worded as a reply to the other cluster.
     #[error("on the other cluster, {0}")]
     OtherLevel(String),
     #[error("this node cannot reach the metadata group's leader: see `weir status`")]

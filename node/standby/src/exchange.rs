@@ -51,7 +51,8 @@ pub(crate) async fn run(context: &Context) {
                 None => tracing::info!("in contact with the other cluster of the pair"),
             }
         }
-        // Sentinel clients are directed to the other cluster only while it replies.
+        // Notify the Sentinel port, because it directs clients to the other cluster only while that cluster
+        // replies.
         if failed && pairing.is_secondary() {
             context.node.topology.touch();
         }
@@ -94,7 +95,8 @@ async fn exchange(context: &Context, link: &mut Link<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Takes the primary's users and functions. With the primary's final state, the same change promotes this cluster.
+/// Copies the primary's users and functions. If the primary's final state has arrived (`is_final`), the same
+/// change of the cluster map promotes this cluster.
 async fn copy_catalog(context: &Context, link: &mut Link<'_>, is_final: bool) -> Result<(), Error> {
     let before = context.pairing();
     let at = &before.position;
@@ -102,7 +104,8 @@ async fn copy_catalog(context: &Context, link: &mut Link<'_>, is_final: bool) ->
     let (mut pairing, progress) = (Pairing::clone(&before), Progress::known(context));
     let has_yielded = (at.role, reply.position.role, reply.position.attempt)
         == (Role::Promoting, Role::Yielding, at.attempt);
-    // The progress belongs to `before` unless the pairing has changed, and then the proposal does nothing.
+    // `progress` matches `before` unless the pairing has changed in between. In that case the proposal has no
+    // effect, because it is based on an old version.
     if is_final && has_yielded && progress.is_final() {
         pairing =
             take_over(pairing, progress.takeover(false), progress.floors(context, false), context.now_ms());
@@ -129,10 +132,11 @@ pub(crate) async fn hear(context: &Context, theirs: Summary) -> Result<Arc<Summa
         return Ok(theirs);
     }
     let known = context.heard();
-    // A node that is cut off from its peers knows no leaders, and names no plain port.
+    // Prefer a recent summary from a node that reaches a majority. A node that is cut off from its peers
+    // knows no leaders, and reports no plain port.
     let is_better = |known: &Heard| known.summary.is_current && !theirs.is_current && known.is_recent();
-    // Only a recent summary counts as newer, because the epoch drops permanently if the other cluster was started from
-    // an older copy of its data.
+    // A known summary with a higher epoch wins only while it is recent, because the epoch drops permanently
+    // if the other cluster was restarted from an older copy of its data.
     let is_newer = |known: &Heard| known.summary.map_epoch > theirs.map_epoch && known.is_recent();
     if known.as_ref().is_none_or(|known| !is_newer(known) && !is_better(known)) {
         *context.heard.lock() = Some(Heard { summary: theirs.clone(), at: Instant::now() });
@@ -161,8 +165,8 @@ pub(crate) async fn hear(context: &Context, theirs: Summary) -> Result<Arc<Summa
     Ok(theirs)
 }
 
-/// If this cluster is a primary, asks its standby whether it was replaced. A node that learns so does not return
-/// until its cluster map has it.
+/// If this cluster is a primary, asks the standby whether it has taken over. If it has, the function returns
+/// only once this node's cluster map records the takeover.
 pub(crate) async fn check_at_start(context: &Context) {
     let pairing = context.pairing();
     if pairing.position.role != Role::Primary {

@@ -32,7 +32,8 @@ pub(crate) async fn run(context: &Arc<Context>) {
     loop {
         changed.borrow_and_update();
         let (pairing, led) = (context.pairing(), context.node.shards.led());
-        // A busy shard has the role in its next batch anyway.
+        // An idle shard needs this write to log the new role. A busy shard would log it with its next batch
+        // anyway.
         let outdated = led
             .iter()
             .filter(|shard| shard.machine(|machine| machine.role().epoch) < pairing.shard_role.epoch);
@@ -62,7 +63,8 @@ pub(crate) async fn run(context: &Arc<Context>) {
     }
 }
 
-/// One feed for each pair of a shard here and a shard of the primary that have slots in common.
+/// Returns the feeds that this node should run: one for each pair of a shard that it leads and a shard of the
+/// primary that have slots in common.
 fn feeds<'a>(context: &Context, led: &'a [ShardHandle]) -> BTreeMap<FeedKey, &'a ShardHandle> {
     let mut feeds = BTreeMap::new();
     let Some(heard) = context.heard() else { return feeds };

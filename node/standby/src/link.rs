@@ -13,7 +13,8 @@ use weir_env::time::{Duration, timeout};
 use weir_resp::{Connection, ErrorKind, Value};
 use weir_tls::Reason;
 
-/// A node that sends nothing for this long has failed. It replies within half of that, even if it is busy.
+/// A node that sends nothing for this long counts as failed. Even a busy node replies within half of this
+/// time.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The time limit for sending a request. Requests are small, except for a page of an inventory.
 const SEND_MAX: Duration = Duration::from_secs(30);
@@ -107,7 +108,8 @@ pub(crate) async fn call_at(
     exchange(&mut connect(context, remote, address).await?, &[b"WEIR", b"STANDBY", b"CALL", payload]).await
 }
 
-/// Checks that some address replies to `request`. Tries all at once, to finish while its own caller still waits.
+/// Checks that at least one address replies to `request`. It tries all addresses at once, so that it finishes
+/// before the other cluster's call to this node times out.
 pub(crate) async fn reach_any(context: &Context, remote: &Remote, request: Request) -> Result<(), Error> {
     let call = encode(&Call { to: remote.cluster_id.clone(), request });
     let calls =
@@ -139,7 +141,8 @@ async fn connect(context: &Context, remote: &Remote, address: &str) -> Result<Co
 }
 
 async fn exchange(connection: &mut Connection<BoxStream>, command: &[&[u8]]) -> Result<Bytes, Error> {
-    // If the write fails, the read reports why: the server may have sent its reason before it closed.
+    // Ignore a failed write and read anyway, because the server may have sent the reason before it closed the
+    // connection.
     let _ = timeout(SEND_MAX, connection.send(command)).await.map_err(|_| unreachable("timed out"))?;
     loop {
         match connection.try_receive() {

@@ -24,7 +24,8 @@ pub(crate) async fn run(context: &Context) {
         }
         let hello = Request::Hello(summary(context).into());
         let error = Link::new(context).call_any::<Greeting>(&pairing.remote, hello).await.err();
-        // The exchange reports a broken link, and a node that restarts is no reason for a warning.
+        // Report only repeated failures while the regular exchange works. The exchange reports a broken link
+        // itself, and a single failure may only mean that a node is restarting.
         let fails_alone = error.is_some() && context.link_error.lock().is_none();
         let is_lasting = std::mem::replace(&mut failed_before, fails_alone) && fails_alone;
         let error = error.filter(|error| is_lasting || matches!(error, Error::Login(_)));

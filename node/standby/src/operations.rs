@@ -11,7 +11,7 @@ use crate::roles::{above, cancel_switchovers, take_over, with_role};
 use weir_admin::StandbyStart;
 use weir_cluster::map::pairing::{Pairing, Position, Role, Takeover};
 
-/// A switchover starts only below this lag, which bounds the pause of the writers.
+/// A switchover starts only if the standby's lag is at most this. That limits how long writes are paused.
 const SWITCHOVER_LAG_MS_MAX: u64 = 2000;
 
 /// A form of `WEIR STANDBY` that changes something.
@@ -148,7 +148,8 @@ async fn ask_to_abort(context: &Context, mine: &Pairing) -> Result<Summary, Erro
         } else if theirs.position.role != Role::Promoting || theirs.position.attempt <= position.attempt {
             return Ok(theirs);
         }
-        // The request names its attempt, so that a late copy cannot end a later one.
+        // Repeat the request for the standby's current attempt. A request names its attempt so that a delayed
+        // copy cannot abort a later one.
         position.attempt = theirs.position.attempt;
     }
 }
@@ -156,7 +157,7 @@ async fn ask_to_abort(context: &Context, mine: &Pairing) -> Result<Summary, Erro
 /// Aborts a switchover on the primary alone, when the standby cannot be asked because of `error`.
 async fn abort_alone(context: &Context, before: &Pairing, force: bool, error: &Error) -> Result<(), Error> {
     if before.position.role == Role::Primary {
-        // Without this cluster's consent no switchover has finished, so this needs no force.
+        // No switchover can have finished without this cluster's consent, so `force` is not needed.
         return context.replace(before, &cancel_switchovers(before.clone())).await;
     } else if !force {
         return Err(Error::AbortNeedsStandby(Box::new(error.clone())));
@@ -166,7 +167,7 @@ async fn abort_alone(context: &Context, before: &Pairing, force: bool, error: &E
     context.replace(before, &take_over(before.clone(), takeover, floors, context.now_ms())).await
 }
 
-/// On the standby: ends the attempt of `position`, unless it has succeeded.
+/// On the standby, aborts the switchover attempt of `position`, unless it has already succeeded.
 pub(crate) async fn log_abort(context: &Context, position: &Position) -> Result<(), Error> {
     let is_running = |at: &Position| {
         at.role == Role::Promoting && at.pair == position.pair && at.attempt <= position.attempt

@@ -39,7 +39,7 @@ pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(
         check_only,
     };
 
-    // Nothing changes before both directions are known to work.
+    // Only check at first, so that nothing changes until the link is known to work in both directions.
     let mut link = Link::new(context);
     let theirs = Summary::from(
         link.call_any::<Greeting>(&remote, attach(&mine, true)).await.map_err(Error::permanent)?,
@@ -56,7 +56,8 @@ pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(
     }
     learn(&mut remote, &theirs);
     let mut next = Pairing { remote: remote.clone(), ..Pairing::clone(&before) };
-    // A standby keeps its first administrator, whose password the primary's users would otherwise replace.
+    // An existing standby keeps the same `admin` user. Otherwise the copy of the primary's users would
+    // overwrite that user's password.
     if !matches!(role, Role::Standby | Role::Promoting) {
         next.admin = user(&request.standby);
     }
@@ -81,7 +82,8 @@ pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(
             _ if gives_up_writes => Origin::Discarded,
             _ => Origin::Diverged,
         };
-        // What has arrived so far says nothing about the new pair.
+        // Start a new role epoch, so that rounds from the earlier pair do not count as progress in the new
+        // one.
         next.shard_role.epoch += 1;
         next = with_role(next, Role::Joining);
     }
@@ -101,7 +103,8 @@ pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(
     hear(context, link.call_any::<Greeting>(&remote, attach(&mine, false)).await?.into()).await.map(drop)
 }
 
-/// On a primary, the argument of `start` names its standby. No role changes, unless the other cluster has taken over.
+/// Handles `start` on a primary, where the argument names its standby, by updating the addresses and logins.
+/// No role changes, unless the other cluster has taken over.
 async fn update_link(context: &Context, request: &StandbyStart) -> Result<(), Error> {
     let (mut link, mine) = (Link::new(context), summary(context));
     let (mut remote, reverse) = remotes(request, &mine)?;
@@ -186,7 +189,8 @@ pub(crate) async fn attach(
         let mut next = Pairing { remote: remote.clone(), admin: admin.clone(), ..mine.clone() };
         match at.role {
             Role::Primary | Role::Yielding if is_known && at.pair == from.position.pair => return Ok(next),
-            // A late call of an earlier `start` must not bring its pair back.
+            // Check the map epoch, so that a delayed call from an earlier `start` cannot restore its old
+            // pair.
             Role::Primary if is_known && from.map_epoch >= mine.remote.learned.1 => {}
             Role::Detached if at.takeover.as_ref().is_some_and(|takeover| takeover.forced) => {
                 next.forced_earlier = Some(at.clone());

@@ -46,7 +46,7 @@ pub(crate) fn catalog_rolled_back(rolled_back: bool) -> bool {
 
 /// Returns how the primary's history relates to the standby's.
 ///
-/// With [`Bug::FollowRollback`], a primary that has lost writes takes the relation for unknown.
+/// With [`Bug::FollowRollback`], a primary that has lost writes treats the relation as unknown.
 #[inline]
 pub(crate) fn relation(relation: Option<Relation>) -> Option<Relation> {
     match relation {

@@ -1,4 +1,4 @@
-//! How far the primary's data has arrived in all shards, and whether they have logged the cluster's role.
+//! How much of the primary's data has arrived in the shards, and whether they have logged the cluster's role.
 
 use crate::context::Context;
 use crate::error::Error;
@@ -17,18 +17,20 @@ use weir_stream::transfer::{Arrival, Check, ClockStart, Mode, Provenance, SlotSe
 
 /// Cluster time runs at most a tenth faster or slower than real time.
 const SLEW_DIVISOR: u64 = 10;
-/// Allows for the link, and for the difference between the clocks of two nodes.
+/// A margin for the round trip between the clusters, and for the difference between the clocks of two nodes.
 const ROUND_TRIP_MS_MAX: u64 = 1000;
 
 const DIFFERS: &str =
     "a verification has found that the standby differs from the primary, and the repair has not finished";
 
-/// Everything in it is true of some past state, and so is a lower bound.
+/// The replication progress of all shards. It is built from reports about past states, so it is a lower
+/// bound.
 #[derive(Default)]
 pub(crate) struct Progress {
     /// The newest round of each slot that has had one.
     arrivals: Vec<(SlotRange, Arrival)>,
-    /// Stands in for a round of the other slots, if this cluster was the primary.
+    /// If this cluster was the primary before a switchover, the state that it had then. It is used for the
+    /// slots that have had no round yet.
     origin: Option<Arrival>,
     /// The source of each slot's newest round, and the shard that has it. Empty below format level 8.
     provenance: Vec<(SlotRange, (Provenance, ShardId))>,
@@ -45,12 +47,13 @@ pub(crate) struct Progress {
     pub(crate) error: Option<String>,
     pub(crate) primary_rolled_back: bool,
     pub(crate) differences: u64,
-    /// Some of those have not been repaired yet.
+    /// Whether some of the `differences` have not been repaired yet.
     pub(crate) differs: bool,
 }
 
 impl Progress {
-    /// From the stored reports and this node's replicas.
+    /// Computes the progress from the stored reports and this node's replicas, without contacting other
+    /// nodes.
     pub(crate) fn known(context: &Context) -> Progress {
         let mut reports = context.reports.lock().clone();
         for shard in context.node.shards.all() {
@@ -71,7 +74,7 @@ impl Progress {
         Progress::of(&context.node.topology.map(), &reports)
     }
 
-    /// Asks the leaders first.
+    /// Asks the shards' leaders for new reports, and then computes the progress.
     pub(crate) async fn collect(context: &Context) -> Progress {
         let view = context.node.topology.view();
         let mut asked = BTreeMap::<_, Vec<_>>::new();
@@ -155,7 +158,7 @@ impl Progress {
         Some(latest.primary_ms + clock_ms.saturating_sub(latest.received_ms))
     }
 
-    /// The wall time since which every slot has been verified.
+    /// Returns the wall time of the oldest verification among all slots, or `None` if some slot has had none.
     pub(crate) fn verified_ms(&self) -> Option<u64> {
         self.checks
             .iter()
@@ -182,7 +185,7 @@ impl Progress {
         self.earliest(|arrival| arrival.as_of_ms)
     }
 
-    /// The same on the primary's clock.
+    /// Returns the time on the primary's clock before which all writes have arrived.
     pub(crate) fn moment_ms(&self) -> Option<u64> {
         self.earliest(|arrival| arrival.moment_ms)
     }
@@ -192,20 +195,21 @@ impl Progress {
         Some(self.arrivals.iter().map(|(_, arrival)| time(arrival)).fold(rest, u64::min))
     }
 
-    /// Whether every slot has the state in which the primary stopped for the current attempt.
+    /// Whether every slot has received the primary's final state for the current switchover attempt.
     pub(crate) fn is_final(&self) -> bool {
         self.fenced.is_all()
     }
 
     pub(crate) fn takeover(&self, forced: bool) -> Takeover {
-        // A primary that has gone back uses the same versions again, so all of its keys may be unreplicated.
+        // A primary that was rolled back reuses key versions, so any of its keys may be unreplicated.
         let version = |arrival: &Arrival| if self.primary_rolled_back { 0 } else { arrival.version };
         let versions = self.arrivals.iter().map(|(range, arrival)| (*range, version(arrival))).collect();
         Takeover { forced, moment_ms: self.moment_ms().unwrap_or(0), versions }
     }
 
-    /// Where versions and time continue if this cluster starts to take writes now. If that is `forced`, the primary is
-    /// assumed to have gone on writing, with its clock as fast as it may run.
+    /// Returns the key version and time from which this cluster continues if it starts to accept writes now.
+    /// If the takeover is `forced`, it assumes that the primary kept writing, with its clock running as fast
+    /// as allowed.
     pub(crate) fn floors(&self, context: &Context, forced: bool) -> Floors {
         let (wall_ms, clock_ms) = (context.now_ms(), context.node.clock.now_ms());
         let rounds = self.provenance.iter().map(|(_, (round, _))| round);
@@ -257,7 +261,8 @@ fn slots_of<'a, T: 'a>(values: impl Iterator<Item = &'a (SlotRange, T)>) -> Slot
     SlotSet::new(values.map(|(range, _)| *range).collect())
 }
 
-/// Keeps the newest value of each slot. A shard still reports those of slots that have left it.
+/// Keeps only the newest value for each slot. There can be several, because a shard still reports values for
+/// slots that have moved to another shard.
 fn newest<T: Copy>(mut values: Vec<(SlotRange, T)>, time: fn(&T) -> u64) -> Vec<(SlotRange, T)> {
     values.sort_by_key(|(_, value)| std::cmp::Reverse(time(value)));
     let (mut kept, mut seen) = (Vec::new(), SlotSet::default());
@@ -274,8 +279,8 @@ pub(crate) fn reports(context: &Context, shards: &[ShardId]) -> Vec<ShardReport>
     shards.iter().filter_map(|shard| Some(report(context, &context.node.shards.get(*shard)?))).collect()
 }
 
-/// A new leader learns of a rollback only when it reaches the primary. Until the next round or the operator's decision,
-/// the earlier report still holds.
+/// Stores a shard's report. A rollback in the earlier report is carried over until the next round or a change
+/// of role, because a new leader learns of the rollback only when it reaches the primary.
 fn store(reports: &mut BTreeMap<ShardId, ShardReport>, mut report: ShardReport) {
     let rounds_ms =
         |report: &ShardReport| report.details.provenance.iter().map(|(_, round)| round.received_ms).max();

@@ -105,12 +105,12 @@ pub(crate) struct Summary {
     pub(crate) plain_port: Option<PlainPort>,
     pub(crate) plain_database: u8,
     pub(crate) now_ms: u64,
-    /// As in [`weir_admin::StandbyStatus`], on a standby.
+    /// On a standby, the progress of replication, as in [`weir_admin::StandbyStatus`].
     pub(crate) arrived_ms: Option<u64>,
     pub(crate) slots_copied: u32,
     pub(crate) received_bytes: u64,
     pub(crate) error: Option<String>,
-    /// It travels in a [`Greeting`].
+    /// Not encoded here. A [`Greeting`] sends it as an added field.
     #[serde(skip)]
     pub(crate) details: Option<Details>,
 }
@@ -157,7 +157,7 @@ pub struct PlainPort {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct CatalogReply {
-    /// From the same cluster map as the catalog.
+    /// The primary's position, read from the same cluster map as the catalog.
     pub(crate) position: Position,
     pub(crate) versions: CatalogVersions,
     pub(crate) catalog: Catalog,
@@ -170,7 +170,8 @@ pub(crate) struct Open {
     pub(crate) term: u64,
     pub(crate) ranges: Vec<SlotRange>,
     pub(crate) fingerprints: Digests,
-    /// For a primary that ignores the terms: whether keys with equal versions are equal, as far as the standby knows.
+    /// Whether, as far as the standby knows, keys with equal versions have equal contents. This is for a
+    /// primary of an earlier release, which ignores `terms`.
     pub(crate) trusts_versions: bool,
     pub(crate) chunk_weight: usize,
     pub(crate) terms: Added<OpenTerms>,
@@ -180,9 +181,9 @@ pub(crate) struct Open {
 pub(crate) struct OpenTerms {
     /// All slots of the standby's shard.
     pub(crate) shard_slots: Vec<SlotRange>,
-    /// The states of the primary that the standby serves.
+    /// Identifies the states of the primary from which the standby's served data came.
     pub(crate) marks: Vec<Mark>,
-    /// Whether all that the standby holds of the feed's slots is from those states.
+    /// Whether all of the standby's data in the feed's slots comes from the states in `marks`.
     pub(crate) marks_cover_all: bool,
     /// Whether the fingerprints are digests. The feed's first part then has only [`PartDetails::equal`].
     pub(crate) has_digests: bool,
@@ -193,15 +194,16 @@ pub(crate) struct Opened {
     pub(crate) feed: FeedId,
     /// The sections that the inventory can leave out.
     pub(crate) equal: Vec<Section>,
-    /// The memory of the slots after the first round that counts towards `maxmemory`.
+    /// The memory that the slots will use after the first round and that counts toward `maxmemory`.
     pub(crate) memory_bytes: u64,
-    /// Their size in memory and on disk. It is present exactly if the primary has read the terms.
+    /// The size of the slots in memory and on disk. It is present if and only if the primary received the
+    /// `terms` of the request.
     pub(crate) data_bytes: Added<u64>,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct FeedId {
-    /// The node that has the clones.
+    /// The node of the primary that serves the feed.
     pub(crate) node: NodeId,
     pub(crate) number: u64,
 }
@@ -211,13 +213,14 @@ pub(crate) struct FeedId {
 pub(crate) struct Next {
     pub(crate) feed: FeedId,
     pub(crate) sequence: u64,
-    /// In the first call, and after [`Then::NextPage`].
+    /// The next page of the inventory. It is sent in the feed's first call, and after [`Then::NextPage`].
     pub(crate) page: Option<InventoryPage>,
-    /// In the first call of a round.
+    /// A request for digests. It is sent only in the first call of a round.
     pub(crate) audit: Added<Option<Audit>>,
 }
 
-/// Asks for the digests of some slots in the state that a round leads to. They come with a later part.
+/// Asks for the digests of some slots in the state at the end of a round. The digests arrive with a later
+/// part.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Audit {
     pub(crate) ranges: Vec<SlotRange>,
@@ -275,7 +278,7 @@ pub(crate) struct ShardReport {
     pub(crate) arrivals: Vec<(SlotRange, Arrival)>,
     pub(crate) received_bytes: u64,
     pub(crate) error: Option<String>,
-    /// It travels in [`Reports`].
+    /// Not encoded here. [`Reports`] sends it as an added field.
     #[serde(skip)]
     pub(crate) details: ReportDetails,
 }

@@ -26,7 +26,7 @@ pub(crate) struct Floors {
     pub(crate) start: Option<ClockStart>,
 }
 
-/// `pairing` in another role.
+/// Returns `pairing` with its role changed to `role`.
 pub(crate) fn with_role(mut pairing: Pairing, role: Role) -> Pairing {
     let mode = match role {
         Role::Detached | Role::Primary => Mode::Writable,
@@ -42,7 +42,7 @@ pub(crate) fn with_role(mut pairing: Pairing, role: Role) -> Pairing {
     pairing
 }
 
-/// Makes later versions and timestamps exceed `floors`.
+/// Returns `pairing` with minimums that keep later key versions and timestamps above `floors`.
 pub(crate) fn above(mut pairing: Pairing, floors: Floors, forced: bool) -> Pairing {
     let role = &mut pairing.shard_role;
     role.version_min = role.version_min.max(floors.version + if forced { VERSIONS_SKIPPED } else { 0 });
@@ -56,8 +56,8 @@ pub(crate) fn above(mut pairing: Pairing, floors: Floors, forced: bool) -> Pairi
 
 /// Starts a term as the primary.
 ///
-/// The term of a forced takeover is the time, so that if both clusters are forced, the later decision wins. It also
-/// exceeds the term of a switchover that the other cluster may have completed.
+/// A forced takeover uses the current time as its term, so that the later one wins if both clusters are
+/// forced. That term also exceeds the term of a switchover that the other cluster may have completed.
 pub(crate) fn take_over(pairing: Pairing, takeover: Takeover, floors: Floors, now_ms: u64) -> Pairing {
     let mut pairing = above(with_role(pairing, Role::Primary), floors, takeover.forced);
     let position = &mut pairing.position;
@@ -93,7 +93,8 @@ pub(crate) fn react(mine: &Pairing, theirs: &Position, loses_ties: bool, now_ms:
             Role::Standby
         }
         (Role::Primary | Role::Yielding, _) if is_superseded => {
-            // After a forced abort, the other cluster has none of the writes of this one's term.
+            // After a forced abort, the other cluster has none of the writes from this cluster's term, so
+            // fall back to the takeover that began that term.
             let known = theirs.takeover.clone().filter(|takeover| !takeover.versions.is_empty());
             let takeover = known.or_else(|| at.takeover.clone()).unwrap_or_default();
             next.position.takeover = Some(Takeover { forced: true, ..takeover });

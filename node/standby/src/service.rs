@@ -64,7 +64,8 @@ impl Standby {
         status::status(&self.context)
     }
 
-    /// The lag for the metric. While it is unknown, the time since the standby began to follow stands in for it.
+    /// Returns the lag for the metric. While the lag is unknown, it returns the time since the standby began
+    /// to follow.
     pub fn lag_ms(&self, status: &StandbyStatus) -> u64 {
         status.lag_ms.unwrap_or_else(|| self.context.now_ms().saturating_sub(self.context.pairing().since_ms))
     }
@@ -115,7 +116,8 @@ impl Standby {
         let context = &*self.context;
         if let Some(operation) = operation {
             context.node.topology.map().level().require(Feature::Standby).map_err(Error::Level)?;
-            // With an outdated map, an operation could seem to be done already.
+            // Catch up first, because an outdated map could make the operation look as if it were already
+            // done.
             if !context.node.host.catch_up().await {
                 return Err(Error::NoMetadataLeader);
             }
@@ -207,7 +209,8 @@ impl Standby {
             Request::Open(open) => {
                 let shard =
                     open.ranges.first().and_then(|range| view.shard_of(range.first)).ok_or(Error::Ended)?.id;
-                // This node may be the one that is cut off, so the caller tries another.
+                // This node may be the one that is cut off, so return a transient error, which makes the
+                // caller try another node.
                 let leader = view.live_leader(shard).ok_or(Error::NoPrimaryLeader(shard))?;
                 return self.forward(leader.number, MemberRequest::Open(shard, open)).await;
             }

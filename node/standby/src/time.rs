@@ -1,7 +1,8 @@
-//! Keeps the record of a promotion's clock offset true when an operator corrects the wall clocks afterwards.
+//! Updates the recorded clock offset of a promotion when an operator corrects the wall clocks afterwards.
 //!
-//! A node that restarts derives cluster time from that record and its wall clock. With an outdated record it would
-//! resume at its last timestamp, and take the time since then for the offset that it is meant to close slowly.
+//! A node that restarts derives cluster time from that record and its wall clock. With an outdated record it
+//! would resume at its last timestamp. It would then mistake the time since that timestamp for the
+//! promotion's offset, and catch up only slowly.
 
 use crate::context::Context;
 use weir_cluster::map::pairing::Pairing;
@@ -26,7 +27,7 @@ pub(crate) async fn run(context: &Context) {
                         next.clock_start.wall_ms -= if mine.clock_start == start { correction_ms } else { 0 };
                         Ok(next)
                     };
-                    // It is tried again after the pause.
+                    // A failed update is retried after the pause.
                     let _ = context.update(&correct).await;
                 }
                 context.pause(INTERVAL, pairing.version).await;

@@ -15,14 +15,15 @@ pub(super) struct Log<'a> {
     shard: &'a ShardHandle,
     pub(super) number: u64,
     sequence: u64,
-    /// Whether the shard publishes whole rounds, as from format level 8 on.
+    /// Whether the shard keeps a history and publishes each round as a whole, as it does from format level 8
+    /// on.
     pub(super) has_history: bool,
-    /// What the current round frees.
+    /// The resources that the current round will free.
     pub(super) frees: Frees,
 }
 
-/// A round that ends with less data than the shard holds is exempt from the limit on that resource, because nothing
-/// else can delete from a standby.
+/// Whether a round will leave the shard using less memory or disk space than now. Such a round is exempt from
+/// the limit on that resource, because only a round can delete data from a standby.
 #[derive(Default, Clone, Copy)]
 pub(super) struct Frees {
     pub(super) memory: bool,
@@ -30,7 +31,8 @@ pub(super) struct Frees {
 }
 
 impl<'a> Log<'a> {
-    /// Opens a feed for `slots`, if the shard follows in the role of `epoch`.
+    /// Opens a feed for `slots`. Fails unless the shard is following the primary and its role has this
+    /// `epoch`.
     pub(super) async fn open(
         context: &'a Context,
         shard: &'a ShardHandle,
@@ -42,7 +44,7 @@ impl<'a> Log<'a> {
         let open = StandbyStep::Open { epoch, ranges: slots.ranges().to_vec() };
         let Reply::Int(number) = log.commit(open).await? else { return Err(Error::Ended) };
         log.number = number.unsigned_abs();
-        // A later switch of the rules ends the feed.
+        // Reading this once is enough, because a later switch of the rules ends the feed.
         log.has_history = shard.machine(|machine| machine.rules().has(Rule::StandbyHistory));
         Ok(log)
     }

@@ -21,8 +21,8 @@ use weir_shard::ShardHandle;
 use weir_stream::Machine;
 use weir_stream::transfer::{Arrival, Inventory, InventoryPage, Mode, Provenance, RoundEnd, SlotSet};
 
-/// The time between the starts of two rounds: after one with changes, after an empty one, and while an operator waits
-/// for a switchover or a verification.
+/// The time between the starts of two rounds. `ROUND_BUSY` applies after a round with changes, `ROUND_IDLE`
+/// after an empty round, and `ROUND_URGENT` while an operator waits for a switchover or a verification.
 const ROUND_BUSY: Duration = Duration::from_millis(250);
 const ROUND_IDLE: Duration = Duration::from_millis(500);
 const ROUND_URGENT: Duration = Duration::from_millis(25);
@@ -43,7 +43,8 @@ struct Session<'a, 'p> {
     puller: &'p mut Puller<'a>,
     log: Log<'a>,
     verifier: Verifier<'a>,
-    /// The last round for which the standby is known to have the users and functions too.
+    /// The last round for which the standby is known to have the primary's users and functions as well as its
+    /// data.
     confirmed: Option<Arrival>,
 }
 
@@ -136,7 +137,7 @@ impl Feed {
         self.context.node.batch_bytes_max.min(CHUNK_WEIGHT_MAX)
     }
 
-    /// The request for a feed, with the fingerprints of `inventory`.
+    /// Builds the request that opens a feed on the primary, with the fingerprints of `inventory`.
     fn request(&self, pairing: &Pairing, machine: &Machine, inventory: &Inventory) -> Open {
         let is_ours = |range| self.slots.overlaps(&SlotSet::new(vec![range]));
         let is_copied = SlotSet::new(machine.arrivals().iter().map(|(range, _)| *range).collect());
@@ -155,7 +156,7 @@ impl Feed {
             marks_cover_all: SlotSet::new(marked).covers(&self.slots)
                 && !differs
                 && !machine.has_staged(&self.slots),
-            // Without keys, the lists of fingerprints and of digests are both empty.
+            // With no keys, the list of fingerprints is empty, and so is also a valid list of digests.
             has_digests: inventory.keys().stats().keys == 0,
         };
         Open {
@@ -195,7 +196,7 @@ impl Session<'_, '_> {
             let open = feed.request(pairing, &machine, &inventory);
             (inventory, open, memory, data)
         });
-        // The inventory may be the last owner of much data.
+        // The inventory may hold the last reference to a lot of data, so have it freed in the background.
         let _pinned = Pinned(inventory.keys().clone(), feed.shard.clone());
         let mut asked = feed.ask();
         let mut opened = self.puller.open(open.clone()).await;
@@ -220,8 +221,9 @@ impl Session<'_, '_> {
         round
     }
 
-    /// Logs one round, each part while the next is fetched. The `first` round began when the feed was opened, and has
-    /// the pages of the inventory.
+    /// Fetches and logs one round. Each part is logged while the next one is being fetched. `first` is set
+    /// for a feed's first round, and holds the time of the reply that opened the feed and the pages of the
+    /// inventory.
     async fn round(
         &mut self,
         asked: Asked,
@@ -266,8 +268,9 @@ impl Session<'_, '_> {
         Ok(Published { asked: asked.at, has_changes, mode: arrival.mode, can_verify })
     }
 
-    /// Returns how recent the round of `part` is. A moment may be reported only once the standby has the users and
-    /// functions of that moment, so this fetches them first.
+    /// Returns the point in time up to which the round of `part` brings the standby. That time may be
+    /// reported only once the standby also has the users and functions as of then, so this fetches them
+    /// first.
     async fn arrival(&mut self, part: &Part, origin: Option<Origin>, asked: Asked) -> Result<Arrival, Error> {
         let arrival = Arrival { as_of_ms: asked.wall_ms, ..part.source };
         let origin = planted::catalog_origin(origin);
@@ -298,10 +301,11 @@ fn provenance(source: &Arrival, origin: Option<Origin>, asked_ms: u64, received_
     Provenance { mark, primary_ms, behind_ms, asked_ms, received_ms }
 }
 
-/// The time on this cluster's clock by which the primary had read its own for `round`.
+/// Returns a time on this cluster's clock by which the primary had read its own clock for `round`.
 ///
-/// A late reply would set the estimate of the primary's time back by its delay, and prolong every lock after a
-/// switchover. Earlier rounds bound that delay, because the primary's time runs at nine tenths of real time or faster.
+/// Using the arrival time of a late reply would set the estimate of the primary's time back by the delay, and
+/// prolong every lock after a switchover. Earlier rounds limit that error, because the primary's time runs at
+/// 90% of real time or faster.
 fn read_by_ms<'a>(
     round: &Provenance,
     round_trip: Duration,

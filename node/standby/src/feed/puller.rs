@@ -8,7 +8,8 @@ use weir_env::in_place_if_large;
 use weir_env::time::{Duration, Instant, sleep};
 use weir_stream::transfer::InventoryPage;
 
-/// A part is requested again for this long, at the other addresses too, before the feed starts over.
+/// How long a failed request for a part is retried, also at the other addresses, before the feed is opened
+/// again.
 const RESEND_MAX: Duration = Duration::from_secs(20);
 /// The pause after a failure doubles between these bounds.
 const RETRY_MIN: Duration = Duration::from_millis(50);
@@ -25,7 +26,7 @@ pub(super) struct Puller<'a> {
     feed: Option<(FeedId, u64)>,
     failing_since: Option<Instant>,
     pause: Duration,
-    /// How often the primary has run out of memory for the current round.
+    /// The number of times that the primary has run out of memory during the current round.
     restarts: u32,
 }
 

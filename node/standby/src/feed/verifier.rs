@@ -1,7 +1,8 @@
 //! Compares the contents of a feed's slots with the primary's, while the feed continues.
 //!
-//! When a round has been published, both clusters hold the same state of its slots. So the standby names a batch of
-//! slots before a round, and each side hashes that batch in its clone of that round. Batches keep the clones short-lived.
+//! Right after a round is published, both clusters have the same state of the feed's slots. The standby
+//! therefore names a batch of slots before a round, and each side hashes those slots in a clone of that
+//! round's state. Working in batches keeps the clones short-lived.
 
 use super::log::Log;
 use crate::catalog;
@@ -15,9 +16,10 @@ use weir_shard::ShardHandle;
 use weir_stream::transfer::{Check, HistoryStep, SlotSet};
 use weir_stream::{Machine, Slot, SlotRange, Stats};
 
-/// A batch ends with the slot at which it has this much to hash.
+/// A batch is extended slot by slot until it has this many bytes to hash.
 const BATCH_BYTES: u64 = 64 << 20;
-/// A stream block on disk is hashed by its index, which is about this many times smaller.
+/// For a stream block on disk, only the index is hashed. The index is about this many times smaller than the
+/// block.
 const COLD_DIVISOR: u64 = 32;
 
 pub(super) struct Verifier<'a> {
@@ -29,7 +31,7 @@ pub(super) struct Verifier<'a> {
 }
 
 struct Batch {
-    /// The verification that it belongs to.
+    /// The start time of the verification that the batch belongs to.
     since_ms: u64,
     is_urgent: bool,
     slots: SlotSet,
@@ -51,7 +53,8 @@ impl<'a> Verifier<'a> {
             == Some(true)
     }
 
-    /// Call it before a round. Returns what the primary has to hash in that round.
+    /// Starts the next batch, if one is due, and returns the slots that the primary must hash in the next
+    /// round. Call it before each round.
     pub(super) fn next_audit(&mut self) -> Option<Audit> {
         if self.batch.is_some() {
             return None;
@@ -76,7 +79,9 @@ impl<'a> Verifier<'a> {
         }
     }
 
-    /// Call it when a round has been published. A verification that has found a difference ends the feed.
+    /// Compares the digests of the current batch once both sides have them. Call it after each published
+    /// round. If a completed verification has found a difference, it ends the feed, so that the next feed
+    /// repairs the data.
     pub(super) async fn after_round(&mut self, log: &Log<'_>) -> Result<(), Error> {
         let Some(batch) = &mut self.batch else { return Ok(()) };
         let (hashing, stats) = batch.hashing.get_or_insert_with(|| {
@@ -87,7 +92,8 @@ impl<'a> Verifier<'a> {
         if batch.ours.is_none() {
             batch.ours = hashing.finished().transpose()?;
         }
-        // The round that has just been logged also proves that no other leader had changed the hashed state.
+        // Comparing here is safe: the round that was just logged proves that no other leader had changed the
+        // hashed state.
         let Some((ours, theirs)) = batch.ours.as_ref().zip(batch.theirs.as_ref()) else { return Ok(()) };
         let (ours, theirs) = (BTreeSet::from_iter(ours), BTreeSet::from_iter(theirs));
         let sections = BTreeSet::from_iter(ours.symmetric_difference(&theirs).map(|(section, _)| *section));

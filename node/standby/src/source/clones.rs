@@ -11,8 +11,8 @@ use weir_shard::ShardHandle;
 use weir_stream::transfer::{Slice, SlotSet};
 use weir_stream::{Machine, Slot};
 
-/// A standby that keeps up fetches a round within `SENDING_MAX`, and asks for the next within `IDLE_MAX`. The clones
-/// are measured only for a slower standby.
+/// A standby that keeps up fetches a round within `SENDING_MAX`, and asks for the next within `IDLE_MAX`. The
+/// clones' memory is measured only for a slower standby, or during a verification.
 const SENDING_MAX: Duration = Duration::from_millis(250);
 const IDLE_MAX: Duration = Duration::from_millis(1500);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -20,8 +20,8 @@ const INTERVAL_MIN: Duration = Duration::from_millis(50);
 const PAUSE_FACTOR: u32 = 10;
 /// The clones on a node may use what is left of `maxmemory`, but at least `maxmemory` divided by this.
 const MAXMEMORY_DIVISOR: u64 = 4;
-/// A feed that this bound has kept behind for so long may use all of `maxmemory` until it has caught up. A first round
-/// holds at most one copy of the data, so it then always finishes.
+/// A feed that the memory limit has kept from catching up for this long may use all of `maxmemory` until it
+/// has caught up. A first round retains at most one copy of the data, so it can then always finish.
 const STARVED_MAX: Duration = Duration::from_secs(30);
 
 /// The clones that one feed holds.
@@ -30,7 +30,7 @@ pub(super) struct Clones {
     shard: ShardHandle,
     slots: SlotSet,
     rounds: Mutex<Rounds>,
-    /// Slots of an earlier state that are being hashed.
+    /// The slots that a verification is hashing, and the clone of their keys.
     audited: Mutex<Option<(SlotSet, Pinned)>>,
     /// This feed's share of [`Context::retained_bytes`].
     counted_bytes: AtomicU64,
@@ -39,7 +39,7 @@ pub(super) struct Clones {
 struct Rounds {
     /// The state that the standby has, and the one that it is being sent.
     states: Vec<Arc<Pinned>>,
-    /// When the feed counts as slow, unless it takes its next step before.
+    /// The time from which the feed counts as slow, unless it starts or ends a round before then.
     slow_from: Instant,
 }
 
@@ -58,7 +58,7 @@ impl Clones {
         keys
     }
 
-    /// The standby has been sent the newest state.
+    /// Records that the standby has been sent the newest state, and drops the older clones.
     pub(super) fn end_round(&self) {
         let mut rounds = self.rounds.lock();
         let older = rounds.states.len().saturating_sub(1);
@@ -73,7 +73,8 @@ impl Clones {
         *self.audited.lock() = audited;
     }
 
-    /// Keeps the node's count up to date. Returns once this feed has to end, because the count exceeds its bound.
+    /// Keeps this feed's share of the node's retained memory up to date. Returns when the total exceeds its
+    /// limit, and the feed must therefore end.
     pub(super) async fn watch(&self) -> Error {
         loop {
             let (began, slow_from) = (Instant::now(), self.rounds.lock().slow_from);

@@ -1,7 +1,8 @@
 //! The primary's end of a feed, on the node that leads the shard.
 //!
-//! A task holds two clones of the shard: the state that the standby has, and the one that it is being sent. A clone pins
-//! memory and block files, so the task ends if the standby is silent or slow. Nothing here holds up a write.
+//! A task holds two clones of the shard: the state that the standby has, and the state that is being sent to
+//! it. A clone keeps memory and block files from being freed, so the task ends if the standby is silent or
+//! slow. Writes never wait for a feed.
 
 mod clones;
 mod shard;
@@ -55,9 +56,10 @@ struct Source {
     calls: mpsc::Receiver<Asked>,
     /// The number of parts that were made, and the last of them.
     sent: (u64, Option<Bytes>),
-    /// The call for the next part.
+    /// The reply channel of the call that is waiting for the next part.
     waiting: Option<oneshot::Sender<Result<Bytes, Error>>>,
-    /// When the current round began. The first has no time limit, because the next feed might have to repeat all of it.
+    /// When the current round began. The first round has no time limit, because the next feed might have to
+    /// repeat all of it.
     round_began: Instant,
     is_first_round: bool,
     /// The running audit, whose result goes into the next part.
@@ -118,7 +120,8 @@ impl Sources {
         };
         context.node.env.spawn.spawn("standby-source", Box::pin(source.run(first)));
         let feed = FeedId { node: context.node.topology.view().me, number };
-        // An older node on the way may have dropped the terms. The standby must then not rely on them.
+        // A forwarding node of an older release may have dropped the terms. Leaving out `data_bytes` then
+        // shows the standby that it cannot rely on them.
         Ok(Opened { feed, equal, memory_bytes, data_bytes: Added(open.terms.0.map(|_| data_bytes)) })
     }
 
@@ -150,7 +153,8 @@ impl Source {
         };
         let Source { waiting, mut calls, .. } = { self };
         drop(clones);
-        // The standby reports this cause, so its next call gets it if none is waiting.
+        // The standby must learn of a memory error in order to report it. If no call is waiting, wait for the
+        // next one.
         let reply = match waiting.filter(|waiting| !waiting.is_closed()) {
             None if error == Error::PrimaryMemory => {
                 timeout(IDLE_MAX, calls.recv()).await.ok().flatten().map(|asked| asked.reply)
@@ -188,7 +192,7 @@ impl Source {
         }
     }
 
-    /// Returns the state that the standby then has.
+    /// Sends the first round, and returns the state that the standby has afterwards.
     async fn first_round(&mut self, first: FirstRound) -> Result<Arc<Pinned>, Error> {
         let FirstRound { state, description, mut unequal, proof, theirs } = first;
         if proof == Proof::Contents {
@@ -228,7 +232,7 @@ impl Source {
             if then != Then::More {
                 return Ok(());
             }
-            // A long round leaves at least half of its core to the clients.
+            // Pause for as long as the work took, so that a long round uses at most half of a core.
             sleep(began.elapsed()).await;
             self.next_call().await?;
         }

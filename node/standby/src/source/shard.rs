@@ -19,7 +19,7 @@ use weir_stream::{Command, Machine};
 pub(super) enum Proof {
     Versions,
     Contents,
-    /// For a standby of an earlier release, which cannot compare contents.
+    /// No key counts as equal. This is for a standby of an earlier release, which cannot compare contents.
     Nothing,
 }
 
@@ -79,7 +79,8 @@ impl SourceShard {
 
     /// Decides how `machine` is compared with the standby's copy.
     pub(super) fn proof(&self, machine: &Machine, open: &Open) -> Result<Proof, Error> {
-        // Without a sync before each reply, a power cut can take back versions that are then used again.
+        // Unless every write is synced before its reply, a power loss can undo writes, and their versions are
+        // then reused.
         let is_durable = self.context.node.topology.map().settings.durability == Durability::Always;
         let Some(terms) = open.terms.get() else {
             return Ok(if open.trusts_versions && is_durable { Proof::Versions } else { Proof::Nothing });
@@ -98,7 +99,8 @@ impl SourceShard {
         Pinned(keys, self.shard.clone())
     }
 
-    /// Whether each state must be part of an epoch. That begins to hold when the cluster's upgrade is finalized.
+    /// Whether each state that is sent must belong to an epoch. This becomes true when the cluster's upgrade
+    /// to format level 8 is finalized, provided that the standby sends its terms.
     fn needs_marks(&self) -> bool {
         self.standby_slots.is_some() && self.context.node.topology.map().level().has(Feature::Level8)
     }
