@@ -9,13 +9,14 @@ use weir_types::EntryId;
 
 /// The most blocks in an extent. A lookup scans their outlines.
 pub(crate) const BLOCKS_MAX: u32 = 128;
-/// An allowance for the memory behind the payload's handle.
+/// An estimate of the memory that the payload's handle uses.
 const HANDLE_BYTES: u64 = 96;
 
 /// The index of consecutive blocks of one stream, and a handle to their bytes.
 #[derive(Clone)]
 pub struct Extent {
-    /// Its key in the stream. It stays when the first blocks are removed.
+    /// The extent's key in the stream: the ID of its original first entry. It does not change when the first
+    /// blocks are removed.
     pub(crate) first: EntryId,
     /// The ID of the last entry, deleted or not.
     pub(crate) last: EntryId,
@@ -28,7 +29,8 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// The total length of its blocks, uncompressed. Deletions make it less than the payload's.
+    /// Returns the total uncompressed length of its blocks. After deletions, this is less than the payload's
+    /// length.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -43,12 +45,12 @@ impl Extent {
         self.payload.read(access)
     }
 
-    /// An extent without blocks, which must get one that starts with `first`.
+    /// Creates an empty extent. The caller must then add a block that starts with `first`.
     pub(crate) fn new(first: EntryId, payload: Arc<dyn Payload>) -> Extent {
         Extent { first, last: first, live: 0, blocks: 0, bytes: 0, index: Vec::new(), payload }
     }
 
-    /// `None` if the index is malformed.
+    /// Builds an extent from an encoded index. Returns `None` if the index is malformed.
     pub(crate) fn parse(first: EntryId, index: &[u8], payload: Arc<dyn Payload>) -> Option<Extent> {
         let (mut extent, mut rest) = (Extent::new(first, payload), index);
         let mut previous = None;
@@ -95,7 +97,7 @@ impl Extent {
         core::iter::from_fn(move || Outline::take(self.first.ms, &mut rest))
     }
 
-    /// The outlines from the one that may hold `id` on.
+    /// Returns the outlines, starting with the one that may hold `id`.
     pub(super) fn outlines_from(&self, id: EntryId) -> impl Iterator<Item = Outline<'_>> + use<'_> {
         let mut rest = &self.index[self.position(id)..];
         core::iter::from_fn(move || Outline::take(self.first.ms, &mut rest))
@@ -154,7 +156,7 @@ impl Extent {
         halves.into_iter().flatten().map(Extent::finished)
     }
 
-    /// The blocks whose first ID is `wanted`, if there are any.
+    /// Returns an extent with the blocks whose first ID passes `wanted`, or `None` if there are none.
     pub(crate) fn filter(&self, wanted: impl Fn(EntryId) -> bool) -> Option<Arc<Extent>> {
         let mut kept = None;
         for outline in self.outlines().filter(|outline| wanted(outline.first)) {

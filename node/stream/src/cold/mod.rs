@@ -34,7 +34,7 @@ pub trait Payload: Any + Send + Sync {
     /// Appends what a linked snapshot needs to find the bytes again.
     fn put_address(&self, _out: &mut Vec<u8>) {}
 
-    /// A reader will probably need the bytes soon. Must not block.
+    /// Hints that a reader will probably need the bytes soon. Must not block.
     fn prefetch(self: Arc<Self>) {}
 }
 

@@ -1,7 +1,7 @@
 //! Replaces pieces of a stream with one new extent. Eviction, compaction and repair all work this way.
 //!
-//! The caller takes a [`Run`] from the state, packs and stores it elsewhere, and then has the state adopt the result.
-//! No version changes, so neither WATCH nor a script notices.
+//! The caller takes a [`Run`] from the state, packs and stores it elsewhere, and then has the state adopt the
+//! result. No key version changes, so the replacement does not abort a WATCH or a script.
 
 use super::{Extent, Load, Outline, Payload, Piece, Scanner, Unreadable};
 use crate::command::Key;
@@ -13,17 +13,19 @@ use weir_types::{Database, EntryId};
 /// Identifies a stream among the served, frozen and staged keys.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
-    /// 0 for the served keys, and then the slices of the transfers.
+    /// Which set of keys holds the stream: 0 for the served keys, and higher numbers for the slices of
+    /// transfers.
     pub(crate) section: usize,
     pub(crate) database: Database,
     pub(crate) key: Key,
 }
 
-/// Consecutive pieces of one stream that are to be rewritten. It holds none of their memory.
+/// A range of consecutive pieces of one stream that are to be rewritten. It only names the pieces, so it does
+/// not keep them in memory.
 #[derive(Debug, Clone)]
 pub struct Stretch {
     pub(crate) place: Place,
-    /// The keys of the pieces that are left. `None` once there are none.
+    /// The IDs under which the remaining pieces are stored in the stream. `None` once there are none.
     pub(crate) keys: Option<RangeInclusive<EntryId>>,
     /// The length of their blocks when the stretch was found.
     pub bytes: u64,

@@ -31,12 +31,13 @@ const FIELDS: u8 = 8;
 const STEP_SHIFT: u8 = 4;
 const STEP_EXPLICIT: u8 = 15;
 
-/// What is known of a block without its bytes.
+/// The index of one cold block, which describes its entries without their fields and values.
 #[derive(Clone, Copy)]
 pub(crate) struct Outline<'a> {
     pub(crate) first: EntryId,
     pub(crate) offset: usize,
-    /// More than [`Outline::len`] if XSETID has cut entries off since the block was stored.
+    /// The length of the block in the payload. It exceeds [`Outline::len`] if XSETID has cut entries off
+    /// since the block was stored.
     pub(crate) stored_len: usize,
     pub(crate) hash: u64,
     pub(crate) names_len: usize,
@@ -112,7 +113,8 @@ impl<'a> Outline<'a> {
         put_str(out, self.marks);
     }
 
-    /// `None` at the end of the index, or if it is malformed.
+    /// Decodes the next outline and advances `index`. Returns `None` at the end of the index, or if it is
+    /// malformed.
     pub(super) fn take(base_ms: u64, index: &mut &'a [u8]) -> Option<Outline<'a>> {
         let mut rest = *index;
         let size = |rest: &mut &[u8]| u32::try_from(varint::try_take_u64(rest)?).ok().map(|n| n as usize);
@@ -172,7 +174,7 @@ impl<'a> Outline<'a> {
         self.iter().last().map_or(self.names_len, |mark| mark.at.saturating_add(mark.len))
     }
 
-    /// The block's bytes in `payload`, if they are the right ones.
+    /// Returns the block's bytes in `payload`, or `None` if they are missing or their hash does not match.
     pub(super) fn stored<'p>(&self, payload: &'p [u8]) -> Option<&'p [u8]> {
         payload.get(self.offset..self.offset + self.stored_len).filter(|bytes| hash(bytes) == self.hash)
     }

@@ -30,7 +30,7 @@ pub(crate) enum BlockRef<'a> {
 #[derive(Clone, Copy)]
 pub(crate) enum Found<'a> {
     Resident(EntryView<'a>),
-    /// With the offset of its block in the payload.
+    /// An entry of a cold block, with the offset of that block in the payload.
     Cold(&'a Arc<Extent>, usize, Mark),
 }
 
@@ -57,7 +57,7 @@ impl Piece {
 }
 
 impl<'a> PieceRef<'a> {
-    /// Its key. No entry has a lower ID.
+    /// Returns the piece's key in the stream. None of its entries has a lower ID.
     pub(crate) fn first(self) -> EntryId {
         match self {
             PieceRef::Block(block) => block.first,
@@ -88,7 +88,7 @@ impl<'a> PieceRef<'a> {
         }
     }
 
-    /// Its blocks, from the one that may hold `id` on.
+    /// Returns its blocks, starting with the one that may hold `id`.
     pub(crate) fn blocks_from(self, id: EntryId) -> impl Iterator<Item = BlockRef<'a>> + Send {
         let (mut resident, mut cold) = match self {
             PieceRef::Block(block) => (Some(BlockRef::Resident(block)), None),
@@ -190,7 +190,8 @@ impl<'a> BlockRef<'a> {
         }
     }
 
-    /// Appends bytes that stand for its contents wherever it is stored. Reads only a block that XSETID has cut.
+    /// Appends a fingerprint of the block's contents, which is the same in memory and on disk. A cold block
+    /// is read only if XSETID has cut entries off it.
     pub(crate) fn put_fingerprint(self, scanner: &mut Scanner, out: &mut Vec<u8>) -> Option<()> {
         let mut put = |outline: Outline<'_>| Outline { offset: 0, ..outline }.put(0, out);
         match self {
@@ -204,7 +205,8 @@ impl<'a> BlockRef<'a> {
     }
 }
 
-/// Reads no payload. Blocks that differ are never equal, but equal ones that were changed separately may be unequal.
+/// Compares blocks without reading a payload. Different blocks never compare equal, but blocks with the same
+/// contents may compare unequal if they were changed separately.
 impl PartialEq for BlockRef<'_> {
     fn eq(&self, other: &Self) -> bool {
         let same =

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use core::fmt;
 use serde::Deserialize;
 
-/// The versions that each format level writes, from level 1: for an ordinary batch, and for one that moves data. A
-/// batch gets the oldest version that can hold it. `docs/internals/formats.md` lists what each version adds.
+/// The version bytes that each format level writes, starting with level 1. The first of each pair is for an
+/// ordinary batch, and the second for a batch that moves data. A batch gets the oldest version that can hold
+/// it. `docs/internals/formats.md` lists what each version adds.
 const VERSIONS: [[u8; 2]; 8] = [[7, 7], [7, 7], [7, 8], [9, 10], [11, 12], [13, 14], [15, 16], [17, 18]];
 /// The newest version that this build can read.
 const VERSION_MAX: u8 = VERSIONS[VERSIONS.len() - 1][1];
@@ -78,7 +79,8 @@ impl Batch {
     }
 }
 
-/// Follows the layout that serde derives for [`Batch`] and [`Xadd`].
+/// A decoder that shares the input's bytes instead of copying them. It must follow the layout that serde
+/// derives for [`Batch`] and [`Xadd`].
 struct Reader<'a> {
     whole: &'a Bytes,
     rest: &'a [u8],
@@ -87,7 +89,7 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// The position of [`Command::Xadd`].
     const XADD: u8 = 0;
-    /// Limits what a damaged length can allocate.
+    /// The most list elements to reserve in advance, so that a damaged length cannot cause a huge allocation.
     const RESERVED_MAX: usize = 4096;
 
     fn batch(mut self) -> Option<Batch> {

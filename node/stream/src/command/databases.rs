@@ -12,7 +12,8 @@ pub enum Condition {
     Version(Database, Key, u64),
     /// A key that a script touched, with a version that also covers a stream's groups.
     State(Database, Key, u64),
-    /// A database of which a script touched keys without naming them, with a hash of the versions of all its keys.
+    /// A database in which a script accessed keys without naming them, with a hash of the versions of all its
+    /// keys.
     Fingerprint(Database, u64),
 }
 

@@ -9,7 +9,7 @@ use weir_types::EntryId;
 /// The most delays in BACKOFF.
 pub const BACKOFF_STEPS_MAX: usize = 64;
 
-/// The longest token.
+/// The maximum length of a timer's token.
 pub const TOKEN_BYTES_MAX: usize = 1024;
 
 /// A write that concerns policies, timers or `RETAIN-UNACKED`.
@@ -42,16 +42,18 @@ pub enum DeliveryCommand {
     CorrectRules,
     /// XSCHEDULE ADD with REPLACE. Replies 1. Needs format level 7.
     Reschedule { key: Key, token: Bytes, when: ExpireWhen, fields: Vec<Bytes> },
-    /// Proposed by the leader: raises an existing consumer's seen time to that of a read that was not logged.
-    /// Needs format level 7.
+    /// Proposed by the leader: advances an existing consumer's seen time to `at_ms`, the time of a read that
+    /// was not logged. Needs format level 7.
     Seen { key: Key, group: Bytes, consumer: Bytes, at_ms: u64 },
-    /// XGROUP POLICY with options for keys or rates. This and all later variants need at least format level 7.
+    /// XGROUP POLICY with options for ordering keys or rates. This and all later variants need at least
+    /// format level 7.
     SetLimits { key: Key, group: Bytes, change: PolicyChange, limits: LimitsChange },
-    /// XGROUP PAUSE of the group, or of the key `value`.
+    /// XGROUP PAUSE of the whole group, or of the ordering key `value`.
     Pause { key: Key, group: Bytes, value: Option<Bytes>, for_ms: Option<u64> },
     /// XGROUP RESUME.
     Resume { key: Key, group: Bytes, value: Option<Bytes> },
-    /// Proposed by the leader: the keys of ascending entries, as of the KEYFIELD that has this `epoch`.
+    /// Proposed by the leader: gives the ordering keys of entries, in ascending order of ID. It is ignored if
+    /// KEYFIELD was set again since `epoch`.
     Admit { key: Key, group: Bytes, epoch: u64, keys: Vec<(EntryId, Option<Bytes>)> },
     /// XSCHEDULE ADD with EVERY or CRON. For CRON, the leader sets `first_ms` with [`Command::plan_series`].
     ScheduleSeries {
@@ -62,8 +64,8 @@ pub enum DeliveryCommand {
         fields: Vec<Bytes>,
         replace: bool,
     },
-    /// Proposed by the leader: a sweep that also fires these CRON timers, which are in firing order. `None` means that
-    /// the leader is out of memory or disk space, and postpones all series.
+    /// Proposed by the leader: a sweep that also fires the CRON timers in `occurrences`, in that order. If
+    /// that is `None`, the leader is out of memory or disk space, and all recurring timers are postponed.
     SweepSeries {
         key: Key,
         limit: u32,
@@ -95,12 +97,13 @@ pub struct PolicyChange {
     pub consumer_ttl_ms: Option<u64>,
 }
 
-/// An exhausted entry, with its contents: apply cannot read those of a cold block.
+/// An exhausted entry. It includes the entry's contents, because apply cannot read them from a cold block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Letter {
     /// The entry.
     pub id: EntryId,
-    /// Its place among the released rows. A different place means that the row has changed since the leader read it.
+    /// Its position among the released pending entries. If apply finds another position, the pending entry
+    /// has changed since the leader read it.
     pub place: u64,
     /// Its names and values. Empty if it had been deleted.
     pub fields: Vec<Bytes>,
@@ -258,7 +261,7 @@ impl DeliveryQuery {
 }
 
 impl Command {
-    /// Gives each CRON series within the command its first time.
+    /// Sets the first firing time of each recurring CRON timer within the command, as computed by `first`.
     pub fn plan_series(&mut self, first: &dyn Fn(&Cron) -> Option<u64>) {
         self.edit_leaves(&mut |leaf| {
             if let Command::Delivery(command) = leaf
@@ -295,11 +298,11 @@ pub struct PolicyState {
     pub policy: Policy,
     /// When consumers are next checked against their TTL, in Unix milliseconds.
     pub check_consumers_ms: u64,
-    /// Retries that `>` has delivered.
+    /// The number of retries that reads with `>` have delivered.
     pub redelivered: u64,
     /// Entries that were moved to the dead-letter stream.
     pub dead_lettered: u64,
-    /// Pending entries that were given up because they had left the stream.
+    /// The number of pending entries that were dropped because their stream entries had been deleted.
     pub dropped: u64,
 }
 
@@ -323,13 +326,15 @@ impl TimerRecord {
     }
 }
 
-/// How far a stream was searched for entries to drop. The order of fields is part of format level 6.
+/// How far RETAIN-UNACKED has searched a stream for entries to drop. The order of fields is part of format
+/// level 6.
 ///
-/// A finished entry up to `checked` that is still there is pending in some group, and its acknowledgement drops it.
+/// If a finished entry up to `checked` is still in the stream, it is pending in some group. It is dropped
+/// when that group acknowledges it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnackedScan {
     /// The last entry that was examined.
     pub checked: EntryId,
-    /// Whether all cursors have passed entries after `checked`.
+    /// Whether the search has more to do, because all groups' cursors have passed entries after `checked`.
     pub behind: bool,
 }

@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 /// A time to live or a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExpireWhen {
-    /// Milliseconds from the stamp; zero and negative delete at once.
+    /// Milliseconds after the batch's timestamp. Zero or a negative value deletes at once.
     In(i64),
-    /// Unix milliseconds; the past deletes at once.
+    /// Unix milliseconds. A time in the past deletes at once.
     At(i64),
 }
 

@@ -1,5 +1,5 @@
-//! The settings and stored records of keys, rates, pauses and recurring timers. The order of variants and fields is
-//! part of format level 7.
+//! The settings and stored records of ordering keys, rates, pauses and recurring timers. The order of
+//! variants and fields is part of format level 7.
 
 use alloc::{boxed::Box, string::String, vec::Vec};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ pub struct Rate {
     pub window_ms: u64,
 }
 
-/// The options of XGROUP POLICY that decide which entry may start.
+/// The options of XGROUP POLICY that decide which entries may be delivered next.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// KEYFIELD. Without it, only `rate` can be set.
@@ -32,7 +32,8 @@ pub struct Limits {
     pub key_rate: Rate,
 }
 
-/// New values for [`Limits`]. `None` keeps one, and an empty `key_field` turns keys off.
+/// New values for [`Limits`]. `None` keeps the current value, and an empty `key_field` turns ordering keys
+/// off.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are those of `Limits`")]
 pub struct LimitsChange {
@@ -70,17 +71,18 @@ pub struct Cron {
 /// A CRON timer that is due. Times are Unix milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Occurrence {
-    /// The timer.
+    /// The timer's token.
     pub token: Bytes,
-    /// The time that the leader saw. Another one means that the timer has fired or was replaced.
+    /// The due time that the leader saw. If apply finds a different one, the timer has already fired or was
+    /// replaced.
     pub due_ms: u64,
-    /// Likewise, its rule.
+    /// The rule that the leader saw. If apply finds a different one, the timer was replaced.
     pub cron: Cron,
-    /// The next time. `None` ends the series.
+    /// The next time at which the timer fires. With `None`, it does not fire again.
     pub next_ms: Option<u64>,
 }
 
-/// The scalar part of a group's flow control.
+/// The settings and counters of a group's flow control, without its tables.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowState {
     /// The settings.
@@ -89,26 +91,29 @@ pub struct FlowState {
     pub paused_until_ms: u64,
     /// A lower bound of the reported `last-delivered-id`, unless an earlier entry is queued.
     pub(crate) delivered_id: EntryId,
-    /// Differs each time that KEYFIELD is set, so that a stale admission is ignored.
+    /// Changes each time that KEYFIELD is set, so that an admission prepared for an earlier KEYFIELD is
+    /// ignored.
     pub(crate) epoch: u64,
-    /// The highest key number so far.
+    /// The highest number given to an ordering key so far.
     pub(crate) last_key: u64,
-    /// Orders deliveries: it rises with each, and is at least the time in 1/1024 ms.
+    /// A counter that orders deliveries. It increases with each delivery, and is at least the current time in
+    /// units of 1/1024 ms.
     pub(crate) turn: u64,
-    /// The sum of the clock's forward steps. Rates use the time minus this.
+    /// The total of the cluster clock's forward steps. Rates subtract it from the time, so that a step does
+    /// not count as elapsed time.
     pub(crate) stepped_ms: u64,
     /// Where the last of those steps ended.
     pub(crate) stepped_to_ms: u64,
 }
 
-/// A key of a group.
+/// An ordering key of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyRecord {
-    /// Stands for the key in the tables.
+    /// The number that identifies the ordering key in the tables.
     pub number: u64,
-    /// The value. `None` for the entries without the field.
+    /// The value of the KEYFIELD field. `None` stands for the entries that lack the field.
     pub name: Option<Bytes>,
-    /// The turn of its last delivery.
+    /// The value of the group's `turn` counter at the key's last delivery.
     pub served: u64,
     /// As [`FlowState::paused_until_ms`].
     pub paused_until_ms: u64,
@@ -124,19 +129,21 @@ pub enum FlowTable {
     KeyUsage,
 }
 
-/// A part of a group's flow control, or a change to it, in a snapshot or fragment. They come in this order.
+/// A part of a group's flow control, or a change to it, in a snapshot or fragment. Records appear in the
+/// order of these variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum FlowRecord {
-    /// Creates or updates it. `cursor` is the last admitted entry, and `entries_read` counts up to there.
+    /// Creates or updates the flow control. `cursor` is the last admitted entry, and `entries_read` counts
+    /// the entries up to that one.
     State { state: Box<FlowState>, cursor: EntryId, entries_read: Option<u64> },
-    /// Adds or replaces keys.
+    /// Adds or replaces ordering keys.
     Keys(Vec<KeyRecord>),
     /// Removes and adds rows, which are packed as in `containers/tuple_set.rs`.
     Rows { table: FlowTable, removed: Bytes, added: Bytes },
-    /// Removes keys by number.
+    /// Removes ordering keys by number.
     RemoveKeys(Vec<u64>),
-    /// Removes all of it.
+    /// Removes the group's flow control entirely.
     Remove,
 }
 

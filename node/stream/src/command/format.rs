@@ -1,4 +1,4 @@
-//! The additions to the log format. `facts/level.rs` tells which of them a command needs.
+//! The additions to the log format. `facts/level.rs` determines which of them a command needs.
 
 /// The additions to the log format, oldest first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -90,18 +90,20 @@ pub enum Change {
     Ledger(bool),
     /// Sets ranges of finished entries by their first and last ID. `None` removes the range.
     Finished(Vec<(EntryId, Option<EntryId>)>),
-    /// Likewise for skipped entries.
+    /// Sets or removes ranges of skipped entries, in the same form as `Finished`.
     Skipped(Vec<(EntryId, Option<EntryId>)>),
     /// Sets or clears the number of the consumer at which each waiting entry timed out.
     TimedOut { group: Bytes, rows: Vec<(EntryId, Option<u32>)> },
-    /// Changes the keys, rates and pauses of a group. Without it, [`Change::Group`] leaves a cursor that skips nothing.
+    /// Changes the ordering keys, rates and pauses of a group. If this change is left out, the cursor from
+    /// [`Change::Group`] still skips no undelivered entry.
     Flow { group: Bytes, record: FlowRecord },
     /// Sets or clears how the timers with these tokens repeat.
     Series(Vec<(Bytes, Option<Repeat>)>),
     /// Cuts a string, or pads it with zeros, to `len` bytes. Then overwrites it at each offset. Only a standby is sent
     /// this and the next two variants.
     Pages { len: u64, pages: Vec<(u64, Bytes)> },
-    /// Replaces the open block of a stream. Its bytes are those to append.
+    /// Extends the open block of a stream. The block's `bytes` are only those to append, and its other fields
+    /// describe the result.
     ExtendBlock(EntryBlock),
     /// Empties a stream, but keeps the blocks whose first ID is in one of these ascending, inclusive ranges.
     KeepBlocks(Vec<(EntryId, EntryId)>),
@@ -146,7 +148,7 @@ pub struct ListRun {
     pub position: i64,
     /// The number of elements.
     pub count: u32,
-    /// Each element after its length.
+    /// The elements, each preceded by its length.
     pub(crate) bytes: Bytes,
 }
 
@@ -174,7 +176,7 @@ pub struct EntryBlock {
 }
 
 impl EntryBlock {
-    /// Stands for a cold block that could not be read. It never leaves this crate.
+    /// A placeholder for a cold block that could not be read. It never leaves this crate.
     pub(crate) const UNREADABLE: EntryBlock = EntryBlock {
         first: EntryId::MIN,
         last: EntryId::MIN,
@@ -372,7 +374,8 @@ impl Fragment {
     }
 }
 
-/// What one element weighs besides its bytes. A megabyte of weight then takes a few milliseconds to apply.
+/// The weight of one element in addition to its bytes. It is chosen so that a megabyte of weight takes a few
+/// milliseconds to apply.
 pub(crate) const ELEMENT_WEIGHT: usize = 128;
 const ELEMENT_BYTES: usize = 24;
 

@@ -88,7 +88,7 @@ impl HashEdit {
         match self {
             Self::GetExpire { until, .. } => cost.consuming(until.may_have_passed()),
             Self::GetRemove { .. } => cost.consuming(true),
-            // HIMPORT SET sends no field names.
+            // HIMPORT SET sends no field names, so the hash can be much larger than the request.
             Self::Replace { .. } => cost.with(Growth::Value(cost.weight as u64)),
             Self::Set { .. }
             | Self::SetNew { .. }
@@ -124,7 +124,8 @@ pub enum HashQuery {
     Strlen { field: Bytes },
     /// HRANDFIELD: one field, up to `count` different ones, or `-count` of which some may be the same.
     Draw { count: Option<i64>, values: bool },
-    /// HSCAN: the next cursor (0 at the end) and about `count` fields, without those that do not fit the pattern.
+    /// HSCAN. Returns the next cursor (0 at the end) and about `count` fields, minus those that do not match
+    /// the pattern.
     Scan { cursor: u64, count: u64, pattern: Option<Bytes>, values: bool },
     /// HTTL, HPTTL, HEXPIRETIME and HPEXPIRETIME. Returns the time of each field, -1 if it has no deadline, or -2 if
     /// it does not exist.

@@ -13,11 +13,12 @@ use weir_types::{Database, SlotRange};
 pub enum HistoryStep {
     /// Opens an [`Epoch`] for the leader of Raft term `term`, unless one is open.
     BeginEpoch { id: u64, term: u64 },
-    /// Ends the open epoch at `end`, if it is of a term before `term`.
+    /// Ends the open epoch at `end`, if it belongs to a Raft term before `term`.
     EndEpoch { term: u64, end: Point },
     /// Records the verification of a feed's slots. A difference ends the feed, so that the next one repairs it.
     Checked { feed: u64, check: Check },
-    /// Sets the shard's time, also to an earlier one, unless the shard has had this start or a later one.
+    /// Sets the shard's time, possibly back, after a promotion. It is ignored if the shard has already logged
+    /// this start or a later one.
     StartClock(ClockStart),
     /// At the destination of a slot migration: takes the source's history for these slots.
     Inherit { ranges: Vec<SlotRange>, history: History },
@@ -28,7 +29,8 @@ pub enum HistoryStep {
 pub struct History {
     /// On a primary: the epochs that led to its state.
     pub(crate) epochs: Vec<Epoch>,
-    /// The version at the last SWAPDB of each database. A swap gives keys other contents, but no new versions.
+    /// The key version at the last SWAPDB of each database. It is recorded because a swap changes the
+    /// contents under a key's name without giving the key a new version.
     pub(crate) swapped_at: BTreeMap<Database, u64>,
     /// On a standby: where the served keys of these disjoint ranges came from.
     pub(crate) provenance: Vec<(SlotRange, Provenance)>,
@@ -47,11 +49,12 @@ pub(crate) struct Epoch {
     pub(crate) term: u64,
     /// `None` while it is open.
     pub(crate) end: Option<Point>,
-    /// The shard has been a standby since, so its keys have another cluster's versions.
+    /// Whether the shard has been a standby since this epoch, in which case its keys have another cluster's
+    /// versions.
     pub(crate) is_overwritten: bool,
 }
 
-/// A point in a shard's log. Neither field falls within an epoch.
+/// A point in a shard's log. Within one epoch, neither field decreases.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
     /// The last timestamp.
@@ -76,7 +79,8 @@ pub struct Provenance {
     pub mark: Option<Mark>,
     /// The primary's cluster time.
     pub primary_ms: u64,
-    /// How far that was behind the primary's wall clocks. It may have caught up by this much since.
+    /// How far the primary's cluster time was behind its wall clocks. It may have caught up by this much
+    /// since.
     pub behind_ms: u64,
     /// The standby's wall time before the primary's time was read.
     pub asked_ms: u64,
@@ -107,8 +111,11 @@ pub struct ClockStart {
 }
 
 impl ClockStart {
-    /// A time that orders all of a shard's log, for a timestamp that was given since this start. If cluster time went
-    /// back at the start, it goes on from where it was before, until cluster time has slewed up to it. Archives use it.
+    /// Converts a timestamp issued since this start to *log time*, which archives use because it never goes
+    /// back within a shard's log.
+    ///
+    /// If the promotion set cluster time back, log time continues from its value before the promotion, until
+    /// cluster time has caught up with it by slewing. Otherwise the two are equal.
     pub fn log_time_ms(&self, stamp_ms: u64) -> u64 {
         let elapsed_ms = stamp_ms.saturating_sub(self.time_ms);
         stamp_ms.max(self.log_ms + elapsed_ms - elapsed_ms / 11)
@@ -120,7 +127,8 @@ impl ClockStart {
         log_ms.min(self.time_ms.saturating_add(elapsed_ms).saturating_add(elapsed_ms / 10))
     }
 
-    /// An equivalent start at a later timestamp, with what is then left of the gap to the wall clocks.
+    /// Returns an equivalent start at the later timestamp `stamp_ms`, with the gap to the wall clocks that
+    /// remains at that time.
     pub fn advanced_to(&self, stamp_ms: u64) -> ClockStart {
         let elapsed_ms = stamp_ms.saturating_sub(self.time_ms);
         let time_ms = self.time_ms + elapsed_ms;

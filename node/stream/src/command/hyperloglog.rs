@@ -14,6 +14,7 @@ pub enum HyperLogLogEdit {
     Add(Vec<Bytes>),
     /// PFMERGE of all keys.
     Merge,
-    /// Stores the estimate in the string, as PFCOUNT does in Redis. A followed import repeats this to keep the bytes equal.
+    /// Stores the estimate in the string, as PFCOUNT does in Redis. An import that follows a Redis server
+    /// replays this, so that the bytes stay equal.
     CacheCount,
 }

@@ -179,7 +179,7 @@ pub enum Command {
     EditString { key: Key, edit: StringEdit },
     /// MSET, MSETNX and SETNX. Sets either all keys or none. The last two return 1 or 0 accordingly.
     SetMany { pairs: Vec<(Key, Bytes)>, only_if_absent: bool },
-    /// RESTORE. `value` is what [`crate::load_dump`] made of the payload.
+    /// RESTORE. `value` is the payload as converted by [`crate::load_dump`].
     Restore { key: Key, value: Bytes, ends: Option<ExpireWhen>, replace: bool },
     /// A write to a hash.
     EditHash { key: Key, edit: HashEdit },
@@ -189,7 +189,7 @@ pub enum Command {
     EditSortedSet { keys: Vec<Key>, edit: SortedSetEdit },
     /// A write to lists.
     EditList { keys: Vec<Key>, edit: ListEdit },
-    /// SORT with STORE. Returns the length of the list that it leaves.
+    /// SORT with STORE. Returns the length of the stored list.
     Sort { from: Key, to: Key, sort: Sort },
     /// MSETEX. Sets all keys and returns 1, or sets none and returns 0.
     SetManyIf(SetMany),
@@ -205,7 +205,8 @@ pub enum Command {
     EditBits { keys: Vec<Key>, edit: BitEdit },
     /// Frees up to `limit` expired deduplication records of the shard's streams. Needs format level 4.
     ExpireRecords { limit: u32 },
-    /// A command in a database that the shard holds whole. This and all later variants need format level 4.
+    /// A command in a database that is stored entirely in this shard. This and all later variants need at
+    /// least format level 4.
     InDatabase { database: Database, command: Box<Command> },
     /// Runs a transaction or script if all conditions hold. Otherwise does nothing, and returns a nil array.
     Checked { conditions: Vec<Condition>, command: Box<Command> },
@@ -215,7 +216,7 @@ pub enum Command {
     CopyTo { from: Key, to: Key, database: Database, replace: bool },
     /// SWAPDB.
     SwapDatabases(Database, Database),
-    /// Deletes the shard's keys in all databases, where [`Command::Flush`] empties one.
+    /// Deletes the shard's keys in all databases, whereas [`Command::Flush`] empties only one.
     FlushAll,
     /// A stream command with settings other than the shard's. Needs format level 4.
     WithSettings { settings: StreamSettings, command: Box<Command> },

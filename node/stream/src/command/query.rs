@@ -59,7 +59,8 @@ pub enum Query {
     RefCount { key: Key },
     /// MEMORY USAGE in bytes, estimated; nil without a key.
     MemoryUsage { key: Key },
-    /// Part of SCAN: the next cursor (0 at the end), then key and type of about `count` keys from `cursor` on.
+    /// The shard's part of SCAN. Returns the next cursor (0 at the end), then the name and type of about
+    /// `count` keys, starting at `cursor`.
     Scan { cursor: u64, count: u64 },
     /// Checks that each key has the group. Returns OK, or the error that XREADGROUP would return.
     HaveGroup { keys: Vec<Key>, group: Bytes },
@@ -85,7 +86,8 @@ pub enum Query {
     WithSlots(Box<Query>),
     /// GETBIT, BITCOUNT, BITPOS or BITFIELD_RO. Needs format level 4.
     Bits { key: Key, query: BitQuery },
-    /// A query in a database that the shard holds whole. This and all later variants need format level 4.
+    /// A query in a database that is stored entirely in this shard. This and all later variants need at least
+    /// format level 4.
     InDatabase { database: Database, query: Box<Query> },
     /// KEYS.
     Keys { pattern: Bytes },

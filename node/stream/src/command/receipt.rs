@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Identifies one attempt at a forwarded write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RequestId {
-    /// A random number of the process that forwarded it.
+    /// A random number that identifies the process that forwarded the write.
     pub origin: u64,
     /// Unique within that process.
     pub sequence: u64,
@@ -29,12 +29,13 @@ pub struct Receipt {
 /// How the reply to a forwarded write follows from the reply to its logged command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ReplySource {
-    /// They are the same.
+    /// The client's reply is the command's reply.
     Command,
-    /// The same, unless a stream delivered this many entries: the read then continued in other log entries.
+    /// The client's reply is the command's reply, unless one stream delivered this many entries. In that case
+    /// the read continued in other log entries.
     FirstPart(u64),
-    /// The command holds the writes of a script. If they were applied, the reply is this encoded one, or else was too
-    /// large to log.
+    /// The command holds the writes of a script. If they were applied, the client's reply is this encoded
+    /// reply. `None` means that the reply was too large to log.
     Script(Option<Bytes>),
     /// The write continued in other log entries.
     Incomplete,

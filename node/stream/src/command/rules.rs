@@ -79,8 +79,9 @@ pub enum Rule {
     /// A range of a sorted set by member finds its bounds among all members. Before, it searched only those with the
     /// lowest score.
     MemberRangesSpanScores,
-    /// The shards of a pair keep a history of their rounds, in which SWAPDB takes a version, and snapshots store only
-    /// the staged keys that have changed. Before, there was no history, and snapshots stored all staged keys.
+    /// The shards of a pair keep a history of their rounds, SWAPDB uses up a key version, and snapshots store
+    /// only the staged keys that have changed. Before, there was no history, and snapshots stored all staged
+    /// keys.
     StandbyHistory,
 }
 

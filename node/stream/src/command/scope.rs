@@ -16,7 +16,7 @@ pub(crate) enum Touch<'a> {
     AnyKey(Database),
 }
 
-/// Receives touches until it breaks. Only a search for a slot breaks.
+/// A callback that receives each touch until it returns `Break`. Only a search for a slot stops early.
 pub(crate) type Visitor<'a, 'v> = &'v mut dyn FnMut(Touch<'a>) -> ControlFlow<Slot>;
 
 impl Touch<'_> {
@@ -39,7 +39,8 @@ impl Command {
         if database == Database::ZERO { self } else { self.in_whole_database(database) }
     }
 
-    /// As [`Command::in_database`], but database 0 too has to be in one shard.
+    /// As [`Command::in_database`], but also wraps a command for database 0, which must then be stored
+    /// entirely in one shard.
     pub fn in_whole_database(self, database: Database) -> Command {
         match self {
             Command::InDatabase { .. } => self,
@@ -73,7 +74,8 @@ impl Query {
         if database == Database::ZERO { self } else { self.in_whole_database(database) }
     }
 
-    /// As [`Query::in_database`], but database 0 too has to be in one shard.
+    /// As [`Query::in_database`], but also wraps a query for database 0, which must then be stored entirely
+    /// in one shard.
     pub fn in_whole_database(self, database: Database) -> Query {
         match self {
             Query::InDatabase { .. } => self,

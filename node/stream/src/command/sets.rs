@@ -87,6 +87,7 @@ pub enum SetQuery {
     Combined { how: Combine },
     /// SINTERCARD, SUNIONCARD, SDIFFCARD. Counting stops at `limit`.
     CombinedCount { how: Combine, limit: Option<u64> },
-    /// SSCAN: the next cursor (0 at the end) and about `count` members, without those that do not fit the pattern.
+    /// SSCAN. Returns the next cursor (0 at the end) and about `count` members, minus those that do not match
+    /// the pattern.
     Scan { cursor: u64, count: u64, pattern: Option<Bytes> },
 }

@@ -25,7 +25,7 @@ pub struct Sort {
 }
 
 impl Sort {
-    /// Whether it holds a copy of another key's value for each element.
+    /// Whether sorting keeps a copy of another key's value in memory for each element.
     pub fn copies_values(&self) -> bool {
         !self.get.is_empty() || self.by.is_some() && self.alpha
     }

@@ -18,7 +18,7 @@ pub enum SortedSetEdit {
     Remove { members: Vec<Bytes> },
     /// ZREMRANGEBYRANK, ZREMRANGEBYSCORE, ZREMRANGEBYLEX. Returns the number of members removed.
     RemoveSpan(Span),
-    /// ZPOPMIN and ZPOPMAX. Without a count: the member and its score, without a pair around them.
+    /// ZPOPMIN and ZPOPMAX. Without a count, it returns the member and its score as a flat array.
     Pop { end: ScoreEnd, count: Option<u64> },
     /// ZMPOP and BZMPOP pop from the first key that has members, and return the key and those members, or a nil
     /// array. Without a count, this is BZPOPMIN or BZPOPMAX, which return the key, the member and its score.
@@ -205,7 +205,7 @@ pub enum SortedSetQuery {
     IntersectionLength { limit: u64 },
     /// ZRANDMEMBER: one member, up to `count` different ones, or `-count` of which some may be the same.
     Draw { count: Option<i64>, with_scores: bool },
-    /// ZSCAN: the next cursor (0 at the end) and about `count` members with their scores, without those that do not fit the
-    /// pattern.
+    /// ZSCAN. Returns the next cursor (0 at the end) and about `count` members with their scores, minus those
+    /// that do not match the pattern.
     Scan { cursor: u64, count: u64, pattern: Option<Bytes> },
 }

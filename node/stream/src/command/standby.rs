@@ -10,20 +10,21 @@ use weir_types::SlotRange;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum StandbyStep {
-    /// Takes a role, unless the shard has had a later one. A new role ends all feeds.
+    /// Sets the shard's role, unless it already has this role or a later one. A new role ends all feeds.
     SetRole(ShardRole),
     /// At the destination of a slot migration: takes the source's role, and its record of what has arrived.
     Inherit { role: ShardRole, arrivals: Vec<(SlotRange, Arrival)> },
     /// Starts a feed for some slots, and ends the feeds that overlap it. Returns the feed's number. It is refused
     /// unless the shard is [following](Mode::Following) in `epoch`.
     Open { epoch: u64, ranges: Vec<SlotRange> },
-    /// As [`StandbyStep::Stage`] at format level 7, where each slot or database is published once the round has moved
-    /// past it. `ends_round` says that the feed's slots are now as `source` describes them.
+    /// The form of [`StandbyStep::Stage`] at format level 7, which publishes each slot or database as soon as
+    /// the round has moved past it. With `ends_round`, the feed's slots now have the state that `source`
+    /// describes.
     Apply { feed: u64, sequence: u64, fragments: Vec<Fragment>, source: Arrival, ends_round: bool },
     /// Stages the next fragments of a feed. `sequence` counts from 0, and a repeat does nothing. With `end`, it then
     /// publishes the whole round. If the round `frees_disk`, the step is admitted on a full disk. Needs format level 8.
     Stage { feed: u64, sequence: u64, fragments: Vec<Fragment>, frees_disk: bool, end: Option<Box<RoundEnd>> },
-    /// Needs format level 8.
+    /// Changes the shard's history. Needs format level 8.
     History(Box<HistoryStep>),
 }
 
@@ -45,7 +46,7 @@ impl From<HistoryStep> for StandbyStep {
 /// The part of the cluster's standby state that each shard logs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardRole {
-    /// Rises with each change.
+    /// Increases with each change of the role.
     pub epoch: u64,
     /// What may change the data.
     pub mode: Mode,
@@ -72,7 +73,7 @@ pub enum Mode {
 pub struct Arrival {
     /// The state has every write that was acknowledged before this time on the standby's clock, in Unix milliseconds.
     pub as_of_ms: u64,
-    /// The same on the primary's clock.
+    /// The state has every write that was acknowledged before this time on the primary's clock.
     pub moment_ms: u64,
     /// Its last timestamp.
     pub stamp_ms: u64,

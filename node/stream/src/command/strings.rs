@@ -28,7 +28,7 @@ pub struct Set {
 pub struct SetMany {
     /// Keys and values.
     pub pairs: Vec<(Key, Bytes)>,
-    /// NX: none of the keys may be there; XX: all of them have to be.
+    /// With NX, none of the keys may exist. With XX, all of them must exist.
     pub condition: SetCondition,
     /// EX/PX (delta) or EXAT/PXAT (deadline), in ms.
     pub expire: Option<ExpireWhen>,
@@ -45,13 +45,13 @@ pub enum SetCondition {
     IfAbsent,
     /// XX.
     IfPresent,
-    /// IFEQ: this string is there.
+    /// IFEQ: the key holds this string.
     IfEqual(Bytes),
-    /// IFNE: another string, or nothing.
+    /// IFNE: the key holds another string, or does not exist.
     IfNotEqual(Bytes),
-    /// IFDEQ: a string with this digest is there, 16 hexadecimal digits.
+    /// IFDEQ: the key holds a string with this digest, given as 16 hexadecimal digits.
     IfDigest(Bytes),
-    /// IFDNE: a string with another digest, or nothing.
+    /// IFDNE: the key holds a string with another digest, or does not exist.
     IfNotDigest(Bytes),
 }
 

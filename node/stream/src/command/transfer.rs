@@ -16,7 +16,8 @@ pub enum Transfer {
     Found,
     /// At the source: starts a new attempt of a migration, and returns the attempt's number.
     Offer { migration: u64, ranges: Vec<SlotRange> },
-    /// At the destination: applies fragments to invisible staging. `sequence` counts from 0, and a repeat does nothing.
+    /// At the destination: applies fragments to the staged keys, which clients cannot see yet. `sequence`
+    /// counts from 0, and a repeated step does nothing.
     Stage { attempt: Attempt, sequence: u64, fragments: Vec<Fragment> },
     /// At the source: stops serving the offered slots.
     Freeze { attempt: u64 },
@@ -35,7 +36,7 @@ pub enum Transfer {
     EndLoad { id: u64 },
     /// [`Command::Flush`], but it returns the slots that it emptied as [`Query::OwnedSlots`](crate::Query::OwnedSlots) does.
     Flush,
-    /// Likewise for [`Command::FlushAll`]. Needs format level 4.
+    /// [`Command::FlushAll`], but it also returns the slots that it emptied. Needs format level 4.
     FlushAll,
     /// Changes the shard's role, or applies changes from the primary. Needs format level 7.
     Standby(StandbyStep),
@@ -75,7 +76,7 @@ pub enum LoadStep {
     /// Step 0. Returns the shard's slots as [`Query::OwnedSlots`](crate::Query::OwnedSlots) does. With `pause_expiry`,
     /// nothing in the shard expires by itself until the load ends.
     Open { pause_expiry: bool },
-    /// Applies fragments to invisible staging.
+    /// Applies fragments to the staged keys, which clients cannot see yet.
     Stage(Vec<Fragment>),
     /// Makes all staged keys visible, in time proportional to their number. Without `replace`, an existing key refuses
     /// the step with `BUSYKEY`. Replacing a stream never lowers its last ID.
@@ -83,8 +84,8 @@ pub enum LoadStep {
     /// Applies writes to the visible keys, each at its own time in Unix milliseconds or else at the batch's. Returns
     /// the position and text of each error as a flat array.
     Run(Vec<(Option<u64>, Command)>),
-    /// As step 0, opens the load as `Open` does, but pauses expiry only in the followed databases. A later one
-    /// replaces their list. Needs format level 7.
+    /// As step 0, it opens the load like `Open`, but pauses expiry only in the followed databases. As a later
+    /// step, it replaces the list of those databases. Needs format level 7.
     Follow(Following),
 }
 
@@ -95,12 +96,13 @@ pub struct Following {
     pub source: String,
     /// The source's address, for operators.
     pub name: String,
-    /// Nothing in them expires by itself until the load ends.
+    /// The followed databases. Nothing in them expires by itself until the load ends.
     pub databases: Vec<Database>,
 }
 
 impl Transfer {
-    /// Leaves out the commands of a [`LoadStep::Run`], which [`Command::format`] visits itself.
+    /// Returns the format that this step needs. It ignores the commands of a [`LoadStep::Run`], which
+    /// [`Command::format`] visits itself.
     pub(crate) fn format(&self) -> Format {
         let contents = match self {
             Self::Stage { fragments, .. } | Self::Load { step: LoadStep::Stage(fragments), .. } => {
@@ -134,9 +136,11 @@ impl Command {
         if let HistoryStep::StartClock(start) = **step { Some(start) } else { None }
     }
 
-    /// The time to which this command raises the shard's clock, whatever the timestamp of its batch.
+    /// Returns the time to which this command advances the shard's clock, regardless of its batch's
+    /// timestamp.
     ///
-    /// A handover carries each shard's time to the other, so that its steps are in order at any point in time.
+    /// A handover passes each shard's time to the other. Its steps therefore have ordered timestamps across
+    /// both logs, and the logs are consistent when cut at any point in time.
     pub fn stamp_floor_ms(&self) -> u64 {
         match self {
             Command::Transfer(Transfer::Activate { handover, .. }) => handover.stamp_ms,

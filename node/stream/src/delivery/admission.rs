@@ -1,4 +1,5 @@
-//! The leader's part in giving entries their keys: finds those that apply cannot read, and logs their keys.
+//! The leader's part in admission, which puts each entry into the queue of its ordering key. It reads the
+//! entries that apply cannot read, and logs their ordering keys.
 
 use crate::command::{Command, DeliveryCommand, Key};
 use crate::keyspace::Agenda;
@@ -10,17 +11,19 @@ use bytes::Bytes;
 use core::ops::ControlFlow;
 use weir_types::{Database, EntryId};
 
-/// The most keys in one command.
+/// The most entries that one command admits.
 const ENTRIES_MAX: usize = 2048;
-/// The bytes of entries that are read for one command. It gets at least one entry.
+/// The most bytes of entries that are read for one command. At least one entry is always read.
 const BYTES_MAX: usize = 2 << 20;
-/// The bounds of one round, which reads for several commands while producers append quickly.
+/// The limits of one round of admission. While producers append quickly, a round reads entries for several
+/// commands.
 const ROUND_COMMANDS_MAX: u64 = 128;
 const ROUND_BYTES_MAX: usize = 32 << 20;
 
-/// What a group's previous round of admission leaves for the next one.
+/// The state that sizes a group's next round of admission from the rate of appends.
 ///
-/// A round waits in the same queue as the appends, so one of a fixed size would fall behind them without limit.
+/// A round waits in the same queue as the appends, so rounds of a fixed size could fall further and further
+/// behind.
 #[derive(Debug, Default)]
 pub struct AdmissionPace {
     entries_added: Option<u64>,
@@ -34,7 +37,7 @@ impl AdmissionPace {
     }
 }
 
-/// The next entries of a group that need a key.
+/// The next entries of a group whose ordering keys must be logged.
 #[derive(Debug)]
 pub struct DueAdmission {
     database: Database,
@@ -61,13 +64,13 @@ impl DueAdmission {
 }
 
 impl Machine {
-    /// Whether any group has entries without a key.
+    /// Whether any group has entries whose ordering key is not known yet.
     pub fn needs_admission(&self) -> bool {
         self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Admissions).is_some())
             && !self.is_read_only()
     }
 
-    /// The database, stream and name of each such group.
+    /// Returns the database, stream and name of each group that has entries to admit.
     pub fn groups_to_admit(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
         self.streams_on(Agenda::Admissions).filter(|(.., stream)| !self.awaits_restore(stream)).flat_map(
             |(database, key, stream)| {
@@ -77,10 +80,12 @@ impl Machine {
         )
     }
 
-    /// The next entries to admit for a group of the selected database, and a reply with their contents.
+    /// Returns the next entries to admit for a group of the selected database, and a reply with their
+    /// contents.
     ///
     /// # Errors
-    /// The node `is_full`, and the group has enough queued entries to go on with.
+    /// The node is out of memory or disk space (`is_full`), and the group already has enough queued entries
+    /// to keep its consumers busy.
     pub fn due_admission(
         &self,
         key: &Key,
@@ -98,7 +103,8 @@ impl Machine {
         let mut ids = group.unadmitted(&stream.entries, commands * ENTRIES_MAX).into_iter().peekable();
         let (mut entries, mut bytes) = (Entries::new(), 0);
         while let Some(&first) = ids.peek().filter(|_| bytes < bytes_max) {
-            // Most are consecutive, and a walk is much cheaper than a lookup for each.
+            // Most of the IDs are consecutive, and walking the stream is much cheaper than looking up each
+            // one.
             stream.entries.walk(first, EntryId::MAX, |entry| {
                 if bytes >= bytes_max || ids.next_if_eq(&entry.id()).is_none() {
                     return ControlFlow::Break(());

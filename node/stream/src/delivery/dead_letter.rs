@@ -9,7 +9,8 @@ use alloc::{boxed::Box, string::ToString, vec::Vec};
 use bytes::Bytes;
 use weir_types::{Database, EntryId};
 
-/// The fields that follow a dead letter's own. The Rust client's `Worker` writes the same.
+/// The fields that are appended to a dead letter's own fields. The Rust client's `Worker` writes the same
+/// ones.
 const ORIGIN: [&str; 5] = ["dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"];
 /// The bounds of one log entry. It holds at least one letter.
 const LETTERS_MAX: usize = 512;
@@ -45,7 +46,8 @@ impl Group {
 }
 
 impl Machine {
-    /// Whether any group has entries to move now. They wait for a restore, which may still replace their target.
+    /// Whether any group has dead letters to move now. This is false during a restore, which may still
+    /// replace the dead-letter stream.
     pub fn has_letters(&self) -> bool {
         self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Letters).is_some())
             && !self.is_restoring()
@@ -100,7 +102,8 @@ impl Machine {
         Ok(Some((due, Reply::Entries(entries))))
     }
 
-    /// An entry leaves the pending list only after its append has succeeded.
+    /// Moves `letters` to the stream `target`. An entry leaves the pending list only after it has been
+    /// appended there.
     pub(super) fn dead_letter(
         &mut self,
         unit: &mut Unit,
@@ -143,7 +146,8 @@ impl Machine {
 }
 
 fn letter_fields(letter: &Letter, key: &Key, group: &Bytes, deliveries: u64) -> Vec<Bytes> {
-    // The origin of an earlier hop is replaced, so that an entry cannot grow in a cycle of dead-letter streams.
+    // If the entry is already a dead letter, replace its origin fields, so that it cannot keep growing in a
+    // cycle of dead-letter streams.
     let own = match letter.fields.split_last_chunk::<{ 2 * ORIGIN.len() }>() {
         Some((own, last)) if last.iter().step_by(2).eq(ORIGIN.iter()) => own,
         _ => &letter.fields,

@@ -1,4 +1,5 @@
-//! The options of XGROUP POLICY for keys and rates, XGROUP PAUSE and RESUME, and steps of the clock.
+//! The options of XGROUP POLICY for ordering keys and rates, XGROUP PAUSE and RESUME, and forward steps of
+//! the cluster clock.
 
 use crate::command::{Key, Limits, LimitsChange, PolicyChange, Rate, Rule};
 use crate::keyspace::Agenda;
@@ -8,7 +9,7 @@ use crate::stream::{Group, shortened};
 use alloc::{format, vec::Vec};
 use bytes::Bytes;
 
-/// The most keys of a group that XGROUP PAUSE can hold at once.
+/// The most ordering keys of one group that can be paused at once.
 const PAUSED_KEYS_MAX: u64 = 100_000;
 
 const NEEDS_ACKWAIT: &str =

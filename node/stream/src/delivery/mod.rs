@@ -37,7 +37,7 @@ impl Machine {
             }
             DeliveryCommand::SetLimits { key, group, change, limits } => {
                 self.require_flow_control()?;
-                // RESET alone would remove the policy.
+                // Set an option explicitly, because RESET without other options would remove the policy.
                 let max_pending = change.max_pending.or_else(|| change.reset.then_some(0));
                 self.set_policy(unit, (key, group), &PolicyChange { max_pending, ..change.clone() }, limits)
             }

@@ -21,7 +21,7 @@ impl Machine {
             self.convert_queues(unit);
         }
         if self.rules.has(Rule::StandbyHistory) && !before.has(Rule::StandbyHistory) {
-            // The older rules do not record which staged keys have changed.
+            // Discard what is staged, because the older rules did not record which staged keys have changed.
             self.drop_feeds(unit, &SlotSet::all());
         }
         Reply::Ok

@@ -16,7 +16,7 @@ pub struct DueSweep {
     pub database: Database,
     /// Its key.
     pub key: Key,
-    /// Whether the sweep has to name the blocked readers.
+    /// Whether the sweep checks for idle consumers, and must therefore list the blocked readers.
     pub checks_consumers: bool,
 }
 
@@ -30,8 +30,8 @@ impl Machine {
             .filter(|_| !self.is_read_only())
     }
 
-    /// Up to `limit` streams of each database that need a sweep. A restore that is still running finds the streams that
-    /// it has loaded unchanged, unless clients use them.
+    /// Returns up to `limit` streams per database that need a sweep. It skips streams that a running restore
+    /// has loaded and no client has changed, so that the restore finds them unchanged.
     pub fn due_sweeps(&self, now_ms: u64, limit: usize) -> Vec<DueSweep> {
         self.due_sweeps_in(now_ms, limit, &|_, _| true)
     }
@@ -84,7 +84,8 @@ impl Machine {
         .collect()
     }
 
-    /// All served streams that are on an agenda, whether they are due or not.
+    /// Returns all served streams that have work of the kind `agenda` scheduled, whether or not it is due
+    /// yet.
     pub(super) fn streams_on(&self, agenda: Agenda) -> impl Iterator<Item = (Database, &Key, &Stream)> {
         self.keyspace.in_use().flat_map(move |(database, keys)| {
             let served = keys.due_on(agenda, u64::MAX).filter(move |key| self.owns(database.slot_of(key)));

@@ -51,7 +51,8 @@ impl Machine {
         replace: bool,
     ) -> Result<Reply, Refusal> {
         self.require_flow_control()?;
-        // A REPLACE with the same rule keeps the time, so that a program can send it at each start.
+        // A REPLACE with the same rule keeps the next firing time, so that an application can safely send it
+        // at each start.
         let kept_ms = self
             .timers_at(key)?
             .filter(|timers| timers.repeat(token) == Some(repeat))
@@ -86,7 +87,7 @@ impl Machine {
         Ok(Reply::Int(1))
     }
 
-    /// Counts as a change of the entries, so that WATCH sees it.
+    /// Changes a stream's timers. This counts as a change of the entries, so that WATCH detects it.
     fn change_timers(&mut self, key: &Key, change: impl FnOnce(&mut Timers)) {
         self.keyspace.change_stream(key, |stream| {
             change(&mut stream.delivery_mut().timers);

@@ -24,7 +24,8 @@ impl Ready {
 }
 
 impl Machine {
-    /// What a command that is blocked on `key` would find now. For an expired key, it waits for the logged deletion.
+    /// Returns what a command that is blocked on `key` would find now. If the key has expired, the command
+    /// keeps waiting until the deletion is logged.
     pub fn ready(&self, now_ms: u64, key: &Key, awaited: &Awaited) -> Ready {
         if self.is_due(key, now_ms) {
             return Ready::Nothing;
@@ -75,8 +76,9 @@ impl Machine {
         Some(if oldest.is_released() { 0 } else { oldest.delivered_ms.saturating_add(min_idle_ms) })
     }
 
-    /// The consumer that would read nothing although [`Machine::ready`] counts entries, because all of them are retries
-    /// that timed out there. Also returns when that changes, in Unix milliseconds.
+    /// Returns the consumer, if any, that would read nothing although [`Machine::ready`] counts entries. That
+    /// happens when all of them are retries that timed out at this consumer, and are offered to others first.
+    /// Also returns the time at which the consumer can get them, in Unix milliseconds.
     pub fn passed_over(
         &self,
         now_ms: u64,

@@ -8,16 +8,18 @@ use crate::values::{Item, Stats};
 /// Small entries are about this many times larger in a reply than in their blocks.
 const EXPANSION: u64 = 4;
 
-/// A leader's limits on group reads of new entries. They reach the log as a MAXSIZE.
+/// A leader's limits on group reads of new entries. It enforces them by adding a MAXSIZE to the logged
+/// command.
 #[derive(Debug, Clone, Copy)]
 pub struct DeliveryLimits {
     /// A read that may deliver more entries than this is open-ended.
     pub entries_max: usize,
-    /// For an open-ended read without MAXSIZE, in a shard that has entries on disk.
+    /// The size limit for an open-ended read without MAXSIZE, in a shard that has entries on disk.
     pub open_bytes_max: u64,
-    /// For all group reads of a command together.
+    /// The size limit for all group reads of one command together.
     pub total_bytes_max: u64,
-    /// For a read that also returns pending entries, because those count toward the reply limit.
+    /// The size limit for a read that also returns pending entries, because those count toward the reply
+    /// limit.
     pub reply_bytes_max: u64,
 }
 
@@ -42,8 +44,9 @@ impl DeliveryLimits {
         });
     }
 
-    /// Whether a read of both new and pending entries within `command` exceeds a limit. It cannot get a MAXSIZE, so it is
-    /// tried on a clone of `state`, after the writes that precede it, and refused before it delivers anything.
+    /// Whether a read of both new and pending entries within `command` exceeds a limit. Such a read cannot be
+    /// given a MAXSIZE. It is therefore run on a clone of `state`, after the writes that precede it, so that
+    /// it can be refused before it delivers anything.
     pub fn refuses(&self, command: &Command, state: &Machine) -> bool {
         let share = self.total_bytes_max / command.cost().deliveries.max(1) as u64;
         let limit = ReplyLimit::new(usize::try_from(self.reply_bytes_max).unwrap_or(usize::MAX));
@@ -53,7 +56,8 @@ impl DeliveryLimits {
         writes[..last.map_or(0, |at| at + 1)].iter().any(|&(database, write)| {
             let leaf = write.bare();
             if !leaf.own_cost().mixes_history {
-                // An amplifying write has not been checked against `maxmemory` yet. Only a copy can make a stream.
+                // Skip amplifying writes, because they have not been checked against `maxmemory` yet. Copies
+                // must still run, because they can create the stream that is read.
                 let is_copy =
                     matches!(leaf, Command::Copy { .. } | Command::CopyTo { .. } | Command::Restore { .. });
                 if is_copy || !leaf.own_cost().amplifies() {
@@ -61,7 +65,8 @@ impl DeliveryLimits {
                 }
                 return false;
             }
-            // MAXSIZE counts less than twice the bytes that an entry has in a reply.
+            // MAXSIZE counts less than twice an entry's size in the reply, so a limit of twice the share
+            // never cuts short a reply that fits.
             let mut probe = leaf.clone();
             if let Command::XreadgroupWithin { limits, .. } = &mut probe {
                 limits.max_size = Some(limits.max_size.unwrap_or(u64::MAX).min(2 * share));
@@ -74,7 +79,8 @@ impl DeliveryLimits {
     }
 
     fn narrow(&self, read: &Xreadgroup, claims: bool, asked: Option<u64>, stats: &Stats) -> Option<u64> {
-        // A pending list that was cut short would look complete.
+        // Do not limit a read of pending entries, because the client would mistake a truncated list for the
+        // whole.
         if !read.keys.iter().all(|(_, from)| from.is_new()) {
             return asked;
         }

@@ -1,4 +1,4 @@
-//! Which commands take long to apply. The server moves other tasks off their thread.
+//! Estimates which commands take long to apply, so that the server can first move other tasks off the thread.
 
 use crate::command::fragment::Change;
 use crate::command::{
@@ -110,7 +110,7 @@ impl Machine {
                 command.keys().count() as u64
             }
             Command::Transfer(Transfer::Load { .. }) => MANY + 1,
-            // It publishes the sections that earlier steps have staged.
+            // The last step of a round publishes all sections that earlier steps have staged.
             Command::Transfer(Transfer::Standby(StandbyStep::Stage { end: Some(_), .. }))
                 if self
                     .transfers

@@ -5,7 +5,8 @@ use crate::command::{Command, Element, Growth, Stamp};
 use crate::machine::Machine;
 use weir_types::Database;
 
-/// A transaction or script that starts below `maxmemory` may go on with amplifying writes until it is this far above.
+/// A transaction or script that starts below `maxmemory` may continue to run amplifying writes until memory
+/// is this far above `maxmemory`. This allowance is called the overdraft.
 const OVERDRAFT_BYTES: u64 = 16 << 20;
 
 /// A node's `maxmemory`, as one of its shards sees it.
@@ -15,38 +16,42 @@ pub struct MemoryLimit {
     pub bytes_max: u64,
     /// The pinned data of the node's other shards.
     pub bytes_elsewhere: u64,
-    /// Sealed stream blocks can be evicted, and so do not count.
+    /// Whether sealed stream blocks can be evicted to disk, in which case they do not count toward the limit.
     pub evicts: bool,
 }
 
 /// An estimate of the memory that the amplifying writes of a command add. It errs on the high side.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Forecast {
-    /// Of all those writes.
+    /// The estimated bytes of all those writes together.
     pub bytes: u64,
     /// The largest value that the command or an earlier one may have made.
     pub value_bytes_max: u64,
-    /// The part of `bytes` that counts toward the overdraft.
+    /// The part of `bytes` that is added before the last such write starts. Only this part can exceed the
+    /// overdraft.
     refusable_bytes: u64,
 }
 
 impl Forecast {
-    /// Whether [`MemoryLimit::is_overdrawn_by`] could be true with so much room left.
+    /// Whether [`MemoryLimit::is_overdrawn_by`] could be true when `room` bytes are left.
     pub fn may_overdraw(&self, room: u64) -> bool {
         self.refusable_bytes > room.saturating_add(OVERDRAFT_BYTES)
     }
 }
 
 impl MemoryLimit {
-    /// The bytes left if the shard has this state. `None` above the limit.
+    /// Returns the bytes left below `maxmemory` if the shard has this state, or `None` if it is above the
+    /// limit.
     pub fn room(&self, machine: &Machine) -> Option<u64> {
         let stats = machine.stats();
         let pinned = stats.memory_bytes - if self.evicts { stats.sealed_bytes } else { 0 };
         self.bytes_max.checked_sub(self.bytes_elsewhere + pinned)
     }
 
-    /// Whether an amplifying write within `command` would start beyond the overdraft, or a SORT end there or
-    /// alone exceed `maxmemory`. Runs the writes before it on a clone, and so may take long.
+    /// Whether `command` must be refused for lack of memory. That is so if one of its amplifying writes would
+    /// start beyond the overdraft, or if a SORT would end beyond it or would alone exceed `maxmemory`.
+    ///
+    /// The check runs the preceding writes on a clone, and so may take long.
     pub fn is_overdrawn_by(&self, command: &Command, machine: &Machine) -> bool {
         let leaves = command.writes();
         let Some(last) = leaves.iter().rposition(|(_, leaf)| leaf.bare().own_cost().amplifies()) else {

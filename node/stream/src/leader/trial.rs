@@ -97,7 +97,8 @@ impl Trial {
         core::mem::take(&mut self.declined)
     }
 
-    /// Sets how cold entries are read, and the size of the largest reply with any. By default they are read from disk.
+    /// Sets how cold entries are read, and the maximum size of a reply that contains any. By default they are
+    /// read from disk.
     pub fn with_cold_reads(self, access: Access, cold_bytes_max: usize) -> Trial {
         Trial { access, cold_bytes_max, ..self }
     }
@@ -281,7 +282,7 @@ impl Trial {
             match touch {
                 Touch::Key(database, key) => self.see_key(database, key),
                 Touch::Whole(database) => zero_is_whole |= database == Database::ZERO,
-                // A fingerprint needs the whole database in this shard.
+                // Database 0 gets a fingerprint only if it is stored entirely in this shard.
                 Touch::AnyKey(Database::ZERO) if !zero_is_whole => {}
                 Touch::AnyKey(database) => {
                     let before = self.before.keyspace.database(database).map_or(0, |keys| keys.fingerprint());
@@ -294,7 +295,8 @@ impl Trial {
 
     fn see_key(&mut self, database: Database, key: &Key) {
         if self.tried.fingerprints.contains_key(&database) {
-            // The fingerprint covers the key, which a flush or a swap may have changed already.
+            // The database's fingerprint already covers the key. Do not record its version, which a flush or
+            // a swap in this trial may have changed.
             if self.machine.is_due_in(database, key, self.now_ms) {
                 let expire = Command::ExpireDue { keys: vec![key.clone()] }.in_whole_database(database);
                 self.apply(&expire);

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use core::iter::{empty, from_fn, once};
 use weir_types::EntryId;
 
-/// The weight at which a change with many elements is cut.
+/// A change with many elements is split when it reaches this weight.
 const CHANGE_WEIGHT: usize = if cfg!(test) { 512 } else { 32 << 10 };
 
 pub(super) type Changes<'a> = Box<dyn Iterator<Item = Change> + Send + 'a>;
@@ -116,7 +116,7 @@ fn list<'a>(old: Option<&'a List>, new: &'a List) -> Option<Changes<'a>> {
         let bytes = Bytes::copy_from_slice(run.bytes());
         Some(Change::ListRun(ListRun { position: *position, count: run.count, bytes }))
     });
-    // Last, so that the list is never empty in between.
+    // Remove runs after adding the new ones, so that the list is never empty in between.
     let removed = grouped(removed_keys(runs.diff(old)).copied(), |_| 0, Change::RemoveListRuns);
     Some(Box::new(put.chain(removed)))
 }
@@ -143,7 +143,7 @@ fn put_block(block: BlockRef<'_>, open: bool, scanner: &mut Scanner) -> Change {
     Change::Block(block.map_or(EntryBlock::UNREADABLE, |block| EntryBlock::of(&block, open)))
 }
 
-/// Everything of a stream but its entries.
+/// Returns the changes for all parts of a stream except its entries.
 pub(super) fn after_blocks<'a>(old: Option<&'a Stream>, new: &'a Stream) -> Changes<'a> {
     let info = StreamInfo {
         last_id: new.entries.last_id,
@@ -260,7 +260,8 @@ fn producer(name: Bytes, old: Option<&Producer>, new: Option<&Producer>) -> Vec<
 }
 
 fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group, entries: &EntryStore) -> Changes<'a> {
-    // Pending entries name their owner by number, and a group that was created again reuses the numbers.
+    // Pending entries name their owner by number, and a recreated group reuses the numbers. Such a group is
+    // therefore removed and sent in full.
     let recreated = old.is_some_and(|old| {
         let renamed = |pair: Pair<&(u32, Bytes)>| matches!(pair, (Some(old), Some(new)) if old != new);
         new.next_number < old.next_number || new.names.diff(Some(&old.names)).any(renamed)

@@ -82,7 +82,8 @@ fn value_parts(seed: u64, value: &Value) -> Parts<'_> {
     }
 }
 
-/// A cold block counts by the hash in its index. Damage on disk is for the scrubber to find.
+/// Returns the digest parts of a stream. A cold block contributes the hash in its index, so this does not
+/// detect damage on disk. The scrubber does that.
 fn stream_parts(seed: u64, stream: &Stream) -> Parts<'_> {
     let (mut scanner, mut bytes) = (Scanner::default(), Vec::new());
     let blocks = stream.entries.pieces().flat_map(PieceRef::blocks).map(move |block| {

@@ -9,7 +9,8 @@ use crate::reply::{Refusal, Reply};
 use alloc::vec::Vec;
 use weir_types::{Database, SlotRange};
 
-/// An epoch opens only while a standby is connected, so a long break does not push the standby's epoch out.
+/// The most epochs that a shard remembers. Epochs open only while a standby is connected, so a long
+/// disconnection does not evict the epoch that the standby knows.
 const EPOCHS_MAX: usize = 1024;
 
 /// How the state of a primary's shard relates to one that it sent earlier. Later variants are worse.
@@ -17,7 +18,7 @@ const EPOCHS_MAX: usize = 1024;
 pub enum Relation {
     /// It follows from that state, and keys with equal versions have equal contents.
     Descendant,
-    /// It follows from that state, but only the contents tell which keys have changed.
+    /// It follows from that state, but only comparing contents can show which keys have changed.
     Rearranged,
     /// It lacks writes that the earlier state had.
     RolledBack,
@@ -78,7 +79,8 @@ impl Machine {
 
 /// On a standby.
 impl Machine {
-    /// Where the served keys of each range of slots came from. It outlasts a new pairing with the same primary.
+    /// Returns where the served keys of each range of slots came from. This is kept when the cluster is
+    /// paired with the same primary again.
     pub fn provenance(&self) -> &[(SlotRange, Provenance)] {
         self.history().map_or(&[], |history| &history.provenance)
     }
@@ -119,7 +121,7 @@ impl Machine {
     /// Records a round that has just been published.
     pub(super) fn record_round(&mut self, slots: &SlotSet, round: Provenance) {
         self.set_provenance(slots, slots.ranges().iter().map(|range| (*range, round)).collect());
-        // After a difference, the next round is the one that repairs it.
+        // The first round after a difference was found repairs it, so clear the flag.
         let differing: Vec<_> = self.checks().iter().copied().filter(|(_, check)| check.differs).collect();
         for (range, check) in differing {
             let both = slots.intersection(&SlotSet::new([range].into()));
@@ -180,7 +182,7 @@ impl Machine {
         Ok(Reply::Ok)
     }
 
-    /// Call it before the shard takes a role with `mode`.
+    /// Updates the history for a change of role. Call it before the shard takes a role with `mode`.
     pub(super) fn prepare_history_for(&mut self, mode: Mode) {
         let end = self.point();
         let history = self.history_mut();
@@ -194,7 +196,8 @@ impl Machine {
     }
 
     fn inherit_history(&mut self, ranges: &[SlotRange], theirs: &History) -> Result<(), Refusal> {
-        // Otherwise this shard's leader could stamp the slots with its clock from before the promotion.
+        // Refuse until this shard has logged the promotion. Otherwise its leader could give the slots
+        // timestamps from its clock as it was before the promotion.
         if theirs.clock_start.epoch > self.clock_start().epoch {
             return Err(refused("the shard has not logged the cluster's promotion yet"));
         }
@@ -224,7 +227,8 @@ impl Machine {
 }
 
 impl History {
-    /// Keeps the epochs in the order of their ends, with the open one last. Of two ends of one epoch, the later counts.
+    /// Adds an epoch. Epochs stay sorted by their ends, with the open one last. If the epoch is already
+    /// known, the later of the two ends is kept.
     fn add_epoch(&mut self, epoch: Epoch) {
         let order = |epoch: &Epoch| epoch.end.map_or((u64::MAX, 0), |end| (end.stamp_ms, end.version));
         match self.epochs.iter_mut().find(|known| known.id == epoch.id) {

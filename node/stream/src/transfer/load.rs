@@ -33,7 +33,8 @@ pub struct LoadState {
 }
 
 impl Machine {
-    /// The imports that follow a source. `None` is one from before format level 7, which pauses all databases.
+    /// Returns the imports that follow a source. `None` stands for an import from before format level 7,
+    /// which pauses expiry in all databases.
     pub fn followed(&self) -> impl Iterator<Item = Option<&Following>> {
         self.transfers.loads.values().filter_map(|load| match &load.pause {
             Pause::Nowhere => None,
@@ -178,7 +179,8 @@ impl Machine {
                         entries.last_id = entries.last_id.max(old.entries.last_id);
                     }
                     entries.entries_added = entries.entries_added.clamp(entries.len, i64::MAX as u64);
-                    // A version from another shard could hide later changes from scripts.
+                    // Reset the version, because one from another shard could hide later changes from a
+                    // script's conflict check.
                     stream.version = 0;
                     if self.rules.has(Rule::ClampDeduplicationTimes) {
                         stream.clamp_records(unit.now_ms);
@@ -214,7 +216,8 @@ impl Machine {
         if !commands.iter().all(|(_, command)| is_plain_write(command)) {
             return Err(refused("a load can run only plain writes"));
         }
-        // The errors become state, so no replica may build more of a reply than another.
+        // The errors are stored in the replicated state, so all replicas must use the same reply settings,
+        // whether they lead or not.
         let (now_ms, want_reply) = (unit.now_ms, replace(&mut unit.want_reply, false));
         let meter = unit.meter.clone();
         unit.in_exec = true;

@@ -14,12 +14,12 @@ use alloc::vec::Vec;
 use core::mem::{replace, take};
 use weir_types::SlotRange;
 
-/// The destination's final word on an attempt.
+/// The destination's final decision on a migration attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
     /// The destination serves the slots, since this timestamp in its log.
     Activated(u64),
-    /// It never will, through this attempt.
+    /// This attempt will never make the destination serve the slots.
     Aborted,
 }
 
@@ -222,7 +222,8 @@ impl Machine {
         Ok(if let Stage::Activated { stamp_ms } = incoming.stage { int(stamp_ms) } else { Reply::NilBulk })
     }
 
-    /// FLUSHALL must not miss keys that are between two shards: it waits for a handover, and restarts a copy.
+    /// Keeps a flush from missing keys that are moving between shards. The flush is refused while slots are
+    /// frozen for a handover. An incoming copy is aborted, so that it starts again.
     pub(crate) fn before_flush(&mut self, unit: &mut Unit) -> Result<(), Refusal> {
         if let Some(range) = self.frozen_offer().and_then(|outgoing| outgoing.ranges.first()) {
             return Err(Refusal::NotOwned(range.first));

@@ -198,7 +198,8 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
         }
         Change::Pending { group, entries } => {
             return in_group(stream, group, &|group| {
-                // Replacing a row would change these, which a diff sends only if they differ.
+                // Preserve the timeouts and the flow control. Replacing a pending entry would change them,
+                // and a diff resends them only if they differ.
                 let kept = (core::mem::take(&mut group.timed_out), group.flow.take());
                 let applied = entries.iter().try_for_each(|one| put_pending(group, one));
                 (group.timed_out, group.flow) = kept;
@@ -243,7 +244,7 @@ fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Result<(), Fragme
     let overlapped: Vec<_> =
         overlapped.filter(|old| old.last() >= block.first).map(|old| old.first()).collect();
     overlapped.into_iter().for_each(|first| remove_block(entries, first));
-    // An extent may still span the place, without a block there.
+    // An extent may still span the new block's IDs without having a block there. Split it to make room.
     if let Some(PieceRef::Extent(extent)) =
         entries.piece_of(block.last).filter(|old| old.last() >= block.first)
     {
@@ -261,7 +262,8 @@ fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Result<(), Fragme
     Ok(())
 }
 
-/// Rebuilds each extent once, however many of its blocks go.
+/// Removes the blocks that start with the IDs in `firsts`. Each extent is rebuilt only once, however many of
+/// its blocks are removed.
 fn remove_blocks(entries: &mut EntryStore, mut firsts: &[EntryId]) {
     while let Some(&first) = firsts.first() {
         let mut count = 1;
@@ -333,7 +335,8 @@ fn put_pending(group: &mut Group, entry: &PendingEntry) -> Result<(), FragmentEr
     check(i64::try_from(delivered_ms).is_ok(), FragmentError::DeliveryTimeTooLarge)?;
     match owner {
         Some(owner) => check(group.names.contains_key(&owner), FragmentError::NoConsumer)?,
-        // In a diff, the entry that had this position is still to be changed or removed.
+        // Remove any other entry at this release position. A later part of the diff changes or removes that
+        // entry anyway.
         None => _ = group.pending.released_at(delivered_ms).map(|other| group.remove_pending(other)),
     }
     group.set_pending(id, Nack { owner: owner.unwrap_or(NOBODY), delivered_ms, deliveries });

@@ -1,11 +1,12 @@
 //! Finds what a standby lacks when the primary has no clone of the state that it last sent.
 //!
-//! The two sides compare from coarse to fine. They skip the sections with equal [fingerprints](Slice::fingerprints).
-//! The standby lists the other keys in an [inventory](Inventory), and the primary skips those with equal versions. Of
-//! a stream that differs, it skips the runs of blocks with equal checksums. All else is sent whole.
+//! The two sides compare from coarse to fine. They skip the sections with equal
+//! [fingerprints](Slice::fingerprints). The standby lists the other keys in an [inventory](Inventory), and
+//! the primary skips those with equal versions. In a stream that differs, it skips the runs of blocks with
+//! equal checksums. Everything else is sent in full.
 //!
-//! Versions prove equality only within one history. Otherwise [digests](Slice::digests) of the contents take the place
-//! of both fingerprints and versions.
+//! Versions prove equality only within one history. Otherwise [digests](Slice::digests) of the contents
+//! replace both fingerprints and versions.
 
 use super::diff::{self, Changes};
 use super::slice::chunks;
@@ -62,7 +63,8 @@ pub struct Inventory {
     identify: Identify,
 }
 
-/// Returns what two keys of one name have in common exactly if they are equal.
+/// Returns a value that identifies a key's state: two keys with the same name are equal if and only if their
+/// values match.
 type Identify = fn(&Item) -> Option<(u64, u64)>;
 
 const BY_VERSIONS: Identify = |item| Some(versions(item));
@@ -126,7 +128,7 @@ impl Inventory {
         &self.keys
     }
 
-    /// Turns its keys into garbage, to be freed in the background.
+    /// Returns its keys, so that the caller can free them in the background.
     pub fn into_keys(self) -> Slice {
         self.keys
     }
@@ -283,7 +285,8 @@ fn missing<'a>(item: &'a Item, runs: &[(EntryId, EntryId, u64)]) -> Changes<'a> 
     let Some(stream) = item.stream() else { return updates::item(None, item) };
     let (mut kept, mut continues) = (Vec::<(EntryId, EntryId)>::new(), false);
     for &(first, last, sum) in runs {
-        // A range must have no block that lies between two runs, or that starts elsewhere on the standby.
+        // After an equal run, continue directly after it. A kept range must not include a block that lies
+        // between two runs, or one that starts at another ID on the standby.
         let from = kept.last().filter(|_| continues).and_then(|(_, before)| before.next()).unwrap_or(first);
         let blocks = sealed_from(&stream.entries, from).take_while(|block| block.first() <= last);
         let is_equal = checksum(blocks) == Some(sum);
@@ -307,7 +310,8 @@ fn sealed_from(entries: &EntryStore, from: EntryId) -> impl Iterator<Item = Bloc
     entries.blocks_from(from).filter(move |block| block.first() >= from && Some(block.first()) != open)
 }
 
-/// A stream of n blocks has about √n runs, which balances their size against the blocks that a change makes unequal.
+/// Splits a stream's sealed blocks into runs with checksums. A stream of n blocks gets about √n runs, which
+/// balances the size of the list against the number of blocks that are resent after one change.
 fn runs(entries: &EntryStore) -> Vec<(EntryId, EntryId, u64)> {
     let length = entries.blocks().isqrt().clamp(1, RUN_BLOCKS_MAX) as usize;
     let mut blocks = sealed_from(entries, EntryId::MIN);

@@ -102,7 +102,8 @@ pub(super) fn chunks<'a>(
 }
 
 impl Machine {
-    /// The served keys of `slots` and of the databases whose home they are, in time proportional to the number of slots.
+    /// Returns the served keys of `slots`, including the databases whose home slot is among them. It takes
+    /// time proportional to the number of slots.
     pub fn slice(&self, slots: &SlotSet) -> Slice {
         Slice(self.keyspace.copy_slots(&slots.without(&slots.without(&self.owned))))
     }

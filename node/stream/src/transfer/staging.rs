@@ -17,12 +17,13 @@ use alloc::{collections::btree_map::Entry, vec::Vec};
 use core::mem::take;
 use weir_types::SlotRange;
 
-/// No real key reaches it.
+/// The version that marks a staged key as deleted. No real key reaches it.
 const TOMBSTONE_VERSION: u64 = VERSION_END - 1;
 
 impl Machine {
-    /// The memory of the served values that staged ones are about to replace. [`Machine::stats`] leaves it out, so
-    /// that `maxmemory` applies to what a round leads to. It is an estimate, and never exceeds the served data.
+    /// Estimates the memory of the served values that staged values are about to replace. [`Machine::stats`]
+    /// leaves this memory out, so that `maxmemory` applies to the state after the round. The estimate never
+    /// exceeds the size of the served data.
     pub fn superseded_bytes(&self) -> u64 {
         let Some(standby) = &self.transfers.standby else { return 0 };
         let (StagedSizes { cloned, written }, staged) =
@@ -37,7 +38,8 @@ impl Machine {
         staging.any(|section| slots.contains(section.slot))
     }
 
-    /// Applies fragments of the feed for `slots`. They are `published` if the same log entry does that.
+    /// Applies fragments of the feed for `slots` to the staged copy. `published` is true if the same log
+    /// entry also publishes them.
     pub(super) fn stage_fragments(
         &mut self,
         slots: &SlotSet,
@@ -132,7 +134,8 @@ impl Machine {
         for (database, keys) in staged.0.in_use() {
             let is_touched =
                 |key| standby.touched.database(database).is_some_and(|keys| keys.get(key).is_some());
-            // An untouched key may be unshared too, if one of its blocks was evicted.
+            // Check `touched`, because an unchanged key can also differ from its served copy if one of its
+            // blocks was evicted.
             let pairs = keys.diff(Some(served.database(database).unwrap_or_else(|| Keyspace::empty())));
             let changed =
                 pairs.filter_map(|(old, new)| new.filter(|new| old.is_none() || is_touched(new.key())));

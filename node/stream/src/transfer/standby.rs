@@ -16,7 +16,8 @@ use crate::values::VERSION_END;
 use alloc::vec::Vec;
 use weir_types::SlotRange;
 
-/// Leaves room for as many later changes.
+/// The highest key version that a shard adopts from another cluster. Half of the range remains for later
+/// changes.
 const VERSION_MAX: u64 = VERSION_END / 2;
 
 impl Machine {
@@ -177,7 +178,8 @@ impl Standby {
     }
 }
 
-/// Whether a read-only shard applies the command. None of these changes a served key, except a feed.
+/// Whether a read-only shard applies the command. Except for the steps of a feed, none of these commands
+/// changes a served key.
 fn is_upkeep(command: &Command) -> bool {
     match command {
         Command::Transfer(transfer) => {

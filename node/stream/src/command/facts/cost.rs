@@ -7,7 +7,8 @@ use postcard::ser_flavors::Size;
 
 /// The weight of a command apart from its arguments.
 pub(super) const FIXED_BYTES: usize = 64;
-/// A value up to this size counts as no larger than the command that makes it.
+/// A write that creates a value of up to this size does not count as amplifying, however small the command
+/// is.
 const SMALL_VALUE_BYTES: u64 = 1024;
 
 /// How much data a write can add, least first.
@@ -33,7 +34,8 @@ pub struct Cost {
     pub growth: Growth,
     /// It is refused above `maxmemory`, like the commands that Redis flags `denyoom`.
     pub needs_memory: bool,
-    /// Whether its reply may be the client's only chance to get the values in it, as with a pop.
+    /// Whether the command removes the values that it returns, as a pop does. Dropping its reply would then
+    /// lose them.
     pub consumes: bool,
     /// The number of group reads that deliver new entries to the client.
     pub deliveries: usize,

@@ -28,10 +28,10 @@ pub enum Impact {
         kind: Added,
         /// At most this many.
         count: u64,
-        /// Exactly that many, unless the key has another type.
+        /// Whether exactly `count` are added, provided that the key does not have another type.
         certain: bool,
     },
-    /// It may make anything available, or remove it.
+    /// It replaces the key's value, which may make any data available or remove it.
     Replaces,
     /// It may remove what a blocked client would get.
     Takes,

@@ -1,14 +1,15 @@
-//! Which addition to the log format a command or query needs.
+//! Determines the newest addition to the log format that a command or query needs.
 //!
 //! A node checks the result against the cluster's format level before it proposes or forwards anything.
 //!
-//! The maximum is accumulated, because LLVM 22 miscompiles a function that returns `recursive_call().max(x)`.
+//! The code accumulates the maximum in a variable, because LLVM 22 miscompiles a function that returns
+//! `recursive_call().max(x)`.
 
 use super::Element;
 use crate::command::{Command, Format, Op, Query};
 
 impl Command {
-    /// The newest addition that it or a command within it uses.
+    /// Returns the newest addition to the log format that the command, or any command within it, uses.
     pub fn format(&self) -> Format {
         let mut newest = Format::First;
         self.walk(&mut |element, _| match element {
@@ -21,7 +22,8 @@ impl Command {
 }
 
 impl Query {
-    /// The newest addition that it uses. Queries are logged inside transactions, and forwarded between nodes.
+    /// Returns the newest addition to the log format that the query uses. This matters because queries are
+    /// logged inside transactions, and forwarded between nodes.
     pub fn format(&self) -> Format {
         let (mut newest, mut next) = (Format::First, Some(self));
         while let Some(query) = next {
@@ -33,7 +35,7 @@ impl Query {
 }
 
 impl Op {
-    /// The newest addition that it uses.
+    /// Returns the newest addition to the log format that the element uses.
     pub fn format(&self) -> Format {
         match self {
             Op::Command(command) => command.format(),

@@ -31,7 +31,8 @@ pub struct Context {
     pub database: Database,
     /// A condition may keep the element from running.
     pub conditional: bool,
-    /// Its reply goes to a client. That is not so in a load, or among the logged writes of a script.
+    /// Whether the element's reply goes to a client. It does not in a load, or for the logged writes of a
+    /// script.
     pub replies: bool,
 }
 
@@ -63,7 +64,8 @@ impl Command {
         }
     }
 
-    /// The single writes in the order of execution, for a trial on a clone. Each keeps its settings and reference mode.
+    /// Returns the individual writes within the command in the order of execution, for speculative execution
+    /// on a clone. Each write keeps the wrappers for its stream settings and for DELREF or ACKED.
     pub(crate) fn writes(&self) -> Vec<(Database, &Command)> {
         let (mut writes, mut outermost) = (Vec::new(), None);
         self.walk(&mut |element, context| match element {
@@ -98,7 +100,8 @@ impl Command {
         }
     }
 
-    /// The command without its database, settings and reference mode. A transaction, script or load stays whole.
+    /// Returns the command without the wrappers for its database, its stream settings, and DELREF or ACKED. A
+    /// transaction, script or load is not unwrapped.
     pub fn bare(&self) -> &Command {
         match self {
             Command::InDatabase { command, .. }

@@ -282,7 +282,8 @@ impl Command {
             Command::SetMany { pairs, .. } | Command::SetManyIf(SetMany { pairs, .. }) => {
                 Cost::storing(strings(pairs.iter().map(|(_, value)| value)))
             }
-            // The client's payload may have been compressed.
+            // The client's payload may have been compressed, so the value can be much larger than the
+            // request.
             Command::Restore { value, .. } => {
                 Cost::plain(value.len()).with(Growth::Value(value.len() as u64))
             }
@@ -357,7 +358,7 @@ impl Command {
                 | ListEdit::Trim { .. } => on_all(Impact::Takes),
             },
             Command::EditSortedSet { keys, edit } => match edit {
-                // A member may be named twice.
+                // With several members the count is not certain, because a member may be named twice.
                 SortedSetEdit::Add { members, only, .. } => {
                     let certain = members.len() == 1 && only.present != Some(true);
                     on_all(adds(Added::Members, members.len() as u64, certain));
@@ -385,7 +386,8 @@ impl Command {
             // Readers with CLAIM wait for released entries.
             Command::Xnack(nack) => on_all(adds(Added::Released, nack.ids.len() as u64, false)),
             Command::Delivery(command) => match &**command {
-                // Blocked readers share the log entry of the timers that they wait for.
+                // Report the timers as added entries, so that readers blocked on the stream are served in the
+                // same log entry.
                 DeliveryCommand::Sweep { key, .. } | DeliveryCommand::SweepSeries { key, .. } => {
                     visit(key, adds(Added::Entries, 1, false))
                 }
