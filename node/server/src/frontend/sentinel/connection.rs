@@ -26,10 +26,10 @@ use weir_stream::{Reply, glob};
 
 const SUBSCRIPTIONS_MAX: usize = 64;
 const CHANNEL_BYTES_MAX: usize = 1024;
-/// The pause before a connection is closed instead of a reply. If phpredis finds it closed before it starts to read, it
-/// reconnects without resending the command, and waits for a minute.
+/// How long to wait before closing a connection that gets no reply. If phpredis finds the connection closed
+/// before it starts to read, it reconnects without resending the command, and then waits for a minute.
 const CLOSE_DELAY: Duration = Duration::from_millis(100);
-/// The commands besides SENTINEL.
+/// The commands that this port accepts in addition to SENTINEL.
 const COMMANDS: &str = "auth client|getname client|id client|setinfo client|setname client|tracking hello info \
                         ping psubscribe punsubscribe quit role subscribe unsubscribe";
 
@@ -48,7 +48,8 @@ impl Connection {
         Connection { node, session, state, published }
     }
 
-    /// Ends when the client leaves or is killed, or when `cut_off` signals.
+    /// Serves the connection until the client disconnects or is killed, or until `cut_off` signals that the
+    /// node has lost the cluster.
     pub(super) async fn serve(mut self, stream: BoxStream, mut cut_off: watch::Receiver<()>) {
         let client = self.session.client.clone();
         tokio::select! {
@@ -95,9 +96,12 @@ impl Connection {
         stream.shutdown().await
     }
 
-    /// Returns `None` to close the connection, as a sentinel without a master does on a handshake, a health check or a
-    /// lookup. Only a connection error makes every client try its next sentinel: a nil means that the name is unknown,
-    /// several clients give up on an error reply, and Lettuce stays with the first sentinel that completes a handshake.
+    /// Executes one command. Returns `None` to close the connection, which happens when a handshake, health
+    /// check or lookup arrives while there is no live master.
+    ///
+    /// A connection error is the only outcome that makes every client try its next sentinel. A nil reply
+    /// means that the name is unknown, several clients give up on an error reply, and Lettuce stays with the
+    /// first sentinel that completes a handshake.
     fn execute(&mut self, args: &[Bytes]) -> Option<Reply> {
         let (node, session) = (&self.node, &mut self.session);
         session.client.update(|state| (state.command, state.active) = ("sentinel", node.env.clock.mono()));
@@ -142,7 +146,7 @@ impl Connection {
                     (bulk("modules"), Reply::Array(Vec::new())),
                 ])
             }
-            // rueidis sends this to every server. There are no keys here.
+            // The rueidis client sends this to every server. This port has no keys to track.
             Control::Client(ClientCall::Tracking(_)) => Reply::Ok,
             Control::Client(call) => client::execute(node, session, call),
             Control::Info(_) => sentinel.info(),
@@ -159,7 +163,7 @@ impl Connection {
         })
     }
 
-    /// The events since the last call, with one message for each matching subscription.
+    /// Returns the events since the last call, with one message for each matching subscription.
     fn publish(&mut self) -> Reply {
         let new = self.state.borrow_and_update().clone();
         let old = std::mem::replace(&mut self.published, new.clone());
@@ -179,7 +183,8 @@ impl Connection {
     }
 }
 
-/// These subscriptions stay out of the node's hub, so that they never receive an application's messages.
+/// Subscribes to Sentinel events. The subscriptions are not registered with the node's Pub/Sub hub, so they
+/// never receive an application's messages.
 fn subscribe(session: &mut Session, kind: SubscriptionKind, names: Vec<Bytes>) -> Reply {
     if session.subscriptions.count(None) + names.len() > SUBSCRIPTIONS_MAX
         || names.iter().any(|name| name.len() > CHANNEL_BYTES_MAX)

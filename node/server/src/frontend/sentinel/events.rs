@@ -1,6 +1,6 @@
-//! The Pub/Sub events of Redis Sentinel, with its payloads and in its order.
+//! The Pub/Sub events of Redis Sentinel, with the same payloads and in the same order as in Redis.
 //!
-//! Clients differ in which of them they act on. node-redis, for one, ignores `+switch-master`.
+//! Clients differ in which events they act on. For example, node-redis ignores `+switch-master`.
 
 use super::state::{Instance, State};
 use weir_standby::PlainPort;
@@ -28,7 +28,8 @@ pub(super) fn between(name: &str, old: &State, new: &State) -> Vec<Event> {
         events.push(("+failover-end", before.master()));
         let addresses = format!("{} {} {} {}", previous.host, previous.port, master.host, master.port);
         events.push(("+switch-master", format!("{name} {addresses}")));
-        // After a switchover, the previous master belongs to another cluster.
+        // If the previous master is not among the replicas, announce it as one here. That happens after a
+        // switchover, when it belongs to the other cluster.
         if previous != master && !new.replicas.iter().any(|replica| replica.id == previous.id) {
             events.push(("+slave", after.replica(&previous.host, previous.port)));
         }
@@ -45,7 +46,7 @@ pub(super) fn between(name: &str, old: &State, new: &State) -> Vec<Event> {
     events
 }
 
-/// The steps from the start of a failover until the remaining replicas follow `promoted`.
+/// Returns the events from the start of a failover until the remaining replicas follow `promoted`.
 fn promotion(details: &Details<'_>, promoted: &PlainPort, new: &State) -> Vec<Event> {
     let (master, promoted) = (details.master(), details.replica(&promoted.host, promoted.port));
     let mut events = vec![
@@ -66,7 +67,7 @@ fn promotion(details: &Details<'_>, promoted: &PlainPort, new: &State) -> Vec<Ev
     events
 }
 
-/// The instances that have appeared, gone down or returned.
+/// Returns the events for instances that have appeared, gone down or come back up.
 fn changes(
     appeared: &'static str,
     old: &[Instance],

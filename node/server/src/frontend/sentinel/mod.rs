@@ -1,7 +1,7 @@
 //! The Sentinel port, which directs clients to a live plain port.
 //!
-//! Clients often send sentinels no credentials. The port therefore has its own small command set, which reveals addresses
-//! and nothing else.
+//! Clients often connect to sentinels without credentials. The port therefore has its own small command set,
+//! which reveals addresses and nothing else.
 
 mod connection;
 mod events;

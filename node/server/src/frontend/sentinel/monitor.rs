@@ -8,12 +8,15 @@ use tokio::sync::watch;
 use weir_env::time::{Duration, Instant, sleep, timeout, timeout_at};
 use weir_standby::PlainPort;
 
-/// How long a replaced master has to show that it is alive. Nodes exchange announcements at each leader change.
+/// How long to wait for a message from a replaced master before treating it as failed. A live node sends one
+/// promptly, because nodes exchange announcements at each leader change.
 const SIGN_OF_LIFE_WAIT: Duration = Duration::from_millis(250);
 const SIGN_OF_LIFE_POLL: Duration = Duration::from_millis(5);
-/// A node that finds no leader for as long as this many elections take counts as cut off from the cluster.
+/// A node counts as cut off from the cluster after it has found no leader for the duration of this many
+/// elections.
 const ELECTIONS_AWAITED: u32 = 2;
-/// How long a node that is cut off keeps its clients. By then the majority has named another master.
+/// How long a node that is cut off keeps its client connections open. After this time the majority has named
+/// another master.
 const CUT_OFF_GRACE: Duration = Duration::from_secs(3);
 
 /// Publishes a new state after each change of the topology.
@@ -25,7 +28,8 @@ pub(super) async fn follow_topology(node: &Node, state: &watch::Sender<Arc<State
         let master = current.live_master();
         let is_leaderless = current.master.is_some() && lacks_leader(node);
         leaderless_since = is_leaderless.then(|| leaderless_since.unwrap_or_else(Instant::now));
-        // Clients drop their connections at each change, so give an election time to produce the next master first.
+        // Clients drop their connections whenever the master changes, so wait for the election to produce the
+        // next master before reporting a change.
         let election_end = leaderless_since.map(|since| since + node.router.hold_max() * ELECTIONS_AWAITED);
         if let Some(end) = election_end.filter(|end| Instant::now() < *end) {
             if let Ok(Err(_)) = timeout_at(end, changed.changed()).await {
@@ -51,8 +55,10 @@ pub(super) async fn follow_topology(node: &Node, state: &watch::Sender<Arc<State
     }
 }
 
-/// Closes the connections to the plain and Sentinel ports once per loss of the master. Their commands could only fail
-/// here, their subscriptions would miss the failover, and most clients ask the sentinels again only when a connection breaks.
+/// Closes the connections to the plain and Sentinel ports when this node has lost the master, once per loss.
+///
+/// Commands on those connections could only fail, and their subscriptions would miss the failover. Most
+/// clients ask the sentinels for the master again only when a connection breaks.
 pub(super) async fn disconnect_when_cut_off(
     node: &Node,
     mut state: watch::Receiver<Arc<State>>,
@@ -90,7 +96,9 @@ fn select_master(node: &Node, current: Option<&PlainPort>) -> Option<PlainPort> 
     }
 }
 
-/// Distinguishes a failover from a leadership transfer. A frozen node is often replaced before it counts as unreachable.
+/// Whether the replaced `master` has stopped responding, which distinguishes a failover from a leadership
+/// transfer. It waits briefly for a message, because a frozen node is often replaced before it counts as
+/// unreachable.
 async fn is_silent(node: &Node, master: &PlainPort) -> bool {
     let number = node.topology.map().node_by_id(master.id.as_bytes()).map(|entry| entry.number);
     let Some(peer) = number.filter(|number| *number != node.number()) else { return false };

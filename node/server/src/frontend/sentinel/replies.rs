@@ -20,7 +20,8 @@ pub(super) struct Sentinel<'a> {
 }
 
 impl Sentinel<'_> {
-    /// `args` follow the word SENTINEL. Returns `None` if the reply needs a master and there is none.
+    /// Executes a SENTINEL command. `args` are the arguments after the word SENTINEL. Returns `None` if the
+    /// reply needs a master and there is none.
     pub(super) fn command(&self, args: &[Bytes]) -> Option<Reply> {
         let Some((subcommand, rest)) = args.split_first() else {
             return Some(error("ERR wrong number of arguments for 'sentinel' command"));
@@ -76,7 +77,8 @@ impl Sentinel<'_> {
         &self.node.config.sentinel_name
     }
 
-    /// Without `sentinel-replicas` every plain port reports the role of master, and clients would reject it as a replica.
+    /// Returns the replicas to report. Without `sentinel-replicas` there are none, because every plain port
+    /// then reports the role of master, and clients would reject it as a replica.
     fn replicas(&self) -> &[Instance] {
         if self.node.config.sentinel_replicas { &self.state.replicas } else { &[] }
     }
@@ -98,7 +100,7 @@ impl Sentinel<'_> {
         let flags = if *is_down { "s_down,slave,disconnected" } else { "slave" };
         let mut fields = instance(&replica_name(host, *port), (id, host), *port, flags);
         if *is_down {
-            // rueidis looks for the first of these, and not at the flags.
+            // The rueidis client detects a down replica by the field `s-down-time`, and ignores the flags.
             let millis =
                 self.node.topology.unreachable_for(*node).unwrap_or_default().as_millis().to_string();
             fields.extend(["s-down-time", "last-ok-ping-reply"].map(|name| (bulk(name), bulk(&millis))));
@@ -128,7 +130,8 @@ fn sentinel(Instance { id, host, port, is_down, .. }: &Instance) -> Reply {
     Reply::Map(fields)
 }
 
-/// The first fields of an instance, which Predis reads by position. Vert.x needs an even number of fields in total.
+/// Returns the first fields of an instance. Their order is fixed, because Predis reads them by position.
+/// Vert.x requires the complete reply to have an even number of fields.
 fn instance(name: &str, (id, host): (&str, &str), port: u16, flags: &str) -> Vec<(Reply, Reply)> {
     let port = port.to_string();
     let fields = [("name", name), ("ip", host), ("port", &port), ("runid", id), ("flags", flags)];

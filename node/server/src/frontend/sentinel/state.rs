@@ -12,7 +12,8 @@ pub(super) struct State {
     pub(super) master: Option<PlainPort>,
     /// Whether `master` is down and has no known successor.
     pub(super) is_master_down: bool,
-    /// The number of masters that were replaced because they had failed, and not by a leadership transfer.
+    /// The number of times that the master was replaced because it had failed. Leadership transfers do not
+    /// count.
     pub(super) failovers: u64,
     /// A counter that grows with each election.
     pub(super) epoch: u64,
@@ -47,7 +48,7 @@ impl State {
         for node in view.map.nodes.iter().filter(|node| view.plain_ports(node.number).tls == own.tls) {
             let ports = view.plain_ports(node.number);
             let is_master = master.as_ref().is_some_and(|master| master.id == node.id);
-            // The plain ports of a standby lag behind its primary.
+            // The plain ports of a standby lag behind its primary, so they are not offered as replicas.
             let is_current = ports.database == own.database && !view.map.pairing.is_secondary();
             if ports.plain != 0 && is_current && !is_master {
                 replicas.push(Instance::new(view, node, ports.plain));
