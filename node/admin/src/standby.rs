@@ -101,6 +101,7 @@ pub struct StandbyStatus {
 }
 
 /// The reply of `WEIR STANDBY VERIFY`. The order of fields is part of the protocol between the clusters.
+#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbyVerification {
     /// Identifies the comparison in the next call.
@@ -157,6 +158,7 @@ impl StandbyStatus {
     }
 
     /// What the layout of the standby's shards means for a forced promotion, if anything.
+    #[doc(hidden)]
     pub fn split_note(&self) -> Option<String> {
         let shards = match self.split_shards {
             0 => return None,

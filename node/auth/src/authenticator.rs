@@ -67,6 +67,7 @@ impl Authenticator {
     }
 
     /// The user whose password this node is configured with.
+    #[doc(hidden)]
     pub fn own_user(&self) -> &str {
         &self.own.user
     }

@@ -325,6 +325,7 @@ impl Topology {
     }
 
     /// When a peer last replied or called.
+    #[doc(hidden)]
     pub fn heard_at(&self, node: NodeId) -> Option<Instant> {
         self.0.soft.lock().heard.get(&node).copied()
     }

@@ -113,6 +113,7 @@ fn instant(zone: &TimeZone, local: DateTime) -> Option<Timestamp> {
 ///
 /// If a day field begins with `*`, crontab requires both to match. Weir counts a step such as `*/2` as a restriction,
 /// and then either field is enough, unless a `+` precedes the day of the week.
+#[doc(hidden)]
 pub fn with_crontab_days(expression: &str) -> Option<String> {
     let [minute, hour, day, month, weekday] = *Vec::from_iter(expression.split_whitespace()) else {
         return None;

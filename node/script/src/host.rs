@@ -70,6 +70,7 @@ impl Host {
     }
 
     /// Records the calls of chosen scripts.
+    #[doc(hidden)]
     pub fn recorder(&self) -> &Arc<Recorder> {
         &self.resources.recorder
     }

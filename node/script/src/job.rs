@@ -110,6 +110,7 @@ impl Invocation {
 
 impl Runnable {
     /// Its scripts, in order.
+    #[doc(hidden)]
     pub fn invocations(&self) -> impl Iterator<Item = &Arc<Invocation>> {
         let (alone, steps) = match self {
             Runnable::Script(job) => (Some(job), &[][..]),

@@ -17,6 +17,7 @@ const RUN_BYTES_MAX: usize = 1 << 20;
 const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 
 /// One `redis.call`. Part of a wire format.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordedCall {
     /// The selected database after the call.
@@ -51,6 +52,7 @@ impl Run {
 }
 
 /// The invocations of one node that are being recorded.
+#[doc(hidden)]
 #[derive(Default)]
 pub struct Recorder {
     /// The length of `runs`, so that other scripts take no lock.
@@ -98,6 +100,7 @@ impl Recorder {
 }
 
 /// Collects the calls of one invocation.
+#[doc(hidden)]
 pub struct Recording {
     recorder: Arc<Recorder>,
     job: Arc<Invocation>,

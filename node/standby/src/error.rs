@@ -223,6 +223,7 @@ impl Error {
     }
 
     /// The complete error reply.
+    #[doc(hidden)]
     pub fn into_reply(self) -> String {
         format!("{} {self}", if self.is_transient() { "TRYAGAIN" } else { "ERR" })
     }

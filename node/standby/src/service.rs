@@ -71,6 +71,7 @@ impl Standby {
     }
 
     /// The time since every slot was last verified, or since the standby began to follow.
+    #[doc(hidden)]
     pub fn unverified_ms(&self, status: &StandbyStatus) -> u64 {
         self.context
             .now_ms()
@@ -78,6 +79,7 @@ impl Standby {
     }
 
     /// On a cluster that follows another, or was replaced: whether it receives the other's changes.
+    #[doc(hidden)]
     pub fn link_state(&self) -> LinkState {
         status::link_state(&self.context)
     }

@@ -11,6 +11,7 @@ use weir_stream::transfer::SlotSet;
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 5000;
 
 /// The state of a standby's link, in the terms of a Redis replica.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkState {
     /// The primary does not reply, or its changes are not applied.

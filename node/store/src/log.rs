@@ -188,11 +188,13 @@ impl Wal {
     }
 
     /// Whether writes currently bypass the page cache.
+    #[doc(hidden)]
     pub fn uses_direct_io(&self) -> bool {
         self.handle.shared.is_direct.load(Ordering::Relaxed)
     }
 
     /// Whether the log is on a file system in memory, such as tmpfs.
+    #[doc(hidden)]
     pub fn is_volatile(&self) -> bool {
         self.handle.shared.is_volatile
     }

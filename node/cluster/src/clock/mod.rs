@@ -236,6 +236,7 @@ impl StampClock {
 
     /// As [`StampClock::saw`], but ignores a timestamp from before the clock was last restarted by a
     /// promotion. `start_epoch` is the epoch of the last clock start in the log that contains the timestamp.
+    #[doc(hidden)]
     pub fn saw_since(&self, start_epoch: u64, stamp_ms: u64) {
         let mut state = self.state.lock();
         if start_epoch >= self.start_epoch() {
@@ -266,6 +267,7 @@ impl StampClock {
     ///
     /// A start with an older epoch than the current one is ignored. A start with the same epoch is used only
     /// if its wall time is earlier, which means that the wall clocks were corrected.
+    #[doc(hidden)]
     pub fn start_at(&self, start: ClockStart) {
         if start.epoch < self.start_epoch().max(1) {
             return;
@@ -300,6 +302,7 @@ impl StampClock {
 
     /// Returns how far all known wall clocks have been set back since the last promotion, up to the gap that
     /// remains between them and cluster time. Returns `None` if the clock is not closing such a gap.
+    #[doc(hidden)]
     pub fn correction_ms(&self) -> Option<u64> {
         let (now_us, own_us) = (micros_of(self.now_ms()), self.own_us());
         let state = self.state.lock();
@@ -315,6 +318,7 @@ impl StampClock {
     }
 
     /// [`StampClock::now_ms`] as a [log time](ClockStart::log_time_ms), which a promotion does not set back.
+    #[doc(hidden)]
     pub fn log_now_ms(&self) -> u64 {
         loop {
             let (epoch, now_ms) = (self.start_epoch(), self.now_ms());
@@ -326,6 +330,7 @@ impl StampClock {
     }
 
     /// Returns the epoch of the clock's last restart by a promotion, or 0 if there was none.
+    #[doc(hidden)]
     pub fn start_epoch(&self) -> u64 {
         self.start_epoch.load(Ordering::Acquire)
     }

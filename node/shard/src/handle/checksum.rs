@@ -28,6 +28,7 @@ impl Checkpoint {
     }
 
     /// See [`Machine::last_log_ms`](weir_stream::Machine::last_log_ms).
+    #[doc(hidden)]
     pub fn last_log_ms(&self) -> u64 {
         self.current.machine.last_log_ms()
     }

@@ -302,6 +302,7 @@ impl ShardHandle {
 
     /// Whether `client` is blocked on this replica. If so, a `$` in its XREAD has been resolved to an ID, and
     /// [`ShardHandle::unblock`] can find it.
+    #[doc(hidden)]
     pub fn is_blocked(&self, client: u64) -> bool {
         self.0.core.lock().waiters.has_client(client)
     }
@@ -352,12 +353,14 @@ impl ShardHandle {
 
     /// Returns a log index whose effects are visible to every request submitted from now on. Unlike
     /// [`ShardHandle::applied`], it covers every write that this replica has acknowledged.
+    #[doc(hidden)]
     pub fn reflected_index(&self) -> u64 {
         self.0.core.applied.capture.index()
     }
 
     /// Waits until this follower has applied all of its leader's current log. Returns `false` if the leader
     /// cannot be asked, or if catching up takes too long.
+    #[doc(hidden)]
     pub async fn catch_up(&self) -> bool {
         self.0.group.expect_readers();
         self.0.freshness.catch_up().await

@@ -74,6 +74,7 @@ impl SlotSet {
     }
 
     /// The slots that are in both.
+    #[doc(hidden)]
     pub fn intersection(&self, other: &SlotSet) -> SlotSet {
         self.without(&self.without(other))
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use weir_types::{Database, SlotRange};
 
 /// A log entry that changes a shard's [`History`].
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum HistoryStep {
@@ -25,6 +26,7 @@ pub enum HistoryStep {
 }
 
 /// The replicated state that [`HistoryStep`]s and the rounds of a standby maintain.
+#[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct History {
     /// On a primary: the epochs that led to its state.
@@ -55,6 +57,7 @@ pub(crate) struct Epoch {
 }
 
 /// A point in a shard's log. Within one epoch, neither field decreases.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
     /// The last timestamp.
@@ -64,6 +67,7 @@ pub struct Point {
 }
 
 /// Identifies a state of a primary's shard.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     /// The random ID of the epoch.
@@ -73,6 +77,7 @@ pub struct Mark {
 }
 
 /// The source of a round, and the primary's time when it was made.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provenance {
     /// `None` if the primary is below format level 8.
@@ -89,6 +94,7 @@ pub struct Provenance {
 }
 
 /// The result of comparing contents with the primary.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     /// When, on the standby's wall clock.
@@ -98,6 +104,7 @@ pub struct Check {
 }
 
 /// Where the time of a promoted cluster starts, so that it continues the time of the old primary.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockStart {
     /// Counts the cluster's promotions.

@@ -24,6 +24,7 @@ pub enum Rules {
 /// One change to the behavior of a shard. [`Rule::since`] gives the format level that introduced it.
 ///
 /// Rules are never stored or sent, so their order does not matter.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rule {
@@ -150,6 +151,7 @@ impl Command {
     }
 
     /// The command that permanently switches a shard to `rules`, in the oldest format that can express it.
+    #[doc(hidden)]
     pub fn switch_rules(rules: Rules) -> Command {
         match rules {
             Rules::Corrected => Command::correct_rules(),

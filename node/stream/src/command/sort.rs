@@ -26,6 +26,7 @@ pub struct Sort {
 
 impl Sort {
     /// Whether sorting keeps a copy of another key's value in memory for each element.
+    #[doc(hidden)]
     pub fn copies_values(&self) -> bool {
         !self.get.is_empty() || self.by.is_some() && self.alpha
     }

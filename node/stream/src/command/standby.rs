@@ -29,6 +29,7 @@ pub enum StandbyStep {
 }
 
 /// The state of the primary to which a round leads.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoundEnd {
     /// How recent it is.

@@ -131,6 +131,7 @@ impl Transfer {
 
 impl Command {
     /// The start of the clock that this command logs, if any.
+    #[doc(hidden)]
     pub fn clock_start(&self) -> Option<ClockStart> {
         let Command::Transfer(Transfer::Standby(StandbyStep::History(step))) = self else { return None };
         if let HistoryStep::StartClock(start) = **step { Some(start) } else { None }

@@ -35,6 +35,7 @@ impl Slice {
     }
 
     /// The parts of [`Slice::digests`], in order of section.
+    #[doc(hidden)]
     pub fn digest_parts(&self) -> impl Iterator<Item = (Section, Result<u64, Unreadable>)> + Send + '_ {
         self.items_after(None).flat_map(|(database, item)| {
             let section = Section::of(database, item.key());

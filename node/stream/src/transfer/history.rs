@@ -14,6 +14,7 @@ use weir_types::{Database, SlotRange};
 const EPOCHS_MAX: usize = 1024;
 
 /// How the state of a primary's shard relates to one that it sent earlier. Later variants are worse.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Relation {
     /// It follows from that state, and keys with equal versions have equal contents.
@@ -33,11 +34,13 @@ impl Point {
 /// On a primary.
 impl Machine {
     /// The current point in the shard's log.
+    #[doc(hidden)]
     pub fn point(&self) -> Point {
         Point { stamp_ms: self.last_stamp_ms, version: self.keyspace.version() }
     }
 
     /// The Raft term of the open epoch, if there is one.
+    #[doc(hidden)]
     pub fn epoch_term(&self) -> Option<u64> {
         self.open_epoch().map(|epoch| epoch.term)
     }
@@ -48,6 +51,7 @@ impl Machine {
     }
 
     /// How this state relates to the one that had `mark`.
+    #[doc(hidden)]
     pub fn relation_to(&self, mark: Mark) -> Relation {
         let Some(history) = self.history() else { return Relation::RolledBack };
         let epoch = history.epochs.iter().find(|epoch| epoch.id == mark.epoch);
@@ -60,6 +64,7 @@ impl Machine {
     }
 
     /// The version at the last SWAPDB of each database that was swapped while the cluster was in a pair.
+    #[doc(hidden)]
     pub fn swaps(&self) -> Vec<(Database, u64)> {
         self.history().into_iter().flat_map(|history| history.swapped_at.clone()).collect()
     }
@@ -81,27 +86,32 @@ impl Machine {
 impl Machine {
     /// Returns where the served keys of each range of slots came from. This is kept when the cluster is
     /// paired with the same primary again.
+    #[doc(hidden)]
     pub fn provenance(&self) -> &[(SlotRange, Provenance)] {
         self.history().map_or(&[], |history| &history.provenance)
     }
 
     /// The last verification of each range of slots that has had one.
+    #[doc(hidden)]
     pub fn checks(&self) -> &[(SlotRange, Check)] {
         self.history().map_or(&[], |history| &history.checks)
     }
 
     /// The last start of the clock that the shard has logged.
+    #[doc(hidden)]
     pub fn clock_start(&self) -> ClockStart {
         self.history().map(|history| history.clock_start).unwrap_or_default()
     }
 
     /// Whether the shard's time is the primary's. The timestamps of its own log entries then do not move it.
+    #[doc(hidden)]
     pub fn has_primary_time(&self) -> bool {
         !self.provenance().is_empty()
     }
 
     /// The time of the data when the node's cluster clock shows `clock_ms`. On a standby, that is the primary's time
     /// at the last round, plus what has passed since.
+    #[doc(hidden)]
     pub fn time_at(&self, clock_ms: u64) -> u64 {
         let latest = self.provenance().iter().map(|(_, round)| round).max_by_key(|round| round.received_ms);
         let estimate = |round: &Provenance| round.primary_ms + clock_ms.saturating_sub(round.received_ms);
@@ -109,11 +119,13 @@ impl Machine {
     }
 
     /// The latest time that the node's own cluster clock is known to have reached.
+    #[doc(hidden)]
     pub fn clock_floor_ms(&self) -> u64 {
         self.provenance().iter().map(|(_, round)| round.received_ms).max().unwrap_or(self.last_stamp_ms)
     }
 
     /// The [log time](ClockStart::log_time_ms) that this state is known to have reached.
+    #[doc(hidden)]
     pub fn last_log_ms(&self) -> u64 {
         self.clock_start().log_time_ms(self.clock_floor_ms())
     }
@@ -142,6 +154,7 @@ impl Machine {
 
 impl Machine {
     /// What the destination of a migration of `ranges` has to inherit. Take it after the slots are frozen.
+    #[doc(hidden)]
     pub fn history_of(&self, ranges: &[SlotRange]) -> Option<HistoryStep> {
         let mut history = self.history().filter(|history| **history != History::default())?.clone();
         let others = SlotSet::all().without(&SlotSet::new(ranges.to_vec()));

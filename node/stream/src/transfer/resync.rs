@@ -92,6 +92,7 @@ impl Inventory {
     }
 
     /// Lists the keys with digests instead of versions, for [`Slice::changes_by_contents`].
+    #[doc(hidden)]
     pub fn use_contents(&mut self) {
         self.identify = BY_CONTENTS;
     }
@@ -177,6 +178,7 @@ impl Slice {
     }
 
     /// As [`Slice::changes_from`], for an inventory that [uses contents](Inventory::use_contents).
+    #[doc(hidden)]
     pub fn changes_by_contents<'a>(
         &'a self,
         page: &'a InventoryPage,
@@ -226,6 +228,7 @@ impl Slice {
 
     /// As [`Slice::changed_after`]. All keys of a database count as changed at the version of its last
     /// [swap](Machine::swaps).
+    #[doc(hidden)]
     pub fn changed_or_swapped_after(
         &self,
         versions: &[(weir_types::SlotRange, u64)],
@@ -246,6 +249,7 @@ impl Slice {
     }
 
     /// A copy with only these sections.
+    #[doc(hidden)]
     pub fn only_sections(&self, sections: impl Iterator<Item = Section>) -> Slice {
         let mut copy = Slice::default();
         sections.for_each(|section| copy.0.copy_section(&self.0, section.database, section.slot));
@@ -253,6 +257,7 @@ impl Slice {
     }
 
     /// Leaves these sections out.
+    #[doc(hidden)]
     pub fn remove_sections(&mut self, sections: &[Section]) {
         let none = Databases::default();
         sections.iter().for_each(|section| self.0.copy_section(&none, section.database, section.slot));

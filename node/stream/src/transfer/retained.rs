@@ -12,6 +12,7 @@ use core::iter::successors;
 impl Slice {
     /// The memory that this slice does not share with `newer`, a later clone of the same keys. It visits the keys that
     /// have changed in between.
+    #[doc(hidden)]
     pub fn bytes_not_in(&self, newer: &Slice) -> u64 {
         let pairs = self.0.in_use().flat_map(|(database, keys)| {
             newer.0.database(database).unwrap_or_else(|| Keyspace::empty()).diff(Some(keys))

@@ -24,6 +24,7 @@ impl Machine {
     /// Estimates the memory of the served values that staged values are about to replace. [`Machine::stats`]
     /// leaves this memory out, so that `maxmemory` applies to the state after the round. The estimate never
     /// exceeds the size of the served data.
+    #[doc(hidden)]
     pub fn superseded_bytes(&self) -> u64 {
         let Some(standby) = &self.transfers.standby else { return 0 };
         let (StagedSizes { cloned, written }, staged) =
@@ -33,6 +34,7 @@ impl Machine {
     }
 
     /// Whether a round has left staged changes in `slots`.
+    #[doc(hidden)]
     pub fn has_staged(&self, slots: &SlotSet) -> bool {
         let mut staging = self.transfers.standby.iter().flat_map(|standby| standby.staging.keys());
         staging.any(|section| slots.contains(section.slot))
