@@ -42,6 +42,8 @@ pub(crate) struct Takeover {
 pub(crate) struct Loss {
     pub(crate) side: usize,
     pub(crate) during: Range<Duration>,
+    /// A rollback also sets the cluster's time back, which FLUSHALL does not.
+    pub(crate) is_rollback: bool,
 }
 
 /// A function library or a user.
@@ -69,6 +71,11 @@ impl History {
     pub(crate) fn may_be_lost(&self, side: usize, time: Duration) -> bool {
         self.takeover.is_some_and(|one| side == one.lost_side && (one.moment..one.rejoined).contains(&time))
             || self.losses.iter().any(|loss| side == loss.side && loss.during.contains(&time))
+    }
+
+    /// Whether a rollback may have undone what `side` did at `time`. That cluster then issues the same IDs again.
+    pub(crate) fn may_be_rolled_back(&self, side: usize, time: Duration) -> bool {
+        self.losses.iter().any(|loss| loss.is_rollback && side == loss.side && loss.during.contains(&time))
     }
 
     /// Whether a key that `side` wrote at the start of `span` may have been lost by its end, or its time may have jumped.

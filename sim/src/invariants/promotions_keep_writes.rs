@@ -29,8 +29,11 @@ pub(crate) fn check(history: &History) -> Result<(), Evidence> {
         Outcome::Acknowledged(id) => Some((write, id?.ms)),
         _ => None,
     });
-    let old =
-        appends.clone().filter(|(write, _)| write.side == takeover.lost_side && write.ended < takeover.asked);
+    let old = appends.clone().filter(|(write, _)| {
+        write.side == takeover.lost_side
+            && write.ended < takeover.asked
+            && !history.may_be_rolled_back(write.side, write.ended)
+    });
     let new = appends.filter(|(write, _)| write.side != takeover.lost_side && write.began > takeover.asked);
     match (old.map(|(_, ms)| ms).max(), new.map(|(_, ms)| ms).min()) {
         (Some(old), Some(new)) if new <= old => {
@@ -42,9 +45,12 @@ pub(crate) fn check(history: &History) -> Result<(), Evidence> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use weir_checker::history::Id;
 
     use super::*;
+    use crate::invariants::pair::Loss;
 
     #[test]
     fn a_write_that_is_lost_before_the_reported_moment_is_seen() {
@@ -63,5 +69,11 @@ mod tests {
         assert_eq!(check(&history), Ok(()));
         history.writes[1].outcome = Outcome::Acknowledged(Some(Id { ms: 15, seq: 0 }));
         assert!(check(&history).is_err());
+
+        for is_rollback in [false, true] {
+            let during = Duration::from_secs(14)..Duration::from_secs(16);
+            history.losses = vec![Loss { side: 0, during, is_rollback }];
+            assert_eq!(check(&history).is_ok(), is_rollback, "only a rollback frees an ID");
+        }
     }
 }

@@ -179,7 +179,11 @@ impl Operator<'_> {
     async fn flush(&mut self, standby: usize) -> Result<(), OperatorError> {
         let (pair, side) = (self.pair, 1 - standby);
         pair.waiting_for.set("FLUSHALL to succeed");
-        pair.history.borrow_mut().losses.push(Loss { side, during: Duration::ZERO..Duration::MAX });
+        pair.history.borrow_mut().losses.push(Loss {
+            side,
+            during: Duration::ZERO..Duration::MAX,
+            is_rollback: false,
+        });
         let is_during_break = self.both.rng.random();
         self.disrupt(Some(if is_during_break { Disruption::PowerLoss(standby) } else { Disruption::Calm }))
             .await;
@@ -227,7 +231,11 @@ impl Operator<'_> {
         // The copy must be of a cluster that all its nodes know to be the primary.
         self.wait_for_standby(standby).await;
         self.wait_for_status(side, |status| status.settled).await;
-        pair.history.borrow_mut().losses.push(Loss { side, during: pair.now()..Duration::MAX });
+        pair.history.borrow_mut().losses.push(Loss {
+            side,
+            during: pair.now()..Duration::MAX,
+            is_rollback: true,
+        });
         self.disrupt(Some(Disruption::DisksCopied(side))).await;
         self.both.rest(500).await;
         for marker in MARKERS {
