@@ -1,7 +1,5 @@
 //! The reasons why a script or a library of functions cannot be loaded.
 
-use crate::budget::Reason;
-
 /// A script or library cannot be loaded. The message is the client's error reply, in Redis' words where it has them.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
@@ -51,9 +49,9 @@ pub(crate) enum LoadError {
     #[error("ERR Function not found")]
     FunctionNotFound,
 
-    /// The compiler reached a limit on time or memory.
-    #[error("{}", .0.text())]
-    CompilationStopped(Reason),
+    /// The compiler reached a limit on time or memory. This holds the reply for that limit.
+    #[error("{0}")]
+    CompilationStopped(&'static str),
     /// A new Lua state could not be created.
     #[error("ERR no script can run now: {0}")]
     NoVm(mlua::Error),

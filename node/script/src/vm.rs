@@ -128,7 +128,8 @@ impl Vm {
     fn compile_within_limits(&mut self, source: &Source) -> std::result::Result<Function, LoadError> {
         let budget = Budget::start(&self.resources, &Progress::up_to(LONG_STEPS), Usage::default());
         let compiled = self.load(source);
-        conclude(compiled, budget.finish().1).map_err(LoadError::CompilationStopped)?
+        conclude(compiled, budget.finish().1)
+            .map_err(|reason| LoadError::CompilationStopped(reason.text()))?
     }
 
     /// As [`Vm::compile`], but gives up after [`STEPS_TO_CHECK`], and fails only for a syntax error.
