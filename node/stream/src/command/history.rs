@@ -10,7 +10,6 @@ use weir_types::{Database, SlotRange};
 /// A log entry that changes a shard's [`History`].
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum HistoryStep {
     /// Opens an [`Epoch`] for the leader of Raft term `term`, unless one is open.
     BeginEpoch { id: u64, term: u64 },
