@@ -305,14 +305,17 @@ fn provenance(source: &Arrival, origin: Option<Origin>, asked_ms: u64, received_
 ///
 /// Using the arrival time of a late reply would set the estimate of the primary's time back by the delay, and
 /// prolong every lock after a switchover. Earlier rounds limit that error, because the primary's time runs at
-/// 90% of real time or faster.
+/// 90% of real time or faster, and does not run slow at all while it is behind the primary's wall clocks.
 fn read_by_ms<'a>(
     round: &Provenance,
     round_trip: Duration,
     earlier: impl Iterator<Item = &'a Provenance>,
 ) -> u64 {
     let bounds = earlier.filter_map(|earlier| {
-        Some(earlier.received_ms + (round.primary_ms.checked_sub(earlier.primary_ms)? * 10).div_ceil(9))
+        let advance_ms = round.primary_ms.checked_sub(earlier.primary_ms)?;
+        let is_catching_up = earlier.behind_ms > 0 && round.behind_ms > 0;
+        let elapsed_ms_max = if is_catching_up { advance_ms } else { (advance_ms * 10).div_ceil(9) };
+        Some(earlier.received_ms + elapsed_ms_max)
     });
     let asked_ms = round.received_ms.saturating_sub(round_trip.as_millis() as u64);
     bounds.fold(round.received_ms, u64::min).max(asked_ms)
@@ -331,5 +334,10 @@ mod tests {
         assert_eq!(read_by(round(50_900, 1900)), 1900, "the reply was quick");
         assert_eq!(read_by(round(50_000, 9000)), 8000, "the primary's time has stalled");
         assert_eq!(read_by(round(40_000, 2900)), 2900, "the primary's time has gone back");
+
+        let behind = |round: Provenance| Provenance { behind_ms: 500, ..round };
+        let earlier = [behind(earlier[0])];
+        assert_eq!(read_by_ms(&behind(round(50_900, 2850)), round_trip, earlier.iter()), 1900);
+        assert_eq!(read_by_ms(&round(50_900, 2850), round_trip, earlier.iter()), 2000, "it has caught up");
     }
 }
