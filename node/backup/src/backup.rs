@@ -53,9 +53,14 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Claims the destination. The ID shows `log_ms`, which is `at_ms` in the time of the cluster's archive.
-    /// `random` keeps the IDs of simultaneous backups apart.
-    pub async fn start(
+    /// Claims the destination. `random` keeps the IDs of simultaneous backups apart.
+    pub async fn start(store: &Store, cluster_id: &str, at_ms: u64, random: u16) -> Result<Writer, Error> {
+        Writer::start_with_log_time(store, cluster_id, at_ms, at_ms, random).await
+    }
+
+    /// As [`Writer::start`], but the ID shows `log_ms`, which is `at_ms` in the time of the cluster's archive.
+    #[doc(hidden)]
+    pub async fn start_with_log_time(
         store: &Store,
         cluster_id: &str,
         at_ms: u64,

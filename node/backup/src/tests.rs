@@ -28,7 +28,7 @@ fn string(key: &str, value: Bytes) -> Fragment {
 }
 
 async fn write_backup(store: &Store, at_ms: u64, chunks: &[Vec<Fragment>]) -> String {
-    let mut writer = backup::Writer::start(store, "c1", at_ms, at_ms, 7).await.unwrap();
+    let mut writer = backup::Writer::start(store, "c1", at_ms, 7).await.unwrap();
     for chunk in chunks {
         writer.push(chunk).await.unwrap();
     }
@@ -81,7 +81,7 @@ async fn each_fault_of_a_backup_is_named() {
 async fn a_destination_belongs_to_one_cluster() {
     let (_dir, store) = folder().await;
     write_backup(&store, 1000, &[]).await;
-    let refused = backup::Writer::start(&store, "c2", 2000, 2000, 7).await.map(drop).unwrap_err();
+    let refused = backup::Writer::start(&store, "c2", 2000, 7).await.map(drop).unwrap_err();
     assert!(refused.to_string().contains("holds data of cluster c1"));
     assert!(archive::Writer::new(store, "c2".to_owned()).check().await.is_err());
 }

@@ -65,8 +65,6 @@ pub struct Services {
     pub space_low: watch::Receiver<bool>,
     /// The preferred size of a log entry.
     pub batch_bytes_max: usize,
-    /// How often a standby compares its contents with the primary's. Zero disables that.
-    pub verify_interval: Duration,
     /// See [`Host`].
     pub host: Box<dyn Host>,
 }
@@ -86,6 +84,8 @@ pub struct Metrics {
 
 pub(crate) struct Context {
     pub(crate) node: Services,
+    /// How often a standby compares its contents with the primary's. Zero disables that.
+    pub(crate) verify_interval: Duration,
     pub(crate) metrics: Metrics,
     /// The index, in the list of the other cluster's addresses, of the address that new connections use.
     pub(crate) address: AtomicUsize,
@@ -172,9 +172,10 @@ impl Drop for Pinned {
 }
 
 impl Context {
-    pub(crate) fn new(node: Services) -> Context {
+    pub(crate) fn new(node: Services, verify_interval: Duration) -> Context {
         Context {
             node,
+            verify_interval,
             metrics: Metrics::default(),
             address: AtomicUsize::new(0),
             heard: Mutex::default(),

@@ -35,7 +35,13 @@ pub struct Standby {
 impl Standby {
     /// Creates the service. It does nothing until [`Standby::run`] is called.
     pub fn new(services: Services) -> Arc<Standby> {
-        Arc::new(Standby { context: Arc::new(Context::new(services)), sources: Sources::default() })
+        Standby::with_verification(services, Duration::ZERO)
+    }
+
+    /// As [`Standby::new`], but a standby also compares its contents with the primary's at this interval, unless it is zero.
+    #[doc(hidden)]
+    pub fn with_verification(services: Services, interval: Duration) -> Arc<Standby> {
+        Arc::new(Standby { context: Arc::new(Context::new(services, interval)), sources: Sources::default() })
     }
 
     /// On a primary, asks the standby whether it has taken over, for at most 5 s. Call it before the shards open.

@@ -43,7 +43,8 @@ pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
         let exporter = Exporter::open(&target).await?;
         let at_ms = exporter.cut().shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
         let log_ms = exporter.log_ms().unwrap_or(at_ms);
-        let writer = Writer::start(&store, target.cluster_id(), at_ms, log_ms, env.rng.u64() as u16).await?;
+        let random = env.rng.u64() as u16;
+        let writer = Writer::start_with_log_time(&store, target.cluster_id(), at_ms, log_ms, random).await?;
         copy(exporter, started.insert(writer)).await
     });
     let (id, manifest) = match Box::pin(written).await {

@@ -121,7 +121,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         *named = primary::choose(&view.view(), plain.database_zero(), named.as_ref());
         named.clone()
     });
-    let standby = weir_standby::Standby::new(weir_standby::Services {
+    let standby_services = weir_standby::Services {
         env: env.clone(),
         peers: peers.clone(),
         topology: topology.clone(),
@@ -131,9 +131,9 @@ pub(super) fn assemble(parts: Parts) -> Node {
         settings: settings.clone(),
         space_low: parts.wal.space_low(),
         batch_bytes_max: config.batch_bytes_max,
-        verify_interval: interval,
         host: Box::new(StandbyHost { metadata: metadata.clone(), tls: parts.tls.clone(), plain_port }),
-    });
+    };
+    let standby = weir_standby::Standby::with_verification(standby_services, interval);
     scripts.attach(&publisher);
     Node {
         identity: parts.identity,

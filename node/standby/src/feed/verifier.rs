@@ -146,7 +146,7 @@ impl<'a> Verifier<'a> {
 
     /// Whether some of the slots have not been verified within the interval.
     fn is_due(&self) -> bool {
-        let interval_ms = self.context.node.verify_interval.as_millis() as u64;
+        let interval_ms = self.context.verify_interval.as_millis() as u64;
         let (now_ms, checks) =
             (self.context.now_ms(), self.shard.machine(|machine| machine.checks().to_vec()));
         let is_recent = |at_ms: u64| now_ms.abs_diff(at_ms) < interval_ms;
