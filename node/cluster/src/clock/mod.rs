@@ -8,9 +8,11 @@
 //!
 //! When a standby is promoted, its clock restarts from the old primary's time (`start.rs`).
 
+mod bound;
 mod start;
 mod step;
 
+use bound::LowerBound;
 use parking_lot::Mutex;
 use start::HeldBack;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +32,10 @@ const SLEW_DIVISOR: i64 = 10;
 /// may have been corrected since. Peers announce their clocks every second.
 const FRESH: Duration = Duration::from_secs(5);
 
+/// The longest delay between a promotion and its arrival at this node that the clock makes up for. The delay is measured
+/// by the wall clock, so this limits the error if that was set forward meanwhile.
+const START_DELAY_MAX: Duration = Duration::from_secs(10);
+
 const STEPS_KEPT: usize = 8;
 
 /// A reading of a peer's wall clock.
@@ -45,6 +51,8 @@ pub enum Reading {
 pub struct StampClock {
     clock: Arc<dyn Clock>,
     skew_us_max: i64,
+    /// The monotonic time at which this node started.
+    created: Duration,
     /// Whether enough of the peers' clocks are known for this node to issue timestamps.
     known: AtomicBool,
     became_known: Notify,
@@ -62,10 +70,9 @@ struct State {
     /// jumps straight to its target time instead of slewing.
     settled: bool,
     has_stamped: bool,
-    /// The monotonic time at which the clock, while not yet settled, saw the latest timestamp. `None` if it
-    /// had not heard its peers by then: that timestamp came from the node's own log, and cluster time may not
-    /// have advanced since.
-    floor_seen_at: Option<Duration>,
+    /// Keeps time running until the clock settles. While cluster time is far ahead of the wall clocks, only a leader's
+    /// clock settles, and the other nodes know the time only from the timestamps that they see.
+    bound: Option<LowerBound>,
     start: ClockStart,
     held_back: Option<HeldBack>,
     steps: StepDetector,
@@ -141,7 +148,7 @@ impl StampClock {
             value_us: micros_of(clock.wall_ms()),
             settled: false,
             has_stamped: false,
-            floor_seen_at: None,
+            bound: None,
             start: ClockStart::default(),
             held_back: None,
             steps: StepDetector::new(),
@@ -152,6 +159,7 @@ impl StampClock {
             warned: false,
         };
         StampClock {
+            created: state.at,
             clock,
             skew_us_max: micros_of(skew_ms_max),
             known: AtomicBool::new(peers == 0),
@@ -246,20 +254,19 @@ impl StampClock {
 
     fn raise_floor(&self, state: &mut State, stamp_ms: u64) {
         let has_risen = self.floor_ms.fetch_max(stamp_ms, Ordering::Relaxed) < stamp_ms;
-        if has_risen && !state.settled {
-            state.floor_seen_at = self.is_known().then(|| self.clock.mono());
+        // Before the node has heard its peers, the timestamp comes from its own log, and the whole cluster may have
+        // been down since.
+        if has_risen && !state.settled && self.is_known() {
+            let seen = LowerBound { time_us: micros_of(stamp_ms), at: self.clock.mono() };
+            // A timestamp that is applied late must not set the bound back.
+            state.bound = state.bound.filter(|bound| bound.time_at(seen.at) > seen.time_us).or(Some(seen));
         }
     }
 
     /// Returns a lower bound for cluster time at the monotonic time `mono`.
-    ///
-    /// While cluster time is far ahead of the wall clocks, only a leader's clock settles. Other nodes know
-    /// the time only from the timestamps that they see. The clock that issued the latest one has since run at
-    /// 90% of real time or faster, so the bound advances at that rate.
     fn floor_us(&self, state: &State, mono: Duration) -> i64 {
-        let seen_at = state.floor_seen_at.filter(|_| !state.settled);
-        let elapsed_us = seen_at.map_or(0, |at| mono.saturating_sub(at).as_micros() as i64);
-        micros_of(self.floor_ms.load(Ordering::Relaxed)) + elapsed_us - elapsed_us / SLEW_DIVISOR
+        let running_us = state.bound.filter(|_| !state.settled).map_or(0, |bound| bound.time_at(mono));
+        micros_of(self.floor_ms.load(Ordering::Relaxed)).max(running_us)
     }
 
     /// Restarts the clock from the old primary's time after a promotion. This is the only operation that sets
@@ -291,11 +298,16 @@ impl StampClock {
             state.start = start;
             (state.at, state.held_back) = (self.clock.mono(), HeldBack::of(start));
             let wall_us = self.target_us(&state, self.own_us(), state.at);
+            // Time has kept running while the promotion was committed and applied. A start from before this node's own
+            // is being replayed, and only the node's uptime is then certain to have passed.
+            let delay = Duration::from_micros((wall_us - micros_of(start.wall_ms)).max(0).unsigned_abs());
+            let at = state.at.saturating_sub(delay.min(START_DELAY_MAX)).max(self.created);
+            let bound = LowerBound { time_us: micros_of(start.time_ms), at };
             state.value_us =
-                state.held_back.map_or(wall_us, |held| held.time_at(wall_us)).max(micros_of(start.time_ms));
+                state.held_back.map_or(wall_us, |held| held.time_at(wall_us)).max(bound.time_at(state.at));
             state.stepped.clear();
             state.steps.forget();
-            state.floor_seen_at = None;
+            state.bound = self.is_known().then_some(bound);
             self.floor_ms.store(start.time_ms, Ordering::Relaxed);
         }
     }

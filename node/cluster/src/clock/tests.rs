@@ -197,7 +197,20 @@ fn a_restarted_follower_keeps_a_time_running_that_is_ahead_of_the_wall_clocks() 
     assert_eq!(clock.now_ms(), ahead_ms + 1_000);
     clock.saw(ahead_ms + 200);
     hands.pass(1_000);
-    assert_eq!(clock.stamp_ms(), ahead_ms + 1_100, "it continues from the leader's latest stamp");
+    assert_eq!(clock.stamp_ms(), ahead_ms + 1_900, "a timestamp that is applied late does not set it back");
+}
+
+#[test]
+fn a_promotion_that_is_applied_late_loses_no_time_unless_it_is_replayed() {
+    let hands = Hands::at(NOW_MS);
+    let running = StampClock::new(hands.clone(), 500, 0);
+    let start = ClockStart { epoch: 1, time_ms: NOW_MS + HOUR_MS, wall_ms: NOW_MS, log_ms: NOW_MS };
+    hands.pass(2_000);
+    let restarted = StampClock::new(hands.clone(), 500, 0);
+    for (clock, passed_ms) in [(running, 1_800), (restarted, 0)] {
+        clock.start_at(start);
+        assert_eq!(clock.stamp_ms(), start.time_ms + passed_ms);
+    }
 }
 
 #[test]
