@@ -32,9 +32,12 @@ const SLEW_DIVISOR: i64 = 10;
 /// may have been corrected since. Peers announce their clocks every second.
 const FRESH: Duration = Duration::from_secs(5);
 
-/// The longest delay between a promotion and its arrival at this node that the clock makes up for. The delay is measured
-/// by the wall clock, so this limits the error if that was set forward meanwhile.
+/// The longest delay between a promotion and its arrival at this node that the clock makes up for.
 const START_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// A timestamp that is this little behind the expected time was applied late. One that is further behind comes from a
+/// leader that has resumed at an earlier time after an outage, and its time then counts.
+const APPLIED_LATE_US_MAX: i64 = 3_000_000;
 
 const STEPS_KEPT: usize = 8;
 
@@ -258,8 +261,10 @@ impl StampClock {
         // been down since.
         if has_risen && !state.settled && self.is_known() {
             let seen = LowerBound { time_us: micros_of(stamp_ms), at: self.clock.mono() };
-            // A timestamp that is applied late must not set the bound back.
-            state.bound = state.bound.filter(|bound| bound.time_at(seen.at) > seen.time_us).or(Some(seen));
+            let is_late = |bound: &LowerBound| {
+                (1..=APPLIED_LATE_US_MAX).contains(&(bound.time_at(seen.at) - seen.time_us))
+            };
+            state.bound = state.bound.filter(is_late).or(Some(seen));
         }
     }
 
@@ -295,13 +300,17 @@ impl StampClock {
                 state.steps.forget();
             }
         } else if self.start_epoch.fetch_max(start.epoch, Ordering::AcqRel) < start.epoch {
-            state.start = start;
-            (state.at, state.held_back) = (self.clock.mono(), HeldBack::of(start));
+            let mono = self.clock.mono();
+            let own_ms = (state.value_us / 1000) as u64 + mono.saturating_sub(state.at).as_millis() as u64;
+            let own_delay_ms = state.start.log_time_ms(own_ms).saturating_sub(start.log_ms);
+            (state.start, state.at, state.held_back) = (start, mono, HeldBack::of(start));
             let wall_us = self.target_us(&state, self.own_us(), state.at);
-            // Time has kept running while the promotion was committed and applied. A start from before this node's own
-            // is being replayed, and only the node's uptime is then certain to have passed.
-            let delay = Duration::from_micros((wall_us - micros_of(start.wall_ms)).max(0).unsigned_abs());
-            let at = state.at.saturating_sub(delay.min(START_DELAY_MAX)).max(self.created);
+            // Time has kept running while the promotion was committed and applied. Either the wall clock or cluster time
+            // may have stepped meanwhile, so the shorter delay counts. If the promotion is replayed after a restart, only
+            // the node's uptime is certain to have passed.
+            let wall_delay_ms = ((wall_us / 1000) as u64).saturating_sub(start.wall_ms);
+            let delay = Duration::from_millis(own_delay_ms.min(wall_delay_ms)).min(START_DELAY_MAX);
+            let at = mono.saturating_sub(delay).max(self.created);
             let bound = LowerBound { time_us: micros_of(start.time_ms), at };
             state.value_us =
                 state.held_back.map_or(wall_us, |held| held.time_at(wall_us)).max(bound.time_at(state.at));

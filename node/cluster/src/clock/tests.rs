@@ -197,7 +197,10 @@ fn a_restarted_follower_keeps_a_time_running_that_is_ahead_of_the_wall_clocks() 
     assert_eq!(clock.now_ms(), ahead_ms + 1_000);
     clock.saw(ahead_ms + 200);
     hands.pass(1_000);
-    assert_eq!(clock.stamp_ms(), ahead_ms + 1_900, "a timestamp that is applied late does not set it back");
+    assert_eq!(clock.now_ms(), ahead_ms + 1_900, "a timestamp that is applied late does not set it back");
+    hands.pass(600_000);
+    clock.saw(ahead_ms + 300);
+    assert_eq!(clock.stamp_ms(), ahead_ms + 300, "it follows a leader that has resumed after an outage");
 }
 
 #[test]
@@ -211,6 +214,17 @@ fn a_promotion_that_is_applied_late_loses_no_time_unless_it_is_replayed() {
         clock.start_at(start);
         assert_eq!(clock.stamp_ms(), start.time_ms + passed_ms);
     }
+}
+
+#[test]
+fn a_step_of_the_wall_clock_is_no_delay_of_a_promotion() {
+    let hands = Hands::at(NOW_MS - 60_000);
+    let clock = StampClock::new(hands.clone(), 500, 0);
+    clock.stamp_ms();
+    hands.pass(60_000);
+    hands.set(NOW_MS + 30_000);
+    clock.start_at(ClockStart { epoch: 1, time_ms: NOW_MS + HOUR_MS, wall_ms: NOW_MS, log_ms: NOW_MS });
+    assert_eq!(clock.stamp_ms(), NOW_MS + HOUR_MS);
 }
 
 #[test]

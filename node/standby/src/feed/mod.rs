@@ -311,9 +311,11 @@ fn read_by_ms<'a>(
     round_trip: Duration,
     earlier: impl Iterator<Item = &'a Provenance>,
 ) -> u64 {
+    // A smaller gap may be mere rounding.
+    const CATCHING_UP_MS_MIN: u64 = 10;
     let bounds = earlier.filter_map(|earlier| {
         let advance_ms = round.primary_ms.checked_sub(earlier.primary_ms)?;
-        let is_catching_up = earlier.behind_ms > 0 && round.behind_ms > 0;
+        let is_catching_up = earlier.behind_ms.min(round.behind_ms) >= CATCHING_UP_MS_MIN;
         let elapsed_ms_max = if is_catching_up { advance_ms } else { (advance_ms * 10).div_ceil(9) };
         Some(earlier.received_ms + elapsed_ms_max)
     });
