@@ -1,6 +1,9 @@
 //! The commands, queries and stored records of format levels 6 to 8. The order of variants and fields is permanent.
 
-use super::{Command, Cron, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Repeat, Rules};
+use super::{
+    Command, Cron, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Placement, Repeat, Rules,
+    SelectionChange,
+};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -76,6 +79,18 @@ pub enum DeliveryCommand {
     ClockStepped { from_ms: u64, to_ms: u64 },
     /// Proposed by the leader: switches the shard to these rules, unless it has newer ones. Needs format level 8.
     SwitchRules(Rules),
+    /// XGROUP POLICY with options for priorities or a filter. Needs format level 8.
+    SetSelection {
+        key: Key,
+        group: Bytes,
+        change: PolicyChange,
+        limits: LimitsChange,
+        selection: SelectionChange,
+    },
+    /// Proposed by the leader: replaces `Admit` from format level 8 on. It is ignored if the fields that the group
+    /// looks at were set again since `epoch`. With `catches_up`, apply also admits the remaining entries if it can
+    /// read them all.
+    Index { key: Key, group: Bytes, epoch: u64, entries: Vec<(EntryId, Placement)>, catches_up: bool },
 }
 
 /// The options of XGROUP POLICY. `None` keeps a value.
@@ -127,6 +142,10 @@ pub enum DeliveryQuery {
     Keys { key: Key, group: Bytes, count: u64 },
     /// XSCHEDULE LIST with WITHREPEAT.
     Series { key: Key, from_ms: u64, count: u64 },
+    /// XINFO KEYS with BLOCKED. Needs format level 8.
+    BlockedKeys { key: Key, group: Bytes, count: u64 },
+    /// XINFO KEYS with KEY. Needs format level 8.
+    OneKey { key: Key, group: Bytes, value: Bytes },
 }
 
 impl DeliveryCommand {
@@ -149,6 +168,7 @@ impl DeliveryCommand {
             | Self::SweepSeries { .. }
             | Self::ClockStepped { .. } => Format::Corrections,
             Self::SwitchRules(rules) => rules.format(),
+            Self::SetSelection { .. } | Self::Index { .. } => Format::Level8,
         }
     }
 
@@ -156,6 +176,7 @@ impl DeliveryCommand {
         match self {
             Self::SetPolicy { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
             | Self::SetLimits { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
+            | Self::SetSelection { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
             | Self::DeadLetter { key, target, .. } => Keys::two(key, target),
             Self::SetPolicy { key, .. }
             | Self::Schedule { key, .. }
@@ -167,6 +188,8 @@ impl DeliveryCommand {
             | Self::Pause { key, .. }
             | Self::Resume { key, .. }
             | Self::Admit { key, .. }
+            | Self::SetSelection { key, .. }
+            | Self::Index { key, .. }
             | Self::ScheduleSeries { key, .. }
             | Self::SweepSeries { key, .. }
             | Self::Sweep { key, .. } => Keys::many(core::slice::from_ref(key)),
@@ -189,7 +212,11 @@ impl DeliveryCommand {
     pub fn is_background_work(&self) -> bool {
         matches!(
             self,
-            Self::Sweep { .. } | Self::SweepSeries { .. } | Self::DeadLetter { .. } | Self::Admit { .. }
+            Self::Sweep { .. }
+                | Self::SweepSeries { .. }
+                | Self::DeadLetter { .. }
+                | Self::Admit { .. }
+                | Self::Index { .. }
         )
     }
 
@@ -205,6 +232,12 @@ impl DeliveryCommand {
             Self::SetPolicy { group, change, .. } => group.len() + steps(change),
             Self::SetLimits { group, change, limits, .. } => {
                 group.len() + steps(change) + optional(&limits.key_field)
+            }
+            Self::SetSelection { group, change, limits, selection, .. } => {
+                group.len() + steps(change) + optional(&limits.key_field) + selection.bytes()
+            }
+            Self::Index { group, entries, .. } => {
+                group.len() + entries.iter().map(|(_, placed)| 18 + optional(&placed.key)).sum::<usize>()
             }
             Self::Pause { group, value, .. } | Self::Resume { group, value, .. } => {
                 group.len() + optional(value)
@@ -245,6 +278,7 @@ impl DeliveryQuery {
             Self::Skipped { .. } | Self::Flow { .. } | Self::Keys { .. } | Self::Series { .. } => {
                 Format::Corrections
             }
+            Self::BlockedKeys { .. } | Self::OneKey { .. } => Format::Level8,
         }
     }
 
@@ -254,6 +288,8 @@ impl DeliveryQuery {
         | Self::TimerCount { key }
         | Self::Flow { key, .. }
         | Self::Keys { key, .. }
+        | Self::BlockedKeys { key, .. }
+        | Self::OneKey { key, .. }
         | Self::Series { key, .. }
         | Self::Skipped { key }) = self;
         key

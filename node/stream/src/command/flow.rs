@@ -1,6 +1,7 @@
 //! The settings and stored records of ordering keys, rates, pauses and recurring timers. The order of
 //! variants and fields is part of format level 7.
 
+use super::{Format, KeyLanes, SchedulerState};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -119,7 +120,8 @@ pub struct KeyRecord {
     pub paused_until_ms: u64,
 }
 
-/// A stored table of a group's flow control. `stream/queue/flow/mod.rs` describes their rows.
+/// A stored table of a group's flow control. `stream/queue/flow/mod.rs` describes their rows. The tables after
+/// `KeyUsage` need format level 8, in which the ranked tables replace `Queued` and `Started`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "see the type's comment")]
 pub enum FlowTable {
@@ -127,10 +129,13 @@ pub enum FlowTable {
     Started,
     GroupUsage,
     KeyUsage,
+    RankedQueued,
+    RankedStarted,
+    Grace,
 }
 
-/// A part of a group's flow control, or a change to it, in a snapshot or fragment. Records appear in the
-/// order of these variants.
+/// A part of a group's flow control, or a change to it, in a snapshot or fragment. Records appear in this
+/// order: the state, the scheduler, removed rows, keys or lanes, added rows, removed keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variant's comment describes its fields")]
 pub enum FlowRecord {
@@ -145,9 +150,25 @@ pub enum FlowRecord {
     RemoveKeys(Vec<u64>),
     /// Removes the group's flow control entirely.
     Remove,
+    /// Switches the flow control to the scheduler of format level 8, or updates that.
+    Scheduler(Box<SchedulerState>),
+    /// Replaces `Keys` from format level 8 on.
+    Lanes(Vec<KeyLanes>),
 }
 
 impl FlowRecord {
+    pub(crate) fn format(&self) -> Format {
+        match self {
+            FlowRecord::Scheduler(_)
+            | FlowRecord::Lanes(_)
+            | FlowRecord::Rows {
+                table: FlowTable::RankedQueued | FlowTable::RankedStarted | FlowTable::Grace,
+                ..
+            } => Format::Level8,
+            _ => Format::Corrections,
+        }
+    }
+
     /// About how many elements it has, and their bytes.
     pub(crate) fn size(&self) -> (usize, usize) {
         match self {
@@ -158,6 +179,11 @@ impl FlowRecord {
             FlowRecord::Rows { removed, added, .. } => ((removed.len() + added.len()) / 4, 0),
             FlowRecord::RemoveKeys(numbers) => (numbers.len(), 0),
             FlowRecord::Remove => (0, 0),
+            FlowRecord::Scheduler(state) => (1, state.selection.bytes()),
+            FlowRecord::Lanes(keys) => (
+                keys.iter().map(|key| key.lanes.len()).sum(),
+                keys.iter().flat_map(|key| &key.name).map(Bytes::len).sum(),
+            ),
         }
     }
 }

@@ -297,7 +297,9 @@ pub struct PendingEntry {
 impl Fragment {
     /// The newest addition to the log format that it uses.
     pub fn format(&self) -> Format {
-        if self.has_corrected_state() {
+        if self.has_scheduler_state() {
+            Format::Level8
+        } else if self.has_corrected_state() {
             Format::Corrections
         } else if self.has_delivery_state() {
             Format::Delivery
@@ -352,6 +354,12 @@ impl Fragment {
             matches!(change, Ledger(_) | Finished(_) | Skipped(_) | TimedOut { .. } | Flow { .. } | Series(_))
                 || matches!(change, Pages { .. } | ExtendBlock(_) | KeepBlocks(_))
         })
+    }
+
+    /// Whether it needs format level 8.
+    fn has_scheduler_state(&self) -> bool {
+        let is_new = |change: &Change| matches!(change, Change::Flow { record, .. } if record.format() == Format::Level8);
+        self.changes.iter().any(is_new)
     }
 
     /// Whether it may add more than bookkeeping to its key.
@@ -441,7 +449,9 @@ impl Change {
 
 /// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
 pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
-    let version = if fragments.iter().any(Fragment::has_corrected_state) {
+    let version = if fragments.iter().any(Fragment::has_scheduler_state) {
+        VERSION_SCHEDULER
+    } else if fragments.iter().any(Fragment::has_corrected_state) {
         VERSION_CORRECTIONS
     } else if fragments.iter().any(Fragment::has_delivery_state) {
         VERSION_DELIVERY
@@ -462,7 +472,7 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
 /// The bytes are malformed or from a newer version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
     match bytes.split_first() {
-        Some((&(VERSION..=VERSION_CORRECTIONS), rest)) => match postcard::take_from_bytes(rest) {
+        Some((&(VERSION..=VERSION_SCHEDULER), rest)) => match postcard::take_from_bytes(rest) {
             Ok((fragments, [])) => Ok(fragments),
             _ => Err("the fragments are malformed"),
         },
@@ -476,3 +486,4 @@ const VERSION_DATABASES: u8 = 2;
 const VERSION_RETAIN_BYTES: u8 = 3;
 const VERSION_DELIVERY: u8 = 4;
 const VERSION_CORRECTIONS: u8 = 5;
+const VERSION_SCHEDULER: u8 = 6;

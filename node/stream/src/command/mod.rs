@@ -33,6 +33,7 @@ mod lists;
 mod query;
 pub mod receipt;
 mod rules;
+mod scheduler;
 mod scope;
 mod sets;
 mod settings;
@@ -64,6 +65,10 @@ pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};
 pub use query::Query;
 pub use rules::{Rule, Rules};
+pub use scheduler::{
+    FILTER_PATTERNS_MAX, Filter, KeyLanes, LaneRecord, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT,
+    Placement, SchedulerState, Selection, SelectionChange,
+};
 pub use sets::{Combine, SetEdit, SetQuery};
 pub use settings::{Settings, StreamSettings};
 pub use sort::Sort;

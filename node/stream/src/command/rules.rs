@@ -17,7 +17,7 @@ pub enum Rules {
     Original,
     /// Format level 7, which corrects queues and loads.
     Corrected,
-    /// Format level 8, which corrects ranges by member and adds the history of a standby pair.
+    /// Format level 8, which corrects ranges by member, and adds the fair scheduler and the history of a standby pair.
     Level8,
 }
 
@@ -84,6 +84,12 @@ pub enum Rule {
     /// only the staged keys that have changed. Before, there was no history, and snapshots stored all staged
     /// keys.
     StandbyHistory,
+    /// Ordering keys and their retries take turns, and priorities and filters are available. Each group is converted
+    /// once. Before, groups followed the rules in `stream/queue/flow/level7.rs`.
+    FairScheduler,
+    /// The pause of an ordering key can be replaced while the group is at its limit of paused keys. Before, that was
+    /// refused.
+    ReplacePauseAtLimit,
 }
 
 impl Rule {
@@ -107,7 +113,10 @@ impl Rule {
             | Rule::FlowControl
             | Rule::RatesSkipClockSteps
             | Rule::FullNodeHoldsSeries => Rules::Corrected,
-            Rule::MemberRangesSpanScores | Rule::StandbyHistory => Rules::Level8,
+            Rule::MemberRangesSpanScores
+            | Rule::StandbyHistory
+            | Rule::FairScheduler
+            | Rule::ReplacePauseAtLimit => Rules::Level8,
         }
     }
 }

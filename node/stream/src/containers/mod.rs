@@ -11,4 +11,4 @@ mod tuple_set;
 pub(crate) use block::{Block, EntryView, OVERHEAD_BYTES};
 pub(crate) use cow_map::{CowMap, Debris, Iter, Order, Pair, Start, differences};
 pub(crate) use packed::{PackedList, PackedMap, Run, Runs};
-pub(crate) use tuple_set::{Tuple, TupleSet, pack, unpack};
+pub(crate) use tuple_set::{Tuple, TupleDebris, TupleSet, pack, unpack};

@@ -1,11 +1,11 @@
-//! The leader's part in admission, which puts each entry into the queue of its ordering key. It reads the
-//! entries that apply cannot read, and logs their ordering keys.
+//! The leader's part in admission, which puts each entry into a group's index. It reads the entries that apply cannot
+//! read, and logs their placements.
 
-use crate::command::{Command, DeliveryCommand, Key};
+use crate::command::{Command, DeliveryCommand, Key, Placement};
 use crate::keyspace::Agenda;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Reply};
-use crate::stream::key_of;
+use crate::stream::Fields;
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
@@ -37,26 +37,36 @@ impl AdmissionPace {
     }
 }
 
-/// The next entries of a group whose ordering keys must be logged.
+/// The next entries of a group whose placements must be logged.
 #[derive(Debug)]
 pub struct DueAdmission {
     database: Database,
     key: Key,
     group: Bytes,
-    field: Bytes,
+    fields: Fields,
     epoch: u64,
+    is_level7: bool,
+    catches_up: bool,
 }
 
 impl DueAdmission {
     /// The commands that admit them, in order. `entries` is the reply that came with this value, after [`Reply::fill`].
     pub fn into_commands(self, entries: &Entries) -> Vec<Command> {
-        let DueAdmission { database, key, group, field, epoch } = self;
-        let name = |fields| key_of(&field, fields).map(|name| Bytes::copy_from_slice(&name));
-        let mut rows = entries.iter().map(|entry| (entry.id, entry.fields.and_then(name))).peekable();
-        let mut commands = Vec::new();
+        let DueAdmission { database, key, group, fields, epoch, is_level7, catches_up } = self;
+        let placed =
+            entries.iter().map(|entry| (entry.id, fields.place(entry.fields.into_iter().flatten()).copied()));
+        let (mut rows, mut commands) = (placed.peekable(), Vec::new());
         while rows.peek().is_some() {
-            let keys = rows.by_ref().take(ENTRIES_MAX).collect();
-            let admit = DeliveryCommand::Admit { key: key.clone(), group: group.clone(), epoch, keys };
+            let (key, group, some) = (key.clone(), group.clone(), rows.by_ref().take(ENTRIES_MAX));
+            let admit = match is_level7 {
+                true => DeliveryCommand::Admit {
+                    key,
+                    group,
+                    epoch,
+                    keys: some.map(|(id, placed)| (id, placed.key)).collect(),
+                },
+                false => DeliveryCommand::Index { key, group, epoch, entries: some.collect(), catches_up },
+            };
             commands.push(Command::Delivery(Box::new(admit)).in_database(database));
         }
         commands
@@ -64,7 +74,7 @@ impl DueAdmission {
 }
 
 impl Machine {
-    /// Whether any group has entries whose ordering key is not known yet.
+    /// Whether any group has entries whose fields the leader must read.
     pub fn needs_admission(&self) -> bool {
         self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Admissions).is_some())
             && !self.is_read_only()
@@ -74,7 +84,8 @@ impl Machine {
     pub fn groups_to_admit(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
         self.streams_on(Agenda::Admissions).filter(|(.., stream)| !self.awaits_restore(stream)).flat_map(
             |(database, key, stream)| {
-                let groups = stream.flow_groups().filter(|(_, group)| group.needs_admission(&stream.entries));
+                let groups =
+                    stream.index_groups().filter(|(_, group)| group.needs_admission(&stream.entries));
                 groups.map(move |(name, _)| (database, key, name))
             },
         )
@@ -94,7 +105,7 @@ impl Machine {
         pace: &mut AdmissionPace,
     ) -> Result<Option<(DueAdmission, Reply)>, &'static str> {
         let Ok((stream, group)) = self.group(key, name) else { return Ok(None) };
-        let (Some(flow), Some(field)) = (&group.flow, group.key_field().cloned()) else { return Ok(None) };
+        let Some(flow) = group.index() else { return Ok(None) };
         if is_full && !flow.has_unknown_keys() && group.queued() >= 8 * ENTRIES_MAX as u64 {
             return Err("the data exceeds maxmemory, or the disk is full");
         }
@@ -117,7 +128,15 @@ impl Machine {
         }
         entries.read_ahead(&stream.entries);
         let (database, epoch) = (self.keyspace.selected(), flow.state.epoch);
-        let due = DueAdmission { database, key: key.clone(), group: name.clone(), field, epoch };
+        let due = DueAdmission {
+            database,
+            key: key.clone(),
+            group: name.clone(),
+            fields: flow.fields(),
+            epoch,
+            is_level7: flow.is_level7(),
+            catches_up: !is_full,
+        };
         Ok((!entries.is_empty()).then_some((due, Reply::Entries(entries))))
     }
 
@@ -126,12 +145,15 @@ impl Machine {
         unit: &mut Unit,
         (key, name): (&Key, &Bytes),
         epoch: u64,
-        keys: &[(EntryId, Option<Bytes>)],
+        placed: &[(EntryId, Placement)],
+        catches_up: bool,
     ) -> Reply {
         self.change_group(key, name, |entries, group| {
             if group.flow.as_ref().is_some_and(|flow| flow.state.epoch == epoch) {
-                group.admit(entries, keys, unit.now_ms);
-                group.admit_open_block(entries, unit.now_ms);
+                group.admit(entries, placed, unit.now_ms);
+                if catches_up {
+                    group.admit_open_block(entries, unit.now_ms);
+                }
             }
         });
         self.settle_groups(unit, key, &[]);

@@ -1,7 +1,9 @@
-//! The options of XGROUP POLICY for ordering keys and rates, XGROUP PAUSE and RESUME, and forward steps of
+//! The options of XGROUP POLICY for ordering keys, rates, priorities and filters, XGROUP PAUSE and RESUME, and forward steps of
 //! the cluster clock.
 
-use crate::command::{Key, Limits, LimitsChange, PolicyChange, Rate, Rule};
+use crate::command::{
+    Filter, Key, Limits, LimitsChange, PolicyChange, Rate, Rule, Selection, SelectionChange,
+};
 use crate::keyspace::Agenda;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
@@ -16,8 +18,11 @@ const NEEDS_ACKWAIT: &str =
     "ERR KEYFIELD needs ACKWAIT, or a dead worker would block its key forever: add one, such as ACKWAIT 30s";
 const NEEDS_KEYFIELD: &str =
     "ERR PERKEY, KEYRATE and ONDEAD PAUSE need KEYFIELD: name the field that holds an entry's key";
+const NEEDS_PRIORITYFIELD: &str =
+    "ERR PRIORITYRATIO needs PRIORITYFIELD: name the field that holds an entry's priority";
 const NO_KEYS: &str = "ERR the group has no keys: set KEYFIELD with XGROUP POLICY, or omit KEY";
 const NOT_UPGRADED: &str = "TRYAGAIN the shard is still switching to format level 7";
+const NO_SCHEDULER: &str = "TRYAGAIN the shard is still switching to format level 8";
 
 /// The limits of `group` after an XGROUP POLICY.
 pub(super) fn changed_limits(
@@ -56,7 +61,45 @@ pub(super) fn changed_limits(
     })
 }
 
+/// The priorities and the filter of `group` after an XGROUP POLICY.
+pub(super) fn changed_selection(
+    group: &Group,
+    policy: &PolicyChange,
+    change: &SelectionChange,
+) -> Result<Selection, Refusal> {
+    let base = group
+        .flow
+        .as_ref()
+        .filter(|_| !policy.reset)
+        .map(|flow| flow.selection().clone())
+        .unwrap_or_default();
+    // These are copies, so that the state does not keep the client's buffer alive.
+    let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+    let copy_filter = |filter: &Filter| Filter {
+        field: copy(&filter.field),
+        patterns: filter.patterns.iter().map(copy).collect(),
+    };
+    let filter =
+        change.filter.as_ref().map(copy_filter).or(base.filter).filter(|filter| !filter.patterns.is_empty());
+    match change.priority_field.as_ref().map(copy).or(base.priority_field).filter(|field| !field.is_empty()) {
+        None if change.priority_ratio.is_some() && change.priority_field.is_none() => {
+            Err(Refusal::Text(NEEDS_PRIORITYFIELD.into()))
+        }
+        None => Ok(Selection { filter, ..Selection::NONE }),
+        priority_field => Ok(Selection {
+            priority_field,
+            priority_ratio: change.priority_ratio.unwrap_or(base.priority_ratio),
+            filter,
+        }),
+    }
+}
+
 impl Machine {
+    /// Fails unless the shard has priorities and filters.
+    pub(super) fn require_scheduler(&self) -> Result<(), Refusal> {
+        if self.rules.has(Rule::FairScheduler) { Ok(()) } else { Err(Refusal::Text(NO_SCHEDULER.into())) }
+    }
+
     /// Fails unless the shard has flow control and recurring timers. A long script can delay the switch to those rules.
     pub(super) fn require_flow_control(&self) -> Result<(), Refusal> {
         if self.rules.has(Rule::FlowControl) { Ok(()) } else { Err(Refusal::Text(NOT_UPGRADED.into())) }
@@ -72,19 +115,24 @@ impl Machine {
     ) -> Result<Reply, Refusal> {
         self.require_flow_control()?;
         let (_, group) = self.group(key, name)?;
-        if value.is_some() {
-            let flow = group.flow.as_ref().filter(|flow| flow.is_keyed());
-            if flow.ok_or_else(|| Refusal::Text(NO_KEYS.into()))?.pauses() >= PAUSED_KEYS_MAX && until_ms > 0
-            {
+        let (value, rules) = (value.map(shortened), self.rules);
+        if let Some(value) = &value {
+            let flow = group
+                .flow
+                .as_ref()
+                .filter(|flow| flow.is_keyed())
+                .ok_or_else(|| Refusal::Text(NO_KEYS.into()))?;
+            let replaces = rules.has(Rule::ReplacePauseAtLimit) && flow.has_pause(value);
+            if until_ms > 0 && flow.pauses() >= PAUSED_KEYS_MAX && !replaces {
                 let text = format!(
                     "ERR {PAUSED_KEYS_MAX} keys are paused already: resume some, or pause the whole group"
                 );
                 return Err(Refusal::Text(text));
             }
         }
-        let value = value.map(shortened);
-        let freed =
-            self.change_group(key, name, |_, group| group.set_pause(value.as_deref(), until_ms, unit.now_ms));
+        let freed = self.change_group(key, name, |_, group| {
+            group.set_pause(value.as_deref(), until_ms, rules, unit.now_ms)
+        });
         self.settle_groups(unit, key, &freed.unwrap_or_default());
         unit.wake(key);
         unit.event(EventClass::Stream, if until_ms > 0 { "xgroup-pause" } else { "xgroup-resume" }, key);
@@ -99,7 +147,7 @@ impl Machine {
         for (database, key) in Vec::from_iter(limited.map(|(database, key, _)| (database, key.clone()))) {
             self.with_database(unit, database, |machine, _| {
                 machine.keyspace.change_stream(&key, |stream| {
-                    stream.change_flows(&has_usage, &|_, group| {
+                    stream.change_flows(has_usage, |_, group| {
                         group.flow.iter_mut().for_each(|flow| flow.skip_time(from_ms, to_ms))
                     })
                 });

@@ -1,4 +1,4 @@
-//! Work that the server does for a stream's consumers: group policies, timers and `RETAIN-UNACKED`. Format levels 6 and 7.
+//! Work that the server does for a stream's consumers: group policies, timers and `RETAIN-UNACKED`. Format levels 6 to 8.
 //!
 //! Apply never acts on time alone. Each stream reports when it next has work, the keyspace indexes those times, and the
 //! leader proposes a [`DeliveryCommand::Sweep`] or [`DeliveryCommand::DeadLetter`]. See ADR 0040.
@@ -16,7 +16,12 @@ pub use crate::command::{
     LIMIT_MAX, Letter, Limits, LimitsChange, Occurrence, Policy, PolicyChange, PolicyState, Rate, Repeat,
     Rules, TOKEN_BYTES_MAX, TimerRecord, UnackedScan,
 };
-pub use crate::stream::{FlowStats, PolicyStats};
+#[doc(hidden)]
+pub use crate::command::{
+    FILTER_PATTERNS_MAX, Filter, KeyLanes, LaneRecord, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT,
+    Placement, SchedulerState, Selection, SelectionChange,
+};
+pub use crate::stream::{FlowStats, PolicyStats, SelectionStats};
 pub use admission::{AdmissionPace, DueAdmission};
 pub use dead_letter::DueLetters;
 pub use policy::DEAD_LETTER_CROSS_SLOT;
@@ -24,6 +29,12 @@ pub use sweep::DueSweep;
 
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
+use alloc::vec::Vec;
+
+/// Sets an option of `change` explicitly, because RESET without other options would remove the policy.
+fn keeping_policy(change: &PolicyChange) -> PolicyChange {
+    PolicyChange { max_pending: change.max_pending.or_else(|| change.reset.then_some(0)), ..change.clone() }
+}
 
 impl Machine {
     pub(crate) fn apply_delivery(
@@ -32,14 +43,26 @@ impl Machine {
         command: &DeliveryCommand,
     ) -> Result<Reply, Refusal> {
         match command {
-            DeliveryCommand::SetPolicy { key, group, change } => {
-                self.set_policy(unit, (key, group), change, &LimitsChange::default())
-            }
+            DeliveryCommand::SetPolicy { key, group, change } => self.set_policy(
+                unit,
+                (key, group),
+                change,
+                &LimitsChange::default(),
+                &SelectionChange::default(),
+            ),
             DeliveryCommand::SetLimits { key, group, change, limits } => {
                 self.require_flow_control()?;
-                // Set an option explicitly, because RESET without other options would remove the policy.
-                let max_pending = change.max_pending.or_else(|| change.reset.then_some(0));
-                self.set_policy(unit, (key, group), &PolicyChange { max_pending, ..change.clone() }, limits)
+                self.set_policy(
+                    unit,
+                    (key, group),
+                    &keeping_policy(change),
+                    limits,
+                    &SelectionChange::default(),
+                )
+            }
+            DeliveryCommand::SetSelection { key, group, change, limits, selection } => {
+                self.require_scheduler()?;
+                self.set_policy(unit, (key, group), &keeping_policy(change), limits, selection)
             }
             DeliveryCommand::Pause { key, group, value, for_ms } => {
                 let until_ms = for_ms.map_or(u64::MAX, |ms| unit.now_ms.saturating_add(ms).saturating_add(1));
@@ -49,7 +72,13 @@ impl Machine {
                 self.set_pause(unit, (key, group), value.as_deref(), 0)
             }
             DeliveryCommand::Admit { key, group, epoch, keys } => {
-                Ok(self.admit(unit, (key, group), *epoch, keys))
+                let placed =
+                    Vec::from_iter(keys.iter().map(|(id, name)| (*id, Placement::of_key(name.clone()))));
+                Ok(self.admit(unit, (key, group), *epoch, &placed, true))
+            }
+            DeliveryCommand::Index { key, group, epoch, entries, catches_up } => {
+                self.require_scheduler()?;
+                Ok(self.admit(unit, (key, group), *epoch, entries, *catches_up))
             }
             DeliveryCommand::ClockStepped { from_ms, to_ms } => Ok(self.skip_time(unit, *from_ms, *to_ms)),
             DeliveryCommand::ScheduleSeries { key, token, repeat, first_ms, fields, replace } => {

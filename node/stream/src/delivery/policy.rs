@@ -1,7 +1,8 @@
 //! Sets or removes the policy of a group.
 
-use super::flow::changed_limits;
-use crate::command::{Key, LimitsChange, Policy, PolicyChange, Rule};
+use super::flow::{changed_limits, changed_selection};
+use crate::command::{Key, LimitsChange, Policy, PolicyChange, Rule, SelectionChange};
+use crate::keyspace::Garbage;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::released_without_entries;
@@ -26,9 +27,12 @@ impl Machine {
         (key, group): (&Key, &Bytes),
         change: &PolicyChange,
         limits: &LimitsChange,
+        selection: &SelectionChange,
     ) -> Result<Reply, Refusal> {
         let (_, before) = self.group(key, group)?;
         let (is_new, limits) = (before.policy.is_none(), changed_limits(before, change, limits)?);
+        let selection = changed_selection(before, change, selection)?;
+        let (had_filter, has_filter) = (before.has_filter(), selection.filter.is_some());
         if let Some(target) = &change.dead_letter {
             if target == key {
                 return Err(Refusal::Text(OWN_TARGET.into()));
@@ -38,20 +42,30 @@ impl Machine {
             }
             self.keyspace.stream(target).map_err(|_| Refusal::Text(NO_STREAM.into()))?;
         }
-        let (settles, epoch) = (self.rules.has(Rule::SettleAfterPolicyChange), self.keyspace.version());
-        let freed = self.change_group(key, group, |entries, group| {
-            let freed = group.set_limits(limits, epoch, unit.now_ms);
-            group.change_policy(change, unit.now_ms);
-            if settles && is_new && group.policy.is_some() {
-                for id in released_without_entries(entries, group) {
-                    group.drop_if_gone(entries, id);
+        let (rules, epoch) = (self.rules, self.keyspace.version());
+        let settles = rules.has(Rule::SettleAfterPolicyChange);
+        let freed = self.keyspace.change_stream(key, |stream| {
+            let done = stream.change_group(group, |entries, group| {
+                let done = group.set_limits((limits, selection), (rules, epoch), unit.now_ms);
+                group.change_policy(change, unit.now_ms);
+                if settles && is_new && group.policy.is_some() {
+                    for id in released_without_entries(entries, group) {
+                        group.drop_if_gone(entries, id);
+                    }
                 }
+                done
+            })?;
+            unit.discard(Garbage::of_flow(done.debris));
+            match (had_filter, has_filter) {
+                (false, true) => stream.expect_filtered(),
+                (true, false) => stream.stop_expecting_filtered(),
+                _ => {}
             }
-            group.admit_open_block(entries, unit.now_ms);
-            freed
+            stream.change_group(group, |entries, group| group.admit_open_block(entries, unit.now_ms));
+            Some(done.freed)
         });
         if settles {
-            self.settle_groups(unit, key, &freed.unwrap_or_default());
+            self.settle_groups(unit, key, &freed.flatten().unwrap_or_default());
         }
         unit.wake(key);
         unit.event(EventClass::Stream, "xgroup-policy", key);

@@ -18,7 +18,11 @@ impl Machine {
         let before = self.rules;
         self.rules = before.max(rules);
         if self.rules.has(Rule::QueueLedger) && !before.has(Rule::QueueLedger) {
-            self.convert_queues(unit);
+            self.convert_queues(unit, Stream::is_queue);
+        }
+        // A standby must stay equal to its primary, which sends it the converted groups.
+        if self.rules.has(Rule::FairScheduler) && !before.has(Rule::FairScheduler) && !self.is_read_only() {
+            self.convert_queues(unit, Stream::has_level7_flows);
         }
         if self.rules.has(Rule::StandbyHistory) && !before.has(Rule::StandbyHistory) {
             // Discard what is staged, because the older rules did not record which staged keys have changed.
@@ -27,9 +31,10 @@ impl Machine {
         Reply::Ok
     }
 
-    /// Converts the served queues to the corrected rules. A queue that arrives later is converted on its first use.
-    fn convert_queues(&mut self, unit: &mut Unit) {
-        let converts = |stream: &Stream| stream.is_queue() && !self.awaits_restore(stream);
+    /// Converts the served queues that `select` accepts to the current rules. A queue that arrives later is converted on
+    /// its first use.
+    fn convert_queues(&mut self, unit: &mut Unit, select: fn(&Stream) -> bool) {
+        let converts = |stream: &Stream| select(stream) && !self.awaits_restore(stream);
         let queues = self.keyspace.in_use().flat_map(|(database, keys)| {
             let queues = keys.items_near_streams().filter(move |item| item.stream().is_some_and(converts));
             queues.map(move |item| (database, Key::copy_from_slice(item.key())))

@@ -3,7 +3,7 @@
 use super::stats::CHUNKS_OPENED;
 use super::{AGES_MS, StreamSummary};
 use crate::command::Key;
-use crate::stream::{Consumer, EntryStore, FlowStats, Group, PolicyStats};
+use crate::stream::{Consumer, EntryStore, FlowStats, Group, PolicyStats, SelectionStats};
 
 /// A borrowed consumer group. Its methods are O(1) unless they say otherwise.
 #[derive(Clone, Copy)]
@@ -54,6 +54,12 @@ impl<'a> GroupView<'a> {
     /// The state of its keys, rate and pause, if it has any of them.
     pub fn flow_stats(&self) -> Option<FlowStats> {
         self.group.flow.as_ref().map(|flow| flow.stats())
+    }
+
+    /// The state of its priorities and filter, if it has either.
+    #[doc(hidden)]
+    pub fn selection_stats(&self) -> Option<SelectionStats> {
+        self.group.flow.as_ref()?.selection_stats()
     }
 
     /// Its name.

@@ -114,7 +114,7 @@ impl Keyspace {
         })?;
         let after = Indexed::of(item);
         data.reindex((slot, &key), &before, &after, &mut self.deadlines, &mut self.agendas);
-        before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
+        before.replace_in(&mut self.totals, &after);
         Some(freed)
     }
 }

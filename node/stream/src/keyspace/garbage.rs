@@ -2,9 +2,9 @@
 
 use super::{Keyspace, SlotData};
 use crate::cold::Piece;
-use crate::containers::{CowMap, Debris, Order, Run, Runs, Tuple};
+use crate::containers::{CowMap, Debris, Order, Run, Runs};
 use crate::stream::{
-    Blocks, Consumer, Group, KeyState, PendingDebris, Producer, Producers, Record, Stream, TimerDebris,
+    Blocks, Consumer, FlowDebris, Group, PendingDebris, Producer, Producers, Record, Stream, TimerDebris,
 };
 use crate::values::{Item, Typed, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
@@ -33,8 +33,7 @@ enum Heap {
     Runs(Debris<Box<[u8]>, Run>),
     ListRuns(Debris<i64, Run>),
     Timers(TimerDebris),
-    GroupKeys(Debris<u64, KeyState>),
-    Tuples(Debris<Tuple, Arc<[u8]>>),
+    Flow(FlowDebris),
 }
 
 /// A value of fewer bytes than this is freed immediately.
@@ -81,12 +80,20 @@ impl Garbage {
 
     /// Wraps a destroyed group if it is large, and frees it immediately otherwise.
     pub(crate) fn of_group(group: Arc<Group>) -> Option<Garbage> {
-        if (group.pending.len() + group.queued() + group.consumers.len() as u64) * 32 <= SMALL_BYTES {
+        let flow_bytes = group.flow.as_ref().map_or(0, |flow| flow.memory_bytes());
+        if (group.pending.len() + group.consumers.len() as u64) * 32 + flow_bytes <= SMALL_BYTES {
             return None;
         }
         let mut heaps = Vec::new();
         shed_group(group, &mut heaps);
         Some(Garbage { heaps })
+    }
+
+    /// Wraps the replaced tables of a group's index if they are large, and frees them immediately otherwise.
+    pub(crate) fn of_flow(debris: Option<FlowDebris>) -> Option<Garbage> {
+        debris
+            .filter(|debris| debris.bytes > SMALL_BYTES)
+            .map(|debris| Garbage { heaps: alloc::vec![Heap::Flow(debris)] })
     }
 
     /// Wraps removed deduplication records if there are many, and frees them immediately otherwise.
@@ -138,8 +145,7 @@ impl Heap {
             Heap::Numbers(numbers) => numbers.drop_slice(budget, drop),
             Heap::Runs(runs) => runs.drop_slice(budget, drop),
             Heap::ListRuns(runs) => runs.drop_slice(budget, drop),
-            Heap::GroupKeys(keys) => keys.drop_slice(budget, drop),
-            Heap::Tuples(chunks) => chunks.drop_slice(budget, drop),
+            Heap::Flow(flow) => flow.drop_slice(budget),
             Heap::Timers(timers) => timers.drop_slice(budget),
         }
     }
@@ -180,10 +186,7 @@ fn shed_group(group: Arc<Group>, heaps: &mut Vec<Heap>) {
     if let Some(group) = Arc::into_inner(group) {
         push_map(group.consumers, Heap::Consumers, heaps);
         push_map(group.names, Heap::Names, heaps);
-        if let Some((keys, sets)) = group.flow.map(|flow| flow.into_parts()) {
-            push_map(keys, Heap::GroupKeys, heaps);
-            heaps.extend(sets.map(|set| Heap::Tuples(set.into_debris())));
-        }
+        heaps.extend(group.flow.map(|flow| Heap::Flow(flow.into_debris())));
         if group.pending.len() > 0 {
             heaps.push(Heap::Pending(group.pending.into_debris()));
         }

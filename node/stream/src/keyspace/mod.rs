@@ -32,7 +32,7 @@ const SLOT_BYTES: u64 = 280;
 
 /// Everything about one slot, so that it moves between keyspaces in constant time.
 ///
-/// Invariants: `deadlines` holds exactly the next expiry time of each item that has one, and `stats` is the sum over
+/// Invariants: `deadlines` holds exactly the next expiry time of each item that has one, and `totals` is the sum over
 /// all items.
 #[derive(Clone, Default)]
 pub(crate) struct SlotData {
@@ -41,13 +41,12 @@ pub(crate) struct SlotData {
     pub(crate) deadlines: CowMap<(u64, Bytes), ()>,
     /// For each [`Agenda`], the keys that have such work, ordered by its due time.
     pub(crate) agendas: [CowMap<(u64, Bytes), ()>; AGENDAS],
-    stats: Stats,
-    fingerprint: u64,
+    totals: Totals,
 }
 
 /// The keys of one database, grouped by slot.
 ///
-/// Invariants: every slot in the map has keys, `deadlines` holds the first deadline of each slot, and `stats` is the
+/// Invariants: every slot in the map has keys, `deadlines` holds the first deadline of each slot, and `totals` is the
 /// sum over all slots.
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
@@ -55,18 +54,25 @@ pub(crate) struct Keyspace {
     /// The slots that have expiring keys, ordered by their next expiry time.
     deadlines: CowMap<(u64, u16), ()>,
     agendas: Agendas,
-    stats: Stats,
-    /// The sum of a hash of each item's version.
-    fingerprint: u64,
+    totals: Totals,
     /// The last version given to a key.
     version: u64,
+}
+
+/// The values of an item that are summed over slots and keyspaces.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    stats: Stats,
+    /// A hash of the item's version.
+    fingerprint: u64,
+    /// The part of the item's memory that belongs to the flow control of its groups.
+    flow_bytes: u64,
 }
 
 /// What the indexes hold about an item.
 #[derive(Default)]
 struct Indexed {
-    stats: Stats,
-    fingerprint: u64,
+    totals: Totals,
     next_end_ms: Option<u64>,
     due_ms: [Option<u64>; AGENDAS],
 }
@@ -75,13 +81,20 @@ impl Indexed {
     fn of(item: &Item) -> Indexed {
         let due_ms = item.stream().map(agenda::times_of).unwrap_or_default();
         let fingerprint = Draw::new(state_of(item), 0).next();
-        Indexed { stats: item.stats(), fingerprint, next_end_ms: item.next_end_ms(), due_ms }
+        let totals = Totals {
+            stats: item.stats(),
+            fingerprint,
+            flow_bytes: item.stream().map_or(0, Stream::flow_bytes),
+        };
+        Indexed { totals, next_end_ms: item.next_end_ms(), due_ms }
     }
 
     /// Updates a sum after an item or a slot has changed from `self` to `after`.
-    fn replace_in(&self, stats: &mut Stats, fingerprint: &mut u64, after: &Indexed) {
-        stats.replace(&self.stats, &after.stats);
-        *fingerprint = fingerprint.wrapping_sub(self.fingerprint).wrapping_add(after.fingerprint);
+    fn replace_in(&self, sum: &mut Totals, after: &Indexed) {
+        let (before, after) = (&self.totals, &after.totals);
+        sum.stats.replace(&before.stats, &after.stats);
+        sum.fingerprint = sum.fingerprint.wrapping_sub(before.fingerprint).wrapping_add(after.fingerprint);
+        sum.flow_bytes = sum.flow_bytes.wrapping_sub(before.flow_bytes).wrapping_add(after.flow_bytes);
     }
 }
 
@@ -91,7 +104,7 @@ fn state_of(item: &Item) -> u64 {
 
 impl SlotData {
     fn indexed(&self) -> Indexed {
-        Indexed { stats: self.stats, fingerprint: self.fingerprint, ..Indexed::default() }
+        Indexed { totals: self.totals, ..Indexed::default() }
     }
 
     fn next_end_ms(&self) -> Option<u64> {
@@ -108,7 +121,7 @@ impl SlotData {
         agendas: &mut Agendas,
     ) {
         agendas.update(self, (slot, key), &before.due_ms, &after.due_ms);
-        before.replace_in(&mut self.stats, &mut self.fingerprint, after);
+        before.replace_in(&mut self.totals, after);
         if before.next_end_ms == after.next_end_ms {
             return;
         }
@@ -132,16 +145,20 @@ impl Keyspace {
             slots: CowMap::EMPTY,
             deadlines: CowMap::EMPTY,
             agendas: Agendas::EMPTY,
-            stats: Stats::ZERO,
-            fingerprint: 0,
+            totals: Totals { stats: Stats::ZERO, fingerprint: 0, flow_bytes: 0 },
             version: 0,
         };
         &EMPTY
     }
 
+    /// The memory of the flow control of all groups.
+    pub(crate) fn flow_bytes(&self) -> u64 {
+        self.totals.flow_bytes
+    }
+
     pub(crate) fn stats(&self) -> Stats {
-        let memory_bytes = self.stats.memory_bytes + self.slots.len() as u64 * SLOT_BYTES;
-        Stats { memory_bytes, ..self.stats }
+        let memory_bytes = self.totals.stats.memory_bytes + self.slots.len() as u64 * SLOT_BYTES;
+        Stats { memory_bytes, ..self.totals.stats }
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
@@ -259,7 +276,7 @@ impl Keyspace {
         self.version += u64::from(changed);
         let after = Indexed::of(item);
         data.reindex((slot, key), &before, &after, &mut self.deadlines, &mut self.agendas);
-        before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
+        before.replace_in(&mut self.totals, &after);
         Some(answer)
     }
 
@@ -289,7 +306,7 @@ impl Keyspace {
         let old = data.keys.insert_pair(item.clone(), ()).map(|(old, ())| old);
         let before = old.as_ref().map(Indexed::of).unwrap_or_default();
         data.reindex((slot, item.key()), &before, &after, &mut self.deadlines, &mut self.agendas);
-        before.replace_in(&mut self.stats, &mut self.fingerprint, &after);
+        before.replace_in(&mut self.totals, &after);
         old
     }
 
@@ -306,7 +323,7 @@ impl Keyspace {
         if data.keys.is_empty() {
             self.slots.remove(&slot);
         }
-        before.replace_in(&mut self.stats, &mut self.fingerprint, &Indexed::default());
+        before.replace_in(&mut self.totals, &Indexed::default());
         Some(item)
     }
 
@@ -372,7 +389,7 @@ impl Keyspace {
 
     /// The items of the slots whose totals `within` accepts, in order of slot and key.
     pub(crate) fn items_of_slots(&self, within: fn(&Stats) -> bool) -> impl Iterator<Item = &Item> {
-        let slots = self.slots.iter().filter(move |(_, data)| within(&data.stats));
+        let slots = self.slots.iter().filter(move |(_, data)| within(&data.totals.stats));
         slots.flat_map(|(_, data)| data.keys.iter()).map(|(item, ())| item)
     }
 
@@ -399,7 +416,7 @@ impl Keyspace {
 
     /// Changes whenever a key is created, changed or deleted, except with a probability of 2^-64. For scripts.
     pub(crate) fn fingerprint(&self) -> u64 {
-        self.fingerprint
+        self.totals.fingerprint
     }
 
     /// The last version given to a key.
@@ -426,16 +443,16 @@ impl Keyspace {
 impl Keyspace {
     /// The statistics of each slot that has keys.
     pub(crate) fn slot_stats(&self) -> impl Iterator<Item = (Slot, Stats)> {
-        self.slots.iter().map(|(slot, data)| (Slot(*slot), data.stats))
+        self.slots.iter().map(|(slot, data)| (Slot(*slot), data.totals.stats))
     }
 
     pub(crate) fn stats_of_slot(&self, Slot(slot): Slot) -> Option<Stats> {
-        self.slots.get(&slot).map(|data| data.stats)
+        self.slots.get(&slot).map(|data| data.totals.stats)
     }
 
     /// As [`Keyspace::fingerprint`], for each slot with keys.
     pub(crate) fn slot_fingerprints(&self) -> impl Iterator<Item = (Slot, u64)> {
-        self.slots.iter().map(|(slot, data)| (Slot(*slot), data.fingerprint))
+        self.slots.iter().map(|(slot, data)| (Slot(*slot), data.totals.fingerprint))
     }
 
     /// Makes one slot the same as in `other`.
@@ -483,7 +500,7 @@ impl Keyspace {
 
     fn put_slot(&mut self, slot: u16, data: SlotData) {
         self.remove_slot(slot);
-        Indexed::default().replace_in(&mut self.stats, &mut self.fingerprint, &data.indexed());
+        Indexed::default().replace_in(&mut self.totals, &data.indexed());
         data.next_end_ms().map(|at| self.deadlines.insert((at, slot), ()));
         self.agendas.add_slot(slot, &data);
         self.slots.insert(slot, data);
@@ -491,7 +508,7 @@ impl Keyspace {
 
     fn remove_slot(&mut self, slot: u16) {
         let Some(data) = self.slots.remove(&slot) else { return };
-        data.indexed().replace_in(&mut self.stats, &mut self.fingerprint, &Indexed::default());
+        data.indexed().replace_in(&mut self.totals, &Indexed::default());
         data.next_end_ms().map(|at| self.deadlines.remove(&(at, slot)));
         self.agendas.remove_slot(slot, &data);
     }

@@ -90,7 +90,10 @@ impl Machine {
         let keys = self.keyspace.database(database).filter(|keys| keys.stats().retries > 0)?;
         let stream = keys.get(key)?.stream()?;
         let group = stream.groups.get(group)?;
-        let number = *group.timed_out.get(&group.due_retries(now_ms, None).next()?)?;
+        let number = match group.due_retries(now_ms, None).next() {
+            Some(id) => *group.timed_out.get(&id)?,
+            None => group.next_grace()?.0,
+        };
         if group.deliverable_to(Some(number), &stream.entries, now_ms, *claim_min_idle_ms, 1) > 0 {
             return None;
         }

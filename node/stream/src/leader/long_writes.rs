@@ -20,7 +20,7 @@ impl Machine {
     /// Whether applying may take milliseconds because of the values it touches. A cheap estimate that affects
     /// scheduling only.
     pub fn is_long_write(&self, command: &Command) -> bool {
-        self.write_steps(command) > MANY
+        self.write_steps(command) > MANY || self.index_steps(command) > MANY
     }
 
     fn write_steps(&self, command: &Command) -> u64 {
@@ -65,6 +65,7 @@ impl Machine {
             Command::Delivery(command) => match &**command {
                 DeliveryCommand::SetPolicy { .. }
                 | DeliveryCommand::SetLimits { .. }
+                | DeliveryCommand::SetSelection { .. }
                 | DeliveryCommand::RetainUnacked { .. } => whole(),
                 DeliveryCommand::CorrectRules | DeliveryCommand::SwitchRules(_) => {
                     self.stats().keys + self.stats().pending
@@ -74,6 +75,7 @@ impl Machine {
                 | DeliveryCommand::ScheduleSeries { .. }
                 | DeliveryCommand::SweepSeries { .. }
                 | DeliveryCommand::Admit { .. }
+                | DeliveryCommand::Index { .. }
                 | DeliveryCommand::Pause { .. }
                 | DeliveryCommand::Resume { .. }
                 | DeliveryCommand::Reschedule { .. }

@@ -5,6 +5,7 @@
 mod blocked;
 mod consumption;
 mod empty_polls;
+mod index_work;
 mod long_writes;
 mod memory_limit;
 mod trial;

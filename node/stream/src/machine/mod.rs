@@ -104,6 +104,12 @@ impl Machine {
         self.keyspace.in_use().map(|(database, keys)| (database, keys.stats()))
     }
 
+    /// The part of [`Stats::memory_bytes`] in the indexes, rates and pauses of the served groups. O(1).
+    #[doc(hidden)]
+    pub fn flow_bytes(&self) -> u64 {
+        self.keyspace.in_use().map(|(_, keys)| keys.flow_bytes()).sum()
+    }
+
     /// The statistics of all databases. The sizes include keys that are staged or frozen. O(1).
     pub fn stats(&self) -> Stats {
         let mut stats = self.keyspace.total();

@@ -1,9 +1,9 @@
 //! Reads of policies and timers: XINFO POLICY, XSCHEDULE LEN and XSCHEDULE LIST.
 
-use crate::command::{DeliveryQuery, Key, Limits, Rate, Repeat, Rule};
+use crate::command::{DeliveryQuery, Key, Limits, Rate, Repeat, Rule, Selection};
 use crate::machine::Machine;
 use crate::reply::{Refusal, Reply, ReplyMeter, int};
-use crate::stream::{Stream, Timers};
+use crate::stream::{KeyOrder, Stream, Timers};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 
@@ -23,7 +23,13 @@ impl Machine {
                 self.list_timers(key, *from_ms, *count, true, meter)
             }
             DeliveryQuery::Flow { key, group } => self.show_flow(key, group),
-            DeliveryQuery::Keys { key, group, count } => self.list_keys(now_ms, (key, group), *count, meter),
+            DeliveryQuery::Keys { key, group, count } => {
+                self.list_keys(now_ms, (key, group), KeyOrder::Oldest, *count, meter)
+            }
+            DeliveryQuery::BlockedKeys { key, group, count } => {
+                self.list_keys(now_ms, (key, group), KeyOrder::BlockedFirst, *count, meter)
+            }
+            DeliveryQuery::OneKey { key, group, value } => self.show_key(now_ms, (key, group), value, meter),
             DeliveryQuery::TimerCount { key } => self.count_timers(key),
             DeliveryQuery::Skipped { key } => self.show_skipped(key),
         }
@@ -58,6 +64,9 @@ impl Machine {
         let limits =
             group.flow.iter().map(|flow| &flow.state.limits).find(|limits| **limits != Limits::default());
         fields.extend(limits.into_iter().flat_map(show_limits));
+        let selection =
+            group.flow.iter().map(|flow| flow.selection()).find(|selection| selection.is_active());
+        fields.extend(selection.into_iter().flat_map(show_selection));
         Ok(map(fields))
     }
 
@@ -107,6 +116,17 @@ fn show_limits(limits: &Limits) -> [(&'static str, Reply); 5] {
         ("ondead", Reply::Bulk(if limits.pause_on_dead { "pause" } else { "release" }.into())),
         ("rate", rate(limits.rate)),
         ("keyrate", rate(limits.key_rate)),
+    ]
+}
+
+fn show_selection(selection: &Selection) -> [(&'static str, Reply); 4] {
+    let filter = selection.filter.as_ref();
+    let patterns = filter.into_iter().flat_map(|filter| &filter.patterns).cloned().map(Reply::Bulk);
+    [
+        ("priorityfield", selection.priority_field.clone().map_or(Reply::NilBulk, Reply::Bulk)),
+        ("priorityratio", int(selection.priority_ratio)),
+        ("filterfield", filter.map_or(Reply::NilBulk, |filter| Reply::Bulk(filter.field.clone()))),
+        ("filter", Reply::Array(patterns.collect())),
     ]
 }
 

@@ -52,8 +52,12 @@ impl Machine {
             Query::Delivery(DeliveryQuery::Policy { key, .. } | DeliveryQuery::Skipped { key }) => {
                 self.stream_steps(key, Stream::skipped_steps)
             }
-            Query::Delivery(DeliveryQuery::TimerCount { .. } | DeliveryQuery::Flow { .. }) => 1,
-            Query::Delivery(DeliveryQuery::Keys { key, group, .. }) => self.stream_steps(key, |stream| {
+            Query::Delivery(
+                DeliveryQuery::TimerCount { .. } | DeliveryQuery::Flow { .. } | DeliveryQuery::OneKey { .. },
+            ) => 1,
+            Query::Delivery(
+                DeliveryQuery::Keys { key, group, .. } | DeliveryQuery::BlockedKeys { key, group, .. },
+            ) => self.stream_steps(key, |stream| {
                 stream
                     .groups
                     .get(group)

@@ -108,8 +108,13 @@ impl Group {
     /// Like [`Group::set_pending`], but the caller must update the new owner's count of pending entries. Returns
     /// whether that count must grow, because the owner did not have the entry before.
     pub(crate) fn hand_over(&mut self, id: EntryId, nack: Nack) -> bool {
-        self.timed_out.remove(&id);
         self.flow.iter_mut().for_each(|flow| flow.row_changed(id, Some(nack)));
+        self.assign(id, nack)
+    }
+
+    /// Like [`Group::hand_over`], for an entry that flow control has already started.
+    pub(crate) fn assign(&mut self, id: EntryId, nack: Nack) -> bool {
+        self.timed_out.remove(&id);
         match self.pending.set(id, nack) {
             Some(old) if old.owner == nack.owner => false,
             Some(old) => {

@@ -12,15 +12,15 @@ mod queue;
 mod retention;
 mod trim;
 
-pub use queue::{FlowStats, PolicyStats};
+pub use queue::{FlowStats, PolicyStats, SelectionStats};
 
 pub(crate) use entry_store::{Blocks, EntryStore, is_within};
 pub(crate) use group::{Consumer, Group};
 pub(crate) use idempotence::{Idempotence, Producer, Producers, Record};
 pub(crate) use pending::{DELIVERIES_MAX, NOBODY, Nack, PendingDebris, one_more};
 pub(crate) use queue::{
-    Cause, Claim, EXHAUSTED, Flow, FlowPosition, IdRange, KeyState, Ledger, NO_IDS, TimerDebris, Timers,
-    flow_changes, ids_after, key_of, released_without_entries, shortened,
+    Cause, Claim, EXHAUSTED, Fields, Flow, FlowDebris, FlowPosition, IdRange, KeyOrder, KeyReport, Ledger,
+    NO_IDS, Reader, TimerDebris, Timers, flow_changes, ids_after, released_without_entries, shortened,
 };
 pub(crate) use retention::Retention;
 

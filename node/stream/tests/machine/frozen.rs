@@ -1,6 +1,6 @@
 //! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, level 4
 //! the variants after it, level 5 `RetainBytes` and `DiskUsage`, level 6 `Delivery`, level 7 `CorrectRules`, and
-//! level 8 `SwitchRules`, `InheritRules`, and a standby's `Stage` and `History`.
+//! level 8 `SwitchRules`, `InheritRules`, `SetSelection`, `Index`, and a standby's `Stage` and `History`.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
@@ -28,12 +28,12 @@ frozen! {
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog;
     HyperLogLogEdit: Add Merge CacheCount;
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
-        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules;
+        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index;
     Rules: Original Corrected Level8;
-    DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series;
+    DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey;
     Repeat: Every Cron;
-    FlowRecord: State Keys Rows RemoveKeys Remove;
-    FlowTable: Queued Started GroupUsage KeyUsage;
+    FlowRecord: State Keys Rows RemoveKeys Remove Scheduler Lanes;
+    FlowTable: Queued Started GroupUsage KeyUsage RankedQueued RankedStarted Grace;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;
     BitQuery: Get Count Position Fields;

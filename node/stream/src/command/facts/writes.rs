@@ -402,10 +402,12 @@ impl Command {
                 | DeliveryCommand::ScheduleSeries { .. }
                 | DeliveryCommand::ClockStepped { .. }
                 | DeliveryCommand::Admit { .. }
+                | DeliveryCommand::Index { .. }
                 | DeliveryCommand::Resume { .. }
                 | DeliveryCommand::Cancel { .. } => {}
                 DeliveryCommand::SetPolicy { .. }
                 | DeliveryCommand::SetLimits { .. }
+                | DeliveryCommand::SetSelection { .. }
                 | DeliveryCommand::Pause { .. }
                 | DeliveryCommand::RetainUnacked { .. } => on_all(Impact::Takes),
             },

@@ -91,6 +91,16 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         Self::default()
     }
 
+    /// The map of `pairs`, whose keys must be strictly ascending. This is faster than inserting them one by one.
+    pub(crate) fn from_sorted(pairs: impl Iterator<Item = (K, V)>) -> Self {
+        let mut len = 0;
+        let mut level = full_nodes(pairs.inspect(|_| len += 1), Node::Leaf);
+        while level.len() > 1 {
+            level = full_nodes(level.into_iter(), Node::Inner);
+        }
+        CowMap { root: level.pop().map(|(_, root)| root), len }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -253,6 +263,16 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         floor(self.root.as_deref()?, key)
     }
 
+    /// The pair with the largest key below `key`.
+    pub(crate) fn before(&self, key: &K) -> Option<(&K, &V)> {
+        before(self.root.as_deref()?, key)
+    }
+
+    /// The pair with the smallest key above `key`.
+    pub(crate) fn after(&self, key: &K) -> Option<(&K, &V)> {
+        after(self.root.as_deref()?, key)
+    }
+
     /// As [`CowMap::floor`]. Copies the path to the value where it is shared.
     pub(crate) fn floor_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(&K, &mut V)>
     where
@@ -352,6 +372,22 @@ fn first_key<K, V>(node: &Node<K, V>) -> &K {
         Node::Leaf(pairs) => &pairs[0].0,
         Node::Inner(children) => &children[0].0,
     }
+}
+
+/// Divides `items` among as few nodes as possible.
+fn full_nodes<K: Order, V, T>(
+    mut items: impl Iterator<Item = (K, T)>,
+    node: fn(Vec<(K, T)>) -> Node<K, V>,
+) -> Vec<Child<K, V>> {
+    let mut nodes = Vec::new();
+    while let Some(first) = items.next() {
+        let (bound, mut some) = (first.0.bound(), Vec::with_capacity(NODE_MAX));
+        some.push(first);
+        some.extend(items.by_ref().take(NODE_MAX - 1));
+        some.shrink_to_fit();
+        nodes.push((bound, Arc::new(node(some))));
+    }
+    nodes
 }
 
 fn node_len<K, V>(node: &Node<K, V>) -> usize {
@@ -517,6 +553,28 @@ fn floor<'a, K: Borrow<Q>, V, Q: Ord + ?Sized>(node: &'a Node<K, V>, key: &Q) ->
         Node::Inner(children) => {
             let at = child_of(children, key);
             children[..=at].iter().rev().find_map(|(_, child)| floor(child, key))
+        }
+    }
+}
+
+fn before<'a, K: Ord, V>(node: &'a Node<K, V>, key: &K) -> Option<(&'a K, &'a V)> {
+    match node {
+        Node::Leaf(pairs) => {
+            pairs[..position(pairs, key).unwrap_or_else(|at| at)].last().map(|(k, v)| (k, v))
+        }
+        Node::Inner(children) => {
+            children[..=child_of(children, key)].iter().rev().find_map(|(_, child)| before(child, key))
+        }
+    }
+}
+
+fn after<'a, K: Ord, V>(node: &'a Node<K, V>, key: &K) -> Option<(&'a K, &'a V)> {
+    match node {
+        Node::Leaf(pairs) => {
+            pairs.get(position(pairs, key).map_or_else(|at| at, |at| at + 1)).map(|(k, v)| (k, v))
+        }
+        Node::Inner(children) => {
+            children[child_of(children, key)..].iter().find_map(|(_, child)| after(child, key))
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Removes queued entries and released pending entries whose stream entry is gone.
 
-use crate::stream::{EntryStore, Group, NOBODY, Stream};
+use crate::stream::{EntryStore, FlowDebris, Group, NOBODY, Stream};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
@@ -13,11 +13,14 @@ impl Stream {
     }
 
     /// Removes the queued entries and released rows that were trimmed or are in `deleted`, without checking the
-    /// others.
-    pub(crate) fn drop_rows_of_removed(&mut self, deleted: &[EntryId]) {
-        self.change_flows(&|group| group.queued() > 0, &|entries, group| {
-            let trimmed = entries.first_id.prev().filter(|_| entries.len > 0).unwrap_or(EntryId::MAX);
-            group.drop_queued(trimmed, deleted.iter().copied().filter(|id| !entries.has(*id)));
+    /// others. Returns the tables that it has replaced.
+    pub(crate) fn drop_rows_of_removed(&mut self, deleted: &[EntryId]) -> Vec<FlowDebris> {
+        let mut debris = Vec::new();
+        let trimmed = self.entries.first_id.prev().filter(|_| self.entries.len > 0).unwrap_or(EntryId::MAX);
+        let is_affected =
+            |group: &Group| group.first_queued().is_some_and(|first| first <= trimmed || !deleted.is_empty());
+        self.change_indexes(is_affected, |entries, group| {
+            debris.extend(group.drop_queued(trimmed, deleted.iter().copied().filter(|id| !entries.has(*id))));
         });
         self.drop_released(|entries, group| {
             let is_released = |id: &EntryId| group.pending.get(*id).is_some_and(|row| row.is_released());
@@ -27,6 +30,7 @@ impl Stream {
             }
             ids
         });
+        debris
     }
 
     fn drop_released(&mut self, select: impl Fn(&EntryStore, &Group) -> Vec<EntryId>) {

@@ -1,9 +1,10 @@
 //! An index with totals and due times over a stream's groups, so that no command has to visit all groups.
 
 use crate::containers::CowMap;
-use crate::stream::{Group, Stream};
-use alloc::vec::Vec;
+use crate::stream::{EntryStore, Group, Stream};
 use bytes::Bytes;
+use smallvec::SmallVec;
+use weir_types::EntryId;
 
 /// What the index holds about one group with a policy or flow control.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -14,9 +15,24 @@ pub(crate) struct GroupFacts {
     waiting: u64,
     exhausted: u64,
     sweep_ms: Option<u64>,
-    /// The memory of the group's flow control, or 0 if it has none.
-    flow_bytes: u64,
+    flow: FlowFacts,
 }
+
+/// The facts about a group's flow control. A group without any has the default value.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct FlowFacts {
+    bytes: u64,
+    /// The group's cursor, if it is indexed.
+    cursor: Option<EntryId>,
+    /// Whether the group is indexed, or still has queued entries.
+    has_index: bool,
+    has_unknown_keys: bool,
+    has_filter: bool,
+    is_level7: bool,
+}
+
+/// A set of groups.
+type Names = CowMap<Bytes, ()>;
 
 #[derive(Clone, Default)]
 pub(crate) struct GroupIndex {
@@ -29,18 +45,35 @@ pub(crate) struct GroupIndex {
     /// The name of each group that will need a sweep, ordered by the time of that sweep.
     pub(super) sweeps: CowMap<(u64, Bytes), ()>,
     /// Groups with exhausted entries and a dead-letter stream.
-    pub(crate) letters: CowMap<Bytes, ()>,
-    /// The sorted names of the groups with flow control.
-    pub(crate) flows: Vec<Bytes>,
+    pub(crate) letters: Names,
+    /// The groups with flow control.
+    pub(crate) flows: Names,
     pub(super) flow_bytes: u64,
+    /// The groups that are indexed, or still have queued entries.
+    indexes: Names,
+    /// The cursors of the indexed groups, with the number of groups at each.
+    pub(super) cursors: CowMap<EntryId, u64>,
+    /// The number of groups that track entries with an unknown key.
+    with_unknown_keys: u64,
+    /// The number of groups with a filter.
+    pub(super) filters: u64,
+    /// The number of groups whose flow control follows the rules of format level 7.
+    at_level7: u64,
 }
 
 impl Group {
     pub(crate) fn facts(&self) -> GroupFacts {
-        let (flow_bytes, sweep_ms) =
-            self.flow.as_ref().map_or((0, None), |flow| (flow.memory_bytes(), flow.next_sweep_ms()));
+        let sweep_ms = self.flow.as_ref().and_then(|flow| flow.next_sweep_ms());
+        let flow = self.flow.as_ref().map_or_else(FlowFacts::default, |flow| FlowFacts {
+            bytes: flow.memory_bytes(),
+            cursor: flow.is_indexed().then_some(self.last_delivered_id),
+            has_index: !self.reads_at_cursor(),
+            has_unknown_keys: flow.has_unknown_keys(),
+            has_filter: self.has_filter(),
+            is_level7: flow.is_level7(),
+        });
         let (Some(policy), Some(stats)) = (self.policy(), self.policy_stats()) else {
-            return GroupFacts { flow_bytes, sweep_ms, ..GroupFacts::default() };
+            return GroupFacts { flow, sweep_ms, ..GroupFacts::default() };
         };
         GroupFacts {
             has_policy: true,
@@ -52,7 +85,7 @@ impl Group {
                 .into_iter()
                 .flatten()
                 .min(),
-            flow_bytes,
+            flow,
         }
     }
 }
@@ -73,16 +106,113 @@ impl Stream {
             before.sweep_ms.map(|at_ms| index.sweeps.remove(&(at_ms, name.clone())));
             after.sweep_ms.map(|at_ms| index.sweeps.insert((at_ms, name), ()));
         }
-        index.flow_bytes = index.flow_bytes + after.flow_bytes - before.flow_bytes;
-        match (index.flows.binary_search_by(|known| known[..].cmp(name)), after.flow_bytes) {
-            (Ok(at), 0) => _ = index.flows.remove(at),
-            (Err(at), 1..) => index.flows.insert(at, Bytes::copy_from_slice(name)),
-            _ => {}
+        update_names(&mut index.letters, name, before.has_letters, after.has_letters);
+        if before.flow != after.flow {
+            index.update_flow(name, before.flow, after.flow);
         }
-        match (before.has_letters, after.has_letters) {
-            (false, true) => _ = index.letters.insert(Bytes::copy_from_slice(name), ()),
-            (true, false) => _ = index.letters.remove(name),
-            _ => {}
+    }
+
+    /// The memory of the flow control of all groups.
+    pub(crate) fn flow_bytes(&self) -> u64 {
+        self.delivery.as_ref().map_or(0, |delivery| delivery.groups.flow_bytes)
+    }
+
+    /// The number of [`Stream::index_groups`].
+    pub(crate) fn index_count(&self) -> u64 {
+        self.delivery.as_ref().map_or(0, |delivery| delivery.groups.indexes.len() as u64)
+    }
+
+    /// Whether any group has entries whose fields the leader must read.
+    pub(crate) fn needs_admission(&self) -> bool {
+        self.delivery.as_ref().is_some_and(|delivery| {
+            let slowest = delivery.groups.cursors.first();
+            delivery.groups.with_unknown_keys > 0
+                || slowest.is_some_and(|(cursor, _)| self.entries.count_after(*cursor, 1) > 0)
+        })
+    }
+
+    /// Whether the flow control of any group follows the rules of format level 7.
+    pub(crate) fn has_level7_flows(&self) -> bool {
+        self.delivery.as_ref().is_some_and(|delivery| delivery.groups.at_level7 > 0)
+    }
+
+    /// The groups with flow control.
+    pub(crate) fn flow_groups(&self) -> impl Iterator<Item = (&Bytes, &Group)> {
+        self.groups_in(|index| &index.flows)
+    }
+
+    /// The groups that are indexed, or still have queued entries.
+    pub(crate) fn index_groups(&self) -> impl Iterator<Item = (&Bytes, &Group)> {
+        self.groups_in(|index| &index.indexes)
+    }
+
+    /// Changes those of [`Stream::flow_groups`] that `select` accepts.
+    pub(crate) fn change_flows(
+        &mut self,
+        select: impl Fn(&Group) -> bool,
+        change: impl FnMut(&EntryStore, &mut Group),
+    ) {
+        self.change_groups_in(|index| &index.flows, select, change)
+    }
+
+    /// Changes those of [`Stream::index_groups`] that `select` accepts.
+    pub(crate) fn change_indexes(
+        &mut self,
+        select: impl Fn(&Group) -> bool,
+        change: impl FnMut(&EntryStore, &mut Group),
+    ) {
+        self.change_groups_in(|index| &index.indexes, select, change)
+    }
+
+    fn groups_in(&self, names: fn(&GroupIndex) -> &Names) -> impl Iterator<Item = (&Bytes, &Group)> {
+        let names = self.delivery.iter().flat_map(move |delivery| names(&delivery.groups).iter());
+        names.filter_map(|(name, ())| Some((name, &**self.groups.get(name)?)))
+    }
+
+    fn change_groups_in(
+        &mut self,
+        names: fn(&GroupIndex) -> &Names,
+        select: impl Fn(&Group) -> bool,
+        mut change: impl FnMut(&EntryStore, &mut Group),
+    ) {
+        let selected = self.groups_in(names).filter(|(_, group)| select(group)).map(|(name, _)| name.clone());
+        for name in SmallVec::<[Bytes; 2]>::from_iter(selected) {
+            self.change_group(&name, &mut change);
         }
+    }
+}
+
+impl GroupIndex {
+    fn update_flow(&mut self, name: &[u8], before: FlowFacts, after: FlowFacts) {
+        let recount = |count: &mut u64, before: bool, after: bool| {
+            *count = *count + u64::from(after) - u64::from(before)
+        };
+        self.flow_bytes = self.flow_bytes + after.bytes - before.bytes;
+        update_names(&mut self.flows, name, before.bytes > 0, after.bytes > 0);
+        update_names(&mut self.indexes, name, before.has_index, after.has_index);
+        recount(&mut self.with_unknown_keys, before.has_unknown_keys, after.has_unknown_keys);
+        recount(&mut self.filters, before.has_filter, after.has_filter);
+        recount(&mut self.at_level7, before.is_level7, after.is_level7);
+        if before.cursor == after.cursor {
+            return;
+        }
+        if let Some(cursor) = after.cursor {
+            self.cursors.insert(cursor, 1 + self.cursors.get(&cursor).unwrap_or(&0));
+        }
+        if let Some(cursor) = before.cursor {
+            match self.cursors.get_mut(&cursor) {
+                Some(count @ 2..) => *count -= 1,
+                _ => _ = self.cursors.remove(&cursor),
+            }
+        }
+    }
+}
+
+/// Adds a group to a set or removes it, if its membership has changed from `before` to `after`.
+fn update_names(names: &mut Names, name: &[u8], before: bool, after: bool) {
+    match (before, after) {
+        (false, true) => _ = names.insert(Bytes::copy_from_slice(name), ()),
+        (true, false) => _ = names.remove(name),
+        _ => {}
     }
 }

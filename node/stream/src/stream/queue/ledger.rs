@@ -2,8 +2,13 @@
 //! format level 7.
 //!
 //! A group finishes an entry by acknowledging it, dead-lettering it or reading it with NOACK. It skips an entry when its
-//! cursor jumps, or when the entry's pending row is discarded with its consumer or group.
+//! cursor jumps, when its filter rejects the entry, or when the entry's pending row is discarded with its consumer or
+//! group.
+//!
+//! A filter would need a range for each run of rejected entries. Instead, all entries ahead of a filtering group are
+//! recorded as skipped in advance, future ones included, and leave that set when a group finishes them.
 
+use super::held::{Held, count_held};
 use super::ranges::{ALL_IDS, IdSet};
 use super::{IdRange, ids_after};
 use crate::command::{Rule, Rules};
@@ -15,6 +20,9 @@ use weir_types::EntryId;
 /// The maximum number of pending entries that a skip examines while RETAIN-UNACKED is off. With more, the whole range
 /// that they span counts as unfinished. That is safe, because it can only keep more entries.
 const ROWS_EXAMINED_MAX: u64 = 16_384;
+/// The most ranges into which finished entries divide each set of a stream with a filter. Beyond that, entries are not
+/// recorded as finished, which again can only keep more of them.
+const FILTERED_RANGES_MAX: usize = 16_384;
 
 /// The finished and skipped entries of a stream. A queue has a ledger from format level 7 on. Any other stream has
 /// one only while it has skipped entries.
@@ -129,10 +137,60 @@ impl Stream {
     /// Records that a group has finished the entries in `range`.
     pub(crate) fn finish(&mut self, (first, last): IdRange) {
         let (retains, range) = (self.unacked().is_some(), (first, last.min(self.entries.last_id)));
+        let is_bounded = self.has_filters();
+        // A group that has not admitted the entries may still reject them, and then only this record lets them go.
+        let is_awaited = is_bounded && self.slowest_index().is_some_and(|cursor| cursor < range.1);
         let (entries, ledger) = self.ledger_mut();
+        let has_grown_too_large =
+            |set: &IdSet, before: usize| is_bounded && set.0.len() > before.max(FILTERED_RANGES_MAX);
+        let before = ledger.skipped.0.len();
         ledger.skipped.remove(entries, range);
+        if has_grown_too_large(&ledger.skipped, before) {
+            ledger.skipped.insert(entries, range);
+        }
         if retains {
+            let before = ledger.finished.0.len();
             ledger.finished.insert(entries, range);
+            if has_grown_too_large(&ledger.finished, before) && !is_awaited {
+                ledger.finished.remove(entries, range);
+                ledger.skipped.insert(entries, range);
+            }
+        }
+    }
+
+    fn has_filters(&self) -> bool {
+        self.delivery.as_ref().is_some_and(|delivery| delivery.groups.filters > 0)
+    }
+
+    /// The lowest cursor of an indexed group.
+    fn slowest_index(&self) -> Option<EntryId> {
+        self.delivery.as_ref()?.groups.cursors.first().map(|(cursor, _)| *cursor)
+    }
+
+    /// Records the entries that a filter may still reject. Call it before such a group admits entries, whenever it got
+    /// its filter or its cursor moved back.
+    pub(crate) fn expect_filtered(&mut self) {
+        if !self.has_filters() {
+            return;
+        }
+        self.convert();
+        let cursors = self
+            .index_groups()
+            .filter(|(_, group)| group.has_filter())
+            .map(|(_, group)| group.last_delivered_id);
+        let Some(ahead) = cursors.min().map(|cursor| ids_after(cursor, EntryId::MAX)) else { return };
+        match self.unacked() {
+            Some(_) => self.add_skipped([ahead]),
+            None => self.add_skipped(self.unfinished_runs(ahead, ROWS_EXAMINED_MAX)),
+        }
+    }
+
+    /// Forgets the future entries that [`Stream::expect_filtered`] has recorded. Call it after a filter was removed.
+    pub(crate) fn stop_expecting_filtered(&mut self) {
+        if !self.has_filters() && self.ledger().is_some() {
+            let future = ids_after(self.entries.last_id.max(self.fastest_cursor()), EntryId::MAX);
+            let (entries, ledger) = self.ledger_mut();
+            ledger.skipped.remove(entries, future);
         }
     }
 
@@ -143,7 +201,8 @@ impl Stream {
             let (entries, ledger) = self.ledger_mut();
             ledger.finished.remove(entries, ids_after(entries.last_id, EntryId::MAX));
         }
-        self.add_skipped([ids_after(self.entries.last_id, self.fastest_cursor())]);
+        let last = if self.has_filters() { EntryId::MAX } else { self.fastest_cursor() };
+        self.add_skipped([ids_after(self.entries.last_id, last)]);
     }
 
     /// Rewrites the ledger before RETAIN-UNACKED is turned on or off.
@@ -155,9 +214,13 @@ impl Stream {
         let before = core::mem::take(self.ledger_mut().1);
         if retains {
             let all = (EntryId::MIN, self.entries.last_id);
-            let unfinished =
-                self.unfinished_runs(all, u64::MAX).into_iter().chain(before.skipped.within(all));
-            self.ledger_mut().1.finished = IdSet::of(&self.entries, all, unfinished);
+            let (needed, skipped) =
+                (self.unfinished_runs(all, u64::MAX).into_iter(), before.skipped.within(all));
+            self.ledger_mut().1.finished = match self.has_filters() {
+                // The long skipped ranges cover most of the many short runs, which then split no range.
+                true => IdSet::of(&self.entries, all, skipped.chain(needed)),
+                false => IdSet::of(&self.entries, all, needed.chain(skipped)),
+            };
             self.note_unneeded(ALL_IDS);
         } else {
             let passed = ids_after(EntryId::MIN, self.fastest_cursor());
@@ -179,9 +242,12 @@ impl Stream {
     /// The number of entries that RETAIN-UNACKED keeps although no group will deliver them.
     pub(crate) fn count_skipped(&self) -> u64 {
         let Some(ledger) = self.ledger().filter(|_| self.unacked().is_some()) else { return 0 };
-        let count = |range| self.entries.count_within(range);
+        let groups = Vec::from_iter(self.groups.iter().map(|(_, group)| &**group));
         let ranges = ledger.skipped.within((EntryId::MIN, self.slowest_cursor()));
-        ranges.map(|range| count(range) - self.held_runs(range).map(count).sum::<u64>()).sum()
+        let count = |range| {
+            self.entries.count_within(range).saturating_sub(count_held(&self.entries, &groups, range))
+        };
+        ranges.map(count).sum()
     }
 
     /// An approximate upper bound on the entries and blocks that [`Stream::count_skipped`] visits.
@@ -193,7 +259,7 @@ impl Stream {
             ranges
                 + self.entries.blocks()
                 + self.pending
-                + self.flow_groups().map(|(_, group)| group.queued()).sum::<u64>()
+                + self.index_groups().map(|(_, group)| group.queued()).sum::<u64>()
         }
     }
 
@@ -215,6 +281,10 @@ impl Stream {
     /// With RETAIN-UNACKED: records the unfinished entries of a range that no group needs.
     fn note_unneeded(&mut self, (first, last): IdRange) {
         let range = (first, last.min(self.slowest_cursor()));
+        if self.has_filters() {
+            // Leaving out the held entries could take a range for each. They do no harm, because they are not counted.
+            return self.add_skipped([range]);
+        }
         let finished = self.ledger().into_iter().flat_map(|ledger| ledger.finished.within(range));
         let skipped = IdSet::of(&self.entries, range, self.held_runs(range).chain(finished));
         self.add_skipped(skipped.within(range));
@@ -233,7 +303,8 @@ impl Stream {
         let cursor = ahead.last_delivered_id;
         let (passed, unread) = ((first, last.min(cursor)), ids_after(cursor, last));
         let next_pending = |from: EntryId| ahead.next_held(from);
-        let all_need = |id: EntryId| groups().all(|group| group.needs(id));
+        let mut held = self.held_from(passed);
+        let all_need = move |id: EntryId| held.iter_mut().all(|held| held.needs(id));
         let mut runs: Vec<IdRange> = match ahead.pending.len() + ahead.queued() <= rows_max {
             true => self.runs(passed, next_pending, all_need).collect(),
             false => Vec::from_iter(next_pending(first).map(|from| (from, passed.1))),
@@ -245,15 +316,22 @@ impl Stream {
     /// Returns the runs of consecutive entries in `range` that some group holds. All cursors must be beyond the
     /// range.
     fn held_runs(&self, range: IdRange) -> impl Iterator<Item = IdRange> + '_ {
-        self.runs(range, |from| self.next_pending(from), |id| self.is_held(id))
+        let mut held = self.held_from(range);
+        self.runs(range, |from| self.next_pending(from), move |id| held.iter_mut().any(|held| held.needs(id)))
     }
 
-    /// The runs of consecutive entries that match. `seek` returns the next ID that may match.
+    /// A cursor for each group, at the start of `range`. There are none if the range is empty.
+    fn held_from(&self, (first, last): IdRange) -> Vec<Held<'_>> {
+        self.groups.iter().take_while(|_| first <= last).map(|(_, group)| Held::new(group, first)).collect()
+    }
+
+    /// The runs of consecutive entries that match. `seek` returns the next ID that may match, and `matches` is called
+    /// with ascending IDs.
     fn runs<'a>(
         &'a self,
         (first, last): IdRange,
         seek: impl Fn(EntryId) -> Option<EntryId> + 'a,
-        matches: impl Fn(EntryId) -> bool + 'a,
+        mut matches: impl FnMut(EntryId) -> bool + 'a,
     ) -> impl Iterator<Item = IdRange> + 'a {
         let mut next = Some(first);
         core::iter::from_fn(move || {

@@ -4,6 +4,7 @@
 
 mod dangling;
 mod flow;
+mod held;
 mod index;
 mod ledger;
 mod policy;
@@ -13,11 +14,13 @@ mod retry;
 mod sweep;
 mod timers;
 
-pub use flow::FlowStats;
+pub use flow::{FlowStats, SelectionStats};
 pub use policy::PolicyStats;
 
 pub(crate) use dangling::released_without_entries;
-pub(crate) use flow::{Flow, FlowPosition, KeyState, flow_changes, key_of, shortened};
+pub(crate) use flow::{
+    Fields, Flow, FlowDebris, FlowPosition, KeyOrder, KeyReport, Reader, flow_changes, shortened,
+};
 pub(super) use index::GroupFacts;
 pub(crate) use ledger::Ledger;
 pub(crate) use ranges::{IdRange, NO_IDS, ids_after};

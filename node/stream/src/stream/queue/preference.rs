@@ -41,7 +41,12 @@ impl Group {
 
     /// When `consumer` can first get a retry, in Unix milliseconds.
     pub(crate) fn next_offer_ms(&self, consumer: u32) -> Option<u64> {
-        self.retries_for(Some(consumer)).take(PASSED_OVER_MAX).map(|retry| retry.offered_ms).min()
+        let parked = self.next_grace().map(|(_, until_ms)| until_ms);
+        self.retries_for(Some(consumer))
+            .take(PASSED_OVER_MAX)
+            .map(|retry| retry.offered_ms)
+            .chain(parked)
+            .min()
     }
 
     /// The waiting entries, in the order in which they are due.

@@ -87,7 +87,7 @@ impl IdSet {
     }
 
     fn after(&self, id: EntryId) -> Option<IdRange> {
-        self.0.iter_from(Start::Beyond(&id)).next().map(|(start, end)| (*start, *end))
+        self.0.after(&id).map(|(start, end)| (*start, *end))
     }
 }
 

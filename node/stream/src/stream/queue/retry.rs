@@ -72,7 +72,7 @@ pub(super) fn due_ms(place: u64) -> Option<u64> {
     (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
 }
 
-/// Whether a retry is *parked*: it was due, but waits for its ordering key. A parked retry gets the latest possible
+/// Whether a retry is *parked*: it was due, and waits for the turn of its ordering key. A parked retry gets the latest possible
 /// time, so that it does not delay other retries.
 pub(super) fn is_parked(place: u64) -> bool {
     due_ms(place).is_some_and(|due_ms| due_ms >= TIME_MS_MAX)
@@ -86,9 +86,40 @@ impl Group {
         }
     }
 
+    /// Parks up to `limit` of the retries that `consumer` could get now, so that they take their turns with the new
+    /// entries.
+    pub(crate) fn park_due_retries(
+        &mut self,
+        entries: &EntryStore,
+        consumer: u32,
+        now_ms: u64,
+        limit: usize,
+    ) {
+        let wait_ms = self.policy().map_or(0, |policy| policy.ack_wait_ms);
+        for id in Vec::from_iter(self.offered_retries(now_ms, Some(consumer)).take(limit)) {
+            let failed = self.timed_out.get(&id).copied().filter(|failed| *failed != consumer);
+            let due_ms = self.pending.get(id).and_then(|row| due_ms(row.delivered_ms));
+            if self.drop_if_gone(entries, id) {
+                continue;
+            }
+            self.park_retry(id, now_ms);
+            // The retry still prefers other consumers than the one at which it timed out.
+            let until_ms =
+                due_ms.map(|due_ms| due_ms.saturating_add(wait_ms)).filter(|until_ms| *until_ms > now_ms);
+            if let (Some(failed), Some(until_ms), Some(flow)) = (failed, until_ms, &mut self.flow) {
+                self.timed_out.insert(id, failed);
+                flow.begin_grace(id, until_ms);
+            }
+        }
+    }
+
     pub(super) fn unpark_retries(&mut self, now_ms: u64) {
-        let mut parked: Vec<_> =
-            self.pending.released_from(0).filter(|row| is_parked(row.0)).map(|row| row.1).collect();
+        let mut parked: Vec<_> = self
+            .pending
+            .released_from(TIME_MS_MAX << TIME_SHIFT)
+            .filter(|row| is_parked(row.0))
+            .map(|row| row.1)
+            .collect();
         parked.sort_unstable();
         for id in parked {
             let Some(row) = self.pending.get(id) else { continue };
@@ -122,6 +153,7 @@ impl Group {
         let Some(policy) = self.policy() else { return is_idle };
         match row.is_released() {
             true if row.delivered_ms >= EXHAUSTED => claim == Claim::SetsCount,
+            true if is_parked(row.delivered_ms) && self.schedules_retries() => true,
             true => min_idle_ms == 0 || due_ms(row.delivered_ms).is_some_and(|due_ms| due_ms <= now_ms),
             false if is_idle && claim == Claim::Delivers && policy.is_spent(row.deliveries) => {
                 self.requeue(id, row.deliveries, Cause::Timeout, now_ms, now_ms);

@@ -3,6 +3,7 @@
 //! This step is called *settling*, and is the last one of every such command.
 
 use crate::command::{Key, Rule};
+use crate::keyspace::Garbage;
 use crate::machine::{EventClass, Machine, Unit};
 use weir_types::EntryId;
 
@@ -36,13 +37,21 @@ impl Machine {
         if delivery.groups.bounded > 0 || !delivery.groups.flows.is_empty() {
             unit.wake(key);
         }
-        let settings = self.settings;
+        let (settings, is_fair) = (self.settings, self.rules.has(Rule::FairScheduler));
         let dropped = match self.rules.has(Rule::QueueLedger) {
             true if stream.is_queue() || delivery.ledger.is_some() => {
                 self.keyspace.change_stream(key, |stream| {
                     stream.convert();
-                    if let Some(deleted) = removed {
-                        stream.drop_rows_of_removed(deleted);
+                    if is_fair && stream.has_level7_flows() {
+                        stream.change_flows(
+                            |_| true,
+                            |_, group| group.flow.iter_mut().for_each(|flow| flow.convert()),
+                        );
+                    }
+                    for debris in
+                        removed.map(|deleted| stream.drop_rows_of_removed(deleted)).unwrap_or_default()
+                    {
+                        unit.discard(Garbage::of_flow(Some(debris)));
                     }
                     let dropped = stream.drop_finished(unit, acked, &settings);
                     stream.prune_ledger(removed.unwrap_or_default());

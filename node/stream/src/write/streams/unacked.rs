@@ -118,6 +118,7 @@ impl Machine {
                 stream.switch_ledger(enabled);
             }
             stream.delivery_mut().unacked = enabled.then(UnackedScan::default);
+            stream.expect_filtered();
         });
         self.settle_groups(unit, key, &[]);
         Reply::Ok

@@ -84,7 +84,7 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
             Some(nack) if !group.admit_claim((id, nack), now_ms, claim.min_idle_ms, kind) => continue,
             Some(nack) => nack.deliveries,
             // A pending entry that FORCE creates starts with one delivery. It has no idle time to check.
-            None if claim.force && group.key_field().is_none() && !group.tracks(id) => 1,
+            None if claim.force && group.index().is_none() && !group.tracks(id) => 1,
             None => continue,
         };
         let deliveries = match claim.retry_count {

@@ -47,7 +47,12 @@ impl Machine {
             GroupChange::Destroy => {
                 let removed = self.keyspace.change_stream(key, |stream| {
                     stream.rescan_unacked(rules);
-                    stream.skipping(rules, skipped(stream), |stream| stream.remove_group(group))
+                    let removed =
+                        stream.skipping(rules, skipped(stream), |stream| stream.remove_group(group));
+                    if removed.as_ref().is_some_and(|removed| removed.has_filter()) {
+                        stream.stop_expecting_filtered();
+                    }
+                    removed
                 });
                 Ok(Reply::Int(match removed.flatten() {
                     Some(removed) => {
@@ -64,10 +69,13 @@ impl Machine {
                 let set_id = |entries: &EntryStore, group: &mut Group| {
                     group.last_delivered_id = start(*at, entries);
                     group.entries_read = counter(*entries_read, entries);
-                    group.drop_queued(EntryId::MAX, core::iter::empty());
+                    group.drop_queued(EntryId::MAX, core::iter::empty())
                 };
                 self.keyspace.change_stream(key, |stream| {
-                    stream.skipping(rules, skipped(stream), |stream| stream.change_group(group, set_id));
+                    let debris =
+                        stream.skipping(rules, skipped(stream), |stream| stream.change_group(group, set_id));
+                    unit.discard(Garbage::of_flow(debris.flatten()));
+                    stream.expect_filtered();
                     stream.change_group(group, |entries, group| group.admit_open_block(entries, unit.now_ms))
                 });
                 unit.event(EventClass::Stream, "xgroup-setid", key);

@@ -6,7 +6,7 @@ use crate::command::{GroupReadId, Key, ReadLimits, Rule, Xreadgroup};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, Refusal, Reply};
-use crate::stream::{Claim, EntryStore, Group, Nack, ids_after, one_more};
+use crate::stream::{Claim, EntryStore, Group, Nack, Reader, ids_after, one_more};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
@@ -15,6 +15,8 @@ use weir_types::EntryId;
 /// deleted. CLAIM does not remove those (XAUTOCLAIM and XCLAIM do), so they stay the oldest, and every CLAIM meets
 /// them again.
 const VANISHED_MAX: usize = 4096;
+/// The maximum number of due retries that one read moves to the lanes of their ordering keys.
+const PARKED_MAX: usize = 4096;
 /// The maximum number of timed-out deliveries that one read releases. The leader's sweeps release the rest.
 pub(super) const RELEASED_MAX: usize = 1024;
 
@@ -77,7 +79,9 @@ impl Machine {
         let is_behind =
             group.and_then(|group| group.flow.as_ref()).is_some_and(|flow| flow.is_behind(unit.now_ms));
         let rules = self.rules;
-        if rules.has(Rule::QueueLedger) && stream.needs_conversion() {
+        if rules.has(Rule::QueueLedger) && stream.needs_conversion()
+            || rules.has(Rule::FairScheduler) && stream.has_level7_flows()
+        {
             self.settle_groups(unit, key, &[]);
         }
         if is_behind || timeout_ms.is_some_and(|at_ms| at_ms <= unit.now_ms) {
@@ -117,14 +121,21 @@ impl Group {
     ) -> impl Iterator<Item = (EntryId, Nack)> + 'a {
         // This is `None` if `min_idle_ms` reaches back before time 0. No delivery is that old.
         let latest_ms = now_ms.checked_sub(min_idle_ms);
+        let sorted = self.flow.as_ref().and_then(|flow| flow.few_open_in_flight()).map(|ids| {
+            let rows = ids.filter_map(|id| Some((id, self.pending.get(id)?)));
+            let mut rows = Vec::from_iter(rows.filter(|(_, row)| Some(row.delivered_ms) <= latest_ms));
+            rows.sort_unstable_by_key(|(id, row)| (row.delivered_ms, *id));
+            rows
+        });
         // Under a policy, released entries are delivered as retries, so CLAIM leaves them alone.
-        let rows = match self.policy {
+        let by_age = sorted.is_none().then(|| match self.policy {
             Some(_) => self.pending.oldest_owned_first(latest_ms),
             None => self.pending.oldest_first(latest_ms),
-        };
+        });
+        let rows = sorted.into_iter().flatten().chain(by_age.into_iter().flatten());
         let mut passed = if self.allowance() == 0 { VANISHED_MAX } else { 0 };
         let rows = rows.map_while(move |(id, row)| {
-            let is_open = entries.has(id) && self.may_redeliver(id);
+            let is_open = self.may_redeliver(id) && entries.has(id);
             passed += usize::from(!is_open);
             (passed <= VANISHED_MAX).then_some(is_open.then_some((id, row)))
         });
@@ -157,7 +168,7 @@ impl Group {
             self.due_retries(now_ms, consumer).chain(claimable.map(|(id, _)| id)).take(enough as usize);
         let new = match self.reads_at_cursor() {
             true => entries.count_after(self.last_delivered_id, enough).min(self.room()),
-            false => self.startable(),
+            false => self.startable(consumer.map(|consumer| Reader { consumer, now_ms })),
         };
         (pending.count() as u64 + new).min(self.allowance())
     }
@@ -200,7 +211,9 @@ fn deliver(
     if let Some(min_idle_ms) = claim {
         delivery.claim(entries, group, min_idle_ms, budget);
     }
-    if group.policy.is_some() {
+    if group.schedules_retries() {
+        group.park_due_retries(entries, owner, unit.now_ms, PARKED_MAX);
+    } else if group.policy.is_some() {
         delivery.retry(entries, group, budget);
     }
     if !group.reads_at_cursor() {
@@ -277,8 +290,8 @@ impl Delivery<'_> {
         }
     }
 
-    /// Delivers the retries that are due. A retry whose ordering key is paused, or at its KEYRATE or PERKEY, is
-    /// parked until the key allows it.
+    /// Delivers the retries that are due, ahead of all new entries. In a group that has ordering keys under the rules
+    /// of format level 7, a retry whose key is paused, or at its KEYRATE or PERKEY, is parked until the key allows it.
     fn retry(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
         let now_ms = self.unit.now_ms;
         let (mut due, mut gone, mut parked) = (Vec::new(), Vec::new(), Vec::new());
@@ -309,7 +322,7 @@ impl Delivery<'_> {
             // Check again, because an earlier retry in this loop may have used up the rate of the same ordering key.
             if group.may_redeliver(entry.id()) {
                 group.count_delivery(entry.id(), now_ms);
-                let before = self.take(group, entry.id());
+                let before = self.take(group, entry.id(), true, Group::hand_over);
                 self.show(&entry, before);
             } else {
                 parked.push(entry.id());
@@ -318,14 +331,14 @@ impl Delivery<'_> {
         parked.into_iter().for_each(|id| group.park_retry(id, now_ms));
     }
 
-    /// Delivers the entries that are queued by ordering key. The keys take turns, but the reply is sorted by ID.
+    /// Delivers entries from the group's index. Their lanes take turns, but the reply is sorted by ID.
     fn deliver_queued(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
-        let mut taken = Vec::new();
+        let (reader, mut taken) = (Reader { consumer: self.owner, now_ms: self.unit.now_ms }, Vec::new());
         while self.left > 0
             && !budget.is_spent()
-            && let Some(id) = group.start_next(self.unit.now_ms)
+            && let Some((id, is_retry)) = group.start_next(reader)
         {
-            let before = self.take(group, id);
+            let before = self.take(group, id, is_retry, Group::assign);
             self.left -= 1;
             // Finding an entry is the most expensive step, and followers rarely need it.
             let entry = (self.unit.want_reply || budget.counts_bytes()).then(|| entries.entry(id)).flatten();
@@ -336,9 +349,16 @@ impl Delivery<'_> {
         taken.iter().for_each(|(entry, before)| self.show(entry, *before));
     }
 
-    /// Assigns a retry or a queued entry to the consumer. For a retry, returns its earlier delivery count.
-    fn take(&mut self, group: &mut Group, id: EntryId) -> Option<u64> {
-        let before = group.pending.get(id).map(|row| row.deliveries);
+    /// Gives a retry or a queued entry to the consumer, by calling `assign`. For a retry, returns its earlier delivery
+    /// count.
+    fn take(
+        &mut self,
+        group: &mut Group,
+        id: EntryId,
+        is_retry: bool,
+        assign: impl FnOnce(&mut Group, EntryId, Nack) -> bool,
+    ) -> Option<u64> {
+        let before = is_retry.then(|| group.pending.get(id)).flatten().map(|row| row.deliveries);
         group.count(|state| &mut state.redelivered, before.is_some().into());
         let row = Nack {
             owner: self.owner,
@@ -350,7 +370,7 @@ impl Delivery<'_> {
             group.flow.iter_mut().for_each(|flow| flow.row_changed(id, None));
             acked.push(id);
         } else {
-            self.gained += u64::from(group.hand_over(id, row));
+            self.gained += u64::from(assign(group, id, row));
         }
         self.any = true;
         before

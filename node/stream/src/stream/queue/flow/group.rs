@@ -1,36 +1,64 @@
 //! Applies flow control to a group's deliveries, pending list and cursor.
 
-use super::keys::id_of;
-use super::{Flow, Stage, Tag, UNKNOWN};
-use crate::command::Limits;
+use super::tag::{Level, Stage, Tag, id_of};
+use super::turns::{Demand, Reader};
+use super::{Flow, FlowDebris};
+use crate::command::{Limits, Rule, Rules, Selection};
 use crate::stream::queue::retry::is_parked;
 use crate::stream::{EntryStore, Group, Nack};
 use alloc::{boxed::Box, vec::Vec};
+use bytes::Bytes;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
 
-/// The maximum number of ready keys whose entries [`Group::startable`] counts. It assumes one entry for each further
-/// key.
-const KEYS_COUNTED_MAX: usize = 4;
+/// Up to this many entries of closed keys are cheap enough to skip one by one in a search for claimable entries.
+const CLOSED_FEW: u64 = 32;
 /// The maximum number of old deliveries that a change of the limits removes from the rate windows. Sweeps remove the
 /// rest.
 const FORGOTTEN_MAX: usize = 1024;
 
+fn stage_of(row: Nack) -> Stage {
+    match row.is_released() {
+        false => Stage::InFlight,
+        true if is_parked(row.delivered_ms) => Stage::Parked,
+        true => Stage::Released,
+    }
+}
+
+/// What a change of a group's limits leaves for the caller to do.
+#[derive(Default)]
+pub(crate) struct Reconfigured {
+    /// The dead-lettered entries that no longer block a key.
+    pub(crate) freed: Vec<EntryId>,
+    pub(crate) debris: Option<FlowDebris>,
+}
+
 impl Flow {
     /// Updates an entry's stage after its pending row has changed. `row` is `None` if the row was removed.
     pub(crate) fn row_changed(&mut self, id: EntryId, row: Option<Nack>) {
-        if !self.is_keyed() {
+        if !self.is_indexed() {
             return;
         }
         let from = self.tag_of(id);
-        let stage = match row {
-            None if from.is_some_and(|tag| tag.stage == Stage::Dead) => return,
-            None => return self.retag(id, from, None),
-            Some(row) if !row.is_released() => Stage::InFlight,
-            Some(row) if is_parked(row.delivered_ms) => Stage::Parked,
-            Some(_) => Stage::Released,
-        };
-        self.retag(id, from, Some(Tag { key: from.map_or(UNKNOWN, |tag| tag.key), stage }));
+        if from.is_some_and(|tag| tag.stage == Stage::Parked) {
+            self.end_grace(id);
+        }
+        match row.map(stage_of) {
+            None if from.is_some_and(|tag| tag.stage == Stage::Dead) => {}
+            None => self.retag(id, from, None),
+            Some(stage) => {
+                self.retag(id, from, Some(from.map_or(Tag::unknown(stage), |tag| Tag { stage, ..tag })))
+            }
+        }
+    }
+
+    /// Keeps a parked retry from the consumer at which it timed out until `until_ms`.
+    pub(crate) fn begin_grace(&mut self, id: EntryId, until_ms: u64) {
+        self.grace.insert([id.ms, id.seq, until_ms]);
+    }
+
+    fn end_grace(&mut self, id: EntryId) {
+        self.grace.get(id.ms, id.seq).map(|until_ms| self.grace.remove([id.ms, id.seq, until_ms]));
     }
 
     /// Under ONDEAD PAUSE, makes an entry that is being dead-lettered keep blocking its ordering key.
@@ -41,18 +69,37 @@ impl Flow {
         }
     }
 
-    /// The next entry to deliver. The caller checks the limits of the group as a whole.
-    fn next(&self) -> Option<(EntryId, Tag)> {
-        if !self.is_keyed() {
-            return self.queued.first().and_then(|row| Some((id_of(row), Tag::decode(row[2])?)));
-        }
-        let [class, _, key] = self.ready.first()?;
-        let tag = Tag { key, stage: if class == 0 { Stage::Parked } else { Stage::Queued } };
-        Some((self.first_with(tag)?, tag))
+    /// Returns the entries in flight whose keys are open, if that is cheaper than finding them among all entries in
+    /// flight.
+    pub(crate) fn few_open_in_flight(&self) -> Option<impl Iterator<Item = EntryId> + '_> {
+        let totals = self.summary.totals;
+        let are_few = totals.closed_in_flight > CLOSED_FEW.max(totals.open_in_flight) && !self.is_level7();
+        let gates =
+            self.summary.running.as_ref().filter(|_| are_few)?.iter().filter_map(|row| self.gate(row[0]));
+        Some(gates.flat_map(move |gate| {
+            let (key, lanes) =
+                (gate.number, gate.key.lanes.iter().filter(|lane| lane.count(Stage::InFlight) > 0));
+            lanes.flat_map(move |lane| {
+                self.entries_with(Tag { key, level: lane.level, stage: Stage::InFlight })
+            })
+        }))
     }
 }
 
 impl Group {
+    pub(crate) fn key_field(&self) -> Option<&Bytes> {
+        self.flow.as_ref()?.state.limits.key_field.as_ref()
+    }
+
+    pub(crate) fn has_filter(&self) -> bool {
+        self.flow.as_ref().is_some_and(|flow| flow.selection().filter.is_some())
+    }
+
+    /// Whether due retries wait for the turn of their lane, instead of going ahead of all new entries.
+    pub(crate) fn schedules_retries(&self) -> bool {
+        self.index().is_some_and(|flow| !flow.is_level7())
+    }
+
     /// The number of entries below the cursor that were not delivered yet.
     pub(crate) fn queued(&self) -> u64 {
         self.flow.as_ref().map_or(0, |flow| flow.queued.len())
@@ -74,6 +121,16 @@ impl Group {
         tracked.chain(self.pending.iter_from(from).next().map(|(id, _)| id)).min()
     }
 
+    /// The queued entries from `from` on, in ID order.
+    pub(crate) fn queued_from(&self, from: EntryId) -> impl Iterator<Item = EntryId> + '_ {
+        self.flow.iter().flat_map(move |flow| flow.queued.iter_from([from.ms, from.seq, 0])).map(id_of)
+    }
+
+    /// The other [tracked](Group::tracks) entries from `from` on, in ID order.
+    pub(crate) fn started_from(&self, from: EntryId) -> impl Iterator<Item = EntryId> + '_ {
+        self.flow.iter().flat_map(move |flow| flow.started.iter_from([from.ms, from.seq, 0])).map(id_of)
+    }
+
     /// The `last-delivered-id` that clients see. All entries up to it have been delivered, whereas the cursor may be
     /// ahead of queued entries.
     pub(crate) fn position(&self, entries: &EntryStore) -> EntryId {
@@ -93,20 +150,21 @@ impl Group {
         self.flow.as_deref().map_or(u64::MAX, Flow::allowance)
     }
 
-    /// Whether new entries are delivered straight from the cursor, instead of from the queues of ordering keys.
+    /// Whether new entries are delivered straight from the cursor, instead of from the index.
     pub(crate) fn reads_at_cursor(&self) -> bool {
-        self.key_field().is_none() && self.queued() == 0
+        self.flow.as_ref().is_none_or(|flow| !flow.is_indexed() && flow.queued.len() == 0)
     }
 
     /// Whether a pending entry may be delivered again now.
     pub(crate) fn may_redeliver(&self, id: EntryId) -> bool {
         let Some(flow) = self.flow.as_deref() else { return true };
-        let allows = |tag: Tag| {
-            let gate = flow.gate(tag.key);
-            gate.is_some_and(|gate| {
-                if tag.stage == Stage::InFlight { gate.key.is_open() } else { gate.may_retry(id) }
-            })
-        };
+        let allows =
+            |tag: Tag| {
+                let gate = flow.gate(tag.key);
+                gate.is_some_and(|gate| {
+                    if tag.stage == Stage::InFlight { gate.is_open() } else { gate.may_retry(id) }
+                })
+            };
         flow.allowance() > 0 && flow.tag_of(id).is_none_or(allows)
     }
 
@@ -116,52 +174,83 @@ impl Group {
         self.policy.is_none() || self.may_redeliver(id)
     }
 
-    /// Counts a delivery towards RATE and KEYRATE, and records that the entry's ordering key has had its turn.
+    /// Counts a delivery towards RATE and KEYRATE, and records that the entry's lane has had its turn.
     pub(crate) fn count_delivery(&mut self, id: EntryId, now_ms: u64) {
         if let Some(flow) = self.flow.as_deref_mut() {
-            flow.spend(flow.tag_of(id).map_or(UNKNOWN, |tag| tag.key), now_ms);
+            let tag = flow.tag_of(id).unwrap_or(Tag::unknown(Stage::InFlight));
+            let turn = flow.spend(tag.key, now_ms);
+            flow.change_key(tag.key, |key| turn.apply(key, tag.level));
         }
     }
 
-    fn room_for(&self, stage: Stage) -> u64 {
-        if stage == Stage::Queued { self.room() } else { self.room_for_retries() }
+    /// Calls `run` with what `reader` can take now. `None` stands for a consumer that can take any retry.
+    fn with_demand<R>(&self, reader: Option<Reader>, run: impl FnOnce(&Flow, &Demand<'_>) -> R) -> Option<R> {
+        let flow = self.flow.as_deref()?;
+        let is_withheld = |id: EntryId| {
+            reader.zip(self.grace_of(id)).is_some_and(|(reader, (consumer, until_ms))| {
+                consumer == reader.consumer && until_ms > reader.now_ms
+            })
+        };
+        let withholds = reader.is_some() && flow.grace.len() > 0;
+        let (new, retries) = (self.room(), self.room_for_retries());
+        Some(run(flow, &Demand { new, retries, is_withheld: withholds.then_some(&is_withheld) }))
     }
 
-    /// Takes the next queued entry or parked retry, and counts its delivery. The caller sets its pending row.
-    pub(crate) fn start_next(&mut self, now_ms: u64) -> Option<EntryId> {
-        let (id, tag) = self.flow.as_ref()?.next().filter(|(_, tag)| self.room_for(tag.stage) > 0)?;
-        let is_first = self.first_queued() == Some(id);
+    /// If a parked retry timed out, returns the consumer that had it, and the time from which it may have it again.
+    fn grace_of(&self, id: EntryId) -> Option<(u32, u64)> {
+        Some((*self.timed_out.get(&id)?, self.flow.as_ref()?.grace.get(id.ms, id.seq)?))
+    }
+
+    /// As [`Group::grace_of`], for the entry whose turn it is.
+    pub(crate) fn next_grace(&self) -> Option<(u32, u64)> {
+        self.index().filter(|flow| flow.grace.len() > 0)?;
+        self.grace_of(self.with_demand(None, Flow::choose)??.id)
+    }
+
+    /// Takes the next queued entry or parked retry, and counts its delivery. Returns its ID, and whether it is a retry.
+    /// The caller then sets its pending row with [`Group::assign`].
+    pub(crate) fn start_next(&mut self, reader: Reader) -> Option<(EntryId, bool)> {
+        let first_queued = self.first_queued();
+        let (id, stage) = if self.index().is_some() {
+            let choice = self.with_demand(Some(reader), Flow::choose)??;
+            let flow = self.flow.as_deref_mut()?;
+            flow.start(&choice, reader.now_ms);
+            (choice.id, choice.tag.stage)
+        } else {
+            let (id, tag) = self.flow.as_ref()?.first_unindexed().filter(|_| self.room() > 0)?;
+            self.flow.as_deref_mut()?.retag(id, Some(tag), None);
+            self.count_delivery(id, reader.now_ms);
+            (id, tag.stage)
+        };
         let flow = self.flow.as_deref_mut()?;
-        if is_first {
+        if first_queued == Some(id) {
             flow.state.delivered_id = id.max(flow.state.delivered_id);
         }
-        flow.retag(id, Some(tag), flow.is_keyed().then_some(Tag { stage: Stage::InFlight, ..tag }));
-        flow.spend(tag.key, now_ms);
+        if stage == Stage::Parked {
+            flow.end_grace(id);
+        }
         self.drop_unused_flow();
-        Some(id)
+        Some((id, stage == Stage::Parked))
     }
 
     /// Estimates how many entries [`Group::start_next`] could return. The estimate is 0 only if there are none.
-    pub(crate) fn startable(&self) -> u64 {
-        let Some(flow) = self.flow.as_deref() else { return 0 };
-        let Some([class, ..]) = flow.ready.first() else {
-            return if flow.is_keyed() { 0 } else { self.queued().min(self.room()) };
-        };
-        let gates = flow.ready.iter_from([0; 3]).take(KEYS_COUNTED_MAX).filter_map(|rank| flow.gate(rank[2]));
-        let more: u64 = gates.map(|gate| gate.room().saturating_sub(1)).sum();
-        (flow.ready.len() + more).min(self.room_for(if class == 0 { Stage::Parked } else { Stage::Queued }))
+    pub(crate) fn startable(&self, reader: Option<Reader>) -> u64 {
+        match self.index() {
+            Some(_) => self.with_demand(reader, Flow::startable).unwrap_or(0),
+            None => self.queued().min(self.room()),
+        }
     }
 
     /// Handles XNACK FORCE for an entry that is not pending, and returns whether it was queued again. Returns `None`
     /// if the caller should schedule a retry instead, because the entry still blocks its ordering key or the group
-    /// has no KEYFIELD.
+    /// is not indexed.
     pub(crate) fn requeue_finished(&mut self, id: EntryId) -> Option<bool> {
         let flow = self.flow.as_deref_mut()?;
         if let Some(tag) = flow.tag_of(id) {
             return (tag.stage == Stage::Queued).then_some(false);
         }
-        let was_delivered = flow.is_keyed().then_some(id <= self.last_delivered_id)?;
-        flow.retag(id, None, was_delivered.then_some(Tag { key: UNKNOWN, stage: Stage::Queued }));
+        let was_delivered = flow.is_indexed().then_some(id <= self.last_delivered_id)?;
+        flow.retag(id, None, was_delivered.then_some(Tag::unknown(Stage::Queued)));
         Some(was_delivered)
     }
 
@@ -172,13 +261,18 @@ impl Group {
     }
 
     /// Removes the queued entries up to `last`, and those in `others`.
-    pub(crate) fn drop_queued(&mut self, last: EntryId, others: impl Iterator<Item = EntryId>) {
-        let Some(flow) = self.flow.as_deref_mut() else { return };
-        flow.drop_queued(last);
+    pub(crate) fn drop_queued(
+        &mut self,
+        last: EntryId,
+        others: impl Iterator<Item = EntryId>,
+    ) -> Option<FlowDebris> {
+        let flow = self.flow.as_deref_mut()?;
+        let debris = flow.drop_queued(last);
         for id in others {
             flow.retag(id, flow.tag_of(id).filter(|tag| tag.stage == Stage::Queued), None);
         }
         self.drop_unused_flow();
+        debris
     }
 
     /// See [`Flow::advance`].
@@ -191,38 +285,78 @@ impl Group {
         self.flow.take_if(|flow| flow.is_unused());
     }
 
-    /// Replaces the group's limits. A change of KEYFIELD discards all known ordering keys. Returns the dead-lettered
-    /// entries that thereby no longer block a key.
-    pub(crate) fn set_limits(&mut self, limits: Limits, epoch: u64, now_ms: u64) -> Vec<EntryId> {
-        let mut freed = Vec::new();
-        if limits.key_field.as_ref() != self.key_field() {
-            let old = self.flow.take().unwrap_or_default();
-            freed.extend(
-                old.started.iter_from([0; 3]).map(id_of).filter(|id| self.pending.get(*id).is_none()),
-            );
-            self.unpark_retries(now_ms);
-            let flow = self.flow.insert(Box::new(old.without_keys()));
-            (flow.state.limits, flow.state.epoch) = (limits, epoch);
-            self.pending.iter().for_each(|(id, row)| flow.row_changed(id, Some(row)));
-        } else {
-            self.flow.get_or_insert_default().replace_limits(limits);
+    /// Returns the group's flow control under `rules`, and creates it if necessary.
+    fn flow_under(&mut self, rules: Rules) -> &mut Flow {
+        let flow = self.flow.get_or_insert_default();
+        if rules.has(Rule::FairScheduler) {
+            flow.convert();
+        }
+        flow
+    }
+
+    /// Replaces the group's limits and selection.
+    ///
+    /// A change of KEYFIELD discards all known ordering keys and priorities. A change of the selection applies only to
+    /// the entries that are admitted later. `epoch` must differ from its value at any earlier change.
+    pub(crate) fn set_limits(
+        &mut self,
+        (limits, selection): (Limits, Selection),
+        (rules, epoch): (Rules, u64),
+        now_ms: u64,
+    ) -> Reconfigured {
+        let flow = self.flow_under(rules);
+        let is_indexed = limits.key_field.is_some() || selection.is_active();
+        let forgets_keys = limits.key_field != flow.state.limits.key_field || is_indexed != flow.is_indexed();
+        let old = flow.selection();
+        if forgets_keys
+            || (&old.priority_field, &old.filter) != (&selection.priority_field, &selection.filter)
+        {
+            flow.state.epoch = epoch;
+        }
+        let done = match forgets_keys {
+            true => self.forget_keys(limits, is_indexed, now_ms),
+            false => Reconfigured { freed: Vec::new(), debris: flow.replace_limits(limits) },
+        };
+        if let Some(scheduler) = self.flow.as_mut().and_then(|flow| flow.scheduler.as_mut()) {
+            scheduler.selection = selection;
         }
         self.advance_flow(now_ms, FORGOTTEN_MAX);
-        freed
+        done
+    }
+
+    /// Replaces the index by one with `limits`, in which the keys of all entries are unknown.
+    fn forget_keys(&mut self, limits: Limits, is_indexed: bool, now_ms: u64) -> Reconfigured {
+        let old = self.flow.take().unwrap_or_default();
+        let dead =
+            old.started.iter().filter(|row| Tag::decode(row[2]).is_some_and(|tag| tag.stage == Stage::Dead));
+        let freed = dead.map(id_of).filter(|id| self.pending.get(*id).is_none()).collect();
+        self.unpark_retries(now_ms);
+        let rows = self.pending.iter().take_while(|_| is_indexed).map(|(id, row)| (id, stage_of(row)));
+        let flow = self.flow.insert(Box::new(old.without_keys(&Vec::from_iter(rows))));
+        flow.state.limits = limits;
+        Reconfigured { freed, debris: Some(old.into_debris()) }
     }
 
     /// Pauses the group, or only the ordering key `name`. An `until_ms` of 0 resumes it instead, and the result then
     /// lists the dead-lettered entries that were blocking the key.
-    pub(crate) fn set_pause(&mut self, name: Option<&[u8]>, until_ms: u64, now_ms: u64) -> Vec<EntryId> {
-        let (flow, mut freed) = (self.flow.get_or_insert_default(), Vec::new());
+    pub(crate) fn set_pause(
+        &mut self,
+        name: Option<&[u8]>,
+        until_ms: u64,
+        rules: Rules,
+        now_ms: u64,
+    ) -> Vec<EntryId> {
+        let (flow, mut freed) = (self.flow_under(rules), Vec::new());
         if name.is_none() {
             flow.state.paused_until_ms = until_ms;
             self.drop_unused_flow();
             return freed;
         }
-        let dead = Tag { key: flow.find_or_add_key(name, now_ms), stage: Stage::Dead };
-        flow.change_key(dead.key, &|key| key.paused_until_ms = until_ms);
-        while let Some(id) = flow.first_with(dead).filter(|_| until_ms == 0) {
+        let number = flow.find_or_add_key(name, Level::DEFAULT, now_ms);
+        flow.change_key(number, |key| key.paused_until_ms = until_ms);
+        while let Some((id, dead)) =
+            flow.gate(number).filter(|_| until_ms == 0).and_then(|gate| gate.first(Stage::Dead))
+        {
             flow.retag(id, Some(dead), None);
             freed.push(id);
         }

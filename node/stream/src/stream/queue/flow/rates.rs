@@ -4,10 +4,13 @@
 //! [`Flow::advance`].
 
 use super::Flow;
-use super::keys::TURNS_PER_MS;
+use super::key::KeyState;
+use super::tag::Level;
 use crate::command::Rate;
 use crate::containers::TupleSet;
 
+/// The resolution of *turns*. A turn is a logical timestamp that orders deliveries, even within one millisecond.
+pub(super) const TURNS_PER_MS: u64 = 1024;
 /// While no rate is used up, old deliveries are removed from the windows this much later, so that one sweep removes
 /// many.
 const FORGET_AFTER_MS: u64 = 250;
@@ -15,6 +18,24 @@ const FORGET_AFTER_MS: u64 = 250;
 fn record(usage: &mut TupleSet, at_ms: u64, key: u64) {
     let before = usage.get(at_ms, key).inspect(|count| _ = usage.remove([at_ms, key, *count]));
     usage.insert([at_ms, key, before.unwrap_or(0).wrapping_add(1)]);
+}
+
+/// What a delivery changes in its key.
+#[must_use]
+pub(super) struct Turn {
+    number: u64,
+    counts_toward_rate: bool,
+    per_key: u64,
+}
+
+impl Turn {
+    /// Sends the key's lane at `level` to the back of its ring. An ordered key has one turn for all its lanes.
+    pub(super) fn apply(&self, key: &mut KeyState, level: Level) {
+        let is_ordered = self.per_key == 1 && key.name.is_some();
+        let served = key.lanes.iter_mut().filter(|lane| is_ordered || lane.level == level);
+        served.for_each(|lane| lane.turn = self.number);
+        key.used = key.used.wrapping_add(self.counts_toward_rate.into());
+    }
 }
 
 impl Flow {
@@ -33,8 +54,8 @@ impl Flow {
         }
     }
 
-    /// Counts a delivery of an entry of `key`.
-    pub(super) fn spend(&mut self, key: u64, now_ms: u64) {
+    /// Counts a delivery of an entry of `key`. The caller must apply the result to that key.
+    pub(super) fn spend(&mut self, key: u64, now_ms: u64) -> Turn {
         let (limits, at_ms) = (&self.state.limits, now_ms.saturating_sub(self.state.stepped_ms));
         if limits.rate.count > 0 {
             record(&mut self.group_usage, at_ms, 0);
@@ -45,11 +66,8 @@ impl Flow {
         if is_limited {
             record(&mut self.key_usage, at_ms, key);
         }
-        let turn = self.state.turn.saturating_add(1).max(now_ms.saturating_mul(TURNS_PER_MS));
-        self.state.turn = turn;
-        self.change_key(key, &|key| {
-            (key.served, key.used) = (turn, key.used.wrapping_add(is_limited.into()))
-        });
+        self.state.turn = self.state.turn.saturating_add(1).max(now_ms.saturating_mul(TURNS_PER_MS));
+        Turn { number: self.state.turn, counts_toward_rate: is_limited, per_key: limits.per_key }
     }
 
     /// The time at which the oldest delivery has certainly left its window. One millisecond is added, because the
@@ -63,9 +81,10 @@ impl Flow {
         let late = |is_used_up: bool| move |ms: u64| ms.saturating_add(if is_used_up { 0 } else { slack_ms });
         let times = [
             Some(self.state.paused_until_ms).filter(|ms| *ms > 0),
-            self.pauses.first().map(|row| row[0]),
+            self.summary.pauses.first().map(|row| row[0]),
             self.expiry_ms(&self.group_usage, self.state.limits.rate).map(late(self.rate_left() == 0)),
-            self.expiry_ms(&self.key_usage, self.state.limits.key_rate).map(late(self.throttled > 0)),
+            self.expiry_ms(&self.key_usage, self.state.limits.key_rate)
+                .map(late(self.summary.totals.throttled > 0)),
         ];
         times.into_iter().flatten().min().filter(|ms| *ms < u64::MAX)
     }
@@ -92,17 +111,17 @@ impl Flow {
             };
             let of_group = expired(&self.group_usage, self.state.limits.rate);
             let of_key = expired(&self.key_usage, self.state.limits.key_rate);
-            let pause = self.pauses.first().filter(|row| row[0] <= now_ms);
+            let pause = self.summary.pauses.first().filter(|row| row[0] <= now_ms);
             if let Some(row @ [.., count]) = of_group {
                 self.group_usage.remove(row);
                 self.used = self.used.wrapping_sub(count);
             }
             if let Some(row @ [_, key, count]) = of_key {
                 self.key_usage.remove(row);
-                self.change_key(key, &|key| key.used = key.used.wrapping_sub(count as u32));
+                self.change_key(key, |key| key.used = key.used.wrapping_sub(count as u32));
             }
             match pause {
-                Some([_, key, _]) => self.change_key(key, &|key| key.paused_until_ms = 0),
+                Some([_, key, _]) => self.change_key(key, |key| key.paused_until_ms = 0),
                 None if of_group.or(of_key).is_none() => return,
                 None => {}
             }

@@ -1,37 +1,55 @@
 //! Converts flow control state to and from [`FlowRecord`]s, for snapshots and fragments.
 
-use super::keys::id_of;
-use super::{Flow, KeyState, Tag, UNKNOWN};
-use crate::command::{FlowRecord, FlowTable, KeyRecord, Limits};
+use super::key::{KeyState, Lane};
+use super::tag::{KEY_END, Level, STAGES, Tag, UNKNOWN, id_of};
+use super::{Flow, level7};
+use crate::command::{FILTER_PATTERNS_MAX, FlowRecord, FlowTable, KeyLanes, LaneRecord};
 use crate::containers::{Start, Tuple, TupleSet, pack, unpack};
 use crate::stream::Group;
-use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::iter::{from_fn, once};
 
-const TABLES: [FlowTable; 4] =
+const TABLES: [FlowTable; 5] = [
+    FlowTable::RankedQueued,
+    FlowTable::RankedStarted,
+    FlowTable::GroupUsage,
+    FlowTable::KeyUsage,
+    FlowTable::Grace,
+];
+const TABLES_OF_LEVEL_7: [FlowTable; 4] =
     [FlowTable::Queued, FlowTable::Started, FlowTable::GroupUsage, FlowTable::KeyUsage];
 /// The most keys or rows in a record.
 const ELEMENTS_MAX: usize = 256;
-/// Key numbers must fit a [`Tag`].
-const KEY_END: u64 = 1 << 60;
 
 /// The position of the next flow control record in a snapshot.
 #[derive(Clone, Copy)]
 pub(crate) enum FlowPosition {
     State,
+    Scheduler,
     Keys { from: u64 },
     Rows { table: usize, from: Tuple },
 }
 
-fn key_record(number: u64, key: &KeyState) -> KeyRecord {
-    let KeyState { served, paused_until_ms, .. } = *key;
-    KeyRecord { number, name: key.name.as_deref().map(Bytes::copy_from_slice), served, paused_until_ms }
+fn key_lanes(number: u64, key: &KeyState) -> KeyLanes {
+    let record =
+        |lane: &Lane| LaneRecord { priority: lane.level.priority(), turn: lane.turn, passed: lane.passed };
+    let name = key.name.as_deref().map(Bytes::copy_from_slice);
+    KeyLanes {
+        number,
+        name,
+        paused_until_ms: key.paused_until_ms,
+        lanes: key.lanes.iter().map(record).collect(),
+    }
 }
 
-fn packed(rows: &[Tuple]) -> Bytes {
+/// Encodes rows of `table` in their stored form.
+fn packed(table: FlowTable, mut rows: Vec<Tuple>) -> Bytes {
+    if matches!(table, FlowTable::Queued | FlowTable::Started) {
+        rows.iter_mut().for_each(|row| row[2] = Tag::decode(row[2]).map_or(0, level7::encode_tag));
+    }
     let mut bytes = Vec::new();
-    pack(&mut bytes, [0; 3], rows);
+    pack(&mut bytes, [0; 3], &rows);
     bytes.into()
 }
 
@@ -48,22 +66,34 @@ pub(crate) fn flow_changes<'a>(
     let Some(flow) = new.flow.as_deref() else {
         return Box::new(old.map(|_| FlowRecord::Remove).into_iter());
     };
+    // No record undoes the conversion, so start afresh if the key was replaced by one from an older backup.
+    let goes_back = flow.is_level7() && old.is_some_and(|old| !old.is_level7());
+    let old = old.filter(|_| !goes_back);
     let keys = move || flow.keys.diff(old.map(|old| &old.keys));
     let mut put = keys().filter_map(|pair| {
-        let [old, new] = [pair.0, pair.1].map(|key| key.map(|(number, key)| key_record(*number, key)));
+        let [old, new] = [pair.0, pair.1].map(|key| key.map(|(number, key)| key_lanes(*number, key)));
         new.filter(|new| old.as_ref() != Some(new))
     });
     let mut gone = keys().filter_map(|(old, new)| Some(old.filter(|_| new.is_none())?.0));
-    let rows = TABLES.into_iter().flat_map(move |table| {
-        let mut edits = flow.table(table).differences(old.map(|old| old.table(table)));
-        from_fn(move || {
-            let mut rows = [Vec::new(), Vec::new()];
-            batch(&mut edits)?.into_iter().for_each(|(row, present)| rows[usize::from(present)].push(row));
-            Some(FlowRecord::Rows { table, removed: packed(&rows[0]), added: packed(&rows[1]) })
+    let rows = move |present: bool| {
+        flow.tables().iter().filter(move |_| present || old.is_some()).flat_map(move |&table| {
+            let edits = flow.table(table).differences(old.map(|old| old.table(table)));
+            let mut rows = edits.filter(move |(_, is_new)| *is_new == present).map(|(row, _)| row);
+            from_fn(move || {
+                let rows = packed(table, batch(&mut rows)?);
+                let (removed, added) = if present { (Bytes::new(), rows) } else { (rows, Bytes::new()) };
+                Some(FlowRecord::Rows { table, removed, added })
+            })
         })
-    });
-    let records = once(new.state_record(flow)).chain(from_fn(move || batch(&mut put).map(FlowRecord::Keys)));
-    Box::new(records.chain(rows).chain(from_fn(move || batch(&mut gone).map(FlowRecord::RemoveKeys))))
+    };
+    let records = (goes_back.then_some(FlowRecord::Remove).into_iter())
+        .chain(once(new.state_record(flow)))
+        .chain(flow.scheduler_record())
+        .chain(rows(false))
+        .chain(from_fn(move || batch(&mut put).map(|keys| flow.keys_record(keys))))
+        .chain(rows(true))
+        .chain(from_fn(move || batch(&mut gone).map(FlowRecord::RemoveKeys)));
+    Box::new(records)
 }
 
 impl Group {
@@ -75,25 +105,30 @@ impl Group {
     /// Returns the snapshot record at `at` and the position of the next one, or `None` after the last record.
     pub(crate) fn flow_record(&self, at: FlowPosition) -> Option<(FlowRecord, FlowPosition)> {
         let flow = self.flow.as_deref()?;
-        let start_of = |table| FlowPosition::Rows { table, from: [0; 3] };
+        let (first_key, start_of) =
+            (FlowPosition::Keys { from: 0 }, |table| FlowPosition::Rows { table, from: [0; 3] });
         Some(match at {
-            FlowPosition::State => (self.state_record(flow), FlowPosition::Keys { from: 0 }),
+            FlowPosition::State => {
+                (self.state_record(flow), if flow.is_level7() { first_key } else { FlowPosition::Scheduler })
+            }
+            FlowPosition::Scheduler => (flow.scheduler_record()?, first_key),
             FlowPosition::Keys { from } => {
                 let mut keys =
-                    flow.keys.iter_from(Start::At(&from)).map(|(number, key)| key_record(*number, key));
-                let record = FlowRecord::Keys(batch(&mut keys).unwrap_or_default());
+                    flow.keys.iter_from(Start::At(&from)).map(|(number, key)| key_lanes(*number, key));
+                let record = flow.keys_record(batch(&mut keys).unwrap_or_default());
                 (
                     record,
                     keys.next().map_or_else(|| start_of(0), |key| FlowPosition::Keys { from: key.number }),
                 )
             }
-            FlowPosition::Rows { table, from } => {
-                let mut rows = flow.table(*TABLES.get(table)?).iter_from(from);
-                let added = packed(&batch(&mut rows).unwrap_or_default());
+            FlowPosition::Rows { table: index, from } => {
+                let table = *flow.tables().get(index)?;
+                let mut rows = flow.table(table).iter_from(from);
+                let added = packed(table, batch(&mut rows).unwrap_or_default());
                 let next = rows
                     .next()
-                    .map_or_else(|| start_of(table + 1), |from| FlowPosition::Rows { table, from });
-                (FlowRecord::Rows { table: TABLES[table], removed: Bytes::new(), added }, next)
+                    .map_or_else(|| start_of(index + 1), |from| FlowPosition::Rows { table: index, from });
+                (FlowRecord::Rows { table, removed: Bytes::new(), added }, next)
             }
         })
     }
@@ -109,7 +144,19 @@ impl Group {
                 flow.replace_limits(state.limits.clone());
                 flow.state.clone_from(state);
             }
-            FlowRecord::Keys(keys) => keys.iter().try_for_each(|key| self.flow.as_mut()?.restore_key(key))?,
+            FlowRecord::Scheduler(state) => {
+                let patterns = state.selection.filter.as_ref().map_or(0, |filter| filter.patterns.len());
+                let flow = self.flow.as_mut().filter(|_| patterns <= FILTER_PATTERNS_MAX)?;
+                flow.convert();
+                flow.scheduler = Some((**state).clone());
+            }
+            FlowRecord::Keys(keys) => {
+                keys.iter().try_for_each(|key| self.flow.as_mut()?.restore_key(&level7::key_lanes(key)))?
+            }
+            FlowRecord::Lanes(keys) => {
+                let flow = self.flow.as_mut().filter(|flow| !flow.is_level7())?;
+                keys.iter().try_for_each(|key| flow.restore_key(key))?
+            }
             FlowRecord::Rows { table, removed, added } => {
                 for (rows, present) in [(removed, false), (added, true)] {
                     unpack([0; 3], rows)
@@ -118,7 +165,7 @@ impl Group {
             }
             FlowRecord::RemoveKeys(numbers) => {
                 for number in numbers {
-                    self.flow.as_mut()?.change_key(*number, &|key| key.paused_until_ms = 0);
+                    self.flow.as_mut()?.change_key(*number, |key| key.paused_until_ms = 0);
                 }
             }
         }
@@ -127,31 +174,54 @@ impl Group {
 }
 
 impl Flow {
+    fn tables(&self) -> &'static [FlowTable] {
+        if self.is_level7() { &TABLES_OF_LEVEL_7 } else { &TABLES }
+    }
+
     fn table(&self, table: FlowTable) -> &TupleSet {
         match table {
-            FlowTable::Queued => &self.queued,
-            FlowTable::Started => &self.started,
+            FlowTable::Queued | FlowTable::RankedQueued => &self.queued,
+            FlowTable::Started | FlowTable::RankedStarted => &self.started,
             FlowTable::GroupUsage => &self.group_usage,
             FlowTable::KeyUsage => &self.key_usage,
+            FlowTable::Grace => &self.grace,
         }
     }
 
-    pub(super) fn replace_limits(&mut self, limits: Limits) {
-        let of_keys = |limits: &Limits| (limits.per_key, limits.key_rate.count);
-        if of_keys(&core::mem::replace(&mut self.state.limits, limits)) != of_keys(&self.state.limits) {
-            self.reindex_keys();
+    fn scheduler_record(&self) -> Option<FlowRecord> {
+        self.scheduler.clone().map(|state| FlowRecord::Scheduler(Box::new(state)))
+    }
+
+    fn keys_record(&self, keys: Vec<KeyLanes>) -> FlowRecord {
+        match self.is_level7() {
+            true => FlowRecord::Keys(keys.into_iter().map(level7::key_record).collect()),
+            false => FlowRecord::Lanes(keys),
         }
     }
 
-    /// Adds or updates a key. A key's name may change, because a group that was destroyed and created again reuses
-    /// the numbers.
-    fn restore_key(&mut self, record: &KeyRecord) -> Option<()> {
+    /// Adds or updates a key. A key's name and lanes may change, because a group that was destroyed and created again
+    /// reuses the numbers. A lane that the record lacks must be empty by then.
+    fn restore_key(&mut self, record: &KeyLanes) -> Option<()> {
         let number = Some(record.number).filter(|number| (1..KEY_END).contains(number))?;
-        let known = self.remove_key(number).unwrap_or_default();
-        self.insert_key(number, KeyState { name: record.name.as_deref().map(Arc::from), ..known });
-        self.reindex_key(number, &|key| {
-            (key.served, key.paused_until_ms) = (record.served, record.paused_until_ms)
+        let known = self.keys.get(&number);
+        let lanes = record.lanes.iter().map(|lane| {
+            let level = Level::of_priority(lane.priority)?;
+            let counts = known.and_then(|key| key.lane(level)).map_or([0; STAGES.len()], |lane| lane.counts);
+            Some(Lane { passed: lane.passed, counts, ..Lane::new(level, lane.turn) })
         });
+        let lanes = lanes.collect::<Option<Vec<_>>>()?;
+        let is_sound = !lanes.is_empty() && lanes.is_sorted_by(|a, b| a.level < b.level);
+        let mut new = KeyState::new(record.name.as_deref(), is_sound.then_some(lanes)?.into());
+        match known {
+            None => self.insert_key(number, new.clone()),
+            Some(known) if known.counts().total() != new.counts().total() => return None,
+            Some(known) => {
+                new.used = known.used;
+                self.by_name.remove([known.hash.into(), number, 0]);
+                self.by_name.insert([new.hash.into(), number, 0]);
+            }
+        }
+        self.update_key(number, |key| *key = KeyState { paused_until_ms: record.paused_until_ms, ..new });
         Some(())
     }
 
@@ -159,18 +229,28 @@ impl Flow {
         let more = if present { row[2] } else { row[2].wrapping_neg() };
         match table {
             FlowTable::Queued | FlowTable::Started => {
-                let tag = Tag::decode(row[2])
-                    .filter(|tag| tag.key == UNKNOWN || self.keys.contains_key(&tag.key))?;
-                self.set_tag(id_of(row), tag, present);
+                self.restore_entry(row, level7::decode_tag(row[2])?, present)?
+            }
+            FlowTable::RankedQueued | FlowTable::RankedStarted => {
+                self.restore_entry(row, Tag::decode(row[2])?, present)?
             }
             FlowTable::GroupUsage => {
                 self.used = self.group_usage.set(row, present).then_some(more)?.wrapping_add(self.used)
             }
             FlowTable::KeyUsage => {
                 self.key_usage.set(row, present).then_some(())?;
-                self.reindex_key(row[1], &|key| key.used = key.used.wrapping_add(more as u32));
+                self.update_key(row[1], |key| key.used = key.used.wrapping_add(more as u32));
             }
+            FlowTable::Grace => self.grace.set(row, present).then_some(())?,
         }
         Some(())
+    }
+
+    fn restore_entry(&mut self, row: Tuple, tag: Tag, present: bool) -> Option<()> {
+        let has_lane = match tag.key {
+            UNKNOWN => tag == Tag::unknown(tag.stage),
+            number => self.keys.get(&number).is_some_and(|key| key.lane(tag.level).is_some()),
+        };
+        has_lane.then(|| _ = self.set_tag(id_of(row), tag, present))
     }
 }

@@ -1,10 +1,12 @@
 //! Statistics of a group's flow control, and the reason why each ordering key is waiting.
 
-use super::{Flow, STAGES, Stage};
-use crate::containers::TupleSet;
+use super::Flow;
+use super::gate::Gate;
+use super::tag::{STAGES, Stage, Tag};
+use crate::command::PRIORITIES;
 use crate::stream::queue::retry::due_ms;
 use crate::stream::{Group, Nack};
-use alloc::vec::Vec;
+use alloc::{collections::BinaryHeap, vec::Vec};
 use weir_types::EntryId;
 
 /// The state of a group's keys, rate and pause.
@@ -26,6 +28,31 @@ pub struct FlowStats {
     pub throttled_keys: u64,
 }
 
+/// The state of a group's priorities and filter.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SelectionStats {
+    /// The entries that are queued at each priority level, the most urgent first.
+    pub queued: [u64; PRIORITIES],
+    /// The number of entries that the filter has rejected.
+    pub filtered: u64,
+}
+
+/// The order in which XINFO KEYS lists keys.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum KeyOrder {
+    /// By the age of their oldest unfinished entry.
+    Oldest,
+    /// First by [`severity`], and then by age.
+    BlockedFirst,
+}
+
+/// Orders the reasons for which a key waits. Those that need an operator come first.
+fn severity(reason: &str) -> usize {
+    const BLOCKED: [&str; 4] = ["dead-letter", "exhausted", "paused", "backoff"];
+    BLOCKED.iter().position(|blocked| *blocked == reason).unwrap_or(BLOCKED.len())
+}
+
 /// A row of XINFO KEYS.
 pub(crate) struct KeyReport<'a> {
     pub(crate) name: Option<&'a [u8]>,
@@ -37,6 +64,8 @@ pub(crate) struct KeyReport<'a> {
     pub(crate) reason: &'static str,
     /// When the pause or back-off ends.
     pub(crate) until_ms: Option<u64>,
+    /// The most urgent priority among the key's unfinished entries.
+    pub(crate) priority: Option<u8>,
 }
 
 impl Flow {
@@ -46,53 +75,93 @@ impl Flow {
             is_throttled: self.rate_left() == 0,
             queued: self.queued.len(),
             keys: self.keys.len() as u64,
-            ready_keys: self.ready.len(),
-            paused_keys: self.paused,
-            throttled_keys: self.throttled,
+            ready_keys: self.summary.totals.ready,
+            paused_keys: self.summary.totals.paused,
+            throttled_keys: self.summary.totals.throttled,
         }
+    }
+
+    /// `None` if the group has neither priorities nor a filter.
+    pub(crate) fn selection_stats(&self) -> Option<SelectionStats> {
+        let scheduler = self.scheduler.as_ref().filter(|scheduler| scheduler.selection.is_active())?;
+        Some(SelectionStats { queued: self.queued_by_level, filtered: scheduler.filtered })
     }
 
     /// The number of keys that XGROUP PAUSE has paused.
     pub(crate) fn pauses(&self) -> u64 {
-        self.pauses.len()
+        self.summary.pauses.len()
     }
 
-    fn oldest(&self, number: u64) -> Option<EntryId> {
-        let gate = self.gate(number)?;
-        gate.first(Stage::Dead).or_else(|| STAGES.into_iter().filter_map(|stage| gate.first(stage)).min())
+    /// Whether XGROUP PAUSE has paused the key `name`.
+    pub(crate) fn has_pause(&self, name: &[u8]) -> bool {
+        self.find_key(Some(name))
+            .and_then(|number| self.keys.get(&number))
+            .is_some_and(|key| key.paused_until_ms > 0)
+    }
+}
+
+impl Gate<'_> {
+    /// The entry that holds the key, or else its oldest one.
+    fn oldest(&self) -> Option<(EntryId, Tag)> {
+        let oldest = || STAGES.into_iter().filter_map(|stage| self.first(stage)).min_by_key(|(id, _)| *id);
+        self.first(Stage::Dead).or_else(oldest)
     }
 }
 
 impl Group {
-    /// Reports up to `count` keys: first those with the oldest unfinished entries, then paused keys without entries.
-    /// It visits all keys.
-    pub(crate) fn longest_waiting(&self, count: usize, now_ms: u64) -> Vec<KeyReport<'_>> {
-        let (Some(flow), mut order) = (self.flow.as_deref(), TupleSet::default()) else { return Vec::new() };
+    /// Reports up to `count` of the keys that have unfinished entries or a pause. Paused keys without entries count as
+    /// the youngest. It visits all keys.
+    pub(crate) fn list_keys(&self, order: KeyOrder, count: usize, now_ms: u64) -> Vec<KeyReport<'_>> {
+        let (Some(flow), mut best) = (self.flow.as_deref(), BinaryHeap::new()) else { return Vec::new() };
         for (number, key) in flow.keys.iter() {
-            let oldest = flow.oldest(*number).or_else(|| key.is_paused().then_some(EntryId::MAX));
-            oldest.map(|id| order.insert([id.ms, id.seq, *number]));
+            let report = self.report(&flow.gate_of(*number, key), now_ms);
+            let Some(oldest) = report.oldest.or_else(|| key.is_paused().then_some(EntryId::MAX)) else {
+                continue;
+            };
+            let severity = if order == KeyOrder::BlockedFirst { severity(report.reason) } else { 0 };
+            best.push((severity, oldest, *number));
+            if best.len() > count {
+                best.pop();
+            }
         }
-        order.iter_from([0; 3]).take(count).filter_map(|row| self.report(flow, row[2], now_ms)).collect()
+        let gates = best.into_sorted_vec().into_iter().filter_map(|(.., number)| flow.gate(number));
+        gates.map(|gate| self.report(&gate, now_ms)).collect()
     }
 
-    fn report<'a>(&self, flow: &'a Flow, number: u64, now_ms: u64) -> Option<KeyReport<'a>> {
-        let (key, oldest) = (flow.keys.get(&number)?, flow.oldest(number));
-        let row = oldest.and_then(|id| self.pending.get(id));
+    /// Reports the key `name`, if it has unfinished entries, a pause, or deliveries within the window of KEYRATE.
+    pub(crate) fn look_up_key(&self, name: &[u8], now_ms: u64) -> Option<KeyReport<'_>> {
+        let flow = self.flow.as_deref()?;
+        Some(self.report(&flow.gate(flow.find_key(Some(name))?)?, now_ms))
+    }
+
+    fn report<'a>(&self, gate: &Gate<'a>, now_ms: u64) -> KeyReport<'a> {
+        let (key, oldest) = (gate.key, gate.oldest());
+        let row =
+            oldest.filter(|(_, tag)| tag.stage != Stage::Queued).and_then(|(id, _)| self.pending.get(id));
         let retry_ms = row.and_then(|row| due_ms(row.delivered_ms));
-        let (reason, until_ms) = match oldest.and_then(|id| flow.tag_of(id)).map(|tag| tag.stage) {
+        let (reason, until_ms) = match oldest.map(|(_, tag)| tag.stage) {
             Some(Stage::Dead) => ("dead-letter", None),
-            _ if key.is_paused() => ("paused", Some(key.paused_until_ms).filter(|ms| *ms < u64::MAX)),
+            _ if gate.is_paused() => ("paused", Some(key.paused_until_ms).filter(|ms| *ms < u64::MAX)),
             Some(Stage::Released) => match retry_ms {
                 None => ("exhausted", None),
                 Some(ms) if ms > now_ms => ("backoff", retry_ms),
-                Some(_) => (if key.is_throttled { "rate" } else { "ready" }, None),
+                Some(_) => (if gate.is_throttled() { "rate" } else { "ready" }, None),
             },
             Some(Stage::InFlight) => ("in-flight", None),
-            _ if key.is_throttled => ("rate", None),
-            _ if key.next.is_some() => ("ready", None),
-            _ => ("perkey", None),
+            _ if gate.is_throttled() => ("rate", None),
+            Some(_) if key.lanes.iter().all(|lane| lane.next.is_none()) => ("perkey", None),
+            _ => ("ready", None),
         };
-        let (backlog, pending) = (key.count(Stage::Queued), key.pending());
-        Some(KeyReport { name: key.name.as_deref(), backlog, pending, oldest, row, reason, until_ms })
+        let occupied = key.lanes.iter().find(|lane| lane.counts.iter().any(|count| *count > 0));
+        KeyReport {
+            name: key.name.as_deref(),
+            backlog: gate.counts.of(Stage::Queued),
+            pending: gate.counts.pending(),
+            oldest: oldest.map(|(id, _)| id),
+            row,
+            reason,
+            until_ms,
+            priority: occupied.map(|lane| lane.level.priority()),
+        }
     }
 }

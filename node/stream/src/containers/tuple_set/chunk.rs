@@ -1,0 +1,185 @@
+//! A run of ascending tuples in one allocation.
+//!
+//! Each tuple is stored as one number, its *code*. The code holds the offsets of the tuple's three numbers from a common
+//! base, each in as few bits as the chunk needs. Codes sort like their tuples and all have the same width, so a search
+//! decodes nothing.
+
+use super::Tuple;
+use alloc::{sync::Arc, vec::Vec};
+use core::iter::repeat_n;
+
+/// The most tuples in a chunk.
+pub(super) const ROWS_MAX: usize = 128;
+/// One bit stays free, so that the code after the highest one can be expressed.
+const CODE_BITS_MAX: u32 = 63;
+/// A code is read as a whole word, so the buffer extends this far beyond the last one.
+const WORD: usize = size_of::<u64>();
+
+/// The range of tuples that a chunk can encode.
+#[derive(Clone, Copy, PartialEq)]
+struct Frame {
+    base: Tuple,
+    bits: [u8; 3],
+    /// The bytes per code.
+    width: u8,
+}
+
+impl Frame {
+    /// Returns a frame for `tuples`, or `None` if they are too far apart. With `spare`, it is about twice as large as
+    /// necessary, so that the next insert probably fits too.
+    fn around(tuples: &[Tuple], spare: bool) -> Option<Frame> {
+        let (mut low, mut high) = ([u64::MAX; 3], [0; 3]);
+        for tuple in tuples {
+            for column in 0..3 {
+                (low[column], high[column]) =
+                    (low[column].min(tuple[column]), high[column].max(tuple[column]));
+            }
+        }
+        let (mut base, mut bits) = (low, [0; 3]);
+        for column in 0..3 {
+            let span = high[column].checked_sub(low[column])?;
+            let margin = if spare { span.div_ceil(2) } else { 0 };
+            base[column] = low[column].saturating_sub(margin);
+            bits[column] = (u64::BITS - span.saturating_add(margin.saturating_mul(2)).leading_zeros()) as u8;
+        }
+        let total: u32 = bits.into_iter().map(u32::from).sum();
+        (total <= CODE_BITS_MAX).then(|| Frame { base, bits, width: total.div_ceil(8).max(1) as u8 })
+    }
+
+    /// Returns the lowest code whose tuple is not below `tuple`, and whether it is the code of `tuple` itself.
+    #[inline]
+    fn encode(&self, tuple: Tuple) -> (u64, bool) {
+        let (mut code, mut shift) = (0, self.bits[0] + self.bits[1] + self.bits[2]);
+        for ((number, base), bits) in tuple.into_iter().zip(self.base).zip(self.bits) {
+            let Some(offset) = number.checked_sub(base) else { return (code, false) };
+            if offset >> bits != 0 {
+                return (code + (1 << shift), false);
+            }
+            shift -= bits;
+            code |= offset << shift;
+        }
+        (code, true)
+    }
+
+    #[inline]
+    fn decode(&self, code: u64) -> Tuple {
+        let ([a, b, c], [_, b_bits, c_bits]) = (self.base, self.bits);
+        let low = |code: u64, bits: u8| code & ((1 << bits) - 1);
+        [a + (code >> (b_bits + c_bits)), b + low(code >> c_bits, b_bits), c + low(code, c_bits)]
+    }
+
+    /// The bits of a word that belong to the code at its start.
+    #[inline]
+    fn mask(&self) -> u64 {
+        u64::MAX >> (u64::BITS - 8 * u32::from(self.width))
+    }
+}
+
+/// Between 1 and [`ROWS_MAX`] distinct tuples in ascending order.
+#[derive(Clone)]
+pub(crate) struct Chunk {
+    frame: Frame,
+    len: u8,
+    codes: Arc<[u8]>,
+}
+
+impl Chunk {
+    /// Returns `None` if there are no tuples, too many, or they are too far apart. With `spare`, the chunk has room for
+    /// further tuples.
+    pub(super) fn of(tuples: &[Tuple], spare: bool) -> Option<Chunk> {
+        let roomy = spare.then(|| Frame::around(tuples, true)).flatten();
+        let frame = roomy.or_else(|| Frame::around(tuples, false)).filter(|_| tuples.len() <= ROWS_MAX)?;
+        let width = usize::from(frame.width);
+        let mut codes = buffer(width * if spare { capacity_for(tuples.len()) } else { tuples.len() });
+        let bytes = Arc::make_mut(&mut codes);
+        for (at, tuple) in tuples.iter().enumerate() {
+            bytes[at * width..][..WORD].copy_from_slice(&frame.encode(*tuple).0.to_le_bytes());
+        }
+        Some(Chunk { frame, len: tuples.len() as u8, codes })
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len.into()
+    }
+
+    /// Whether both are unchanged clones of one chunk.
+    pub(super) fn is_shared_with(&self, other: &Chunk) -> bool {
+        Arc::ptr_eq(&self.codes, &other.codes) && self.len == other.len
+    }
+
+    #[inline]
+    pub(super) fn get(&self, at: usize) -> Option<Tuple> {
+        (at < self.len()).then(|| self.frame.decode(self.code(at)))
+    }
+
+    pub(super) fn iter_from(&self, at: usize) -> impl Iterator<Item = Tuple> + Send + '_ {
+        (at..self.len()).map(|at| self.frame.decode(self.code(at)))
+    }
+
+    pub(super) fn to_vec(&self) -> Vec<Tuple> {
+        let mut tuples = Vec::with_capacity(self.len() + 1);
+        tuples.extend(self.iter_from(0));
+        tuples
+    }
+
+    /// The position of the first tuple that is not below `tuple`.
+    #[inline]
+    pub(super) fn position(&self, tuple: Tuple) -> usize {
+        let (code, _) = self.frame.encode(tuple);
+        let (mut low, mut size) = (0, self.len());
+        while size > 1 {
+            let half = size / 2;
+            low = core::hint::select_unpredictable(self.code(low + half) < code, low + half, low);
+            size -= half;
+        }
+        low + usize::from(self.code(low) < code)
+    }
+
+    /// Inserts `tuple` at its [`Chunk::position`]. Returns `false` if the chunk is full or cannot encode it.
+    pub(super) fn insert(&mut self, at: usize, tuple: Tuple) -> bool {
+        let (code, is_exact) = self.frame.encode(tuple);
+        if !is_exact || self.len() == ROWS_MAX {
+            return false;
+        }
+        let (width, mask) = (usize::from(self.frame.width), self.frame.mask());
+        let (start, end) = (at * width, self.len() * width);
+        if end + width + WORD > self.codes.len() {
+            let mut larger = buffer(width * capacity_for(self.len()));
+            Arc::make_mut(&mut larger)[..end].copy_from_slice(&self.codes[..end]);
+            self.codes = larger;
+        }
+        let bytes = Arc::make_mut(&mut self.codes);
+        bytes.copy_within(start..end, start + width);
+        let word = word_at(bytes, start) & !mask | code;
+        bytes[start..][..WORD].copy_from_slice(&word.to_le_bytes());
+        self.len += 1;
+        true
+    }
+
+    /// Removes the tuple at `at`. The caller must discard the chunk if that was its only one.
+    pub(super) fn remove(&mut self, at: usize) {
+        let width = usize::from(self.frame.width);
+        let rest = (at + 1) * width..self.len() * width;
+        Arc::make_mut(&mut self.codes).copy_within(rest, at * width);
+        self.len -= 1;
+    }
+
+    #[inline]
+    fn code(&self, at: usize) -> u64 {
+        word_at(&self.codes, at * usize::from(self.frame.width)) & self.frame.mask()
+    }
+}
+
+/// How many tuples a growing chunk has room for.
+fn capacity_for(len: usize) -> usize {
+    (len + len / 4 + 8).min(ROWS_MAX)
+}
+
+fn buffer(bytes: usize) -> Arc<[u8]> {
+    repeat_n(0, bytes + WORD).collect()
+}
+
+#[inline]
+fn word_at(bytes: &[u8], at: usize) -> u64 {
+    bytes[at..].first_chunk().map_or(0, |word| u64::from_le_bytes(*word))
+}

@@ -1,0 +1,242 @@
+//! An ordered set of three-number tuples that takes a few bytes for each, and whose clones share their memory.
+
+mod chunk;
+mod codec;
+
+pub(crate) use codec::{pack, unpack};
+
+use super::{CowMap, Debris, Order, Start, differences};
+use alloc::vec::Vec;
+use chunk::{Chunk, ROWS_MAX};
+
+pub(crate) type Tuple = [u64; 3];
+
+impl Order for Tuple {}
+
+/// A chunk that shrinks to this many tuples, or to a lower power of two, is merged with a neighbor if possible.
+const ROWS_FEW: usize = ROWS_MAX / 4;
+/// The most tuples in a merged chunk. It leaves room, so that the next insert does not split the chunk again.
+const MERGED_MAX: usize = ROWS_MAX * 3 / 4;
+
+/// Chunks by a lower bound of their tuples.
+#[derive(Clone, Default)]
+pub(crate) struct TupleSet {
+    chunks: CowMap<Tuple, Chunk>,
+    len: u64,
+}
+
+/// A removed [`TupleSet`] that is being freed incrementally.
+pub(crate) type TupleDebris = Debris<Tuple, Chunk>;
+
+impl TupleSet {
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(crate) fn first(&self) -> Option<Tuple> {
+        self.chunks.first()?.1.get(0)
+    }
+
+    /// The lowest tuple that is not below `from`.
+    pub(crate) fn ceiling(&self, from: Tuple) -> Option<Tuple> {
+        self.seeker().ceiling(from)
+    }
+
+    /// Returns a value that makes a series of nearby, ascending searches cheap.
+    pub(crate) fn seeker(&self) -> Seeker<'_> {
+        Seeker { set: self, chunk: None }
+    }
+
+    /// The lowest third number of the tuples that start with `a` and `b`.
+    pub(crate) fn get(&self, a: u64, b: u64) -> Option<u64> {
+        self.ceiling([a, b, 0]).filter(|one| one[..2] == [a, b]).map(|one| one[2])
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Tuple> + Send + '_ {
+        self.chunks.iter().flat_map(|(_, chunk)| chunk.iter_from(0))
+    }
+
+    pub(crate) fn iter_from(&self, from: Tuple) -> impl Iterator<Item = Tuple> + Send + '_ {
+        let bound = self.chunks.floor(&from).map_or(from, |(bound, _)| *bound);
+        self.chunks.iter_from(Start::At(&bound)).flat_map(move |(bound, chunk)| {
+            chunk.iter_from(if *bound < from { chunk.position(from) } else { 0 })
+        })
+    }
+
+    /// Inserts a tuple, and returns whether it is new.
+    pub(crate) fn insert(&mut self, tuple: Tuple) -> bool {
+        let Some((&bound, chunk)) = self.chunks.floor_mut(&tuple) else {
+            self.len += 1;
+            self.store([0; 3], &[tuple], true);
+            return true;
+        };
+        let at = chunk.position(tuple);
+        if chunk.get(at) == Some(tuple) {
+            return false;
+        }
+        self.len += 1;
+        if at == ROWS_MAX {
+            // Start a new chunk instead of splitting, so that ascending tuples leave the chunks full.
+            self.store(tuple, &[tuple], true);
+        } else if !chunk.insert(at, tuple) {
+            let mut tuples = chunk.to_vec();
+            tuples.insert(at, tuple);
+            self.store(bound, &tuples, true);
+        }
+        true
+    }
+
+    /// Removes a tuple, and returns whether it was in the set.
+    pub(crate) fn remove(&mut self, tuple: Tuple) -> bool {
+        let Some((&bound, chunk)) = self.chunks.floor_mut(&tuple) else { return false };
+        let at = chunk.position(tuple);
+        if chunk.get(at) != Some(tuple) {
+            return false;
+        }
+        chunk.remove(at);
+        self.len -= 1;
+        match chunk.len() {
+            0 => _ = self.chunks.remove(&bound),
+            left if left <= ROWS_FEW && left.is_power_of_two() && self.chunks.len() > 1 => {
+                self.compact(bound)
+            }
+            _ => {}
+        }
+        true
+    }
+
+    /// Inserts or removes a tuple, and returns whether that changed the set.
+    pub(crate) fn set(&mut self, tuple: Tuple, present: bool) -> bool {
+        if present { self.insert(tuple) } else { self.remove(tuple) }
+    }
+
+    /// The set of strictly ascending tuples.
+    pub(crate) fn from_sorted(mut tuples: impl Iterator<Item = Tuple>) -> TupleSet {
+        let (mut set, mut rows) = (TupleSet::default(), Vec::with_capacity(ROWS_MAX));
+        loop {
+            rows.clear();
+            rows.extend(tuples.by_ref().take(ROWS_MAX));
+            let Some(&bound) = rows.first() else { return set };
+            set.len += rows.len() as u64;
+            set.store(bound, &rows, false);
+        }
+    }
+
+    /// The set of distinct tuples in any order.
+    pub(crate) fn from_unsorted(mut tuples: Vec<Tuple>) -> TupleSet {
+        tuples.sort_unstable();
+        TupleSet::from_sorted(tuples.into_iter())
+    }
+
+    /// The tuples that are in only one of the sets, and whether that is this one. Shared chunks cost nothing.
+    pub(crate) fn differences<'a>(
+        &'a self,
+        old: Option<&'a Self>,
+    ) -> impl Iterator<Item = (Tuple, bool)> + Send + 'a {
+        let side = move |is_new: bool| {
+            let pairs = self.chunks.diff(old.map(|old| &old.chunks));
+            let changed = pairs
+                .filter(|(old, new)| !old.zip(*new).is_some_and(|(old, new)| old.1.is_shared_with(&new.1)));
+            let chunks = changed.filter_map(move |(old, new)| if is_new { new } else { old });
+            chunks.flat_map(|(_, chunk)| chunk.iter_from(0)).map(|tuple| (tuple, ()))
+        };
+        differences(side(false), side(true)).map(|(tuple, new)| (tuple, new.is_some()))
+    }
+
+    pub(crate) fn into_debris(self) -> TupleDebris {
+        self.chunks.into_debris()
+    }
+
+    /// Replaces the chunk at `bound` by as many chunks as `tuples` needs. There must be at least one tuple.
+    fn store(&mut self, bound: Tuple, tuples: &[Tuple], spare: bool) {
+        match Chunk::of(tuples, spare) {
+            Some(chunk) => _ = self.chunks.insert(bound, chunk),
+            None => {
+                let (left, right) = tuples.split_at(tuples.len() / 2);
+                self.store(bound, left, spare);
+                self.store(right[0], right, spare);
+            }
+        }
+    }
+
+    /// Merges the small chunk at `bound` with a neighbor, if both fit into one.
+    fn compact(&mut self, bound: Tuple) {
+        let own = self.chunks.get_pair(&bound).map(|(bound, chunk)| (bound, chunk));
+        let neighbors = [self.chunks.before(&bound).zip(own), own.zip(self.chunks.after(&bound))];
+        let merged =
+            neighbors.into_iter().flatten().find_map(|((left_bound, left), (right_bound, right))| {
+                let fits = left.len() + right.len() <= MERGED_MAX;
+                let tuples = fits.then(|| Vec::from_iter(left.iter_from(0).chain(right.iter_from(0))))?;
+                Some((*left_bound, *right_bound, Chunk::of(&tuples, true)?))
+            });
+        if let Some((left_bound, right_bound, chunk)) = merged {
+            self.chunks.remove(&right_bound);
+            self.chunks.insert(left_bound, chunk);
+        }
+    }
+}
+
+/// See [`TupleSet::seeker`].
+pub(crate) struct Seeker<'a> {
+    set: &'a TupleSet,
+    /// The chunk of the last result.
+    chunk: Option<&'a Chunk>,
+}
+
+impl Seeker<'_> {
+    /// The lowest tuple that is not below `from`, which must not be below that of an earlier call.
+    pub(crate) fn ceiling(&mut self, from: Tuple) -> Option<Tuple> {
+        let within = |chunk: Option<&Chunk>| chunk.and_then(|chunk| chunk.get(chunk.position(from)));
+        if let Some(found) = within(self.chunk) {
+            return Some(found);
+        }
+        self.chunk = self.set.chunks.floor(&from).map(|(_, chunk)| chunk);
+        if let Some(found) = within(self.chunk) {
+            return Some(found);
+        }
+        self.chunk = self.set.chunks.after(&from).map(|(_, chunk)| chunk);
+        self.chunk?.get(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::collections::BTreeSet;
+    use proptest::prelude::*;
+
+    /// Tuples that are close together, and so fill chunks, and some that are too far apart to share one.
+    fn any_tuple() -> impl Strategy<Value = Tuple> {
+        let extreme = prop::sample::select(&[0, 1, 2, 300, 1 << 40, u64::MAX][..]);
+        prop_oneof![12 => prop::array::uniform3(3..11u64), 1 => prop::array::uniform3(extreme)]
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        #[test]
+        fn it_agrees_with_a_btree_set(steps in prop::collection::vec((0..100, any_tuple(), any_tuple()), 1500)) {
+            let (mut set, mut model) = (TupleSet::default(), BTreeSet::new());
+            for (step, (kind, one, other)) in steps.into_iter().enumerate() {
+                let (old, old_model) = (set.clone(), model.clone());
+                // The set first grows, and then shrinks.
+                let inserts = if step < 700 { 90 } else { 10 };
+                let near = model.range(one..).next().copied().unwrap_or(one);
+                match kind {
+                    0 => set = TupleSet::from_sorted(model.iter().copied()),
+                    1 => prop_assert_eq!(set.remove(one), model.remove(&one)),
+                    kind if kind < inserts => prop_assert_eq!(set.insert(one), model.insert(one)),
+                    _ => prop_assert_eq!(set.remove(near), model.remove(&near)),
+                }
+                prop_assert_eq!((set.len(), set.first()), (model.len() as u64, model.first().copied()));
+                let mut seeker = set.seeker();
+                for from in [one.min(other), one.max(other)] {
+                    prop_assert_eq!(seeker.ceiling(from), model.range(from..).next().copied());
+                }
+                prop_assert!(set.iter_from(other).eq(model.range(other..).copied()));
+                let changed = model.symmetric_difference(&old_model).map(|tuple| (*tuple, model.contains(tuple)));
+                prop_assert!(set.differences(Some(&old)).eq(changed));
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Decides which entries one ordering key may deliver, given its pause, PERKEY and KEYRATE.
+
+use super::key::{Counts, KeyState};
+use super::tag::{Level, Stage, Tag};
+use crate::command::{Limits, PRIORITIES};
+use crate::containers::TupleSet;
+use weir_types::EntryId;
+
+/// A view of one key together with the group's limits.
+pub(super) struct Gate<'a> {
+    pub(super) number: u64,
+    pub(super) key: &'a KeyState,
+    pub(super) counts: Counts,
+    limits: &'a Limits,
+    by_tag: &'a TupleSet,
+}
+
+impl<'a> Gate<'a> {
+    pub(super) fn new(number: u64, key: &'a KeyState, limits: &'a Limits, by_tag: &'a TupleSet) -> Self {
+        Gate { number, key, counts: key.counts(), limits, by_tag }
+    }
+
+    /// The most entries of the key that may be pending.
+    fn limit(&self) -> u64 {
+        if self.key.name.is_some() { self.limits.per_key } else { u64::MAX }
+    }
+
+    /// Whether the key delivers in ID order across all its lanes, because it has PERKEY 1.
+    pub(super) fn is_ordered(&self) -> bool {
+        self.limit() == 1
+    }
+
+    pub(super) fn is_throttled(&self) -> bool {
+        (1..=self.key.used.into()).contains(&self.limits.key_rate.count)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.key.paused_until_ms > 0 || self.counts.of(Stage::Dead) > 0
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !self.is_paused() && !self.is_throttled()
+    }
+
+    /// The first entry in `stage` of the lane at `level`.
+    pub(super) fn first_in(&self, level: Level, stage: Stage) -> Option<(EntryId, Tag)> {
+        let tag = Tag { key: self.number, level, stage };
+        let [found, ms, seq] = self.by_tag.ceiling([tag.encode(), 0, 0])?;
+        (found == tag.encode()).then(|| (EntryId::new(ms, seq), tag))
+    }
+
+    /// The key's first entry in `stage`, at any level.
+    pub(super) fn first(&self, stage: Stage) -> Option<(EntryId, Tag)> {
+        let mut seeker = self.by_tag.seeker();
+        let firsts = self.key.lanes.iter().filter(|lane| lane.count(stage) > 0).filter_map(|lane| {
+            let tag = Tag { key: self.number, level: lane.level, stage };
+            let [_, ms, seq] = seeker.ceiling([tag.encode(), 0, 0])?;
+            Some((EntryId::new(ms, seq), tag))
+        });
+        firsts.min_by_key(|(id, _)| *id)
+    }
+
+    /// The entry in `stage` that is delivered when the lane at `level` has its turn.
+    pub(super) fn head(&self, level: Level, stage: Stage) -> Option<(EntryId, Tag)> {
+        if self.is_ordered() { self.first(stage) } else { self.first_in(level, stage) }
+    }
+
+    /// The number of queued entries that PERKEY allows to be delivered now.
+    pub(super) fn room(&self) -> u64 {
+        self.limit().saturating_sub(self.counts.pending()).min(self.counts.of(Stage::Queued))
+    }
+
+    /// Whether the key may redeliver the entry `id` now. A key can have more pending entries than PERKEY allows if
+    /// they predate that setting, and those are retried in ID order.
+    pub(super) fn may_retry(&self, id: EntryId) -> bool {
+        let is_first = |stage| self.first(stage).is_none_or(|(first, _)| first >= id);
+        self.is_open()
+            && self.counts.of(Stage::InFlight) < self.limit()
+            && (self.counts.pending() <= self.limit() || is_first(Stage::Released) && is_first(Stage::Parked))
+    }
+
+    /// For each lane, in their order, the stage of the entry that it can deliver now.
+    ///
+    /// An ordered key is ready only in its most urgent lane that has waiting entries, although it may then deliver an
+    /// earlier entry of another lane.
+    pub(super) fn readiness(&self) -> [Option<Stage>; PRIORITIES] {
+        let mut readiness = [None; PRIORITIES];
+        if !self.is_open() {
+            return readiness;
+        }
+        let (has_room, is_ordered) = (self.room() > 0, self.is_ordered());
+        for (lane, next) in self.key.lanes.iter().zip(&mut readiness) {
+            let (queued, parked) = (lane.count(Stage::Queued), lane.count(Stage::Parked));
+            if queued + parked == 0 {
+                continue;
+            }
+            let has_retries = if is_ordered { self.counts.of(Stage::Parked) > 0 } else { parked > 0 };
+            if has_retries && self.head(lane.level, Stage::Parked).is_some_and(|(id, _)| self.may_retry(id)) {
+                *next = Some(Stage::Parked);
+            } else if has_room && queued > 0 {
+                *next = Some(Stage::Queued);
+            }
+            if is_ordered {
+                break;
+            }
+        }
+        readiness
+    }
+}

@@ -1,0 +1,172 @@
+//! Indexes and totals over all ordering keys of a group. They are derived from the keys.
+
+use super::gate::Gate;
+use super::key::{KeyState, Lane};
+use super::level7;
+use super::tag::{Level, Stage};
+use crate::command::PRIORITIES;
+use crate::containers::{Tuple, TupleSet};
+use alloc::vec::Vec;
+use core::mem::take;
+
+/// The ready lanes of one priority level, in the order in which they are served. A row is a lane's *rank*: (1 + its
+/// entries in flight, its turn, its key).
+pub(super) type Ring = TupleSet;
+
+/// Each level has a ring for the lanes whose next entry is queued, and one for those with a retry. They are separate
+/// because MAXPENDING can allow retries while it allows no new entries.
+const RINGS: usize = 2 * PRIORITIES;
+
+fn ring_of(level: Level, next: Stage) -> usize {
+    2 * level.index() + usize::from(next == Stage::Parked)
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Summary {
+    rings: [Ring; RINGS],
+    /// The keys that XGROUP PAUSE has paused, as (end of the pause, key, 0).
+    pub(super) pauses: TupleSet,
+    /// The open keys with entries in flight, as (key, 0, 0). Only claims need it, and only to avoid the entries of
+    /// closed keys, so it is `None` until such an entry exists.
+    pub(super) running: Option<TupleSet>,
+    pub(super) totals: Totals,
+}
+
+/// Sums over all keys. A key is *closed* while it is paused or has used up its KEYRATE, and *open* otherwise.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Totals {
+    pub(super) ready: u64,
+    /// The keys that a command or a dead letter has paused.
+    pub(super) paused: u64,
+    pub(super) throttled: u64,
+    /// The entries in flight of open keys, and of closed keys.
+    pub(super) open_in_flight: u64,
+    pub(super) closed_in_flight: u64,
+}
+
+impl Totals {
+    fn replace(&mut self, before: &Totals, after: &Totals) {
+        let swap =
+            |sum: &mut u64, before: u64, after: u64| *sum = sum.wrapping_sub(before).wrapping_add(after);
+        swap(&mut self.ready, before.ready, after.ready);
+        swap(&mut self.paused, before.paused, after.paused);
+        swap(&mut self.throttled, before.throttled, after.throttled);
+        swap(&mut self.open_in_flight, before.open_in_flight, after.open_in_flight);
+        swap(&mut self.closed_in_flight, before.closed_in_flight, after.closed_in_flight);
+    }
+}
+
+/// What one key contributes to the [`Summary`].
+pub(super) struct Standing {
+    /// The position of each level's lane, if it is ready.
+    places: [Option<Place>; PRIORITIES],
+    paused_until_ms: u64,
+    totals: Totals,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Place {
+    ring: u8,
+    class: u32,
+    turn: u64,
+}
+
+impl Place {
+    fn of(lane: &Lane, is_level7: bool) -> Option<Place> {
+        let next = lane.next?;
+        let class = lane.counts[Stage::InFlight as usize].saturating_add(1);
+        let class = if is_level7 { level7::class(next, class) } else { class };
+        Some(Place { ring: ring_of(lane.level, next) as u8, class, turn: lane.turn })
+    }
+
+    fn rank(self, number: u64) -> Tuple {
+        [self.class.into(), self.turn, number]
+    }
+}
+
+impl Standing {
+    /// Uses the readiness that is cached in the key's lanes.
+    pub(super) fn of(gate: &Gate<'_>, is_level7: bool) -> Standing {
+        let (mut places, mut is_ready) = ([None; PRIORITIES], false);
+        for lane in gate.key.lanes.iter() {
+            places[lane.level.index()] = Place::of(lane, is_level7);
+            is_ready |= lane.next.is_some();
+        }
+        let (in_flight, is_open) = (gate.counts.of(Stage::InFlight), gate.is_open());
+        let totals = Totals {
+            ready: is_ready.into(),
+            paused: gate.is_paused().into(),
+            throttled: gate.is_throttled().into(),
+            open_in_flight: if is_open { in_flight } else { 0 },
+            closed_in_flight: if is_open { 0 } else { in_flight },
+        };
+        Standing { places, paused_until_ms: gate.key.paused_until_ms, totals }
+    }
+}
+
+impl KeyState {
+    /// Caches the result of [`Gate::readiness`].
+    pub(super) fn set_readiness(&mut self, readiness: [Option<Stage>; PRIORITIES]) {
+        self.lanes.iter_mut().zip(readiness).for_each(|(lane, next)| lane.next = next);
+    }
+}
+
+impl Summary {
+    /// The lanes of `level` whose next entry is in the stage `next`.
+    pub(super) fn ring(&self, level: Level, next: Stage) -> &Ring {
+        &self.rings[ring_of(level, next)]
+    }
+
+    /// Updates the summary after the key `number` has changed.
+    pub(super) fn update(&mut self, number: u64, before: &Standing, after: &Standing) {
+        for (before, after) in
+            before.places.iter().zip(&after.places).filter(|(before, after)| before != after)
+        {
+            // Insert first, so that a ring with one lane keeps its memory.
+            after.map(|place| self.rings[usize::from(place.ring)].insert(place.rank(number)));
+            before.map(|place| self.rings[usize::from(place.ring)].remove(place.rank(number)));
+        }
+        if before.paused_until_ms != after.paused_until_ms {
+            self.pauses.remove([before.paused_until_ms, number, 0]);
+            self.pauses.set([after.paused_until_ms, number, 0], after.paused_until_ms > 0);
+        }
+        let is_running = |standing: &Standing| standing.totals.open_in_flight > 0;
+        if let Some(running) = self.running.as_mut().filter(|_| is_running(before) != is_running(after)) {
+            running.set([number, 0, 0], is_running(after));
+        }
+        self.totals.replace(&before.totals, &after.totals);
+    }
+
+    pub(super) fn into_sets(self) -> impl Iterator<Item = TupleSet> {
+        self.rings.into_iter().chain([self.pauses]).chain(self.running)
+    }
+}
+
+/// Builds a [`Summary`] from all keys at once, which is much faster than one update for each.
+#[derive(Default)]
+pub(super) struct SummaryBuilder {
+    rings: [Vec<Tuple>; RINGS],
+    pauses: Vec<Tuple>,
+    running: Vec<Tuple>,
+    totals: Totals,
+}
+
+impl SummaryBuilder {
+    pub(super) fn add(&mut self, number: u64, standing: &Standing) {
+        for place in standing.places.iter().flatten() {
+            self.rings[usize::from(place.ring)].push(place.rank(number));
+        }
+        self.pauses.extend((standing.paused_until_ms > 0).then_some([standing.paused_until_ms, number, 0]));
+        self.running.extend((standing.totals.open_in_flight > 0).then_some([number, 0, 0]));
+        self.totals.replace(&Totals::default(), &standing.totals);
+    }
+
+    pub(super) fn build(mut self) -> Summary {
+        Summary {
+            rings: self.rings.each_mut().map(|ranks| TupleSet::from_unsorted(take(ranks))),
+            pauses: TupleSet::from_unsorted(self.pauses),
+            running: (self.totals.closed_in_flight > 0).then(|| TupleSet::from_unsorted(self.running)),
+            totals: self.totals,
+        }
+    }
+}

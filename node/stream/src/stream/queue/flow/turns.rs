@@ -1,0 +1,162 @@
+//! Chooses the next entry to deliver: first a priority level, then a lane of that level, then the lane's entry.
+//!
+//! Within a level, the lane with the fewest entries in flight goes first, and among equals the one with the oldest
+//! turn. A delivery gives its lane the newest turn, and a new lane starts with the newest turn too. No lane can
+//! therefore be served twice while an equal one waits, and none that arrives later can overtake it.
+
+use super::Flow;
+use super::gate::Gate;
+use super::key::{KeyState, Lane};
+use super::tag::{Level, Stage, Tag, id_of};
+use crate::command::PRIORITIES;
+use crate::containers::Tuple;
+use weir_types::EntryId;
+
+/// The maximum number of lanes that a reader skips because their retry is meant for other consumers.
+const SKIPPED_MAX: usize = 16;
+/// The maximum number of lanes whose entries [`Flow::startable`] counts. It assumes one entry for each further lane.
+const LANES_COUNTED_MAX: usize = 4;
+
+/// The consumer that asks for entries.
+#[derive(Clone, Copy)]
+pub(crate) struct Reader {
+    pub(crate) consumer: u32,
+    pub(crate) now_ms: u64,
+}
+
+/// What a reader can take.
+pub(super) struct Demand<'a> {
+    /// How many new entries and how many retries the limits of the whole group allow.
+    pub(super) new: u64,
+    pub(super) retries: u64,
+    /// Whether a retry is meant for other consumers. `None` if no retry is.
+    pub(super) is_withheld: Option<&'a dyn Fn(EntryId) -> bool>,
+}
+
+impl Demand<'_> {
+    /// The entry that the reader would get from a key's lane.
+    fn entry(&self, gate: &Gate<'_>, lane: &Lane) -> Option<(EntryId, Tag)> {
+        let retry =
+            (lane.next? == Stage::Parked && self.retries > 0).then(|| gate.head(lane.level, Stage::Parked));
+        match retry.flatten() {
+            Some((id, _)) if self.is_withheld.is_some_and(|is_withheld| is_withheld(id)) => {}
+            Some(retry) => return Some(retry),
+            None => {}
+        }
+        (self.new > 0 && gate.room() > 0).then(|| gate.head(lane.level, Stage::Queued))?
+    }
+}
+
+/// The next delivery.
+pub(super) struct Choice {
+    pub(super) id: EntryId,
+    pub(super) tag: Tag,
+    /// The level whose turn it is. The entry of an ordered key may have a less urgent one.
+    level: Level,
+    /// Whether a less urgent level has ready work, in the whole group and within the key.
+    passes_level: bool,
+    passes_lane: bool,
+}
+
+/// Among `ready` items, which start with the most urgent, returns the first that has not used up its ratio, or else
+/// the last.
+fn by_ratio<T>(ready: impl Iterator<Item = T>, is_used_up: impl Fn(&T) -> bool) -> Option<T> {
+    let mut last = None;
+    for item in ready {
+        if !is_used_up(&item) {
+            return Some(item);
+        }
+        last = Some(item);
+    }
+    last
+}
+
+impl Flow {
+    /// Returns the next delivery of an indexed group.
+    pub(super) fn choose(&self, demand: &Demand<'_>) -> Option<Choice> {
+        let ratio = self.selection().priority_ratio;
+        let passed = self.scheduler.as_ref().map_or([0; PRIORITIES], |scheduler| scheduler.passed);
+        let ready = Level::ALL.into_iter().filter_map(|level| Some((level, self.front(level, demand)?)));
+        let (level, [.., number]) =
+            by_ratio(ready, |(level, _)| ratio > 0 && passed[level.index()] >= ratio)?;
+
+        // A key whose urgent entries always use up its limits is rarely ready when a lower level has its turn. The
+        // ratio therefore also applies within the key.
+        let gate = self.gate(number)?;
+        let lanes = gate.key.lanes.iter().filter(|lane| lane.level >= level);
+        let offers = lanes.filter_map(|lane| Some((lane, demand.entry(&gate, lane)?)));
+        let lane_ratio = ratio.min(u16::MAX.into());
+        let (lane, (id, tag)) =
+            by_ratio(offers, |(lane, _)| ratio > 0 && u64::from(lane.passed) >= lane_ratio)?;
+
+        let level = lane.level;
+        let lower = &Level::ALL[level.index() + 1..];
+        let passes_level = lower.iter().any(|level| self.front(*level, demand).is_some());
+        Some(Choice { id, tag, level, passes_level, passes_lane: is_ready_below(gate.key, level) })
+    }
+
+    /// The rank of the first lane of `level` that has an entry for the reader.
+    fn front(&self, level: Level, demand: &Demand<'_>) -> Option<Tuple> {
+        let (fresh, retrying) =
+            (self.summary.ring(level, Stage::Queued), self.summary.ring(level, Stage::Parked));
+        let fresh = fresh.first().filter(|_| demand.new > 0);
+        if retrying.len() == 0 || demand.retries == 0 {
+            return fresh;
+        }
+        let has_entry = |rank: &Tuple| {
+            self.gate(rank[2]).and_then(|gate| demand.entry(&gate, gate.key.lane(level)?)).is_some()
+        };
+        let retrying = match demand.is_withheld {
+            None => retrying.first(),
+            Some(_) => retrying.iter().take(SKIPPED_MAX).find(has_entry),
+        };
+        fresh.into_iter().chain(retrying).min()
+    }
+
+    /// Starts the chosen entry, and counts its delivery.
+    pub(super) fn start(&mut self, choice: &Choice, now_ms: u64) {
+        let Choice { id, tag, level, passes_level, passes_lane } = *choice;
+        let turn = self.spend(tag.key, now_ms);
+        self.restage(id, tag, Tag { stage: Stage::InFlight, ..tag }, |key| {
+            turn.apply(key, level);
+            key.lanes.iter_mut().filter(|lane| lane.level < level).for_each(|lane| lane.passed = 0);
+        });
+        if passes_lane && self.keys.get(&tag.key).is_some_and(|key| !is_ready_below(key, level)) {
+            self.update_key(tag.key, |key| {
+                let lane = key.lane_mut(level, 0);
+                lane.passed = lane.passed.saturating_add(1);
+            });
+        }
+        if let Some(scheduler) = &mut self.scheduler {
+            scheduler.passed[..level.index()].fill(0);
+            let passed = &mut scheduler.passed[level.index()];
+            *passed = passed.saturating_add(passes_level.into());
+        }
+    }
+
+    /// The first queued entry of a group that is no longer indexed.
+    pub(super) fn first_unindexed(&self) -> Option<(EntryId, Tag)> {
+        self.queued.first().and_then(|row| Some((id_of(row), Tag::decode(row[2])?)))
+    }
+
+    /// Estimates how many entries [`Flow::choose`] could return one after another. The estimate is 0 only if there are
+    /// none.
+    pub(super) fn startable(&self, demand: &Demand<'_>) -> u64 {
+        if self.summary.totals.ready == 0 || demand.is_withheld.is_some() && self.choose(demand).is_none() {
+            return 0;
+        }
+        let entries = |next: Stage| {
+            let rings = Level::ALL.map(|level| self.summary.ring(level, next));
+            let ranks = rings.iter().filter(|ring| ring.len() > 0).flat_map(|ring| ring.iter());
+            let gates = ranks.take(LANES_COUNTED_MAX).filter_map(|rank| self.gate(rank[2]));
+            let more = gates.map(|gate| (gate.room() + gate.counts.of(Stage::Parked)).saturating_sub(1));
+            rings.iter().map(|ring| ring.len()).sum::<u64>() + more.sum::<u64>()
+        };
+        (entries(Stage::Queued).min(demand.new) + entries(Stage::Parked)).min(demand.retries)
+    }
+}
+
+/// Whether a lane of the key that is less urgent than `level` is ready.
+fn is_ready_below(key: &KeyState, level: Level) -> bool {
+    key.lanes.iter().any(|lane| lane.level > level && lane.next.is_some())
+}
