@@ -388,9 +388,22 @@ impl Hasher {
                     );
                 }
             }
-            FlowRecord::Rows { table: FlowTable::Queued | FlowTable::Started, added, .. } => {
-                self.put(Aspect::Pending, [group, added], &[])
+            FlowRecord::Lanes(keys) => {
+                for key in keys.iter().filter(|key| key.paused_until_ms > 0) {
+                    self.put(
+                        Aspect::Groups,
+                        [group, key.name.as_deref().unwrap_or_default()],
+                        &[key.paused_until_ms],
+                    );
+                }
             }
+            FlowRecord::Scheduler(_) => {}
+            FlowRecord::Rows {
+                table:
+                    FlowTable::Queued | FlowTable::Started | FlowTable::RankedQueued | FlowTable::RankedStarted,
+                added,
+                ..
+            } => self.put(Aspect::Pending, [group, added], &[]),
             FlowRecord::Rows { .. } => {}
             FlowRecord::RemoveKeys(_) | FlowRecord::Remove => return Err(InvalidChange::Removal),
         }

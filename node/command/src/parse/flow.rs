@@ -35,11 +35,34 @@ pub(crate) fn show(args: &[Bytes]) -> Parsed {
 }
 
 pub(crate) fn keys(args: &[Bytes]) -> Parsed {
-    let count = match &args[4..] {
-        [] => KEYS_LISTED_DEFAULT,
-        [word, count] if is(word, "COUNT") => unsigned(count).ok_or(NOT_AN_INTEGER)?,
-        _ => return Err("ERR syntax error, use XINFO KEYS key group [COUNT n]".into()),
-    };
-    let (key, group, count) = (args[2].clone(), args[3].clone(), if count == 0 { u64::MAX } else { count });
-    Ok(Request::read(Query::Delivery(DeliveryQuery::Keys { key, group, count })))
+    let (key, group) = (args[2].clone(), args[3].clone());
+    let (mut options, mut count, mut is_blocked_first, mut value) = (&args[4..], None, false, None);
+    loop {
+        options = match options {
+            [] => break,
+            [word, arg, rest @ ..] if is(word, "COUNT") && count.is_none() => {
+                count = Some(unsigned(arg).ok_or(NOT_AN_INTEGER)?);
+                rest
+            }
+            [word, arg, rest @ ..] if is(word, "KEY") && value.is_none() => {
+                value = Some(arg.clone());
+                rest
+            }
+            [word, rest @ ..] if is(word, "BLOCKED") && !is_blocked_first => {
+                is_blocked_first = true;
+                rest
+            }
+            _ => {
+                return Err(
+                    "ERR syntax error, use XINFO KEYS key group [KEY value] [BLOCKED] [COUNT n]".into()
+                );
+            }
+        };
+    }
+    let count = Some(count.unwrap_or(KEYS_LISTED_DEFAULT)).filter(|count| *count > 0).unwrap_or(u64::MAX);
+    Ok(Request::read(Query::Delivery(match value {
+        Some(value) => DeliveryQuery::OneKey { key, group, value },
+        None if is_blocked_first => DeliveryQuery::BlockedKeys { key, group, count },
+        None => DeliveryQuery::Keys { key, group, count },
+    })))
 }

@@ -3,7 +3,8 @@
 use super::*;
 use core::time::Duration;
 use weir_stream::delivery::{
-    BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, LIMIT_MAX, LimitsChange, PolicyChange, Rate,
+    BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, FILTER_PATTERNS_MAX, Filter, LIMIT_MAX, LimitsChange,
+    PolicyChange, Rate, SelectionChange,
 };
 use weir_stream::{Command, Query};
 use weir_types::units::{UnitError, parse_duration_in, parse_size};
@@ -12,8 +13,9 @@ use weir_types::units::{UnitError, parse_duration_in, parse_size};
 const QUANTITY_BYTES_MAX: usize = 64;
 /// 365 days.
 const DURATION_MS_MAX: u64 = 365 * 86_400_000;
+/// The maximum length of a field name, and of a pattern of FILTER.
 const FIELD_BYTES_MAX: usize = 1024;
-const OPTIONS: [&str; 12] = [
+const OPTIONS: [&str; 15] = [
     "RESET",
     "ACKWAIT",
     "BACKOFF",
@@ -26,6 +28,9 @@ const OPTIONS: [&str; 12] = [
     "ONDEAD",
     "RATE",
     "KEYRATE",
+    "PRIORITYFIELD",
+    "PRIORITYRATIO",
+    "FILTER",
 ];
 
 pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
@@ -33,6 +38,7 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
         return show(args, false);
     }
     let (mut change, mut limits, mut seen) = (PolicyChange::default(), LimitsChange::default(), Vec::new());
+    let mut selection = SelectionChange::default();
     for at in options(args) {
         let name = OPTIONS.into_iter().find(|name| is(&args[at], name)).ok_or_else(|| {
             let shown = text(&args[at][..args[at].len().min(64)]).escape_debug().to_string();
@@ -40,6 +46,7 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
                 Some(&"BACKOFF") if args[at].first().is_some_and(u8::is_ascii_digit) => {
                     "ERR BACKOFF takes one argument: separate the delays by commas, such as 1000,5000".into()
                 }
+                Some(&"FILTER") => format!("ERR unknown option '{shown}': if it is a pattern, raise the count in FILTER field count pattern ..."),
                 _ => format!("ERR unknown option '{shown}': XGROUP POLICY takes {}", OPTIONS.join(", ")),
             }
         })?;
@@ -55,12 +62,13 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
             "MAXDELIVER" => change.max_deliver = Some(count(name, value()?)?),
             "DEADLETTER" => change.dead_letter = Some(value()?.clone()),
             "MAXPENDING" => change.max_pending = Some(count(name, value()?)?),
-            "KEYFIELD" if value()?.len() > FIELD_BYTES_MAX => {
-                return Err(
-                    format!("ERR KEYFIELD takes a field name of at most {FIELD_BYTES_MAX} bytes").into()
-                );
+            "KEYFIELD" => limits.key_field = Some(field(name, value()?)?),
+            "PRIORITYFIELD" => selection.priority_field = Some(field(name, value()?)?),
+            "PRIORITYRATIO" => {
+                let ratio = unsigned(value()?).filter(|ratio| *ratio <= LIMIT_MAX);
+                selection.priority_ratio = Some(ratio.ok_or(OptionError::BadRatio)?);
             }
-            "KEYFIELD" => limits.key_field = Some(value()?.clone()),
+            "FILTER" => selection.filter = Some(filter(&args[at + 1..])?),
             "PERKEY" => {
                 let count = unsigned(value()?).filter(|count| (1..=LIMIT_MAX).contains(count));
                 limits.per_key =
@@ -76,6 +84,9 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
     }
     let (key, group) = (args[2].clone(), args[3].clone());
     let command = match limits == LimitsChange::default() {
+        _ if selection != SelectionChange::default() => {
+            DeliveryCommand::SetSelection { key, group, change, limits, selection }
+        }
         true => DeliveryCommand::SetPolicy { key, group, change },
         false => DeliveryCommand::SetLimits { key, group, change, limits },
     };
@@ -87,6 +98,10 @@ pub(crate) fn options(args: &[Bytes]) -> impl Iterator<Item = usize> {
     let next = |at: &usize| match args.get(*at)? {
         name if is(name, "RESET") => Some(at + 1),
         name if is(name, "RATE") || is(name, "KEYRATE") => Some(at + 3),
+        name if is(name, "FILTER") => {
+            let patterns = args.get(at + 2).and_then(|count| unsigned(count)).unwrap_or(0);
+            (at + 3).checked_add(usize::try_from(patterns).ok()?)
+        }
         _ => Some(at + 2),
     };
     std::iter::successors(Some(4), next).take_while(|at| *at < args.len())
@@ -126,6 +141,22 @@ pub(super) enum OptionError {
     TooManyDelays,
     #[error("ERR BACKOFF needs commas between its delays, such as 1s,5s or, in milliseconds, 1000,5000")]
     DelaysWithoutCommas,
+    #[error("ERR {name} takes a field name of at most {FIELD_BYTES_MAX} bytes")]
+    LongField { name: String },
+    #[error("ERR PRIORITYRATIO must be between 1 and {LIMIT_MAX}, or 0 for strict priorities")]
+    BadRatio,
+    #[error("ERR FILTER takes a field, a count and that many patterns, such as FILTER type 2 email sms:*")]
+    BadFilter,
+    #[error("ERR FILTER needs both a field and a pattern: to remove the filter, use FILTER \"\" 0")]
+    HalfFilter,
+    #[error(
+        "ERR FILTER takes at most {FILTER_PATTERNS_MAX} patterns of at most {FIELD_BYTES_MAX} bytes each"
+    )]
+    LargeFilter,
+    #[error(
+        "ERR a pattern of FILTER is an exact value or a prefix followed by *, so * can only be its last character"
+    )]
+    InnerWildcard,
 }
 
 impl From<OptionError> for Refused {
@@ -215,6 +246,33 @@ fn rate(name: &str, args: &[Bytes]) -> Result<Rate, OptionError> {
         (Some(count @ ..=LIMIT_MAX), Some(arg)) => Ok(Rate { count, window_ms: period(&window, arg)? }),
         _ => Err(OptionError::BadRate { name: name.to_owned() }),
     }
+}
+
+fn field(name: &str, arg: &Bytes) -> Result<Bytes, OptionError> {
+    (arg.len() <= FIELD_BYTES_MAX)
+        .then(|| arg.clone())
+        .ok_or_else(|| OptionError::LongField { name: name.to_owned() })
+}
+
+/// Parses `field count pattern ...`, which further options may follow.
+fn filter(args: &[Bytes]) -> Result<Filter, OptionError> {
+    let [name, count, rest @ ..] = args else { return Err(OptionError::BadFilter) };
+    let count = unsigned(count).ok_or(OptionError::BadFilter)?;
+    if count > FILTER_PATTERNS_MAX as u64 {
+        return Err(OptionError::LargeFilter);
+    }
+    let patterns = rest.get(..count as usize).ok_or(OptionError::BadFilter)?;
+    if name.is_empty() != patterns.is_empty() {
+        return Err(OptionError::HalfFilter);
+    }
+    if patterns.iter().any(|pattern| pattern.len() > FIELD_BYTES_MAX) {
+        return Err(OptionError::LargeFilter);
+    }
+    // A glob such as `*.created` would be taken as an exact value, and silently match nothing.
+    if patterns.iter().any(|pattern| pattern.split_last().is_some_and(|(_, prefix)| prefix.contains(&b'*'))) {
+        return Err(OptionError::InnerWildcard);
+    }
+    Ok(Filter { field: field("FILTER", name)?, patterns: patterns.to_vec() })
 }
 
 fn backoff(arg: &[u8]) -> Result<Vec<u64>, OptionError> {

@@ -235,7 +235,8 @@ const XGROUP: &[Row] = &[
         "Sets or returns how the server orders, limits, retries and dead-letters the entries of a group.",
         "key group [RESET] [ACKWAIT milliseconds] [BACKOFF delays] [MAXDELIVER count] [DEADLETTER target] \
          [MAXPENDING count] [CONSUMERTTL milliseconds] [KEYFIELD field] [PERKEY count] [ONDEAD action] \
-         [RATE count milliseconds] [KEYRATE count milliseconds]",
+         [RATE count milliseconds] [KEYRATE count milliseconds] [PRIORITYFIELD field] [PRIORITYRATIO count] \
+         [FILTER field count pattern [pattern ...]]",
     ),
     row("xgroup|pause", -4, WRITE, SECOND, Update, flow::pause).doc(
         STREAM,
@@ -299,9 +300,9 @@ const XINFO: &[Row] = &[
     row("xinfo|keys", -4, READONLY, SECOND, Read, flow::keys).doc(
         STREAM,
         REDIS_VERSION,
-        "O(N), N being the keys of the group",
-        "Lists the keys of a group that have waited longest.",
-        "key group [COUNT count]",
+        "O(N), N being the ordering keys of the group. O(1) with KEY.",
+        "Lists the ordering keys of a group that are blocked or have waited longest, or looks one up.",
+        "key group [KEY value] [BLOCKED] [COUNT count]",
     ),
     plain("xinfo|help", 2, LOADING | STALE, info::help).doc(
         STREAM,

@@ -92,8 +92,11 @@ impl Stream {
             Change::Flow { record, .. } => match record {
                 FlowRecord::State { state, .. } => self.has_pauses |= state.paused_until_ms > 0,
                 FlowRecord::Keys(keys) => self.has_pauses |= keys.iter().any(|key| key.paused_until_ms > 0),
-                FlowRecord::Rows { table, .. } => self.has_queued |= *table == FlowTable::Queued,
-                FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
+                FlowRecord::Lanes(keys) => self.has_pauses |= keys.iter().any(|key| key.paused_until_ms > 0),
+                FlowRecord::Rows { table, .. } => {
+                    self.has_queued |= matches!(table, FlowTable::Queued | FlowTable::RankedQueued)
+                }
+                FlowRecord::Scheduler(_) | FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
             },
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {

@@ -104,12 +104,13 @@ impl Flow {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        const ENTRY: u64 = 12;
         const KEY: u64 = 100;
         const ROW: u64 = 8;
+        // The codes of an entry grow with the number of keys.
+        let entry = 4 + u64::from(self.keys.len().max(1).ilog2()) / 2;
         let rows =
             self.group_usage.len() + self.key_usage.len() + self.grace.len() + self.summary.pauses.len();
         let keys = self.keys.len() as u64 * KEY + self.key_bytes;
-        (size_of::<Flow>() + self.selection().bytes()) as u64 + self.by_tag.len() * ENTRY + keys + rows * ROW
+        (size_of::<Flow>() + self.selection().bytes()) as u64 + self.by_tag.len() * entry + keys + rows * ROW
     }
 }
