@@ -2,6 +2,7 @@
 //!
 //! They are separate from the sweeper, and from each other, so that a slow read delays no other work.
 
+use crate::batch::growth::unapplied_bytes_max;
 use crate::payloads;
 use crate::request::{Answer, Submission, submit};
 use crate::state::{Core, alarm::Alarm};
@@ -11,18 +12,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_env::in_place;
-use weir_env::time::{Duration, Instant, sleep};
-use weir_stream::delivery::AdmissionPace;
-use weir_stream::{Command, Database, Entries, Key, Machine, Reply};
+use weir_env::time::{Duration, Instant, sleep, timeout};
+use weir_stream::delivery::{AdmissionPace, IndexAllowance, IndexShortage};
+use weir_stream::{Cause, Command, Database, Entries, Key, Machine, Refusal, Reply};
 
 /// The most groups whose entries are in flight at once.
-const GROUPS_MAX: usize = 32;
+pub(crate) const GROUPS_MAX: usize = 32;
+/// The most groups that are examined to find those.
+const PLANNED_MAX: usize = 512;
 /// With more groups in the shard, listing those with work may take milliseconds.
 const SCANNED_INLINE_MAX: u64 = 4096;
 /// How long a group is skipped after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How often the task looks for other groups with work while some are failing.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// While all groups wait for memory, the task checks them again after the next write. It first pauses for this long,
+/// plus [`PAUSE_PER_GROUP`] for each of them, so that the checks take little time.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_PER_GROUP: Duration = Duration::from_micros(20);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// The most bytes of a name in a log line.
 const NAME_SHOWN_MAX: usize = 128;
@@ -33,13 +40,21 @@ type Source = (Database, Key, Bytes);
 /// Makes the commands to propose from the entries that were read.
 type Proposal = Box<dyn FnOnce(&Entries) -> Vec<Command> + Send>;
 
-/// Why the work for one consumer group failed. It is logged, and tried again after [`RETRY_AFTER`].
+/// Why the work for one consumer group failed. It is logged, and tried again after [`RETRY_AFTER`], or
+/// sooner if its index waits for memory.
 #[derive(Debug, thiserror::Error)]
 enum WorkError {
     #[error("the disk is full")]
     DiskFull,
     #[error("the data exceeds maxmemory")]
     OutOfMemory,
+    #[error("the indexes have used up their part of maxmemory")]
+    IndexLimited,
+    #[error(
+        "the indexes have used up their part of maxmemory, and all indexed entries of the group are blocked: see \
+         XINFO KEYS, or raise maxmemory"
+    )]
+    IndexStalled,
     #[error("the entries cannot be read from disk")]
     Unreadable,
     #[error("an entry is too large for one log entry")]
@@ -52,11 +67,52 @@ enum WorkError {
     PlanAdmission(&'static str),
 }
 
+impl From<IndexShortage> for WorkError {
+    fn from(shortage: IndexShortage) -> WorkError {
+        match shortage {
+            IndexShortage::Limited => WorkError::IndexLimited,
+            IndexShortage::Stalled => WorkError::IndexStalled,
+        }
+    }
+}
+
+/// The recent failures of one task.
+#[derive(Default)]
+struct Failures {
+    /// The groups that are skipped for [`RETRY_AFTER`], and when they failed.
+    skipped: BTreeMap<Source, Instant>,
+    /// The number of groups in this pass whose indexes wait for memory.
+    waiting: u32,
+    /// The times of the last warnings. An index that is only limited has its own, so that it hides no other warning.
+    warned: Option<Instant>,
+    warned_of_limit: Option<Instant>,
+}
+
+impl Failures {
+    fn record(&mut self, work: PayloadWork, core: &Core, source: &Source, cause: &WorkError) {
+        core.metrics.dead_letter_failures.add((work == PayloadWork::DeadLetters).into());
+        let warned = if matches!(cause, WorkError::IndexLimited) {
+            &mut self.warned_of_limit
+        } else {
+            &mut self.warned
+        };
+        if warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
+            *warned = Some(Instant::now());
+            work.warn(source, cause);
+        }
+        if matches!(cause, WorkError::IndexLimited | WorkError::IndexStalled) {
+            self.waiting += 1;
+        } else {
+            self.skipped.insert(source.clone(), Instant::now());
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum PayloadWork {
     /// Moves exhausted entries to their dead-letter stream.
     DeadLetters,
-    /// Logs the keys of entries for groups with KEYFIELD.
+    /// Logs the placements of entries for indexed groups.
     Admission,
 }
 
@@ -75,52 +131,78 @@ impl PayloadWork {
         }
     }
 
+    /// Makes passes over the groups with work. Each group gets one round per pass, so none can starve the others.
     pub(crate) async fn run(self, core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
-        let mut failed: BTreeMap<Source, Instant> = BTreeMap::new();
-        let mut warned: Option<Instant> = None;
+        let mut failures = Failures::default();
         let mut pass: Vec<(Source, AdmissionPace)> = Vec::new();
         while writes.upgrade().is_some() {
             let mut paces = BTreeMap::from_iter(pass.drain(..));
-            failed.retain(|_, at| at.elapsed() < RETRY_AFTER);
-            let Some(sources) = core.serving().then(|| self.due_sources(&core, &failed)).flatten() else {
+            failures.skipped.retain(|_, at| at.elapsed() < RETRY_AFTER);
+            failures.waiting = 0;
+            let Some(sources) = core.serving().then(|| self.due_sources(&core, &failures.skipped)).flatten()
+            else {
                 self.alarm(&core).wait(0).await;
                 continue;
             };
-            let mut progressed = false;
             for source in sources {
                 let pace = paces.remove(&source).unwrap_or_default();
                 pass.push((source, pace));
             }
-            for round in pass.chunks_mut(GROUPS_MAX).take_while(|_| core.serving()) {
-                let mut proposals = Vec::new();
-                for (source, pace) in round.iter_mut() {
-                    proposals.push(self.propose(&core, &writes, source, pace));
-                }
-                let results = join_all(proposals).await;
-                for ((source, _), result) in round.iter().zip(results) {
-                    progressed |= result.is_ok();
-                    let Err(cause) = result else { continue };
-                    core.metrics.dead_letter_failures.add((self == Self::DeadLetters).into());
-                    if warned.is_none_or(|at| at.elapsed() > WARN_EVERY) {
-                        warned = Some(Instant::now());
-                        self.warn(source, &cause);
-                    }
-                    failed.insert(source.clone(), Instant::now());
-                }
-                // A round in which every group fails never waits, so let other tasks run.
-                tokio::task::yield_now().await;
+            if self.run_pass(&core, &writes, &mut pass, &mut failures).await {
+                continue;
             }
-            if !progressed {
+            if failures.waiting > 0 {
+                sleep(PAUSE_MIN + PAUSE_PER_GROUP * failures.waiting).await;
+                // Another shard may free memory without ringing the alarm.
+                let _ = timeout(CHECK_EVERY, self.alarm(&core).wait(0)).await;
+            } else {
                 sleep(CHECK_EVERY).await;
             }
         }
     }
 
-    /// Returns the groups that have work. If there are none, sets the alarm and returns `None`.
+    /// Runs one round for each group of `pass`, and returns whether any succeeded.
+    async fn run_pass(
+        self,
+        core: &Core,
+        writes: &mpsc::WeakUnboundedSender<Submission>,
+        pass: &mut [(Source, AdmissionPace)],
+        failures: &mut Failures,
+    ) -> bool {
+        let (mut remaining, mut progressed) = (pass.iter_mut(), false);
+        while remaining.len() > 0 && core.serving() {
+            let (mut sources, mut proposals) = (Vec::new(), Vec::new());
+            for (source, pace) in remaining.by_ref().take(PLANNED_MAX) {
+                match self.plan(core, source, pace) {
+                    Ok(Some((proposal, reply))) => {
+                        sources.push(&*source);
+                        proposals.push(Self::propose(core, writes, proposal, reply));
+                    }
+                    Ok(None) => progressed = true,
+                    Err(cause) => failures.record(self, core, source, &cause),
+                }
+                if proposals.len() == GROUPS_MAX {
+                    break;
+                }
+            }
+            for (source, result) in sources.into_iter().zip(join_all(proposals).await) {
+                match result {
+                    Ok(()) => progressed = true,
+                    Err(cause) => failures.record(self, core, source, &cause),
+                }
+            }
+            // If every group fails, nothing above waits, so let other tasks run.
+            tokio::task::yield_now().await;
+        }
+        progressed
+    }
+
+    /// Returns the groups that have work. If there are none, returns `None`. It sets the alarm, which then rings
+    /// after the next write that leaves any work.
     fn due_sources(self, core: &Core, failed: &BTreeMap<Source, Instant>) -> Option<Vec<Source>> {
         let state = core.lock();
+        self.alarm(core).set(None);
         if !self.is_due(&state.machine) {
-            self.alarm(core).set(None);
             return None;
         }
         let machine = state.machine.clone();
@@ -146,23 +228,40 @@ impl PayloadWork {
         (database, key, group): &Source,
         pace: &mut AdmissionPace,
     ) -> Result<Option<(Proposal, Reply)>, WorkError> {
-        // The leader's own proposals bypass the memory and disk checks for client writes, so check both here.
-        let lacks_memory = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
         // A large round of admission must not hold the lock.
-        let machine = core.lock().machine.in_database(*database).into_owned();
+        let shard = core.lock().machine.clone();
+        // The leader's own proposals bypass the memory and disk checks for client writes, so check both here.
+        let (limit, lacks_space) = (core.index_limit(), core.node.space_low());
         match self {
-            Self::DeadLetters if core.node.space_low() => Err(WorkError::DiskFull),
-            Self::DeadLetters if lacks_memory => Err(WorkError::OutOfMemory),
+            Self::DeadLetters if lacks_space => Err(WorkError::DiskFull),
+            Self::DeadLetters if limit.is_some_and(|limit| !limit.allows_dead_letters(&shard)) => {
+                Err(WorkError::OutOfMemory)
+            }
             Self::DeadLetters => {
-                let letters = machine.due_letters(key, group).map_err(WorkError::PlanDeadLetters)?;
-                let Some((due, reply)) = letters else { return Ok(None) };
+                let letters = shard.in_database(*database).due_letters(key, group);
+                let Some((mut due, reply)) = letters.map_err(WorkError::PlanDeadLetters)? else {
+                    return Ok(None);
+                };
+                if let Some(limit) = limit {
+                    due.limit_index_growth(
+                        &shard,
+                        unapplied_bytes_max(limit.memory.room(&shard).unwrap_or(0)),
+                    );
+                }
                 Ok(Some((Box::new(|entries| vec![due.into_command(entries)]), reply)))
             }
             Self::Admission => {
-                let is_full = lacks_memory || core.node.space_low();
-                let admission =
-                    machine.due_admission(key, group, is_full, pace).map_err(WorkError::PlanAdmission)?;
-                let Some((due, reply)) = admission else {
+                let allowance = match limit {
+                    Some(limit) => limit.allowance(&shard, (*database, &key[..], &group[..]))?,
+                    None => IndexAllowance::UNLIMITED,
+                };
+                let admission = shard.in_database(*database).due_admission_within(
+                    (key, group),
+                    allowance,
+                    lacks_space,
+                    pace,
+                );
+                let Some((due, reply)) = admission.map_err(WorkError::PlanAdmission)? else {
                     return Ok(None);
                 };
                 Ok(Some((Box::new(|entries| due.into_commands(entries)), reply)))
@@ -170,16 +269,14 @@ impl PayloadWork {
         }
     }
 
-    /// Reads the entries of one group and proposes the resulting commands. It also succeeds if the work has
-    /// disappeared or the slot has left the shard.
+    /// Reads the entries of `reply` and proposes the resulting commands. It also succeeds if the slot has left the
+    /// shard.
     async fn propose(
-        self,
         core: &Core,
         writes: &mpsc::WeakUnboundedSender<Submission>,
-        source: &Source,
-        pace: &mut AdmissionPace,
+        proposal: Proposal,
+        reply: Reply,
     ) -> Result<(), WorkError> {
-        let Some((proposal, reply)) = self.plan(core, source, pace)? else { return Ok(()) };
         let read = match payloads::complete(Answer::Reply { reply, index: 0 }) {
             Ok(answer) => Some(answer),
             Err(from_disk) => from_disk.await.ok(),
@@ -205,6 +302,9 @@ impl PayloadWork {
             }
             Some(Answer::Reply { reply: Reply::Ok, .. }) => {}
             Some(Answer::OutOfSpace) => return Err(WorkError::DiskFull),
+            Some(Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::OutOfMemory)), .. }) => {
+                return Err(WorkError::OutOfMemory);
+            }
             Some(Answer::TooLarge) => return Err(WorkError::EntryTooLarge),
             // The state or the leader has changed, or a script holds a stream. The next round shows which.
             _ => sleep(CHECK_EVERY).await,
@@ -217,9 +317,7 @@ impl PayloadWork {
         let (stream, group, cause) = (shown(key), shown(group), cause.to_string());
         let message = match self {
             Self::DeadLetters => "cannot move entries to the dead-letter stream; they stay pending",
-            Self::Admission => {
-                "cannot index more entries by KEYFIELD; only those indexed so far are delivered"
-            }
+            Self::Admission => "cannot index more entries; only those indexed so far are delivered",
         };
         tracing::warn!(%database, stream, group, cause, "{message}");
     }

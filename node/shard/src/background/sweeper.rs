@@ -1,5 +1,6 @@
 //! The leader's task that proposes a sweep for each stream with timers, timeouts, rates or idle consumers that are due.
 
+use crate::batch::growth::unapplied_bytes_max;
 use crate::request::{Answer, Submission, submit};
 use crate::state::{Core, State};
 use futures_util::future::join_all;
@@ -56,7 +57,7 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
         return None;
     }
     let due = machine.due_sweeps_in(now_ms, STREAMS_MAX, &|slot, key| !core.holds.stops_stream(slot, key));
-    let limit = (STEPS_PER_ROUND / due.len().max(1)).clamp(1, STEPS_PER_STREAM_MAX) as u32;
+    let limit = (STEPS_PER_ROUND / due.len().max(1)).clamp(1, STEPS_PER_STREAM_MAX);
     let readers = |one: &DueSweep| {
         one.checks_consumers.then(|| waiters.group_readers(&(one.database, one.key.clone())))
     };
@@ -64,6 +65,9 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
     drop(state);
     let is_full = core.node.space_low() || core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
     let is_full = is_full && machine.rules().has(Rule::FullNodeHoldsSeries);
+    // A timer that fires adds an entry to every index of its stream, unless the node is full.
+    let room = core.payloads.memory_limit().and_then(|limit| limit.room(&machine)).filter(|_| !is_full);
+    let index_bytes = room.map_or(u64::MAX, |room| unapplied_bytes_max(room) / due.len().max(1) as u64);
     // Timers that are due together mostly have the same rule.
     let mut last: Option<(Cron, Option<u64>)> = None;
     let mut next_ms = |cron: &Cron| {
@@ -71,6 +75,7 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
         last.get_or_insert_with(|| (cron.clone(), weir_command::cron::next_ms(cron, now_ms))).1
     };
     let command = |(due, blocked): (DueSweep, _)| {
+        let limit = machine.sweep_limit_within(&due, now_ms, limit, index_bytes) as u32;
         let occurrences = machine.due_occurrences(&due, now_ms, limit as usize, &mut next_ms);
         let sweep = match occurrences.is_empty() && !is_full {
             true => DeliveryCommand::Sweep { key: due.key, limit, blocked },

@@ -8,6 +8,7 @@
 //! ADR 0034.
 
 use crate::batch::growth::GrowthInFlight;
+use crate::batch::index_growth::IndexGrowthInFlight;
 use crate::blocking::{AwaitedKey, Waiters, awaited};
 use crate::planted;
 use crate::request::{Pipelined, ScriptRequest, Submission};
@@ -51,6 +52,7 @@ pub(crate) struct Arranger {
     /// How many batches in a row were ended by a mark since a client was last woken.
     futile_ends: u32,
     growth: GrowthInFlight,
+    index_growth: IndexGrowthInFlight,
 }
 
 /// The entry that is being filled.
@@ -73,9 +75,10 @@ impl Arranger {
         gathered: &mut Vec<Submission>,
         entry: Entry<'_>,
     ) -> Vec<Submission> {
-        let later = self.growth.admit(core, gathered, entry.nonce);
+        let last = self.growth.admit(core, gathered, entry.nonce);
+        let later = self.index_growth.admit(core, gathered, entry.nonce);
         let arranged = self.order(core, gathered, entry);
-        gathered.extend(later);
+        gathered.extend(later.into_iter().chain(last));
         arranged
     }
 

@@ -93,7 +93,7 @@ fn is_checked(one: &Submission) -> bool {
     one.command.cost().amplifies() && !one.command.is_script() && !matches!(one.command, Command::Transfer(_))
 }
 
-fn refuse(one: Submission) {
+pub(super) fn refuse(one: Submission) {
     if let Some(sender) = one.sender {
         sender.send(Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 });
     }

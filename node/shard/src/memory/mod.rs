@@ -1,8 +1,10 @@
 //! Node-wide accounting of the memory in client buffers, so that limits hold for many connections as well as for one.
 //!
-//! `backlog` counts the unsent replies of one connection, and `stream_cache` holds the budget for stream entries.
+//! `backlog` counts the unsent replies of one connection, `indexes` adds up the indexes of all groups, and
+//! `stream_cache` holds the budget for stream entries.
 
 pub mod backlog;
+pub(crate) mod indexes;
 pub(crate) mod stream_cache;
 
 use bytes::Bytes;

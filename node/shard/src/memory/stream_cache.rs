@@ -18,6 +18,7 @@ use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
 
 use crate::memory::REPLY_BYTES_MIN;
 use crate::memory::backlog::Reserve;
+use crate::memory::indexes::NodeIndexes;
 
 /// The amount of memory to assume if the system does not report it.
 const MACHINE_BYTES_DEFAULT: u64 = 2 << 30;
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     /// Notified after each attempt to evict blocks, whether it succeeded or not.
     pub(crate) evicted: Notify,
     pub(crate) reply_reserve: Arc<Reserve>,
+    pub(crate) indexes: Arc<NodeIndexes>,
     pub(crate) reads: Semaphore,
     pub(crate) prefetches: Arc<Semaphore>,
     /// Locked during a scrub, so that only one replica scrubs at a time.
@@ -73,6 +75,7 @@ impl Default for Shared {
             over_budget: Notify::new(),
             evicted: Notify::new(),
             reply_reserve: Arc::default(),
+            indexes: Arc::default(),
             reads: Semaphore::new(READ_MIB as usize),
             prefetches: Arc::new(Semaphore::new(PREFETCHES_MAX)),
             scrub_turn: tokio::sync::Mutex::default(),

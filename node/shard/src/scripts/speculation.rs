@@ -115,6 +115,7 @@ impl Trials {
             .with_calendar(weir_command::cron::next_ms)
             .with_cold_reads(access, payloads.cache.delivery_bytes_max())
             .with_limits(payloads.cache.delivery_limits(self.part_max), payloads.memory_limit())
+            .with_index_limit(self.core.index_limit())
     }
 
     /// Runs slow work on a thread where it delays no task. The receiver returns an error if the work panics.
@@ -242,9 +243,7 @@ impl Trials {
             Pipelined::Write(command) if trial.is_out_of_memory() && command.cost().needs_memory => {
                 Cause::OutOfMemory.into()
             }
-            Pipelined::Write(command) if self.is_suitable(command, trial.machine()) => {
-                trial.write(command.clone())
-            }
+            Pipelined::Write(command) if self.is_suitable(command, trial) => trial.write(command.clone()),
             _ => return Err(Unfinished::Unsuitable),
         };
         let size = reply.size().wire_bytes();
@@ -258,8 +257,10 @@ impl Trials {
         Ok((reply, Vec::new()))
     }
 
-    fn is_suitable(&self, command: &Command, machine: &Machine) -> bool {
-        !(machine.is_long_write(command) || self.core.node.space_low() && command_grows(command))
+    fn is_suitable(&self, command: &Command, trial: &Trial) -> bool {
+        !(trial.machine().is_long_write(command)
+            || self.core.node.space_low() && command_grows(command)
+            || trial.exceeds_index_limit(command))
     }
 
     /// Sends the replies of a group if its `outcome` is OK. Otherwise sends each client the reason for the

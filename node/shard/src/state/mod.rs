@@ -16,6 +16,7 @@ pub(crate) mod seen;
 mod status;
 
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
+use crate::memory::indexes::ReplicaIndexes;
 use crate::metrics::ShardMetrics;
 use crate::payloads::Payloads;
 use crate::planted;
@@ -62,6 +63,8 @@ pub(crate) struct Core {
     pub(crate) applied: Applied,
     /// The stream entries on disk, and this replica's share of the node's memory.
     pub(crate) payloads: Arc<Payloads>,
+    /// This replica's share of the node's indexes.
+    pub(crate) indexes: ReplicaIndexes,
     /// The replica's Raft role, and whether it is initialized or stopped.
     pub(crate) status: Status,
     /// The cluster clock, which provides the timestamps of batches.
@@ -154,6 +157,7 @@ impl Core {
             holds: Holds::default(),
             gate: Gate::default(),
             applied: Applied::new(),
+            indexes: ReplicaIndexes::new(payloads.cache.0.indexes.clone()),
             payloads,
             status: Status::default(),
             clock,
@@ -179,6 +183,14 @@ impl Core {
         self.status.attach(status);
     }
 
+    /// Updates this replica's share of the node's memory totals, and returns the statistics of `machine`.
+    pub(crate) fn observe_memory(&self, machine: &Machine) -> weir_stream::Stats {
+        let stats = machine.stats();
+        self.payloads.observe(stats);
+        self.indexes.observe(machine.flow_bytes(), stats.groups);
+        stats
+    }
+
     /// Replies to all waiting clients and frees the data. Call it after the Raft group has shut down and the
     /// queues are closed.
     pub(crate) fn release(&self) {
@@ -187,7 +199,7 @@ impl Core {
         let mut state = self.lock();
         state.waiters.redirect_all();
         let machine = std::mem::take(&mut state.machine);
-        self.payloads.observe(state.machine.stats());
+        self.observe_memory(&state.machine);
         drop(state);
         self.garbage.send(machine.discard());
         *self.garbage.0.lock() = None;

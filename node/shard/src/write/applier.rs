@@ -82,9 +82,8 @@ impl StateMachine for Applier {
 
     fn state_bytes(&self) -> Option<u64> {
         let state = self.core.lock();
-        let stats = state.machine.stats();
         // Raft calls this method after every change, so this is where the node's memory totals are updated.
-        self.core.payloads.observe(stats);
+        let stats = self.core.observe_memory(&state.machine);
         Some(stats.memory_bytes + state.machine.superseded_bytes())
     }
 
@@ -275,7 +274,7 @@ impl Applier {
         if self.core.payloads.cache.maxmemory().is_some() {
             // Update the node's totals while the state lock is held, so that the `maxmemory` check of a
             // client's next write, on any shard, includes this batch.
-            self.core.payloads.observe(machine.stats());
+            self.core.observe_memory(machine);
         }
         self.core.alarms.check(machine);
         if *batch == MARKER && !self.core.status.is_stopped() {

@@ -90,6 +90,9 @@ pub enum Rule {
     /// The pause of an ordering key can be replaced while the group is at its limit of paused keys. Before, that was
     /// refused.
     ReplacePauseAtLimit,
+    /// While the leader is out of memory or disk space, the entries of timers that fire are left for it to index.
+    /// Before, apply admitted them in every indexed group.
+    FullNodeDefersIndexing,
 }
 
 impl Rule {
@@ -116,6 +119,7 @@ impl Rule {
             Rule::MemberRangesSpanScores
             | Rule::StandbyHistory
             | Rule::FairScheduler
+            | Rule::FullNodeDefersIndexing
             | Rule::ReplacePauseAtLimit => Rules::Level8,
         }
     }

@@ -3,6 +3,7 @@
 
 use crate::command::{Command, DeliveryCommand, Key, Placement};
 use crate::keyspace::Agenda;
+use crate::leader::{IndexAllowance, KEY_BYTES, ROW_BYTES};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Reply};
 use crate::stream::Fields;
@@ -13,12 +14,16 @@ use weir_types::{Database, EntryId};
 
 /// The most entries that one command admits.
 const ENTRIES_MAX: usize = 2048;
-/// The most bytes of entries that are read for one command. At least one entry is always read.
+/// The most bytes of entries that a round reads, unless it has to keep up with producers. At least one entry is always
+/// read.
 const BYTES_MAX: usize = 2 << 20;
 /// The limits of one round of admission. While producers append quickly, a round reads entries for several
 /// commands.
 const ROUND_COMMANDS_MAX: u64 = 128;
 const ROUND_BYTES_MAX: usize = 32 << 20;
+/// A round for a group with a filter reads up to this many times the entries that its allowance covers, because those
+/// that do not match take no memory.
+const FILTER_READ_FACTOR: u64 = 128;
 
 /// The state that sizes a group's next round of admission from the rate of appends.
 ///
@@ -30,10 +35,9 @@ pub struct AdmissionPace {
 }
 
 impl AdmissionPace {
-    /// The number of commands in this round: enough for twice the entries that were appended since the last one.
-    fn next_round(&mut self, entries_added: u64) -> usize {
-        let before = self.entries_added.replace(entries_added).unwrap_or(entries_added);
-        (1 + entries_added.saturating_sub(before) / (ENTRIES_MAX as u64 / 2)).min(ROUND_COMMANDS_MAX) as usize
+    /// The number of entries that were appended since the last round.
+    fn next_round(&mut self, entries_added: u64) -> u64 {
+        entries_added.saturating_sub(self.entries_added.replace(entries_added).unwrap_or(entries_added))
     }
 }
 
@@ -46,16 +50,29 @@ pub struct DueAdmission {
     fields: Fields,
     epoch: u64,
     is_level7: bool,
-    catches_up: bool,
+    /// Whether the entries that the filter rejects stay out of the index. Those that it already tracks do not.
+    skips_rejected: bool,
+    allowance: IndexAllowance,
 }
 
 impl DueAdmission {
-    /// The commands that admit them, in order. `entries` is the reply that came with this value, after [`Reply::fill`].
+    /// The commands that admit them, in order, as far as the group's allowance goes. `entries` is the reply that came
+    /// with this value, after [`Reply::fill`].
     pub fn into_commands(self, entries: &Entries) -> Vec<Command> {
-        let DueAdmission { database, key, group, fields, epoch, is_level7, catches_up } = self;
-        let placed =
-            entries.iter().map(|entry| (entry.id, fields.place(entry.fields.into_iter().flatten()).copied()));
-        let (mut rows, mut commands) = (placed.peekable(), Vec::new());
+        let DueAdmission { database, key, group, fields, epoch, is_level7, skips_rejected, allowance } = self;
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for entry in entries.iter() {
+            let placed = fields.place(entry.fields.into_iter().flatten()).copied();
+            if placed.matches || !skips_rejected {
+                if bytes > 0 && bytes + placed.index_bytes() > allowance.bytes {
+                    break;
+                }
+                bytes += placed.index_bytes();
+            }
+            rows.push((entry.id, placed));
+        }
+        let (mut rows, mut commands, catches_up) =
+            (rows.into_iter().peekable(), Vec::new(), allowance.catches_up);
         while rows.peek().is_some() {
             let (key, group, some) = (key.clone(), group.clone(), rows.by_ref().take(ENTRIES_MAX));
             let admit = match is_level7 {
@@ -104,20 +121,43 @@ impl Machine {
         is_full: bool,
         pace: &mut AdmissionPace,
     ) -> Result<Option<(DueAdmission, Reply)>, &'static str> {
+        self.due_admission_within((key, name), IndexAllowance::UNLIMITED, is_full, pace)
+    }
+
+    /// As [`Machine::due_admission`], for a round that adds no more than `allowance` to the index.
+    ///
+    /// # Errors
+    /// As for [`Machine::due_admission`].
+    #[doc(hidden)]
+    pub fn due_admission_within(
+        &self,
+        (key, name): (&Key, &Bytes),
+        allowance: IndexAllowance,
+        is_full: bool,
+        pace: &mut AdmissionPace,
+    ) -> Result<Option<(DueAdmission, Reply)>, &'static str> {
         let Ok((stream, group)) = self.group(key, name) else { return Ok(None) };
         let Some(flow) = group.index() else { return Ok(None) };
         if is_full && !flow.has_unknown_keys() && group.queued() >= 8 * ENTRIES_MAX as u64 {
             return Err("the data exceeds maxmemory, or the disk is full");
         }
-        let commands = if is_full { 1 } else { pace.next_round(stream.entries.entries_added) };
-        let bytes_max = (commands * BYTES_MAX).min(ROUND_BYTES_MAX);
-        let mut ids = group.unadmitted(&stream.entries, commands * ENTRIES_MAX).into_iter().peekable();
+        let appended = if is_full { 0 } else { pace.next_round(stream.entries.entries_added) };
+        let commands = (1 + appended / (ENTRIES_MAX as u64 / 2)).min(ROUND_COMMANDS_MAX);
+        let skips_rejected = group.has_filter() && !flow.has_unknown_keys();
+        let affordable = (allowance.bytes / (ROW_BYTES + if flow.is_keyed() { KEY_BYTES } else { 0 })).max(1);
+        let readable = affordable.saturating_mul(if skips_rejected { FILTER_READ_FACTOR } else { 1 });
+        let limit = readable.min(commands * ENTRIES_MAX as u64) as usize;
+        // However large the entries are, a round covers twice as many as were appended since the last one.
+        let is_complete = |count: usize, bytes: usize| {
+            bytes >= if (count as u64) / 2 < appended { ROUND_BYTES_MAX } else { BYTES_MAX }
+        };
+        let mut ids = group.unadmitted(&stream.entries, limit).into_iter().peekable();
         let (mut entries, mut bytes) = (Entries::new(), 0);
-        while let Some(&first) = ids.peek().filter(|_| bytes < bytes_max) {
+        while let Some(&first) = ids.peek().filter(|_| !is_complete(entries.len(), bytes)) {
             // Most of the IDs are consecutive, and walking the stream is much cheaper than looking up each
             // one.
             stream.entries.walk(first, EntryId::MAX, |entry| {
-                if bytes >= bytes_max || ids.next_if_eq(&entry.id()).is_none() {
+                if is_complete(entries.len(), bytes) || ids.next_if_eq(&entry.id()).is_none() {
                     return ControlFlow::Break(());
                 }
                 bytes += entry.reply_bytes();
@@ -135,7 +175,8 @@ impl Machine {
             fields: flow.fields(),
             epoch,
             is_level7: flow.is_level7(),
-            catches_up: !is_full,
+            skips_rejected,
+            allowance: IndexAllowance { catches_up: allowance.catches_up && !is_full, ..allowance },
         };
         Ok((!entries.is_empty()).then_some((due, Reply::Entries(entries))))
     }

@@ -27,6 +27,12 @@ pub struct DueLetters {
 }
 
 impl DueLetters {
+    /// Keeps only as many letters as add at most `bytes` to the indexes of the dead-letter stream, but at least one.
+    #[doc(hidden)]
+    pub fn limit_index_growth(&mut self, machine: &Machine, bytes: u64) {
+        self.places.truncate(machine.appends_within(self.database, &self.target, bytes));
+    }
+
     /// The command that moves them. `entries` is the reply that came with this value, after [`Reply::fill`].
     pub fn into_command(self, entries: &Entries) -> Command {
         let letters = entries.iter().zip(self.places).map(|(entry, place)| {

@@ -21,6 +21,8 @@ pub use crate::command::{
     FILTER_PATTERNS_MAX, Filter, KeyLanes, LaneRecord, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT,
     Placement, SchedulerState, Selection, SelectionChange,
 };
+#[doc(hidden)]
+pub use crate::leader::{IndexAllowance, IndexForecast, IndexLimit, IndexShortage};
 pub use crate::stream::{FlowStats, PolicyStats, SelectionStats};
 pub use admission::{AdmissionPace, DueAdmission};
 pub use dead_letter::DueLetters;

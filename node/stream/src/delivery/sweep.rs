@@ -1,13 +1,16 @@
 //! The work that comes due with time: timers, acknowledgement timeouts and idle consumers.
 
-use crate::command::{Cron, Key, Occurrence};
+use crate::command::{Cron, Key, Occurrence, Rule};
 use crate::keyspace::Agenda;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Reply, int};
-use crate::stream::Stream;
+use crate::stream::{Stream, Timers};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use weir_types::{Database, Slot};
+
+/// A sweep may be applied this much later than it was planned, when more timers are due.
+const APPLY_DELAY_MS: u64 = 1000;
 
 /// A stream that needs a [`super::DeliveryCommand::Sweep`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +67,19 @@ impl Machine {
         due.collect()
     }
 
+    /// Lowers the `limit` of a sweep, so that the timers which it fires add at most `bytes` to the stream's indexes.
+    #[doc(hidden)]
+    pub fn sweep_limit_within(&self, sweep: &DueSweep, now_ms: u64, limit: usize, bytes: u64) -> usize {
+        let appends = self.appends_within(sweep.database, &sweep.key, bytes);
+        let soon_ms = now_ms.saturating_add(APPLY_DELAY_MS);
+        let are_more_due = |timers: &Timers| timers.are_more_due(appends, soon_ms);
+        if appends < limit && self.timers_of(sweep).is_some_and(are_more_due) { appends } else { limit }
+    }
+
+    fn timers_of(&self, sweep: &DueSweep) -> Option<&Timers> {
+        self.keyspace.database(sweep.database)?.get(&sweep.key)?.stream()?.timers()
+    }
+
     /// The CRON timers that a sweep with this `limit` would fire. `next` returns the first time after `now_ms`.
     pub fn due_occurrences(
         &self,
@@ -72,9 +88,7 @@ impl Machine {
         limit: usize,
         next: &mut dyn FnMut(&Cron) -> Option<u64>,
     ) -> Vec<Occurrence> {
-        let timers =
-            self.keyspace.database(sweep.database).and_then(|keys| keys.get(&sweep.key)?.stream()?.timers());
-        let due = timers.into_iter().flat_map(|timers| timers.due_cron(now_ms, limit));
+        let due = self.timers_of(sweep).into_iter().flat_map(|timers| timers.due_cron(now_ms, limit));
         due.map(|(token, due_ms, cron)| Occurrence {
             token: Bytes::copy_from_slice(token),
             due_ms,
@@ -108,8 +122,9 @@ impl Machine {
         occurrences: Option<&[Occurrence]>,
     ) -> Reply {
         let (now_ms, limit, settings) = (unit.now_ms, limit as usize, self.settings);
+        let admits = occurrences.is_some() || !self.rules.has(Rule::FullNodeDefersIndexing);
         let swept = self.keyspace.change_stream(key, |stream| {
-            let fired = stream.fire_timers(now_ms, limit, occurrences, &settings);
+            let fired = stream.fire_timers(now_ms, limit, occurrences, admits, &settings);
             let trimmed = if fired > 0 { stream.keep_bounds(unit, &settings) } else { 0 };
             stream.forget_tokens(now_ms, limit);
             (fired, trimmed, stream.sweep_groups(now_ms, limit, blocked, self.rules))

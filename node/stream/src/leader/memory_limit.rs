@@ -43,9 +43,13 @@ impl MemoryLimit {
     /// Returns the bytes left below `maxmemory` if the shard has this state, or `None` if it is above the
     /// limit.
     pub fn room(&self, machine: &Machine) -> Option<u64> {
+        self.bytes_max.checked_sub(self.used_bytes(machine))
+    }
+
+    /// The node's data that counts toward `maxmemory` if the shard has this state.
+    pub(super) fn used_bytes(&self, machine: &Machine) -> u64 {
         let stats = machine.stats();
-        let pinned = stats.memory_bytes - if self.evicts { stats.sealed_bytes } else { 0 };
-        self.bytes_max.checked_sub(self.bytes_elsewhere + pinned)
+        self.bytes_elsewhere + stats.memory_bytes - if self.evicts { stats.sealed_bytes } else { 0 }
     }
 
     /// Whether `command` must be refused for lack of memory. That is so if one of its amplifying writes would

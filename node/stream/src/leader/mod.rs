@@ -5,6 +5,7 @@
 mod blocked;
 mod consumption;
 mod empty_polls;
+mod index_limit;
 mod index_work;
 mod long_writes;
 mod memory_limit;
@@ -12,5 +13,7 @@ mod trial;
 
 pub use blocked::Ready;
 pub use consumption::DeliveryLimits;
+pub(crate) use index_limit::{KEY_BYTES, ROW_BYTES};
+pub use index_limit::{IndexAllowance, IndexForecast, IndexLimit, IndexShortage};
 pub use memory_limit::{Forecast, MemoryLimit};
 pub use trial::{Trial, Tried};

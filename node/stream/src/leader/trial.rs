@@ -3,7 +3,7 @@
 //! A trial records the versions of the keys that it touches. [`Command::Script`] repeats its writes with the same
 //! timestamp only if those keys are unchanged, so every reply that the script saw is still valid.
 
-use super::{DeliveryLimits, MemoryLimit};
+use super::{DeliveryLimits, IndexLimit, MemoryLimit};
 use crate::cold::Access;
 use crate::command::{
     Command, Condition, Cost, Cron, Key, Op, Query, SetEdit, Stamp, StreamSettings, Touch, Visitor,
@@ -33,6 +33,7 @@ pub struct Trial {
     deliveries: Option<DeliveryLimits>,
     calendar: fn(&Cron, u64) -> Option<u64>,
     memory: Option<MemoryLimit>,
+    indexes: Option<IndexLimit>,
     out_of_memory: bool,
 }
 
@@ -73,6 +74,7 @@ impl Trial {
             deliveries: None,
             calendar: |_, _| None,
             memory: None,
+            indexes: None,
             out_of_memory: false,
         }
     }
@@ -113,6 +115,12 @@ impl Trial {
         Trial { deliveries: Some(deliveries), memory, ..self }
     }
 
+    /// Sets the bound on the node's indexes. By default there is none.
+    #[doc(hidden)]
+    pub fn with_index_limit(self, indexes: Option<IndexLimit>) -> Trial {
+        Trial { indexes, ..self }
+    }
+
     /// `calendar` returns the first occurrence of a CRON rule after a time.
     pub fn with_calendar(self, calendar: fn(&Cron, u64) -> Option<u64>) -> Trial {
         Trial { calendar, ..self }
@@ -133,12 +141,20 @@ impl Trial {
         self.out_of_memory
     }
 
-    /// As [`MemoryLimit::is_overdrawn_by`], for the next write of the request.
+    /// Whether the next write of the request must be refused, as by [`MemoryLimit::is_overdrawn_by`] or because of the
+    /// bound on the node's indexes.
     pub fn is_overdrawn_by(&self, command: &Command) -> bool {
         self.memory.is_some_and(|limit| {
             !(self.declines_long && self.machine.is_long_write(command))
-                && limit.refuses(command.database(), command.bare(), &self.machine)
+                && (limit.refuses(command.database(), command.bare(), &self.machine)
+                    || self.exceeds_index_limit(command))
         })
+    }
+
+    /// As [`IndexLimit::is_exceeded_by`], for the next write of the request.
+    #[doc(hidden)]
+    pub fn exceeds_index_limit(&self, command: &Command) -> bool {
+        self.indexes.is_some_and(|limit| limit.is_exceeded_by(command, &self.machine))
     }
 
     fn filled(&mut self, mut reply: Reply, bytes_max: usize) -> Reply {

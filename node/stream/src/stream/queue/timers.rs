@@ -182,6 +182,11 @@ impl Timers {
         })
     }
 
+    /// Whether more than `count` timers are due before `at_ms`.
+    pub(crate) fn are_more_due(&self, count: usize, at_ms: u64) -> bool {
+        self.waiting.iter().take_while(|((at, _), ())| at.0 < at_ms).nth(count).is_some()
+    }
+
     /// Returns when a due timer fires next, skipping any times that have already passed, or `Some(None)` if it does
     /// not fire again.
     ///
@@ -266,12 +271,14 @@ impl Stream {
     /// Appends the entries of up to `limit` timers that are due, and returns their number.
     ///
     /// A timer fires only once its millisecond has passed, because times are rounded down. If `planned` is `None`,
-    /// the leader is out of memory or disk space, and series are postponed instead of fired.
+    /// the leader is out of memory or disk space, and series are postponed instead of fired. Without `admits`, the new
+    /// entries are left for the leader to index.
     pub(crate) fn fire_timers(
         &mut self,
         now_ms: u64,
         limit: usize,
         planned: Option<&[Occurrence]>,
+        admits: bool,
         settings: &Settings,
     ) -> u64 {
         let (mut fired, mut bytes, mut planned) = (0, 0, planned.map(<[_]>::iter));
@@ -293,7 +300,12 @@ impl Stream {
             };
             if !is_postponed {
                 let fields: Vec<&[u8]> = timer.fields().collect();
-                self.append(EntryId::new(now_ms, 0).max(next_id), &fields, settings, now_ms);
+                let id = EntryId::new(now_ms, 0).max(next_id);
+                if admits {
+                    self.append(id, &fields, settings, now_ms);
+                } else {
+                    self.entries.append(id, &fields, settings);
+                }
                 (fired, bytes) = (fired + 1, bytes + timer.bytes());
             }
             let timers = &mut self.delivery_mut().timers;

@@ -6,6 +6,7 @@
 use super::Flow;
 use super::tag::{Level, STAGES, Stage, Tag, UNKNOWN};
 use crate::command::{Placement, Settings};
+use crate::leader::{KEY_BYTES, ROW_BYTES};
 use crate::stream::{EntryStore, Group, Stream};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -25,6 +26,20 @@ impl Flow {
     /// Whether any queued entry has an unknown key. No later entry is admitted then, so that lanes stay in ID order.
     fn has_queued_without_key(&self) -> bool {
         self.unknown[Stage::Queued as usize] > 0
+    }
+
+    /// Whether the index has an entry to deliver, apart from the limits of the whole group.
+    pub(crate) fn has_ready_keys(&self) -> bool {
+        self.stats().ready_keys > 0 && !self.has_started_without_key()
+    }
+
+    /// Estimates the memory that admission has added, and that is freed as entries finish and leave the window of
+    /// KEYRATE. It excludes the settings, the paused keys, and the entries whose keys are unknown.
+    pub(crate) fn working_bytes(&self) -> u64 {
+        let (rows, keys) = (self.by_tag.len() + self.key_usage.len(), self.keys.len() as u64);
+        let key_bytes = KEY_BYTES + self.key_bytes / keys.max(1);
+        let known_rows = rows.saturating_sub(self.unknown.iter().sum());
+        known_rows * ROW_BYTES + keys.saturating_sub(self.pauses()) * key_bytes
     }
 
     /// Returns the tag for an entry with this placement, and creates its key if necessary.
