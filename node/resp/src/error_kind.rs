@@ -69,6 +69,9 @@ pub enum ErrorKind {
     /// A load cannot begin while slots are being migrated.
     #[doc(hidden)]
     SlotsMigrating,
+    /// The server lacks an option of `XGROUP POLICY` or `XINFO KEYS`.
+    #[doc(hidden)]
+    UnknownOption,
 }
 
 impl ErrorKind {
@@ -86,9 +89,11 @@ impl ErrorKind {
             "EXECABORT" => Self::TransactionAborted,
             "NOGROUP" => Self::NoGroup,
             "BUSYGROUP" => Self::GroupExists,
-            // These two come first, because they repeat the client's arguments.
+            // These three come first, because they repeat the client's arguments.
             "ERR" if text.starts_with("unknown command") => Self::UnknownCommand,
             "ERR" if text.starts_with("unknown subcommand") => Self::UnknownSubcommand,
+            "ERR" if text.starts_with("unknown option '") => Self::UnknownOption,
+            "ERR" if text.starts_with("syntax error, use XINFO KEYS") => Self::UnknownOption,
             "ERR" if text.starts_with("ACL failure in script") => Self::NoPermission,
             "ERR" if text.starts_with("max number of clients") => Self::TooManyClients,
             "ERR" if text == "no such key" => Self::NoSuchKey,
@@ -146,9 +151,9 @@ impl ErrorKind {
         matches!(self, Self::Moved(_))
     }
 
-    /// Whether the server's release or format level lacks a subcommand.
+    /// Whether the server's release or format level lacks a subcommand or an option.
     pub fn is_unsupported(&self) -> bool {
-        matches!(self, Self::UnknownSubcommand | Self::NeedsUpgrade)
+        matches!(self, Self::UnknownSubcommand | Self::UnknownOption | Self::NeedsUpgrade)
     }
 }
 
@@ -167,6 +172,7 @@ mod tests {
             ("NOGROUP No such key 'no such key'", NoGroup),
             ("ERR XSCHEDULE needs format level 7", NeedsUpgrade),
             ("ERR unknown command 'x needs format level 7'", UnknownCommand),
+            ("ERR unknown option 'x needs format level 7': XGROUP POLICY takes RESET", UnknownOption),
         ] {
             assert_eq!(ErrorKind::of(reply), kind, "{reply}");
         }
@@ -184,6 +190,7 @@ mod tests {
             ("ERR Invalid stream ID specified as stream command argument", InvalidId),
             ("ERR The ID specified in XADD is equal or smaller than the target stream top item", IdTooSmall),
             ("NOSCRIPT No matching script. Please use EVAL.", NoScript),
+            ("ERR syntax error, use XINFO KEYS key group [COUNT n]", UnknownOption),
             ("NOSCRIPT returned by a script", Other),
             ("ERR This instance has cluster support disabled", ClusterDisabled),
             ("ERR slots are being migrated: try again when `weir status` shows no migration", SlotsMigrating),
