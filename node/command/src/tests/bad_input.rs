@@ -5,7 +5,7 @@
 use crate::request::Request;
 use crate::table::{self, parse};
 use bytes::Bytes;
-use weir_stream::{Command, Machine, Reply, SLOT_COUNT, Slot, SlotRange, Stamp};
+use weir_stream::{Command, Machine, Reply, Rules, SLOT_COUNT, Slot, SlotRange, Stamp};
 
 const EXAMPLES: &str = include_str!("../../../../tests/compat/bad-input.txt");
 
@@ -13,7 +13,9 @@ const EXAMPLES: &str = include_str!("../../../../tests/compat/bad-input.txt");
 const OWN_EXAMPLES: &str = "\
 XCFGSET {d}s RETAIN-MAXLEN 1 RETAIN-DURATION 5 RETAIN-BYTES 9 RETAIN-UNACKED yes
 XGROUP POLICY {d}s g RESET ACKWAIT 5 BACKOFF 1,2 MAXDELIVER 3 DEADLETTER {d}new MAXPENDING 4 CONSUMERTTL 6
-XINFO POLICY {d}s g";
+XGROUP POLICY {d}s g ACKWAIT 5 KEYFIELD f PRIORITYFIELD p PRIORITYRATIO 2 FILTER f 2 v w* DEADLETTER {d}new
+XINFO POLICY {d}s g
+XINFO KEYS {d}s g KEY v BLOCKED COUNT 2";
 
 fn examples() -> impl Iterator<Item = &'static str> {
     EXAMPLES.lines().chain(OWN_EXAMPLES.lines())
@@ -50,6 +52,7 @@ fn machine() -> Machine {
     let all =
         Command::SetOwnedSlots { ranges: vec![SlotRange { first: Slot(0), last: Slot(SLOT_COUNT - 1) }] };
     machine.apply(Stamp { now_ms: 1000 }, &all, false);
+    machine.apply(Stamp { now_ms: 1000 }, &Command::switch_rules(Rules::NEWEST), false);
     for line in [
         "XADD {d}s 1-0 f v",
         "XADD {d}s 2-0 f v",

@@ -4,4 +4,5 @@ mod bad_input;
 mod flags;
 mod page;
 mod parsing;
+mod scheduler;
 mod weir;

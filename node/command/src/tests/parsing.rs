@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use weir_stream::*;
 
-fn words(line: &str) -> Vec<Bytes> {
+pub(super) fn words(line: &str) -> Vec<Bytes> {
     line.split(' ')
         .map(|word| Bytes::copy_from_slice(if word == "''" { b"" } else { word.as_bytes() }))
         .collect()
@@ -17,21 +17,21 @@ fn request(line: &str) -> Request {
     parse(&words(line)).unwrap_or_else(|refused| panic!("{line}: {}", refused.0)).1
 }
 
-fn write(line: &str) -> Command {
+pub(super) fn write(line: &str) -> Command {
     match request(line) {
         Request::Write(command, _) => command,
         other => panic!("{line}: {other:?}"),
     }
 }
 
-fn read(line: &str) -> Query {
+pub(super) fn read(line: &str) -> Query {
     match request(line) {
         Request::Read(query, _) => query,
         other => panic!("{line}: {other:?}"),
     }
 }
 
-fn refused(line: &str) -> String {
+pub(super) fn refused(line: &str) -> String {
     match parse(&words(line)) {
         Err(refused) => refused.0.into_owned(),
         Ok((_, request)) => panic!("{line}: {request:?}"),
