@@ -69,7 +69,7 @@ def steps(first_seed: int) -> list[Step]:
              "just drill processes --seconds 60 --seed $RANDOM", "just drill exactly-once --appends 200000 --failovers 10",
              "just drill retries --jobs 50000 --rounds 6"),
         step("keys", 15, "order per key and rates hold through failovers", "just drill keys --jobs 200000 --rounds 6",
-             "just bench keys --paused 1000000 --waiting 200000 --rounds 3"),
+             "just bench keys --paused 1000000 --waiting 200000 --distinct-keys 150000 --rounds 3"),
         step("membership", 15, "nodes and slots move under load", "just drill membership", "just drill reshard",
              "just bench replace --mb 200", "just bench migrate --mb 100", "just bench migrate --mb 100 --one-stream"),
         step("transfer", 10, "restore from S3, cut-over from Redis, import and export",

@@ -105,7 +105,7 @@ enum Part {
     Backlog(Box<backlog::Backlog>),
     /// Measure timers and group policies: lateness, idle CPU, the cost of a policy, and JetStream with the same policy.
     Retries(Box<retries::Retries>),
-    /// Measure keys in a group: a paused key, memory, fairness, rates through failovers, and throughput.
+    /// Measure keys in a group: memory, fairness, priorities, filters, rates through failovers, stalls and throughput.
     Keys(Box<keys::Keys>),
     /// Run one process of the baseline that only appends, syncs and replies.
     #[command(hide = true)]

@@ -70,7 +70,7 @@ impl fmt::Display for Figure {
         let decimals = if value.abs() >= 100.0 || *value == 0.0 { 0 } else { 2 };
         let verdict = met.map_or("", |met| if met { "met" } else { "MISSED" });
         let target = target.as_deref().unwrap_or_default();
-        let mut line = format!("{name:<68}{value:>10.decimals$} {unit:<10}{target:<8}{verdict:<8}");
+        let mut line = format!("{name:<76}{value:>10.decimals$} {unit:<10}{target:<8}{verdict:<8}");
         if samples.len() > 1 {
             let [low, high] = quantiles(samples.clone(), [0.25, 0.75]);
             line += &format!("quartiles {low:.decimals$} to {high:.decimals$}");
@@ -81,7 +81,7 @@ impl fmt::Display for Figure {
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{:<68}{:>10} {:<10}target", "figure", "value", "unit")?;
+        writeln!(f, "{:<76}{:>10} {:<10}target", "figure", "value", "unit")?;
         self.0.iter().try_for_each(|figure| writeln!(f, "{figure}"))
     }
 }

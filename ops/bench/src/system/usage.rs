@@ -121,6 +121,11 @@ pub(crate) fn read_and_write_calls(pids: &[u32]) -> Result<f64> {
     Ok(calls)
 }
 
+/// Bytes that a process has read from files, whether or not the kernel had cached them.
+pub(crate) fn bytes_read(pid: u32) -> Result<f64> {
+    Ok(field(&std::fs::read_to_string(format!("/proc/{pid}/io"))?, "rchar:"))
+}
+
 /// Bytes that a process has caused to be written to storage, less those that were truncated before they got there.
 pub(crate) fn bytes_written(pid: u32) -> Result<f64> {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io"))?;

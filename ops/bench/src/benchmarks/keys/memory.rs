@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use tokio::time::sleep;
 
 use super::Keys;
-use super::stream::{KEYED, create_group, flow, key_name, wait_for_zero};
+use super::stream::{KEYED, create_group, flow, key_name, wait_for_flow};
 use crate::benchmarks::queue::client::{Batch, Client, LOAD_BATCH};
 use crate::benchmarks::queue::nodes::{Nodes, SETTLE};
 use crate::report::{figures::Figures, median};
@@ -93,7 +93,7 @@ async fn drain(client: &mut Client, group: &str, monitor: &Monitor) -> Result<()
     loop {
         client.exchange(&ack, Some(&read), &mut batch).await?;
         if batch.is_empty() {
-            return wait_for_zero(client, group, "keys").await;
+            return wait_for_flow(client, group, "keys", 0).await;
         }
         monitor.count(batch.len() as u64);
     }

@@ -6,11 +6,11 @@ use anyhow::{Context, Result, ensure};
 use weir_resp::Value;
 
 use super::Keys;
-use super::stream::{KEYED, create_group, field, fill, flow, items, wait_for_zero};
-use super::throughput::{Work, round};
+use super::stream::{KEYED, create_group, field, fill, flow, items, wait_for_flow};
+use super::work::{Work, round};
 use crate::benchmarks::queue::nodes::{GROUP, Nodes};
 use crate::benchmarks::queue::rounds::Comparison;
-use crate::report::figures::Figures;
+use crate::report::{figures::Figures, verdict::Bound};
 use crate::system::monitor::Monitor;
 
 const STREAMS: [&str; 2] = ["{q}behind", "{q}alone"];
@@ -24,9 +24,10 @@ pub(super) async fn measure(
 ) -> Result<()> {
     let ([behind, alone], total) = (STREAMS, options.paused + options.entries);
     monitor.begin(format!("appending {} entries of one key", options.paused));
-    fill(nodes, behind, options.paused, monitor, &|| PAUSED_KEY.into()).await?;
+    fill(nodes, behind, options.paused, monitor, &|| format!("k {PAUSED_KEY}")).await?;
+    let fields = || format!("k {}", options.random_key());
     for stream in STREAMS {
-        fill(nodes, stream, options.entries, monitor, &|| options.random_key()).await?;
+        fill(nodes, stream, options.entries, monitor, &fields).await?;
     }
     nodes.restart(monitor).await?;
     let mut client = nodes.open(behind).await?;
@@ -46,14 +47,19 @@ pub(super) async fn measure(
     create_group(&mut nodes.open(alone).await?, GROUP, KEYED).await?;
 
     monitor.begin("delivering the other keys".into());
-    let comparison =
-        Comparison { part: "paused", names: ["behind", "alone"], ratio_min: 0.8, pairs: options.rounds };
+    let comparison = Comparison {
+        part: "paused",
+        names: &["behind", "alone"],
+        throughput: Bound::AtLeast(0.8),
+        cpu: Bound::None,
+        rounds: options.rounds,
+    };
     for &load in &options.loads {
         let drain_and_refill = async |system: usize| {
             let stream = STREAMS[system];
-            let round = round(options, nodes, monitor, stream, (Work::Drain, load)).await?;
-            fill(nodes, stream, round.entries[0], monitor, &|| options.random_key()).await?;
-            wait_for_zero(&mut nodes.open(stream).await?, GROUP, "indexing").await?;
+            let round = round(nodes, monitor, stream, Work::Drain, options.limits(load)).await?;
+            fill(nodes, stream, round.entries[0], monitor, &fields).await?;
+            wait_for_flow(&mut nodes.open(stream).await?, GROUP, "indexing", 0).await?;
             Ok(round)
         };
         comparison.run(load, figures, drain_and_refill).await?;

@@ -1,4 +1,4 @@
-//! Fills streams with entries whose key is in the field `k`, and sets up their groups.
+//! Fills streams with entries whose key is in the field `k` and whose priority is in `p`, and sets up their groups.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,12 @@ use weir_harness::connection::show;
 use weir_resp::Value;
 
 use crate::benchmarks::queue::client::Client;
-use crate::benchmarks::queue::nodes::Nodes;
+use crate::benchmarks::queue::nodes::{GROUP, Nodes};
 use crate::system::monitor::Monitor;
 
 pub(super) const KEYED: &str = "KEYFIELD k";
-const LOADERS: usize = 4;
+pub(super) const PRIORITIZED: &str = "PRIORITYFIELD p";
+pub(super) const LOADERS: usize = 4;
 const FLOW_WITHIN: Duration = Duration::from_secs(600);
 
 /// A key of 16 bytes.
@@ -21,15 +22,16 @@ pub(super) fn key_name(number: usize) -> String {
     format!("tenant-{number:09}")
 }
 
+/// Appends entries that start with `fields`, followed by the payload.
 pub(super) async fn fill(
     nodes: &Nodes,
     stream: &str,
     count: usize,
     monitor: &Monitor,
-    key: &dyn Fn() -> String,
+    fields: &dyn Fn() -> String,
 ) -> Result<()> {
     let load = async |loader| {
-        let add = |_| (format!("XADD {stream} * k {}", key()), None);
+        let add = |_| (format!("XADD {stream} * {}", fields()), None);
         nodes.open(stream).await?.load((count + loader) / LOADERS, monitor, add).await
     };
     try_join_all((0..LOADERS).map(load)).await.map(drop)
@@ -39,7 +41,20 @@ pub(super) async fn fill(
 pub(super) async fn create_group(client: &mut Client, group: &str, options: &str) -> Result<()> {
     client.call(&format!("XGROUP CREATE {} {group} 0 MKSTREAM", client.key)).await?;
     client.call(format!("XGROUP POLICY {} {group} ACKWAIT 1h {options}", client.key).trim_end()).await?;
-    wait_for_zero(client, group, "indexing").await
+    wait_for_flow(client, group, "indexing", 0).await
+}
+
+/// Whether the server accepts these options of a policy. Prints its reply if it does not, as older releases do.
+pub(super) async fn supports(nodes: &Nodes, options: &str) -> Result<bool> {
+    let mut client = nodes.open("trial").await?;
+    create_group(&mut client, GROUP, "").await?;
+    let reply = client.try_call(&format!("XGROUP POLICY trial {GROUP} {options}")).await?;
+    client.check("DEL trial", 1).await?;
+    let refused = matches!(reply, Value::Error(_));
+    if refused {
+        eprintln!("  skipping the measurements with {options}, which this server refuses: {}", show(&reply));
+    }
+    Ok(!refused)
 }
 
 /// A number in XINFO FLOW.
@@ -48,13 +63,21 @@ pub(super) async fn flow(client: &mut Client, group: &str, name: &str) -> Result
     Ok(show(field(&reply, name)?).parse()?)
 }
 
-pub(super) async fn wait_for_zero(client: &mut Client, group: &str, name: &str) -> Result<()> {
+pub(super) async fn wait_for_flow(
+    client: &mut Client,
+    group: &str,
+    name: &str,
+    expected: usize,
+) -> Result<()> {
     let began = Instant::now();
-    while let left @ 1.. = flow(client, group, name).await? {
-        ensure!(began.elapsed() < FLOW_WITHIN, "XINFO FLOW still has {name} {left}");
+    loop {
+        let found = flow(client, group, name).await?;
+        if found == expected {
+            return Ok(());
+        }
+        ensure!(began.elapsed() < FLOW_WITHIN, "XINFO FLOW still has {name} {found}, not {expected}");
         sleep(Duration::from_millis(10)).await;
     }
-    Ok(())
 }
 
 pub(super) fn items(reply: &Value) -> Result<&[Value]> {

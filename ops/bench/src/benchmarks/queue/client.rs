@@ -18,6 +18,8 @@ pub(crate) const ENTRY: Entry = Entry::Json;
 pub(crate) struct Client {
     pub(crate) key: String,
     pub(crate) wire: Wire,
+    /// The payload that [`Client::load`] appends.
+    pub(crate) entry: Entry,
     output: Vec<u8>,
 }
 
@@ -50,19 +52,29 @@ impl Batch {
 
 impl Client {
     pub(crate) async fn open(address: &str, key: &str) -> Result<Client> {
-        Ok(Client { key: key.to_owned(), wire: Wire::open(address).await?, output: Vec::new() })
+        Ok(Client { key: key.to_owned(), wire: Wire::open(address).await?, entry: ENTRY, output: Vec::new() })
     }
 
     /// Runs a command whose words are separated by spaces.
     pub(crate) async fn call(&mut self, command: &str) -> Result<Value> {
+        expect(self.try_call(command).await?).with_context(|| command.to_owned())
+    }
+
+    /// As [`Client::call`], but an error reply is returned as a value.
+    pub(crate) async fn try_call(&mut self, command: &str) -> Result<Value> {
         self.queue(command, []);
         self.flush().await?;
-        self.receive().await.with_context(|| command.to_owned())
+        self.wire.receive().await.with_context(|| command.to_owned())
     }
 
     /// A number in INFO memory.
     pub(crate) async fn memory(&mut self, name: &str) -> Result<f64> {
-        let info = show(&self.call("INFO memory").await?);
+        self.info("memory", name).await
+    }
+
+    /// A number in a section of INFO.
+    pub(crate) async fn info(&mut self, section: &str, name: &str) -> Result<f64> {
+        let info = show(&self.call(&format!("INFO {section}")).await?);
         let value = info.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(':'));
         Ok(value.with_context(|| format!("INFO has no {name}"))?.parse()?)
     }
@@ -92,7 +104,7 @@ impl Client {
         monitor: &Monitor,
         command: impl Fn(usize) -> (String, Option<usize>),
     ) -> Result<()> {
-        let (mut generator, mut payload) = (Generator::new(ENTRY), Vec::new());
+        let (mut generator, mut payload) = (Generator::new(self.entry), Vec::new());
         for first in (0..count).step_by(LOAD_BATCH) {
             let batch = first..count.min(first + LOAD_BATCH);
             for index in batch.clone() {

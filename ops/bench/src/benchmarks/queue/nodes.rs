@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::try_join_all;
-use weir_harness::process::Cluster;
+use weir_harness::connection::words;
+use weir_harness::process::{Cluster, ClusterOptions};
 
 use super::client::Client;
 use crate::driver::Setup;
@@ -48,6 +49,21 @@ impl Nodes {
         let (mut cluster, leaders) = setup.start(dir, &[]).await?;
         let pids = cluster.pids()?;
         Ok(Nodes { cluster, leaders, pids, keys: keys::spread(streams) })
+    }
+
+    /// Starts one node that does not sync, so that neither replication nor the disk adds to a measurement.
+    pub(crate) async fn single(setup: &Setup, arguments: &str, dir: &Path) -> Result<Nodes> {
+        let arguments = [words("--durability os"), words(arguments), setup.node_arguments.clone()].concat();
+        let options = ClusterOptions {
+            weir: setup.weir()?,
+            dir: dir.to_owned(),
+            nodes: 1,
+            arguments,
+            hosts: Vec::new(),
+        };
+        let mut cluster = Cluster::start(options).await?;
+        let pids = cluster.pids()?;
+        Ok(Nodes { cluster, leaders: 1, pids, keys: Vec::new() })
     }
 
     /// Moves the streams' entries to disk, and empties the nodes' caches.

@@ -1,4 +1,4 @@
-//! Closed-loop rounds of reading and acknowledging, and the comparison of two systems in alternating rounds.
+//! Closed-loop rounds of reading and acknowledging, and the comparison of systems in alternating rounds.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -64,7 +64,7 @@ impl Round {
         self.entries.iter().sum::<usize>() as f64
     }
 
-    fn per_second(&self) -> f64 {
+    pub(crate) fn per_second(&self) -> f64 {
         self.total() / self.seconds
     }
 
@@ -73,37 +73,55 @@ impl Round {
     }
 }
 
-/// Two systems, and the least ratio of the first one's throughput to the second one's.
-pub(crate) struct Comparison {
-    pub(crate) part: &'static str,
-    pub(crate) names: [&'static str; 2],
-    pub(crate) ratio_min: f64,
-    pub(crate) pairs: usize,
+/// Runs `count` rounds of each system in the order ABC, CBA, ABC, after one as a warm-up. `round` gets the system's
+/// index. Returns the rounds by system.
+pub(crate) async fn alternate<T>(
+    systems: usize,
+    count: usize,
+    round: impl AsyncFn(usize) -> Result<T>,
+) -> Result<Vec<Vec<T>>> {
+    let mut rounds: Vec<Vec<T>> = (0..systems).map(|_| Vec::new()).collect();
+    for number in 0..=count {
+        for step in 0..systems {
+            let system = if number % 2 == 0 { step } else { systems - 1 - step };
+            let result = round(system).await?;
+            if number > 0 {
+                rounds[system].push(result);
+            }
+        }
+    }
+    Ok(rounds)
 }
 
-impl Comparison {
-    /// Runs pairs of rounds in the order AB, BA, AB, after one pair as a warm-up. `round` gets the system's index.
+/// Systems that are compared with the last one, and the targets for those ratios.
+pub(crate) struct Comparison<'a> {
+    pub(crate) part: &'a str,
+    pub(crate) names: &'a [&'a str],
+    pub(crate) throughput: Bound,
+    /// For the servers' CPU time per entry.
+    pub(crate) cpu: Bound,
+    pub(crate) rounds: usize,
+}
+
+impl Comparison<'_> {
+    /// Runs the rounds with [`alternate`].
     pub(crate) async fn run(
         &self,
         load: Load,
         figures: &mut Figures,
         round: impl AsyncFn(usize) -> Result<Round>,
     ) -> Result<()> {
-        let Comparison { part, names: [first, second], ratio_min, pairs } = *self;
+        let Comparison { part, names, throughput, cpu, rounds } = *self;
         let what = format!("{part}, {}x{}", load.connections, load.pipeline);
-        let mut rounds = Vec::new();
-        for pair in 0..=pairs {
-            let mut both = [round(pair % 2).await?, round(1 - pair % 2).await?];
-            both.rotate_left(pair % 2);
-            if pair > 0 {
-                let [a, b] = both.each_ref().map(Round::per_second);
-                eprintln!("  {what}, pair {pair} of {pairs}: {first} {a:.0}, {second} {b:.0} entries/s");
-                rounds.push(both);
-            }
-        }
-        for (system, name) in self.names.iter().enumerate() {
+        let logged = async |system: usize| {
+            let round = round(system).await?;
+            eprintln!("  {what}: {} {:.0} entries/s", names[system], round.per_second());
+            Ok(round)
+        };
+        let systems = alternate(names.len(), rounds, logged).await?;
+        for (name, rounds) in names.iter().zip(&systems) {
             let mut add = |figure: &str, unit, value: fn(&Round) -> f64| {
-                let samples = rounds.iter().map(|both| value(&both[system])).collect();
+                let samples = rounds.iter().map(value).collect();
                 figures.median(format!("{what}: {name}{figure}"), samples, unit, Bound::None);
             };
             add("", "entries/s", Round::per_second);
@@ -111,11 +129,27 @@ impl Comparison {
             add(", servers' CPU", "cores", |round| round.server_cpu_seconds / round.seconds);
             add(", load generator's CPU", "cores", |round| round.generator_cpu_seconds / round.seconds);
         }
-        let ratios = |value: fn(&Round) -> f64| rounds.iter().map(|[a, b]| value(a) / value(b)).collect();
-        let cpu = ratios(Round::server_micros_per_entry);
-        figures.median(format!("{what}: {first} / {second}, CPU per entry"), cpu, "x", Bound::None);
-        let (throughput, bound) = (ratios(Round::per_second), Bound::AtLeast(ratio_min));
-        figures.median(format!("{what}: {first} / {second}, throughput"), throughput, "x", bound);
+        let last = names.len() - 1;
+        for (name, rounds) in names[..last].iter().zip(&systems) {
+            let mut add = |figure: &str, bound, value: fn(&Round) -> f64| {
+                let ratios = rounds.iter().zip(&systems[last]).map(|(a, b)| value(a) / value(b)).collect();
+                figures.median(format!("{what}: {name} / {}, {figure}", names[last]), ratios, "x", bound);
+            };
+            add("CPU per entry", cpu, Round::server_micros_per_entry);
+            add("throughput", throughput, Round::per_second);
+        }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn rounds_alternate_and_leave_out_the_warm_up() {
+        let step = Cell::new(0);
+        let rounds = alternate(3, 2, async |_| Ok(step.replace(step.get() + 1))).await.unwrap();
+        assert_eq!(rounds, [[5, 6], [4, 7], [3, 8]]);
     }
 }

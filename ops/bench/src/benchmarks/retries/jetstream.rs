@@ -20,15 +20,21 @@ use crate::benchmarks::queue::nodes::{MAX_DELIVER, Policy};
 use crate::benchmarks::queue::rounds::{Comparison, Consumer, Limits, Round};
 use crate::load::jetstream::{Stream, connect, receive, reply_subject, retry};
 use crate::load::wire::Wire;
-use crate::report::figures::Figures;
+use crate::report::{figures::Figures, verdict::Bound};
 use crate::servers::nats;
 use crate::system::{monitor::Monitor, usage::wait_for_idle_disk};
 
 pub(super) async fn measure(options: &Retries, dir: &Path, figures: &mut Figures) -> Result<()> {
     let peer = Servers::start(options, &dir.join("nats")).await?;
     let (nodes, length) = throughput::start(options, &dir.join("weir")).await?;
-    let pairs = options.rounds.unwrap_or(11);
-    let comparison = Comparison { part: "jetstream", names: ["Weir", "JetStream"], ratio_min: 2.0, pairs };
+    let rounds = options.rounds.unwrap_or(11);
+    let comparison = Comparison {
+        part: "jetstream",
+        names: &["Weir", "JetStream"],
+        throughput: Bound::AtLeast(2.0),
+        cpu: Bound::None,
+        rounds,
+    };
     let duration = Duration::from_millis(options.round_ms.unwrap_or(1000));
     for &load in &options.loads {
         let limits = Limits { load, duration, streams: options.streams, length };

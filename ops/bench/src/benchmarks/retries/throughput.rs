@@ -10,13 +10,19 @@ use crate::benchmarks::queue::client::{Batch, Client};
 use crate::benchmarks::queue::nodes::{GROUP, Nodes, Policy, SETTLE, create_group};
 use crate::benchmarks::queue::rounds::{Comparison, Consumer, Limits, Round};
 use crate::load::Load;
-use crate::report::figures::Figures;
+use crate::report::{figures::Figures, verdict::Bound};
 use crate::system::monitor::Monitor;
 
 pub(super) async fn measure_cost(options: &Retries, dir: &Path, figures: &mut Figures) -> Result<()> {
     let (nodes, length) = start(options, dir).await?;
-    let pairs = options.rounds.unwrap_or(61);
-    let comparison = Comparison { part: "cost", names: ["policy", "no policy"], ratio_min: 0.9, pairs };
+    let rounds = options.rounds.unwrap_or(61);
+    let comparison = Comparison {
+        part: "cost",
+        names: &["policy", "no policy"],
+        throughput: Bound::AtLeast(0.9),
+        cpu: Bound::None,
+        rounds,
+    };
     let duration = Duration::from_millis(options.round_ms.unwrap_or(400));
     for &load in &options.loads {
         let limits = Limits { load, duration, streams: options.streams, length };
