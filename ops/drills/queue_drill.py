@@ -14,7 +14,7 @@ from lib.testbed import Cluster, kill, wait_until
 from redis import Connection
 from redis.crc import key_slot
 from redis.exceptions import RedisError
-from retry_audit import DEAD_LETTERS, GROUP, MAX_DELIVER, POISON_EVERY, STREAM, WorkerLogs, audit, key_of
+from retry_audit import DEAD_LETTERS, GROUP, MAX_DELIVER, POISON_EVERY, STREAM, WorkerLogs, audit, key_of, priority_of
 
 CLIENTS = ROOT / "tests/clients"
 PROGRAMS = {
@@ -26,11 +26,12 @@ PAGE = 1000
 CALL_SECONDS = 60
 SLOW_MOVE_SECONDS = 4
 POLICY = f"MAXDELIVER {MAX_DELIVER} DEADLETTER {DEAD_LETTERS} CONSUMERTTL 3000"
-# Fills the stream up to a length, so it is safe to repeat. The other arguments are the keys of the last jobs.
+# Fills the stream up to a length, so it is safe to repeat. The other arguments are the key and priority of the last jobs.
 APPEND = f"""
 for n = redis.call('XLEN', KEYS[1]) + 1, tonumber(ARGV[1]) do
-    local key = ARGV[#ARGV - ARGV[1] + n]
-    redis.call('XADD', KEYS[1], n .. '-0', 'kind', n % {POISON_EVERY} == 0 and 'poison' or 'healthy', 'n', n, 'key', key)
+    local last = #ARGV - 2 * (ARGV[1] - n)
+    local kind = n % {POISON_EVERY} == 0 and 'poison' or 'healthy'
+    redis.call('XADD', KEYS[1], n .. '-0', 'kind', kind, 'n', n, 'key', ARGV[last - 1], 'priority', ARGV[last])
 end"""
 
 
@@ -110,7 +111,8 @@ class Drill:
 
     def append(self, done: int, length: int) -> None:
         for start, end in itertools.pairwise((*range(done, length, PAGE), length)):
-            self.call("EVAL", APPEND, 1, STREAM, end, *map(key_of, range(start + 1, end + 1)))
+            values = [value for job in range(start + 1, end + 1) for value in (key_of(job), priority_of(job))]
+            self.call("EVAL", APPEND, 1, STREAM, end, *values)
 
     def wait_for_group(self, workers: Workers, delivered: int, drained: bool = False) -> None:
         def reached() -> bool:

@@ -26,6 +26,11 @@ def key_of(job: int) -> int:
     return int(HOT_KEYS * (1 + KEYS / HOT_KEYS) ** uniform) - HOT_KEYS
 
 
+def priority_of(job: int) -> int:
+    """A level from 1 to 5 that is independent of the job's key."""
+    return 1 + int.from_bytes(hashlib.blake2s(f"priority {job}".encode(), digest_size=4).digest(), "big") % 5
+
+
 def origin(letter: list[str]) -> int:
     return job_number(letter[letter.index("dead-id") + 1])
 
@@ -79,7 +84,7 @@ class WorkerLogs:
 def expected_letter(number: int, reason: str) -> list[str]:
     kind = "healthy" if number % POISON_EVERY else "poison"
     return [
-        *("kind", kind, "n", str(number), "key", str(key_of(number))),
+        *("kind", kind, "n", str(number), "key", str(key_of(number)), "priority", str(priority_of(number))),
         *("dead-stream", STREAM, "dead-group", GROUP, "dead-id", f"{number}-0"),
         *("dead-deliveries", str(MAX_DELIVER), "dead-reason", reason),
     ]
