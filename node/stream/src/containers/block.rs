@@ -142,6 +142,24 @@ impl Block {
         self.iter().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
     }
 
+    /// Loads the buffer into the CPU's cache, up to about where the entry `id` is.
+    ///
+    /// A search reads one entry to find the next, so in a block that is not cached it would wait for one cache miss after
+    /// another. These loads are independent, and overlap.
+    pub(crate) fn prefetch(&self, id: EntryId) {
+        const CACHE_LINE: usize = 64;
+        let (first, last) = (self.first, self.last);
+        let (before, all) = match first.ms == last.ms {
+            true => (id.seq.saturating_sub(first.seq), last.seq - first.seq),
+            false => (id.ms.saturating_sub(first.ms), last.ms - first.ms),
+        };
+        let share = (before.saturating_add(1) as f64 / all.saturating_add(1) as f64).min(1.0);
+        let end = (self.bytes.len() as f64 * share) as usize;
+        core::hint::black_box(
+            self.bytes.iter().take(end).step_by(CACHE_LINE).fold(0, |any, byte| any | byte),
+        );
+    }
+
     /// Marks an entry as deleted. Returns whether it was live.
     pub(crate) fn delete(&mut self, id: EntryId) -> bool {
         let Some(entry) = self.find(id).filter(|entry| !entry.deleted) else { return false };

@@ -321,6 +321,15 @@ impl EntryStore {
         self.piece_of(id)?.entry(id)
     }
 
+    /// Like [`EntryStore::entry`], but faster for an entry whose block is probably not in the CPU's cache.
+    pub(crate) fn scattered_entry(&self, id: EntryId) -> Option<Found<'_>> {
+        let piece = self.piece_of(id)?;
+        if let PieceRef::Block(block) = piece {
+            block.prefetch(id);
+        }
+        piece.entry(id)
+    }
+
     pub(crate) fn has(&self, id: EntryId) -> bool {
         self.entry(id).is_some()
     }

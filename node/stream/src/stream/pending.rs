@@ -150,9 +150,10 @@ impl Rows {
 
     fn position(&self, id: EntryId) -> Result<usize, usize> {
         match self {
-            Rows::Narrow { base, base_ms, rows } => match rows.last() {
-                Some(last) if last.widen(*base, *base_ms).0 < id => Err(rows.len()),
-                _ => rows.binary_search_by(|row| row.widen(*base, *base_ms).0.cmp(&id)),
+            Rows::Narrow { base, base_ms, rows } => match (rows.last(), NarrowRow::id_key(*base, id)) {
+                (Some(last), Some(key)) if last.key() < key => Err(rows.len()),
+                (_, Some(key)) => rows.binary_search_by_key(&key, |row| row.key()),
+                (_, None) => rows.binary_search_by(|row| row.widen(*base, *base_ms).0.cmp(&id)),
             },
             Rows::Wide(rows) => rows.binary_search_by(|(row, _)| row.cmp(&id)),
         }
@@ -209,6 +210,16 @@ impl NarrowRow {
             owner: nack.owner,
             deliveries: u32::try_from(nack.deliveries).ok()?,
         })
+    }
+
+    /// One number that sorts like the row's ID, and so can be compared without a branch.
+    fn key(self) -> i64 {
+        i64::from(self.ms) << 32 | i64::from(self.seq)
+    }
+
+    /// The [`NarrowRow::key`] that a row with `id` would have, if it can have one.
+    fn id_key(base: EntryId, id: EntryId) -> Option<i64> {
+        NarrowRow::new(base, 0, id, Nack { owner: 0, delivered_ms: 0, deliveries: 0 }).map(NarrowRow::key)
     }
 
     fn widen(self, base: EntryId, base_ms: u64) -> (EntryId, Nack) {
@@ -300,9 +311,9 @@ impl PendingList {
 
     /// Removes a row and returns it.
     pub(crate) fn remove(&mut self, id: EntryId) -> Option<Nack> {
-        let (key, chunk) = self.chunks.floor(&id)?;
+        let (key, chunk) = self.chunks.floor_mut(&id)?;
         let (key, at) = (*key, chunk.rows.position(id).ok()?);
-        let chunk = Arc::make_mut(self.chunks.get_mut(&key)?);
+        let chunk = Arc::make_mut(chunk);
         let (_, nack) = chunk.rows.get(at);
         chunk.rows.remove(at);
         let left = chunk.rows.len();

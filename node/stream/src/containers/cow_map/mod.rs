@@ -377,7 +377,7 @@ fn first_key<K, V>(node: &Node<K, V>) -> &K {
 /// Divides `items` among as few nodes as possible.
 fn full_nodes<K: Order, V, T>(
     mut items: impl Iterator<Item = (K, T)>,
-    node: fn(Vec<(K, T)>) -> Node<K, V>,
+    node: impl Fn(Vec<(K, T)>) -> Node<K, V>,
 ) -> Vec<Child<K, V>> {
     let mut nodes = Vec::new();
     while let Some(first) = items.next() {

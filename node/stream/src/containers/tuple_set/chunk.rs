@@ -126,13 +126,20 @@ impl Chunk {
     #[inline]
     pub(super) fn position(&self, tuple: Tuple) -> usize {
         let (code, _) = self.frame.encode(tuple);
-        let (mut low, mut size) = (0, self.len());
-        while size > 1 {
-            let half = size / 2;
-            low = core::hint::select_unpredictable(self.code(low + half) < code, low + half, low);
-            size -= half;
+        // Queues change at their ends.
+        if self.code(0) >= code {
+            return 0;
+        } else if self.code(self.len() - 1) < code {
+            return self.len();
         }
-        low + usize::from(self.code(low) < code)
+        // Each round reads its codes independently of one another, so their cache misses overlap. Those of a binary
+        // search would follow one another.
+        let mut low = 0;
+        for (step, probes) in [(16, ROWS_MAX / 16 - 1), (4, 3), (1, 3)] {
+            let is_below = |probe: &usize| self.code((low + probe * step - 1).min(self.len() - 1)) < code;
+            low += step * (1..=probes).filter(is_below).count();
+        }
+        low
     }
 
     /// Inserts `tuple` at its [`Chunk::position`]. Returns `false` if the chunk is full or cannot encode it.
@@ -150,9 +157,24 @@ impl Chunk {
         }
         let bytes = Arc::make_mut(&mut self.codes);
         bytes.copy_within(start..end, start + width);
-        let word = word_at(bytes, start) & !mask | code;
-        bytes[start..][..WORD].copy_from_slice(&word.to_le_bytes());
+        put_code(bytes, start, mask, code);
         self.len += 1;
+        true
+    }
+
+    /// Replaces the tuple at `from` by `tuple`, whose [`Chunk::position`] is `to`. Returns `false` if the chunk cannot
+    /// encode it.
+    pub(super) fn replace(&mut self, from: usize, to: usize, tuple: Tuple) -> bool {
+        let (code, true) = self.frame.encode(tuple) else { return false };
+        let (width, mask) = (usize::from(self.frame.width), self.frame.mask());
+        let bytes = Arc::make_mut(&mut self.codes);
+        let at = if to > from { to - 1 } else { to };
+        if at > from {
+            bytes.copy_within((from + 1) * width..to * width, from * width);
+        } else if at < from {
+            bytes.copy_within(at * width..from * width, (at + 1) * width);
+        }
+        put_code(bytes, at * width, mask, code);
         true
     }
 
@@ -182,4 +204,10 @@ fn buffer(bytes: usize) -> Arc<[u8]> {
 #[inline]
 fn word_at(bytes: &[u8], at: usize) -> u64 {
     bytes[at..].first_chunk().map_or(0, |word| u64::from_le_bytes(*word))
+}
+
+/// Writes a code at the offset `at`, and keeps the bytes after it.
+fn put_code(bytes: &mut [u8], at: usize, mask: u64, code: u64) {
+    let word = word_at(bytes, at) & !mask | code;
+    bytes[at..][..WORD].copy_from_slice(&word.to_le_bytes());
 }

@@ -88,11 +88,39 @@ impl TupleSet {
 
     /// Removes a tuple, and returns whether it was in the set.
     pub(crate) fn remove(&mut self, tuple: Tuple) -> bool {
-        let Some((&bound, chunk)) = self.chunks.floor_mut(&tuple) else { return false };
-        let at = chunk.position(tuple);
-        if chunk.get(at) != Some(tuple) {
-            return false;
+        self.remove_near(tuple, |found| found == tuple).is_some()
+    }
+
+    /// Removes the lowest tuple that starts with `a` and `b`, if `wanted` accepts its third number. Returns that number
+    /// in either case.
+    pub(crate) fn take(&mut self, a: u64, b: u64, wanted: impl Fn(u64) -> bool) -> Option<u64> {
+        if let Some([.., c]) = self.remove_near([a, b, 0], |found| found[..2] == [a, b] && wanted(found[2])) {
+            return Some(c);
         }
+        // The tuple may be the first of the next chunk.
+        self.get(a, b).inspect(|c| _ = wanted(*c) && self.remove([a, b, *c]))
+    }
+
+    /// Removes `old` and inserts `new`, and returns whether each changed the set. This is cheap if they are close.
+    pub(crate) fn replace(&mut self, old: Tuple, new: Tuple) -> (bool, bool) {
+        // The chunk that covers the higher tuple covers both, unless it starts between them.
+        if let Some((_, chunk)) =
+            self.chunks.floor_mut(&old.max(new)).filter(|(bound, _)| **bound <= old.min(new))
+        {
+            let (from, to) = (chunk.position(old), chunk.position(new));
+            if chunk.get(from) == Some(old) && chunk.get(to) != Some(new) && chunk.replace(from, to, new) {
+                return (true, true);
+            }
+        }
+        (self.remove(old), self.insert(new))
+    }
+
+    /// Removes the lowest tuple from `from` on in the chunk that covers `from`, if `wanted` accepts it.
+    fn remove_near(&mut self, from: Tuple, wanted: impl FnOnce(Tuple) -> bool) -> Option<Tuple> {
+        let (&bound, chunk) = self.chunks.floor_mut(&from)?;
+        let at = chunk.position(from);
+        let found = chunk.get(at)?;
+        wanted(found).then_some(())?;
         chunk.remove(at);
         self.len -= 1;
         match chunk.len() {
@@ -102,7 +130,19 @@ impl TupleSet {
             }
             _ => {}
         }
-        true
+        Some(found)
+    }
+
+    /// Removes the tuples up to `last`, with one step per chunk.
+    pub(crate) fn remove_through(&mut self, last: Tuple) {
+        let Some((&bound, chunk)) = self.chunks.floor(&last) else { return };
+        let (rest, cut) = (Vec::from_iter(chunk.iter_from(0).filter(|tuple| *tuple > last)), chunk.len());
+        let before: usize = self.chunks.split_below(&bound).iter().map(|(_, chunk)| chunk.len()).sum();
+        self.len -= (before + cut - rest.len()) as u64;
+        match rest.is_empty() {
+            true => _ = self.chunks.remove(&bound),
+            false => self.store(bound, &rest, false),
+        }
     }
 
     /// Inserts or removes a tuple, and returns whether that changed the set.
@@ -116,16 +156,35 @@ impl TupleSet {
         loop {
             rows.clear();
             rows.extend(tuples.by_ref().take(ROWS_MAX));
-            let Some(&bound) = rows.first() else { return set };
-            set.len += rows.len() as u64;
-            set.store(bound, &rows, false);
+            if rows.is_empty() {
+                return set;
+            }
+            set.append(&rows);
         }
     }
 
-    /// The set of distinct tuples in any order.
-    pub(crate) fn from_unsorted(mut tuples: Vec<Tuple>) -> TupleSet {
-        tuples.sort_unstable();
-        TupleSet::from_sorted(tuples.into_iter())
+    /// Returns a copy with the tuples that `keeps` accepts, and with those in `added`, which must not be among them.
+    pub(crate) fn revised(&self, mut keeps: impl FnMut(&Tuple) -> bool, mut added: Vec<Tuple>) -> TupleSet {
+        added.sort_unstable();
+        let (mut set, mut added, mut rows) = (TupleSet::default(), added.into_iter().peekable(), Vec::new());
+        for (_, chunk) in self.chunks.iter() {
+            for tuple in chunk.iter_from(0).filter(&mut keeps) {
+                rows.extend(core::iter::from_fn(|| added.next_if(|new| *new < tuple)));
+                rows.push(tuple);
+            }
+            let full = rows.len() - rows.len() % ROWS_MAX;
+            set.append(&rows[..full]);
+            rows.drain(..full);
+        }
+        rows.extend(added);
+        set.append(&rows);
+        set
+    }
+
+    /// Adds ascending tuples that follow all others.
+    fn append(&mut self, tuples: &[Tuple]) {
+        self.len += tuples.len() as u64;
+        tuples.chunks(ROWS_MAX).for_each(|rows| self.store(rows[0], rows, false));
     }
 
     /// The tuples that are in only one of the sets, and whether that is this one. Shared chunks cost nothing.
@@ -220,11 +279,29 @@ mod tests {
             for (step, (kind, one, other)) in steps.into_iter().enumerate() {
                 let (old, old_model) = (set.clone(), model.clone());
                 // The set first grows, and then shrinks.
-                let inserts = if step < 700 { 90 } else { 10 };
+                let inserts = if step < 700 { 90 } else { 15 };
                 let near = model.range(one..).next().copied().unwrap_or(one);
                 match kind {
                     0 => set = TupleSet::from_sorted(model.iter().copied()),
                     1 => prop_assert_eq!(set.remove(one), model.remove(&one)),
+                    2 => {
+                        set = set.revised(|tuple| ![near, other].contains(tuple), alloc::vec![other]);
+                        model.remove(&near);
+                        model.insert(other);
+                    }
+                    3 if step % 8 == 0 => {
+                        set.remove_through(one.min(other));
+                        model.retain(|tuple| *tuple > one.min(other));
+                    }
+                    3..7 => {
+                        let new = [near[0], other[1], other[2]];
+                        prop_assert_eq!(set.replace(near, new), (model.remove(&near), model.insert(new)));
+                    }
+                    7..9 => {
+                        let found = model.range([one[0], one[1], 0]..=[one[0], one[1], u64::MAX]).next().copied();
+                        prop_assert_eq!(set.take(one[0], one[1], |c| c % 2 == 1), found.map(|tuple| tuple[2]));
+                        model.retain(|tuple| Some(*tuple) != found || tuple[2] % 2 == 0);
+                    }
                     kind if kind < inserts => prop_assert_eq!(set.insert(one), model.insert(one)),
                     _ => prop_assert_eq!(set.remove(near), model.remove(&near)),
                 }

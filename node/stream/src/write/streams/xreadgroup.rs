@@ -1,7 +1,7 @@
 //! XREADGROUP: delivers claimed, retried and new entries to a consumer, or returns the consumer's own pending
 //! entries.
 
-use crate::cold::Found;
+use crate::cold::{Found, PieceRef};
 use crate::command::{GroupReadId, Key, ReadLimits, Rule, Xreadgroup};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
@@ -207,6 +207,7 @@ fn deliver(
         active: !read.noack,
         acked: read.noack.then_some(acked),
         with_delivery: claim.is_some(),
+        shares_budget: read.keys.len() > 1,
     };
     if let Some(min_idle_ms) = claim {
         delivery.claim(entries, group, min_idle_ms, budget);
@@ -248,6 +249,8 @@ struct Delivery<'a> {
     acked: Option<&'a mut Vec<EntryId>>,
     /// Whether the reply includes each entry's idle time and earlier delivery count, as it does with CLAIM.
     with_delivery: bool,
+    /// Whether other streams are read with the same [`Budget`].
+    shares_budget: bool,
 }
 
 impl Delivery<'_> {
@@ -332,21 +335,38 @@ impl Delivery<'_> {
     }
 
     /// Delivers entries from the group's index. Their lanes take turns, but the reply is sorted by ID.
+    ///
+    /// Finding an entry is the most expensive step, and a follower needs it only for its size. Entries are therefore
+    /// measured only once their size could end the read.
     fn deliver_queued(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
         let (reader, mut taken) = (Reader { consumer: self.owner, now_ms: self.unit.now_ms }, Vec::new());
+        let (mut measured, mut piece_bytes) = (0, 0u64);
         while self.left > 0
             && !budget.is_spent()
             && let Some((id, is_retry)) = group.start_next(reader)
         {
-            let before = self.take(group, id, is_retry, Group::assign);
+            taken.push((id, self.take(group, id, is_retry, Group::assign)));
             self.left -= 1;
-            // Finding an entry is the most expensive step, and followers rarely need it.
-            let entry = (self.unit.want_reply || budget.counts_bytes()).then(|| entries.entry(id)).flatten();
-            budget.spend(entry.as_ref());
-            taken.extend(entry.map(|entry| (entry, before)));
+            budget.spend_count();
+            if budget.counts_bytes() {
+                piece_bytes = piece_bytes.saturating_add(entries.piece_of(id).map_or(0, PieceRef::bytes));
+                if !budget.outlasts((taken.len() - measured) as u64, piece_bytes) {
+                    measure(entries, &taken[measured..], budget);
+                    (measured, piece_bytes) = (taken.len(), 0);
+                }
+            }
         }
-        taken.sort_unstable_by_key(|(entry, _)| entry.id());
-        taken.iter().for_each(|(entry, before)| self.show(entry, *before));
+        if budget.counts_bytes() && (self.shares_budget || group.reads_at_cursor()) {
+            measure(entries, &taken[measured..], budget);
+        }
+        if self.unit.want_reply {
+            taken.sort_unstable_by_key(|(id, _)| *id);
+            for (entry, before) in
+                taken.into_iter().filter_map(|(id, before)| Some((entries.scattered_entry(id)?, before)))
+            {
+                self.show(&entry, before);
+            }
+        }
     }
 
     /// Gives a retry or a queued entry to the consumer, by calling `assign`. For a retry, returns its earlier delivery
@@ -414,6 +434,11 @@ impl Delivery<'_> {
         });
         self.list.read_ahead(entries);
     }
+}
+
+/// Subtracts the sizes of the `taken` entries from `budget`.
+fn measure(entries: &EntryStore, taken: &[(EntryId, Option<u64>)], budget: &mut Budget) {
+    taken.iter().for_each(|(id, _)| budget.spend_bytes(entries.scattered_entry(*id).as_ref()));
 }
 
 /// Returns the consumer's own pending entries after the ID `after`.

@@ -5,32 +5,31 @@
 
 use super::Flow;
 use super::key::KeyState;
-use super::summary::{Standing, SummaryBuilder};
+use super::summary::{Standing, SummaryRevision};
 use super::tag::{STAGES, Stage, Tag, UNKNOWN, id_of};
 use crate::command::{Limits, PRIORITIES, SchedulerState};
-use crate::containers::{CowMap, Debris, TupleDebris, TupleSet};
+use crate::containers::{NumberDebris, NumberSet, Revision, Tuple, TupleDebris, TupleSet};
 use alloc::vec::Vec;
-use core::mem::{replace, take};
 use weir_types::EntryId;
 
 /// Removing one entry on its own costs about as much as copying this many entries, or this many keys.
 const ENTRIES_PER_REMOVAL: u64 = 48;
-const KEYS_PER_REMOVAL: u64 = 8;
+const KEYS_PER_REMOVAL: u64 = 32;
 /// This many entries are always removed one by one.
 const REMOVALS_FEW: u64 = 64;
 
 /// Tables that have been replaced, and are being freed incrementally.
 pub(crate) struct FlowDebris {
-    keys: Debris<u64, KeyState>,
+    keys: NumberDebris<KeyState>,
     sets: Vec<TupleDebris>,
     /// An estimate of their memory.
     pub(crate) bytes: u64,
 }
 
 impl FlowDebris {
-    /// As [`Debris::drop_slice`].
+    /// As [`NumberDebris::drop_slice`].
     pub(crate) fn drop_slice(&mut self, budget: &mut usize) -> bool {
-        self.keys.drop_slice(budget, drop) || self.sets.iter_mut().any(|set| set.drop_slice(budget, drop))
+        self.keys.drop_slice(budget) || self.sets.iter_mut().any(|set| set.drop_slice(budget, drop))
     }
 }
 
@@ -58,69 +57,83 @@ impl Flow {
         let old = self.clone();
         // The number of removed entries for each tag, in ascending order.
         let mut dropped: Vec<(u64, u32)> = Vec::new();
-        self.by_tag = TupleSet::from_sorted(old.by_tag.iter().filter(|&[tag, ms, seq]| {
-            let stays = EntryId::new(ms, seq) > last
-                || Tag::decode(tag).is_some_and(|tag| tag.stage != Stage::Queued);
+        let stays = |&[tag, ms, seq]: &Tuple| {
+            let stays = EntryId::new(ms, seq) > last || !Tag::is_queued(tag);
             match dropped.last_mut() {
                 _ if stays => {}
                 Some((previous, count)) if *previous == tag => *count += 1,
                 _ => dropped.push((tag, 1)),
             }
             stays
-        }));
-        let rest = last.next().into_iter().flat_map(|first| old.queued.iter_from([first.ms, first.seq, 0]));
-        self.queued = TupleSet::from_sorted(rest);
-        let dropped = dropped.into_iter().filter_map(|(tag, count)| Some((Tag::decode(tag)?, count)));
-        self.rebuild_keys(dropped);
+        };
+        self.by_tag = old.by_tag.revised(stays, Vec::new());
+        self.queued.remove_through([last.ms, last.seq, u64::MAX]);
+
+        let dropped = dropped.iter().filter_map(|(tag, count)| Some((Tag::decode(*tag)?, *count)));
+        dropped.clone().for_each(|(tag, count)| self.count_rows(tag, -i64::from(count)));
+        let mut dropped = dropped.filter(|(tag, _)| tag.key != UNKNOWN).peekable();
+        self.revise_keys(&old, |number, key| {
+            let (mut lost, mut all_lost) = ([0; PRIORITIES], 0);
+            while let Some((tag, count)) = dropped.next_if(|(tag, _)| tag.key == number) {
+                (lost[tag.level.index()], all_lost) = (count, all_lost + u64::from(count));
+            }
+            if all_lost == 0 {
+                return Revision::Keep;
+            } else if all_lost == key.counts().total() && !key.has_restrictions() {
+                return Revision::Remove;
+            }
+            let mut key = key.clone();
+            key.lanes
+                .iter_mut()
+                .for_each(|lane| lane.counts[Stage::Queued as usize] -= lost[lane.level.index()]);
+            Revision::Replace(key)
+        });
         Some(old.into_debris())
     }
 
     /// Replaces the limits, but not KEYFIELD.
     pub(super) fn replace_limits(&mut self, limits: Limits) -> Option<FlowDebris> {
         let of_keys = |limits: &Limits| (limits.per_key, limits.key_rate.count);
-        let changed = of_keys(&replace(&mut self.state.limits, limits)) != of_keys(&self.state.limits);
-        (changed && !self.keys.is_empty()).then(|| {
-            let old = self.clone();
-            self.rebuild_keys(core::iter::empty());
-            old.into_debris()
-        })
+        let changes_keys = of_keys(&limits) != of_keys(&self.state.limits) && self.keys.len() > 0;
+        let old = changes_keys.then(|| self.clone());
+        self.state.limits = limits;
+        let old = old?;
+        self.revise_keys(&old, |_, key| {
+            // A key with one lane that has started nothing is ready under any limits.
+            let is_affected = key.used > 0 || key.lanes.len() > 1 || key.counts().pending() > 0;
+            if is_affected { Revision::Replace(key.clone()) } else { Revision::Keep }
+        });
+        Some(old.into_debris())
     }
 
-    /// Recomputes all that is derived from the keys. `dropped` has the numbers of entries that were removed from the
-    /// tables, in the order of their keys. Keys that this leaves unused are removed.
-    fn rebuild_keys(&mut self, dropped: impl Iterator<Item = (Tag, u32)>) {
-        let (old, mut dropped) = (take(&mut self.keys), dropped.peekable());
-        while let Some((tag, count)) = dropped.next_if(|(tag, _)| tag.key == UNKNOWN) {
-            self.count_rows(tag, -i64::from(count));
-        }
-        let (mut summary, mut names, mut key_bytes) = (SummaryBuilder::default(), Vec::new(), 0);
-        let kept = old.iter().filter_map(|(&number, key)| {
-            let mut lost = [0; PRIORITIES];
-            while let Some((tag, count)) = dropped.next_if(|(tag, _)| tag.key == number) {
-                self.count_rows(tag, -i64::from(count));
-                lost[tag.level.index()] = count;
+    /// Applies `revise` to each key in ascending order, and updates what is derived from those that it does not keep.
+    /// `old` is the state before the current change, and the tables and limits must already be the new ones.
+    fn revise_keys(&mut self, old: &Flow, mut revise: impl FnMut(u64, &KeyState) -> Revision<KeyState>) {
+        let (mut summary, mut removed, mut key_bytes) =
+            (SummaryRevision::default(), Vec::new(), self.key_bytes);
+        let standing =
+            |flow: &Flow, number, key: &KeyState| Standing::of(&flow.gate_of(number, key), flow.is_level7());
+        self.keys = old.keys.revised(|number, key| {
+            let mut revision = revise(number, key);
+            match &mut revision {
+                Revision::Keep => {}
+                Revision::Replace(new) => {
+                    new.set_readiness(self.gate_of(number, new).readiness());
+                    summary.update(number, &standing(old, number, key), Some(&standing(self, number, new)));
+                }
+                Revision::Remove => {
+                    summary.update(number, &standing(old, number, key), None);
+                    removed.push(number);
+                    key_bytes -= key.heap_bytes();
+                }
             }
-            let all_lost: u64 = lost.into_iter().map(u64::from).sum();
-            if all_lost > 0 && all_lost == key.counts().total() && !key.has_restrictions() {
-                return None;
-            }
-            let mut key = key.clone();
-            key.lanes
-                .iter_mut()
-                .for_each(|lane| lane.counts[Stage::Queued as usize] -= lost[lane.level.index()]);
-            key.set_readiness(self.gate_of(number, &key).readiness());
-            summary.add(number, &Standing::of(&self.gate_of(number, &key), self.is_level7()));
-            names.push((key.hash, number));
-            key_bytes += key.heap_bytes();
-            Some((number, key))
+            revision
         });
-        self.keys = CowMap::from_sorted(kept);
-        (self.summary, self.key_bytes) = (summary.build(), key_bytes);
-        if self.keys.len() < old.len() {
-            // The numbers ascend already, so a stable sort by hash orders the pairs.
-            names.sort_by_key(|(hash, _)| *hash);
-            self.by_name =
-                TupleSet::from_sorted(names.into_iter().map(|(hash, number)| [hash.into(), number, 0]));
+        self.key_bytes = key_bytes;
+        summary.apply(&mut self.summary);
+        self.track_running_keys();
+        if let Some(removed) = NumberSet::of(&removed) {
+            self.by_name = self.by_name.revised(|row| !removed.contains(row[1]), Vec::new());
         }
     }
 

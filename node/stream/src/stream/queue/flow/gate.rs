@@ -17,7 +17,18 @@ pub(super) struct Gate<'a> {
 
 impl<'a> Gate<'a> {
     pub(super) fn new(number: u64, key: &'a KeyState, limits: &'a Limits, by_tag: &'a TupleSet) -> Self {
-        Gate { number, key, counts: key.counts(), limits, by_tag }
+        Gate::with_counts(number, key, key.counts(), limits, by_tag)
+    }
+
+    /// Like [`Gate::new`], for a caller that already has [`KeyState::counts`].
+    pub(super) fn with_counts(
+        number: u64,
+        key: &'a KeyState,
+        counts: Counts,
+        limits: &'a Limits,
+        by_tag: &'a TupleSet,
+    ) -> Self {
+        Gate { number, key, counts, limits, by_tag }
     }
 
     /// The most entries of the key that may be pending.

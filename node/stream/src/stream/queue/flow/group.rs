@@ -39,17 +39,10 @@ impl Flow {
         if !self.is_indexed() {
             return;
         }
+        self.end_grace(id);
+        let Some(stage) = row.map(stage_of) else { return self.finish(id) };
         let from = self.tag_of(id);
-        if from.is_some_and(|tag| tag.stage == Stage::Parked) {
-            self.end_grace(id);
-        }
-        match row.map(stage_of) {
-            None if from.is_some_and(|tag| tag.stage == Stage::Dead) => {}
-            None => self.retag(id, from, None),
-            Some(stage) => {
-                self.retag(id, from, Some(from.map_or(Tag::unknown(stage), |tag| Tag { stage, ..tag })))
-            }
-        }
+        self.retag(id, from, Some(Tag { stage, ..from.unwrap_or(Tag::unknown(stage)) }));
     }
 
     /// Keeps a parked retry from the consumer at which it timed out until `until_ms`.
@@ -58,12 +51,14 @@ impl Flow {
     }
 
     fn end_grace(&mut self, id: EntryId) {
-        self.grace.get(id.ms, id.seq).map(|until_ms| self.grace.remove([id.ms, id.seq, until_ms]));
+        if self.grace.len() > 0 {
+            self.grace.take(id.ms, id.seq, |_| true);
+        }
     }
 
     /// Under ONDEAD PAUSE, makes an entry that is being dead-lettered keep blocking its ordering key.
     pub(crate) fn dead_letter(&mut self, id: EntryId) {
-        let has_field = |tag: &Tag| self.keys.get(&tag.key).is_none_or(|key| key.name.is_some());
+        let has_field = |tag: &Tag| self.keys.get(tag.key).is_none_or(|key| key.name.is_some());
         if let Some(tag) = self.tag_of(id).filter(|tag| self.state.limits.pause_on_dead && has_field(tag)) {
             self.retag(id, Some(tag), Some(Tag { stage: Stage::Dead, ..tag }));
         }
@@ -226,9 +221,7 @@ impl Group {
         if first_queued == Some(id) {
             flow.state.delivered_id = id.max(flow.state.delivered_id);
         }
-        if stage == Stage::Parked {
-            flow.end_grace(id);
-        }
+        flow.end_grace(id);
         self.drop_unused_flow();
         Some((id, stage == Stage::Parked))
     }

@@ -106,11 +106,12 @@ impl KeyState {
 
     /// The number of the key's entries in each stage.
     pub(super) fn counts(&self) -> Counts {
-        let mut sums = [0; STAGES.len()];
-        for lane in self.lanes.iter() {
-            sums.iter_mut().zip(lane.counts).for_each(|(sum, count)| *sum += u64::from(count));
+        match &self.lanes {
+            Lanes::One(lane) => Counts(lane.counts),
+            Lanes::Many(lanes) => Counts(lanes.iter().fold([0; STAGES.len()], |sums, lane| {
+                core::array::from_fn(|stage| sums[stage].wrapping_add(lane.counts[stage]))
+            })),
         }
-        Counts(sums)
     }
 
     pub(super) fn is_paused(&self) -> bool {
@@ -120,10 +121,6 @@ impl KeyState {
     /// Whether the key must be kept even if it has no entries.
     pub(super) fn has_restrictions(&self) -> bool {
         self.used > 0 || self.paused_until_ms > 0
-    }
-
-    pub(super) fn is_unused(&self) -> bool {
-        !self.has_restrictions() && self.lanes.iter().all(|lane| lane.counts == [0; STAGES.len()])
     }
 
     /// The memory that the key has allocated.
@@ -136,11 +133,11 @@ impl KeyState {
 
 /// See [`KeyState::counts`].
 #[derive(Clone, Copy)]
-pub(super) struct Counts([u64; STAGES.len()]);
+pub(super) struct Counts([u32; STAGES.len()]);
 
 impl Counts {
     pub(super) fn of(self, stage: Stage) -> u64 {
-        self.0[stage as usize]
+        self.0[stage as usize].into()
     }
 
     pub(super) fn pending(self) -> u64 {
@@ -148,6 +145,6 @@ impl Counts {
     }
 
     pub(super) fn total(self) -> u64 {
-        self.0.into_iter().sum()
+        self.0.into_iter().map(u64::from).sum()
     }
 }

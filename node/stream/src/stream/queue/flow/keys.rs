@@ -10,7 +10,7 @@ use weir_types::EntryId;
 
 impl Flow {
     pub(super) fn gate(&self, number: u64) -> Option<Gate<'_>> {
-        Some(self.gate_of(number, self.keys.get(&number)?))
+        Some(self.gate_of(number, self.keys.get(number)?))
     }
 
     pub(super) fn gate_of<'a>(&'a self, number: u64, key: &'a KeyState) -> Gate<'a> {
@@ -25,7 +25,7 @@ impl Flow {
         let (hash, mut from) = (u64::from(hash(name)), 0);
         loop {
             let [_, number, _] = self.by_name.ceiling([hash, from, 0]).filter(|row| row[0] == hash)?;
-            if self.keys.get(&number)?.name.as_deref() == name {
+            if self.keys.get(number)?.name.as_deref() == name {
                 return Some(number);
             }
             from = number + 1;
@@ -35,7 +35,7 @@ impl Flow {
     /// Returns the number of the key `name`. A new key gets a lane at `level`, behind all lanes that are waiting.
     pub(super) fn find_or_add_key(&mut self, name: Option<&[u8]>, level: Level, now_ms: u64) -> u64 {
         self.find_key(name).unwrap_or_else(|| {
-            self.state.last_key = 1 + self.keys.last().map_or(0, |(last, _)| *last).max(self.state.last_key);
+            self.state.last_key = 1 + self.keys.last().unwrap_or(0).max(self.state.last_key);
             let turn = if self.is_level7() { level7::first_turn(now_ms) } else { self.state.turn };
             self.insert_key(self.state.last_key, KeyState::new(name, Lanes::One(Lane::new(level, turn))));
             self.state.last_key
@@ -50,7 +50,7 @@ impl Flow {
     }
 
     fn remove_key(&mut self, number: u64) {
-        if let Some(key) = self.keys.remove(&number) {
+        if let Some(key) = self.keys.remove(number) {
             self.by_name.remove([key.hash.into(), number, 0]);
             self.key_bytes -= key.heap_bytes();
         }
@@ -73,29 +73,27 @@ impl Flow {
     /// The body of [`Flow::update_key`], which is compiled only once.
     fn update_key_with(&mut self, number: u64, change: &mut dyn FnMut(&mut KeyState)) -> bool {
         let (is_level7, limits, by_tag) = (self.is_level7(), &self.state.limits, &self.by_tag);
-        let Some(key) = self.keys.get_mut(&number) else { return false };
+        let Some(key) = self.keys.get_mut(number) else { return false };
         let before = Standing::of(&Gate::new(number, key, limits, by_tag), is_level7);
         self.key_bytes -= key.heap_bytes();
         change(key);
         self.key_bytes += key.heap_bytes();
-        key.set_readiness(Gate::new(number, key, limits, by_tag).readiness());
-        self.summary.update(
-            number,
-            &before,
-            &Standing::of(&Gate::new(number, key, limits, by_tag), is_level7),
-        );
-        let is_unused = key.is_unused();
-        if self.summary.totals.closed_in_flight > 0 && self.summary.running.is_none() {
-            self.summary.running = Some(self.running_keys());
-        }
+        let counts = key.counts();
+        key.set_readiness(Gate::with_counts(number, key, counts, limits, by_tag).readiness());
+        let after = Standing::of(&Gate::with_counts(number, key, counts, limits, by_tag), is_level7);
+        let is_unused = counts.total() == 0 && !key.has_restrictions();
+        self.summary.update(number, &before, &after);
+        self.track_running_keys();
         is_unused
     }
 
-    #[cold]
-    fn running_keys(&self) -> TupleSet {
-        let gates = self.keys.iter().map(|(number, key)| self.gate_of(*number, key));
-        let running = gates.filter(|gate| gate.is_open() && gate.counts.of(Stage::InFlight) > 0);
-        TupleSet::from_sorted(running.map(|gate| [gate.number, 0, 0]))
+    /// Creates [`super::Summary::running`] if it has become necessary.
+    pub(super) fn track_running_keys(&mut self) {
+        if self.summary.totals.closed_in_flight > 0 && self.summary.running.is_none() {
+            let gates = self.keys.iter().map(|(number, key)| self.gate_of(number, key));
+            let running = gates.filter(|gate| gate.is_open() && gate.counts.of(Stage::InFlight) > 0);
+            self.summary.running = Some(TupleSet::from_sorted(running.map(|gate| [gate.number, 0, 0])));
+        }
     }
 
     pub(super) fn tag_of(&self, id: EntryId) -> Option<Tag> {
@@ -124,8 +122,17 @@ impl Flow {
 
     /// Gives an entry another tag of the same key, and also applies `change` to that key.
     pub(super) fn restage(&mut self, id: EntryId, from: Tag, to: Tag, change: impl FnOnce(&mut KeyState)) {
-        let (added, removed, turn) =
-            (self.set_row(id, to, true), self.set_row(id, from, false), self.state.turn);
+        let (old, new) = ([id.ms, id.seq, from.encode()], [id.ms, id.seq, to.encode()]);
+        let (removed, added) = match (from.stage, to.stage) {
+            (Stage::Queued, Stage::Queued) => self.queued.replace(old, new),
+            (Stage::Queued, _) => (self.queued.remove(old), self.started.insert(new)),
+            (_, Stage::Queued) => (self.started.remove(old), self.queued.insert(new)),
+            _ => self.started.replace(old, new),
+        };
+        self.by_tag.replace([from.encode(), id.ms, id.seq], [to.encode(), id.ms, id.seq]);
+        self.count_rows(from, -i64::from(removed));
+        self.count_rows(to, added.into());
+        let turn = self.state.turn;
         self.update_key(to.key, |key| {
             count(key, to, added.into(), turn);
             count(key, from, -i32::from(removed), turn);
@@ -133,21 +140,33 @@ impl Flow {
         });
     }
 
-    /// Adds or removes one entry, and returns whether its key is then unused.
-    pub(super) fn set_tag(&mut self, id: EntryId, tag: Tag, present: bool) -> bool {
-        let (more, turn) = (if present { 1 } else { -1 }, self.state.turn);
-        self.set_row(id, tag, present) && self.update_key(tag.key, |key| count(key, tag, more, turn))
+    /// Stops tracking an entry that is no longer pending, unless it blocks its key as a dead letter.
+    pub(super) fn finish(&mut self, id: EntryId) {
+        let ends = |number| Tag::decode(number).is_some_and(|tag| tag.stage != Stage::Dead);
+        match self.started.take(id.ms, id.seq, ends).and_then(Tag::decode) {
+            Some(tag) if tag.stage == Stage::Dead => {}
+            Some(tag) => {
+                if self.follow_row(id, tag, false) {
+                    self.remove_key(tag.key);
+                }
+            }
+            None => self.retag(id, self.tag_of(id), None),
+        }
     }
 
-    /// Adds an entry to the tables or removes it, and returns whether that changed them. It does not update the key.
-    fn set_row(&mut self, id: EntryId, tag: Tag, present: bool) -> bool {
+    /// Adds or removes one entry, and returns whether its key is then unused.
+    pub(super) fn set_tag(&mut self, id: EntryId, tag: Tag, present: bool) -> bool {
         let table = if tag.stage == Stage::Queued { &mut self.queued } else { &mut self.started };
-        if !table.set([id.ms, id.seq, tag.encode()], present) {
-            return false;
-        }
+        table.set([id.ms, id.seq, tag.encode()], present) && self.follow_row(id, tag, present)
+    }
+
+    /// Updates the derived state after an entry was added to its table or removed from it. Returns whether its key is
+    /// then unused.
+    fn follow_row(&mut self, id: EntryId, tag: Tag, present: bool) -> bool {
+        let (more, turn) = (if present { 1 } else { -1 }, self.state.turn);
         self.by_tag.set([tag.encode(), id.ms, id.seq], present);
-        self.count_rows(tag, if present { 1 } else { -1 });
-        true
+        self.count_rows(tag, more.into());
+        self.update_key(tag.key, |key| count(key, tag, more, turn))
     }
 
     /// Updates the group's totals after entries with `tag` were added or removed.

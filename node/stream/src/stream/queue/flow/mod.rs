@@ -40,7 +40,7 @@ pub(crate) use report::{KeyOrder, KeyReport};
 pub(crate) use turns::Reader;
 
 use crate::command::{FlowState, Limits, PRIORITIES, SchedulerState, Selection};
-use crate::containers::{CowMap, TupleSet};
+use crate::containers::{NumberMap, TupleSet};
 use key::KeyState;
 use summary::Summary;
 use tag::STAGES;
@@ -51,7 +51,7 @@ pub(crate) struct Flow {
     pub(crate) state: FlowState,
     /// `None` while the group follows the rules of format level 7.
     scheduler: Option<SchedulerState>,
-    keys: CowMap<u64, KeyState>,
+    keys: NumberMap<KeyState>,
     /// The ID and tag of each queued entry. If the group stops being indexed, these entries stay queued, with an
     /// unknown key.
     queued: TupleSet,

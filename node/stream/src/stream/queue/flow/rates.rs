@@ -62,7 +62,7 @@ impl Flow {
             self.used = self.used.wrapping_add(1);
         }
         let is_limited =
-            limits.key_rate.count > 0 && self.keys.get(&key).is_some_and(|key| key.name.is_some());
+            limits.key_rate.count > 0 && self.keys.get(key).is_some_and(|key| key.name.is_some());
         if is_limited {
             record(&mut self.key_usage, at_ms, key);
         }

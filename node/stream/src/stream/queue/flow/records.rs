@@ -4,7 +4,7 @@ use super::key::{KeyState, Lane};
 use super::tag::{KEY_END, Level, STAGES, Tag, UNKNOWN, id_of};
 use super::{Flow, level7};
 use crate::command::{FILTER_PATTERNS_MAX, FlowRecord, FlowTable, KeyLanes, LaneRecord};
-use crate::containers::{Start, Tuple, TupleSet, pack, unpack};
+use crate::containers::{Tuple, TupleSet, pack, unpack};
 use crate::stream::Group;
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
@@ -70,11 +70,11 @@ pub(crate) fn flow_changes<'a>(
     let goes_back = flow.is_level7() && old.is_some_and(|old| !old.is_level7());
     let old = old.filter(|_| !goes_back);
     let keys = move || flow.keys.diff(old.map(|old| &old.keys));
-    let mut put = keys().filter_map(|pair| {
-        let [old, new] = [pair.0, pair.1].map(|key| key.map(|(number, key)| key_lanes(*number, key)));
+    let mut put = keys().filter_map(|(number, (old, new))| {
+        let [old, new] = [old, new].map(|key| key.map(|key| key_lanes(number, key)));
         new.filter(|new| old.as_ref() != Some(new))
     });
-    let mut gone = keys().filter_map(|(old, new)| Some(old.filter(|_| new.is_none())?.0));
+    let mut gone = keys().filter(|(_, (_, new))| new.is_none()).map(|(number, _)| number);
     let rows = move |present: bool| {
         flow.tables().iter().filter(move |_| present || old.is_some()).flat_map(move |&table| {
             let edits = flow.table(table).differences(old.map(|old| old.table(table)));
@@ -113,8 +113,7 @@ impl Group {
             }
             FlowPosition::Scheduler => (flow.scheduler_record()?, first_key),
             FlowPosition::Keys { from } => {
-                let mut keys =
-                    flow.keys.iter_from(Start::At(&from)).map(|(number, key)| key_lanes(*number, key));
+                let mut keys = flow.keys.iter_from(from).map(|(number, key)| key_lanes(number, key));
                 let record = flow.keys_record(batch(&mut keys).unwrap_or_default());
                 (
                     record,
@@ -203,7 +202,7 @@ impl Flow {
     /// reuses the numbers. A lane that the record lacks must be empty by then.
     fn restore_key(&mut self, record: &KeyLanes) -> Option<()> {
         let number = Some(record.number).filter(|number| (1..KEY_END).contains(number))?;
-        let known = self.keys.get(&number);
+        let known = self.keys.get(number);
         let lanes = record.lanes.iter().map(|lane| {
             let level = Level::of_priority(lane.priority)?;
             let counts = known.and_then(|key| key.lane(level)).map_or([0; STAGES.len()], |lane| lane.counts);
@@ -249,7 +248,7 @@ impl Flow {
     fn restore_entry(&mut self, row: Tuple, tag: Tag, present: bool) -> Option<()> {
         let has_lane = match tag.key {
             UNKNOWN => tag == Tag::unknown(tag.stage),
-            number => self.keys.get(&number).is_some_and(|key| key.lane(tag.level).is_some()),
+            number => self.keys.get(number).is_some_and(|key| key.lane(tag.level).is_some()),
         };
         has_lane.then(|| _ = self.set_tag(id_of(row), tag, present))
     }

@@ -95,7 +95,7 @@ impl Flow {
     /// Whether XGROUP PAUSE has paused the key `name`.
     pub(crate) fn has_pause(&self, name: &[u8]) -> bool {
         self.find_key(Some(name))
-            .and_then(|number| self.keys.get(&number))
+            .and_then(|number| self.keys.get(number))
             .is_some_and(|key| key.paused_until_ms > 0)
     }
 }
@@ -114,12 +114,12 @@ impl Group {
     pub(crate) fn list_keys(&self, order: KeyOrder, count: usize, now_ms: u64) -> Vec<KeyReport<'_>> {
         let (Some(flow), mut best) = (self.flow.as_deref(), BinaryHeap::new()) else { return Vec::new() };
         for (number, key) in flow.keys.iter() {
-            let report = self.report(&flow.gate_of(*number, key), now_ms);
+            let report = self.report(&flow.gate_of(number, key), now_ms);
             let Some(oldest) = report.oldest.or_else(|| key.is_paused().then_some(EntryId::MAX)) else {
                 continue;
             };
             let severity = if order == KeyOrder::BlockedFirst { severity(report.reason) } else { 0 };
-            best.push((severity, oldest, *number));
+            best.push((severity, oldest, number));
             if best.len() > count {
                 best.pop();
             }

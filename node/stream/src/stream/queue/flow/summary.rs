@@ -5,9 +5,8 @@ use super::key::{KeyState, Lane};
 use super::level7;
 use super::tag::{Level, Stage};
 use crate::command::PRIORITIES;
-use crate::containers::{Tuple, TupleSet};
+use crate::containers::{NumberSet, Tuple, TupleSet};
 use alloc::vec::Vec;
-use core::mem::take;
 
 /// The ready lanes of one priority level, in the order in which they are served. A row is a lane's *rank*: (1 + its
 /// entries in flight, its turn, its key).
@@ -85,6 +84,10 @@ impl Place {
 }
 
 impl Standing {
+    fn is_running(&self) -> bool {
+        self.totals.open_in_flight > 0
+    }
+
     /// Uses the readiness that is cached in the key's lanes.
     pub(super) fn of(gate: &Gate<'_>, is_level7: bool) -> Standing {
         let (mut places, mut is_ready) = ([None; PRIORITIES], false);
@@ -130,9 +133,8 @@ impl Summary {
             self.pauses.remove([before.paused_until_ms, number, 0]);
             self.pauses.set([after.paused_until_ms, number, 0], after.paused_until_ms > 0);
         }
-        let is_running = |standing: &Standing| standing.totals.open_in_flight > 0;
-        if let Some(running) = self.running.as_mut().filter(|_| is_running(before) != is_running(after)) {
-            running.set([number, 0, 0], is_running(after));
+        if let Some(running) = self.running.as_mut().filter(|_| before.is_running() != after.is_running()) {
+            running.set([number, 0, 0], after.is_running());
         }
         self.totals.replace(&before.totals, &after.totals);
     }
@@ -142,31 +144,42 @@ impl Summary {
     }
 }
 
-/// Builds a [`Summary`] from all keys at once, which is much faster than one update for each.
+/// Collects the changes of many keys, and applies them in one pass over each ring. The pauses must not change.
 #[derive(Default)]
-pub(super) struct SummaryBuilder {
+pub(super) struct SummaryRevision {
+    /// The keys whose rows are removed, in ascending order, and the rows that replace them.
+    moved: Vec<u64>,
     rings: [Vec<Tuple>; RINGS],
-    pauses: Vec<Tuple>,
     running: Vec<Tuple>,
+    /// The change of each total, which wraps around if it is negative.
     totals: Totals,
 }
 
-impl SummaryBuilder {
-    pub(super) fn add(&mut self, number: u64, standing: &Standing) {
-        for place in standing.places.iter().flatten() {
+impl SummaryRevision {
+    /// Records the change of a key, or with `None` its removal. Keys must be recorded in ascending order.
+    pub(super) fn update(&mut self, number: u64, before: &Standing, after: Option<&Standing>) {
+        self.totals.replace(&before.totals, &after.map(|after| after.totals).unwrap_or_default());
+        if after
+            .is_some_and(|after| after.places == before.places && after.is_running() == before.is_running())
+        {
+            return;
+        }
+        self.moved.push(number);
+        let Some(after) = after else { return };
+        for place in after.places.iter().flatten() {
             self.rings[usize::from(place.ring)].push(place.rank(number));
         }
-        self.pauses.extend((standing.paused_until_ms > 0).then_some([standing.paused_until_ms, number, 0]));
-        self.running.extend((standing.totals.open_in_flight > 0).then_some([number, 0, 0]));
-        self.totals.replace(&Totals::default(), &standing.totals);
+        self.running.extend(after.is_running().then_some([number, 0, 0]));
     }
 
-    pub(super) fn build(mut self) -> Summary {
-        Summary {
-            rings: self.rings.each_mut().map(|ranks| TupleSet::from_unsorted(take(ranks))),
-            pauses: TupleSet::from_unsorted(self.pauses),
-            running: (self.totals.closed_in_flight > 0).then(|| TupleSet::from_unsorted(self.running)),
-            totals: self.totals,
+    pub(super) fn apply(self, summary: &mut Summary) {
+        summary.totals.replace(&Totals::default(), &self.totals);
+        let Some(moved) = NumberSet::of(&self.moved) else { return };
+        for (ring, added) in summary.rings.iter_mut().zip(self.rings) {
+            *ring = ring.revised(|rank| !moved.contains(rank[2]), added);
+        }
+        if let Some(running) = &mut summary.running {
+            *running = running.revised(|row| !moved.contains(row[0]), self.running);
         }
     }
 }

@@ -68,6 +68,11 @@ impl Tag {
         self.key << 6 | (self.stage as u64) << 3 | u64::from(self.level.0)
     }
 
+    /// Whether the encoded tag `number` is that of a queued entry.
+    pub(super) fn is_queued(number: u64) -> bool {
+        number >> 3 & 7 == Stage::Queued as u64
+    }
+
     pub(super) fn decode(number: u64) -> Option<Tag> {
         let (stage, level) = (STAGES.get(number as usize >> 3 & 7)?, Level::ALL.get(number as usize & 7)?);
         Some(Tag { key: number >> 6, level: *level, stage: *stage })

@@ -96,9 +96,13 @@ impl Flow {
     }
 
     /// The rank of the first lane of `level` that has an entry for the reader.
+    #[inline]
     fn front(&self, level: Level, demand: &Demand<'_>) -> Option<Tuple> {
         let (fresh, retrying) =
             (self.summary.ring(level, Stage::Queued), self.summary.ring(level, Stage::Parked));
+        if fresh.len() + retrying.len() == 0 {
+            return None;
+        }
         let fresh = fresh.first().filter(|_| demand.new > 0);
         if retrying.len() == 0 || demand.retries == 0 {
             return fresh;
@@ -121,7 +125,7 @@ impl Flow {
             turn.apply(key, level);
             key.lanes.iter_mut().filter(|lane| lane.level < level).for_each(|lane| lane.passed = 0);
         });
-        if passes_lane && self.keys.get(&tag.key).is_some_and(|key| !is_ready_below(key, level)) {
+        if passes_lane && self.keys.get(tag.key).is_some_and(|key| !is_ready_below(key, level)) {
             self.update_key(tag.key, |key| {
                 let lane = key.lane_mut(level, 0);
                 lane.passed = lane.passed.saturating_add(1);
