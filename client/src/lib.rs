@@ -54,7 +54,8 @@
 //! - [`Topic`] partitions entries by key across several streams, and divides the partitions among the
 //!   members of a group.
 //! - [`Client::read_many`] and [`Client::consume_many`] merge streams from different shards.
-//! - [`Policy`] makes the server retry and dead-letter a group's entries, keep their order per key, and limit their rate.
+//! - [`Policy`] makes the server retry and dead-letter a group's entries, keep their order per key, limit their rate,
+//!   deliver urgent ones first, and filter them.
 //! - [`Client::xschedule`] appends an entry later, and [`Client::xschedule_series`] does so repeatedly.
 //! - [`Client::eval`], [`Client::optimistic_transaction`] and [`Client::scan`] cover scripts, `WATCH` and `SCAN`.
 //! - With the `serde` feature, `Add::from_serde` and `Entry::to_serde` convert between entries and your own types.
@@ -127,11 +128,11 @@ mod tests;
 pub use arg::{AsBytes, AsText, ToArg};
 pub use client::{Call, Client};
 pub use commands::{
-    Add, AddId, AutoClaimed, Claimed, ConsumerInfo, Due, Eval, ExpireIf, FlowInfo, GroupInfo, GroupStart,
-    KeyInfo, Nack, OnDead, PendingEntry, PendingSummary, Policy, PolicyInfo, Rate, Raw, Recurrence, Refs,
-    Removal, Retention, Scan, Script, Set, SetRetention, StreamInfo, Timer, Transaction, Trim, WaitReason,
-    Watch, XAdd, XAutoClaim, XClaim, XClaimIds, XGroupPause, XGroupResume, XPending, XRange, XRead,
-    XReadGroup, XReadGroupClaim, XSchedule, XScheduleList,
+    Add, AddId, AutoClaimed, Claimed, ConsumerInfo, Due, EntryFilter, Eval, ExpireIf, FlowInfo, GroupInfo,
+    GroupStart, KeyInfo, Nack, OnDead, PendingEntry, PendingSummary, Policy, PolicyInfo, Rate, Raw,
+    Recurrence, Refs, Removal, Retention, Scan, Script, Set, SetRetention, StreamInfo, Timer, Transaction,
+    Trim, WaitReason, Watch, XAdd, XAutoClaim, XClaim, XClaimIds, XGroupPause, XGroupResume, XPending,
+    XRange, XRead, XReadGroup, XReadGroupClaim, XSchedule, XScheduleList,
 };
 pub use entry::{Entry, EntryId};
 pub use error::{Error, Fate, ServerError};

@@ -1,12 +1,12 @@
 //! Pauses of a group or of one of its keys, and what holds its entries back.
 
 use super::{awaits, millis};
-use crate::EntryId;
+#[cfg(doc)]
+use crate::Policy;
 use crate::client::{Call, Client};
 use crate::command::Cmd;
 use crate::reply::{Fields, FromValue};
-#[cfg(doc)]
-use crate::{Error, Policy};
+use crate::{EntryId, Error};
 use bytes::Bytes;
 use std::time::Duration;
 use weir_resp::Value;
@@ -120,6 +120,9 @@ pub struct KeyInfo {
     pub reason: WaitReason,
     /// The Unix time in milliseconds at which the pause or back-off ends.
     pub until_ms: Option<u64>,
+    /// The most urgent priority among its unfinished entries, from 1 to 5, if the group has a
+    /// [`Policy::priority_field`].
+    pub priority: Option<u64>,
 }
 
 impl FromValue for KeyInfo {
@@ -134,6 +137,7 @@ impl FromValue for KeyInfo {
             age: Duration::from_millis(fields.get("age")?),
             reason: fields.get("reason")?,
             until_ms: fields.get("until")?,
+            priority: fields.get("priority")?,
         })
     }
 }
@@ -160,6 +164,11 @@ pub struct FlowInfo {
     pub paused_keys: u64,
     /// The number of keys that have used up [`Policy::key_rate`].
     pub throttled_keys: u64,
+    /// [`queued`](#structfield.queued) for each of the five priorities, the most urgent first. It is empty unless the
+    /// group has priorities or a filter.
+    pub queued_by_priority: Vec<u64>,
+    /// The total number of entries that the group's filter has rejected.
+    pub filtered: u64,
 }
 
 impl FromValue for FlowInfo {
@@ -175,6 +184,8 @@ impl FromValue for FlowInfo {
             ready_keys: fields.get("ready-keys")?,
             paused_keys: fields.get("paused-keys")?,
             throttled_keys: fields.get("throttled-keys")?,
+            queued_by_priority: fields.get("queued-by-priority")?,
+            filtered: fields.get::<Option<u64>>("filtered")?.unwrap_or(0),
         })
     }
 }
@@ -225,6 +236,37 @@ impl Client {
         count: u64,
     ) -> Call<Vec<KeyInfo>> {
         self.call(Cmd::read("XINFO KEYS").key(stream).arg(group).arg("COUNT").int(count))
+    }
+
+    /// Like [`Client::xinfo_keys`], but lists the blocked keys first: those that wait for a dead letter, an exhausted
+    /// entry, a pause or a back-off.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Server`] with code `NOGROUP` if the group does not exist, or `ERR` below format level 8.
+    pub fn xinfo_keys_blocked_first(
+        &self,
+        stream: impl AsRef<[u8]>,
+        group: impl AsRef<[u8]>,
+        count: u64,
+    ) -> Call<Vec<KeyInfo>> {
+        self.call(Cmd::read("XINFO KEYS").key(stream).arg(group).arg("BLOCKED").arg("COUNT").int(count))
+    }
+
+    /// Looks up one ordering key, in constant time. Returns `None` if it has no unfinished entries, no pause, and no
+    /// deliveries in the window of [`Policy::key_rate`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Client::xinfo_keys_blocked_first`].
+    pub async fn xinfo_key(
+        &self,
+        stream: impl AsRef<[u8]>,
+        group: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<Option<KeyInfo>, Error> {
+        let cmd = Cmd::read("XINFO KEYS").key(stream).arg(group).arg("KEY").arg(value);
+        Ok(self.call::<Vec<KeyInfo>>(cmd).await?.pop())
     }
 
     /// Returns the state of a group's pauses, rates and keys. The group needs no policy.

@@ -58,7 +58,8 @@ pub struct GroupInfo {
     pub consumers: u64,
     /// The number of entries that were delivered but not yet acknowledged.
     pub pending: u64,
-    /// The ID of the last entry delivered to the group.
+    /// The ID of the last entry delivered to the group. If a [`Policy`](crate::Policy) reorders or filters entries, all
+    /// entries up to this ID have been delivered or filtered out, and some later ones may have been too.
     pub last_delivered_id: EntryId,
     /// The number of entries that the group has read, if the server can determine it.
     pub entries_read: Option<u64>,

@@ -24,7 +24,7 @@ pub use groups::GroupStart;
 pub use info::{ConsumerInfo, GroupInfo, StreamInfo};
 pub use keys::{ExpireIf, Set};
 pub use pending::{AutoClaimed, Nack, PendingEntry, PendingSummary, XAutoClaim, XClaim, XClaimIds, XPending};
-pub use policy::{OnDead, Policy, PolicyInfo, Rate};
+pub use policy::{EntryFilter, OnDead, Policy, PolicyInfo, Rate};
 pub use reads::{Claimed, XRange, XRead, XReadGroup, XReadGroupClaim};
 pub use retention::{Retention, SetRetention};
 pub use scan::Scan;

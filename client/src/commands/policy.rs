@@ -1,4 +1,4 @@
-//! Group policies: retries, dead letters and limits that the server applies.
+//! Group policies: retries, dead letters, limits, priorities and filters that the server applies.
 
 use super::millis;
 #[cfg(doc)]
@@ -9,6 +9,9 @@ use crate::reply::{Fields, FromValue};
 use bytes::Bytes;
 use std::time::Duration;
 use weir_resp::Value;
+
+/// The server's default for `PRIORITYRATIO`.
+const PRIORITY_RATIO_DEFAULT: u64 = 10;
 
 /// The delivery policy of a consumer group. The default redelivers released entries at once, without a limit.
 ///
@@ -39,6 +42,31 @@ pub struct Policy {
     pub rate: Option<Rate>,
     /// The same limit for each key (`KEYRATE`).
     pub key_rate: Option<Rate>,
+    /// The field whose value is an entry's priority, from `1` (urgent) to `5`. Any other value, or none, counts as `3`
+    /// (`PRIORITYFIELD`).
+    pub priority_field: Option<Bytes>,
+    /// The number of deliveries that may pass over less urgent entries before one of those is delivered. The default
+    /// is 10, and 0 makes priorities strict. It applies only with `priority_field` (`PRIORITYRATIO`).
+    pub priority_ratio: u64,
+    /// Selects the entries that the group receives (`FILTER`).
+    pub filter: Option<EntryFilter>,
+}
+
+/// The condition that an entry must meet to be delivered to a group, set with [`Policy::filter`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EntryFilter {
+    /// The field to test. An entry without it does not match.
+    pub field: Bytes,
+    /// From 1 to 64 patterns, one of which must match. Each is an exact value, or a prefix followed by `*`.
+    pub patterns: Vec<Bytes>,
+}
+
+impl EntryFilter {
+    fn read(fields: &mut Fields) -> Result<Option<EntryFilter>, Value> {
+        let (field, patterns) = (fields.get::<Option<Bytes>>("filterfield")?, fields.get("filter")?);
+        Ok(field.map(|field| EntryFilter { field, patterns }))
+    }
 }
 
 /// What a dead letter does to its key.
@@ -82,6 +110,9 @@ impl Default for Policy {
             on_dead: OnDead::Release,
             rate: None,
             key_rate: None,
+            priority_field: None,
+            priority_ratio: PRIORITY_RATIO_DEFAULT,
+            filter: None,
         }
     }
 }
@@ -143,6 +174,47 @@ impl Policy {
         Policy { key_rate: Some(Rate { count, window }), ..self }
     }
 
+    /// Sets [`priority_field`](#structfield.priority_field).
+    pub fn priority_field(self, field: impl AsRef<[u8]>) -> Policy {
+        Policy { priority_field: Some(Bytes::copy_from_slice(field.as_ref())), ..self }
+    }
+
+    /// Sets [`priority_ratio`](#structfield.priority_ratio).
+    pub fn priority_ratio(self, deliveries: u64) -> Policy {
+        Policy { priority_ratio: deliveries, ..self }
+    }
+
+    /// Sets [`filter`](#structfield.filter). Each pattern is an exact value, or a prefix followed by `*`.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let policy = weir_client::Policy::default().filter("type", ["email", "sms:*"]);
+    /// ```
+    pub fn filter<P: AsRef<[u8]>>(
+        self,
+        field: impl AsRef<[u8]>,
+        patterns: impl IntoIterator<Item = P>,
+    ) -> Policy {
+        let field = Bytes::copy_from_slice(field.as_ref());
+        let patterns = patterns.into_iter().map(|pattern| Bytes::copy_from_slice(pattern.as_ref())).collect();
+        Policy { filter: Some(EntryFilter { field, patterns }), ..self }
+    }
+
+    /// Appends the options for priorities and the filter, if they are in use. Older servers reject them.
+    fn append_selection(&self, cmd: &mut Cmd) {
+        if let Some(field) = &self.priority_field {
+            cmd.args.push("PRIORITYFIELD").push(field);
+            cmd.args.push("PRIORITYRATIO").push_int(self.priority_ratio);
+        }
+        if let Some(EntryFilter { field, patterns }) = &self.filter {
+            cmd.args.push("FILTER").push(field).push_int(patterns.len());
+            for pattern in patterns {
+                cmd.args.push(pattern);
+            }
+        }
+    }
+
     /// Appends the options for keys and rates. Defaults are omitted, because older servers reject these options.
     fn append_limits(&self, cmd: &mut Cmd) {
         if let Some(field) = &self.key_field {
@@ -178,6 +250,9 @@ impl Policy {
             },
             rate: Rate::read(fields, "rate")?,
             key_rate: Rate::read(fields, "keyrate")?,
+            priority_field: fields.get("priorityfield")?,
+            priority_ratio: fields.get::<Option<u64>>("priorityratio")?.unwrap_or(PRIORITY_RATIO_DEFAULT),
+            filter: EntryFilter::read(fields)?,
         })
     }
 }
@@ -204,7 +279,8 @@ pub struct PolicyInfo {
     pub dead_lettered: u64,
     /// The total number of pending entries that were given up because they were trimmed or deleted.
     pub dropped: u64,
-    /// The number of entries that `RETAIN-UNACKED` keeps because every group passed over them unfinished.
+    /// The number of entries that `RETAIN-UNACKED` keeps because every group passed over them unfinished, or
+    /// filtered them out.
     pub skipped: u64,
 }
 
@@ -229,8 +305,8 @@ impl Client {
     /// The server then redelivers entries that time out or are released with [`Client::xnack`]. A
     /// [`Worker`](crate::Worker) follows the policy instead of its own retry options.
     ///
-    /// **Options that `policy` does not set are turned off**, including a key field or rate that an operator has set.
-    /// To keep them, edit the result of [`Client::xgroup_policy`].
+    /// **Options that `policy` does not set are turned off**, including a key field, rate, priority field or filter
+    /// that an operator has set. To keep them, edit the result of [`Client::xgroup_policy`].
     ///
     /// # Examples
     ///
@@ -250,7 +326,8 @@ impl Client {
     /// # Errors
     ///
     /// Returns [`Error::CrossSlot`] if the dead-letter stream is in another slot. Returns [`Error::Server`] with
-    /// code `NOGROUP` if the group does not exist, or `ERR` if a value is out of range or the server has no policies.
+    /// code `NOGROUP` if the group does not exist, or `ERR` if a value is out of range or the server lacks an option.
+    /// Priorities and filters need format level 8.
     pub fn xgroup_set_policy(
         &self,
         key: impl AsRef<[u8]>,
@@ -276,6 +353,7 @@ impl Client {
             cmd = cmd.arg("DEADLETTER").key(stream);
         }
         policy.append_limits(&mut cmd);
+        policy.append_selection(&mut cmd);
         self.call(cmd.idempotent())
     }
 
@@ -288,7 +366,7 @@ impl Client {
         self.call(Cmd::read("XGROUP POLICY").key(key).arg(group))
     }
 
-    /// Removes the policy of a group, with its keys and rates. Pending entries stay pending.
+    /// Removes the policy of a group, with its keys, rates, priorities and filter. Pending entries stay pending.
     ///
     /// The call is retried after a lost reply.
     ///

@@ -104,7 +104,8 @@ impl Client {
     /// [`WorkDone::dead_lettered`] and [`WorkDone::claimed`] do not grow.
     ///
     /// With a [key field](crate::Policy::key_field), each key's entries start in order at any concurrency, and by
-    /// default one at a time.
+    /// default one at a time. With a [priority field](crate::Policy::priority_field), an urgent entry waits only for
+    /// the entries that the worker has [prefetched](WorkerBuilder::prefetch).
     ///
     /// The worker reads the policy every second. If the server has no policies, or the user may not read them, it
     /// uses its own options and asks again every minute.
@@ -184,7 +185,7 @@ impl WorkerBuilder {
     /// Sets the maximum number of handlers that run concurrently.
     ///
     /// The default is 1, which processes entries in ID order. A failing entry then delays the entries
-    /// after it.
+    /// after it. A [group policy](Client::worker#group-policy) can change both.
     pub fn concurrency(mut self, handlers: usize) -> Self {
         self.config.concurrency = handlers.max(1);
         self

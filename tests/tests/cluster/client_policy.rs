@@ -1,6 +1,7 @@
 //! The client's calls for policies, timers and retention, and its worker under a policy.
 
 mod keys;
+mod priorities;
 
 use crate::client_commands::{LossyProxy, plain_address};
 use std::sync::atomic::Ordering;

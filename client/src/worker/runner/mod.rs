@@ -320,10 +320,9 @@ impl Runner {
         if stopping {
             self.give_back();
         }
-        if let Some(ack_wait) =
-            self.policy().filter(|policy| policy.key_field.is_some()).and_then(|policy| policy.ack_wait)
-        {
-            return self.start_keyed(now, ack_wait);
+        if self.policy().is_some_and(|policy| policy.key_field.is_some() || policy.priority_field.is_some()) {
+            self.discard_overtaken(now);
+            return self.start_in_delivery_order();
         }
         let in_order = self.config.concurrency == 1;
         let retries = self.policy().is_none();
@@ -466,6 +465,10 @@ impl Runner {
 }
 
 impl Job {
+    fn is_ready(&self) -> bool {
+        matches!(self.state, State::Ready)
+    }
+
     fn has_failed(&self) -> bool {
         matches!(self.state, State::Waits(_) | State::Doomed(..))
     }

@@ -3,7 +3,7 @@
 //! The worker then only renews the entries that it holds, and releases those that fail. It reads the policy
 //! periodically, so that one can be set, changed or removed while it runs.
 
-use super::{ACKS_MAX, Event, Job, Runner, State};
+use super::{ACKS_MAX, Event, Job, Runner};
 use crate::error::{Error, Fate};
 use crate::worker::ops::{self, Releases};
 use crate::worker::{LEASE_MIN, Taken};
@@ -43,12 +43,17 @@ impl Runner {
         limits.flatten().fold(self.config.lease, Duration::min).max(LEASE_MIN)
     }
 
-    /// Starts handlers in the order of delivery. In ID order, one key's old backlog would starve the other keys.
-    pub(super) fn start_keyed(&mut self, now: Instant, ack_wait: Duration) {
-        let is_ready = |job: &Job| matches!(job.state, State::Ready);
-        // Without a renewal, the server has taken the entry back, and later entries of its key may be finished.
-        self.jobs.retain(|_, job| !is_ready(job) || now < job.held_since + ack_wait.max(LEASE_MIN));
-        let ready = self.jobs.iter().filter(|(_, job)| is_ready(job));
+    /// With ordering keys, discards the prefetched entries that were not renewed in time. The server has taken them
+    /// back, and later entries of their keys may be finished.
+    pub(super) fn discard_overtaken(&mut self, now: Instant) {
+        let keyed = self.policy().filter(|policy| policy.key_field.is_some());
+        let Some(ack_wait) = keyed.and_then(|policy| policy.ack_wait) else { return };
+        self.jobs.retain(|_, job| !job.is_ready() || now < job.held_since + ack_wait.max(LEASE_MIN));
+    }
+
+    /// Starts handlers in the order of delivery. In ID order, an old backlog would starve other keys and urgent entries.
+    pub(super) fn start_in_delivery_order(&mut self) {
+        let ready = self.jobs.iter().filter(|(_, job)| job.is_ready());
         let mut ready: BinaryHeap<_> = ready.map(|(id, job)| Reverse((job.arrival, *id))).collect();
         while self.running < self.config.concurrency
             && let Some(Reverse((_, id))) = ready.pop()

@@ -2,14 +2,16 @@
 //!
 //! One task per slot reads that slot's streams into a shared bounded queue.
 
+mod group_reader;
+
 use crate::commands::GroupStart;
 use crate::error::Error;
-use crate::reply::Streams;
 use crate::slot::key_slot;
 use crate::{Entry, EntryId};
 use crate::{client::Client, router::jittered};
 use bytes::Bytes;
 use futures_util::Stream;
+use group_reader::GroupReader;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -148,24 +150,18 @@ impl Client {
         streams: impl IntoIterator<Item = K>,
     ) -> Result<ConsumeMany, Error> {
         let (group, consumer) = (group.as_ref(), consumer.as_ref());
-        let mut slots: BTreeMap<u16, BTreeMap<Bytes, EntryId>> = BTreeMap::new();
+        let mut slots: BTreeMap<u16, Vec<Bytes>> = BTreeMap::new();
         for key in streams {
             let key = Bytes::copy_from_slice(key.as_ref());
             match self.xgroup_create(&key, group, GroupStart::First).await {
                 Err(Error::Server(error)) if error.code() == "BUSYGROUP" => {}
                 other => other?,
             }
-            slots.entry(key_slot(&key)).or_default().insert(key, EntryId::MIN);
+            slots.entry(key_slot(&key)).or_default().push(key);
         }
         let (into, queue) = mpsc::channel(QUEUE);
         for streams in slots.into_values() {
-            let reader = GroupReader {
-                client: self.clone(),
-                group: Bytes::copy_from_slice(group),
-                consumer: Bytes::copy_from_slice(consumer),
-                streams,
-                into: into.clone(),
-            };
+            let reader = GroupReader::new(self.clone(), (group, consumer), streams, into.clone());
             self.env().spawn.spawn("weir-client group reader", Box::pin(reader.run()));
         }
         Ok(ConsumeMany { queue })
@@ -217,79 +213,6 @@ async fn follow(
                 let _ = into.send(Err(error)).await;
                 return;
             }
-        }
-    }
-}
-
-/// Reads streams of one slot as a consumer.
-struct GroupReader {
-    client: Client,
-    group: Bytes,
-    consumer: Bytes,
-    /// The highest ID queued for the caller, per stream. Recovery resumes after it.
-    streams: BTreeMap<Bytes, EntryId>,
-    into: mpsc::Sender<Result<Received, Error>>,
-}
-
-impl GroupReader {
-    async fn run(mut self) {
-        let mut failures = 0;
-        let mut recover = true;
-        loop {
-            let read = if recover { self.pending().await } else { self.new_entries().await };
-            let Some(read) = read else { return };
-            match read {
-                Ok(read) => {
-                    failures = 0;
-                    if recover && read.is_empty() {
-                        recover = false;
-                    }
-                    for (stream, entry) in read.into_entries() {
-                        self.streams.insert(stream.clone(), entry.id);
-                        let (client, group) = (self.client.clone(), self.group.clone());
-                        // One without fields has left the stream; it is acknowledged here.
-                        let gone = entry.fields.is_empty();
-                        let received = Received { stream, entry, client, group };
-                        if gone {
-                            let _ = received.ack().await;
-                        } else if self.into.send(Ok(received)).await.is_err() {
-                            return;
-                        }
-                    }
-                }
-                Err(error) if passes(&error) => {
-                    // Entries delivered by a lost reply are pending, with IDs above the last one that was passed to the
-                    // caller.
-                    recover = true;
-                    pause(&self.client, &mut failures, &error).await;
-                }
-                Err(error) => {
-                    let _ = self.into.send(Err(error)).await;
-                    return;
-                }
-            }
-        }
-    }
-
-    /// Reads this consumer's pending entries that were not queued yet. Returns `None` if the receiver
-    /// was dropped.
-    async fn pending(&self) -> Option<Result<Streams, Error>> {
-        let read = self.client.xreadgroup(&self.group, &self.consumer);
-        let read = self.streams.iter().fold(read, |read, (key, after)| read.pending_after(key, *after));
-        self.unless_closed(read.count(COUNT).into_future()).await
-    }
-
-    async fn new_entries(&self) -> Option<Result<Streams, Error>> {
-        let read = self.client.xreadgroup(&self.group, &self.consumer);
-        let read = self.streams.keys().fold(read, |read, key| read.new_of(key));
-        self.unless_closed(read.count(COUNT).block(BLOCK).timeout(Duration::from_secs(3)).into_future()).await
-    }
-
-    async fn unless_closed<T>(&self, read: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            () = self.into.closed() => None,
-            read = read => Some(read),
         }
     }
 }
