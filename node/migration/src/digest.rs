@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::Hasher as _;
 use weir_stream::EntryId;
-use weir_stream::delivery::{FlowRecord, FlowTable, Limits, PolicyState, Repeat};
+use weir_stream::delivery::{FlowRecord, FlowTable, Limits, PolicyState, Repeat, Selection};
 use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
 
 /// Redis 6.2 replicates relative TTLs, so that its replicas compute slightly different deadlines.
@@ -22,6 +22,7 @@ const DEADLINE_TOLERANCE_MS: u64 = 1000;
 pub(crate) enum InvalidChange {
     MalformedList,
     MalformedBlock,
+    MalformedIndex,
     /// A pending entry names a consumer that no earlier change has created.
     UnknownOwner,
     /// The change removes something, so it belongs to a difference between two states and not to a whole key.
@@ -33,6 +34,7 @@ impl InvalidChange {
         match self {
             InvalidChange::MalformedList => "a list is malformed",
             InvalidChange::MalformedBlock => "a block of stream entries is malformed",
+            InvalidChange::MalformedIndex => "the index of a consumer group is malformed",
             InvalidChange::UnknownOwner => "a pending entry has no owner",
             InvalidChange::Removal => "a key's fragments remove something",
         }
@@ -367,6 +369,8 @@ impl Hasher {
     }
 
     /// Leaves out the windows of the rates, and the keys that are kept only for them, since they change with time.
+    ///
+    /// A group without priorities or a filter has the same digest at format levels 7 and 8, and in every release.
     fn add_flow(&mut self, group: &[u8], record: &FlowRecord) -> Result<(), InvalidChange> {
         match record {
             FlowRecord::State { state, .. } => {
@@ -380,34 +384,44 @@ impl Hasher {
                 );
             }
             FlowRecord::Keys(keys) => {
-                for key in keys.iter().filter(|key| key.paused_until_ms > 0) {
-                    self.put(
-                        Aspect::Groups,
-                        [group, key.name.as_deref().unwrap_or_default()],
-                        &[key.paused_until_ms],
-                    );
-                }
+                keys.iter().for_each(|key| self.add_pause(group, key.name.as_deref(), key.paused_until_ms))
             }
             FlowRecord::Lanes(keys) => {
-                for key in keys.iter().filter(|key| key.paused_until_ms > 0) {
-                    self.put(
-                        Aspect::Groups,
-                        [group, key.name.as_deref().unwrap_or_default()],
-                        &[key.paused_until_ms],
-                    );
+                keys.iter().for_each(|key| self.add_pause(group, key.name.as_deref(), key.paused_until_ms))
+            }
+            FlowRecord::Scheduler(state) => self.add_selection(group, &state.selection),
+            FlowRecord::Rows { table: FlowTable::Queued | FlowTable::Started, added, .. } => {
+                self.put(Aspect::Pending, [group, added], &[])
+            }
+            FlowRecord::Rows { table: FlowTable::RankedQueued | FlowTable::RankedStarted, added, .. } => {
+                let (rows, priorities) =
+                    FlowRecord::split_priorities(added).ok_or(InvalidChange::MalformedIndex)?;
+                self.put(Aspect::Pending, [group, &rows], &[]);
+                for (id, priority) in priorities {
+                    self.put(Aspect::Pending, [group, b"PRIORITY"], &[id.ms, id.seq, priority.into()]);
                 }
             }
-            FlowRecord::Scheduler(_) => {}
-            FlowRecord::Rows {
-                table:
-                    FlowTable::Queued | FlowTable::Started | FlowTable::RankedQueued | FlowTable::RankedStarted,
-                added,
-                ..
-            } => self.put(Aspect::Pending, [group, added], &[]),
             FlowRecord::Rows { .. } => {}
             FlowRecord::RemoveKeys(_) | FlowRecord::Remove => return Err(InvalidChange::Removal),
         }
         Ok(())
+    }
+
+    fn add_pause(&mut self, group: &[u8], key: Option<&[u8]>, until_ms: u64) {
+        if until_ms > 0 {
+            self.put(Aspect::Groups, [group, key.unwrap_or_default()], &[until_ms]);
+        }
+    }
+
+    fn add_selection(&mut self, group: &[u8], selection: &Selection) {
+        if let Some(field) = &selection.priority_field {
+            self.put(Aspect::Groups, [group, b"PRIORITYFIELD", field], &[selection.priority_ratio]);
+        }
+        if let Some(filter) = &selection.filter {
+            for pattern in &filter.patterns {
+                self.put(Aspect::Groups, [group, b"FILTER", &filter.field, pattern], &[]);
+            }
+        }
     }
 
     fn put<'a>(&mut self, aspect: Aspect, strings: impl IntoIterator<Item = &'a [u8]>, numbers: &[u64]) {
@@ -426,6 +440,7 @@ impl Hasher {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use weir_stream::delivery::{Filter, SchedulerState};
     use weir_stream::transfer::{ConsumerInfo, EntryBlock, HashField, Header, PendingEntry};
 
     fn digest(initial: Initial, deadline_ms: Option<u64>, changes: &[Change]) -> Digest {
@@ -486,6 +501,54 @@ mod tests {
             digest(Initial::Stream, None, &[Change::Skipped(range)]),
             digest(Initial::Stream, None, &[])
         );
+    }
+
+    fn with_flow(records: impl IntoIterator<Item = FlowRecord>) -> Digest {
+        let changes = records.into_iter().map(|record| Change::Flow { group: "g".into(), record });
+        digest(Initial::Stream, None, &Vec::from_iter(changes))
+    }
+
+    fn scheduler(selection: Selection) -> FlowRecord {
+        FlowRecord::Scheduler(Box::new(SchedulerState { selection, ..SchedulerState::default() }))
+    }
+
+    #[test]
+    fn the_priority_of_an_entry_counts_but_the_format_level_does_not() {
+        // The entry 5-1, queued under key 1. The last number is its tag.
+        let rows =
+            |table, tag: u8| FlowRecord::Rows { table, removed: Bytes::new(), added: vec![5, 1, tag].into() };
+        let ranked = |priority: u8| {
+            with_flow([scheduler(Selection::NONE), rows(FlowTable::RankedQueued, 64 + priority - 1)])
+        };
+        assert_eq!(ranked(3), with_flow([rows(FlowTable::Queued, 8)]));
+        assert_eq!(ranked(3).differences(&ranked(1)), [Aspect::Pending]);
+        assert_eq!(ranked(2).differences(&ranked(1)), [Aspect::Pending]);
+    }
+
+    #[test]
+    fn each_option_of_priorities_and_filters_counts() {
+        let priorities = |field: &'static str, priority_ratio| Selection {
+            priority_field: Some(field.into()),
+            priority_ratio,
+            filter: None,
+        };
+        let filter = |field: &'static str, patterns| Selection {
+            filter: Some(Filter { field: field.into(), patterns: strings(patterns) }),
+            ..Selection::NONE
+        };
+        let selections = [
+            Selection::NONE,
+            priorities("p", 10),
+            priorities("p", 0),
+            priorities("q", 10),
+            filter("p", "a"),
+            filter("q", "a"),
+            filter("p", "a b*"),
+        ];
+        let digests = selections.map(|selection| with_flow([scheduler(selection)]));
+        for (at, one) in digests.iter().enumerate() {
+            digests[..at].iter().for_each(|other| assert_eq!(one.differences(other), [Aspect::Groups]));
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use weir_env::Env;
+use weir_stream::delivery::FlowRecord;
 use weir_stream::dump::default_deduplication;
 use weir_stream::transfer::{Change, Fragment, PendingEntry};
 use weir_stream::{Database, EntryId};
@@ -224,6 +225,9 @@ impl Summarizer {
             }
             Change::Policy { group, state: Some(state) } => {
                 summary.counters.add((group, state.redelivered, state.dead_lettered, state.dropped));
+            }
+            Change::Flow { group, record: FlowRecord::Scheduler(state) } if state.selection.is_active() => {
+                summary.counters.add((group, state.filtered));
             }
             _ => {}
         }

@@ -15,10 +15,11 @@
 //! | `keys` | moves entries between stages, and keeps the derived state consistent |
 //! | `gate`, `summary` | what one key may deliver, and which keys are ready |
 //! | `key`, `tag` | the state of one key and of one entry |
-//! | `level7` | the frozen rules of format level 7 |
+//! | `level7`, `downgrade` | the frozen rules of format level 7, and records for a reader at that level |
 
 mod admission;
 mod bulk;
+mod downgrade;
 mod gate;
 mod group;
 mod key;
