@@ -104,6 +104,11 @@ pub enum Error {
     Unreadable(#[from] Unreadable),
     #[error("{0}")]
     MalformedFragments(&'static str),
+    #[error(
+        "a consumer group of the primary uses priorities or a filter, which the standby lacks below format level 8: \
+         upgrade the standby, and run `weir upgrade finalize` there"
+    )]
+    StandbyLacksScheduler,
     #[error("shard {} of the standby has reached maxmemory: raise it", .0.0)]
     StandbyMemory(ShardId),
     #[error("shard {} of the standby has a full disk: enlarge its volumes, or delete data on the primary", .0.0)]

@@ -187,6 +187,8 @@ pub(crate) struct OpenTerms {
     pub(crate) marks_cover_all: bool,
     /// Whether the fingerprints are digests. The feed's first part then has only [`PartDetails::equal`].
     pub(crate) has_digests: bool,
+    /// Whether the standby's shard can store consumer groups in the form of format level 8.
+    pub(crate) has_scheduler: bool,
 }
 
 #[derive(Serialize, Deserialize)]

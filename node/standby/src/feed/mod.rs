@@ -18,8 +18,8 @@ use weir_cluster::map::pairing::{self, Pairing, Role};
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_shard::ShardHandle;
-use weir_stream::Machine;
 use weir_stream::transfer::{Arrival, Inventory, InventoryPage, Mode, Provenance, RoundEnd, SlotSet};
+use weir_stream::{Machine, Rule};
 
 /// The time between the starts of two rounds. `ROUND_BUSY` applies after a round with changes, `ROUND_IDLE`
 /// after an empty round, and `ROUND_URGENT` while an operator waits for a switchover or a verification.
@@ -158,6 +158,7 @@ impl Feed {
                 && !machine.has_staged(&self.slots),
             // With no keys, the list of fingerprints is empty, and so is also a valid list of digests.
             has_digests: inventory.keys().stats().keys == 0,
+            has_scheduler: machine.rules().has(Rule::FairScheduler),
         };
         Open {
             pair: pairing.position.pair,

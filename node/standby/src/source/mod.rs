@@ -23,8 +23,9 @@ use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant, sleep, timeout};
+use weir_stream::Format;
 use weir_stream::cold::Unreadable;
-use weir_stream::transfer::{self, Fragment, Section, SlotSet};
+use weir_stream::transfer::{self, Change, Fragment, Section, SlotSet};
 
 /// A feed ends after this long without a call.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -53,6 +54,8 @@ struct Source {
     shard: SourceShard,
     clones: Arc<Clones>,
     chunk_weight: usize,
+    /// Whether the standby is below format level 8.
+    needs_downgrade: bool,
     calls: mpsc::Receiver<Asked>,
     /// The number of parts that were made, and the last of them.
     sent: (u64, Option<Bytes>),
@@ -111,6 +114,7 @@ impl Sources {
             shard,
             clones,
             chunk_weight: open.chunk_weight.min(CHUNK_WEIGHT_MAX),
+            needs_downgrade: open.terms.get().is_none_or(|terms| !terms.has_scheduler),
             calls,
             sent: (0, None),
             waiting: None,
@@ -221,7 +225,14 @@ impl Source {
 
     /// Replies to the waiting call, and to further ones until `chunks` is empty.
     async fn send(&mut self, chunks: Chunks<'_>, description: Description, last: Then) -> Result<(), Error> {
-        let mut encoded = chunks.map(|chunk| chunk.map(|chunk| Bytes::from(transfer::encode(&chunk))));
+        let needs_downgrade = self.needs_downgrade;
+        let mut encoded = chunks.map(|chunk| {
+            let mut chunk = chunk?;
+            if needs_downgrade {
+                chunk.iter_mut().try_for_each(downgrade)?;
+            }
+            Ok::<_, Error>(Bytes::from(transfer::encode(&chunk)))
+        });
         loop {
             let began = Instant::now();
             let then = in_place(|| {
@@ -283,4 +294,14 @@ impl Source {
             }
         }
     }
+}
+
+/// Rewrites the consumer groups in a fragment for a standby at format level 7.
+fn downgrade(fragment: &mut Fragment) -> Result<(), Error> {
+    for change in &mut fragment.changes {
+        if let Change::Flow { record, .. } = change {
+            record.downgrade();
+        }
+    }
+    if fragment.format() == Format::Level8 { Err(Error::StandbyLacksScheduler) } else { Ok(()) }
 }
