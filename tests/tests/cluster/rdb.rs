@@ -193,6 +193,7 @@ async fn an_export_names_policies_timers_and_retain_unacked_and_keeps_waiting_en
         XGROUP CREATE policy g 0 => OK
         XGROUP POLICY policy g BACKOFF 3600000 => OK
         XNACK policy g FAIL IDS 1 1-0 RETRYCOUNT 2 FORCE => 1
+        XGROUP POLICY policy g PRIORITYFIELD p FILTER f 1 other => OK
         XSCHEDULE ADD timer token IN 3600000 f v => 1
         XSCHEDULE ADD fired token IN 0 f v => 1
         XADD queue 1-0 f v => 1-0
@@ -206,7 +207,7 @@ async fn an_export_names_policies_timers_and_retain_unacked_and_keeps_waiting_en
     let omissions = result["not_carried"].as_array().expect("a list").iter();
     let kinds: Vec<_> =
         omissions.map(|one| format!("{} {}", one["kind"].as_str().expect("text"), one["count"])).collect();
-    assert_eq!(kinds, ["group-policies 1", "timers 1", "retain-unacked 1"]);
+    assert_eq!(kinds, ["group-policies 1", "timers 1", "retain-unacked 1", "priorities 1", "filters 1"]);
 
     script(&mut weir, "FLUSHALL => OK").await;
     expect(&cluster, &format!("import {out}"), 0, &["Imported 4 keys."]).await;

@@ -26,6 +26,8 @@ pub enum Loss {
     RetainUnacked,
     KeyOrder,
     Pauses,
+    Priorities,
+    Filters,
 }
 
 impl Loss {
@@ -45,6 +47,8 @@ impl Loss {
             Loss::RetainUnacked => "retain-unacked",
             Loss::KeyOrder => "key-order",
             Loss::Pauses => "pauses",
+            Loss::Priorities => "priorities",
+            Loss::Filters => "filters",
         }
     }
 
@@ -63,8 +67,10 @@ impl Loss {
             Loss::GroupPolicies => "XGROUP POLICY is gone: entries stay pending until they are claimed",
             Loss::Timers => "the waiting entries of XSCHEDULE are gone",
             Loss::RetainUnacked => "RETAIN-UNACKED is gone: acknowledged entries stay in the stream",
-            Loss::KeyOrder => "entries that KEYFIELD let pass an undelivered one are delivered again",
+            Loss::KeyOrder => "entries that were delivered ahead of an undelivered one are delivered again",
             Loss::Pauses => "paused groups and keys are resumed",
+            Loss::Priorities => "PRIORITYFIELD is gone: urgent entries wait for all earlier ones",
+            Loss::Filters => "FILTER is gone: groups also receive the entries that do not match",
         }
     }
 
@@ -76,7 +82,9 @@ impl Loss {
             | Loss::Timers
             | Loss::RetainUnacked
             | Loss::KeyOrder
-            | Loss::Pauses => None,
+            | Loss::Pauses
+            | Loss::Priorities
+            | Loss::Filters => None,
             Loss::FieldDeadlines => Some("12 or later, or 80"),
             Loss::Idempotence => Some("13 to 15"),
             Loss::ReleasedEntries => Some("14 or 15"),

@@ -36,6 +36,8 @@ pub(super) struct Stream {
     has_timers: bool,
     has_queued: bool,
     has_pauses: bool,
+    has_priorities: bool,
+    has_filters: bool,
 }
 
 struct Group {
@@ -74,6 +76,8 @@ impl Stream {
             has_timers: false,
             has_queued: false,
             has_pauses: false,
+            has_priorities: false,
+            has_filters: false,
         }
     }
 
@@ -96,7 +100,11 @@ impl Stream {
                 FlowRecord::Rows { table, .. } => {
                     self.has_queued |= matches!(table, FlowTable::Queued | FlowTable::RankedQueued)
                 }
-                FlowRecord::Scheduler(_) | FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
+                FlowRecord::Scheduler(state) => {
+                    self.has_priorities |= state.selection.priority_field.is_some();
+                    self.has_filters |= state.selection.filter.is_some();
+                }
+                FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
             },
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {
@@ -165,6 +173,8 @@ impl Stream {
             (Loss::RetainUnacked, self.retains_unacked),
             (Loss::KeyOrder, self.has_queued),
             (Loss::Pauses, self.has_pauses),
+            (Loss::Priorities, self.has_priorities),
+            (Loss::Filters, self.has_filters),
         ]
         .into_iter()
         .filter_map(|(loss, applies)| applies.then_some(loss))
