@@ -7,6 +7,7 @@ mod dead_letters;
 mod durability;
 pub(crate) mod fixture;
 mod keys;
+mod priorities;
 mod protocol;
 mod stranded;
 

@@ -1,9 +1,11 @@
 //! Format levels: the data recorded at each level opens whole.
 
+mod keyed;
 mod queue;
 mod release;
 mod rolling;
 mod rules;
+mod scheduler;
 mod standby;
 mod written;
 

@@ -18,7 +18,7 @@ use weir_harness::testing::{
 };
 use weir_tests::workload::{self, Clients, Crowd, Stage};
 
-async fn start_release(release: &Path) -> Result<TestCluster> {
+pub(super) async fn start_release(release: &Path) -> Result<TestCluster> {
     // With frequent snapshots, each version also reads and receives those of the other.
     let mut cluster = prepare_with_defaults(3, "--snapshot-log-bytes 16kb");
     (0..3).for_each(|node| cluster.set_binary(node, release));
@@ -39,7 +39,7 @@ async fn wait_replicated(cluster: &Cluster) {
     }
 }
 
-async fn restart_with(cluster: &mut Cluster, node: usize, binary: &Path) -> Result<()> {
+pub(super) async fn restart_with(cluster: &mut Cluster, node: usize, binary: &Path) -> Result<()> {
     wait_replicated(cluster).await;
     cluster.terminate(node).await?;
     cluster.set_binary(node, binary);
