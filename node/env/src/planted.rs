@@ -123,6 +123,9 @@ bugs! {
     StandbyShowsExpired, "standby-shows-expired", "A standby's reads go by the primary's time at the last round";
     LateAckConfirmsLeader, "late-ack-confirms-leader", "A delayed acknowledgement counts as a fresh proof of leadership";
     SkipMemberRange, "skip-member-range", "ZREMRANGEBYLEX finds no member, as below level 8 in a set with different scores";
+    RetriesGoFirst, "retries-go-first", "A due retry is delivered before the entries of all other keys";
+    IgnorePriority, "ignore-priority", "A group delivers its entries without regard to their priorities";
+    FilterByPrefix, "filter-by-prefix", "FILTER takes an exact value for a prefix";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -1,4 +1,5 @@
-//! The observations of a keyed queue, which the invariants of keys, rates, pauses and recurring timers share.
+//! The observations of a keyed queue, which the invariants of keys, priorities, filters, rates, pauses and recurring
+//! timers share.
 //!
 //! Times are exact cluster times. A delivery or dead letter has no known order with a command of the same millisecond,
 //! so the checks accept either order.
@@ -17,13 +18,49 @@ pub(crate) struct Rate {
     pub(crate) window_ms: u64,
 }
 
-/// The options of `XGROUP POLICY`. All but `rate` apply only while keys are on.
+/// The options of `XGROUP POLICY`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Limits {
+    pub(crate) max_deliver: u64,
+    pub(crate) rate: Rate,
+    /// These three apply while keys are on.
     pub(crate) per_key: usize,
     pub(crate) pause_on_dead: bool,
-    pub(crate) rate: Rate,
     pub(crate) key_rate: Rate,
+    /// These two are the *selection*, and apply while that is on. Without a ratio there are no priorities.
+    pub(crate) priority_ratio: Option<u64>,
+    pub(crate) has_filter: bool,
+}
+
+/// The level of a job without a valid priority.
+const DEFAULT_LEVEL: u8 = 3;
+
+/// A range of priority levels, from the most urgent to the least urgent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Levels {
+    pub(crate) first: u8,
+    pub(crate) last: u8,
+}
+
+impl Levels {
+    pub(crate) fn exact(self) -> Option<u8> {
+        (self.first == self.last).then_some(self.first)
+    }
+}
+
+/// A value of the field that the filter tests.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// It matches an exact pattern.
+    #[default]
+    Mail,
+    /// It matches a prefix.
+    Sms,
+    /// It only begins with the exact pattern.
+    Mailbox,
+    Missing,
+    /// The filter of the stream's other group rejects it too.
+    Unwanted,
 }
 
 /// A recurring timer.
@@ -37,22 +74,34 @@ pub(crate) enum Series {
 /// A write. `None` as a key means a job without the field, or a pause of the whole group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Op {
-    Add(Option<Key>),
+    Add(Job),
     Ack(Id),
     Fail(Id),
     GiveUp(Id),
     Replay(Id),
     KeysOn,
     KeysOff,
-    Pause { key: Option<Key>, for_ms: Option<u64> },
+    /// It needs format level 8, even if it sets neither priorities nor a filter.
+    SelectionOn,
+    SelectionOff,
+    Pause {
+        key: Option<Key>,
+        for_ms: Option<u64>,
+    },
     Resume(Option<Key>),
-    Schedule { series: Series, replace: bool },
+    Schedule {
+        series: Series,
+        replace: bool,
+    },
     Cancel(Series),
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Job {
     pub(crate) key: Option<Key>,
+    /// The value of the priority field, which may be invalid.
+    pub(crate) priority: Option<u8>,
+    pub(crate) kind: Kind,
     /// The timer that appended it.
     pub(crate) series: Option<Series>,
 }
@@ -76,7 +125,7 @@ pub(crate) struct Flow {
     pub(crate) throttled_keys: u64,
 }
 
-/// The pending list at the start of a transaction.
+/// The state of the group at the start of a transaction.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sample {
     pub(crate) at_ms: u64,
@@ -84,6 +133,10 @@ pub(crate) struct Sample {
     pub(crate) sent_us: u64,
     pub(crate) received_us: u64,
     pub(crate) pending: Vec<Row>,
+    /// Whether the fields of some entries have yet to be read.
+    pub(crate) is_indexing: bool,
+    /// The keys that XINFO KEYS reports as ready, which are neither paused nor throttled.
+    pub(crate) ready_keys: Vec<Key>,
     /// Present if the transaction then read with `>` and received nothing.
     pub(crate) empty_read: Option<Flow>,
 }
@@ -147,6 +200,51 @@ impl History {
         period.contains(ms).then_some(period)
     }
 
+    /// Whether keys were on from `from_ms` to `to_ms`. `None` if that changed.
+    pub(crate) fn has_keys(&self, from_ms: u64, to_ms: u64) -> Option<bool> {
+        self.is_on([Op::KeysOn, Op::KeysOff], from_ms, to_ms)
+    }
+
+    /// Whether the selection was on from `from_ms` to `to_ms`. `None` if that changed.
+    pub(crate) fn has_selection(&self, from_ms: u64, to_ms: u64) -> Option<bool> {
+        self.is_on([Op::SelectionOn, Op::SelectionOff], from_ms, to_ms)
+    }
+
+    fn is_on(&self, [on, off]: [Op; 2], from_ms: u64, to_ms: u64) -> Option<bool> {
+        let mut is_on = false;
+        for (ms, op) in self.ops.iter().filter(|(ms, op)| *ms <= to_ms && (*op == on || *op == off)) {
+            if *ms >= from_ms && is_on != (*op == on) {
+                return None;
+            }
+            is_on = *op == on;
+        }
+        Some(is_on)
+    }
+
+    /// The levels that a job may have had until `to_ms`. It gets its level whenever it is indexed.
+    pub(crate) fn levels(&self, id: Id, to_ms: u64) -> Levels {
+        let priority = self.jobs.get(&id).and_then(|job| job.priority);
+        let level = priority.filter(|level| (1..=5).contains(level) && self.limits.priority_ratio.is_some());
+        let level = level.unwrap_or(DEFAULT_LEVEL);
+        match self.has_selection(id.ms, to_ms) {
+            Some(true) => Levels { first: level, last: level },
+            Some(false) => Levels { first: DEFAULT_LEVEL, last: DEFAULT_LEVEL },
+            None => Levels { first: level.min(DEFAULT_LEVEL), last: level.max(DEFAULT_LEVEL) },
+        }
+    }
+
+    /// Whether the group accepts a job while the selection is on.
+    pub(crate) fn passes_filter(&self, id: Id) -> bool {
+        !self.limits.has_filter
+            || self.jobs.get(&id).is_none_or(|job| matches!(job.kind, Kind::Mail | Kind::Sms))
+    }
+
+    fn may_be_filtered(&self, id: Id) -> bool {
+        !self.passes_filter(id)
+            && self.has_selection(id.ms, u64::MAX) != Some(false)
+            && self.ends_of(id).next().is_none()
+    }
+
     /// The period for which a dead letter paused its key, and the command that ended it.
     pub(crate) fn dead_pause(&self, letter_ms: u64, id: Id) -> Option<(Period, Option<Op>)> {
         self.keyed_period(letter_ms).filter(|_| self.limits.pause_on_dead)?;
@@ -162,10 +260,12 @@ impl History {
         pauses.filter(move |(_, end)| *end == Some(Op::Replay(id))).map(|(period, _)| period.before_ms)
     }
 
-    /// Whether a job was certainly unfinished all the time from `from_ms` to `to_ms`.
+    /// Whether a job was certainly wanted and unfinished all the time from `from_ms` to `to_ms`.
     pub(crate) fn is_unfinished(&self, id: Id, from_ms: u64, to_ms: u64) -> bool {
         let since_ms = self.ordered_replays(id).filter(|ms| *ms < from_ms).last().unwrap_or(id.ms);
-        since_ms < from_ms && !self.ends_of(id).any(|ms| (since_ms..=to_ms).contains(&ms))
+        since_ms < from_ms
+            && !self.ends_of(id).any(|ms| (since_ms..=to_ms).contains(&ms))
+            && !self.may_be_filtered(id)
     }
 
     pub(crate) fn unfinished(&self, at_ms: u64) -> impl Iterator<Item = Id> {
@@ -183,7 +283,8 @@ pub(super) mod examples {
     ///
     /// Each of `starts` is a time and the jobs that were delivered then, which are the only pending ones.
     pub(crate) fn history(ops: &[(u64, Op)], starts: &[(u64, &[u64])]) -> History {
-        let jobs = [(1, 0), (2, 0), (3, 0), (4, 1)];
+        let jobs =
+            [(1, 0), (2, 0), (3, 0), (4, 1)].map(|(ms, key)| (ms, Job { key: Some(key), ..Job::default() }));
         let sample = |&(at_ms, jobs): &(u64, &[u64])| Sample {
             at_ms,
             sent_us: at_ms * 1000,
@@ -192,11 +293,11 @@ pub(super) mod examples {
                 .iter()
                 .map(|job| Row { id: id(*job), attempt: 1, delivered_ms: Some(at_ms) })
                 .collect(),
-            empty_read: None,
+            ..Sample::default()
         };
         History {
-            jobs: jobs.map(|(job, key)| (id(job), Job { key: Some(key), series: None })).into(),
-            ops: [&jobs.map(|(ms, key)| (ms, Op::Add(Some(key))))[..], &[(10, Op::KeysOn)], ops].concat(),
+            jobs: jobs.map(|(ms, job)| (id(ms), job)).into(),
+            ops: [&jobs.map(|(ms, job)| (ms, Op::Add(job)))[..], &[(10, Op::KeysOn)], ops].concat(),
             letters: Vec::new(),
             samples: starts.iter().map(sample).collect(),
             limits: Limits { per_key: 1, pause_on_dead: true, ..Limits::default() },

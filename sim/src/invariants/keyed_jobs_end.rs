@@ -1,5 +1,5 @@
 //! Every job of a keyed queue is acknowledged or dead-lettered, and comes back only if it is replayed. That also holds
-//! when keys are turned on and off.
+//! when keys are turned on and off. A job that the filter may have rejected need not end.
 
 use super::{
     Evidence, evidence,
@@ -29,7 +29,10 @@ pub(crate) fn check(history: &History) -> Result<(), Evidence> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::keyed::examples::*, *};
+    use super::{
+        super::keyed::{Job, examples::*},
+        *,
+    };
 
     /// Job 1 is dead-lettered at 20 ms, and the others are acknowledged.
     fn passes(later: &[(u64, Op)], starts: &[(u64, &[u64])]) -> bool {
@@ -42,7 +45,7 @@ mod tests {
         let replay = (30, Op::Replay(id(1)));
         assert!(passes(&[], &[]) && passes(&[replay, (50, Op::Ack(id(1)))], &[(40, &[1])]));
         assert!(check(&history(&[], &[])).is_err());
-        assert!(!passes(&[(30, Op::Add(None))], &[]));
+        assert!(!passes(&[(30, Op::Add(Job::default()))], &[]));
         assert!(!passes(&[replay], &[]));
         assert!(!passes(&[], &[(40, &[1])]) && !passes(&[], &[(40, &[2])]));
     }

@@ -1,4 +1,5 @@
-//! At most PERKEY jobs of a key are pending, and they start in ID order. A replayed dead letter goes first.
+//! At most PERKEY jobs of a key are pending, and they start in ID order. A replayed dead letter goes first. With PERKEY
+//! above 1, that order holds only within a priority level.
 //!
 //! A key may have more pending jobs from before KEYFIELD was set. They are retried in ID order before another starts.
 
@@ -39,7 +40,10 @@ fn check_delivery(history: &History, sample: &Sample, row: &Row, ms: u64) -> Res
             sample.at_ms
         ));
     }
-    let earlier_jobs = history.jobs.range(..row.id).filter(|(_, job)| is_start && job.key == key);
+    let level = history.levels(row.id, ms).exact();
+    let shares_order = |id| per_key == 1 || level.is_some() && history.levels(id, ms).exact() == level;
+    let earlier_jobs =
+        history.jobs.range(..row.id).filter(|(id, job)| is_start && job.key == key && shares_order(**id));
     let unfinished = earlier_jobs.map(|(id, _)| *id).filter(|id| history.is_unfinished(*id, ms, ms));
     for (place, id) in (1..).zip(unfinished) {
         let is_passed_over =
@@ -69,6 +73,17 @@ mod tests {
         assert!(check(&early).is_err());
         early.limits.per_key = 2;
         assert!(check(&early).is_err());
+    }
+
+    #[test]
+    fn an_urgent_job_overtakes_within_its_key_only_above_perkey_1() {
+        let mut history = history(&[], &[(20, &[2])]);
+        history.ops.insert(0, (0, Op::SelectionOn));
+        history.limits.priority_ratio = Some(10);
+        history.jobs.entry(id(2)).or_default().priority = Some(1);
+        assert!(check(&history).is_err());
+        history.limits.per_key = 2;
+        assert!(check(&history).is_ok());
     }
 
     #[test]

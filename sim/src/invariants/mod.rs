@@ -14,6 +14,7 @@ pub(crate) mod drills;
 pub(crate) mod ends_in_time;
 pub(crate) mod equal_state_at_equal_index;
 pub(crate) mod failing_logins_are_reported;
+pub(crate) mod filters_hold;
 pub(crate) mod followers_catch_up;
 pub(crate) mod heals_in_time;
 pub(crate) mod idle_consumers_are_removed;
@@ -21,6 +22,7 @@ pub(crate) mod jobs_end_once;
 pub(crate) mod keyed;
 pub(crate) mod keyed_jobs_end;
 pub(crate) mod keys_keep_order;
+pub(crate) mod keys_take_turns;
 pub(crate) mod leaders_are_stable;
 pub(crate) mod linearizable;
 pub(crate) mod locks_last_their_ttl;
@@ -42,6 +44,7 @@ pub(crate) mod pending_is_bounded;
 pub(crate) mod pending_is_settled;
 pub(crate) mod polls_are_fresh;
 pub(crate) mod polls_are_seen;
+pub(crate) mod priorities_hold;
 pub(crate) mod promotions_keep_writes;
 pub(crate) mod queue;
 pub(crate) mod rates_hold;
@@ -72,6 +75,7 @@ pub(crate) mod verification_finds_nothing;
 pub(crate) mod voters_are_caught_up;
 pub(crate) mod wait_converges;
 pub(crate) mod wait_is_on_disk;
+pub(crate) mod waits;
 pub(crate) mod watermarks_keep_order;
 pub(crate) mod zone_loss_stops_no_shard;
 
@@ -121,7 +125,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 77] = [
+pub(crate) const WORDS: [(&str, &str); 80] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -226,6 +230,9 @@ pub(crate) const WORDS: [(&str, &str); 77] = [
     (keys_keep_order::NAME, "at most PERKEY jobs of a key are pending, and they start in ID order"),
     (keyed_jobs_end::NAME, "every job of a keyed queue ends, and comes back only if it is replayed"),
     (ready_jobs_are_delivered::NAME, "a blocked key delays no other"),
+    (keys_take_turns::NAME, "a ready key waits for at most one turn of each other key at its priority"),
+    (priorities_hold::NAME, "urgent jobs go first, and less urgent ones get their share under PRIORITYRATIO"),
+    (filters_hold::NAME, "a job that a filter rejects is never delivered, and stays if no group wants it"),
     (rates_hold::NAME, "no window exceeds RATE or KEYRATE, even if all clocks step forward"),
     (pauses_hold::NAME, "nothing is delivered from a paused group or key"),
     (

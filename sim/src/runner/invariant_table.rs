@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 93] = [
+const TOPICS: [(&str, &str); 96] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -29,6 +29,9 @@ const TOPICS: [(&str, &str); 93] = [
     ("keys_keep_order", "ordering"),
     ("keyed_jobs_end", "delivery"),
     ("ready_jobs_are_delivered", "liveness"),
+    ("keys_take_turns", "liveness"),
+    ("priorities_hold", "ordering"),
+    ("filters_hold", "delivery"),
     ("rates_hold", "limits"),
     ("pauses_hold", "delivery"),
     ("series_fire_once", "time"),
@@ -143,7 +146,7 @@ mod tests {
             for file in std::fs::read_dir(&dir).unwrap() {
                 let path = file.unwrap().path();
                 let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-                if !["mod", "drills", "keyed", "pair", "queue", "search"].contains(&name.as_str()) {
+                if !["mod", "drills", "keyed", "pair", "queue", "search", "waits"].contains(&name.as_str()) {
                     all.push((name, std::fs::read_to_string(&path).unwrap()));
                 }
             }

@@ -92,6 +92,9 @@ impl Bug {
             | ServerBug::StepRefillsRate
             | ServerBug::ShortPause
             | ServerBug::IgnoreOnDead
+            | ServerBug::RetriesGoFirst
+            | ServerBug::IgnorePriority
+            | ServerBug::FilterByPrefix
             | ServerBug::SeriesBurst
             | ServerBug::RepeatOccurrence => Scenario::Keys,
         }
@@ -220,6 +223,9 @@ impl Bug {
             ServerBug::ShortRateWindow | ServerBug::ExtraKeyRate | ServerBug::StepRefillsRate => {
                 &["rates_hold"]
             }
+            ServerBug::RetriesGoFirst => &["keys_take_turns"],
+            ServerBug::IgnorePriority => &["priorities_hold"],
+            ServerBug::FilterByPrefix => &["filters_hold"],
             ServerBug::ShortPause | ServerBug::IgnoreOnDead => &["pauses_hold"],
             ServerBug::SeriesBurst | ServerBug::RepeatOccurrence => &["series_fire_once"],
             ServerBug::PurgeTooMuch => &[

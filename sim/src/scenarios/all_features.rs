@@ -142,7 +142,7 @@ fn hold(script: &mut Builder) {
     script.push(Action::Inject(Fault::Hold(hold)));
 }
 
-fn finalize(script: &mut Builder) {
+pub(super) fn finalize(script: &mut Builder) {
     if script.chance(0.5) {
         script.arm(&[Step::Finalizing]);
     }

@@ -1,10 +1,12 @@
-//! A queue with keys, rates, pauses and recurring timers, while nodes fail, clocks step and its slot moves.
+//! A queue with keys, priorities, a filter, rates, pauses and recurring timers, while nodes fail, clocks step, its slot
+//! moves or an upgrade is finalized.
 //!
 //! A run has few faults and no other clients, so that thousands of seeds are affordable.
 
 use rand::{Rng, rngs::StdRng};
+use weir_cluster::level::Level;
 
-use super::{builder::Builder, plan::Plan, reshard, retries};
+use super::{all_features, builder::Builder, plan::Plan, reshard, retries};
 use crate::{
     faults::{Fault, Who},
     operator::script::Action,
@@ -31,7 +33,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     script.plan.clock_offset_ms = script.rng.random_range(58_000..59_400);
     script.plan.set("stream-node-max-entries", script.rng.random_range(2..=4));
     script.plan.set("snapshot-log-bytes", pick(script.rng, &[2048, 4096, 8192]));
-    match script.rng.random_range(0..20u32) {
+    match script.rng.random_range(0..23u32) {
         0..3 => reshard::move_slots(&mut script),
         3..6 => {
             script.plan.crowd.true_time_rates = true;
@@ -44,6 +46,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             fail(&mut script, 2);
         }
         8..11 => fail(&mut script, 2),
+        11..14 => upgrade(&mut script),
         _ => fail(&mut script, 1),
     }
     script.push(Action::Converge);
@@ -55,6 +58,14 @@ fn fail(script: &mut Builder, outages: u32) {
         script.push(Action::Inject(fault));
         script.sleep(200..600);
     }
+}
+
+/// Starts at the previous format level, and finalizes the upgrade over a backlog.
+fn upgrade(script: &mut Builder) {
+    script.script().layout.level = Some(Level::NEWEST.0 - 1);
+    script.sleep(300..700);
+    all_features::finalize(script);
+    fail(script, 1);
 }
 
 /// Steps all clocks forward by seconds or minutes. Cluster time takes up to 3 s to follow, so this comes first.

@@ -94,6 +94,10 @@ fn keys_rates_pauses_and_series_survive_faults() {
             "returns to ID order",
             "pauses",
             "ordered replays",
+            "waits for a turn",
+            "waits under priorities",
+            "filtered jobs",
+            "unwanted jobs",
             "EVERY occurrences",
             "CRON occurrences",
             "block files",
@@ -287,6 +291,15 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     fn key_rate_pause_and_series_bugs_are_detected() {
         for bug in ["extra-per-key", "short-rate-window", "ignore-ondead", "repeat-occurrence"] {
+            catches(bug);
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn fairness_priority_and_filter_bugs_are_detected() {
+        for bug in ["retries-go-first", "ignore-priority", "filter-by-prefix"] {
             catches(bug);
         }
     }

@@ -9,9 +9,9 @@ use weir_env::planted::{Bug, planted};
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
 use weir_stream::transfer::{Following, LoadStep, Transfer};
 use weir_stream::{
-    Batch, ClaimTime, Command, Condition, Database, EntryId, ExpireWhen, GroupChange, Key, Machine, NackMode,
-    Op, Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery, SortedSetEdit, Span, Stamp, Trim, TrimTo,
-    Xclaim, Xnack,
+    Batch, ClaimTime, Command, Condition, Database, EntryId, ExpireWhen, GroupChange, GroupReadId, Key,
+    Machine, NackMode, Op, Query, Refs, Reply, Set, SetCondition, SetEdit, SetQuery, SortedSetEdit, Span,
+    Stamp, Trim, TrimTo, Xclaim, Xnack, Xreadgroup,
 };
 
 /// Gives apply the timestamp and the commands of a batch, unchanged unless a bug is planted.
@@ -43,8 +43,16 @@ impl ApplyBugs {
 }
 
 /// The bugs that also change the commands within a transaction.
-const TRANSACTION_BUGS: [Bug; 5] =
-    [Bug::SkipMemberRange, Bug::ExtraPerKey, Bug::ExtraKeyRate, Bug::ShortPause, Bug::IgnoreOnDead];
+const TRANSACTION_BUGS: [Bug; 8] = [
+    Bug::SkipMemberRange,
+    Bug::ExtraPerKey,
+    Bug::ExtraKeyRate,
+    Bug::ShortPause,
+    Bug::IgnoreOnDead,
+    Bug::RetriesGoFirst,
+    Bug::IgnorePriority,
+    Bug::FilterByPrefix,
+];
 
 /// The command to apply instead of `command`.
 fn faulty<'a>(
@@ -146,6 +154,9 @@ fn faulty<'a>(
         Command::Xtrim { key, trim } if planted(Bug::TrimWholeBlocks) && trim.approximate => {
             Cow::Owned(Command::Xtrim { key: key.clone(), trim: Trim { limit: Some(0), ..*trim } })
         }
+        Command::Xreadgroup(read) if planted(Bug::RetriesGoFirst) => {
+            take_retry(machine, stamp, read).map_or(Cow::Borrowed(command), Cow::Owned)
+        }
         Command::Delivery(delivery) => {
             faulty_delivery(machine, stamp, delivery).map_or(Cow::Borrowed(command), Cow::Owned)
         }
@@ -157,19 +168,42 @@ fn faulty<'a>(
 /// entries are deleted.
 fn strand_retries(machine: &mut Machine, stamp: Stamp, key: &Key) {
     for group in groups_of(machine, key) {
-        let claim = Xclaim {
-            key: key.clone(),
-            ids: released(machine, key, &group).iter().filter_map(|id| EntryId::parse(id, 0).ok()).collect(),
-            group,
-            consumer: Bytes::from("nobody"),
-            min_idle_ms: 0,
-            delivery_time: ClaimTime::Now,
-            retry_count: Some(1),
-            force: false,
-            justid: true,
-            last_id: None,
-        };
+        let ids = released_ids(machine, key, &group);
+        let claim =
+            Xclaim { retry_count: Some(1), justid: true, ..claim(key, &group, &"nobody".into(), ids) };
         machine.apply(stamp, &Command::Xclaim(claim), false);
+    }
+}
+
+/// Claims a due retry for the consumer of `read`, whichever key's turn it is. Returns a read of that entry alone.
+fn take_retry(machine: &mut Machine, stamp: Stamp, read: &Xreadgroup) -> Option<Command> {
+    let [(key, GroupReadId::New)] = &read.keys[..] else { return None };
+    let taken = released_ids(machine, key, &read.group).into_iter().find(|id| {
+        let claim = Xclaim { min_idle_ms: 1, ..claim(key, &read.group, &read.consumer, vec![*id]) };
+        machine.apply(stamp, &Command::Xclaim(claim), false);
+        !released_ids(machine, key, &read.group).contains(id)
+    })?;
+    let keys = vec![(key.clone(), GroupReadId::After(taken.prev()?))];
+    Some(Command::Xreadgroup(Xreadgroup { count: Some(1), keys, ..read.clone() }))
+}
+
+fn released_ids(machine: &Machine, key: &Key, group: &Bytes) -> Vec<EntryId> {
+    released(machine, key, group).iter().filter_map(|id| EntryId::parse(id, 0).ok()).collect()
+}
+
+/// An XCLAIM without options.
+fn claim(key: &Key, group: &Bytes, consumer: &Bytes, ids: Vec<EntryId>) -> Xclaim {
+    Xclaim {
+        key: key.clone(),
+        ids,
+        group: group.clone(),
+        consumer: consumer.clone(),
+        min_idle_ms: 0,
+        delivery_time: ClaimTime::Now,
+        retry_count: None,
+        force: false,
+        justid: false,
+        last_id: None,
     }
 }
 
@@ -186,8 +220,10 @@ fn faulty_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComman
         }
         DeliveryCommand::SetPolicy { .. }
         | DeliveryCommand::SetLimits { .. }
+        | DeliveryCommand::SetSelection { .. }
         | DeliveryCommand::Pause { .. }
         | DeliveryCommand::Admit { .. }
+        | DeliveryCommand::Index { .. }
         | DeliveryCommand::ClockStepped { .. } => faulty_arguments(stamp, command.clone()),
         DeliveryCommand::SweepSeries { .. } if planted(Bug::RepeatOccurrence) => {
             faulty_arguments(stamp, command.clone())
@@ -224,24 +260,47 @@ fn faulty_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComman
 
 /// The command with the argument that a bug changes, if any.
 fn faulty_arguments(stamp: Stamp, mut command: DeliveryCommand) -> Option<Command> {
-    use DeliveryCommand::{Admit, ClockStepped, Pause, SetLimits, SetPolicy, SweepSeries};
+    use DeliveryCommand::{
+        Admit, ClockStepped, Index, Pause, SetLimits, SetPolicy, SetSelection, SweepSeries,
+    };
     match &mut command {
-        SetPolicy { change, .. } | SetLimits { change, .. } if planted(Bug::ExtraAttempt) => {
+        SetPolicy { change, .. } | SetLimits { change, .. } | SetSelection { change, .. }
+            if planted(Bug::ExtraAttempt) =>
+        {
             *change.max_deliver.as_mut()? += 1
         }
-        SetPolicy { change, .. } | SetLimits { change, .. } if planted(Bug::ConstantBackoff) => {
+        SetPolicy { change, .. } | SetLimits { change, .. } | SetSelection { change, .. }
+            if planted(Bug::ConstantBackoff) =>
+        {
             change.backoff_ms.as_mut()?.truncate(1)
         }
         SetLimits { change, .. } if planted(Bug::KeysShareLimit) => change.max_pending = Some(2),
-        SetLimits { limits, .. } if planted(Bug::ExtraPerKey) => *limits.per_key.as_mut()? += 1,
-        SetLimits { limits, .. } if planted(Bug::ShortRateWindow) => limits.rate.as_mut()?.window_ms /= 2,
-        SetLimits { limits, .. } if planted(Bug::ExtraKeyRate) => {
+        SetLimits { limits, .. } | SetSelection { limits, .. } if planted(Bug::ExtraPerKey) => {
+            *limits.per_key.as_mut()? += 1
+        }
+        SetLimits { limits, .. } | SetSelection { limits, .. } if planted(Bug::ShortRateWindow) => {
+            limits.rate.as_mut()?.window_ms /= 2
+        }
+        SetLimits { limits, .. } | SetSelection { limits, .. } if planted(Bug::ExtraKeyRate) => {
             limits.key_rate.as_mut().filter(|rate| rate.count > 0)?.count += 1
         }
-        SetLimits { limits, .. } if planted(Bug::IgnoreOnDead) => limits.pause_on_dead = None,
+        SetLimits { limits, .. } | SetSelection { limits, .. } if planted(Bug::IgnoreOnDead) => {
+            limits.pause_on_dead = None
+        }
+        SetSelection { selection, .. } if planted(Bug::IgnorePriority) => {
+            *selection.priority_field.as_mut().filter(|field| !field.is_empty())? =
+                Bytes::from("no such field")
+        }
+        SetSelection { selection, .. } if planted(Bug::FilterByPrefix) => {
+            let exact = selection.filter.as_mut()?.patterns.iter_mut().filter(|one| !one.ends_with(b"*"));
+            exact.for_each(|pattern| *pattern = [&pattern[..], b"*"].concat().into())
+        }
         Pause { for_ms: Some(ms), .. } if planted(Bug::ShortPause) => *ms /= 2,
         Admit { keys, .. } if planted(Bug::IndexWithoutKeys) => {
             keys.iter_mut().for_each(|(_, name)| *name = None)
+        }
+        Index { entries, .. } if planted(Bug::IndexWithoutKeys) => {
+            entries.iter_mut().for_each(|(_, placed)| placed.key = None)
         }
         ClockStepped { from_ms, to_ms } if planted(Bug::StepRefillsRate) => *from_ms = *to_ms,
         SweepSeries { occurrences: Some(occurrences), .. } if planted(Bug::RepeatOccurrence) => {

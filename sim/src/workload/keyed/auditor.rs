@@ -1,6 +1,6 @@
 //! Reads what is new in the queue, its journal and its dead letters, and runs the checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_checker::history::Id;
 use weir_resp::Value;
@@ -8,9 +8,11 @@ use weir_resp::Value;
 use super::{AUDIT, Queue, WORK, protocol};
 use crate::{
     invariants::{
-        Breach, evidence,
-        keyed::{Flow, Job, Op, Sample, Series},
-        keyed_jobs_end, keys_keep_order, pauses_hold, rates_hold, ready_jobs_are_delivered, series_fire_once,
+        Breach, evidence, filters_hold,
+        keyed::{Flow, Job, Kind, Op, Sample, Series},
+        keyed_jobs_end, keys_keep_order, keys_take_turns, pauses_hold, priorities_hold, rates_hold,
+        ready_jobs_are_delivered, series_fire_once,
+        waits::{self, Wait},
     },
     workload::{
         Worker, named,
@@ -42,9 +44,7 @@ impl Audit {
                 break done;
             }
         };
-        let next = self.parse_next(queue, sample, &replies).ok_or_else(|| {
-            evidence!("an audit got a malformed reply: {replies:?}").against("errors_are_expected")
-        })?;
+        let next = self.parse_next(queue, sample, &replies).ok_or_else(|| malformed(&replies))?;
         for series in queue.series {
             let due = (self.timers.get(&series).copied(), next.timers.get(&series).copied());
             let fired = next.jobs.iter().filter(|(_, job)| job.series == Some(series));
@@ -101,7 +101,8 @@ impl Audit {
     }
 
     /// Checks the history up to this audit, which is the last.
-    pub(super) fn check_end(&self, me: &Worker, queue: &Queue) -> Result<(), Breach> {
+    pub(super) async fn check_end(&self, me: &mut Worker, queue: &Queue) -> Result<(), Breach> {
+        let kept = kept_entries(me, queue).await?;
         queue.history.borrow_mut().samples.retain(|sample| sample.at_ms < self.sample.at_ms);
         count_events(me, queue);
         let history = &*queue.history.borrow();
@@ -109,6 +110,7 @@ impl Audit {
         named(keys_keep_order::NAME, keys_keep_order::check(history))?;
         named(rates_hold::NAME, rates_hold::check(history, me.stage.crowd.true_time_rates))?;
         named(ready_jobs_are_delivered::NAME, ready_jobs_are_delivered::check(history))?;
+        named(filters_hold::NAME, filters_hold::check(history, &kept))?;
         if !self.timers.is_empty() {
             return Err(evidence!("{:?} still wait long after their time", self.timers)
                 .against(series_fire_once::NAME));
@@ -117,7 +119,37 @@ impl Audit {
             return Err(evidence!("jobs are left: {:?}, {:?}", self.flow, self.sample.pending)
                 .against(keyed_jobs_end::NAME));
         }
-        named(keyed_jobs_end::NAME, keyed_jobs_end::check(history))
+        named(keyed_jobs_end::NAME, keyed_jobs_end::check(history))?;
+        let waits = waits::find(history);
+        count_waits(me, &waits);
+        named(keys_take_turns::NAME, keys_take_turns::check(history, &waits))?;
+        named(priorities_hold::NAME, priorities_hold::check(&waits))
+    }
+}
+
+/// The entries that are left in the stream.
+async fn kept_entries(me: &mut Worker, queue: &Queue) -> Result<BTreeSet<Id>, Breach> {
+    loop {
+        if let Some((_, replies)) = queue.transact(me, &[], &[format!("XRANGE {} - +", queue.key)]).await {
+            let jobs = protocol::jobs(queue, &replies[0]).ok_or_else(|| malformed(&replies))?;
+            return Ok(jobs.into_iter().map(|(id, _)| id).collect());
+        }
+    }
+}
+
+fn malformed(replies: &[Value]) -> Breach {
+    evidence!("an audit got a malformed reply: {replies:?}").against("errors_are_expected")
+}
+
+/// Reports how often the checks of turns and priorities had a delivery to examine.
+fn count_waits(me: &Worker, waits: &[Wait]) {
+    let contested = || waits.iter().filter(|wait| !wait.served.is_empty());
+    let counts = [
+        ("waits for a turn", contested().filter(|wait| wait.job.key.is_some()).count()),
+        ("waits under priorities", contested().filter(|wait| wait.ratio.is_some()).count()),
+    ];
+    for (name, count) in counts {
+        me.stage.recorder.count_events(name, count as u64);
     }
 }
 
@@ -127,7 +159,10 @@ fn count_events(me: &Worker, queue: &Queue) {
     let keyed = history.deliveries().into_iter().filter(|(ms, _)| history.keyed_period(*ms).is_some());
     let fired =
         queue.series.map(|series| history.jobs.values().filter(|job| job.series == Some(series)).count());
+    let filtered = history.jobs.keys().filter(|id| history.ends_of(**id).next().is_none());
     let counts = [
+        ("filtered jobs", filtered.count()),
+        ("unwanted jobs", history.jobs.values().filter(|job| job.kind == Kind::Unwanted).count()),
         ("keyed deliveries", keyed.count()),
         ("returns to ID order", history.times_of(Op::KeysOff).count()),
         ("pauses", history.ops.iter().filter(|(_, op)| matches!(op, Op::Pause { .. })).count()),

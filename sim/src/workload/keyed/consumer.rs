@@ -39,6 +39,7 @@ pub(super) async fn run(mut me: Worker, queue: Rc<Queue>) {
         let decide = |id| match rng.random_range(0..20u32) {
             0 => Op::GiveUp(id),
             1..5 => Op::Fail(id),
+            5..18 if queue.has_failing_key && queue.history.borrow().key_of(id) == Some(0) => Op::Fail(id),
             _ => Op::Ack(id),
         };
         let ops: Vec<Op> = jobs.into_iter().map(decide).collect();

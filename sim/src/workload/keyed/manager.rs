@@ -1,5 +1,5 @@
-//! Adds jobs and recurring timers, turns keys on and off, pauses and resumes, and replays dead letters. After the faults,
-//! it waits for the queue to drain.
+//! Adds jobs and recurring timers, turns keys and the selection on and off, pauses and resumes, and replays dead letters.
+//! After the faults, it waits for the queue to drain.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::{Queue, auditor::Audit};
 use crate::{
     invariants::{
         Breach, blocked_readers_wake,
-        keyed::{History, Key, Op},
+        keyed::{History, Job, Key, Kind, Op},
     },
     workload::{Phase, Worker, named},
     world::pick,
@@ -19,6 +19,9 @@ use crate::{
 
 /// The keys of jobs, with a skew.
 const KEYS: [Option<Key>; 8] = [Some(0), Some(0), Some(0), Some(1), Some(1), Some(2), Some(3), None];
+/// The priorities of jobs. 9 is invalid.
+const PRIORITIES: [Option<u8>; 9] =
+    [Some(1), Some(1), Some(2), Some(3), Some(4), Some(5), Some(5), Some(9), None];
 /// No jobs are added beyond this many unfinished ones, so that the queue drains soon after the faults.
 const BACKLOG_MAX: usize = 12;
 /// After the cluster has recovered, all jobs must end within this time.
@@ -27,12 +30,17 @@ const DRAIN_POLL: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(me: &mut Worker, queue: &Queue) -> Result<(), Breach> {
     let (mut audit, mut letters) = (Audit::default(), Vec::new());
+    let mut has_scheduler = false;
     loop {
-        let ops = choose(me.client.rng(), queue, &audit, &mut letters);
+        has_scheduler = has_scheduler || queue.filter_audit(me).await;
+        let mut ops = choose(me.client.rng(), queue, &audit, &mut letters);
+        if has_scheduler && let Some(switch) = switch_selection(me.client.rng(), queue) {
+            ops.insert(me.client.rng().random_range(0..=ops.len()), switch);
+        }
         audit = audit.next(me, queue, &ops).await?;
         letters.extend(audit.letters.iter().map(|(_, id)| *id));
         if !me.again().await && me.stage.phase.get() >= Phase::Healed {
-            return drain(me, queue, audit).await?.check_end(me, queue);
+            return drain(me, queue, audit).await?.check_end(me, queue).await;
         }
     }
 }
@@ -42,7 +50,7 @@ fn choose(rng: &mut StdRng, queue: &Queue, audit: &Audit, letters: &mut Vec<Id>)
     let history = queue.history.borrow();
     let is_keyed = history.keyed_period(audit.sample.at_ms + 1).is_some();
     let room = BACKLOG_MAX.saturating_sub(history.unfinished(u64::MAX).count());
-    let mut ops: Vec<Op> = (0..room).map(|_| Op::Add(*pick(rng, &KEYS))).collect();
+    let mut ops: Vec<Op> = (0..room).map(|_| Op::Add(new_job(rng, queue, &history))).collect();
     for series in queue.series {
         if !audit.timers.contains_key(&series) || rng.random_ratio(1, 12) {
             ops.push(Op::Schedule { series, replace: rng.random() });
@@ -59,11 +67,37 @@ fn choose(rng: &mut StdRng, queue: &Queue, audit: &Audit, letters: &mut Vec<Id>)
             ops.push(Op::Pause { key, for_ms: rng.random_bool(0.7).then(|| rng.random_range(40..300)) });
         }
         4 | 6 if is_keyed => ops.push(Op::KeysOff),
-        5 => ops.push(Op::KeysOn),
-        6..16 if !is_keyed => ops.push(Op::KeysOn),
+        5 if queue.uses_keys => ops.push(Op::KeysOn),
+        6..16 if queue.uses_keys && !is_keyed => ops.push(Op::KeysOn),
         _ => {}
     }
     ops
+}
+
+fn is_selection_on(history: &History) -> bool {
+    history.has_selection(u64::MAX, u64::MAX) == Some(true)
+}
+
+fn new_job(rng: &mut StdRng, queue: &Queue, history: &History) -> Job {
+    // Some keys come and go.
+    let key = if rng.random_bool(0.15) { Some(rng.random_range(4..=Key::MAX)) } else { *pick(rng, &KEYS) };
+    let kind = match rng.random_range(0..10u32) {
+        0 if queue.has_unwanted_jobs && is_selection_on(history) => Kind::Unwanted,
+        1 => Kind::Missing,
+        2 => Kind::Mailbox,
+        3..6 => Kind::Sms,
+        _ => Kind::Mail,
+    };
+    Job { key, priority: *pick(rng, &PRIORITIES), kind, series: None }
+}
+
+/// Turns the selection on soon, and sometimes off again.
+fn switch_selection(rng: &mut StdRng, queue: &Queue) -> Option<Op> {
+    if is_selection_on(&queue.history.borrow()) {
+        (!queue.has_unwanted_jobs && rng.random_ratio(1, 20)).then_some(Op::SelectionOff)
+    } else {
+        rng.random_bool(0.7).then_some(Op::SelectionOn)
+    }
 }
 
 /// The pauses without FOR that are in force.

@@ -1,4 +1,5 @@
-//! A job queue with keys, rates, pauses and recurring timers. It has one [`manager`] and several [`consumer`]s.
+//! A job queue with keys, priorities, a filter, rates, pauses and recurring timers. It has one [`manager`] and several
+//! [`consumer`]s.
 //!
 //! Apart from blocking reads, each request is a transaction that first appends its number to a journal stream and reads
 //! the pending list. The journal tells whether and when a request took effect, even if its reply was lost. The idle times
@@ -42,6 +43,13 @@ struct Queue {
     key: String,
     limits: Limits,
     ack_wait_ms: u64,
+    /// Whether keys are ever turned on.
+    uses_keys: bool,
+    /// Whether most jobs of the busiest key fail.
+    has_failing_key: bool,
+    /// Whether some jobs are wanted by no group. The filter then stays on, because the auditor's group does not hold
+    /// those jobs until they have been recorded.
+    has_unwanted_jobs: bool,
     series: [Series; 2],
     /// The writes of each transaction that was sent, by its number in the journal.
     requests: RefCell<Vec<Vec<Op>>>,
@@ -92,6 +100,9 @@ fn random_limits(long_window: bool, rng: &mut StdRng) -> Limits {
         pause_on_dead: rng.random_bool(0.6),
         rate: if long_window { Rate { count: 8, window_ms: rng.random_range(600..900) } } else { rate },
         key_rate,
+        max_deliver: rng.random_range(1..=3),
+        priority_ratio: rng.random_bool(0.55).then(|| *pick(rng, &[0, 0, 1, 2, 10])),
+        has_filter: rng.random_bool(0.4),
     }
 }
 
@@ -102,6 +113,9 @@ impl Queue {
             key: format!("{{{tag}}}:keyed"),
             limits,
             ack_wait_ms: rng.random_range(60..200),
+            uses_keys: limits.priority_ratio.is_none() && !limits.has_filter || rng.random_bool(0.75),
+            has_failing_key: rng.random_bool(0.3),
+            has_unwanted_jobs: limits.has_filter && rng.random(),
             series: [Series::Every(rng.random_range(150..400)), Series::Cron],
             requests: RefCell::default(),
             history: RefCell::new(History { limits, ..History::default() }),
@@ -109,7 +123,7 @@ impl Queue {
         }
     }
 
-    /// Creates the groups, without keys. In a cluster that is being upgraded, it waits for the new format level.
+    /// Creates the groups, without keys or a selection. It waits for a format level that has rates.
     async fn create(&self, me: &mut Worker) {
         let (key, rate, rng) = (&self.key, self.limits.rate, me.client.rng());
         let lines = [
@@ -120,7 +134,7 @@ impl Queue {
                 "XGROUP POLICY {key} {WORK} ACKWAIT {} BACKOFF {} MAXDELIVER {} DEADLETTER {key}:dead RATE {} {}",
                 self.ack_wait_ms,
                 pick(rng, &["0", "10,40", "60"]),
-                rng.random_range(1..=3),
+                self.limits.max_deliver,
                 rate.count,
                 rate.window_ms
             ),
@@ -139,6 +153,14 @@ impl Queue {
         }
     }
 
+    /// Makes one attempt to set the filter of the auditor's group. Success shows that the shard has the scheduler of
+    /// format level 8.
+    async fn filter_audit(&self, me: &mut Worker) -> bool {
+        let line = protocol::filter_audit(&self.key);
+        let fate = me.client.attempt(&self.key, &command(&line)).await;
+        conclude(me, &line, fate).await.is_some()
+    }
+
     /// Makes one attempt at a transaction of `ops` and then `others`. Returns its sample and the replies to `others`.
     async fn transact(&self, me: &mut Worker, ops: &[Op], others: &[String]) -> Option<(Sample, Vec<Value>)> {
         let (key, number) = (&self.key, self.requests.borrow().len());
@@ -146,8 +168,7 @@ impl Queue {
         let writes: Vec<Vec<String>> = ops.iter().map(|op| protocol::encode(self, *op)).collect();
         let request =
             format!("request {number} {:?}", Vec::from_iter(writes.iter().map(|words| words.join(" "))));
-        let first =
-            [format!("XADD {key}:journal * request {number}"), format!("XPENDING {key} {WORK} - + 10000")];
+        let first = protocol::prologue(key, number);
         let commands: Vec<Vec<String>> = first
             .iter()
             .map(|line| command(line))

@@ -1,0 +1,94 @@
+//! No key starves. While a key is ready and has no pending job, no other key is served twice at its priority level, and
+//! no key that arrives in a later round goes first. A retry counts as a turn of its key.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Evidence, evidence,
+    keyed::{History, Key, Op},
+    waits::Wait,
+};
+
+pub(crate) const NAME: &str = "keys_take_turns";
+
+pub(crate) fn check(history: &History, waits: &[Wait]) -> Result<(), Evidence> {
+    for wait in waits {
+        let Some((key, level)) = wait.job.key.zip(wait.job.levels.exact()) else { continue };
+        let starved = |ahead: String| {
+            evidence!(
+                "job {} of key {key} was ready since {}, but {ahead}",
+                wait.job.id,
+                wait.period.after_ms
+            )
+        };
+        let mut turns = BTreeMap::new();
+        for (ms, job) in wait.served.iter().filter(|(_, job)| job.levels.exact() == Some(level)) {
+            if let Some((earlier_ms, earlier)) = turns.insert(job.key, (ms, job.id)) {
+                return Err(starved(format!(
+                    "key {:?} had two turns: job {earlier} at {earlier_ms}, and job {} at {ms}",
+                    job.key, job.id
+                )));
+            }
+            if let Some(new) = job.key.filter(|key| first_use_ms(history, *key) > Some(wait.served[0].0)) {
+                return Err(starved(format!("job {} of the new key {new} went first at {ms}", job.id)));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// When a key first had a job or a pause.
+fn first_use_ms(history: &History, key: Key) -> Option<u64> {
+    let jobs = history.jobs.iter().filter(|(_, job)| job.key == Some(key)).map(|(id, _)| id.ms);
+    let pauses =
+        history.ops.iter().filter(|(_, op)| matches!(op, Op::Pause { key: Some(one), .. } if *one == key));
+    jobs.chain(pauses.map(|(ms, _)| *ms)).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        super::waits::{self, examples::*},
+        *,
+    };
+
+    fn passes(history: &History) -> bool {
+        check(history, &waits::find(history)).is_ok()
+    }
+
+    #[test]
+    fn a_second_turn_ahead_of_a_ready_key_is_seen() {
+        assert!(passes(&history((Some(0), 3), &[(11, Some(1), 3), (12, Some(2), 3), (13, None, 3)])));
+        assert!(!passes(&history((Some(0), 3), &[(11, Some(1), 3), (12, Some(1), 3)])));
+        assert!(!passes(&history((Some(0), 3), &[(11, Some(1), 3), (11, Some(1), 3)])), "a retry");
+    }
+
+    #[test]
+    fn a_new_key_that_overtakes_is_seen() {
+        assert!(passes(&history((Some(0), 3), &[(11, Some(1), 3), (105, Some(2), 3)])));
+        assert!(!passes(&history((Some(0), 3), &[(11, Some(1), 3), (115, Some(2), 3)])));
+    }
+
+    #[test]
+    fn a_key_may_wait_for_a_reason() {
+        let passes_with = |change: fn(&mut History)| {
+            let mut history = history((Some(0), 3), &[(11, Some(1), 3), (12, Some(1), 3)]);
+            change(&mut history);
+            passes(&history)
+        };
+        assert!(passes_with(|history| history.samples[0].ready_keys.clear()));
+        assert!(passes_with(|history| history.samples[0].is_indexing = true));
+        assert!(passes_with(|history| history
+            .ops
+            .insert(2, (100, Op::Pause { key: Some(0), for_ms: None }))));
+        assert!(passes_with(|history| history.letters.push((105, id(10)))));
+        assert!(
+            passes_with(|history| history.ops.retain(|(_, op)| *op != Op::SelectionOn)),
+            "format level 7"
+        );
+        assert!(passes_with(|history| {
+            history.limits.priority_ratio = Some(0);
+            history.jobs.entry(id(12)).or_default().priority = Some(1);
+        }));
+    }
+}
