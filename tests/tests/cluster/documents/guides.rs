@@ -1,4 +1,4 @@
-//! Runs the programs and commands of the tutorial, the recipes and the standby runbook, and compares their output with the page.
+//! Runs the programs and commands of the tutorial, the recipes and other guides, and compares their output with the page.
 
 mod system {
     use crate::documents::{Tools, follow};
@@ -19,6 +19,17 @@ mod system {
     async fn the_standby_runbook_ends_with_a_pair_that_has_every_write() {
         let terminal = follow("docs/standby.md", Tools::Installed).await;
         assert_eq!(terminal.call(&["XLEN orders"]).await, ["3"]);
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn the_guide_to_priorities_leaves_the_bulk_job_and_the_filtered_entry() {
+        let terminal = follow("docs/priorities.md", Tools::Installed).await;
+        let read = "XREADGROUP GROUP billing w2 STREAMS events >";
+        let replies =
+            terminal.call(&["XLEN events", read, "XREADGROUP GROUP senders w2 STREAMS mail >"]).await;
+        assert_eq!(replies[0], "2");
+        assert!(!replies[1].contains("login") && replies[2].contains("newsletter"), "{replies:?}");
     }
 
     #[tokio::test]
