@@ -113,6 +113,26 @@ XINFO POLICY %keyed g; XINFO FLOW %keyed g; XINFO FLOW %keyed paused; XINFO KEYS
 XSCHEDULE LIST every% WITHREPEAT; XSCHEDULE LIST cron% WITHREPEAT; PFCOUNT visitors%
 """
 
+# "%ranked" has a backlog to index, "%urgent" has retries that wait for their turn, and "%rejected" keeps an entry that
+# no group wants.
+SCHEDULER_WRITES = f"""
+{";".join(f"XADD %ranked {n}-1 k {'abc'[n % 3]} p {n % 6} t t{n % 4}" for n in range(1, 121))}
+XGROUP CREATE %ranked g 0
+XGROUP POLICY %ranked g ACKWAIT 1h KEYFIELD k PERKEY 2 PRIORITYFIELD p PRIORITYRATIO 3 FILTER t 3 t0 t1 t2*
+XGROUP CREATE %urgent g 0 MKSTREAM; XGROUP POLICY %urgent g PRIORITYFIELD p PRIORITYRATIO 2
+{";".join(f"XADD %urgent {n}-1 p {5 - n % 5}" for n in range(1, 21))}
+XREADGROUP GROUP g ann COUNT 7 STREAMS %urgent >; XNACK %urgent g FAIL IDS 2 3-1 4-1
+XREADGROUP GROUP g bob COUNT 1 STREAMS %urgent >
+XGROUP CREATE %rejected g 0 MKSTREAM; XCFGSET %rejected RETAIN-UNACKED yes; XGROUP POLICY %rejected g FILTER t 1 a
+XADD %rejected 1-1 t a; XADD %rejected 2-1 t b; XADD %rejected 3-1 t a
+XREADGROUP GROUP g ann COUNT 1 STREAMS %rejected >; XACK %rejected g 1-1
+"""
+
+SCHEDULER_READS = """
+XINFO POLICY %ranked g; XINFO FLOW %ranked g; XINFO KEYS %ranked g BLOCKED; XINFO KEYS %ranked g KEY a
+XINFO POLICY %urgent g; XINFO FLOW %urgent g; XINFO POLICY %rejected g; XINFO FLOW %rejected g
+"""
+
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.
 DATABASE_WRITES = """
 MSET one 1 two 2 weight_a 2 weight_b 1; RPUSH letters a b; SORT letters BY weight_* STORE by-weight
@@ -156,7 +176,7 @@ def commands(text: str, prefix: str) -> list[str]:
 def write(node: redis.Connection, name: str) -> list[str]:
     """Uses every feature, and returns the commands that read the results."""
     prefix = f"{{{name}}}"
-    for writes in (WRITES, DELIVERY_WRITES, MEMBER_RANGE_WRITES, FLOW_WRITES):
+    for writes in (WRITES, DELIVERY_WRITES, MEMBER_RANGE_WRITES, FLOW_WRITES, SCHEDULER_WRITES):
         for command in commands(writes, prefix):
             call(node, *shlex.split(command))
     for key in ("stream", "hash"):
@@ -169,7 +189,7 @@ def write(node: redis.Connection, name: str) -> list[str]:
     for key in sorted(show(call(node, "KEYS", prefix + "*"))[1:-1].split(", ")):
         reads.append(READS[show(call(node, "TYPE", key))].format(key))
     reads += [f"PEXPIRETIME {prefix}{key}" for key in ("counter", "ends", "b", "expired")]
-    reads += commands(DELIVERY_READS, prefix) + commands(FLOW_READS, prefix)
+    reads += commands(DELIVERY_READS, prefix) + commands(FLOW_READS, prefix) + commands(SCHEDULER_READS, prefix)
     return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
 
 
