@@ -184,6 +184,7 @@ async fn scrape_all_families() -> BTreeMap<String, Family> {
     let workload = "
         XGROUP CREATE s g 0 MKSTREAM     => OK
         XGROUP POLICY s g RATE 3 1000    => OK
+        XGROUP POLICY s g FILTER k 1 v   => OK
         XSCHEDULE ADD s t IN 9000000 k v => 1
         XADD s 1-1 k v                   => 1-1
         XREADGROUP GROUP g c STREAMS s > => [[s, [[1-1, [k, v]]]]]

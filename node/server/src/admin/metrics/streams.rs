@@ -4,7 +4,7 @@ use super::label::NameLabel;
 use super::page::{Labels, Page};
 use crate::telemetry::selection::Selection;
 use std::time::Duration;
-use weir_stream::delivery::{FlowStats, PolicyStats};
+use weir_stream::delivery::{FlowStats, PolicyStats, SelectionStats};
 use weir_stream::{AGES_MS, ConsumerView, Database, GroupView, Machine, StreamSummary};
 
 /// The most blocks that a scrape counts per shard, for groups whose lag is hidden by deletions.
@@ -51,6 +51,7 @@ pub(super) fn metrics(
             pending_metrics(page, &labels, group, now_ms);
             group.policy_stats().into_iter().for_each(|stats| policy_metrics(page, &labels, stats));
             group.flow_stats().into_iter().for_each(|stats| flow_metrics(page, &labels, stats));
+            group.selection_stats().into_iter().for_each(|stats| selection_metrics(page, &labels, stats));
             listed.groups += 1;
 
             for consumer in consumers.iter().filter_map(|name| group.consumer(name)) {
@@ -93,17 +94,28 @@ fn policy_metrics(page: &mut Page, labels: &Labels<'_>, stats: PolicyStats) {
 }
 
 fn flow_metrics(page: &mut Page, labels: &Labels<'_>, stats: FlowStats) {
-    let help = "1 while XGROUP PAUSE stops the group. Present for groups with keys, a rate or a pause.";
+    let help = "1 while XGROUP PAUSE stops the group. Present for groups with keys, priorities, a filter, a rate or a pause.";
     page.gauge("weir_group_paused", help, labels, u64::from(stats.paused_until_ms > 0));
     let help = "1 while the group has used up its RATE.";
     page.gauge("weir_group_throttled", help, labels, u64::from(stats.is_throttled));
-    let help = "Undelivered entries that are indexed by KEYFIELD. They are part of the lag.";
+    let help = "Undelivered entries that are indexed by KEYFIELD, PRIORITYFIELD or FILTER. They are part of the lag.";
     page.gauge("weir_group_queued_entries", help, labels, stats.queued);
     page.gauge("weir_group_keys", "Keys with work, a pause or an open rate window.", labels, stats.keys);
     page.gauge("weir_group_ready_keys", "Keys that can start an entry.", labels, stats.ready_keys);
     let help = "Keys that XGROUP PAUSE or a dead letter has paused.";
     page.gauge("weir_group_paused_keys", help, labels, stats.paused_keys);
     page.gauge("weir_group_throttled_keys", "Keys that have used up KEYRATE.", labels, stats.throttled_keys);
+}
+
+fn selection_metrics(page: &mut Page, labels: &Labels<'_>, stats: SelectionStats) {
+    for (priority, queued) in (1u8..).zip(stats.queued) {
+        let mut labels = labels.to_vec();
+        labels.push(("priority", &priority));
+        let help = "Queued entries at each priority, from 1 (urgent) to 5. Present for groups with priorities or a filter.";
+        page.gauge("weir_group_priority_queued_entries", help, &labels, queued);
+    }
+    let help = "Entries that the group has skipped because they did not match its FILTER.";
+    page.counter("weir_group_filtered_total", help, labels, stats.filtered);
 }
 
 fn lag_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, lag: Option<u64>, length: u64) {
