@@ -109,6 +109,27 @@ async fn letters_are_listed_as_text_and_purged_only_on_purpose() {
 }
 
 #[tokio::test]
+async fn a_replay_appends_a_letter_only_if_its_group_would_receive_it() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    dead_letter(c, "s", "{s}:dead", 12).await;
+    write(c, "XDEL s 2-0 3-0 4-0 12-0; XGROUP POLICY s g FILTER n 2 2 1*").await;
+    write(c, "XGROUP CREATE s other $; XGROUP POLICY s other FILTER n 2 3 12").await;
+    // A retry ignores the filter. Of the others, 2 reaches only its group, 12 both groups, and 3 and 4 not their own.
+    assert_eq!(
+        replay(&cluster, "{s}:dead").await,
+        json!({"retried": 8, "appended": 1, "entry-gone": 1, "filtered": 2})
+    );
+    assert_eq!(replay(&cluster, "{s}:dead --all-groups").await, json!({"all-groups": 1, "filtered": 2}));
+    write(c, "XGROUP POLICY s g FILTER absent 1 *").await;
+    assert_eq!(replay(&cluster, "{s}:dead --all-groups").await, json!({"filtered": 2}));
+    write(c, "XGROUP POLICY s g FILTER n 1 *").await;
+    assert_eq!(replay(&cluster, "{s}:dead --all-groups").await, json!({"appended": 1, "all-groups": 1}));
+    ask_until(c, "XINFO FLOW s g", |flow| flow.contains("indexing, 0")).await;
+    assert_eq!(crate::repair::received(c).await.len(), 12);
+}
+
+#[tokio::test]
 async fn a_replay_reaches_other_groups_only_with_the_flag() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;

@@ -6,6 +6,8 @@ local dry_run, all_groups = ARGV[2] == '1', ARGV[3] == '1'
 local TRAILER = 10
 -- unpack() returns fewer than 8,000 values.
 local VALUES_MAX = 7900
+-- In a stream with more groups, the others are assumed to have no filter.
+local FILTERED_GROUPS_MAX = 100
 -- The server's reasons. A Rust worker deduplicates its letters by the source ID, so its entries must get a new one.
 local BY_SERVER = { ['ack-timeout'] = true, nack = true, fatal = true, ['consumer-removed'] = true }
 
@@ -14,13 +16,29 @@ local function fields_of(key, id)
     return entry and entry[2]
 end
 
--- The group's policy, or nil.
-local function read_policy()
-    local reply = redis.pcall('XINFO', 'POLICY', source, group)
+-- A group's policy, or nil.
+local function read_policy(name)
+    local reply = redis.pcall('XINFO', 'POLICY', source, name)
     if not (reply and reply.err) then return reply and as_map(reply).ackwait and as_map(reply) end
     -- The cluster is not upgraded yet. Any other error, such as a missing permission, stops the replay.
     if reply.err:find('^ERR [Uu]nknown') or reply.err:find(' needs format level ', 1, true) then return nil end
     error(reply)
+end
+
+-- Whether a group with this policy would receive the letter's payload as a new entry. A field's first value counts.
+local function passes_filter(policy, letter, length)
+    if not (policy and policy.filterfield) then return true end
+    for i = 1, length, 2 do
+        if letter[i] == policy.filterfield then
+            local value = letter[i + 1]
+            for _, pattern in ipairs(policy.filter) do
+                local is_prefix = pattern:sub(-1) == '*'
+                if value == pattern or (is_prefix and value:sub(1, #pattern - 1) == pattern:sub(1, -2)) then return true end
+            end
+            return false
+        end
+    end
+    return false
 end
 
 -- Whether the source entry has the letter's payload. A recreated stream may have reused the ID.
@@ -51,10 +69,22 @@ end
 local policy, retention, skips_appends
 if info then
     local stream, now_ms, cursor = as_map(redis.call('XINFO', 'STREAM', source)), read_now_ms(), info['last-delivered-id']
-    policy, retention = read_policy(), open_retention(source, stream, groups, now_ms, ARGV[4])
+    policy, retention = read_policy(group), open_retention(source, stream, groups, now_ms, ARGV[4])
     skips_appends = is_before(stream['last-generated-id'], cursor) and ms_of(cursor) >= now_ms
     -- Letters are unfinished work too.
     if source == dead then retention.protect('0-1') end
+end
+
+-- Whether another group would receive the letter's payload as a new entry.
+local function reaches_others(letter, length)
+    if #groups > FILTERED_GROUPS_MAX then return true end
+    for _, other in ipairs(groups) do
+        if other ~= info then
+            if other.policy == nil then other.policy = read_policy(other.name) or false end
+            if passes_filter(other.policy, letter, length) then return true end
+        end
+    end
+    return false
 end
 
 local retried = {}
@@ -78,13 +108,15 @@ local function decide(id)
         retention.protect(source_id)
         return 'retried', { 'XNACK', source, group, 'SILENT', 'IDS', 1, source_id, 'RETRYCOUNT', 0, 'FORCE' }
     end
+    if not passes_filter(policy, letter, length) then return 'filtered' end
     -- A new entry would follow those that its key is paused for.
     if has_original and policy.ondead == 'pause' and not all_groups then return 'entry-expiring' end
-    if #groups > 1 and not all_groups then return has_original and 'entry-expiring' or may_retry and 'entry-gone' or 'no-policy' end
+    local is_shared = reaches_others(letter, length)
+    if is_shared and not all_groups then return has_original and 'entry-expiring' or may_retry and 'entry-gone' or 'no-policy' end
     if length > VALUES_MAX then return 'too-many-fields' end
     if skips_appends then return 'group-ahead' end
     if not retention.reserve(letter, length) then return 'stream-full' end
-    return #groups == 1 and 'appended' or 'all-groups', { 'XADD', source, '*', unpack(letter, 1, length) }
+    return is_shared and 'all-groups' or 'appended', { 'XADD', source, '*', unpack(letter, 1, length) }
 end
 
 -- A script that fails keeps its earlier writes, so the deletion must not be refused after the delivery.

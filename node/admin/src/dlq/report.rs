@@ -32,6 +32,7 @@ pub enum Outcome {
     TooManyFields,
     GroupAhead,
     EntryExpiring,
+    Filtered,
 }
 
 impl Outcome {
@@ -54,7 +55,7 @@ impl Outcome {
     pub fn description(self) -> &'static str {
         match self {
             Outcome::Retried => "retried by this group only",
-            Outcome::Appended => "appended with a new ID; the stream has no other group",
+            Outcome::Appended => "appended with a new ID; the stream has no other group that takes it",
             Outcome::AllGroups => "appended with a new ID; all groups will see it",
             Outcome::Gone => "already replayed or deleted",
             Outcome::NoPolicy => {
@@ -70,6 +71,9 @@ impl Outcome {
             }
             Outcome::GroupAhead => {
                 "kept: the group's position is past new IDs; move it back with XGROUP SETID"
+            }
+            Outcome::Filtered => {
+                "kept: the group's FILTER would skip it as a new entry; change the filter with `weir policy`"
             }
             Outcome::NoStream => "kept: the source stream does not exist; create it and the group",
             Outcome::NoGroup => "kept: the group does not exist; create it",
