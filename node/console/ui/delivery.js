@@ -33,16 +33,18 @@ function useOptional(key, load, isPresent) {
 const Facts = ({ facts }) => html`
   <dl class="facts">${facts.map(([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`)}</dl>`;
 
-async function loadPolicy(of, count) {
-  const [{ policy }, { flow, keys }] = await Promise.all([get("policy", of), get("keys", { ...of, count })]);
+async function loadPolicy(of, count, value) {
+  const [{ policy }, { flow, keys, partial }] = await Promise.all([get("policy", of), get("keys", { ...of, count, value })]);
   const { settings } = policy ? await get("settings", of) : { settings: [] };
   const limits = Object.fromEntries(settings.map(({ name, value }) => [name, value]));
-  return { policy, limits, flow, keys, cost_us: flow.keys * COST_US_PER_KEY };
+  return { policy, limits, flow, keys, partial, lookedUp: value, cost_us: flow.keys * COST_US_PER_KEY };
 }
 
 export function Policy({ of, nowMs, changes, act, open }) {
   const [count, setCount] = useState(PAGE);
-  const poll = useOptional("policy", () => loadPolicy(of, count), ({ policy, flow }) => policy !== null || flow.paused);
+  // The ordering key that the operator has looked up.
+  const [value, setValue] = useState();
+  const poll = useOptional("policy", () => loadPolicy(of, count, value), ({ policy, flow }) => policy !== null || flow.paused);
   useEffect(() => void ((changes || count > PAGE) && poll.refresh()), [changes, count]);
   if (!poll.data) return html`<${Failure} error=${poll.error} />`;
   const { policy, limits, flow, keys } = poll.data;
@@ -53,6 +55,10 @@ export function Policy({ of, nowMs, changes, act, open }) {
       : html`<button onClick=${() => act(pause(of))}>Pause…</button>`}
     <button onClick=${() => act(editPolicy(of))}>${policy ? "Edit…" : "Set a policy…"}</button>
     ${policy && html`<button onClick=${() => act(removePolicy(of))}>Remove…</button>`}`;
+  function lookUp(text) {
+    setValue(text || undefined);
+    poll.refresh();
+  }
   const showMore = keys.length >= count && count < KEYS_MAX ? () => setCount(count * 10) : null;
   return html`
     <${Card} title="Policy" tools=${tools}>
@@ -61,12 +67,14 @@ export function Policy({ of, nowMs, changes, act, open }) {
         <${Notice} tone="warn">This group is paused ${flow.paused_until_ms ? `for another ${duration(flow.paused_until_ms - nowMs)}` : "until it is resumed"}.<//>`}
       ${policy && html`<${PolicyFacts} of=${of} ...${poll.data} />`}
     <//>
-    ${limits["key-field"] && html`<${Keys} of=${of} poll=${poll} deadLetter=${policy.dead_letter} nowMs=${nowMs} act=${act} open=${open} showMore=${showMore} />`}`;
+    ${limits["key-field"] && html`<${Keys} of=${of} poll=${poll} deadLetter=${policy.dead_letter} nowMs=${nowMs} act=${act} open=${open} showMore=${showMore} lookUp=${lookUp} />`}`;
 }
 
 function PolicyFacts({ of, policy, limits, flow }) {
   const orOff = (value, show) => (value ? show(value) : "off");
   const target = (key) => html`<${NameLink} text=${key} href=${link("stream", { db: of.db, key, letters: 1 })} />`;
+  const ratio = limits["priority-ratio"] || "10";
+  const queued = (limits["priority-field"] && flow.queued_by_priority) || [];
   const alarming = (count, tone) => (count > 0 ? html`<${Badge} tone=${tone}>${number(count)}<//>` : "0");
   return html`
     <${Facts} facts=${[
@@ -83,6 +91,9 @@ function PolicyFacts({ of, policy, limits, flow }) {
         ["A dead letter", limits["on-dead"] ? "pauses its key" : "releases its key"],
         ["Rate per key", limits["key-rate"] || "off"],
       ] : []),
+      ["Priority field", orOff(limits["priority-field"], (field) => html`<${Name} text=${field} />`)],
+      ...(limits["priority-field"] ? [["Priority ratio", ratio === "0" ? "strict" : `${ratio} to 1`]] : []),
+      ["Filter", orOff(limits.filter, (filter) => html`<${Name} text=${filter} />`)],
     ]} />
     <${Facts} facts=${[
       ["Waiting for a retry", number(policy.waiting)],
@@ -90,7 +101,9 @@ function PolicyFacts({ of, policy, limits, flow }) {
       ["Redelivered in total", number(policy.redelivered)],
       ["Dead-lettered in total", number(policy.dead_lettered)],
       ["Dropped in total", alarming(policy.dropped, "warn")],
-    ]} />`;
+      ...(limits.filter ? [["Skipped by the filter", number(flow.filtered ?? 0)]] : []),
+    ]} />
+    ${queued.length > 0 && html`<${Facts} facts=${queued.map((count, at) => [`Queued at priority ${at + 1}`, number(count)])} />`}`;
 }
 
 export function Timers({ at, nowMs, changes, act }) {

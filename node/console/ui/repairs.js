@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { html } from "./libraries.js";
 import { Notice } from "./widgets.js";
 
-const EXAMPLES = { DURATION: "30s or 7d", "DURATION,...": "1s,10s", SIZE: "50gb", "N/DURATION": "100/1s" };
+const EXAMPLES = { DURATION: "30s or 7d", "DURATION,...": "1s,10s", SIZE: "50gb", "N/DURATION": "100/1s", "FIELD=VALUE,...": "type=email,sms:*" };
 
 export const giveBack = (target) => ({
   path: "give-back",
@@ -48,7 +48,7 @@ const editSettings = (path, title) => (target) => ({
     const { settings } = await get("settings", target);
     const edited = (form) => settings.filter(({ name, value }) => form[name] !== value).map(({ name }) => [name, form[name]]);
     return {
-      inputs: html`<div class="settings">${settings.map(settingInput)}</div><span class="hint">An empty setting is off.</span>`,
+      inputs: html`<div class="settings">${settings.map(settingInput)}</div><span class="hint">An empty setting is off, or has its default.</span>`,
       rest: (form) => ({ settings: Object.fromEntries(edited(form)) }),
     };
   },

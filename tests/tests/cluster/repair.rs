@@ -1,5 +1,7 @@
 //! The subcommands that repair a stream or group, `weir config --check`, and Ctrl-C.
 
+mod selection;
+
 use crate::dlq::{dead_letter, letter};
 use crate::listing::write;
 use serde_json::{Value, json};
@@ -53,7 +55,7 @@ async fn entries_that_are_given_back_reach_a_plain_worker() {
     write(c, "XGROUP POLICY s g BACKOFF 1h KEYFIELD k; XNACK s g FAIL IDS 1 1-0; XNACK s g FATAL IDS 1 2-0")
         .await;
     let keys = lines(&cluster, "keys s g").await;
-    assert_eq!(column(&keys[0]["keys"], "reason"), json!(["backoff", "exhausted", "in-flight"]));
+    assert_eq!(column(&keys[0]["keys"], "reason"), json!(["exhausted", "backoff", "in-flight"]));
     says(&cluster, "give-back s g --idle 1h --yes", 0, "No pending entry").await;
     says(&cluster, "give-back s g --id 2-0,1-0,9-0 --ack-wait 1ms --yes", 0, "Gave back 2 entries").await;
     ask_until(c, "XINFO KEYS s g", |keys| keys.matches("reason, ready").count() == 2).await;
@@ -86,12 +88,17 @@ async fn settings_pauses_and_timers_can_be_changed() {
         .await;
     let mut policy = json!({ "ack-wait": "1h", "backoff": "500ms,1m", "max-deliver": "3", "dead-letter": "{s}:d",
         "max-pending": "9", "consumer-ttl": "2d", "rate": "50/1s", "key-field": "k", "per-key": "2",
-        "on-dead": "pause", "key-rate": "7/1m" });
+        "on-dead": "pause", "key-rate": "7/1m", "priority-field": "p", "priority-ratio": "0", "filter": "k=a,b,c*" });
     let retention =
         json!({ "max-length": "10", "max-age": "36500d", "max-bytes": "5mb", "drop-finished": "yes" });
     for (command, text) in [
         ("policy s g --key-field k", "needs ack-wait"),
         ("policy s g --per-key 2", "needs key-field"),
+        ("policy s g --priority-ratio 0", "needs priority-field"),
+        ("policy s g --filter k", "such as type=email"),
+        ("policy s g --filter k=", "such as type=email"),
+        ("policy s g --filter =a", "such as type=email"),
+        ("policy s g --filter k=*.created", "at the end only"),
         ("policy s g --ack-wait 30", "with a unit"),
         ("policy s g --rate 5", "such as 100/1s"),
         ("policy s other", "weir streams --groups"),

@@ -216,23 +216,32 @@ fn policy(
     values: &[(String, String)],
     reset: bool,
 ) -> Result<Change, PlanError> {
-    const NEED_KEYS: [&str; 3] = ["per-key", "on-dead", "key-rate"];
+    /// Each of the first settings applies only together with the second.
+    const NEEDS: [(&str, &str); 4] = [
+        ("per-key", "key-field"),
+        ("on-dead", "key-field"),
+        ("key-rate", "key-field"),
+        ("priority-ratio", "priority-field"),
+    ];
     let before = Settings::parse(POLICY, state);
     let edit = Edit::new(&before, values, reset)?;
     if reset && values.is_empty() && !state.is_nil() {
         let command = Command::write("XGROUP POLICY", stream, vec![group.into(), "RESET".into()]);
         return Ok(Change::new(command, ["Removes", "Removed"], &format!("the policy of group {group}"))
-            .warn_if(true, "Retries, keys and rates end. Entries that wait for a retry stay pending until they are claimed."));
+            .warn_if(true, "Retries, keys, rates, priorities and the filter end. Entries that wait for a retry stay pending until they are claimed."));
     }
     let has = |name: &str| edit.after.has(name);
     if edit.changed.is_empty() {
         return Ok(Change::none("The policy would not change."));
     } else if has("key-field") && !has("ack-wait") {
         return Err(PlanError::KeyFieldWithoutAckWait);
-    } else if let Some(name) = NEED_KEYS.iter().find(|name| edit.sets(name) && !has("key-field")) {
-        return Err(PlanError::NeedsKeyField(name));
+    } else if let Some((name, needed)) =
+        NEEDS.into_iter().find(|(name, needed)| edit.sets(name) && !has(needed))
+    {
+        return Err(PlanError::NeedsSetting { name, needed });
     }
-    let applies = |name: &str| has("key-field") || !NEED_KEYS.contains(&name);
+    let applies = |name: &str| NEEDS.iter().all(|(dependent, needed)| *dependent != name || has(needed));
+    let was_indexed = ["key-field", "priority-field", "filter"].iter().any(|name| before.has(name));
     // Only RESET turns off DEADLETTER. Without any option, it would remove the policy.
     let arguments = match edit.changes("dead-letter") && !has("dead-letter") {
         true => edit.arguments(vec![group.into(), "RESET".into()], &|name| {
@@ -255,6 +264,18 @@ fn policy(
         .warn_if(
             edit.changes("key-field") && before.has("key-field"),
             "The present keys lose their order and their pauses.",
+        )
+        .warn_if(
+            edit.sets("filter"),
+            "The group skips the entries that do not match. A later change of the filter does not bring them back.",
+        )
+        .warn_if(
+            edit.changes("filter") && before.has("filter"),
+            "Entries that the old filter has skipped stay skipped, unless you move the group's position back.",
+        )
+        .warn_if(
+            was_indexed && (edit.sets("filter") || edit.changes("priority-field")) && !edit.changes("key-field"),
+            "Entries that are already queued are still delivered, with their present priorities.",
         ))
 }
 

@@ -11,9 +11,9 @@ pub(super) enum PlanError {
     InvalidValue { name: &'static str, expected: &'static str },
     #[error("key-field needs ack-wait, or a dead worker would block its key for ever")]
     KeyFieldWithoutAckWait,
-    /// This option applies to ordering keys, which the policy does not have.
-    #[error("{0} needs key-field")]
-    NeedsKeyField(&'static str),
+    /// An option has no effect without another one, which the policy does not have.
+    #[error("{name} needs {needed}")]
+    NeedsSetting { name: &'static str, needed: &'static str },
     #[error("an entry needs at least one FIELD=VALUE")]
     NoFields,
     /// The reply that describes the current state could not be parsed.

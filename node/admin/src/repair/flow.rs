@@ -1,7 +1,8 @@
 //! The replies to `XINFO FLOW` and `XINFO KEYS`.
 
+use super::key_query::KeyQuery;
 use crate::Name;
-use crate::dlq::connection::{array, field, name_in, number_in, text};
+use crate::dlq::connection::{array, field, name_in, number, number_in, text};
 use crate::dlq::{Command, Connection, Letter, UnexpectedReply, short_name};
 use serde::Serialize;
 use weir_resp::Value;
@@ -19,7 +20,7 @@ pub struct Flow {
     pub paused_until_ms: Option<u64>,
     /// Whether the group has used up its RATE.
     pub throttled: bool,
-    /// Whether a backlog is still being indexed by key.
+    /// Whether a backlog is still being indexed.
     pub indexing: bool,
     /// Indexed entries that were never delivered.
     pub queued: u64,
@@ -31,6 +32,14 @@ pub struct Flow {
     pub paused_keys: u64,
     /// Those that have used up their KEYRATE.
     pub throttled_keys: u64,
+    /// `queued` for each priority, the most urgent first, if the group has priorities or a filter.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queued_by_priority: Option<[u64; 5]>,
+    /// The entries that a filter has skipped, if the group has priorities or a filter.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filtered: Option<u64>,
 }
 
 impl Flow {
@@ -53,6 +62,8 @@ impl Flow {
             ready_keys: number("ready-keys")?,
             paused_keys: number("paused-keys")?,
             throttled_keys: number("throttled-keys")?,
+            queued_by_priority: queued_by_priority(reply),
+            filtered: number_in(reply, "filtered"),
         })
     }
 
@@ -66,6 +77,11 @@ impl Flow {
         let reply = connection.call(Flow::command(key, group)).await;
         reply.ok().and_then(|reply| Flow::parse(&reply).ok()).unwrap_or_default()
     }
+}
+
+fn queued_by_priority(flow: &Value) -> Option<[u64; 5]> {
+    let counts = field(flow, "queued-by-priority")?.array()?;
+    counts.iter().map(number).collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
 /// One key of a group.
@@ -88,6 +104,10 @@ pub struct KeyState {
     pub reason: String,
     /// When its pause or back-off ends, in Unix milliseconds.
     pub until_ms: Option<u64>,
+    /// The most urgent priority among its unfinished entries, if the group has priorities.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u64>,
 }
 
 impl KeyState {
@@ -115,6 +135,7 @@ impl KeyState {
                 age_ms: number("age")?,
                 reason: word("reason").ok_or(UnexpectedReply)?,
                 until_ms: number_in(row, "until"),
+                priority: number_in(row, "priority"),
             });
         }
         Ok(keys)
@@ -146,18 +167,19 @@ impl Origins {
     pub async fn paused_keys<C: Connection>(&self, connection: &mut C) -> Vec<String> {
         let mut warnings = Vec::new();
         for (stream, group) in &self.0 {
+            let query = KeyQuery { stream, group, value: None, count: 1 };
             if Flow::or_default(connection, stream, group).await.paused_keys > 0
-                && let Ok(keys) = connection.call(KeyState::command(stream, group, KeyState::SAMPLE)).await
+                && let Ok(list) = query.run(connection).await
             {
-                warnings.extend(paused_by_letter(stream, group, &keys));
+                warnings.extend(paused_by_letter(stream, group, list.keys));
             }
         }
         warnings
     }
 }
 
-fn paused_by_letter(stream: &Name, group: &Name, keys: &Value) -> Option<String> {
-    let key = KeyState::list(keys).ok()?.into_iter().find(KeyState::awaits_replay)?.key?;
+fn paused_by_letter(stream: &Name, group: &Name, keys: Vec<KeyState>) -> Option<String> {
+    let key = keys.into_iter().find(KeyState::awaits_replay)?.key?;
     Some(format!(
         "Dead letters still pause keys in group {} of {}, such as {key}. A key whose letter is purged or appended \
          stays paused: resume it on the stream's page, or with `weir resume STREAM GROUP --key VALUE`.",

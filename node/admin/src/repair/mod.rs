@@ -4,8 +4,10 @@
 
 mod change;
 mod error;
+mod filter_text;
 mod flow;
 mod give_back;
+mod key_query;
 mod pending;
 mod search;
 mod settings;
@@ -14,6 +16,8 @@ mod timers;
 pub use change::{Change, Repair};
 pub use flow::{Flow, KeyState, Origins};
 pub use give_back::{GiveBack, GivenBack};
+#[doc(hidden)]
+pub use key_query::{KeyList, KeyQuery};
 pub use pending::{Pending, PendingFilter};
 pub use search::{Pair, Search};
 pub use settings::{POLICY, RETENTION, Setting, Settings};

@@ -1,12 +1,16 @@
 //! The options of a policy and of retention, as text. The command line's flags and the console's forms come from these tables.
 
 use super::error::PlanError;
+use super::filter_text;
 use crate::Name;
 use crate::dlq::Command;
 use crate::dlq::connection::{field, number, text};
 use bytes::Bytes;
 use weir_resp::Value;
 use weir_types::units::{parse_duration, parse_size};
+
+/// The default of PRIORITYRATIO.
+const RATIO_DEFAULT: u64 = 10;
 
 /// One option. An empty value means that it is off, or has its default.
 #[derive(Debug)]
@@ -30,6 +34,9 @@ enum Kind {
     Size,
     Name,
     Rate,
+    /// PRIORITYRATIO, for which 0 is not the default.
+    Ratio,
+    Filter,
     /// The default and the other word.
     Choice(&'static str, &'static str),
 }
@@ -61,6 +68,19 @@ pub const POLICY: &[Setting] = &[
         "What a dead letter does to its key; release by default",
     ),
     setting("key-rate", "keyrate", Kind::Rate, "Most deliveries of one key in any window"),
+    setting(
+        "priority-field",
+        "priorityfield",
+        Kind::Name,
+        "Field with the priority, 1 (urgent) to 5; 3 if it is missing",
+    ),
+    setting(
+        "priority-ratio",
+        "priorityratio",
+        Kind::Ratio,
+        "Deliveries before a lower priority gets one; 10 by default, 0 for strict",
+    ),
+    setting("filter", "filter", Kind::Filter, "Deliver only entries with one of these values or prefixes"),
 ];
 
 /// The retention options of `XCFGSET`.
@@ -82,7 +102,8 @@ impl Setting {
         match self.kind {
             Kind::Milliseconds | Kind::Seconds => "DURATION",
             Kind::Steps => "DURATION,...",
-            Kind::Count(_) => "N",
+            Kind::Count(_) | Kind::Ratio => "N",
+            Kind::Filter => "FIELD=VALUE,...",
             Kind::Size => "SIZE",
             Kind::Name => "NAME",
             Kind::Rate => "N/DURATION",
@@ -91,12 +112,15 @@ impl Setting {
         }
     }
 
-    fn show(&self, value: &Value) -> Option<String> {
+    fn show(&self, reply: &Value) -> Option<String> {
+        let value = field(reply, self.option)?;
         let positive = |value: &Value| number(value).filter(|number| *number > 0);
         Some(match self.kind {
             Kind::Milliseconds => duration_text(positive(value)?),
             Kind::Seconds => duration_text(positive(value)?.saturating_mul(1000)),
             Kind::Count(default) => positive(value).filter(|count| *count != default)?.to_string(),
+            Kind::Ratio => number(value).filter(|ratio| *ratio != RATIO_DEFAULT)?.to_string(),
+            Kind::Filter => filter_text::show(reply)?,
             Kind::Size => {
                 in_units(positive(value)?, &[(1 << 30, "gb"), (1 << 20, "mb"), (1 << 10, "kb")], "")
             }
@@ -122,12 +146,16 @@ impl Setting {
         let invalid = |expected| PlanError::InvalidValue { name: self.name, expected };
         let count = |text: &str| text.trim().parse::<u64>().map_err(|_| invalid("a whole number"));
         let ms = |text: &str| duration_ms(self.name, text);
-        let value = if matches!(given.trim(), "" | "off") { "0" } else { given.trim() };
+        let is_unset = matches!(given.trim(), "" | "off");
+        let value = if is_unset { "0" } else { given.trim() };
         let mut arguments = vec![text(self.option.to_ascii_uppercase())];
         let last = match self.kind {
             Kind::Milliseconds => text(ms(value)?),
             Kind::Seconds => text(ms(value)?.div_ceil(1000)),
             Kind::Count(default) => text(count(value)?.max(default)),
+            Kind::Ratio if is_unset => text(RATIO_DEFAULT),
+            Kind::Ratio => text(count(value)?),
+            Kind::Filter => return Ok([arguments, filter_text::arguments(given)?].concat()),
             Kind::Size => text(parse_size(value).map_err(|_| invalid("a size such as 50gb"))?),
             Kind::Name if given == "off" => Bytes::new(),
             Kind::Name => {
@@ -173,8 +201,7 @@ impl Settings {
 
     /// Reads [`POLICY`] or [`RETENTION`] from the reply to that command.
     pub fn parse(table: &'static [Setting], reply: &Value) -> Settings {
-        let show = |setting: &Setting| setting.show(field(reply, setting.option)?);
-        Settings(table.iter().map(|setting| (setting, show(setting).unwrap_or_default())).collect())
+        Settings(table.iter().map(|setting| (setting, setting.show(reply).unwrap_or_default())).collect())
     }
 
     /// Whether the option of this name is set.

@@ -3,6 +3,7 @@
 mod change;
 mod find;
 mod give_back;
+mod keys;
 mod show;
 mod syntax;
 mod target;
@@ -22,7 +23,7 @@ pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Resul
     match subcommand {
         "give-back" => give_back::run(target, matches).await,
         "find" => find::run(target, matches).await,
-        "keys" => show::keys(target, matches).await,
+        "keys" => keys::run(target, matches).await,
         "timers" => show::timers(target, matches).await,
         _ => show::settings(target, subcommand == "policy", matches).await,
     }

@@ -1,38 +1,22 @@
-//! Prints settings, keys and timers.
+//! Prints settings and timers.
 
 use super::target::Target;
 use crate::link::CallError;
 use crate::table::Table;
 use crate::tail::format::Format;
-use crate::terminal::{note, print, print_json, rough_duration};
+use crate::terminal::{note, print, print_json};
 use crate::times;
 use anyhow::Result;
 use clap::ArgMatches;
 use indicatif::HumanCount;
 use serde_json::{Value, json};
-use std::time::Duration;
 use weir_admin::dlq::{Connection, Policy};
-use weir_admin::repair::{Flow, KeyState, POLICY, RETENTION, Settings, Timer};
-
-/// What unblocks a key, by its reason.
-const REMEDIES: [(&str, &str); 5] = [
-    ("paused", "`weir resume STREAM GROUP --key KEY`"),
-    (
-        "dead-letter",
-        "`weir dlq replay` retries the entry first; `weir resume STREAM GROUP --key KEY` skips it",
-    ),
-    (
-        "exhausted",
-        "`weir give-back STREAM GROUP --id ID` retries the entry; `weir policy --dead-letter` moves it aside",
-    ),
-    ("backoff", "`weir give-back STREAM GROUP --id ID` retries the entry now"),
-    ("in-flight", "if the owner is stuck, `weir give-back STREAM GROUP --consumer OWNER`"),
-];
+use weir_admin::repair::{Flow, POLICY, RETENTION, Settings, Timer};
 
 pub(super) async fn settings(target: &mut Target, of_group: bool, matches: &ArgMatches) -> Result<()> {
     let Target { link, stream, group } = target;
     let reply = link.call(Settings::command(stream, of_group.then_some(&*group))).await?;
-    let Settings(settings) = Settings::parse(if of_group { POLICY } else { RETENTION }, &reply);
+    let settings = Settings::parse(if of_group { POLICY } else { RETENTION }, &reply);
     let state = match of_group {
         true => Some((Flow::or_default(link, stream, group).await, Policy::parse(&reply)?)),
         false => None,
@@ -40,14 +24,14 @@ pub(super) async fn settings(target: &mut Target, of_group: bool, matches: &ArgM
     if matches.get_flag("json") {
         let mut document =
             state.map_or(Value::Null, |(flow, policy)| json!({ "flow": flow, "policy": policy }));
-        for (setting, value) in settings {
+        for (setting, value) in settings.0 {
             document["settings"][setting.name] = value.into();
         }
         return print_json(&document);
     }
     let mut table = Table::new(&["SETTING", "VALUE", "FORM", "MEANING"]);
-    for (setting, value) in settings {
-        let value = or_dash(Some(value).filter(|value| !value.is_empty()));
+    for (setting, value) in &settings.0 {
+        let value = or_dash(Some(value.clone()).filter(|value| !value.is_empty()));
         table.row([
             setting.name.to_owned(),
             value,
@@ -60,14 +44,29 @@ pub(super) async fn settings(target: &mut Target, of_group: bool, matches: &ArgM
         Some((flow, None)) => format!("The group has no policy: see `weir policy --help`.{}", holds(&flow)),
         Some((flow, Some(Policy { waiting, exhausted, redelivered, dead_lettered, .. }))) => format!(
             "{table}\n\nNow: {waiting} waiting for a retry, {exhausted} exhausted. \
-             In total: {redelivered} redelivered, {dead_lettered} dead-lettered.{}",
+             In total: {redelivered} redelivered, {dead_lettered} dead-lettered.{}{}",
+            selection(&flow, &settings),
             holds(&flow)
         ),
     })
 }
 
+/// A further line each for the group's priorities and its filter.
+pub(super) fn selection(flow: &Flow, policy: &Settings) -> String {
+    let mut text = String::new();
+    if let Some(queued) = flow.queued_by_priority.filter(|_| policy.has("priority-field")) {
+        let counts =
+            (1..).zip(queued).map(|(priority, count)| format!("{} at {priority}", HumanCount(count)));
+        text += &format!("\nQueued by priority: {}.", Vec::from_iter(counts).join(", "));
+    }
+    if let Some(filtered) = flow.filtered.filter(|_| policy.has("filter")) {
+        text += &format!("\nSkipped by the filter: {}.", HumanCount(filtered));
+    }
+    text
+}
+
 /// A further line if something holds back the whole group.
-fn holds(flow: &Flow) -> String {
+pub(super) fn holds(flow: &Flow) -> String {
     match flow.paused_until_ms {
         Some(ms) => format!("\nThe group is paused until {}.", times::date(ms)),
         None if flow.paused => "\nThe group is paused until `weir resume`.".to_owned(),
@@ -77,52 +76,8 @@ fn holds(flow: &Flow) -> String {
     }
 }
 
-fn or_dash(text: Option<String>) -> String {
+pub(super) fn or_dash(text: Option<String>) -> String {
     text.unwrap_or_else(|| "-".to_owned())
-}
-
-pub(super) async fn keys(target: &mut Target, matches: &ArgMatches) -> Result<()> {
-    let Target { link, stream, group } = target;
-    let flow = Flow::parse(&link.call(Flow::command(stream, group)).await?)?;
-    let count = matches.get_one("count").copied().unwrap_or(1);
-    let keys = KeyState::list(&link.call(KeyState::command(stream, group, count)).await?)?;
-    if matches.get_flag("json") {
-        return print_json(&json!({ "flow": flow, "keys": keys }));
-    }
-    if keys.is_empty() {
-        return print(&format!("No key has work, or the policy has no key field.{}", holds(&flow)));
-    }
-    let mut table = Table::new(&["KEY", ">BACKLOG", ">PENDING", "REASON", "ID", ">AGE", "OWNER", "UNTIL"]);
-    for key in &keys {
-        let age = key
-            .id
-            .as_deref()
-            .and_then(times::of_id)
-            .map(|_| rough_duration(Duration::from_millis(key.age_ms)));
-        table.row([
-            key.key.as_ref().map_or_else(|| "(no key)".to_owned(), ToString::to_string),
-            HumanCount(key.backlog).to_string(),
-            HumanCount(key.pending).to_string(),
-            key.reason.clone(),
-            or_dash(key.id.as_deref().map(times::with_time)),
-            or_dash(age),
-            or_dash(key.owner.as_ref().map(ToString::to_string)),
-            or_dash(key.until_ms.map(times::date)),
-        ]);
-    }
-    let Flow { keys: all, ready_keys, paused_keys, throttled_keys, .. } = flow;
-    let mut text = format!(
-        "{table}\n\nKeys: {all} in all, {ready_keys} ready, {paused_keys} paused, {throttled_keys} at their rate.{}",
-        holds(&flow)
-    );
-    for (reason, remedy) in REMEDIES.iter().filter(|(reason, _)| keys.iter().any(|key| key.reason == *reason))
-    {
-        text += &format!("\n{reason}: {remedy}");
-    }
-    if all == 1 && keys.iter().all(|key| key.key.is_none()) {
-        text += "\nNo waiting entry has the key field: check its spelling and case with `weir policy STREAM GROUP`.";
-    }
-    print(&text)
 }
 
 pub(super) async fn timers(target: &mut Target, matches: &ArgMatches) -> Result<()> {

@@ -33,9 +33,12 @@ const POLICY_HELP: &str = "Examples:
   weir policy orders billing                  # show it
   weir policy orders billing --ack-wait 30s --backoff 1s,10s --max-deliver 5 --dead-letter '{orders}:dead'
   weir policy orders billing --key-field customer --on-dead pause --key-rate 10/1s
+  weir policy orders billing --priority-field urgency --priority-ratio 20
+  weir policy orders billing --filter 'type=invoice,refund:*'
   weir policy orders billing --rate ''        # turn one setting off
 
-Omitted settings keep their values. docs/retries.md and docs/keys.md explain them.";
+Omitted settings keep their values. docs/retries.md and docs/keys.md explain them.
+In a filter, a final * matches any rest, \\x2c is a comma, and \"\" is the empty value.";
 
 const RETENTION_HELP: &str = "Examples:
   weir retention orders                       # show it
@@ -54,9 +57,11 @@ const RESUME_HELP: &str = "Examples:
 
 const KEYS_HELP: &str = "Examples:
   weir keys orders billing
+  weir keys orders billing --key ann
   weir keys orders billing -n 1000 --json | jq '.keys[] | select(.reason == \"exhausted\")'
 
-Below the table is the command that unblocks a key, for each reason in it.";
+Keys that a dead letter, an exhausted entry, a pause or a back-off blocks come first, and then
+the longest waits. Below the table is the command that unblocks a key, for each reason in it.";
 
 const TIMERS_HELP: &str = "Examples:
   weir timers jobs
@@ -126,7 +131,7 @@ pub(crate) fn commands() -> Vec<Command> {
         .group(ArgGroup::new("selection").args(filters).arg("all").multiple(true).required(true)),
         changing(on_group(
             "policy",
-            "Show or change a group's retries, keys and rates",
+            "Show or change a group's retries, keys, rates, priorities and filter",
             POLICY_HELP,
             settings(POLICY),
         ))
@@ -141,9 +146,9 @@ pub(crate) fn commands() -> Vec<Command> {
         changing(on_group("resume", "End the pause of a group or of one key", RESUME_HELP, vec![key()])),
         on_group(
             "keys",
-            "List the keys of a group that have waited longest",
+            "List the keys of a group, blocked ones first, or look up one",
             KEYS_HELP,
-            vec![count(ROWS_MAX)],
+            vec![name("key", "VALUE", "Show only this key"), count(ROWS_MAX)],
         ),
         changing(on_stream("timers", "List a stream's timers, or cancel one", TIMERS_HELP, timers)),
     ]

@@ -7,7 +7,7 @@ use crate::extract::{Body, entry_id};
 use crate::link::{command, number};
 use crate::listing::{describe, split};
 use serde::{Deserialize, Serialize};
-use weir_admin::repair::Flow;
+use weir_admin::repair::{Flow, POLICY, Settings};
 use weir_admin::{GroupRow, Name};
 use weir_stream::EntryId;
 
@@ -139,10 +139,18 @@ pub(crate) async fn set_position(caller: Caller, Body(request): Body<SetPosition
         ],
     };
     let flow = Flow::or_default(&mut link, key, name).await;
-    if flow.queued > 0 && lag > 0 {
-        warnings.push(format!("Keys deliver out of ID order. Entries after {id} that the group has already finished are delivered again."));
+    let policy = link.call(&Settings::command(key, Some(name)).into_words()).await;
+    let policy = policy.ok().map(|reply| Settings::parse(POLICY, &reply));
+    let has = |setting: &str| policy.as_ref().is_some_and(|policy| policy.has(setting));
+    // Without priorities or a filter, only ordering keys can have queued the entries.
+    let has_keys = has("key-field") || flow.queued_by_priority.is_none();
+    if flow.queued > 0 && lag > 0 && (has_keys || has("priority-field")) {
+        warnings.push(format!("Keys and priorities deliver out of ID order. Entries after {id} that the group has already finished are delivered again."));
     }
-    if flow.has_keys() {
+    if has("filter") {
+        warnings.push(format!("These counts include entries that do not match the group's filter. Of the entries after {id}, it receives only those that match."));
+    }
+    if flow.has_keys() && has_keys {
         warnings.push("Pending entries keep holding their keys, and paused keys stay paused.".to_owned());
     }
     let summary = format!("Moves group {name} from {from} to {id}, leaving {} to deliver.", entries(lag, ""));

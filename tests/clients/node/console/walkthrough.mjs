@@ -300,6 +300,25 @@ const steps = {
     await expectParcels("a1");
   },
 
+  async "sets priorities and a filter, and looks up a key"() {
+    await page.goto(`${origin}/console/#/stream?key=parcels`);
+    const selection = { "priority-field": "urgency", "priority-ratio": "0", filter: "job=ship:*,return" };
+    await perform(card("Policy"), "Edit…", "Save", "filter from unset to job=ship:*,return", selection, "edit-selection");
+    for (const [customer, job, urgency] of [["eve", "ship:1", 5], ["fay", "return", 1], ["gus", "audit", 1]]) {
+      await redis.xadd("parcels", "*", "customer", customer, "job", job, "urgency", urgency);
+    }
+    await perform(card("Policy"), "Edit…", "Save", "dead-letter from {parcels}:dead to unset.", { "dead-letter": "" });
+    await sees(card("Policy"), "strict");
+    await sees(card("Policy"), /^Skipped by the filter1$/);
+    await sees(card("Policy"), /^Queued at priority 11$/);
+    await row("Keys", "eve").waitFor();
+    await card("Keys").getByLabel("Ordering key").fill("fay");
+    await click(card("Keys"), "Look up");
+    await row("Keys", "eve").waitFor({ state: "detached" });
+    await sees(row("Keys", "fay"), "ready");
+    await look("priorities");
+  },
+
   async "finds entries, and cancels and continues the search"() {
     await redis.eval("for n = 1, 24000 do redis.call('XADD', KEYS[1], 1700000000000 + n * 1000, 'order', n % 19000) end", 1, "archive");
     await page.goto(`${origin}/console/#/stream?key=archive`);

@@ -80,6 +80,42 @@ async fn a_repair_reports_dropped_entries_and_takes_null_for_off() {
 }
 
 #[tokio::test]
+async fn priorities_and_a_filter_survive_other_edits_and_appear_in_views() {
+    let cluster = start(1, PLAIN).await;
+    let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
+    write(c, "XGROUP CREATE s g 0 MKSTREAM; XGROUP POLICY s g ACKWAIT 1h DEADLETTER {s}:d").await;
+    for settings in [
+        json!({ "priority-field": "p", "priority-ratio": 0, "filter": "k = a, b*" }),
+        json!({ "dead-letter": "" }),
+    ] {
+        http.post(
+            "actions/policy",
+            &json!({ "key": "s", "group": "g", "settings": settings, "confirm": true }),
+        )
+        .await
+        .ok();
+        assert_has(
+            &ask(c, "XGROUP POLICY s g").await,
+            "priorityfield, p, priorityratio, 0, filterfield, k, filter, [a, b*]",
+        );
+    }
+    write(c, "XADD s 1 k a; XADD s 2 k b p 1; XADD s 3 k c").await;
+    let moving =
+        http.post("actions/set-position", &json!({ "key": "s", "group": "g", "id": "1-0" })).await.ok();
+    assert_has(&moving["warnings"].to_string(), "only those that match");
+    assert!(!moving["warnings"].to_string().contains("holding their keys"), "{moving}");
+
+    write(c, "XGROUP POLICY s g KEYFIELD k; XGROUP PAUSE s g KEY b").await;
+    let list = http.get("keys?key=s&group=g").await.ok();
+    assert_eq!(
+        (column(&list["keys"], "key"), column(&list["keys"], "priority")),
+        (json!(["b", "a"]), json!([1, 3]))
+    );
+    assert_eq!(list["flow"]["queued_by_priority"], json!([1, 0, 1, 0, 0]));
+    assert_eq!(column(&http.get("keys?key=s&group=g&value=a").await.ok()["keys"], "id"), json!(["1-0"]));
+}
+
+#[tokio::test]
 #[ignore = "system: run by `just test-system`"]
 async fn a_node_keeps_the_history_of_other_nodes_streams_for_those_who_may_read_them() {
     let cluster = start(2, &format!("{PLAIN} --replicas 1")).await;
