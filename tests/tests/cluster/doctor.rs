@@ -1,5 +1,6 @@
 //! `weir doctor`, `weir size` and the start-up warnings, against real nodes.
 
+mod fields;
 mod keys;
 mod nodes;
 mod policies;

@@ -2,6 +2,7 @@
 
 use super::usage::{Size, Usage};
 use crate::connection::Failure;
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -10,9 +11,10 @@ use std::time::Duration;
 use weir_admin::dlq::Policy;
 use weir_admin::repair::{Flow, KeyState};
 use weir_admin::{GroupRow, Name, Resources, Status, StreamRow, StreamTotals};
-use weir_client::{ConsumerInfo, EntryId, GroupInfo, PendingEntry};
+use weir_client::{ConsumerInfo, Entry, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
 use weir_resp::ErrorKind;
+use weir_stream::delivery::Filter;
 
 /// Why a fact is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +128,7 @@ pub(super) struct SlowCommand {
     /// Unix seconds.
     pub(super) at_s: u64,
     pub(super) took: Duration,
-    pub(super) args: Vec<bytes::Bytes>,
+    pub(super) args: Vec<Bytes>,
     pub(super) client: String,
 }
 
@@ -156,6 +158,10 @@ pub(super) struct Stream {
     pub(super) skipped: Fact<u64>,
     /// The CRON series among its earliest timers.
     pub(super) series: Fact<Vec<Series>>,
+    /// Whether an inspected group has a FILTER.
+    pub(super) has_filters: bool,
+    /// Its newest entries. They are read only if the policy of an inspected group names a field.
+    pub(super) recent: Fact<Vec<Entry>>,
 }
 
 pub(super) struct Series {
@@ -199,8 +205,17 @@ pub(super) struct Group {
     /// Whether the policy has RATE or KEYRATE.
     pub(super) has_rate: bool,
     pub(super) flow: Fact<Flow>,
-    /// The keys with the longest wait.
+    /// The blocked keys, and then those with the longest wait. Empty without a KEYFIELD.
     pub(super) keys: Fact<Vec<KeyState>>,
+    pub(super) fields: Fact<PolicyFields>,
+}
+
+/// The options of a policy that name a field of the entries.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct PolicyFields {
+    pub(super) key: Option<Bytes>,
+    pub(super) priority: Option<Bytes>,
+    pub(super) filter: Option<Filter>,
 }
 
 /// A group with a smaller lag is not behind.

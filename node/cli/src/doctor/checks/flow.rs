@@ -65,7 +65,7 @@ fn paused_keys(group: &Group, context: &Context) -> Verdict {
     let by_letters = group.keys.as_ref()?.iter().filter(|key| key.awaits_replay()).count() as u64;
     let unlisted = group.flow.as_ref()?.paused_keys.saturating_sub(by_letters);
     Ok(listed.or_else(|| {
-        let evidence = format!("paused keys that are not among the longest waits: {}", HumanCount(unlisted));
+        let evidence = format!("paused keys that are not among those inspected: {}", HumanCount(unlisted));
         (unlisted > 0).then(|| {
             group.case(Note, evidence, format!("find them with `XINFO KEYS {} COUNT 0`", group.arguments()))
         })

@@ -278,6 +278,10 @@ fn trimmed_unread(group: &Group, _: &Context) -> Verdict {
     if group.row.lag == 0 || group.flow.as_ref()?.queued > 0 {
         return Ok(None);
     }
+    // Nothing records whether a trimmed entry would have matched a filter.
+    if group.fields.as_ref().is_ok_and(|fields| fields.filter.is_some()) {
+        return Ok(None);
+    }
     let (details, info) = (group.stream.details.as_ref()?, group.info.as_ref()?);
     let remedy = "raise MAXLEN to the value from `weir size`, or trim with the ACKED option";
     // RETAIN-UNACKED never drops an entry that a group has not received, but may have done so before it was created.

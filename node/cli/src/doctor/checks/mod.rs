@@ -3,6 +3,7 @@
 mod cluster;
 mod commands;
 mod configuration;
+mod fields;
 mod flow;
 mod group;
 mod health;
@@ -41,7 +42,7 @@ fn node_codes() -> impl Iterator<Item = &'static str> {
 }
 
 fn group_codes() -> impl Iterator<Item = &'static str> {
-    codes_of(group::CHECKS).chain(codes_of(flow::CHECKS))
+    codes_of(group::CHECKS).chain(codes_of(flow::CHECKS)).chain(codes_of(fields::CHECKS))
 }
 
 pub(super) fn stream_codes() -> impl Iterator<Item = &'static str> {
@@ -80,6 +81,7 @@ pub(super) fn stream(facts: &Stream, groups: &[Group], context: &Context, report
         let subject = Subject { group: Some(group.row.name.clone()), ..subject.clone() };
         run(group::CHECKS, group, &subject, context, report);
         run(flow::CHECKS, group, &subject, context, report);
+        run(fields::CHECKS, group, &subject, context, report);
     }
     if facts.row.group_count > groups.len() as u64 {
         let why = Gap::new("only the groups with the largest backlog are inspected");

@@ -58,6 +58,10 @@ fn unbounded_stream(stream: &Stream, context: &Context) -> Verdict {
         let (cause, remedy) = match (details.drops_acknowledged, row.group_count) {
             (false, _) => ("it has no retention", bound),
             (true, 0) => ("it has no group for RETAIN-UNACKED to follow", format!("create its group, or {bound}")),
+            (true, _) if stream.skipped.as_ref().is_ok_and(|skipped| *skipped > row.length / 2) => (
+                "it keeps entries that no group will deliver",
+                format!("see the finding skipped-entries. As a last bound, {bound}"),
+            ),
             (true, _) => (
                 "it keeps its entries for a group that has not acknowledged them",
                 format!("find that group with `weir streams`, and start its consumers or destroy it. As a last bound, {bound}"),
@@ -97,14 +101,17 @@ fn skipped_entries(stream: &Stream, _: &Context) -> Verdict {
     let count = *stream.skipped.as_ref()?;
     Ok((count > 0).then(|| {
         let key = argument(&stream.row.key, "KEY");
-        let evidence = format!(
-            "RETAIN-UNACKED keeps {} that XGROUP CREATE, SETID, DELCONSUMER or DESTROY passed over",
-            HumanCount(count)
-        );
-        let remedy = format!(
-            "deliver the stream again with `XGROUP SETID {key} GROUP 0`. If nobody needs them, delete them with XDEL or \
-             `XTRIM {key} MAXLEN 0 ACKED`"
-        );
+        let again = format!("deliver the stream again with `XGROUP SETID {key} GROUP 0`");
+        let commands = "XGROUP CREATE, SETID, DELCONSUMER or DESTROY passed over";
+        let (cause, deliver) = match stream.has_filters {
+            true => (
+                format!("no group's FILTER matched, or that {commands}"),
+                format!("widen a group's filter with `weir policy` and {again}, or add a group for them with `XGROUP CREATE {key} GROUP 0`"),
+            ),
+            false => (format!("{commands}, or that an earlier FILTER did not match"), again),
+        };
+        let evidence = format!("RETAIN-UNACKED keeps {} that {cause}", HumanCount(count));
+        let remedy = format!("{deliver}. If nobody needs them, delete them with XDEL or `XTRIM {key} MAXLEN 0 ACKED`");
         Case::new(Warning, evidence, in_database(stream.row.db, remedy))
     }))
 }

@@ -1,18 +1,19 @@
 //! The details of one stream and its groups.
 
 use super::Inspector;
-use crate::doctor::facts::{Fact, Gap, Group, Series, Stream, StreamDetails, lookup};
+use crate::doctor::facts::{Fact, Gap, Group, PolicyFields, Series, Stream, StreamDetails, lookup};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use weir_admin::dlq::{Policy, UnexpectedReply};
-use weir_admin::repair::{Flow, KeyState, POLICY, Settings};
-use weir_admin::{GroupRow, StreamRow};
+use weir_admin::dlq::{Command, Policy, UnexpectedReply};
+use weir_admin::repair::{Flow, KeyQuery, KeyState, POLICY, Settings};
+use weir_admin::{GroupRow, Name, StreamRow};
 use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
 use weir_cluster::level::{Feature, Level};
 use weir_env::time::sleep;
 use weir_resp::ErrorKind;
+use weir_stream::delivery::Filter;
 
 /// The most groups that are inspected per stream.
 const GROUPS_MAX: usize = 50;
@@ -20,6 +21,10 @@ const GROUPS_MAX: usize = 50;
 const LIST_MAX: u64 = 10_000;
 /// The number of pending entries that are read per group, from the lowest ID.
 const PENDING_SAMPLE: &[u8] = b"500";
+/// The most entries that are read from the end of a stream, and about the most bytes. A few are read however large.
+const RECENT_MAX: u64 = 1000;
+const RECENT_BYTES_MAX: u64 = 1 << 20;
+const RECENT_MIN: u64 = 3;
 /// Timers are read in pages of this size, from the earliest.
 const TIMER_PAGE: usize = 1000;
 const TIMER_PAGES_MAX: usize = 50;
@@ -56,15 +61,39 @@ impl Inspector {
             true => self.cron_series(&row).await,
             false => Ok(Vec::new()),
         };
-        let (stream, mut groups) = (Arc::new(Stream { row, details, skipped, series }), Vec::new());
-        for row in rows {
+        let mut policies = Vec::new();
+        for group in &rows {
+            policies.push(self.if_supported(&row, "XINFO POLICY", &group.name.0).await);
+        }
+        let named = Vec::from_iter(policies.iter().flatten().map(|reply| policy_fields(reply.as_ref())));
+        let has_filters = named.iter().any(|fields| fields.filter.is_some());
+        let recent = match row.length > 0 && named.iter().any(|fields| *fields != PolicyFields::default()) {
+            true => self.recent_entries(&row, details.as_ref().map_or(0, |one| one.entry_bytes)).await,
+            false => Ok(Vec::new()),
+        };
+        let stream = Arc::new(Stream { row, details, skipped, series, has_filters, recent });
+        let mut groups = Vec::new();
+        for (row, policy) in rows.into_iter().zip(policies) {
             let info = infos.as_ref().map_err(Gap::from).and_then(|infos| {
                 let info = infos.iter().find(|info| info.name == row.name.0).cloned();
                 info.ok_or_else(|| Gap::new("the group was deleted during the check"))
             });
-            groups.push(self.group(&stream, row, info).await);
+            groups.push(self.group(&stream, row, info, policy).await);
         }
         Some((stream, groups))
+    }
+
+    /// Finds the start through the listing, because the doctor's documented permissions do not include XREVRANGE.
+    async fn recent_entries(&mut self, row: &StreamRow, entry_bytes: u64) -> Fact<Vec<Entry>> {
+        let average_bytes = (row.memory_bytes + row.disk_bytes) / row.length.max(1);
+        let count = (RECENT_BYTES_MAX / entry_bytes.max(average_bytes).max(1)).clamp(RECENT_MIN, RECENT_MAX);
+        let mut start = "-".to_owned();
+        if row.length > count {
+            let list = self.streams(&format!("DB {} KEEP {count} KEY", row.db), &[&row.key.0[..]]).await?;
+            let split = list.streams.into_iter().find_map(|row| row.split);
+            start = split.ok_or_else(|| Gap::new("the stream was deleted during the check"))?.id;
+        }
+        self.call_on(row, "XRANGE", &[start.as_bytes(), b"+", b"COUNT", count.to_string().as_bytes()]).await
     }
 
     async fn cron_series(&mut self, row: &StreamRow) -> Fact<Vec<Series>> {
@@ -110,7 +139,14 @@ impl Inspector {
         groups
     }
 
-    async fn group(&mut self, stream: &Arc<Stream>, row: GroupRow, info: Fact<GroupInfo>) -> Group {
+    /// `reply` is that to XINFO POLICY.
+    async fn group(
+        &mut self,
+        stream: &Arc<Stream>,
+        row: GroupRow,
+        info: Fact<GroupInfo>,
+        reply: Fact<Option<Value>>,
+    ) -> Group {
         let name = &row.name.0[..];
         let consumers = match row.consumers {
             0 => Ok(Vec::new()),
@@ -130,7 +166,7 @@ impl Inspector {
                 next.map(|entries| entries.first().map(|entry| entry.id))
             }
         };
-        let reply = self.if_supported(&stream.row, "XINFO POLICY", name).await;
+        let fields = reply.as_ref().map(|reply| policy_fields(reply.as_ref())).map_err(Gap::from);
         let settings =
             reply.as_ref().ok().and_then(Option::as_ref).map(|reply| Settings::parse(POLICY, reply));
         let has_rate = settings.is_some_and(|settings| settings.has("rate") || settings.has("key-rate"));
@@ -152,17 +188,40 @@ impl Inspector {
         let flow = flow.and_then(|reply| {
             reply.map_or_else(|| Ok(Flow::default()), |reply| Flow::parse(&reply).map_err(unreadable))
         });
+        // With only priorities or a filter, all entries share one nameless key, which holds nothing back.
+        let lacks_key_field = fields.as_ref().is_ok_and(|fields| fields.key.is_none());
         let keys = match &flow {
-            Ok(flow) if flow.has_keys() => {
-                let count = KeyState::SAMPLE.to_string();
-                let reply =
-                    self.call_on(&stream.row, "XINFO KEYS", &[name, b"COUNT", count.as_bytes()]).await;
-                reply.and_then(|reply| KeyState::list(&reply).map_err(unreadable))
-            }
+            Ok(flow) if flow.has_keys() && !lacks_key_field => self.keys(&stream.row, &row.name).await,
             Ok(_) => Ok(Vec::new()),
             Err(why) => Err(why.clone()),
         };
-        Group { stream: stream.clone(), row, info, consumers, pending, next_id, policy, has_rate, flow, keys }
+        Group {
+            stream: stream.clone(),
+            row,
+            info,
+            consumers,
+            pending,
+            next_id,
+            policy,
+            has_rate,
+            flow,
+            keys,
+            fields,
+        }
+    }
+
+    async fn keys(&mut self, stream: &StreamRow, group: &Name) -> Fact<Vec<KeyState>> {
+        let query = KeyQuery { stream: &stream.key, group, value: None, count: KeyState::SAMPLE };
+        let mut reply = self.call_command(stream, query.command()).await;
+        if reply.as_ref().is_err_and(|why| why.kind.is_unsupported()) {
+            reply = self.call_command(stream, KeyState::command(&stream.key, group, query.count)).await;
+        }
+        KeyState::list(&reply?).map_err(unreadable)
+    }
+
+    async fn call_command(&mut self, stream: &StreamRow, command: Command) -> Fact<Value> {
+        let rest = Vec::from_iter(command.after.iter().map(|argument| &argument[..]));
+        self.call_on(stream, command.name, &rest).await
     }
 
     /// `None` if the cluster is too old for the command.
@@ -180,6 +239,20 @@ fn unreadable(why: UnexpectedReply) -> Gap {
 
 fn parse_policy(reply: Option<Value>) -> Fact<Option<Policy>> {
     reply.map_or(Ok(None), |reply| Policy::parse(&reply).map_err(unreadable))
+}
+
+/// Reads the reply to XINFO POLICY.
+fn policy_fields(reply: Option<&Value>) -> PolicyFields {
+    let options =
+        reply.and_then(|reply| BTreeMap::<String, Value>::from_value(reply.clone()).ok()).unwrap_or_default();
+    let name = |option: &str| options.get(option)?.bytes().cloned();
+    let patterns = options.get("filter").and_then(Value::array).unwrap_or_default();
+    let patterns = patterns.iter().filter_map(Value::bytes).cloned().collect();
+    PolicyFields {
+        key: name("keyfield"),
+        priority: name("priorityfield"),
+        filter: name("filterfield").map(|field| Filter { field, patterns }),
+    }
 }
 
 fn skipped(mut policy: BTreeMap<String, Value>) -> u64 {

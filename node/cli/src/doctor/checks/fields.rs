@@ -1,0 +1,199 @@
+//! Compares the fields that a policy names with the stream's newest entries.
+
+use super::text::argument;
+use super::{Check, Verdict, check};
+use crate::doctor::facts::{Context, Fact, Group};
+use crate::doctor::report::Severity::{Note, Warning};
+use crate::terminal::key_name;
+use bytes::Bytes;
+use indicatif::HumanCount;
+use std::collections::BTreeSet;
+use weir_admin::Name;
+use weir_client::Entry;
+use weir_stream::delivery::Filter;
+
+/// Longer names are not compared.
+const SIMILAR_BYTES_MAX: usize = 100;
+/// The most distinct names that are compared.
+const CANDIDATES_MAX: usize = 1000;
+/// The most values that a finding quotes.
+const VALUES_SHOWN_MAX: usize = 3;
+
+pub(super) const CHECKS: &[Check<Group>] = &[
+    check("missing-key-field", "No recent entry has the KEYFIELD", missing_key_field),
+    check("missing-priority-field", "No recent entry has the PRIORITYFIELD", missing_priority_field),
+    check("missing-filter-field", "No recent entry has the field of the FILTER", missing_filter_field),
+    check("invalid-priorities", "No recent entry has a valid priority", invalid_priorities),
+    check("unmatched-filter", "No recent entry matches the FILTER", unmatched_filter),
+];
+
+impl Group {
+    /// The recent entries that are meant for the group. If none has the filter's field, that is probably misspelled,
+    /// and all entries count.
+    fn recent_own(&self) -> Fact<Vec<&Entry>> {
+        let recent = self.stream.recent.as_ref()?;
+        let filter = self.fields.as_ref()?.filter.as_ref();
+        let filter = filter.filter(|filter| recent.iter().any(|entry| value(entry, &filter.field).is_some()));
+        Ok(recent.iter().filter(|entry| filter.is_none_or(|filter| matches(filter, entry))).collect())
+    }
+
+    /// Whether the stream holds only leftovers, because RETAIN-UNACKED drops the entries that pass the group's filter.
+    fn has_consumed_its_matches(&self, context: &Context) -> Fact<bool> {
+        let details = self.stream.details.as_ref()?;
+        if self.fields.as_ref()?.filter.is_none() || !details.drops_acknowledged || details.removed == 0 {
+            return Ok(false);
+        }
+        let mut last_deliveries = self.consumers.as_ref()?.iter().filter_map(|consumer| consumer.inactive);
+        Ok(last_deliveries.any(|time| time <= context.stale_after))
+    }
+
+    /// The command that sets `option` to the `similar` field, or else general advice.
+    fn correction(&self, option: &str, similar: Option<&Name>) -> String {
+        match similar {
+            Some(name) => {
+                format!(
+                    "if so, run `XGROUP POLICY {} {option} {}`",
+                    self.arguments(),
+                    argument(name, "FIELD")
+                )
+            }
+            None => "make the producers add the field, or correct its name with `weir policy`".to_owned(),
+        }
+    }
+}
+
+fn value<'a>(entry: &'a Entry, field: &[u8]) -> Option<&'a Bytes> {
+    entry.fields.iter().find(|(name, _)| name == field).map(|(_, value)| value)
+}
+
+fn matches(filter: &Filter, entry: &Entry) -> bool {
+    value(entry, &filter.field).is_some_and(|value| filter.matches(value))
+}
+
+/// A field that none of the sampled entries has.
+struct Missing {
+    evidence: String,
+    similar: Option<Name>,
+}
+
+fn missing(group: &Group, field: Option<&Bytes>, context: &Context) -> Fact<Option<Missing>> {
+    let Some(field) = field else { return Ok(None) };
+    let entries = group.recent_own()?;
+    if entries.is_empty() || entries.iter().any(|entry| value(entry, field).is_some()) {
+        return Ok(None);
+    }
+    let filter = group.fields.as_ref()?.filter.as_ref();
+    let are_leftovers = filter.is_some_and(|filter| !matches(filter, entries[0]));
+    if are_leftovers && group.has_consumed_its_matches(context)? {
+        return Ok(None);
+    }
+    let similar = most_similar(field, &entries);
+    let mut evidence =
+        format!("{} is in none of {} recent entries", key_name(field), HumanCount(entries.len() as u64));
+    evidence.extend(similar.as_ref().map(|name| format!(" (did you mean {}?)", key_name(&name.0))));
+    Ok(Some(Missing { evidence, similar }))
+}
+
+/// The field of `entries` that differs least from `wanted`, if it differs only in case, separators, a prefix, a suffix
+/// or a typing error.
+fn most_similar(wanted: &[u8], entries: &[&Entry]) -> Option<Name> {
+    let letters = |name: &[u8]| -> String {
+        String::from_utf8_lossy(name).to_lowercase().chars().filter(|c| c.is_alphanumeric()).collect()
+    };
+    let mut names = BTreeSet::new();
+    for (name, _) in entries.iter().flat_map(|entry| &entry.fields) {
+        if name.len() <= SIMILAR_BYTES_MAX && names.len() < CANDIDATES_MAX {
+            names.insert(name);
+        }
+    }
+    let wanted = letters(wanted);
+    let ranked = names.into_iter().filter_map(|name| {
+        let found = letters(name);
+        let (edits, shorter) = (strsim::osa_distance(&wanted, &found), wanted.len().min(found.len()));
+        let is_part = shorter >= 3 && (wanted.contains(&found) || found.contains(&wanted));
+        (is_part || shorter > 0 && edits <= shorter / 4).then_some((edits, name))
+    });
+    ranked.min().map(|(_, name)| Name::from(&name[..]))
+}
+
+/// Quotes some of the distinct `values`.
+fn examples<'a>(values: impl Iterator<Item = &'a Bytes>) -> String {
+    let distinct = BTreeSet::from_iter(values);
+    Vec::from_iter(distinct.into_iter().take(VALUES_SHOWN_MAX).map(|value| key_name(value))).join(", ")
+}
+
+fn missing_key_field(group: &Group, context: &Context) -> Verdict {
+    Ok(missing(group, group.fields.as_ref()?.key.as_ref(), context)?.map(|Missing { evidence, similar }| {
+        let evidence = format!("{evidence}, so no order, limit or rate per key applies");
+        group.case(Warning, evidence, group.correction("KEYFIELD", similar.as_ref()))
+    }))
+}
+
+/// Only a note unless a similar field exists, because producers may set a priority only on their rare urgent entries.
+fn missing_priority_field(group: &Group, context: &Context) -> Verdict {
+    Ok(missing(group, group.fields.as_ref()?.priority.as_ref(), context)?.map(
+        |Missing { evidence, similar }| {
+            let severity = if similar.is_some() { Warning } else { Note };
+            let evidence = format!("{evidence}, so all have priority 3");
+            group.case(severity, evidence, group.correction("PRIORITYFIELD", similar.as_ref()))
+        },
+    ))
+}
+
+fn missing_filter_field(group: &Group, context: &Context) -> Verdict {
+    let field = group.fields.as_ref()?.filter.as_ref().map(|filter| &filter.field);
+    Ok(missing(group, field, context)?.map(|Missing { evidence, .. }| {
+        let remedy = format!("make the producers add the field, or {}", refilter(group));
+        group.case(Warning, format!("{evidence}, so the group skips them all"), remedy)
+    }))
+}
+
+fn refilter(group: &Group) -> String {
+    format!(
+        "correct the filter with `weir policy STREAM GROUP --filter FIELD=VALUE,...`. Then `XGROUP SETID {} ID` delivers \
+         the matching entries after ID, including those that the group has already finished",
+        group.arguments()
+    )
+}
+
+fn invalid_priorities(group: &Group, _: &Context) -> Verdict {
+    let Some(field) = &group.fields.as_ref()?.priority else { return Ok(None) };
+    let values = Vec::from_iter(group.recent_own()?.into_iter().filter_map(|entry| value(entry, field)));
+    if values.is_empty() || values.iter().any(|value| matches!(value[..], [b'1'..=b'5'])) {
+        return Ok(None);
+    }
+    let evidence = format!(
+        "{} has only values such as {}, which all count as priority 3",
+        key_name(field),
+        examples(values.into_iter())
+    );
+    Ok(Some(group.case(
+        Warning,
+        evidence,
+        "make the producers write one digit, from 1 (urgent) to 5".to_owned(),
+    )))
+}
+
+/// A note, because a group may wait for a rare kind of entry.
+fn unmatched_filter(group: &Group, context: &Context) -> Verdict {
+    let Some(filter) = &group.fields.as_ref()?.filter else { return Ok(None) };
+    let recent = group.stream.recent.as_ref()?;
+    let values = Vec::from_iter(recent.iter().filter_map(|entry| value(entry, &filter.field)));
+    if values.is_empty()
+        || values.iter().any(|value| filter.matches(value))
+        || group.has_consumed_its_matches(context)?
+    {
+        return Ok(None);
+    }
+    let evidence = format!(
+        "none of {} recent entries matches, and {} has values such as {}",
+        HumanCount(recent.len() as u64),
+        key_name(&filter.field),
+        examples(values.into_iter())
+    );
+    Ok(Some(group.case(
+        Note,
+        evidence,
+        format!("unless matching entries are just rare, {}", refilter(group)),
+    )))
+}
