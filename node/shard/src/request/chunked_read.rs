@@ -13,6 +13,9 @@ pub(crate) struct Reading {
     rest: Xreadgroup,
     database: Database,
     found: Vec<(Key, Entries)>,
+    /// Whether `found` has the entries of several chunks. Each chunk is sorted by ID, but an indexed group may deliver
+    /// lower IDs in a later one.
+    is_joined: bool,
     /// Whether any key is read with `>`. The reply then must not be dropped, because the entries count as
     /// delivered.
     pub(crate) delivers_new: bool,
@@ -37,6 +40,7 @@ impl Reading {
             rest: read.clone(),
             database: command.database(),
             found: Vec::new(),
+            is_joined: false,
             part_max,
             max_size: max_size(read),
             index: 0,
@@ -94,7 +98,10 @@ impl Reading {
         });
         for (key, entries) in streams {
             match self.found.iter_mut().find(|(one, _)| *one == key) {
-                Some((_, before)) => before.append(entries),
+                Some((_, before)) => {
+                    before.append(entries);
+                    self.is_joined = true;
+                }
                 None => self.found.push((key, entries)),
             }
         }
@@ -114,9 +121,12 @@ impl Reading {
         self.next()
     }
 
-    fn next(self) -> ControlFlow<Answer, Reading> {
+    fn next(mut self) -> ControlFlow<Answer, Reading> {
         match self.rest.keys.is_empty() {
             true => {
+                if self.is_joined && self.delivers_new {
+                    self.found.iter_mut().for_each(|(_, entries)| entries.sort_by_id());
+                }
                 let reply = Reply::Streams(self.found);
                 ControlFlow::Break(Answer::Reply { reply, index: self.index })
             }

@@ -144,7 +144,7 @@ async fn continue_read(
         }
         counted = bytes;
         if (bytes > bytes_max || time_max.is_some_and(|max| started.elapsed() > max)) && !history_only {
-            reading = match reading.without_new() {
+            reading = match in_place(|| reading.without_new()) {
                 ControlFlow::Continue(history) => history,
                 ControlFlow::Break(answer) => return answer,
             };

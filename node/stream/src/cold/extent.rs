@@ -1,10 +1,11 @@
 //! Consecutive cold blocks of one stream.
 
-use super::outline::DELETED;
+use super::outline::{DELETED, hash};
 use super::{Access, Outline, Payload};
 use crate::base::{allocated, struct_bytes};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
+use core::ops::Range;
 use weir_types::EntryId;
 
 /// The most blocks in an extent. A lookup scans their outlines.
@@ -43,6 +44,25 @@ impl Extent {
     /// Reads its payload.
     pub fn read(&self, access: Access) -> Option<Bytes> {
         self.payload.read(access)
+    }
+
+    /// The positions of its blocks in the payload.
+    #[doc(hidden)]
+    pub fn block_ranges(&self) -> Vec<Range<usize>> {
+        self.outlines().map(|outline| outline.range()).collect()
+    }
+
+    /// The same extent with another copy of its payload.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_payload(&self, payload: Arc<dyn Payload>) -> Extent {
+        Extent { payload, ..self.clone() }
+    }
+
+    /// Reads and verifies the block at `offset` of the payload. After `None`, the whole payload may still be readable.
+    pub(crate) fn read_block(&self, offset: usize, access: Access) -> Option<Bytes> {
+        let outline = self.outlines().find(|outline| outline.offset == offset)?;
+        self.payload.read_block(self, outline.range(), access).filter(|bytes| hash(bytes) == outline.hash)
     }
 
     /// Creates an empty extent. The caller must then add a block that starts with `first`.

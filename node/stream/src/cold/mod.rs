@@ -24,12 +24,19 @@ pub(crate) use replicas::stored_bytes;
 
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
-use core::{any::Any, fmt};
+use core::{any::Any, fmt, ops::Range};
 
 /// The immutable bytes of an extent's blocks, wherever they are stored.
 pub trait Payload: Any + Send + Sync {
     /// Returns the bytes, or `None` if they are unreadable or `access` does not allow reading them.
     fn read(&self, access: Access) -> Option<Bytes>;
+
+    /// Returns the bytes of one block of `extent`, without reading the others if possible. The caller verifies them,
+    /// and falls back to [`Payload::read`] if they are wrong or missing.
+    #[doc(hidden)]
+    fn read_block(&self, _extent: &Extent, _block: Range<usize>, _access: Access) -> Option<Bytes> {
+        None
+    }
 
     /// Appends what a linked snapshot needs to find the bytes again.
     fn put_address(&self, _out: &mut Vec<u8>) {}

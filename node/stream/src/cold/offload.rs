@@ -7,7 +7,7 @@ use super::{Extent, Load, Outline, Payload, Piece, Scanner, Unreadable};
 use crate::command::Key;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
-use core::ops::RangeInclusive;
+use core::ops::{Range, RangeInclusive};
 use weir_types::{Database, EntryId};
 
 /// Identifies a stream among the served, frozen and staged keys.
@@ -35,6 +35,7 @@ pub struct Stretch {
 pub struct Run {
     pub(crate) place: Place,
     pub(crate) pieces: Vec<Piece>,
+    pub(crate) has_indexed_group: bool,
 }
 
 /// A run in its stored form.
@@ -49,6 +50,12 @@ impl Run {
     /// The length of its blocks.
     pub fn bytes(&self) -> u64 {
         self.pieces.iter().map(|piece| piece.view().bytes()).sum()
+    }
+
+    /// Whether the stream has a group that delivers from an index, and therefore reads blocks out of order.
+    #[doc(hidden)]
+    pub fn has_indexed_group(&self) -> bool {
+        self.has_indexed_group
     }
 
     /// The extents that [`Run::pack`] reads.
@@ -77,6 +84,15 @@ pub(crate) fn pack(pieces: &[Piece], load: Load<'_>) -> Result<Packed, Unreadabl
 }
 
 impl Packed {
+    /// The positions of the blocks in the payload.
+    #[doc(hidden)]
+    pub fn block_ranges(&self) -> Vec<Range<usize>> {
+        let mut rest = &self.index[..];
+        core::iter::from_fn(|| Outline::take(self.first.ms, &mut rest))
+            .map(|outline| outline.range())
+            .collect()
+    }
+
     /// The extent for a run whose bytes are now in `payload`.
     pub fn stored(&self, payload: Arc<dyn Payload>) -> Extent {
         Extent::parse(self.first, &self.index, payload).expect("an index that was just built is well-formed")

@@ -21,6 +21,7 @@
 use crate::base::varint::{self, put_str, put_u64, take_u64};
 use crate::containers::Block;
 use alloc::vec::Vec;
+use core::ops::Range;
 use twox_hash::XxHash3_64;
 use weir_types::EntryId;
 
@@ -174,9 +175,14 @@ impl<'a> Outline<'a> {
         self.iter().last().map_or(self.names_len, |mark| mark.at.saturating_add(mark.len))
     }
 
+    /// The block's position in the payload.
+    pub(super) fn range(&self) -> Range<usize> {
+        self.offset..self.offset + self.stored_len
+    }
+
     /// Returns the block's bytes in `payload`, or `None` if they are missing or their hash does not match.
     pub(super) fn stored<'p>(&self, payload: &'p [u8]) -> Option<&'p [u8]> {
-        payload.get(self.offset..self.offset + self.stored_len).filter(|bytes| hash(bytes) == self.hash)
+        payload.get(self.range()).filter(|bytes| hash(bytes) == self.hash)
     }
 
     /// The block as it would be in memory.

@@ -4,7 +4,7 @@ use super::Machine;
 use crate::cold::{BlockName, Extent, Piece, Place, Run, Scanner, Store, Stretch, stored_bytes};
 use crate::command::Key;
 use crate::keyspace::Databases;
-use crate::stream::EntryStore;
+use crate::stream::{EntryStore, Stream};
 use crate::values::Stats;
 use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
@@ -30,14 +30,17 @@ impl Machine {
 
     /// Takes the next pieces of a stretch: at least one, and more up to `bytes_max`. `None` if there are none left.
     pub fn next_run(&self, stretch: &mut Stretch, bytes_max: u64) -> Option<Run> {
-        let pieces = self.entries_at(&stretch.place)?.next_run(&mut stretch.keys, bytes_max);
-        (!pieces.is_empty()).then(|| Run { place: stretch.place.clone(), pieces })
+        let stream = self.stream_at(&stretch.place)?;
+        let pieces = stream.entries.next_run(&mut stretch.keys, bytes_max);
+        let has_indexed_group = stream.index_groups().next().is_some();
+        (!pieces.is_empty()).then(|| Run { place: stretch.place.clone(), pieces, has_indexed_group })
     }
 
     /// Replaces the pieces of `run` with the extent that was packed from it. Returns `false`, and does nothing, if one
     /// of them has changed or gone since.
     pub fn adopt(&mut self, run: &Run, extent: Extent) -> bool {
-        let unchanged = self.entries_at(&run.place).is_some_and(|entries| entries.has_pieces(&run.pieces));
+        let unchanged =
+            self.stream_at(&run.place).is_some_and(|stream| stream.entries.has_pieces(&run.pieces));
         if unchanged {
             self.rearrange(&run.place, |entries| entries.replace_pieces(&run.pieces, extent));
         }
@@ -90,9 +93,9 @@ impl Machine {
         })
     }
 
-    fn entries_at(&self, place: &Place) -> Option<&EntryStore> {
+    fn stream_at(&self, place: &Place) -> Option<&Stream> {
         let keys = self.sections().nth(place.section)?.database(place.database)?;
-        Some(&keys.get(&place.key)?.stream()?.entries)
+        keys.get(&place.key)?.stream()
     }
 
     /// Changes where a stream's blocks are stored, but not what they hold.

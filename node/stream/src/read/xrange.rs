@@ -37,6 +37,7 @@ impl Machine {
         };
         if reverse {
             stream.entries.walk_back(start, end, visit);
+            list.mark_as_scan();
         } else {
             stream.entries.walk(start, end, visit);
             list.read_ahead(&stream.entries);

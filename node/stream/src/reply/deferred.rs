@@ -2,7 +2,7 @@
 
 use super::entries::{DEFERRED, put_strings};
 use super::{Entries, Reply};
-use crate::cold::{Extent, Load, Mark, Scanner, Unreadable};
+use crate::cold::{Access, Extent, Load, Mark, Scanner, Unreadable};
 use crate::containers::{Block, Start};
 use crate::rdb::Dump;
 use crate::stream::EntryStore;
@@ -27,6 +27,8 @@ pub(crate) struct Deferred {
     pub(crate) largest_bytes: usize,
     /// Whether the list includes the last entry of an extent.
     reaches_an_end: bool,
+    /// Whether the list comes from a walk over the stream, whose reader probably wants the adjacent entries next.
+    is_scan: bool,
     ahead: Vec<Arc<Extent>>,
     /// The list stands for its only entry, as in XINFO STREAM.
     single: bool,
@@ -50,6 +52,17 @@ impl Deferred {
         self.extents.extend(more.extents);
         (self.bytes, self.ahead) = (self.bytes + more.bytes, more.ahead);
         self.largest_bytes = self.largest_bytes.max(more.largest_bytes);
+        self.is_scan |= more.is_scan;
+    }
+
+    /// Follows a reordering of the list. `moved` maps an offset in the old list to the offset in the new one.
+    pub(super) fn reorder(&mut self, moved: impl Fn(usize) -> usize) {
+        self.gaps.iter_mut().for_each(|gap| gap.at = moved(gap.at));
+        self.gaps.sort_unstable_by_key(|gap| gap.at);
+    }
+
+    fn extent_of(&self, gap: &Gap) -> &Arc<Extent> {
+        &self.extents[gap.extent as usize]
     }
 }
 
@@ -70,9 +83,17 @@ impl Entries {
             (deferred.bytes + missing, deferred.largest_bytes.max(missing));
     }
 
-    /// Records which extents to read ahead after a forward read of `entries`. Does nothing unless the read has
+    /// Records that the list comes from a walk over the stream, so that its extents are read and cached whole.
+    pub(crate) fn mark_as_scan(&mut self) {
+        if let Some(deferred) = &mut self.deferred {
+            deferred.is_scan = true;
+        }
+    }
+
+    /// Records which extents to read ahead after a forward read of `entries`. There are none unless the read has
     /// reached the end of an extent.
     pub(crate) fn read_ahead(&mut self, entries: &EntryStore) {
+        self.mark_as_scan();
         let Some(deferred) = self.deferred.as_deref_mut().filter(|deferred| deferred.reaches_an_end) else {
             return;
         };
@@ -93,20 +114,35 @@ impl Entries {
         Reply::Array(vec![Reply::Id(entry.id), Reply::Array(strings.collect())])
     }
 
-    fn fill(&mut self, load: Load<'_>) -> Result<(), Unreadable> {
+    /// With `block_access`, it reads single blocks of the extents of which it needs only a few entries.
+    fn fill(&mut self, load: Load<'_>, block_access: Option<Access>) -> Result<(), Unreadable> {
         let Some(deferred) = &mut self.deferred else { return Ok(()) };
         deferred.ahead.drain(..).for_each(|extent| extent.payload().clone().prefetch());
         let (mut out, mut copied) = (Vec::new(), 0);
         let mut scanner = Scanner::default();
-        for gaps in deferred.gaps.chunk_by(|a, b| a.extent == b.extent) {
-            let payload =
-                scanner.read_with(&deferred.extents[gaps[0].extent as usize], load).ok_or(Unreadable)?;
-            out.reserve_exact(self.bytes.len() + deferred.bytes - out.len());
-            for gap in gaps {
-                let block = payload.get(gap.block as usize..).ok_or(Unreadable)?;
-                out.extend_from_slice(&self.bytes[copied..gap.at]);
-                put_strings(&mut out, Block::strings_at(block, gap.entry as usize).ok_or(Unreadable)?);
-                copied = gap.at + size_of_val(&DEFERRED);
+        for gaps in deferred.gaps.chunk_by(|a, b| Arc::ptr_eq(deferred.extent_of(a), deferred.extent_of(b))) {
+            let extent = deferred.extent_of(&gaps[0]);
+            let is_sparse = !deferred.is_scan && gaps.len() < extent.live as usize / 2;
+            let block_access = block_access.filter(|_| is_sparse);
+            let mut whole = block_access.and_then(|_| extent.read(Access::Cached));
+            for gaps in gaps.chunk_by(|a, b| a.block == b.block) {
+                let offset = gaps[0].block as usize;
+                let single = block_access
+                    .filter(|_| whole.is_none())
+                    .and_then(|access| extent.read_block(offset, access));
+                let block = match &single {
+                    Some(block) => &block[..],
+                    None => {
+                        whole = whole.or_else(|| scanner.read_with(extent, load));
+                        whole.as_ref().and_then(|payload| payload.get(offset..)).ok_or(Unreadable)?
+                    }
+                };
+                out.reserve_exact(self.bytes.len() + deferred.bytes - out.len());
+                for gap in gaps {
+                    out.extend_from_slice(&self.bytes[copied..gap.at]);
+                    put_strings(&mut out, Block::strings_at(block, gap.entry as usize).ok_or(Unreadable)?);
+                    copied = gap.at + size_of_val(&DEFERRED);
+                }
             }
         }
         out.extend_from_slice(&self.bytes[copied..]);
@@ -147,17 +183,36 @@ impl Reply {
     /// # Errors
     /// `load` did not provide a payload. The call can be repeated.
     pub fn fill(&mut self, load: Load<'_>) -> Result<(), Unreadable> {
+        self.fill_with(load, None)
+    }
+
+    /// Like [`Reply::fill`] from the extents' own payloads, but reads only the blocks of entries that are far apart.
+    ///
+    /// # Errors
+    /// A payload is unreadable, or `access` does not allow reading it. The call can be repeated.
+    #[doc(hidden)]
+    pub fn read_cold(&mut self, access: Access) -> Result<(), Unreadable> {
+        self.fill_with(&mut |extent| extent.read(access), Some(access))
+    }
+
+    fn fill_with(&mut self, load: Load<'_>, block_access: Option<Access>) -> Result<(), Unreadable> {
         match self {
             Reply::Entries(list) => {
                 let single = list.deferred.as_ref().is_some_and(|deferred| deferred.single);
-                list.fill(load)?;
+                list.fill(load, block_access)?;
                 if single {
                     *self = core::mem::take(list).into_single();
                 }
             }
-            Reply::Streams(streams) => streams.iter_mut().try_for_each(|(_, list)| list.fill(load))?,
-            Reply::Array(items) => items.iter_mut().try_for_each(|item| item.fill(load))?,
-            Reply::Map(pairs) => pairs.iter_mut().try_for_each(|(_, value)| value.fill(load))?,
+            Reply::Streams(streams) => {
+                streams.iter_mut().try_for_each(|(_, list)| list.fill(load, block_access))?
+            }
+            Reply::Array(items) => {
+                items.iter_mut().try_for_each(|item| item.fill_with(load, block_access))?
+            }
+            Reply::Map(pairs) => {
+                pairs.iter_mut().try_for_each(|(_, value)| value.fill_with(load, block_access))?
+            }
             other => {
                 if let (true, Reply::Dump(dump)) = (other.is_cold(), &*other) {
                     *other = Reply::Bulk(dump.payload_with(load)?.into());

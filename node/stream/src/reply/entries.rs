@@ -3,8 +3,9 @@
 use super::buffer::ReplyBuffer;
 use super::deferred::Deferred;
 use crate::cold::Found;
-use alloc::{boxed::Box, vec::Vec};
+use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
+use core::ops::Range;
 use serde::{Deserialize, Serialize};
 use weir_types::EntryId;
 
@@ -114,6 +115,49 @@ impl Entries {
         self.deliveries.extend(more.deliveries);
     }
 
+    /// Sorts the entries by ID. A list that is already sorted is only walked.
+    #[doc(hidden)]
+    pub fn sort_by_id(&mut self) {
+        if self.spans().is_sorted_by_key(|(id, _)| id) {
+            return;
+        }
+        let spans: Vec<(EntryId, Range<usize>)> = self.spans().collect();
+        let mut order: Vec<usize> = (0..spans.len()).collect();
+        order.sort_by_key(|&n| spans[n].0);
+        let (mut bytes, mut new_starts) = (Vec::with_capacity(self.bytes.len()), vec![0; spans.len()]);
+        for &n in &order {
+            new_starts[n] = bytes.len();
+            bytes.extend_from_slice(&self.bytes[spans[n].1.clone()]);
+        }
+        self.bytes = ReplyBuffer::Owned(bytes);
+        if !self.deliveries.is_empty() {
+            self.deliveries = order.iter().filter_map(|&n| self.deliveries.get(n).copied()).collect();
+        }
+        if let Some(deferred) = &mut self.deferred {
+            deferred.reorder(|at| {
+                let n = spans.partition_point(|(_, span)| span.end <= at);
+                new_starts[n] + at - spans[n].1.start
+            });
+        }
+    }
+
+    /// Each entry's ID and its position in the buffer.
+    fn spans(&self) -> impl Iterator<Item = (EntryId, Range<usize>)> {
+        let (mut rest, len) = (&self.bytes[..], self.bytes.len());
+        core::iter::from_fn(move || {
+            if rest.is_empty() {
+                return None;
+            }
+            let start = len - rest.len();
+            let id = EntryId::new(take_u64(&mut rest), take_u64(&mut rest));
+            let n = take_u32(&mut rest);
+            if n < DEFERRED {
+                skip_strings(&mut rest, n);
+            }
+            Some((id, start..len - rest.len()))
+        })
+    }
+
     /// The id of the last entry. Walks the list.
     pub fn last_id(&self) -> Option<EntryId> {
         self.walk(true).last().map(|entry| entry.id)
@@ -149,10 +193,7 @@ impl Entries {
                 return Some(EntryRef { id, fields: None, delivery: None });
             }
             let fields = FieldIter { left: n as usize, bytes: rest };
-            for _ in 0..n {
-                let len = take_u32(&mut rest) as usize;
-                rest = &rest[len..];
-            }
+            skip_strings(&mut rest, n);
             Some(EntryRef { id, fields: Some(fields), delivery: deliveries.next() })
         })
     }
@@ -207,6 +248,13 @@ impl<'a> Iterator for FieldIter<'a> {
 }
 
 impl ExactSizeIterator for FieldIter<'_> {}
+
+fn skip_strings(rest: &mut &[u8], count: u32) {
+    for _ in 0..count {
+        let len = take_u32(rest) as usize;
+        *rest = &rest[len..];
+    }
+}
 
 fn take_u64(rest: &mut &[u8]) -> u64 {
     let (head, tail) = rest.split_at(8);
