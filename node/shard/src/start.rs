@@ -103,6 +103,7 @@ pub async fn start_above(
         client_memory: OnceLock::new(),
         stats: Default::default(),
         cannot_write: false.into(),
+        has_split_copies: false.into(),
         evicting: Default::default(),
         counters: Default::default(),
     });

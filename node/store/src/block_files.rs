@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -81,6 +82,25 @@ impl BlockRecord {
 impl Drop for BlockRecord {
     fn drop(&mut self) {
         self.file.referenced.fetch_sub(self.address.len.into(), Relaxed);
+    }
+}
+
+/// A record whose file is open for reading parts of it.
+#[doc(hidden)]
+pub struct OpenRecord {
+    file: Box<dyn File>,
+    address: BlockAddress,
+}
+
+impl OpenRecord {
+    /// Reads a part, which the caller must verify. After `None` or wrong bytes, [`BlockFiles::read`] finds the cause.
+    pub fn read(&self, part: Range<usize>) -> Option<Vec<u8>> {
+        if part.end > self.address.len as usize {
+            return None;
+        }
+        let mut bytes = vec![0; part.len()];
+        self.file.read_exact_at(&mut bytes, self.address.offset + part.start as u64).ok()?;
+        Some(bytes)
     }
 }
 
@@ -241,6 +261,13 @@ impl BlockFiles {
         };
         self.report_damage(&record.file, &what);
         Err(Error::io("use", &path, std::io::Error::new(ErrorKind::InvalidData, what)))
+    }
+
+    /// Opens a record for reading parts of it. After `None`, [`BlockFiles::read`] finds the cause.
+    #[doc(hidden)]
+    pub fn open(&self, record: &BlockRecord) -> Option<OpenRecord> {
+        let file = self.0.disk.open(&self.path(record.address.file), OpenMode::Read).ok()?;
+        Some(OpenRecord { file, address: record.address })
     }
 
     fn report_damage(&self, file: &BlockFile, what: &str) {

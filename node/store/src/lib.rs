@@ -46,7 +46,7 @@ mod tests;
 mod volume;
 mod writer;
 
-pub use block_files::{BlockAddress, BlockFiles, BlockRecord, FileSet, FileUsage};
+pub use block_files::{BlockAddress, BlockFiles, BlockRecord, FileSet, FileUsage, OpenRecord};
 pub use budget::Pressure;
 pub use error::Error;
 pub use group::LogState;

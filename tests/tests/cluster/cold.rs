@@ -8,6 +8,7 @@ mod levels;
 mod moving;
 mod recovery;
 mod retries;
+mod turns;
 
 use anyhow::Result;
 use rand::distr::{Alphanumeric, SampleString};

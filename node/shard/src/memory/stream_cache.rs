@@ -2,11 +2,12 @@
 //!
 //! The budget covers cached payloads, and sealed blocks that have not been written yet. The cache has one
 //! pool for payloads that were just written and one for those that were read back, so that a reader of old
-//! data cannot displace the newest entries.
+//! data cannot displace the newest entries. Of a payload that is read out of order, it keeps only the parts in use.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -24,7 +25,7 @@ use crate::memory::indexes::NodeIndexes;
 const MACHINE_BYTES_DEFAULT: u64 = 2 << 30;
 /// The smallest budget. It ensures that eviction near `maxmemory` still writes extents of a useful size.
 const BUDGET_MIN: u64 = 768 << 10;
-/// The size of an extent's payload. Reading one entry reads all of it.
+/// The size of an extent's payload.
 const EXTENT_BYTES: u64 = 128 << 10;
 /// The total size of the replies that may be read from disk at once, in MiB. Each reply counts as at least
 /// [`READ_MIB_MIN`].
@@ -90,30 +91,66 @@ pub(crate) enum Pool {
     Read,
 }
 
+/// A payload's ID, and the offset of a part of it. Without an offset, the key stands for the whole payload.
+type Key = (u64, Option<usize>);
+
+struct Cached {
+    pool: Pool,
+    /// The value of [`Pools::inserted`] before its insertion.
+    position: u64,
+    bytes: Bytes,
+}
+
 /// Both pools evict in the order of insertion.
 #[derive(Default)]
 struct Pools {
-    payloads: BTreeMap<u64, (Pool, u64, Bytes)>,
-    /// For each pool, the payload IDs by insertion number. `bytes` has each pool's total size.
-    order: [BTreeMap<u64, u64>; 2],
+    payloads: BTreeMap<Key, Cached>,
+    /// For each pool, the keys by position. `bytes` has each pool's total size.
+    order: [BTreeMap<u64, Key>; 2],
     bytes: [u64; 2],
-    insertions: u64,
+    /// The bytes that were ever inserted into each pool.
+    inserted: [u64; 2],
 }
 
 impl Pools {
-    fn insert(&mut self, id: u64, pool: Pool, bytes: Bytes) {
-        self.remove(id);
-        self.insertions += 1;
-        self.order[pool as usize].insert(self.insertions, id);
+    fn insert(&mut self, key: Key, pool: Pool, bytes: Bytes) {
+        self.remove(key);
+        let position = self.inserted[pool as usize];
+        self.inserted[pool as usize] += bytes.len().max(1) as u64;
+        self.order[pool as usize].insert(position, key);
         self.bytes[pool as usize] += bytes.len() as u64;
-        self.payloads.insert(id, (pool, self.insertions, bytes));
+        self.payloads.insert(key, Cached { pool, position, bytes });
     }
 
-    fn remove(&mut self, id: u64) -> Option<Bytes> {
-        let (pool, insertion, bytes) = self.payloads.remove(&id)?;
-        self.order[pool as usize].remove(&insertion);
+    fn remove(&mut self, key: Key) -> Option<Bytes> {
+        let Cached { pool, position, bytes } = self.payloads.remove(&key)?;
+        self.order[pool as usize].remove(&position);
         self.bytes[pool as usize] -= bytes.len() as u64;
         Some(bytes)
+    }
+
+    /// Removes a payload and all of its parts.
+    fn remove_payload(&mut self, id: u64) -> Vec<Bytes> {
+        let keys: Vec<Key> = self.payloads.range((id, None)..(id + 1, None)).map(|(key, _)| *key).collect();
+        keys.into_iter().filter_map(|key| self.remove(key)).collect()
+    }
+
+    /// Returns the last part of a payload that starts at or before `offset`, with its start.
+    fn part_at(&self, id: u64, offset: usize) -> Option<(usize, &Cached)> {
+        let ((_, start), part) = self.payloads.range((id, Some(0))..=(id, Some(offset))).next_back()?;
+        Some(((*start)?, part))
+    }
+
+    /// See [`StreamCache::read_ahead_bytes`]. The read-ahead of all readers together stays near `total_bytes`.
+    fn read_ahead_bytes(&self, id: u64, offset: usize, total_bytes: u64) -> usize {
+        let previous = self.part_at(id, offset).filter(|(start, part)| start + part.bytes.len() == offset);
+        let Some((_, previous)) = previous else { return 0 };
+        // This reader's fraction of all that was loaded since its previous part is its fraction of the total.
+        let (len, loaded) =
+            (previous.bytes.len() as u64, self.inserted[Pool::Read as usize] - previous.position);
+        let bytes = (len.saturating_mul(total_bytes) / loaded).min(2 * len) as usize;
+        let next = self.payloads.range((id, Some(offset))..(id + 1, None)).find_map(|((_, start), _)| *start);
+        next.map_or(bytes, |start| bytes.min(start - offset))
     }
 
     /// Evicts payloads until the cache fits `capacity`, but always keeps one. Payloads that were read back
@@ -124,8 +161,8 @@ impl Pools {
             let [written, read] = &self.order;
             let spares_read = self.bytes[Pool::Read as usize] <= capacity / 4 || read.len() == 1;
             let victim = if spares_read && !written.is_empty() { written } else { read };
-            let Some((_, &id)) = victim.first_key_value() else { break };
-            evicted.extend(self.remove(id));
+            let Some((_, &key)) = victim.first_key_value() else { break };
+            evicted.extend(self.remove(key));
         }
         evicted
     }
@@ -155,6 +192,11 @@ impl StreamCache {
             self.0.enabled.store(true, Relaxed);
         }
         self.0.enabled.load(Relaxed)
+    }
+
+    /// Whether the cluster's format level allows payloads with a frame per block.
+    pub(crate) fn allows_split_payloads(&self) -> bool {
+        self.0.node.as_ref().is_some_and(|(_, topology)| topology.map().level().has(Feature::Level8))
     }
 
     pub(crate) fn maxmemory(&self) -> Option<u64> {
@@ -257,20 +299,49 @@ impl StreamCache {
         self.0.next_id.fetch_add(1, Relaxed)
     }
 
+    /// Returns a whole payload.
     pub(crate) fn get(&self, id: u64) -> Option<Bytes> {
-        self.0.pools.lock().payloads.get(&id).map(|(_, _, bytes)| bytes.clone())
+        self.0.pools.lock().payloads.get(&(id, None)).map(|whole| whole.bytes.clone())
     }
 
+    /// Returns a range of a payload, if the whole payload or a part that includes the range is cached.
+    pub(crate) fn get_range(&self, id: u64, range: &Range<usize>) -> Option<Bytes> {
+        let pools = self.0.pools.lock();
+        let whole = pools.payloads.get(&(id, None)).map(|whole| (0, whole));
+        let (start, Cached { bytes, .. }) = whole.or_else(|| pools.part_at(id, range.start))?;
+        Some(bytes.slice_ref(bytes.get(range.start - start..range.end - start)?))
+    }
+
+    /// How much of a payload to load for a reader that misses the cache at `offset`.
+    ///
+    /// It is 0 unless a cached part ends there. The amount then doubles with each miss, as long as the cache can keep as
+    /// much for all readers. One sequential reader thus soon loads large parts, while thousands load one block each.
+    pub(crate) fn read_ahead_bytes(&self, id: u64, offset: usize) -> usize {
+        let total_bytes = self.budget_bytes() / 8;
+        self.0.pools.lock().read_ahead_bytes(id, offset, total_bytes)
+    }
+
+    /// Caches a whole payload.
     pub(crate) fn insert(&self, id: u64, pool: Pool, bytes: Bytes) {
+        self.insert_at((id, None), pool, bytes);
+    }
+
+    /// Caches the part of a payload that starts at `offset`.
+    pub(crate) fn insert_part(&self, id: u64, offset: usize, bytes: Bytes) {
+        self.insert_at((id, Some(offset)), Pool::Read, bytes);
+    }
+
+    fn insert_at(&self, key: Key, pool: Pool, bytes: Bytes) {
         let capacity = self.capacity();
         self.change(|pools| {
-            pools.insert(id, pool, bytes);
+            pools.insert(key, pool, bytes);
             pools.shrink_to(capacity)
         });
     }
 
+    /// Removes a payload and all of its parts.
     pub(crate) fn remove(&self, id: u64) {
-        self.change(|pools| pools.remove(id));
+        self.change(|pools| pools.remove_payload(id));
     }
 
     /// Evicts payloads until the cache is within the budget.
@@ -301,7 +372,7 @@ mod tests {
 
     fn insert(pools: &mut Pools, ids: std::ops::Range<u64>, pool: Pool) {
         for id in ids {
-            pools.insert(id, pool, vec![0; 10].into());
+            pools.insert((id, None), pool, vec![0; 10].into());
             pools.shrink_to(1000);
         }
     }
@@ -310,9 +381,9 @@ mod tests {
     fn reading_old_data_leaves_three_quarters_of_the_cache_to_the_newest_writes() {
         let mut pools = Pools::default();
         insert(&mut pools, 0..500, Pool::Written);
-        assert!(pools.payloads.keys().copied().eq(400..500));
+        assert!(pools.payloads.keys().map(|(id, _)| *id).eq(400..500));
         insert(&mut pools, 1000..5000, Pool::Read);
-        assert!(pools.payloads.keys().copied().eq((425..500).chain(4975..5000)));
+        assert!(pools.payloads.keys().map(|(id, _)| *id).eq((425..500).chain(4975..5000)));
     }
 
     #[test]
@@ -323,5 +394,17 @@ mod tests {
         assert_eq!(pools.bytes, [100, 900]);
         insert(&mut pools, 10..500, Pool::Written);
         assert_eq!(pools.bytes, [750, 250]);
+    }
+
+    #[test]
+    fn read_ahead_doubles_for_one_reader_and_shrinks_with_the_number_of_readers() {
+        let mut pools = Pools::default();
+        pools.insert((0, Some(50)), Pool::Read, vec![0; 10].into());
+        assert_eq!([40, 60, 70].map(|offset| pools.read_ahead_bytes(0, offset, 100)), [0, 20, 0]);
+        insert(&mut pools, 1..20, Pool::Read);
+        assert_eq!(pools.read_ahead_bytes(0, 60, 100), 5);
+        pools.insert((0, Some(62)), Pool::Read, vec![0; 10].into());
+        assert_eq!(pools.read_ahead_bytes(0, 60, 100), 2);
+        assert_eq!((pools.remove_payload(0).len(), pools.bytes), (2, [0, 190]));
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
         other => return Ok(other),
     };
     let bytes = reply.size().payload_bytes;
-    if bytes <= INLINE_BYTES_MAX && reply.fill(&mut |extent| extent.read(Access::Cached)).is_ok() {
+    if bytes <= INLINE_BYTES_MAX && reply.read_cold(Access::Cached).is_ok() {
         return Ok(Answer::Reply { reply, index });
     }
     // A write has been applied by now. An error reply would claim that it had no effect, so its outcome is
@@ -68,7 +68,7 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
 /// Fills in the cold entries of `reply` from disk. Payloads that are unreadable here are fetched from other
 /// replicas.
 async fn read(owner: &Arc<Payloads>, mut reply: Reply) -> Option<Reply> {
-    let local = move || (reply.fill(&mut |extent| extent.read(Access::Load)), reply);
+    let local = move || (reply.read_cold(Access::Load), reply);
     let mut reply = match owner.blocking(local).await? {
         (Ok(()), reply) => return Some(reply),
         (Err(Unreadable), reply) => reply,

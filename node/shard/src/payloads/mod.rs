@@ -1,6 +1,8 @@
-//! The payloads of a replica's cold stream blocks: one zstd frame each in a block file, behind the node's cache.
+//! The payloads of a replica's cold stream blocks: one record each in a block file, behind the node's cache.
 
+mod block_reads;
 mod fill;
+mod frames;
 mod recover;
 
 pub(crate) use fill::complete;
@@ -11,6 +13,7 @@ use crate::memory::stream_cache::{Pool, StreamCache};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::any::Any;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
@@ -22,9 +25,6 @@ use weir_raft::{GroupStatus, Peers};
 use weir_store::{BlockAddress, BlockFiles, BlockRecord, GroupLog};
 use weir_stream::cold::{Access, Extent, Payload};
 use weir_stream::{MemoryLimit, Stats};
-
-/// The fastest level that still uses entropy coding.
-const ZSTD_LEVEL: i32 = 1;
 
 /// The files, cache and peers that all payloads of one replica use.
 pub(crate) struct Payloads {
@@ -42,6 +42,8 @@ pub(crate) struct Payloads {
     pub(crate) stats: Mutex<Stats>,
     /// The last attempt to write a block file failed.
     pub(crate) cannot_write: AtomicBool,
+    /// Some payload has got a [`Stored::split_copy`] that the state does not refer to yet.
+    pub(crate) has_split_copies: AtomicBool,
     /// Locked during a round of eviction, so that no block is written twice.
     pub(crate) evicting: tokio::sync::Mutex<()>,
     pub(crate) counters: Counters,
@@ -51,6 +53,8 @@ pub(crate) struct Payloads {
 pub(crate) struct Counters {
     pub(crate) hits: Counter,
     pub(crate) reads: Counter,
+    pub(crate) read_bytes: Counter,
+    pub(crate) decompressed_bytes: Counter,
     pub(crate) compacted_bytes: Counter,
     pub(crate) scrubbed_bytes: Counter,
     pub(crate) recovered_blocks: Counter,
@@ -79,6 +83,10 @@ pub(crate) struct Stored {
     /// Concurrent readers wait for the first one instead of reading too.
     loading: Mutex<()>,
     prefetching: AtomicBool,
+    /// Whether all of it has been read from disk for the sake of one block.
+    was_read_for_block: AtomicBool,
+    /// The same bytes with a frame per block. It serves the reads of blocks, and soon replaces this payload.
+    pub(crate) split_copy: OnceLock<Arc<Stored>>,
 }
 
 impl Payloads {
@@ -119,14 +127,23 @@ impl Payloads {
             owner: self.clone(),
             loading: Mutex::default(),
             prefetching: false.into(),
+            was_read_for_block: false.into(),
+            split_copy: OnceLock::new(),
         })
     }
 
     /// Compresses `bytes` and appends them to a block file. This blocks the calling thread.
-    pub(crate) fn store(self: &Arc<Self>, bytes: &[u8]) -> Result<Arc<Stored>, StoreError> {
+    ///
+    /// The given `blocks` can later be read one by one, if the format level allows it. That costs some compression.
+    pub(crate) fn store(
+        self: &Arc<Self>,
+        bytes: &[u8],
+        blocks: &[Range<usize>],
+    ) -> Result<Arc<Stored>, StoreError> {
         let len = u32::try_from(bytes.len()).map_err(|_| StoreError::BlockTooLarge)?;
-        let frame = zstd::bulk::compress(bytes, ZSTD_LEVEL).map_err(StoreError::Compress)?;
-        let record = self.files.append(&frame, self.file_bytes()).map_err(StoreError::Append)?;
+        let blocks = if self.cache.allows_split_payloads() { blocks } else { &[] };
+        let encoded = frames::encode(bytes, blocks).map_err(StoreError::Compress)?;
+        let record = self.files.append(&encoded, self.file_bytes()).map_err(StoreError::Append)?;
         Ok(self.handle(len, Some(record)))
     }
 
@@ -166,9 +183,12 @@ impl Stored {
     }
 
     fn read_from_disk(&self) -> Option<Bytes> {
-        self.owner.counters.reads.inc();
-        let frame = self.owner.files.read(self.record.get()?).ok()?;
-        zstd::bulk::decompress(&frame, self.len as usize).ok().map(Bytes::from)
+        let Payloads { files, counters, .. } = &*self.owner;
+        counters.reads.inc();
+        let record = files.read(self.record.get()?).ok()?;
+        counters.read_bytes.add(record.len() as u64);
+        counters.decompressed_bytes.add(self.len.into());
+        frames::decode(&record, self.len as usize).map(Bytes::from)
     }
 }
 
@@ -183,6 +203,17 @@ impl Payload for Stored {
                 let keep = |bytes: &Bytes| self.owner.cache.insert(self.id, Pool::Read, bytes.clone());
                 cached().or_else(|| self.read_from_disk().inspect(keep))
             }
+        }
+    }
+
+    fn read_block(&self, extent: &Extent, block: Range<usize>, access: Access) -> Option<Bytes> {
+        let cached =
+            || self.owner.cache.get_range(self.id, &block).inspect(|_| self.owner.counters.hits.inc());
+        let _loading = (access == Access::Load).then(|| self.loading.lock());
+        match (self.split_copy.get(), access) {
+            (Some(copy), _) => copy.read_block(extent, block, access),
+            (None, Access::Cached | Access::Scan) => cached(),
+            (None, Access::Load) => cached().or_else(|| self.load_block(extent, &block)),
         }
     }
 

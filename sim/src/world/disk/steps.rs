@@ -81,8 +81,25 @@ pub(crate) fn is_block_file(path: &Path) -> bool {
 }
 
 /// Appends the payloads of a block file to `out`, up to the first frame that is torn or damaged.
-pub(super) fn decode(file: &[u8], out: &mut Vec<u8>) {
-    let _ = zstd::Decoder::with_buffer(file).and_then(|mut frames| frames.read_to_end(out));
+pub(super) fn decode(mut file: &[u8], out: &mut Vec<u8>) {
+    // A payload of several frames starts with a skippable frame, whose contents start with their dictionary.
+    const SKIPPABLE_MAGIC: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
+    let decode_frame = |bytes: &[u8], dictionary: &[u8], out: &mut Vec<u8>| {
+        zstd::Decoder::with_dictionary(bytes, dictionary)?.single_frame().read_to_end(out)
+    };
+    let mut dictionary = Vec::new();
+    while let Ok(len @ 1..) = zstd::zstd_safe::find_frame_compressed_size(file) {
+        let decoded = if file.starts_with(&SKIPPABLE_MAGIC) {
+            dictionary.clear();
+            decode_frame(&file[8..len], &[], &mut dictionary)
+        } else {
+            decode_frame(&file[..len], &dictionary, out)
+        };
+        if decoded.is_err() {
+            return;
+        }
+        file = &file[len..];
+    }
 }
 
 /// Whether `frame` begins with a block that is among `payloads`.

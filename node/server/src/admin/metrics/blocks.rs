@@ -35,7 +35,13 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
         page.counter("weir_block_compacted_bytes_total", help, labels, stats.compacted_bytes);
         let help = "Bytes of block files that the scrub has verified.";
         page.counter("weir_block_scrubbed_bytes_total", help, labels, stats.scrubbed_bytes);
-        page.counter("weir_stream_cache_hits_total", "Extents found in the cache.", labels, stats.cache_hits);
-        page.counter("weir_block_reads_total", "Extents read from block files.", labels, stats.disk_reads);
+        let help = "Extents, or parts of them, found in the cache.";
+        page.counter("weir_stream_cache_hits_total", help, labels, stats.cache_hits);
+        let help = "Extents, or parts of them, read from block files.";
+        page.counter("weir_block_reads_total", help, labels, stats.disk_reads);
+        let help = "Bytes read from block files, apart from the scrub and snapshot transfers.";
+        page.counter("weir_block_read_bytes_total", help, labels, stats.read_bytes);
+        let help = "Bytes decompressed from block files.";
+        page.counter("weir_block_decompressed_bytes_total", help, labels, stats.decompressed_bytes);
     }
 }

@@ -38,6 +38,7 @@ pub(super) async fn run(core: Weak<Core>) {
     loop {
         sleep(std::mem::replace(&mut pause, TICK)).await;
         let Some(core) = core.upgrade().filter(|core| !core.status.is_stopped()) else { return };
+        rewrite::adopt_split_copies(&core).await;
         let usage = core.payloads.files.usage();
         let spare_files = (core.payloads.log.spare_bytes() / core.payloads.file_bytes()).min(ROUND_FILES);
         let state = (core.payloads.stats.lock().cold_bytes, usage.clone(), spare_files);

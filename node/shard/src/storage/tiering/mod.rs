@@ -61,10 +61,16 @@ pub struct BlockStats {
     pub damaged_total: u64,
     /// Bytes written to the files.
     pub written_bytes: u64,
-    /// Payloads found in the cache.
+    /// Payloads, or parts of them, found in the cache.
     pub cache_hits: u64,
-    /// Payloads read from disk.
+    /// Payloads, or parts of them, read from disk.
     pub disk_reads: u64,
+    /// The bytes of those reads.
+    #[doc(hidden)]
+    pub read_bytes: u64,
+    /// The bytes of those reads after decompression.
+    #[doc(hidden)]
+    pub decompressed_bytes: u64,
     /// Uncompressed bytes that compaction and repair have rewritten.
     pub compacted_bytes: u64,
     /// Bytes that the scrub has verified.
@@ -86,6 +92,8 @@ impl BlockStats {
             written_bytes: files.written_bytes(),
             cache_hits: counters.hits.get(),
             disk_reads: counters.reads.get(),
+            read_bytes: counters.read_bytes.get(),
+            decompressed_bytes: counters.decompressed_bytes.get(),
             compacted_bytes: counters.compacted_bytes.get(),
             scrubbed_bytes: counters.scrubbed_bytes.get(),
             recovered_blocks: counters.recovered_blocks.get(),

@@ -26,7 +26,8 @@ struct Written {
 /// Writes one run to a block file. Returns `Ok(None)` if the run has an unreadable payload.
 fn write(payloads: &Arc<Payloads>, run: &Run, load: Load<'_>) -> Result<Option<Written>, StoreError> {
     let Ok(packed) = run.pack(load) else { return Ok(None) };
-    let stored = payloads.store(&packed.payload)?;
+    let blocks = if run.has_indexed_group() { packed.block_ranges() } else { Vec::new() };
+    let stored = payloads.store(&packed.payload, &blocks)?;
     Ok(Some(Written { extent: packed.stored(stored.clone()), stored, bytes: packed.payload }))
 }
 
@@ -59,6 +60,30 @@ pub(super) async fn repair(core: &Core, run: Run) -> Result<bool, Failed> {
     let job = move || (write(&payloads, &run, &mut |extent| recovered.read(extent)), run);
     let (result, run) = core.payloads.blocking(job).await.ok_or(Failed)?;
     Ok(settle(core, result)?.map(|written| adopt(core, vec![(run, written)])).is_some())
+}
+
+/// Makes the state refer to the split copies of payloads, so that the originals can be deleted.
+pub(super) async fn adopt_split_copies(core: &Core) {
+    if !core.payloads.has_split_copies.swap(false, Ordering::AcqRel) {
+        return;
+    }
+    let copy_of = |extent: &Extent| Stored::of(extent)?.split_copy.get().cloned();
+    let machine = core.lock().machine.clone();
+    let find = move || machine.cold_stretches(|extent| copy_of(extent).is_some());
+    let adopt_next = |stretch: &mut Stretch| {
+        let mut state = core.lock();
+        let run = state.machine.next_run(stretch, 0)?;
+        let replacement = run.extents().next().and_then(|extent| Some(extent.with_payload(copy_of(extent)?)));
+        if let Some(extent) = replacement {
+            state.machine.adopt(&run, extent);
+        }
+        Some(run)
+    };
+    for mut stretch in core.payloads.blocking(find).await.unwrap_or_default() {
+        while adopt_next(&mut stretch).is_some() {
+            tokio::task::yield_now().await;
+        }
+    }
 }
 
 fn take_runs(core: &Core, stretches: &mut VecDeque<Stretch>) -> Vec<Run> {
