@@ -434,6 +434,20 @@ impl EntryStore {
         count
     }
 
+    /// Whether more than `count` live entries are above `id`. It looks into the piece that holds `id` only if the later
+    /// ones do not decide that, because an extent has thousands of entries.
+    pub(crate) fn has_more_after(&self, id: EntryId, count: u64) -> bool {
+        if id >= self.last_id {
+            return false;
+        }
+        let (mut pieces, mut found) = (self.pieces_from(id), 0);
+        let first = pieces.next();
+        pieces.chain(first).any(|piece| {
+            found += piece.count_after(id);
+            found > count
+        })
+    }
+
     /// Counts the live entries above `id`, starting with the newest piece. Each piece uses up one of `pieces_left`,
     /// and the result is `None` if they run out.
     pub(crate) fn count_back_to(&self, id: EntryId, pieces_left: &mut usize) -> Option<u64> {

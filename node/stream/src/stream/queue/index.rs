@@ -127,7 +127,7 @@ impl Stream {
         self.delivery.as_ref().is_some_and(|delivery| {
             let slowest = delivery.groups.cursors.first();
             delivery.groups.with_unknown_keys > 0
-                || slowest.is_some_and(|(cursor, _)| self.entries.count_after(*cursor, 1) > 0)
+                || slowest.is_some_and(|(cursor, _)| self.entries.has_more_after(*cursor, 0))
         })
     }
 

@@ -72,7 +72,7 @@ impl Group {
 
     pub(crate) fn needs_admission(&self, entries: &EntryStore) -> bool {
         self.index()
-            .is_some_and(|flow| flow.has_unknown_keys() || entries.count_after(self.last_delivered_id, 1) > 0)
+            .is_some_and(|flow| flow.has_unknown_keys() || entries.has_more_after(self.last_delivered_id, 0))
     }
 
     /// Returns the next entries whose fields are needed, in ascending order and at most `limit` per stage. If any of
@@ -184,7 +184,7 @@ impl Stream {
         };
         self.change_indexes(may_admit, |entries, group| {
             let is_next =
-                group.last_delivered_id >= last_id || entries.count_after(group.last_delivered_id, 2) == 1;
+                group.last_delivered_id >= last_id || !entries.has_more_after(group.last_delivered_id, 1);
             if let Some(flow) = group.index().filter(|_| is_next) {
                 let placed = flow.place(fields.iter().map(AsRef::as_ref));
                 group.enqueue(entries, id, &placed, now_ms);
