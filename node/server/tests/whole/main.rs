@@ -7,6 +7,7 @@ mod deliveries;
 mod empty_polls;
 mod formats;
 mod founding;
+mod index_memory;
 mod lua_libraries;
 mod memory;
 mod metadata_in_multi;

@@ -2,7 +2,7 @@
 
 use crate::connection::{Client, Server};
 
-async fn used(c: &mut Client) -> u64 {
+pub(crate) async fn used(c: &mut Client) -> u64 {
     let info = c.ask("INFO memory").await;
     let line = info.lines().find_map(|line| line.strip_prefix("used_memory:"));
     line.expect("used_memory").trim().parse().expect("bytes")
@@ -15,7 +15,7 @@ async fn repeat(c: &mut Client, line: &str, times: usize) -> String {
 }
 
 #[tokio::test]
-async fn used_memory_grows_and_shrinks_with_entries_and_pending_lists() {
+pub(crate) async fn used_memory_grows_and_shrinks_with_entries_and_pending_lists() {
     const ENTRIES: u64 = 4_000;
     let server = Server::start().await;
     let mut c = server.connect().await;

@@ -16,6 +16,8 @@ use weir_types::Database;
 /// The memory that the indexes of a node may use in addition to what the other data leaves of `maxmemory`.
 const INDEX_RESERVE_BYTES: u64 = 8 << 20;
 const POOL_BYTES: u64 = INDEX_RESERVE_BYTES / 2;
+/// The part of the pool that admission leaves for commands, such as XGROUP PAUSE.
+const POOL_KEPT_BYTES: u64 = 1 << 20;
 /// The most that a group takes from the pool in one round.
 const POOL_STEP_BYTES: u64 = 256 << 10;
 /// The leader stops indexing ahead of the workers when `maxmemory` divided by this number is left, so that producers
@@ -130,11 +132,14 @@ impl IndexLimit {
 
         let share = ((INDEX_RESERVE_BYTES - POOL_BYTES) / self.groups.max(1)).max(1);
         let unused_share = share.saturating_sub(flow.working_bytes());
+        let is_share_low = unused_share < share.div_ceil(2);
+        let pool = part_of(self.room(machine).saturating_sub(POOL_KEPT_BYTES)).min(POOL_STEP_BYTES);
         let reserved = match flow.has_ready_keys() {
             // Wait until a round is worth its log entry.
-            true if unused_share < share / 2 => 0,
-            true => unused_share,
-            false => unused_share.max(whole_entries(part_of(self.room(machine)).min(POOL_STEP_BYTES))),
+            true if is_share_low => 0,
+            // A group that has never delivered may have no workers, so it first has to use its own share.
+            false if is_share_low || flow.state.turn > 0 => unused_share.max(whole_entries(pool)),
+            _ => unused_share,
         };
         match reserved.max(whole_entries(free)) {
             0 if flow.has_ready_keys() => Err(IndexShortage::Limited),

@@ -56,6 +56,22 @@ fn admission_catches_up_with_producers_that_append_more_than_one_command_admits(
 }
 
 #[test]
+fn admission_keeps_up_with_producers_of_large_entries() {
+    let mut shard = Shard::with_jobs(300);
+    shard.run(limit(LimitsChange { key_field: Some(key("n")), ..Default::default() }));
+    let (mut pace, fields) = (Default::default(), format!("n 1 payload {}", "x".repeat(16 << 10)));
+    shard.machine.due_admission(&key("s"), &key("g"), false, &mut pace).unwrap();
+    (301..=700).for_each(|n| _ = shard.run(xadd("s", &format!("{n}-0"), &fields)));
+    let Ok(Some((due, Reply::Entries(entries)))) =
+        shard.machine.due_admission(&key("s"), &key("g"), false, &mut pace)
+    else {
+        panic!("the group is behind");
+    };
+    due.into_commands(&entries).into_iter().for_each(|command| _ = shard.run(command));
+    assert_eq!(shard.counters("g")("queued"), 700);
+}
+
+#[test]
 fn a_full_node_postpones_series_but_still_fires_later_timers() {
     let mut shard = Shard::with_jobs(1);
     let (fields, repeat) = (words("n 2"), Repeat::Every(5000));
