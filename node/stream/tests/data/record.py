@@ -11,7 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import bad_input
@@ -72,9 +72,9 @@ def varint(number: int) -> bytes:
     return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
 
 
-def record(port: int, directory: Path) -> bytes:
+def record(steps: Iterator[Step], port: int, directory: Path) -> bytes:
     connection, hashes = Connection(port), {}
-    for step in workload():
+    for step in steps:
         connection.send([[encoded(arg) for arg in command] for command in step])
         for _ in step:
             connection.read()
@@ -91,16 +91,16 @@ def record(port: int, directory: Path) -> bytes:
     return out
 
 
-def main(weir: str, port: str, output: str) -> None:
+def main(steps_for_port: Callable[[int], Iterator[Step]], weir: str, port: str, output: str) -> None:
     with tempfile.TemporaryDirectory() as directory:
         arguments = [weir, "start", "--name", "n1", "--cluster", f"n1=127.0.0.1:{port}", "--shards", "1"]
         with subprocess.Popen([*arguments, "--port", port, "--dir", directory], stdout=subprocess.PIPE) as node:
             try:
                 assert node.stdout and any(b"ready" in line for line in node.stdout)
-                Path(output).write_bytes(record(int(port), Path(directory)))
+                Path(output).write_bytes(record(steps_for_port(int(port)), int(port), Path(directory)))
             finally:
                 node.kill()
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(lambda _: workload(), *sys.argv[1:])

@@ -96,9 +96,18 @@ frozen! {
 /// `../data/record.py` recorded the batches and the hashes from the binary of release 0.1.0.
 #[test]
 fn the_log_of_level_1_replays_to_the_states_that_the_release_had() {
-    let steps: Vec<(Vec<Bytes>, u64)> =
-        postcard::from_bytes(include_bytes!("../data/level-1.replay")).expect("a recording");
-    assert!(steps.len() > 100);
+    assert_replays(include_bytes!("../data/level-1.replay"), 100);
+}
+
+/// `../data/record_keys.py` recorded the batches and the hashes from the binary of release 0.1.2.
+#[test]
+fn a_log_of_level_7_with_ordering_keys_replays_to_the_states_that_the_release_had() {
+    assert_replays(include_bytes!("../data/level-7-keys.replay"), 80);
+}
+
+fn assert_replays(recording: &[u8], steps_min: usize) {
+    let steps: Vec<(Vec<Bytes>, u64)> = postcard::from_bytes(recording).expect("a recording");
+    assert!(steps.len() > steps_min);
     for as_leader in [false, true] {
         let mut machine = Machine::new();
         for (step, (entries, hash)) in steps.iter().enumerate() {
