@@ -1,9 +1,13 @@
 //! Policies, timers and RETAIN-UNACKED, with the test in the role of the leader.
 
+mod fairness;
 mod flow;
+mod large_index;
 mod policies;
+mod random;
 mod reference;
 mod rules;
+mod selection;
 mod timers;
 mod unacked;
 
@@ -25,6 +29,56 @@ fn set_policy(stream: &str, change: PolicyChange) -> Command {
     command(DeliveryCommand::SetPolicy { key: key(stream), group: key("g"), change })
 }
 
+/// XGROUP POLICY for a group of `s`, in the oldest format that can express it.
+fn set_options(
+    group: &str,
+    change: PolicyChange,
+    limits: LimitsChange,
+    selection: SelectionChange,
+) -> Command {
+    let (key, group) = (key("s"), key(group));
+    command(match selection == SelectionChange::default() {
+        true => DeliveryCommand::SetLimits { key, group, change, limits },
+        false => DeliveryCommand::SetSelection { key, group, change, limits, selection },
+    })
+}
+
+fn ack_wait(ms: u64) -> PolicyChange {
+    PolicyChange { ack_wait_ms: Some(ms), ..Default::default() }
+}
+
+/// KEYFIELD k.
+fn keyed(per_key: u64, key_rate: Option<Rate>) -> LimitsChange {
+    LimitsChange { key_field: Some(key("k")), per_key: Some(per_key), key_rate, ..Default::default() }
+}
+
+/// PRIORITYFIELD p.
+fn priorities(ratio: u64) -> SelectionChange {
+    SelectionChange { priority_field: Some(key("p")), priority_ratio: Some(ratio), filter: None }
+}
+
+fn filter(field: &str, patterns: &str) -> Filter {
+    Filter { field: key(field), patterns: words(patterns) }
+}
+
+fn pause_key(value: &str, for_ms: Option<u64>) -> Command {
+    command(DeliveryCommand::Pause { key: key("s"), group: key("g"), value: Some(key(value)), for_ms })
+}
+
+/// The values of those fields of a map that are in `names`.
+fn values(map: &Reply, names: &str) -> String {
+    let Reply::Map(fields) = map else { panic!("{map:?}") };
+    let named = fields.iter().filter(|field| names.split(' ').any(|name| show(&field.0) == name));
+    Vec::from_iter(named.map(|field| show(&field.1))).join(" ")
+}
+
+/// An entry that a read has delivered.
+#[derive(Debug, PartialEq)]
+struct Job {
+    id: String,
+    fields: String,
+}
+
 fn retain_unacked(key: Key, enabled: bool) -> Command {
     let (idmp, maxlen, retain_s, bytes) = ((None, None), None, None, None);
     command(DeliveryCommand::RetainUnacked { key, enabled, idmp, maxlen, retain_s, bytes })
@@ -37,6 +91,42 @@ impl Shard {
         (1..=count).for_each(|n| _ = shard.run(xadd("s", &format!("{n}-0"), &format!("n {n}"))));
         shard.run(xgroup_create("s", "g", "0"));
         shard
+    }
+
+    /// An empty stream `s` under `rules`, whose group `g` has these options.
+    fn with_options(
+        rules: Rules,
+        change: PolicyChange,
+        limits: LimitsChange,
+        selection: SelectionChange,
+    ) -> Shard {
+        let mut shard = Shard::with_jobs(0);
+        shard.run(Command::switch_rules(rules));
+        assert_eq!(shard.run(set_options("g", change, limits, selection)), "OK");
+        shard
+    }
+
+    /// Reads up to `count` entries as the consumer `worker` of the group `g`.
+    fn take(&mut self, count: u64) -> Vec<Job> {
+        let read = Xreadgroup { count: Some(count), ..xreadgroup_call("g", "worker", "s", ">") };
+        let reply = self.run(Command::Xreadgroup(read));
+        let entries = reply.strip_prefix("s: ").into_iter().flat_map(|entries| entries.split(", "));
+        let job = |(id, fields): (&str, &str)| Job { id: id.into(), fields: fields.into() };
+        entries.map(|entry| job(entry.split_once(' ').unwrap())).collect()
+    }
+
+    fn ack(&mut self, job: &Job) {
+        assert_eq!(self.run(xack("s", "g", &job.id)), "1");
+    }
+
+    fn fail(&mut self, job: &Job) {
+        assert_eq!(self.run(Command::Xnack(xnack("s", "g", NackMode::Fail, &job.id))), "1");
+    }
+
+    /// The changes from which a migration would build the shard's keys.
+    fn changes(&self) -> Vec<transfer::Change> {
+        let keys = self.keys();
+        keys.chunks(usize::MAX).flat_map(Result::unwrap).flat_map(|fragment| fragment.changes).collect()
     }
 
     fn read(&mut self, consumer: &str) -> String {
@@ -142,7 +232,20 @@ pub(crate) fn any_delivery_command() -> impl Strategy<Value = Command> {
         rate,
         key_rate,
     });
+    let patterns = prop::option::of(prop::sample::select(&["", "*", "later", "v* 1*"][..]));
+    let selection =
+        (prop::option::of(0..3u64), patterns).prop_map(|(priority_ratio, patterns)| SelectionChange {
+            priority_field: priority_ratio.map(|_| key("f")),
+            priority_ratio,
+            filter: patterns.map(|patterns| filter("f", patterns)),
+        });
     prop_oneof![
+        3 => (any_key(), any_group(), change.clone(), prop::option::of(limits.clone()), selection).prop_map(
+            |(key, group, change, limits, selection)| {
+                let limits = limits.unwrap_or_default();
+                command(DeliveryCommand::SetSelection { key, group, change, limits, selection })
+            },
+        ),
         4 => (any_key(), any_group(), change.clone(), limits)
             .prop_map(|(key, group, change, limits)| command(DeliveryCommand::SetLimits { key, group, change, limits })),
         1 => (any_key(), any_group(), prop::option::of(Just(key("later"))), small())

@@ -1,14 +1,15 @@
 //! Compares the machine with a reference model after each of many random commands.
 //!
-//! `WEIR_MODEL_COMMANDS` sets their number, and `WEIR_MODEL_SEED` the seed of the first run.
+//! `WEIR_MODEL_COMMANDS` sets their number per test, and `WEIR_MODEL_SEED` the seed of the first run.
 
 mod model;
 mod steps;
 
-use super::{command, sweep};
+use super::random::Random;
+use super::{command, sweep, values};
 use crate::support::*;
 use model::{GroupStep, Limits, Model, Name, Policy, Step, list};
-use steps::{Random, command_of};
+use steps::command_of;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, Rules};
 use weir_stream::transfer::{Slice, SlotSet};
 use weir_stream::*;
@@ -40,6 +41,10 @@ impl Run {
         shard.run(exec(vec![xgroup_create("s", "g", "0"), xadd("ahead", &format!("{}-0", u64::MAX), "n 0")]));
         shard.run(Command::Xcfgset { key: key("s"), duration_s: Some(1), maxsize: None });
         shard.run(Command::Xcfgset { key: key("ahead"), duration_s: Some(86_400), maxsize: None });
+        if rules >= Rules::Level8 {
+            shard.run(Command::switch_rules(rules));
+            model.run(&Step::Upgrade);
+        }
         model.run(&Step::Wait(shard.now_ms));
         model.run(&Step::Create("g", (0, 0)));
         Run { shard, model, sent: Slice::default(), received: Slice::default() }
@@ -81,8 +86,11 @@ impl Run {
 
     fn compare_flow(&mut self, name: Name) -> Result<(), String> {
         let (shard, group) = (&mut self.shard, &self.model.groups[name]);
+        // The number of keys includes those that the leader has yet to forget.
         let (shown, expected) = (shard.counters(name), group.flow_counters());
-        same("flow", expected.map(|(name, _)| (name, shown(name))), expected)?;
+        for (name, expected) in expected.into_iter().filter(|(name, _)| *name != "keys") {
+            same(name, shown(name), expected)?;
+        }
         if let Some(&(ms, sequence)) = group.flow.queued.first() {
             let stream = shard.machine.stream_summary(&key("s")).unwrap();
             let shown = stream.groups().find(|one| one.name == name).unwrap();
@@ -98,15 +106,26 @@ impl Run {
             }));
             shard.lead(0);
         }
-        let query = Query::Delivery(DeliveryQuery::Keys { key: key("s"), group: key(name), count: u64::MAX });
-        let Reply::Array(rows) = shard.machine.query_as_logged(shard.now_ms, &query) else {
-            panic!("no keys")
-        };
-        let rows = rows.iter().map(|row| match row {
-            Reply::Map(fields) => Vec::from_iter(fields[..4].iter().map(|field| show(&field.1))).join(" "),
+        let shown = shard.counters(name);
+        same("flow", group.flow_counters().map(|(name, _)| (name, shown(name))), group.flow_counters())?;
+
+        let (stream, now) = (|| key("s"), shard.now_ms);
+        let ask = |query| shard.machine.query_as_logged(now, &Query::Delivery(query));
+        let flow = ask(DeliveryQuery::Flow { key: stream(), group: key(name) });
+        same("selection", values(&flow, "queued-by-priority filtered"), group.show_selection())?;
+        let rows = |query| match ask(query) {
+            Reply::Array(rows) => {
+                list(rows.iter().map(|row| values(row, "key backlog pending id reason priority")))
+            }
             other => panic!("{other:?}"),
-        });
-        same("keys", (shard.counters(name)("keys"), list(rows)), group.show_keys())
+        };
+        let all = DeliveryQuery::Keys { key: stream(), group: key(name), count: u64::MAX };
+        same("keys", rows(all), group.show_keys(false, now))?;
+        let blocked = DeliveryQuery::BlockedKeys { key: stream(), group: key(name), count: u64::MAX };
+        same("blocked keys", rows(blocked), group.show_keys(true, now))?;
+        let value = ["0", "1", "2"][self.model.steps as usize % 3];
+        let one = DeliveryQuery::OneKey { key: stream(), group: key(name), value: key(value) };
+        same("one key", rows(one), group.show_key(value, now))
     }
 
     fn compare(&mut self) -> Result<(), String> {
@@ -141,12 +160,18 @@ impl Run {
     }
 }
 
-/// Runs `setup`, and then random steps that `allowed` accepts. Returns the first difference.
-fn run(rules: Rules, seed: u64, setup: &[Step], allowed: impl Fn(&Step) -> bool) -> Result<(), String> {
+/// Runs the step that is `planned` for each position, or else a random one that `allowed` accepts. Returns the first
+/// difference.
+fn run(
+    rules: Rules,
+    seed: u64,
+    planned: impl Fn(usize) -> Option<Step>,
+    allowed: impl Fn(&Step) -> bool,
+) -> Result<(), String> {
     let block_entries = [1, 4, 100][(seed % 3) as usize];
     let (mut run, mut random, mut history) = (Run::new(rules, block_entries), Random(seed), Vec::new());
     while (history.len() as u64) < STEPS_PER_RUN {
-        let step = match setup.get(history.len()).cloned().ok_or_else(|| random.step(&run.model)) {
+        let step = match planned(history.len()).ok_or_else(|| random.step(&run.model)) {
             // RETAIN-MAXLEN trims whole blocks, which the model does not have.
             Err(Step::Retain { length: 1.., .. }) if block_entries > 1 => continue,
             Err(step) if !allowed(&step) => continue,
@@ -162,18 +187,82 @@ fn run(rules: Rules, seed: u64, setup: &[Step], allowed: impl Fn(&Step) -> bool)
     Ok(())
 }
 
-#[test]
+/// Calls `run` with as many seeds as the environment asks for.
 #[allow(clippy::disallowed_methods, reason = "a test reads its size from the environment")]
-fn the_machine_agrees_with_the_reference_model() {
+fn for_each_seed(run: impl Fn(u64)) {
     let number = |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().expect(name));
-    let (first, commands) = (number("WEIR_MODEL_SEED", 0), number("WEIR_MODEL_COMMANDS", 20_000));
+    let (first, commands) = (number("WEIR_MODEL_SEED", 0), number("WEIR_MODEL_COMMANDS", 5000));
     for done in 1..=commands.div_ceil(STEPS_PER_RUN) {
-        run(Rules::Corrected, first + done - 1, &[], |_| true)
-            .unwrap_or_else(|difference| panic!("{difference}"));
+        run(first + done - 1);
         if done % 1000 == 0 {
             println!("{} of {commands} commands agree", done * STEPS_PER_RUN);
         }
     }
+}
+
+#[track_caller]
+fn assert_agrees(
+    rules: Rules,
+    seed: u64,
+    planned: impl Fn(usize) -> Option<Step>,
+    allowed: fn(&Step) -> bool,
+) {
+    if let Err(difference) = run(rules, seed, planned, allowed) {
+        panic!("{difference}");
+    }
+}
+
+/// Plans a random policy for the group `g` every 125 steps, and a backlog after each.
+fn with_backlog(seed: u64, position: usize, is_level8: bool) -> Option<Step> {
+    let mut random = Random(seed << 16 | position as u64);
+    match position % 125 {
+        0 => {
+            // With a key for each entry, no key would have several lanes.
+            let mut policy = random.policy(is_level8);
+            policy.limits.field = policy.limits.field.and(Some("k"));
+            Some(Step::In("g", GroupStep::SetPolicy(Some(policy))))
+        }
+        124 => Some(Step::Trim(10)),
+        1..20 => Some(Step::Add),
+        _ => None,
+    }
+}
+
+/// Whether a step belongs to the daily work of the group `g`, in which many entries compete for a turn.
+fn keeps_backlog(step: &Step) -> bool {
+    match step {
+        Step::In("g", step) => !matches!(step, GroupStep::SetPolicy(_) | GroupStep::SetId(_)),
+        step => matches!(step, Step::Wait(_) | Step::Add | Step::Delete(_) | Step::RetainUnacked(_)),
+    }
+}
+
+#[test]
+fn the_rules_of_level_7_agree_with_the_reference_model() {
+    for_each_seed(|seed| assert_agrees(Rules::Corrected, seed, |_| None, |_| true));
+}
+
+#[test]
+fn the_rules_of_level_8_agree_with_the_reference_model() {
+    for_each_seed(|seed| assert_agrees(Rules::Level8, seed, |_| None, |_| true));
+}
+
+#[test]
+fn the_order_of_a_backlog_agrees_with_the_reference_model() {
+    for_each_seed(|seed| {
+        assert_agrees(Rules::Level8, seed, |at| with_backlog(seed, at, true), keeps_backlog)
+    });
+}
+
+#[test]
+fn a_shard_that_switches_to_level_8_agrees_with_the_reference_model() {
+    for_each_seed(|seed| {
+        let (switch_at, has_backlog) = (150 + (seed * 37 % 200) as usize, seed % 2 == 0);
+        let planned = |at| match at == switch_at {
+            true => Some(Step::Upgrade),
+            false => with_backlog(seed, at, at > switch_at).filter(|_| has_backlog),
+        };
+        assert_agrees(Rules::Corrected, seed, planned, if has_backlog { keeps_backlog } else { |_| true });
+    });
 }
 
 /// The original rules agree with the model on ordinary work, and stop doing so once `trigger` is allowed.
@@ -189,6 +278,7 @@ fn assert_found(setup: &[Step], trigger: fn(&Step) -> bool) {
             Step::Wait(_) | Step::Add | Step::AddOnce(_) | Step::Schedule { replace: false, .. }
         ),
     };
+    let setup = |at: usize| setup.get(at).cloned();
     let with_trigger = |rules, seed| run(rules, seed, setup, |step| ordinary(step) || trigger(step));
     let seed = (0..20).find(|seed| with_trigger(Rules::Original, *seed).is_err()).expect("a difference");
     assert_eq!(with_trigger(Rules::Corrected, seed), Ok(()));

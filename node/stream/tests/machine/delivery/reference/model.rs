@@ -1,9 +1,12 @@
 //! What `docs/retries.md` promises for one stream, written without indexes and without any code of the server.
 
 mod flow;
+mod level7;
+mod report;
+mod turns;
 
-pub(super) use flow::Limits;
 use flow::{Flow, PARKED};
+pub(super) use flow::{Limits, Selection};
 use std::collections::BTreeMap;
 
 pub(super) type Id = (u64, u64);
@@ -23,6 +26,7 @@ pub(super) struct Policy {
     pub(super) max_pending: u64,
     pub(super) consumer_ttl: u64,
     pub(super) limits: Limits,
+    pub(super) selection: Selection,
 }
 
 #[derive(Debug, Clone)]
@@ -58,6 +62,8 @@ pub(super) enum Step {
     AddOnce(u64),
     /// DUMP and RESTORE of that stream.
     Restore,
+    /// The shard switches to format level 8.
+    Upgrade,
 }
 
 #[derive(Debug, Clone)]
@@ -102,6 +108,8 @@ pub(super) struct Row {
     turn: u64,
     reason: Name,
     timed_out_at: Option<Name>,
+    /// Until when a parked retry is withheld from the consumer at which it timed out.
+    withheld_until: u64,
 }
 
 #[derive(Default)]
@@ -125,6 +133,7 @@ pub(super) struct Entry {
 #[derive(Default)]
 pub(super) struct Model {
     pub(super) now: u64,
+    pub(super) is_level8: bool,
     /// The number of the current step, which is also the value of the entry that it adds or schedules.
     pub(super) steps: u64,
     pub(super) entries: BTreeMap<Id, Entry>,
@@ -147,9 +156,12 @@ pub(super) fn text((ms, sequence): Id) -> String {
     format!("{ms}-{sequence}")
 }
 
-/// The fields of the entry with this value. Most have one of three keys.
+/// The fields of the entry with this value. Most have one of three keys in `k`, a priority in `p`, and a topic in `t`.
 pub(super) fn fields(value: u64) -> String {
-    if value.is_multiple_of(7) { format!("n {value}") } else { format!("n {value} k {}", value % 3) }
+    let key = if value.is_multiple_of(7) { String::new() } else { format!(" k {}", value % 3) };
+    let priority = [" p 1", " p 5", " p 1", " p 2", "", " p 1", " p 5", " p 15", " p 4", " p 1", " p 6"];
+    let topic = [" t a", " t ab", " t b", "", " t ba"];
+    format!("n {value}{key}{}{}", priority[value as usize % 11], topic[value as usize % 5])
 }
 
 pub(super) fn list(items: impl Iterator<Item = String>) -> String {
@@ -203,7 +215,9 @@ impl Group {
     }
 
     fn nack(&mut self, id: Id, mode: Name, now: u64) -> bool {
-        let Some(row) = self.pending.get(&id).cloned() else { return false };
+        let Some(row) = self.pending.get(&id).cloned() else {
+            return false;
+        };
         let deliveries = match mode {
             "silent" => row.deliveries.saturating_sub(1),
             "fatal" if self.policy.is_none() => FATAL,
@@ -234,7 +248,8 @@ impl Group {
     }
 
     fn set_policy(&mut self, policy: Option<Policy>, now: u64) {
-        self.set_limits(policy.clone().unwrap_or_default().limits, now);
+        let Policy { limits, selection, .. } = policy.clone().unwrap_or_default();
+        self.set_limits(limits, selection, now);
         let had_one = std::mem::replace(&mut self.policy, policy).is_some();
         if !had_one {
             (self.redelivered, self.dead_lettered, self.dropped) = (0, 0, 0);
@@ -258,19 +273,25 @@ impl Group {
         }
     }
 
-    /// The retries to deliver, and those before them that their key holds back.
-    fn retries(&self, consumer: Name, count: usize, now: u64) -> (Vec<Id>, Vec<Id>) {
-        let Some(policy) = &self.policy else { return Default::default() };
+    /// The due retries that are offered to `consumer`, the earliest first.
+    fn offered(&self, consumer: Name, now: u64) -> Vec<(Id, Row)> {
+        let Some(policy) = &self.policy else {
+            return Vec::new();
+        };
         let others = self.seen.iter().filter(|(name, _)| **name != consumer).map(|(_, at)| *at).max();
         let grace = |row: &Row| match others.filter(|_| row.timed_out_at == Some(consumer)) {
             None => 0,
             Some(seen) if seen + 2 * policy.ack_wait >= row.at => policy.ack_wait,
             Some(_) => policy.ack_wait.min(250),
         };
-        let due = self.rows(|row| row.owner.is_none() && !row.exhausted && row.at + grace(row) <= now);
+        self.rows(|row| row.owner.is_none() && !row.exhausted && row.at + grace(row) <= now)
+    }
+
+    /// The retries to deliver, and those before them that their key holds back.
+    fn retries(&self, consumer: Name, count: usize, now: u64) -> (Vec<Id>, Vec<Id>) {
         let room = self.room(self.rows(|row| row.owner.is_some()).len());
         let (mut ids, mut held) = (Vec::new(), Vec::new());
-        for (id, _) in due {
+        for (id, _) in self.offered(consumer, now) {
             if ids.len() < count.min(room) {
                 if self.may_retry(id) { &mut ids } else { &mut held }.push(id);
             }
@@ -292,6 +313,9 @@ impl Group {
 
     fn read(&mut self, stream: &[Id], consumer: Name, count: usize, noack: bool, now: u64) -> Vec<Id> {
         self.seen.insert(consumer, now);
+        if self.flow.is_level8 && self.flow.is_indexed() {
+            return self.read_in_turns(consumer, count, noack, now);
+        }
         let ((due, mut held), mut ids, cursor) =
             (self.retries(consumer, count, now), Vec::new(), self.cursor);
         // No reply has an entry twice.
@@ -390,7 +414,10 @@ impl Model {
             }
             Step::Cancel(token) => return flag(self.cancel(token)),
             Step::Create(name, _) if self.groups.contains_key(name) => return "!".into(),
-            Step::Create(name, cursor) => _ = self.groups.insert(name, Group { cursor, ..Group::default() }),
+            Step::Create(name, cursor) => {
+                let group = self.groups.entry(name).or_default();
+                (group.cursor, group.flow.is_level8) = (cursor, self.is_level8);
+            }
             Step::Destroy(name) => return flag(self.groups.remove(name).is_some()),
             Step::In(name, ref step) => {
                 let (dead, reply) = (self.groups[name].flow.dead.clone(), self.group_command(name, step));
@@ -404,6 +431,10 @@ impl Model {
                 return text((u64::MAX, *self.added_once.entry(name).or_insert(next) as u64));
             }
             Step::Restore => {}
+            Step::Upgrade => {
+                self.is_level8 = true;
+                self.groups.values_mut().for_each(|group| group.flow.is_level8 = true);
+            }
         }
         "OK".into()
     }
@@ -427,7 +458,9 @@ impl Model {
             GroupStep::Seen(consumer, at) => {
                 _ = group.seen.entry(consumer).and_modify(|seen| *seen = at.max(*seen))
             }
-            GroupStep::RemoveConsumer(consumer) => return group.remove_consumer(consumer, now).to_string(),
+            GroupStep::RemoveConsumer(consumer) => {
+                return group.remove_consumer(consumer, now).to_string();
+            }
             GroupStep::Read { consumer, count, noack } => {
                 let ids = group.read(&stream, consumer, count as usize, noack, now);
                 ids.iter().for_each(|id| self.entries.get_mut(id).unwrap().finished |= noack);
@@ -452,8 +485,10 @@ impl Model {
             GroupStep::Nack(id, mode) => return flag(group.nack(id, mode, now)),
             GroupStep::Replay(id) => {
                 match group.pending.get_mut(&id) {
-                    None if !stream.contains(&id) || group.flow.queued.contains(&id) => return flag(false),
-                    None if group.flow.limits.field.is_some() && !group.flow.dead.remove(&id) => {
+                    None if !stream.contains(&id) || group.flow.queued.contains(&id) => {
+                        return flag(false);
+                    }
+                    None if group.flow.is_indexed() && !group.flow.dead.remove(&id) => {
                         group.flow.queued.insert(id);
                     }
                     Some(row) if row.owner.is_none() && group.policy.is_none() => row.deliveries = 0,
@@ -462,7 +497,7 @@ impl Model {
                 return flag(true);
             }
             GroupStep::Claim { consumer, id, last } => {
-                if !group.is_keyed() && group.flow.queued.is_empty() {
+                if !group.flow.is_indexed() && group.flow.queued.is_empty() {
                     group.cursor = group.cursor.max(last);
                 }
                 group.seen.insert(consumer, now);
@@ -471,7 +506,7 @@ impl Model {
                 let is_allowed = group.policy.is_none() || group.flow.allowance() > 0;
                 let may_start = || match row {
                     Some(row) => !row.exhausted && group.may_retry(id),
-                    None => !group.is_keyed() && !group.holds(id),
+                    None => !group.flow.is_indexed() && !group.holds(id),
                 };
                 if !(stream.contains(&id) || is_heartbeat && group.is_keyed()) {
                     group.dropped += u64::from(group.pending.remove(&id).is_some());
@@ -575,12 +610,14 @@ impl Model {
             let is_gone = |id: &Id, row: &mut Row| row.owner.is_none() && !self.entries.contains_key(id);
             group.dropped += group.pending.extract_if(.., is_gone).count() as u64;
         }
+        // An entry that all groups need again is unfinished, even if their filters then reject it.
+        for (id, entry) in &mut self.entries {
+            entry.finished &= self.retain_unacked || !self.groups.values().all(|group| group.needs(*id));
+        }
         self.index();
         for id in Vec::from_iter(self.entries.keys().copied()) {
             if self.retain_unacked && self.entries[&id].finished && !self.is_needed(id) {
                 self.entries.remove(&id);
-            } else if !self.retain_unacked && self.groups.values().all(|group| group.needs(id)) {
-                self.entries.get_mut(&id).unwrap().finished = false;
             }
         }
     }

@@ -1,25 +1,16 @@
 //! Random steps for the model, and the commands that they stand for.
 
-use super::model::{GroupStep, Id, Limits, Model, Name, Policy, Step, fields, text};
-use crate::delivery::{command, retain_unacked};
+use super::model::{GroupStep, Id, Limits, Model, Name, Policy, Selection, Step, fields, text};
+use crate::delivery::random::Random;
+use crate::delivery::{command, filter, retain_unacked, set_options};
 use crate::dump::{dump, restore};
 use crate::support::*;
-use weir_stream::delivery::{Cron, DeliveryCommand, LimitsChange, PolicyChange, Rate, Repeat};
+use weir_stream::delivery::{
+    Cron, DeliveryCommand, LimitsChange, PolicyChange, Rate, Repeat, SelectionChange,
+};
 use weir_stream::*;
 
-/// A linear congruential generator, so that a seed means the same steps with any version of any library.
-pub(super) struct Random(pub(super) u64);
-
 impl Random {
-    pub(super) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % end
-    }
-
-    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
-        items[self.below(items.len() as u64) as usize]
-    }
-
     /// An entry, an end of the stream, or an ID in the future.
     fn id(&mut self, model: &Model) -> Id {
         let edges = [(0, 0), model.last_id, model.last_id, (model.now + 50, 0)];
@@ -65,7 +56,7 @@ impl Random {
         let consumer = self.pick(&["a", "a", "b", "c"]);
         let key = self.pick(&[None, Some("0"), Some("1"), Some("2")]);
         match self.below(58) {
-            0..3 => GroupStep::SetPolicy((self.below(4) > 0).then(|| self.policy())),
+            0..3 => GroupStep::SetPolicy((self.below(4) > 0).then(|| self.policy(model.is_level8))),
             3 | 4 => GroupStep::SetId(self.id(model)),
             5 | 6 => GroupStep::RemoveConsumer(consumer),
             7..28 => GroupStep::Read { consumer, count: 1 + self.below(5), noack: self.below(8) == 0 },
@@ -83,7 +74,7 @@ impl Random {
         }
     }
 
-    fn policy(&mut self) -> Policy {
+    pub(super) fn policy(&mut self, is_level8: bool) -> Policy {
         Policy {
             ack_wait: self.pick(&[0, 19, 20, 50, 300]),
             backoff: (0..=self.below(3)).map(|_| self.pick(&[0, 0, 9, 10, 40, 400])).collect(),
@@ -92,7 +83,18 @@ impl Random {
             max_pending: self.pick(&[0, 0, 1, 4]),
             consumer_ttl: self.pick(&[0, 0, 0, 59, 150]),
             limits: self.limits(),
+            selection: if is_level8 { self.selection() } else { Selection::default() },
         }
+    }
+
+    fn selection(&mut self) -> Selection {
+        let priority_field = self.pick(&[None, None, Some("p"), Some("p"), Some("p"), Some("k")]);
+        let ratio =
+            self.pick(&[None, Some(0), Some(1), Some(2), Some(3)]).filter(|_| priority_field.is_some());
+        let filters: [(Name, &[Name]); 4] =
+            [("t", &["a*"]), ("t", &["a", "b*"]), ("t", &["*"]), ("k", &["1"])];
+        let (field, patterns) = self.pick(&filters);
+        Selection { priority_field, ratio, filter: (self.below(3) == 0).then(|| (field, patterns.to_vec())) }
     }
 
     fn limits(&mut self) -> Limits {
@@ -167,6 +169,7 @@ pub(super) fn command_of(step: &Step, model: &Model, machine: &Machine) -> Comma
                 fields: words(&fields),
             })
         }
+        Step::Upgrade => Command::switch_rules(Rules::Level8),
         Step::Restore => restore("ahead", &dump(machine, &key("ahead")).unwrap()),
     }
 }
@@ -184,9 +187,10 @@ fn group_command(group: Name, step: &GroupStep) -> Command {
                 max_pending: policy.map(|one| one.max_pending),
                 consumer_ttl_ms: policy.map(|one| one.consumer_ttl),
             };
-            let Some(limits) = policy.map(|one| &one.limits).filter(|one| **one != Limits::default()) else {
+            let Policy { limits, selection, .. } = policy.cloned().unwrap_or_default();
+            if limits == Limits::default() && selection == Selection::default() {
                 return command(DeliveryCommand::SetPolicy { key: key("s"), group: key(group), change });
-            };
+            }
             let rate = |(count, window_ms)| Some(Rate { count: count as u64, window_ms });
             let limits = LimitsChange {
                 key_field: limits.field.map(key),
@@ -195,7 +199,12 @@ fn group_command(group: Name, step: &GroupStep) -> Command {
                 rate: rate(limits.rate),
                 key_rate: rate(limits.key_rate),
             };
-            command(DeliveryCommand::SetLimits { key: key("s"), group: key(group), change, limits })
+            let selection = SelectionChange {
+                priority_field: selection.priority_field.map(key),
+                priority_ratio: selection.ratio,
+                filter: selection.filter.map(|(field, patterns)| filter(field, &patterns.join(" "))),
+            };
+            set_options(group, change, limits, selection)
         }
         GroupStep::Pause { key: value, ms } => command(DeliveryCommand::Pause {
             key: key("s"),

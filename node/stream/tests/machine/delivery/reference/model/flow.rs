@@ -1,13 +1,20 @@
 //! What `docs/keys.md` promises for one group.
 
-use super::{Entry, Group, Id, Name, fields, list, text};
+use super::{Entry, Group, Id, Name, fields, level7};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The time of a due retry that its key has held back. It then takes its turn with the key.
+/// The time of a due retry that waits for the turn of its key.
 pub(super) const PARKED: u64 = u64::MAX / 2;
 
+const LEVEL_DEFAULT: Level = 3;
+const RATIO_DEFAULT: u64 = 10;
+
 /// `None` for the entries without the field.
-type Key = Option<String>;
+pub(super) type Key = Option<String>;
+/// A priority, from 1 to 5.
+pub(super) type Level = u8;
+/// A time, and an order within it.
+pub(super) type Turn = (u64, u64);
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Limits {
@@ -19,50 +26,116 @@ pub(crate) struct Limits {
     pub(crate) key_rate: (usize, u64),
 }
 
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Selection {
+    pub(crate) priority_field: Option<Name>,
+    pub(crate) ratio: Option<u64>,
+    /// Field and patterns.
+    pub(crate) filter: Option<(Name, Vec<Name>)>,
+}
+
+impl Selection {
+    pub(super) fn is_active(&self) -> bool {
+        self.priority_field.is_some() || self.filter.is_some()
+    }
+
+    pub(super) fn ratio(&self) -> u64 {
+        self.ratio.unwrap_or(RATIO_DEFAULT)
+    }
+
+    fn level_of(&self, entry: Option<&Entry>) -> Level {
+        let value = value_of(entry, self.priority_field);
+        (1..=5).find(|level: &Level| Some(level.to_string()) == value).unwrap_or(LEVEL_DEFAULT)
+    }
+
+    fn accepts(&self, entry: &Entry) -> bool {
+        let Some((field, patterns)) = &self.filter else {
+            return true;
+        };
+        let Some(value) = value_of(Some(entry), Some(field)) else {
+            return false;
+        };
+        patterns.iter().any(|pattern| {
+            *pattern == value || pattern.strip_suffix('*').is_some_and(|prefix| value.starts_with(prefix))
+        })
+    }
+}
+
+fn value_of(entry: Option<&Entry>, field: Option<Name>) -> Option<String> {
+    let (words, field) = (fields(entry?.value), field?);
+    words.split(' ').skip_while(|word| *word != field).nth(1).map(String::from)
+}
+
+/// The entries of one key at one level.
 #[derive(Default)]
-struct KeyState {
-    /// A time, and an order within it.
-    served: (u64, u64),
-    born: u64,
+pub(super) struct Lane {
+    pub(super) turn: Turn,
+    /// The deliveries that have used up a limit of the key while one of its lower lanes was ready.
+    pub(super) passed: u64,
+}
+
+#[derive(Default)]
+pub(super) struct KeyState {
+    pub(super) lanes: BTreeMap<Level, Lane>,
+    pub(super) born: u64,
     paused_until: u64,
     deliveries: Vec<u64>,
 }
 
 #[derive(Default)]
 pub(crate) struct Flow {
+    pub(super) is_level8: bool,
     pub(crate) limits: Limits,
+    pub(super) selection: Selection,
     /// The undelivered entries below the cursor.
     pub(crate) queued: BTreeSet<Id>,
     /// The dead-lettered entries that pause their key.
     pub(crate) dead: BTreeSet<Id>,
-    key_of: BTreeMap<Id, Key>,
-    keys: BTreeMap<Key, KeyState>,
-    paused_until: u64,
-    deliveries: Vec<u64>,
+    pub(super) key_of: BTreeMap<Id, Key>,
+    pub(super) level_of: BTreeMap<Id, Level>,
+    pub(super) keys: BTreeMap<Key, KeyState>,
+    /// The deliveries of each level that have passed over ready work of a lower one.
+    pub(super) passed: BTreeMap<Level, u64>,
+    pub(super) filtered: u64,
+    pub(super) paused_until: u64,
+    pub(super) deliveries: Vec<u64>,
+    /// The turn of the last delivery.
+    turn: Turn,
     events: u64,
 }
 
 impl Flow {
-    fn key(&mut self, key: &Key, now: u64) -> &mut KeyState {
-        self.events += 1;
-        let new = KeyState { served: (now - 10_000, 0), born: self.events, ..KeyState::default() };
-        self.keys.entry(key.clone()).or_insert(new)
+    pub(super) fn is_indexed(&self) -> bool {
+        self.limits.field.is_some() || self.selection.is_active()
     }
 
-    fn of<'a>(&self, key: &Key, ids: impl IntoIterator<Item = &'a Id>) -> Vec<Id> {
+    /// Whether the key delivers in ID order across its lanes.
+    pub(super) fn is_ordered(&self, key: &Key) -> bool {
+        key.is_some() && self.limits.per_key == 1
+    }
+
+    /// Creates the key and its lane, unless they exist.
+    fn add_lane(&mut self, key: &Key, level: Level, now: u64) {
+        self.events += 1;
+        let turn = if self.is_level8 { self.turn } else { level7::first_turn(now) };
+        let new = KeyState { born: self.events, ..KeyState::default() };
+        self.keys.entry(key.clone()).or_insert(new).lanes.entry(level).or_insert(Lane { turn, passed: 0 });
+    }
+
+    pub(super) fn of<'a>(&self, key: &Key, ids: impl IntoIterator<Item = &'a Id>) -> Vec<Id> {
         ids.into_iter().copied().filter(|id| self.key_of.get(id) == Some(key)).collect()
     }
 
-    fn is_paused(&self, key: &Key) -> bool {
+    pub(super) fn is_paused(&self, key: &Key) -> bool {
         self.keys[key].paused_until > 0 || !self.of(key, &self.dead).is_empty()
     }
 
-    fn is_throttled(&self, key: &Key) -> bool {
+    pub(super) fn is_throttled(&self, key: &Key) -> bool {
         (1..=self.keys[key].deliveries.len()).contains(&self.limits.key_rate.0)
     }
 
     /// How many entries of the key may be pending.
-    fn limit(&self, key: &Key) -> usize {
+    pub(super) fn limit(&self, key: &Key) -> usize {
         match key {
             None => usize::MAX,
             _ if self.is_paused(key) || self.is_throttled(key) => 0,
@@ -80,9 +153,18 @@ impl Flow {
 
     pub(super) fn count_delivery(&mut self, id: Id, now: u64) {
         self.deliveries.push(now);
-        if let Some(key) = self.key_of.get(&id).cloned() {
-            self.key(&key, now).served = (now, self.events);
-            self.key(&key, now).deliveries.extend(key.as_ref().map(|_| now));
+        self.events += 1;
+        self.turn = (now, self.events);
+        let Some(key) = self.key_of.get(&id) else {
+            return;
+        };
+        let is_ordered = self.is_ordered(key);
+        let state = self.keys.get_mut(key).unwrap();
+        state.deliveries.extend(key.as_ref().map(|_| now));
+        for (level, lane) in &mut state.lanes {
+            if is_ordered || *level == self.level_of[&id] {
+                lane.turn = self.turn;
+            }
         }
     }
 
@@ -93,8 +175,13 @@ impl Flow {
     }
 
     pub(super) fn pause(&mut self, key: Option<Name>, until: u64, now: u64) {
-        let key @ Some(_) = key.map(String::from) else { return self.paused_until = until };
-        self.key(&key, now).paused_until = until;
+        let key @ Some(_) = key.map(String::from) else {
+            return self.paused_until = until;
+        };
+        if !self.keys.contains_key(&key) {
+            self.add_lane(&key, LEVEL_DEFAULT, now);
+        }
+        self.keys.get_mut(&key).unwrap().paused_until = until;
         self.dead.retain(|id| until > 0 || self.key_of[id] != key);
     }
 
@@ -130,20 +217,27 @@ impl Group {
         self.pending.contains_key(&id) || self.flow.queued.contains(&id) || self.flow.dead.contains(&id)
     }
 
-    pub(super) fn set_limits(&mut self, limits: Limits, now: u64) {
-        if limits.field != self.flow.limits.field {
-            (self.flow.key_of, self.flow.keys, self.flow.dead) = Default::default();
+    pub(super) fn set_limits(&mut self, limits: Limits, selection: Selection, now: u64) {
+        let is_indexed = limits.field.is_some() || selection.is_active();
+        if limits.field != self.flow.limits.field || is_indexed != self.flow.is_indexed() {
+            (self.flow.key_of, self.flow.keys, self.flow.dead, self.flow.passed) = Default::default();
             for (id, row) in self.pending.clone().into_iter().filter(|(_, row)| row.at == PARKED) {
                 self.release(id, row.deliveries, row.reason, now);
             }
         }
-        self.flow.limits = limits;
+        (self.flow.limits, self.flow.selection) = (limits, selection);
     }
 
-    /// Forgets the keys without work, and gives every unfinished entry its key.
+    /// Forgets the keys without work, and gives every unfinished entry its key and level.
     pub(super) fn index(&mut self, entries: &BTreeMap<Id, Entry>, now: u64) {
         self.flow.queued.retain(|id| entries.contains_key(id));
-        let (Some(field), flow) = (self.flow.limits.field, &mut self.flow) else { return };
+        let flow = &mut self.flow;
+        if !flow.is_indexed() {
+            if flow.queued.is_empty() && flow.limits == Limits::default() && flow.paused_until == 0 {
+                (flow.turn, flow.filtered) = Default::default();
+            }
+            return;
+        }
         let held = BTreeSet::from_iter(self.pending.keys().chain(&flow.queued).chain(&flow.dead).copied());
         flow.key_of.retain(|id, _| held.contains(id));
         flow.keys.retain(|key, state| {
@@ -153,81 +247,47 @@ impl Group {
         });
         let new = Vec::from_iter(entries.keys().copied().filter(|id| *id > self.cursor));
         for id in new.iter().filter(|id| !self.pending.contains_key(id)) {
+            if !flow.selection.accepts(&entries[id]) {
+                flow.filtered += 1;
+                continue;
+            }
             flow.dead.remove(id);
             flow.key_of.remove(id);
             flow.queued.insert(*id);
         }
         self.cursor = new.last().copied().unwrap_or(self.cursor);
         for id in (&held - &flow.queued).iter().chain(&flow.queued.clone()) {
-            let words = entries.get(id).map(|entry| fields(entry.value)).unwrap_or_default();
-            let key = words.split(' ').skip_while(|word| *word != field).nth(1).map(String::from);
-            let key = flow.key_of.entry(*id).or_insert(key).clone();
-            flow.key(&key, now);
+            if !flow.key_of.contains_key(id) {
+                let entry = entries.get(id);
+                let (key, level) = (value_of(entry, flow.limits.field), flow.selection.level_of(entry));
+                flow.add_lane(&key, level, now);
+                flow.key_of.insert(*id, key);
+                flow.level_of.insert(*id, level);
+            }
         }
     }
 
     /// The key's pending entries that are in flight, and the others.
-    fn pending_of(&self, key: &Key) -> (Vec<Id>, Vec<Id>) {
+    pub(super) fn pending_of(&self, key: &Key) -> (Vec<Id>, Vec<Id>) {
         self.flow.of(key, self.pending.keys()).into_iter().partition(|id| self.pending[id].owner.is_some())
     }
 
     pub(super) fn may_retry(&self, id: Id) -> bool {
-        let Some(key) = self.flow.key_of.get(&id) else { return true };
+        let Some(key) = self.flow.key_of.get(&id) else {
+            return true;
+        };
         let ((in_flight, others), limit) = (self.pending_of(key), self.flow.limit(key));
         in_flight.len() < limit && (in_flight.len() + others.len() <= limit || others[0] == id)
     }
 
-    /// The entry that a key can start, after its rank.
-    fn next_of(&self, key: &Key) -> Option<(usize, Id)> {
-        let (in_flight, others) = self.pending_of(key);
-        let retry = others.iter().find(|id| self.pending[id].at == PARKED).filter(|id| self.may_retry(**id));
-        let has_room = in_flight.len() + others.len() < self.flow.limit(key);
-        let new = self
-            .flow
-            .of(key, &self.flow.queued)
-            .first()
-            .filter(|_| has_room)
-            .map(|id| (1 + in_flight.len(), *id));
-        retry.map(|id| (0, *id)).or(new)
+    /// Whether PERKEY, KEYRATE and pauses allow the key another pending entry.
+    pub(super) fn has_room(&self, key: &Key) -> bool {
+        self.flow.of(key, self.pending.keys()).len() < self.flow.limit(key)
     }
 
-    pub(super) fn next_queued(&self) -> Option<Id> {
-        let ready = self.flow.keys.iter().filter_map(|(key, state)| {
-            self.next_of(key).map(|(rank, id)| (rank, state.served, state.born, id))
-        });
-        let id = if self.is_keyed() { ready.min()?.3 } else { *self.flow.queued.first()? };
-        let taken = self.rows(|row| row.owner.is_some() || !self.pending.contains_key(&id)).len();
-        (self.room(taken) > 0).then_some(id)
-    }
-
-    /// The counters of XINFO FLOW.
-    pub(crate) fn flow_counters(&self) -> [(Name, u64); 6] {
-        let (flow, keys) = (&self.flow, || self.flow.keys.keys());
-        [
-            ("paused", (flow.paused_until > 0).into()),
-            ("throttled", (1..=flow.deliveries.len()).contains(&flow.limits.rate.0).into()),
-            ("queued", flow.queued.len() as u64),
-            ("ready-keys", keys().filter_map(|key| self.next_of(key)).count() as u64),
-            ("paused-keys", keys().filter(|key| flow.is_paused(key)).count() as u64),
-            ("throttled-keys", keys().filter(|key| flow.is_throttled(key)).count() as u64),
-        ]
-    }
-
-    /// The number of keys in memory, and the first four fields of each row of XINFO KEYS.
-    pub(crate) fn show_keys(&self) -> (u64, String) {
-        let (flow, mut rows) = (&self.flow, BTreeMap::new());
-        for (key, state) in &flow.keys {
-            let (queued, pending) = (flow.of(key, &flow.queued), flow.of(key, self.pending.keys()));
-            let oldest =
-                flow.of(key, &flow.dead).first().or_else(|| queued.iter().chain(&pending).min()).copied();
-            if oldest.is_some() || flow.is_paused(key) {
-                let (name, id) = (key.as_deref().unwrap_or("nil"), oldest.map_or_else(|| "nil".into(), text));
-                rows.insert(
-                    (oldest.is_none(), oldest, state.born),
-                    format!("{name} {} {} {id}", queued.len(), pending.len()),
-                );
-            }
-        }
-        (flow.keys.len() as u64, list(rows.into_values()))
+    /// Whether the limits of the whole group allow the delivery of a retry or a queued entry.
+    pub(super) fn may_start(&self, id: Id) -> bool {
+        let is_new = !self.pending.contains_key(&id);
+        self.room(self.pending.values().filter(|row| is_new || row.owner.is_some()).count()) > 0
     }
 }

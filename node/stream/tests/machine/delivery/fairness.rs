@@ -1,0 +1,127 @@
+//! No ordering key and no priority level starves. Each test of keys also shows that the rules of level 7 fail it.
+
+mod observer;
+
+use super::random::Random;
+use super::*;
+use observer::{Observer, Options, Overtakes};
+
+const TENANTS: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+/// Runs random arrivals, failures, timeouts and pauses under random limits. The observer checks every read.
+fn random_traffic(rules: Rules, seed: u64, has_priorities: bool) -> Overtakes {
+    let mut random = Random(seed);
+    let options = Options {
+        ack_wait_ms: 150,
+        backoff_ms: random.pick(&[0, 0, 20]),
+        per_key: random.pick(&[1, 3, 1000]),
+        key_rate: random.pick(&[None, Some(Rate { count: 3, window_ms: 100 })]),
+        rate: random.pick(&[None, None, Some(Rate { count: 12, window_ms: 100 })]),
+        ratio: has_priorities.then(|| random.pick(&[0, 1, 3, 10])),
+    };
+    let (mut queue, mut taken) = (Observer::new(rules, seed, options), Vec::new());
+    for step in 0..1000 {
+        let level = if has_priorities { random.pick(&[1, 1, 2, 3, 5]) } else { 3 };
+        match random.below(100) {
+            0..15 => queue.add(random.pick(&TENANTS), level),
+            15..22 => queue.add(&format!("once-{step}"), level),
+            22..55 => taken.extend(queue.take()),
+            55..86 if !taken.is_empty() => {
+                let job = taken.swap_remove(random.below(taken.len() as u64) as usize);
+                // The jobs of one tenant always fail. A job that is neither acknowledged nor failed times out.
+                match random.below(8) {
+                    0 => {}
+                    outcome if outcome == 1 || job.fields.starts_with("k a ") => queue.fail(&job),
+                    _ => queue.ack(&job),
+                }
+            }
+            86 => queue.pause(random.pick(&TENANTS), 60),
+            _ => queue.wait(random.pick(&[1, 5, 30])),
+        }
+    }
+    queue.finish()
+}
+
+#[test]
+fn no_ready_key_is_overtaken_twice_by_an_equal_key_or_once_by_a_new_key() {
+    let mut before = Overtakes::default();
+    for seed in 0..12 {
+        assert_eq!(random_traffic(Rules::Level8, seed, false), Overtakes::default(), "seed {seed}");
+        let overtakes = random_traffic(Rules::Corrected, seed, false);
+        before.repeated += overtakes.repeated;
+        before.by_new_keys += overtakes.by_new_keys;
+    }
+    assert!(before.repeated > 0 && before.by_new_keys > 0, "{before:?}");
+}
+
+#[test]
+fn with_priorities_the_ratio_and_the_limits_of_keys_hold_and_each_level_is_fair() {
+    for seed in 0..32 {
+        assert_eq!(random_traffic(Rules::Level8, seed, true), Overtakes::default(), "seed {seed}");
+    }
+}
+
+#[test]
+fn busy_levels_share_the_deliveries_by_the_ratio_even_if_jobs_fail() {
+    // Each level takes `ratio` of every `ratio + 1` deliveries that the levels above it have left.
+    for (ratio, expected) in [(0, [484, 0, 0]), (1, [242, 121, 121]), (10, [440, 40, 4])] {
+        let (limits, mut random) = (keyed(1000, None), Random(ratio));
+        let mut shard = Shard::with_options(Rules::Level8, ack_wait(30_000), limits, priorities(ratio));
+        let mut shares = [0; 3];
+        for _ in 0..484 {
+            for level in [5, 3, 1] {
+                shard.run(xadd("s", "*", &format!("k {} p {level}", random.pick(&TENANTS))));
+            }
+            let job = shard.take(1).remove(0);
+            shares[["1", "3", "5"].iter().position(|level| job.fields.ends_with(level)).unwrap()] += 1;
+            if random.below(3) == 0 { shard.fail(&job) } else { shard.ack(&job) }
+        }
+        assert_eq!(shares, expected, "ratio {ratio}");
+    }
+}
+
+#[test]
+fn a_tenant_whose_jobs_always_fail_leaves_a_healthy_tenant_half_of_the_deliveries() {
+    let healthy_of_200 = |rules, max_deliver| {
+        let change = PolicyChange { max_deliver, ..ack_wait(30_000) };
+        let mut shard = Shard::with_options(rules, change, keyed(1000, None), Default::default());
+        shard.append("s", 1..=200, "k failing");
+        shard.append("s", 201..=400, "k healthy");
+        let mut healthy = 0;
+        for _ in 0..200 {
+            let job = shard.take(1).remove(0);
+            if job.fields == "k healthy" {
+                shard.ack(&job);
+                healthy += 1;
+            } else {
+                shard.fail(&job);
+            }
+        }
+        healthy
+    };
+    assert_eq!([Some(10), None].map(|limit| healthy_of_200(Rules::Level8, limit)), [100, 100]);
+    assert_eq!([Some(10), None].map(|limit| healthy_of_200(Rules::Corrected, limit)), [18, 0]);
+}
+
+/// Four workers take 22 ms per job. Sixteen keys are always waiting, so a round takes 88 ms.
+#[test]
+fn a_steady_supply_of_one_off_keys_delays_a_key_with_a_backlog_by_one_round() {
+    let longest_gap_ms = |rules| {
+        let mut shard = Shard::with_options(rules, ack_wait(30_000), keyed(1, None), Default::default());
+        shard.append("s", 1..=3, "k steady");
+        let (mut one_offs, mut served_ms) = (0.., Vec::new());
+        while served_ms.len() < 3 {
+            while shard.counters("g")("ready-keys") < 16 {
+                shard.run(xadd("s", "*", &format!("k {}", one_offs.next().unwrap())));
+            }
+            let jobs = shard.take(4);
+            served_ms.extend(jobs.iter().filter(|job| job.fields == "k steady").map(|_| shard.now_ms));
+            shard.wait_ms(22);
+            jobs.iter().for_each(|job| shard.ack(job));
+            assert!(one_offs.start < 10_000, "the key is never served");
+        }
+        (served_ms[1] - served_ms[0]).max(served_ms[2] - served_ms[1])
+    };
+    assert_eq!(longest_gap_ms(Rules::Level8), 88);
+    assert!(longest_gap_ms(Rules::Corrected) >= 10_000);
+}

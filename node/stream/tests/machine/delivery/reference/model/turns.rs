@@ -1,0 +1,109 @@
+//! The order of deliveries in an indexed group from format level 8 on.
+
+use super::flow::{Key, Level, PARKED};
+use super::{Group, Id, Name};
+use std::collections::BTreeSet;
+
+/// An entry that a lane can deliver.
+struct Offer {
+    key: Key,
+    level: Level,
+    id: Id,
+}
+
+/// The first of the ready levels that has not used up the ratio, or else the last.
+fn by_ratio(ready: &BTreeSet<Level>, ratio: u64, passed: impl Fn(Level) -> u64) -> Option<Level> {
+    ready.iter().find(|level| ratio == 0 || passed(**level) < ratio).or_else(|| ready.last()).copied()
+}
+
+impl Group {
+    pub(super) fn read_in_turns(&mut self, consumer: Name, count: usize, noack: bool, now: u64) -> Vec<Id> {
+        let ack_wait = self.policy.as_ref().unwrap().ack_wait;
+        for (id, before) in self.offered(consumer, now) {
+            let row = self.release(id, before.deliveries, before.reason, PARKED);
+            row.timed_out_at = before.timed_out_at.filter(|failed| *failed != consumer);
+            row.withheld_until = before.at + ack_wait;
+        }
+        let mut ids = Vec::new();
+        while ids.len() < count
+            && let Some(id) = self.take_turn(consumer, now)
+        {
+            ids.push(id);
+            if noack {
+                self.pending.remove(&id);
+            }
+        }
+        ids.sort();
+        ids
+    }
+
+    /// The entries that a key's lane could deliver: its first parked retry, and then its first queued entry.
+    fn heads(&self, key: &Key, level: Level) -> Vec<Id> {
+        let flow = &self.flow;
+        let parked = flow.of(key, self.pending.keys().filter(|id| self.pending[id].at == PARKED));
+        let queued = flow.of(key, &flow.queued);
+        let most_urgent = parked.iter().chain(&queued).map(|id| flow.level_of[id]).min();
+        let in_lane = |id: &Id| match flow.is_ordered(key) {
+            true => most_urgent == Some(level),
+            false => flow.level_of[id] == level,
+        };
+        let retry = parked.iter().copied().find(in_lane).filter(|id| self.may_retry(*id));
+        let new = queued.iter().copied().find(in_lane).filter(|_| self.has_room(key));
+        retry.into_iter().chain(new).collect()
+    }
+
+    /// Whether the key has a ready lane that is less urgent than `level`.
+    pub(super) fn is_ready_below(&self, key: &Key, level: Level) -> bool {
+        self.flow.keys[key].lanes.keys().any(|lower| *lower > level && !self.heads(key, *lower).is_empty())
+    }
+
+    fn offers(&self, consumer: Name, now: u64) -> Vec<Offer> {
+        let is_withheld = |id: &Id| {
+            self.pending
+                .get(id)
+                .is_some_and(|row| row.timed_out_at == Some(consumer) && now < row.withheld_until)
+        };
+        let mut offers = Vec::new();
+        for (key, state) in &self.flow.keys {
+            for &level in state.lanes.keys() {
+                let id =
+                    self.heads(key, level).into_iter().find(|id| !is_withheld(id) && self.may_start(*id));
+                offers.extend(id.map(|id| Offer { key: key.clone(), level, id }));
+            }
+        }
+        offers
+    }
+
+    /// Chooses a level, then a key that is ready at that level, and then one of that key's lanes.
+    fn choose<'a>(&self, offers: &'a [Offer]) -> Option<&'a Offer> {
+        let (flow, ratio) = (&self.flow, self.flow.selection.ratio());
+        let ready = offers.iter().map(|offer| offer.level).collect();
+        let level = by_ratio(&ready, ratio, |level| flow.passed.get(&level).copied().unwrap_or(0))?;
+        let first = offers.iter().filter(|offer| offer.level == level).min_by_key(|offer| {
+            let (state, (in_flight, _)) = (&flow.keys[&offer.key], self.pending_of(&offer.key));
+            let in_flight = in_flight.iter().filter(|id| flow.level_of[id] == level).count();
+            (in_flight, state.lanes[&level].turn, state.born)
+        })?;
+        let own = || offers.iter().filter(|offer| offer.key == first.key && offer.level >= level);
+        let lanes = &flow.keys[&first.key].lanes;
+        let level = by_ratio(&own().map(|offer| offer.level).collect(), ratio, |level| lanes[&level].passed)?;
+        own().find(|offer| offer.level == level)
+    }
+
+    /// Makes one delivery, and counts the lower levels that it passes over.
+    fn take_turn(&mut self, consumer: Name, now: u64) -> Option<Id> {
+        let offers = self.offers(consumer, now);
+        let &Offer { ref key, level, id } = self.choose(&offers)?;
+        let was_ready_below = self.is_ready_below(key, level);
+        self.start(id, consumer, false, now);
+        let used_up_limit = was_ready_below && !self.is_ready_below(key, level);
+
+        self.flow.passed.retain(|other, _| *other >= level);
+        *self.flow.passed.entry(level).or_default() +=
+            u64::from(offers.iter().any(|offer| offer.level > level));
+        for (other, lane) in self.flow.keys.get_mut(key)?.lanes.range_mut(..=level) {
+            lane.passed = if *other < level { 0 } else { lane.passed + u64::from(used_up_limit) };
+        }
+        Some(id)
+    }
+}

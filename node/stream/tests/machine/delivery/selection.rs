@@ -1,0 +1,130 @@
+//! Priorities, filters and their stored records, in the cases that the reference model does not reach.
+
+use super::*;
+use bytes::Bytes;
+use weir_stream::transfer::{Change, Fragment};
+
+#[test]
+fn a_key_whose_urgent_entries_use_up_its_rate_still_gets_its_other_entries_delivered() {
+    let limits = keyed(10, Some(Rate { count: 1, window_ms: 100 }));
+    let mut shard = Shard::with_options(Rules::Level8, ack_wait(30_000), limits, priorities(3));
+    shard.append("s", 1..=20, "k limited p 1");
+    shard.append("s", 21..=40, "k limited p 5");
+    // These take every turn of the lowest level, because the key is throttled by then.
+    shard.append("s", 41..=100, "p 5");
+    let mut levels = String::new();
+    for _ in 0..8 {
+        for job in shard.take(3) {
+            levels.extend(job.fields.strip_prefix("k limited p "));
+            shard.ack(&job);
+        }
+        shard.lead(101);
+    }
+    assert_eq!(levels, "11151115");
+}
+
+#[test]
+fn a_filter_that_matches_every_other_entry_loses_none_and_keeps_the_ledger_bounded() {
+    const MATCHES: u64 = 20_000;
+    // Whether RETAIN-UNACKED is on, whether a second group still needs all entries, and the most ranges in a set.
+    for (retains, has_slow_group, ranges_max) in
+        [(true, false, 2), (true, true, 16_384), (false, false, 16_384)]
+    {
+        let selection = SelectionChange { filter: Some(filter("t", "wanted")), ..Default::default() };
+        let mut shard = Shard::with_options(Rules::Level8, Default::default(), Default::default(), selection);
+        shard.run(retain_unacked(key("s"), retains));
+        if has_slow_group {
+            shard.run(xgroup_create("s", "slow", "0"));
+        }
+        for _ in 0..MATCHES / 100 {
+            shard.run(exec(
+                ["t wanted", "t other"].repeat(100).iter().map(|fields| xadd("s", "*", fields)).collect(),
+            ));
+            let ids = Vec::from_iter(shard.take(1000).into_iter().map(|job| job.id));
+            assert_eq!(shard.run(xack("s", "g", &ids.join(" "))), "100");
+        }
+        let (mut finished, mut skipped) = (0, 0);
+        for change in shard.changes() {
+            match change {
+                Change::Finished(ranges) => finished += ranges.len(),
+                Change::Skipped(ranges) => skipped += ranges.len(),
+                _ => {}
+            }
+        }
+        assert!((1..=ranges_max).contains(&finished.max(skipped)), "{finished} finished, {skipped} skipped");
+
+        shard.run(xgroup("s", "slow", GroupChange::Destroy));
+        shard.run(retain_unacked(key("s"), true));
+        shard.lead(0);
+        let left = shard.ask(whole("s"));
+        assert_eq!(left.matches("t other").count() as u64, MATCHES);
+        // Beyond the bound, entries are not recorded as finished, and so are kept.
+        let kept = left.matches("t wanted").count() as u64;
+        assert!(
+            kept <= if ranges_max == 2 { 0 } else { MATCHES - 16_000 },
+            "{kept} finished entries are kept"
+        );
+        assert_eq!(["filtered", "skipped"].map(shard.counters("g")), [MATCHES, MATCHES + kept]);
+    }
+}
+
+#[test]
+fn malformed_records_of_level_8_are_refused() {
+    // The group `g` has the key number 1, with one queued entry at level 3. The group `plain` has no flow control.
+    let accepts = |rules, group: &str, record| {
+        let mut shard = Shard::with_options(rules, ack_wait(30_000), keyed(1, None), Default::default());
+        shard.run(exec(vec![xadd("s", "1-0", "k a"), xgroup_create("s", "plain", "0")]));
+        let changes = vec![Change::Flow { group: key(group), record }];
+        shard.keys().apply(&[Fragment { key: key("s"), changes }]).is_ok()
+    };
+    let lanes = |number, priorities: &[u8]| {
+        let lanes = priorities.iter().map(|&priority| LaneRecord { priority, turn: 1, passed: 0 }).collect();
+        FlowRecord::Lanes(vec![KeyLanes { number, name: Some(key("b")), paused_until_ms: 0, lanes }])
+    };
+    // A row is an ID and a tag, which has the key, the stage and the level from 0.
+    let row = |table, key: u8, stage: u8, level: u8| {
+        let added = Bytes::from(vec![2, 0, key << 6 | stage << 3 | level]);
+        FlowRecord::Rows { table, removed: Bytes::new(), added }
+    };
+    let grace = |removed: &'static [u8], added: &'static [u8]| FlowRecord::Rows {
+        table: FlowTable::Grace,
+        removed: removed.into(),
+        added: added.into(),
+    };
+    let scheduler = |patterns| {
+        let selection = Selection { filter: Some(filter("t", &"a ".repeat(patterns))), ..Selection::NONE };
+        FlowRecord::Scheduler(Box::new(SchedulerState { selection, ..Default::default() }))
+    };
+    let sound = [
+        lanes(2, &[1, 5]),
+        lanes(1, &[1, 3]),
+        row(FlowTable::RankedQueued, 1, 0, 2),
+        grace(&[], &[1, 0, 9]),
+        scheduler(FILTER_PATTERNS_MAX),
+    ];
+    for record in sound {
+        assert!(accepts(Rules::Level8, "g", record.clone()), "{record:?}");
+        assert!(!accepts(Rules::Level8, "plain", record.clone()), "{record:?}");
+    }
+    let malformed = [
+        ("no lanes", lanes(2, &[])),
+        ("priority 0", lanes(2, &[0])),
+        ("priority 6", lanes(2, &[6])),
+        ("lanes out of order", lanes(2, &[3, 1])),
+        ("a repeated lane", lanes(2, &[3, 3])),
+        ("key number 0", lanes(0, &[3])),
+        ("a key number that fits no tag", lanes(1 << 58, &[3])),
+        ("a lane with entries is left out", lanes(1, &[1])),
+        ("a row in a missing lane", row(FlowTable::RankedQueued, 1, 0, 0)),
+        ("a row at level 6", row(FlowTable::RankedQueued, 1, 0, 5)),
+        ("a row in an unknown stage", row(FlowTable::RankedStarted, 1, 5, 2)),
+        ("a row with a level but no key", row(FlowTable::RankedQueued, 0, 0, 0)),
+        ("a missing grace period is removed", grace(&[1, 0, 9], &[])),
+        ("a repeated grace period", grace(&[], &[1, 0, 9, 0, 0, 0])),
+        ("too many patterns", scheduler(FILTER_PATTERNS_MAX + 1)),
+    ];
+    for (fault, record) in malformed {
+        assert!(!accepts(Rules::Level8, "g", record), "{fault}");
+    }
+    assert!(!accepts(Rules::Corrected, "g", lanes(2, &[3])), "lanes before the scheduler");
+}
