@@ -164,7 +164,7 @@ impl Trial {
         if reply.size().payload_bytes > bytes_max {
             return Reply::too_large();
         }
-        match reply.fill(&mut |extent| extent.read(self.access)) {
+        match reply.read_cold(self.access) {
             Ok(()) => reply,
             Err(unreadable) => {
                 self.missed = true;
