@@ -38,6 +38,15 @@ impl Hold {
         Self::draw(cut, ms, rng)
     }
 
+    /// A hold that shows whether a deposed leader takes old replies for new ones. The leader still sends entries but
+    /// hears nothing, is paused until another has taken writes, and resumes just before the old replies arrive.
+    pub(crate) fn of_deposed_leader(shard: u32, rng: &mut StdRng) -> Self {
+        let delay_ms = rng.random_range(800..1100);
+        let pause =
+            Pause { from_ms: rng.random_range(40..150), until_ms: delay_ms - rng.random_range(0..60) };
+        Self { cut: Cut::Deaf(Who::Leader(shard)), delay_ms, ms: delay_ms + 300, pause: Some(pause) }
+    }
+
     /// A hold of `ms` on the links of `cut`. Most come with a pause that ends shortly before the first messages arrive.
     pub(crate) fn draw(cut: Cut, ms: u64, rng: &mut StdRng) -> Self {
         let delay_ms = ms * rng.random_range(50..=90) / 100;

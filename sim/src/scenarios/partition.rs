@@ -4,8 +4,9 @@
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
-    faults::{Cut, Fault, Who},
+    faults::{Cut, Fault, Who, hold::Hold},
     scenarios::plan::Plan,
+    workload::Crowd,
     world::Loss,
 };
 
@@ -13,6 +14,9 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.crowd.readers = 4;
     plan.crowd.pollers = 4;
     plan.crowd.cross_checkers = 3;
+    if rng.random_bool(0.3) {
+        return depose_leaders(plan, rng);
+    }
     if rng.random_bool(0.2) {
         plan.nodes = 5;
     }
@@ -30,5 +34,31 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         plan.inject(at_ms, fault);
         // Cuts may overlap.
         at_ms += if rng.random_bool(0.3) { ms / 2 } else { ms + rng.random_range(300..1500) };
+    }
+}
+
+/// Deposes one leader after another, while the replies to its last entries are held.
+///
+/// It has few writers, because a write that waits at the paused leader extends its log beyond the old replies.
+fn depose_leaders(plan: &mut Plan, rng: &mut StdRng) {
+    (plan.shards, plan.keys_per_shard) = (1, 1);
+    plan.crowd = Crowd {
+        producers: 0,
+        repeaters: 0,
+        consumers: 0,
+        takers: 0,
+        quitters: 0,
+        readers: 0,
+        waiters: 0,
+        scratchers: 0,
+        pollers: 0,
+        cross_checkers: 4,
+        ..plan.crowd
+    };
+    let mut at_ms = rng.random_range(300..1000);
+    for _ in 0..8 {
+        let hold = Hold::of_deposed_leader(0, rng);
+        plan.inject(at_ms, Fault::Hold(hold));
+        at_ms += hold.ms + rng.random_range(300..600);
     }
 }
