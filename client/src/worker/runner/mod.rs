@@ -106,7 +106,7 @@ enum Event {
         counted: bool,
         result: Result<Vec<Taken>, Error>,
     },
-    Policy(Result<Option<Policy>, Error>),
+    Policy(Result<Option<Box<Policy>>, Error>),
     Released(Releases, Result<(), Error>),
     /// Entries that the worker does not hold were released. `true` if there may be more.
     ReleasedStrays(Result<bool, Error>),

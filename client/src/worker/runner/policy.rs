@@ -65,13 +65,13 @@ impl Runner {
     pub(super) fn check_policy(&mut self, now: Instant) {
         if self.next_policy_check.take_if(|at| *at <= now).is_some() {
             let check = ops::read_policy(self.client.clone(), self.config.clone());
-            self.ask(async move { Event::Policy(check.await) });
+            self.ask(async move { Event::Policy(check.await.map(|policy| policy.map(Box::new))) });
         }
     }
 
-    pub(super) fn policy_checked(&mut self, result: Result<Option<Policy>, Error>) {
+    pub(super) fn policy_checked(&mut self, result: Result<Option<Box<Policy>>, Error>) {
         let (mode, pause) = match result {
-            Ok(policy) => (policy.map(Box::new).map_or(Mode::Client, Mode::Server), CHECK_EVERY),
+            Ok(policy) => (policy.map_or(Mode::Client, Mode::Server), CHECK_EVERY),
             Err(error) if error.is_passing() => (self.mode.clone(), self.client.options().backoff_max),
             // The next read recreates the group.
             Err(Error::Server(error)) if error.code() == "NOGROUP" || error.message() == "no such key" => {
