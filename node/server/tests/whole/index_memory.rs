@@ -203,3 +203,65 @@ async fn a_copy_of_large_indexes_is_refused() {
     assert_eq!(c.ask("COPY s {s}copy").await, OOM);
     assert_eq!(c.ask("SET more data").await, "OK");
 }
+
+#[tokio::test]
+async fn indexing_backlogs_leaves_memory_for_other_writes() {
+    let (_server, mut c) = start().await;
+    all(&mut c, 3000, |n| format!("XADD s * {}", job(n))).await;
+    create_groups(&mut c, "s", 8, "0").await;
+    all(&mut c, 8, |n| format!("XGROUP POLICY s g{n} {KEYED} KEYRATE 1 3600000")).await;
+    // Half of the groups have no workers. The keys of the others stay in the window of KEYRATE.
+    for group in 0..4 {
+        let read = format!("XREADGROUP GROUP g{group} c BLOCK 300 NOACK STREAMS s >");
+        while c.ask(&read).await.contains("[k ") {}
+    }
+    assert_eq!(c.ask("SET more data").await, "OK");
+}
+
+#[tokio::test]
+async fn a_key_field_for_pending_entries_is_refused_or_lets_the_group_continue() {
+    let (_server, mut c) = start().await;
+    all(&mut c, 16_000, |n| format!("XADD s * k {n:036}")).await;
+    create_groups(&mut c, "other", 400, "0").await;
+    create_groups(&mut c, "s", 2, "0").await;
+    // The keys of 15,000 entries may need more than the pool has left. Those of 300 need more than a share.
+    all(&mut c, 2, |n| format!("XGROUP POLICY s g{n} ACKWAIT 600000")).await;
+    all(&mut c, 15, |_| "XREADGROUP GROUP g0 gone COUNT 1000 STREAMS s >".to_owned()).await;
+    assert!(c.ask("XREADGROUP GROUP g1 gone COUNT 300 STREAMS s >").await.contains("[k "));
+    all(&mut c, 50, |n| format!("XGROUP CREATE filters g{n} 0 MKSTREAM")).await;
+    all(&mut c, 50, |n| format!("XGROUP POLICY filters g{n} {KEYED}")).await;
+    fill(&mut c, MAXMEMORY).await;
+    // Filters use up the part of the pool that the leader may take.
+    let patterns = Vec::from_iter((0..64).map(|n| format!("{n:01024}"))).join(" ");
+    all(&mut c, 50, |n| format!("XGROUP POLICY filters g{n} FILTER f 64 {patterns}")).await;
+
+    assert_eq!(c.ask("XGROUP POLICY s g0 KEYFIELD k").await, OOM);
+    assert_eq!(c.ask("XGROUP POLICY s g1 KEYFIELD k").await, "OK");
+    let pending = c.ask("XPENDING s g1 - + 1").await;
+    let id = pending.trim_start_matches('[').split(' ').next().unwrap();
+    assert_eq!(c.ask(&format!("XNACK s g1 SILENT IDS 1 {id}")).await, "1");
+    c.ask_until("XREADGROUP GROUP g1 c COUNT 1 STREAMS s >", |reply| reply.contains(id)).await;
+}
+
+#[tokio::test]
+async fn a_long_xnack_force_is_applied_or_refused_as_a_whole() {
+    let (_server, mut c) = start().await;
+    all(&mut c, 10_000, |n| format!("XADD s {} k a", n + 1)).await;
+    create_groups(&mut c, "s", 40, "$").await;
+    all(&mut c, 40, |n| format!("XGROUP POLICY s g{n} {KEYED}")).await;
+    fill(&mut c, MAXMEMORY).await;
+    // Filters use up most of the pool.
+    let patterns = Vec::from_iter((0..64).map(|n| format!("{n:01024}"))).join(" ");
+    all(&mut c, 40, |n| format!("XGROUP POLICY s g{n} FILTER f 64 {patterns}")).await;
+    let ids = Vec::from_iter((1..=10_000).map(|id| id.to_string())).join(" ");
+    for group in 0..40 {
+        let reply = c.ask(&format!("XNACK s g{group} FAIL IDS 10000 {ids} FORCE")).await;
+        if reply != "10000" {
+            assert_eq!(reply, OOM);
+            assert!(group > 0);
+            assert!(c.ask(&format!("XINFO FLOW s g{group}")).await.contains("queued 0"));
+            return;
+        }
+    }
+    panic!("the bound was never reached");
+}

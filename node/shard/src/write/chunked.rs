@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_env::in_place;
 use weir_env::time::Instant;
-use weir_stream::{Command, Reply, ReplyLimit, ReplyMeter};
+use weir_stream::{Cause, Command, Reply, ReplyLimit, ReplyMeter};
 
 /// Whether `command` may be split into chunks of `part_max` IDs or entries. Later commands of the same
 /// pipeline must wait until all chunks are applied.
@@ -53,6 +53,9 @@ async fn run_command(
     core: &Core,
 ) {
     let answer = match long.work {
+        Remainder::Ids(command) if exceeds_index_limit(&command, core) => {
+            Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 }
+        }
         Remainder::Ids(command) => {
             let marks = long.sender.marks.clone();
             run_chunks(command, writes, part_max, long.sender.reply_limit(), marks).await
@@ -60,6 +63,19 @@ async fn run_command(
         Remainder::Reading(reading) => continue_read(reading, &long.sender, writes, core).await,
     };
     long.sender.send(answer);
+}
+
+/// Whether the indexes lack the memory for all chunks of `command`. Only the first chunk can be refused cleanly.
+fn exceeds_index_limit(command: &Command, core: &Core) -> bool {
+    let Some(limit) = core.index_limit() else { return false };
+    let machine = {
+        let state = core.lock();
+        if state.machine.index_forecast(command, 0).bytes == 0 {
+            return false;
+        }
+        state.machine.clone()
+    };
+    in_place(|| limit.is_exceeded_by_parts(command, &machine))
 }
 
 /// Lets the runtime poll its sockets between two chunks. The next chunk needs no input from the network, so

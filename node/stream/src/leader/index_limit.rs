@@ -3,7 +3,8 @@
 //! Indexes count toward `maxmemory`. Workers can free memory only by finishing indexed entries, so indexes may also use
 //! [`INDEX_RESERVE_BYTES`] beyond it. One half of that reserve is the *pool*, which goes to the first group that needs
 //! it. The other half is divided into one *share* per group, so that no group can take the memory that another one
-//! needs to drain its backlog.
+//! needs to drain its backlog. While the other data leaves the *headroom* of `maxmemory` free, the leader's admission
+//! gets a smaller pool and smaller shares that fit into the headroom, so that it does not cause OOM errors.
 //!
 //! The leader enforces the bound before it proposes a command. Apply knows nothing of it.
 
@@ -23,6 +24,9 @@ const POOL_STEP_BYTES: u64 = 256 << 10;
 /// The leader stops indexing ahead of the workers when `maxmemory` divided by this number is left, so that producers
 /// can still append.
 const HEADROOM_DIVISOR: u64 = 8;
+/// Unless the other data reaches into the headroom, the pool and the shares are each the headroom divided by this
+/// number.
+const HEADROOM_PARTS: u64 = 3;
 
 /// Upper bounds on the memory of an entry's rows in an index, and of an ordering key without its name.
 pub(crate) const ROW_BYTES: u64 = 16;
@@ -110,6 +114,19 @@ impl IndexLimit {
         excess <= self.index_bytes(machine).min(INDEX_RESERVE_BYTES)
     }
 
+    /// The bytes that admission may still take from the pool, and the size of all shares together.
+    fn reserve(&self, machine: &Machine) -> (u64, u64) {
+        let (pool, shares) =
+            (self.room(machine).saturating_sub(POOL_KEPT_BYTES), INDEX_RESERVE_BYTES - POOL_BYTES);
+        let (used, headroom) = (self.memory.used_bytes(machine), self.memory.bytes_max / HEADROOM_DIVISOR);
+        let headroom_start = self.memory.bytes_max - headroom;
+        if used.saturating_sub(self.index_bytes(machine)) >= headroom_start {
+            return (pool, shares);
+        }
+        let part = headroom / HEADROOM_PARTS;
+        (pool.min((headroom_start + part).saturating_sub(used)), shares.min(part))
+    }
+
     /// How much the leader may add to the index of a group now.
     ///
     /// # Errors
@@ -125,15 +142,21 @@ impl IndexLimit {
         else {
             return Ok(IndexAllowance { bytes: 0, catches_up: false });
         };
+        // The group delivers nothing, and so frees nothing, until these entries have their keys. Their memory was
+        // checked when the policy was set.
+        if flow.has_started_without_key() {
+            return Ok(IndexAllowance { bytes: u64::MAX, catches_up: false });
+        }
         // The rounds in flight are not visible yet, so each one takes only a part of the free memory.
         let part_of = |bytes: u64| bytes / 2 / self.concurrent_groups.max(1);
         let headroom = self.memory.bytes_max / HEADROOM_DIVISOR;
         let free = part_of(self.memory.room(machine).unwrap_or(0).saturating_sub(headroom));
 
-        let share = ((INDEX_RESERVE_BYTES - POOL_BYTES) / self.groups.max(1)).max(1);
+        let (pool, shares) = self.reserve(machine);
+        let share = (shares / self.groups.max(1)).max(1);
         let unused_share = share.saturating_sub(flow.working_bytes());
         let is_share_low = unused_share < share.div_ceil(2);
-        let pool = part_of(self.room(machine).saturating_sub(POOL_KEPT_BYTES)).min(POOL_STEP_BYTES);
+        let pool = part_of(pool).min(POOL_STEP_BYTES);
         let reserved = match flow.has_ready_keys() {
             // Wait until a round is worth its log entry.
             true if is_share_low => 0,
@@ -149,7 +172,7 @@ impl IndexLimit {
     }
 
     /// Whether `command` must be refused, because one of its writes would grow the indexes and leave no
-    /// [room](IndexLimit::room).
+    /// [room](IndexLimit::room), or would leave too little for the ordering keys of a group's pending entries.
     ///
     /// Near the limit, the check runs the writes on a clone, and so may take long.
     pub fn is_exceeded_by(&self, command: &Command, machine: &Machine) -> bool {
@@ -161,9 +184,21 @@ impl IndexLimit {
         command.writes().into_iter().any(|(database, write)| {
             let write = write.clone().in_database(database);
             let (may_grow, before) = (machine.index_forecast(&write, 0).bytes > 0, machine.flow_bytes());
+            let owed_before = write.may_create_index().then(|| machine.owed_key_bytes());
             machine.apply(Stamp { now_ms: machine.last_stamp_ms() }, &write, false);
-            may_grow && machine.flow_bytes() > before && self.room(&machine) == 0
+            let room = self.room(&machine);
+            may_grow && machine.flow_bytes() > before && room == 0
+                || owed_before.is_some_and(|owed| machine.owed_key_bytes() > owed.max(room))
         })
+    }
+
+    /// As [`IndexLimit::is_exceeded_by`], for a command that takes several log entries. It leaves a margin for what
+    /// the indexes gain between them, so that no later part has to be refused.
+    pub fn is_exceeded_by_parts(&self, command: &Command, machine: &Machine) -> bool {
+        let mut limit = *self;
+        limit.index_bytes_elsewhere += POOL_KEPT_BYTES;
+        limit.memory.bytes_elsewhere += POOL_KEPT_BYTES;
+        limit.is_exceeded_by(command, machine)
     }
 }
 
@@ -217,6 +252,16 @@ impl Machine {
         forecast
     }
 
+    /// The most that the ordering keys of already delivered entries will add to the shard's indexes. The leader reads
+    /// those keys whatever memory is left.
+    fn owed_key_bytes(&self) -> u64 {
+        let flows = self.groups_to_admit().filter_map(|(database, key, group)| {
+            self.keyspace.database(database)?.get(key)?.stream()?.groups.get(group)?.index()
+        });
+        let entries: u64 = flows.filter(|flow| flow.is_keyed()).map(Flow::started_without_key).sum();
+        entries * (ENTRY_BYTES_MAX - ROW_BYTES)
+    }
+
     /// The forecast for one write, without the commands that it wraps.
     fn own_index_forecast(&self, database: Database, write: &Command, indexes_ahead: u64) -> IndexForecast {
         let stream = |key: &[u8]| self.keyspace.database(database)?.get(key)?.stream();
@@ -228,15 +273,20 @@ impl Machine {
         let catch_up =
             |key: &[u8]| stream(key).map_or(0, open_block_bytes).max(full_block).max(ENTRY_BYTES_MAX);
         let if_indexed = |key: &[u8], more: u64| if append(key) > 0 { catch_up(key) + more } else { 0 };
-        let new_index = |key: &[u8], group: &[u8], settings_bytes: usize| {
+        let new_index = |key: &[u8], group: &[u8], settings_bytes: usize, sets_key_field: bool| {
             let pending =
                 stream(key).and_then(|stream| stream.groups.get(group)).map_or(0, |one| one.pending.len());
-            ((size_of::<Flow>() + settings_bytes) as u64 + pending * ROW_BYTES + catch_up(key), 1)
+            let pending_bytes = match sets_key_field && pending > 0 {
+                true => pending * ENTRY_BYTES_MAX + self.owed_key_bytes(),
+                false => pending * ROW_BYTES,
+            };
+            ((size_of::<Flow>() + settings_bytes) as u64 + pending_bytes + catch_up(key), 1)
         };
         let (bytes, indexes) = match write {
             Command::Xadd(add) => (append(&add.key), 0),
+            // Scattered IDs may take more memory than those of a backlog.
             Command::Xnack(nack) if nack.force => {
-                (if_indexed(&nack.key, nack.ids.len() as u64 * ROW_BYTES), 0)
+                (if_indexed(&nack.key, nack.ids.len() as u64 * 2 * ROW_BYTES), 0)
             }
             Command::Xgroup { key, change: GroupChange::SetId { .. }, .. } => (if_indexed(key, 0), 0),
             Command::Copy { from, .. } | Command::CopyTo { from, .. } => {
@@ -245,8 +295,10 @@ impl Machine {
             Command::Rename { from, .. } | Command::Move { key: from, .. } => (0, index_count(from)),
             Command::SwapDatabases(..) => (0, self.stats().groups),
             Command::Delivery(command) => match &**command {
-                DeliveryCommand::SetLimits { key, group, .. }
-                | DeliveryCommand::SetSelection { key, group, .. } => new_index(key, group, command.weight()),
+                DeliveryCommand::SetLimits { key, group, limits, .. }
+                | DeliveryCommand::SetSelection { key, group, limits, .. } => {
+                    new_index(key, group, command.weight(), limits.key_field.is_some())
+                }
                 DeliveryCommand::SetPolicy { key, .. } => (if_indexed(key, 0), 0),
                 DeliveryCommand::Pause { value: Some(_), .. } => (ENTRY_BYTES_MAX, 0),
                 DeliveryCommand::DeadLetter { target, letters, .. } => {

@@ -19,8 +19,13 @@ impl Flow {
 
     /// Whether the ordering key of any already delivered entry is unknown. That stops all deliveries, because the
     /// entry could belong to any key.
-    pub(super) fn has_started_without_key(&self) -> bool {
+    pub(crate) fn has_started_without_key(&self) -> bool {
         self.unknown[Stage::InFlight as usize..] != [0; 4]
+    }
+
+    /// The number of already delivered entries whose ordering keys are unknown.
+    pub(crate) fn started_without_key(&self) -> u64 {
+        self.unknown[Stage::InFlight as usize..].iter().sum()
     }
 
     /// Whether any queued entry has an unknown key. No later entry is admitted then, so that lanes stay in ID order.
