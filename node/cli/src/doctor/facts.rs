@@ -233,16 +233,20 @@ pub(super) struct Context {
     pub(super) may_have_timers: bool,
     /// By shard, those of the nodes of its replicas.
     resources: BTreeMap<u32, Vec<Resources>>,
+    /// By shard, those of the node of its leader.
+    leaders: BTreeMap<u32, Resources>,
 }
 
 impl Context {
     pub(super) fn new(cluster: &Cluster, stale_after: Duration) -> Context {
         let counts = |name| cluster.nodes.iter().map(move |node| node.field::<u64>(name).ok());
-        let mut resources = BTreeMap::new();
+        let (mut resources, mut leaders) = (BTreeMap::new(), BTreeMap::new());
         if let Ok(status) = &cluster.status {
             for shard in &status.shards {
                 let nodes = shard.voters().filter_map(|voter| status.node(&voter.node)?.resources);
                 resources.extend(shard.shard.zip(Some(nodes.collect())));
+                let leader = shard.leader.as_ref().and_then(|name| status.node(name)?.resources);
+                leaders.extend(shard.shard.zip(leader));
             }
         }
         Context {
@@ -255,7 +259,13 @@ impl Context {
             may_have_timers: cluster.status.is_err()
                 || counts("timers_waiting").any(|count| count != Some(0)),
             resources,
+            leaders,
         }
+    }
+
+    /// The resources of the node that leads `shard`.
+    pub(super) fn leader(&self, shard: u32) -> Fact<&Resources> {
+        self.leaders.get(&shard).ok_or_else(|| Gap::new("the memory of the shard's leader is unknown"))
     }
 
     /// The largest share that `size` takes of the memory or volume of a node with a replica of `shard`.

@@ -71,6 +71,11 @@ pub(super) fn holds(flow: &Flow) -> String {
         Some(ms) => format!("\nThe group is paused until {}.", times::date(ms)),
         None if flow.paused => "\nThe group is paused until `weir resume`.".to_owned(),
         None if flow.throttled => "\nThe group is at its rate limit.".to_owned(),
+        None if flow.indexing && flow.ready_keys == 0 && flow.keys > 0 => {
+            "\nThe group is still indexing its backlog, and no indexed entry is ready. If this lasts, the index \
+             is stalled for lack of memory: see `weir doctor`."
+                .to_owned()
+        }
         None if flow.indexing => "\nThe group is still indexing its backlog.".to_owned(),
         None => String::new(),
     }

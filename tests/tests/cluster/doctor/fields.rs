@@ -122,3 +122,24 @@ async fn a_backlog_without_ordering_keys_is_not_mistaken_for_one_busy_key() {
         assert_eq!(Vec::from_iter(found), [format!("{code} filter"), format!("{code} priorities")]);
     }
 }
+
+#[tokio::test]
+async fn the_fields_of_a_drained_queue_are_noted_as_unchecked_unless_they_had_an_effect() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    for (key, field) in [("right", "customer"), ("wrong", "customer_id")] {
+        let steps = [
+            "XGROUP CREATE ? g 0 MKSTREAM",
+            "XCFGSET ? RETAIN-UNACKED yes",
+            &format!("XGROUP POLICY ? g ACKWAIT 1h KEYFIELD {field} KEYRATE 3 1h"),
+            "XADD ? 1 customer ann",
+            "XREADGROUP GROUP g c STREAMS ? >",
+            "XACK ? g 1-0",
+        ];
+        run_all(c, steps.map(|step| step.replace('?', key))).await;
+    }
+    let report = doctor(&cluster, "").await;
+    assert_eq!(Vec::from_iter(found_on(&report, "stream")), ["unchecked-fields wrong"], "{report:#}");
+    assert_has(text(&report, "unchecked-fields", "g", "evidence"), "KEYFIELD customer_id");
+    assert_eq!(text(&report, "unchecked-fields", "g", "severity"), "note");
+}

@@ -1,7 +1,7 @@
 //! Groups with keys, rates and pauses.
 
 use super::{cases, doctor, found_on, run_all};
-use weir_harness::testing::{PLAIN, ask_until, plain, start};
+use weir_harness::testing::{PLAIN, ask, ask_until, assert_has, plain, start, wait_for};
 
 #[tokio::test]
 async fn a_held_backlog_is_reported_by_its_cause_only() {
@@ -44,4 +44,33 @@ async fn a_held_backlog_is_reported_by_its_cause_only() {
         let severities = Vec::from_iter(cases(&report, "paused-group").iter().map(|case| &case["severity"]));
         assert_eq!(severities, ["warning", "note"]);
     }
+}
+
+#[tokio::test]
+async fn an_index_without_memory_is_reported_and_hides_no_other_finding() {
+    let cluster = start(1, &format!("{PLAIN} --maxmemory 1mb")).await;
+    let c = &mut plain(&cluster, 0).await;
+    run_all(c, (1..=6000).map(|n| format!("XADD s {n} k {n:0120} p 5"))).await;
+    run_all(c, ["XGROUP CREATE s rated 0", "XGROUP POLICY s rated ACKWAIT 1h KEYFIELD k KEYRATE 5 1h"]).await;
+    let read = "XREADGROUP GROUP rated c NOACK BLOCK 200 STREAMS s >";
+    ask_until(c, read, |reply| !reply.contains("[k, ")).await;
+    run_all(c, (0..200).map(|n| format!("XGROUP CREATE other g{n} 0 MKSTREAM"))).await;
+    run_all(c, ["XGROUP CREATE s unread 0", "XGROUP POLICY s unread ACKWAIT 1h PRIORITYFIELD p"]).await;
+    let report = wait_for("the index is stalled", async || {
+        run_all(&mut plain(&cluster, 0).await, [read]).await;
+        let report = doctor(&cluster, "").await;
+        let found = found_on(&report, "group");
+        (found.contains("stalled-index rated") && found.contains("no-consumers unread")).then_some(report)
+    })
+    .await;
+    assert_has(
+        cases(&report, "stalled-index")[0]["remedy"].as_str().unwrap(),
+        "XGROUP POLICY s rated KEYRATE",
+    );
+    assert_has(cases(&report, "huge-stream")[0]["remedy"].as_str().unwrap(), "XTRIM s MAXLEN n ACKED");
+    assert_has(&cluster.weir(0, "keys s rated").await.unwrap().to_string(), "stalled for lack of memory");
+    assert_has(&ask(c, "XINFO FLOW s unread").await, "indexing, 1");
+
+    run_all(c, ["XGROUP POLICY s rated KEYRATE 1 1"]).await;
+    ask_until(c, read, |reply| reply.contains("[k, ")).await;
 }

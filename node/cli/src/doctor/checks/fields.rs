@@ -2,7 +2,7 @@
 
 use super::text::argument;
 use super::{Check, Verdict, check};
-use crate::doctor::facts::{Context, Fact, Group};
+use crate::doctor::facts::{Context, Fact, Group, PolicyFields};
 use crate::doctor::report::Severity::{Note, Warning};
 use crate::terminal::key_name;
 use bytes::Bytes;
@@ -25,6 +25,11 @@ pub(super) const CHECKS: &[Check<Group>] = &[
     check("missing-filter-field", "No recent entry has the field of the FILTER", missing_filter_field),
     check("invalid-priorities", "No recent entry has a valid priority", invalid_priorities),
     check("unmatched-filter", "No recent entry matches the FILTER", unmatched_filter),
+    check(
+        "unchecked-fields",
+        "The stream has no entry to check the fields of a policy against",
+        unchecked_fields,
+    ),
 ];
 
 impl Group {
@@ -196,4 +201,35 @@ fn unmatched_filter(group: &Group, context: &Context) -> Verdict {
         evidence,
         format!("unless matching entries are just rare, {}", refilter(group)),
     )))
+}
+
+/// A note, because a drained queue is normal. It leaves out the fields that have visibly had an effect.
+fn unchecked_fields(group: &Group, context: &Context) -> Verdict {
+    let fields = group.fields.as_ref()?;
+    if *fields == PolicyFields::default() || !group.recent_own()?.is_empty() {
+        return Ok(None);
+    }
+    // `unmatched_filter` reports this case.
+    if !group.stream.recent.as_ref()?.is_empty() && !group.has_consumed_its_matches(context)? {
+        return Ok(None);
+    }
+    let flow = group.flow.as_ref()?;
+    // Only a named key stays in the index without entries, for a pause or for the window of KEYRATE.
+    let has_named_keys = flow.keys > flow.paused_keys && flow.queued + group.row.pending == 0
+        || group.keys.as_ref()?.iter().any(|key| key.key.is_some() && key.reason != "paused");
+    let has_delivered = group.consumers.as_ref()?.iter().any(|consumer| consumer.inactive.is_some());
+    let unchecked = [
+        ("KEYFIELD", fields.key.as_ref().filter(|_| !has_named_keys)),
+        ("PRIORITYFIELD", fields.priority.as_ref()),
+        ("FILTER", fields.filter.as_ref().filter(|_| !has_delivered).map(|filter| &filter.field)),
+    ];
+    let names = Vec::from_iter(
+        unchecked.into_iter().filter_map(|(option, field)| Some(format!("{option} {}", key_name(field?)))),
+    );
+    Ok((!names.is_empty()).then(|| {
+        let evidence = format!("could not check {}", names.join(", "));
+        let remedy =
+            "compare the spelling with what the producers write, or run the doctor again while entries wait";
+        group.case(Note, evidence, remedy.to_owned())
+    }))
 }

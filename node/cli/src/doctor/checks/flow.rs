@@ -1,11 +1,11 @@
-//! Pauses and blocked keys.
+//! Pauses, blocked keys and stalled indexes.
 
 use super::text::{argument, span};
 use super::{Check, Verdict, check};
 use crate::doctor::facts::{Context, Group};
 use crate::doctor::report::Severity::{self, Note, Warning};
 use crate::terminal::key_name;
-use indicatif::HumanCount;
+use indicatif::{HumanBytes, HumanCount};
 use std::time::Duration;
 use weir_admin::repair::KeyState;
 
@@ -14,6 +14,11 @@ pub(super) const CHECKS: &[Check<Group>] = &[
     check("paused-keys", "Keys are paused", paused_keys),
     check("dead-letter-keys", "Keys wait for the replay of a dead letter", dead_letter_keys),
     check("exhausted-keys", "Keys are blocked by an entry without attempts left", exhausted_keys),
+    check(
+        "stalled-index",
+        "A group delivers nothing, because its index has no memory to grow",
+        stalled_index,
+    ),
 ];
 
 /// A pause is deliberate, but one without an end can be forgotten.
@@ -98,4 +103,33 @@ fn exhausted_keys(group: &Group, _: &Context) -> Verdict {
             ),
         )
     })
+}
+
+fn stalled_index(group: &Group, context: &Context) -> Verdict {
+    let flow = group.flow.as_ref()?;
+    // An empty index always gets more entries.
+    if !flow.indexing || flow.ready_keys > 0 || flow.keys == 0 || flow.paused || flow.throttled {
+        return Ok(None);
+    }
+    let leader = context.leader(group.stream.row.shard)?;
+    // The leader limits indexing once seven eighths of its memory are in use.
+    let limit = leader.memory_limit_bytes.filter(|limit| leader.pinned_bytes() >= limit - limit / 8);
+    Ok(limit.map(|limit| {
+        let evidence = format!(
+            "none of its {} indexed keys has an entry ready, and the leader uses {} of {}, too much to index the \
+             rest of the backlog",
+            HumanCount(flow.keys),
+            HumanBytes(leader.pinned_bytes()),
+            HumanBytes(limit)
+        );
+        let advice = match flow.throttled_keys > 0 || group.has_rate && flow.queued == 0 {
+            false => "unblock the keys that `weir keys` lists".to_owned(),
+            true => format!("shorten the window with `XGROUP POLICY {} KEYRATE COUNT MS`", group.arguments()),
+        };
+        let remedy = format!(
+            "raise maxmemory, delete other data, or {advice}. Do not trim this stream, because that drops entries \
+             that were never delivered"
+        );
+        group.case(Warning, evidence, remedy)
+    }))
 }

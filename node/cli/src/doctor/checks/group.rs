@@ -104,7 +104,7 @@ impl Group {
         Ok(match keys.iter().find(|key| key.reason == "ready") {
             _ if flow.paused || flow.throttled => None,
             Some(key) => key.id.as_ref().and_then(|id| id.parse().ok()),
-            None => Some(next).filter(|_| keys.is_empty() && !flow.indexing),
+            None => Some(next).filter(|_| keys.is_empty() && (!flow.indexing || flow.ready_keys > 0)),
         })
     }
 

@@ -79,8 +79,11 @@ fn huge_stream(stream: &Stream, context: &Context) -> Verdict {
     Ok((usage.share() > 0.5).then(|| {
         let (key, resource) = (argument(&row.key, "KEY"), usage.resource);
         let evidence = format!("it takes {usage}, and more nodes cannot share one stream");
-        let remedy =
-            format!("trim it with `XTRIM {key} MAXLEN n`, partition it over several keys, or add {resource}");
+        // Without ACKED, the trim would drop entries that a group still has to process.
+        let acked = if row.group_count > 0 { " ACKED" } else { "" };
+        let remedy = format!(
+            "trim it with `XTRIM {key} MAXLEN n{acked}`, partition it over several keys, or add {resource}"
+        );
         Case::new(Warning, evidence, in_database(row.db, remedy))
     }))
 }
