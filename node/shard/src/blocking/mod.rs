@@ -310,7 +310,7 @@ impl Waiters {
     pub(crate) fn claims_due(&self, machine: &Machine, now_ms: u64) -> (BTreeSet<AwaitedKey>, Option<u64>) {
         let (mut due, mut next) = (BTreeSet::new(), None::<u64>);
         for (key, group, age) in self.claims.keys() {
-            match machine.in_database(key.0).claim_due_ms(&key.1, group, *age) {
+            match machine.in_database(key.0).next_claim_check_ms(now_ms, &key.1, group, *age) {
                 Some(at) if at <= now_ms => {
                     due.insert(key.clone());
                 }

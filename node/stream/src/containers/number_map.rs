@@ -88,7 +88,11 @@ impl<V: Clone> NumberMap<V> {
     /// Adds or replaces a value.
     pub(crate) fn insert(&mut self, number: u64, value: V) {
         let Some(page) = self.pages.get_mut(&(number / PAGE_NUMBERS)) else {
-            let page = Page { present: bit(number), values: Arc::new(alloc::vec![value]) };
+            // Numbers are mostly added in ascending order, so a page after the first one will probably fill up.
+            let mut values =
+                Vec::with_capacity(if self.len < PAGE_NUMBERS as usize { 1 } else { PAGE_NUMBERS as usize });
+            values.push(value);
+            let page = Page { present: bit(number), values: Arc::new(values) };
             self.pages.insert(number / PAGE_NUMBERS, page);
             self.len += 1;
             return;
@@ -112,7 +116,7 @@ impl<V: Clone> NumberMap<V> {
         self.len -= 1;
         if values.is_empty() {
             self.pages.remove(&(number / PAGE_NUMBERS));
-        } else if values.len() <= values.capacity() / 3 {
+        } else if values.len() <= values.capacity() / 4 {
             values.shrink_to_fit();
         }
         Some(value)

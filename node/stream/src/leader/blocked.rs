@@ -76,6 +76,16 @@ impl Machine {
         Some(if oldest.is_released() { 0 } else { oldest.delivered_ms.saturating_add(min_idle_ms) })
     }
 
+    /// Like [`Machine::claim_due_ms`], but may return an earlier time if that is still after `now_ms`. It then avoids a
+    /// search past the entries that their ordering keys hold back.
+    #[doc(hidden)]
+    pub fn next_claim_check_ms(&self, now_ms: u64, key: &Key, group: &[u8], min_idle_ms: u64) -> Option<u64> {
+        let indexed = Some(self.group(key, group).ok()?.1).filter(|group| group.index().is_some());
+        let earliest_ms =
+            indexed.and_then(|group| group.pending.oldest_ms()).map(|ms| ms.saturating_add(min_idle_ms));
+        earliest_ms.filter(|ms| *ms > now_ms).or_else(|| self.claim_due_ms(key, group, min_idle_ms))
+    }
+
     /// Returns the consumer, if any, that would read nothing although [`Machine::ready`] counts entries. That
     /// happens when all of them are retries that timed out at this consumer, and are offered to others first.
     /// Also returns the time at which the consumer can get them, in Unix milliseconds.

@@ -13,7 +13,7 @@ mod trial;
 
 pub use blocked::Ready;
 pub use consumption::DeliveryLimits;
-pub(crate) use index_limit::{KEY_BYTES, ROW_BYTES};
 pub use index_limit::{IndexAllowance, IndexForecast, IndexLimit, IndexShortage};
+pub(crate) use index_limit::{KEY_BYTES, ROW_BYTES};
 pub use memory_limit::{Forecast, MemoryLimit};
 pub use trial::{Trial, Tried};

@@ -321,13 +321,15 @@ impl EntryStore {
         self.piece_of(id)?.entry(id)
     }
 
-    /// Like [`EntryStore::entry`], but faster for an entry whose block is probably not in the CPU's cache.
-    pub(crate) fn scattered_entry(&self, id: EntryId) -> Option<Found<'_>> {
+    /// Like [`EntryStore::piece_of`], and also loads the entry's block into the CPU's cache.
+    pub(crate) fn prefetched_piece(&self, id: EntryId) -> Option<PieceRef<'_>> {
         let piece = self.piece_of(id)?;
-        if let PieceRef::Block(block) = piece {
+        if let PieceRef::Block(block) = piece
+            && self.open.as_ref().is_none_or(|open| open.first > id)
+        {
             block.prefetch(id);
         }
-        piece.entry(id)
+        Some(piece)
     }
 
     pub(crate) fn has(&self, id: EntryId) -> bool {

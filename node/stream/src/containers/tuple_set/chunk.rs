@@ -79,6 +79,8 @@ impl Frame {
 #[derive(Clone)]
 pub(crate) struct Chunk {
     frame: Frame,
+    /// The number of unused codes at the start of the buffer. A queue removes its first tuple by raising it.
+    skipped: u8,
     len: u8,
     codes: Arc<[u8]>,
 }
@@ -95,7 +97,22 @@ impl Chunk {
         for (at, tuple) in tuples.iter().enumerate() {
             bytes[at * width..][..WORD].copy_from_slice(&frame.encode(*tuple).0.to_le_bytes());
         }
-        Some(Chunk { frame, len: tuples.len() as u8, codes })
+        Some(Chunk { frame, skipped: 0, len: tuples.len() as u8, codes })
+    }
+
+    /// Returns a chunk that holds only `tuple`, which follows the tuples of this one. It expects further tuples like
+    /// those, and so seldom has to be encoded again while it fills up.
+    pub(super) fn successor(&self, tuple: Tuple) -> Chunk {
+        let Frame { bits, width, .. } = self.frame;
+        // The first number only rises. The others may also fall, unless their range started at 0.
+        let base = core::array::from_fn(|column| match column {
+            0 => tuple[0],
+            _ if self.frame.base[column] == 0 && tuple[column] >> bits[column] == 0 => 0,
+            _ => tuple[column].saturating_sub((1 << bits[column]) / 4),
+        });
+        let (frame, mut codes) = (Frame { base, bits, width }, buffer(usize::from(width) * ROWS_MAX / 4));
+        put_code(Arc::make_mut(&mut codes), 0, frame.mask(), frame.encode(tuple).0);
+        Chunk { frame, skipped: 0, len: 1, codes }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -104,7 +121,7 @@ impl Chunk {
 
     /// Whether both are unchanged clones of one chunk.
     pub(super) fn is_shared_with(&self, other: &Chunk) -> bool {
-        Arc::ptr_eq(&self.codes, &other.codes) && self.len == other.len
+        Arc::ptr_eq(&self.codes, &other.codes) && (self.skipped, self.len) == (other.skipped, other.len)
     }
 
     #[inline]
@@ -149,14 +166,20 @@ impl Chunk {
             return false;
         }
         let (width, mask) = (usize::from(self.frame.width), self.frame.mask());
-        let (start, end) = (at * width, self.len() * width);
-        if end + width + WORD > self.codes.len() {
-            let mut larger = buffer(width * capacity_for(self.len()));
-            Arc::make_mut(&mut larger)[..end].copy_from_slice(&self.codes[..end]);
-            self.codes = larger;
+        if self.offset(self.len() + 1) + WORD > self.codes.len() {
+            let is_appending = at == self.len() && self.len() >= ROWS_MAX / 4 && self.skipped == 0;
+            let mut larger = buffer(
+                width * if is_appending { (2 * self.len()).min(ROWS_MAX) } else { capacity_for(self.len()) },
+            );
+            Arc::make_mut(&mut larger)[..self.len() * width]
+                .copy_from_slice(&self.codes[self.offset(0)..self.offset(self.len())]);
+            (self.codes, self.skipped) = (larger, 0);
         }
+        let (start, end) = (self.offset(at), self.offset(self.len()));
         let bytes = Arc::make_mut(&mut self.codes);
-        bytes.copy_within(start..end, start + width);
+        if start < end {
+            bytes.copy_within(start..end, start + width);
+        }
         put_code(bytes, start, mask, code);
         self.len += 1;
         true
@@ -167,7 +190,8 @@ impl Chunk {
     pub(super) fn replace(&mut self, from: usize, to: usize, tuple: Tuple) -> bool {
         let (code, true) = self.frame.encode(tuple) else { return false };
         let (width, mask) = (usize::from(self.frame.width), self.frame.mask());
-        let bytes = Arc::make_mut(&mut self.codes);
+        let start = self.offset(0);
+        let bytes = &mut Arc::make_mut(&mut self.codes)[start..];
         let at = if to > from { to - 1 } else { to };
         if at > from {
             bytes.copy_within((from + 1) * width..to * width, from * width);
@@ -180,21 +204,34 @@ impl Chunk {
 
     /// Removes the tuple at `at`. The caller must discard the chunk if that was its only one.
     pub(super) fn remove(&mut self, at: usize) {
-        let width = usize::from(self.frame.width);
-        let rest = (at + 1) * width..self.len() * width;
-        Arc::make_mut(&mut self.codes).copy_within(rest, at * width);
+        let (width, here) = (usize::from(self.frame.width), self.offset(at));
+        let (before, after) = (self.offset(0)..here, here + width..self.offset(self.len()));
+        if before.len() <= after.len() {
+            if at > 0 {
+                Arc::make_mut(&mut self.codes).copy_within(before.clone(), before.start + width);
+            }
+            self.skipped += 1;
+        } else if !after.is_empty() {
+            Arc::make_mut(&mut self.codes).copy_within(after, here);
+        }
         self.len -= 1;
+    }
+
+    /// Where the code at the position `at` starts in the buffer.
+    #[inline]
+    fn offset(&self, at: usize) -> usize {
+        (usize::from(self.skipped) + at) * usize::from(self.frame.width)
     }
 
     #[inline]
     fn code(&self, at: usize) -> u64 {
-        word_at(&self.codes, at * usize::from(self.frame.width)) & self.frame.mask()
+        word_at(&self.codes, self.offset(at)) & self.frame.mask()
     }
 }
 
 /// How many tuples a growing chunk has room for.
 fn capacity_for(len: usize) -> usize {
-    (len + len / 4 + 8).min(ROWS_MAX)
+    len + len / 4 + 8
 }
 
 fn buffer(bytes: usize) -> Arc<[u8]> {

@@ -33,18 +33,15 @@ impl TupleSet {
         self.len
     }
 
+    #[inline]
     pub(crate) fn first(&self) -> Option<Tuple> {
         self.chunks.first()?.1.get(0)
     }
 
     /// The lowest tuple that is not below `from`.
     pub(crate) fn ceiling(&self, from: Tuple) -> Option<Tuple> {
-        self.seeker().ceiling(from)
-    }
-
-    /// Returns a value that makes a series of nearby, ascending searches cheap.
-    pub(crate) fn seeker(&self) -> Seeker<'_> {
-        Seeker { set: self, chunk: None }
+        let near = self.chunks.floor(&from).and_then(|(_, chunk)| chunk.get(chunk.position(from)));
+        near.or_else(|| self.chunks.after(&from)?.1.get(0))
     }
 
     /// The lowest third number of the tuples that start with `a` and `b`.
@@ -77,7 +74,8 @@ impl TupleSet {
         self.len += 1;
         if at == ROWS_MAX {
             // Start a new chunk instead of splitting, so that ascending tuples leave the chunks full.
-            self.store(tuple, &[tuple], true);
+            let next = chunk.successor(tuple);
+            self.chunks.insert(tuple, next);
         } else if !chunk.insert(at, tuple) {
             let mut tuples = chunk.to_vec();
             tuples.insert(at, tuple);
@@ -91,14 +89,20 @@ impl TupleSet {
         self.remove_near(tuple, |found| found == tuple).is_some()
     }
 
+    /// Returns the lowest tuple that is not below `from`, and removes it if `wanted` accepts it.
+    pub(crate) fn take_ceiling(&mut self, from: Tuple, wanted: impl Fn(Tuple) -> bool) -> Option<Tuple> {
+        // If that fails, the tuple may be the first of the next chunk.
+        self.remove_near(from, &wanted)
+            .or_else(|| self.ceiling(from).inspect(|found| _ = wanted(*found) && self.remove(*found)))
+    }
+
     /// Removes the lowest tuple that starts with `a` and `b`, if `wanted` accepts its third number. Returns that number
     /// in either case.
     pub(crate) fn take(&mut self, a: u64, b: u64, wanted: impl Fn(u64) -> bool) -> Option<u64> {
-        if let Some([.., c]) = self.remove_near([a, b, 0], |found| found[..2] == [a, b] && wanted(found[2])) {
-            return Some(c);
-        }
-        // The tuple may be the first of the next chunk.
-        self.get(a, b).inspect(|c| _ = wanted(*c) && self.remove([a, b, *c]))
+        let is_match = |[x, y, _]: Tuple| (x, y) == (a, b);
+        self.take_ceiling([a, b, 0], |found| is_match(found) && wanted(found[2]))
+            .filter(|found| is_match(*found))
+            .map(|found| found[2])
     }
 
     /// Removes `old` and inserts `new`, and returns whether each changed the set. This is cheap if they are close.
@@ -235,29 +239,6 @@ impl TupleSet {
     }
 }
 
-/// See [`TupleSet::seeker`].
-pub(crate) struct Seeker<'a> {
-    set: &'a TupleSet,
-    /// The chunk of the last result.
-    chunk: Option<&'a Chunk>,
-}
-
-impl Seeker<'_> {
-    /// The lowest tuple that is not below `from`, which must not be below that of an earlier call.
-    pub(crate) fn ceiling(&mut self, from: Tuple) -> Option<Tuple> {
-        let within = |chunk: Option<&Chunk>| chunk.and_then(|chunk| chunk.get(chunk.position(from)));
-        if let Some(found) = within(self.chunk) {
-            return Some(found);
-        }
-        self.chunk = self.set.chunks.floor(&from).map(|(_, chunk)| chunk);
-        if let Some(found) = within(self.chunk) {
-            return Some(found);
-        }
-        self.chunk = self.set.chunks.after(&from).map(|(_, chunk)| chunk);
-        self.chunk?.get(0)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -306,10 +287,7 @@ mod tests {
                     _ => prop_assert_eq!(set.remove(near), model.remove(&near)),
                 }
                 prop_assert_eq!((set.len(), set.first()), (model.len() as u64, model.first().copied()));
-                let mut seeker = set.seeker();
-                for from in [one.min(other), one.max(other)] {
-                    prop_assert_eq!(seeker.ceiling(from), model.range(from..).next().copied());
-                }
+                prop_assert_eq!(set.ceiling(other), model.range(other..).next().copied());
                 prop_assert!(set.iter_from(other).eq(model.range(other..).copied()));
                 let changed = model.symmetric_difference(&old_model).map(|tuple| (*tuple, model.contains(tuple)));
                 prop_assert!(set.differences(Some(&old)).eq(changed));

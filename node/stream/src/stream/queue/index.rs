@@ -2,6 +2,7 @@
 
 use crate::containers::CowMap;
 use crate::stream::{EntryStore, Group, Stream};
+use alloc::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use weir_types::EntryId;
@@ -162,6 +163,33 @@ impl Stream {
         change: impl FnMut(&EntryStore, &mut Group),
     ) {
         self.change_groups_in(|index| &index.indexes, select, change)
+    }
+
+    /// A shortcut for appends. If all indexed groups are at the cursor `from` and know all their keys, calls `admit` on
+    /// each and returns `true`. `admit` must move the cursor to `to`, and change no fact but the group's memory.
+    pub(super) fn advance_current_indexes(
+        &mut self,
+        from: EntryId,
+        to: EntryId,
+        admit: impl Fn(&EntryStore, &mut Group),
+    ) -> bool {
+        let Some(delivery) = &mut self.delivery else { return true };
+        let GroupIndex { cursors, indexes, with_unknown_keys, .. } = &delivery.groups;
+        if cursors.is_empty() {
+            return true;
+        } else if *with_unknown_keys > 0 || cursors.first() != Some((&from, &(indexes.len() as u64))) {
+            return false;
+        }
+        let index = &mut Arc::make_mut(delivery).groups;
+        let bytes = |group: &Group| group.flow.as_ref().map_or(0, |flow| flow.memory_bytes());
+        for (name, ()) in index.indexes.iter() {
+            let Some(group) = self.groups.get_mut(name).map(Arc::make_mut) else { continue };
+            index.flow_bytes -= bytes(group);
+            admit(&self.entries, group);
+            index.flow_bytes += bytes(group);
+        }
+        // This is the map's only key, so changing it keeps the order.
+        index.cursors.get_pair_mut(&from).map(|(cursor, _)| *cursor = to).is_some()
     }
 
     fn groups_in(&self, names: fn(&GroupIndex) -> &Names) -> impl Iterator<Item = (&Bytes, &Group)> {

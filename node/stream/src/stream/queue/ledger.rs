@@ -139,7 +139,12 @@ impl Stream {
         let (retains, range) = (self.unacked().is_some(), (first, last.min(self.entries.last_id)));
         let is_bounded = self.has_filters();
         // A group that has not admitted the entries may still reject them, and then only this record lets them go.
-        let is_awaited = is_bounded && self.slowest_index().is_some_and(|cursor| cursor < range.1);
+        // The same holds for entries that no group needs any more, as after a read with NOACK.
+        let is_awaited = is_bounded
+            && retains
+            && (self.slowest_index().is_some_and(|cursor| cursor < range.1)
+                || !self.is_held(range.0)
+                || !self.is_held(range.1));
         let (entries, ledger) = self.ledger_mut();
         let has_grown_too_large =
             |set: &IdSet, before: usize| is_bounded && set.0.len() > before.max(FILTERED_RANGES_MAX);
@@ -180,7 +185,11 @@ impl Stream {
             .map(|(_, group)| group.last_delivered_id);
         let Some(ahead) = cursors.min().map(|cursor| ids_after(cursor, EntryId::MAX)) else { return };
         match self.unacked() {
-            Some(_) => self.add_skipped([ahead]),
+            Some(_) => {
+                self.add_skipped([ahead]);
+                // The filter may now reject entries that other groups have finished.
+                self.search_again_from(ahead.0);
+            }
             None => self.add_skipped(self.unfinished_runs(ahead, ROWS_EXAMINED_MAX)),
         }
     }

@@ -121,7 +121,8 @@ impl Group {
     ) -> impl Iterator<Item = (EntryId, Nack)> + 'a {
         // This is `None` if `min_idle_ms` reaches back before time 0. No delivery is that old.
         let latest_ms = now_ms.checked_sub(min_idle_ms);
-        let sorted = self.flow.as_ref().and_then(|flow| flow.few_open_in_flight()).map(|ids| {
+        let flow = self.flow.as_ref().filter(|_| self.pending.oldest_ms() <= latest_ms);
+        let sorted = flow.and_then(|flow| flow.few_open_in_flight()).map(|ids| {
             let rows = ids.filter_map(|id| Some((id, self.pending.get(id)?)));
             let mut rows = Vec::from_iter(rows.filter(|(_, row)| Some(row.delivered_ms) <= latest_ms));
             rows.sort_unstable_by_key(|(id, row)| (row.delivered_ms, *id));
@@ -361,10 +362,11 @@ impl Delivery<'_> {
         }
         if self.unit.want_reply {
             taken.sort_unstable_by_key(|(id, _)| *id);
-            for (entry, before) in
-                taken.into_iter().filter_map(|(id, before)| Some((entries.scattered_entry(id)?, before)))
-            {
-                self.show(&entry, before);
+            let pieces = Vec::from_iter(taken.iter().map(|(id, _)| entries.prefetched_piece(*id)));
+            for ((id, before), piece) in taken.into_iter().zip(pieces) {
+                if let Some(entry) = piece.and_then(|piece| piece.entry(id)) {
+                    self.show(&entry, before);
+                }
             }
         }
     }
@@ -438,7 +440,7 @@ impl Delivery<'_> {
 
 /// Subtracts the sizes of the `taken` entries from `budget`.
 fn measure(entries: &EntryStore, taken: &[(EntryId, Option<u64>)], budget: &mut Budget) {
-    taken.iter().for_each(|(id, _)| budget.spend_bytes(entries.scattered_entry(*id).as_ref()));
+    taken.iter().for_each(|(id, _)| budget.spend_bytes(entries.entry(*id).as_ref()));
 }
 
 /// Returns the consumer's own pending entries after the ID `after`.

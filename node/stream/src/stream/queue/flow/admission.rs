@@ -41,7 +41,7 @@ impl Flow {
     /// Estimates the memory that admission has added, and that is freed as entries finish and leave the window of
     /// KEYRATE. It excludes the settings, the paused keys, and the entries whose keys are unknown.
     pub(crate) fn working_bytes(&self) -> u64 {
-        let (rows, keys) = (self.by_tag.len() + self.key_usage.len(), self.keys.len() as u64);
+        let (rows, keys) = (self.tracked() + self.key_usage.len(), self.keys.len() as u64);
         let key_bytes = KEY_BYTES + self.key_bytes / keys.max(1);
         let known_rows = rows.saturating_sub(self.unknown.iter().sum());
         known_rows * ROW_BYTES + keys.saturating_sub(self.pauses()) * key_bytes
@@ -61,7 +61,7 @@ impl Flow {
         if tag.stage == Stage::Dead && placed.key.is_none() {
             self.retag(id, Some(tag), None);
         } else if tag.stage != Stage::Queued
-            || self.by_tag.ceiling([tag.encode(), 0, 0]) == Some([tag.encode(), id.ms, id.seq])
+            || self.by_tag.ceiling(tag.row(EntryId::MIN)) == Some(tag.row(id))
         {
             let to = self.tag_for(placed, tag.stage, now_ms);
             self.retag(id, Some(tag), Some(to));
@@ -184,15 +184,21 @@ impl Stream {
         if self.delivery.is_none() {
             return;
         }
+        let admit = |entries: &EntryStore, group: &mut Group| {
+            if let Some(flow) = group.index() {
+                let placed = flow.place(fields.iter().map(AsRef::as_ref));
+                group.enqueue(entries, id, &placed, now_ms);
+            }
+        };
+        if self.advance_current_indexes(last_id, id, admit) {
+            return;
+        }
         let may_admit = |group: &Group| {
             group.last_delivered_id < id && group.index().is_some_and(|flow| !flow.has_queued_without_key())
         };
         self.change_indexes(may_admit, |entries, group| {
-            let is_next =
-                group.last_delivered_id >= last_id || !entries.has_more_after(group.last_delivered_id, 1);
-            if let Some(flow) = group.index().filter(|_| is_next) {
-                let placed = flow.place(fields.iter().map(AsRef::as_ref));
-                group.enqueue(entries, id, &placed, now_ms);
+            if group.last_delivered_id >= last_id || !entries.has_more_after(group.last_delivered_id, 1) {
+                admit(entries, group);
             }
         });
     }

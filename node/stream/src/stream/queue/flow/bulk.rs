@@ -4,7 +4,7 @@
 //! old tables are returned, so that the caller can free them outside apply.
 
 use super::Flow;
-use super::key::KeyState;
+use super::key::{KeyState, Lane, ShortId};
 use super::summary::{Standing, SummaryRevision};
 use super::tag::{STAGES, Stage, Tag, UNKNOWN, id_of};
 use crate::command::{Limits, PRIORITIES, SchedulerState};
@@ -44,9 +44,8 @@ impl Flow {
     /// Removes the queued entries up to `last`.
     pub(super) fn drop_queued(&mut self, last: EntryId) -> Option<FlowDebris> {
         self.queued.first().filter(|first| id_of(*first) <= last)?;
-        let few = REMOVALS_FEW
-            + self.by_tag.len() / ENTRIES_PER_REMOVAL
-            + self.keys.len() as u64 / KEYS_PER_REMOVAL;
+        let few =
+            REMOVALS_FEW + self.tracked() / ENTRIES_PER_REMOVAL + self.keys.len() as u64 / KEYS_PER_REMOVAL;
         let mut rows = self.queued.iter().take_while(|row| id_of(*row) <= last);
         let (some, more) = (Vec::from_iter(rows.by_ref().take(few as usize)), rows.next());
         drop(rows);
@@ -72,10 +71,17 @@ impl Flow {
         let dropped = dropped.iter().filter_map(|(tag, count)| Some((Tag::decode(*tag)?, *count)));
         dropped.clone().for_each(|(tag, count)| self.count_rows(tag, -i64::from(count)));
         let mut dropped = dropped.filter(|(tag, _)| tag.key != UNKNOWN).peekable();
+        let mut lost_heads = [0; PRIORITIES];
         self.revise_keys(&old, |number, key| {
             let (mut lost, mut all_lost) = ([0; PRIORITIES], 0);
             while let Some((tag, count)) = dropped.next_if(|(tag, _)| tag.key == number) {
                 (lost[tag.level.index()], all_lost) = (count, all_lost + u64::from(count));
+            }
+            let loses_head = |lane: &Lane| lane.head.get().is_some_and(|head| head <= last);
+            for level in key.lanes.iter().filter(|lane| loses_head(lane)).map(|lane| lane.level.index()) {
+                lost[level] += 1;
+                lost_heads[level] += 1;
+                all_lost += 1;
             }
             if all_lost == 0 {
                 return Revision::Keep;
@@ -83,24 +89,27 @@ impl Flow {
                 return Revision::Remove;
             }
             let mut key = key.clone();
-            key.lanes
-                .iter_mut()
-                .for_each(|lane| lane.counts[Stage::Queued as usize] -= lost[lane.level.index()]);
+            for lane in key.lanes.iter_mut() {
+                lane.counts[Stage::Queued as usize] -= lost[lane.level.index()];
+                lane.head = if loses_head(lane) { ShortId::NONE } else { lane.head };
+            }
             Revision::Replace(key)
         });
+        self.queued_by_level.iter_mut().zip(lost_heads).for_each(|(queued, lost)| *queued -= lost);
         Some(old.into_debris())
     }
 
-    /// Replaces the limits, but not KEYFIELD.
+    /// Replaces the limits, and keeps the keys.
     pub(super) fn replace_limits(&mut self, limits: Limits) -> Option<FlowDebris> {
-        let of_keys = |limits: &Limits| (limits.per_key, limits.key_rate.count);
+        let of_keys = |limits: &Limits| (limits.per_key, limits.key_rate.count, limits.key_field.is_some());
         let changes_keys = of_keys(&limits) != of_keys(&self.state.limits) && self.keys.len() > 0;
         let old = changes_keys.then(|| self.clone());
         self.state.limits = limits;
         let old = old?;
+        let reranks = self.ranking() != old.ranking();
         self.revise_keys(&old, |_, key| {
             // A key with one lane that has started nothing is ready under any limits.
-            let is_affected = key.used > 0 || key.lanes.len() > 1 || key.counts().pending() > 0;
+            let is_affected = reranks || key.used > 0 || key.lanes.len() > 1 || key.counts().pending() > 0;
             if is_affected { Revision::Replace(key.clone()) } else { Revision::Keep }
         });
         Some(old.into_debris())
@@ -112,7 +121,7 @@ impl Flow {
         let (mut summary, mut removed, mut key_bytes) =
             (SummaryRevision::default(), Vec::new(), self.key_bytes);
         let standing =
-            |flow: &Flow, number, key: &KeyState| Standing::of(&flow.gate_of(number, key), flow.is_level7());
+            |flow: &Flow, number, key: &KeyState| Standing::of(&flow.gate_of(number, key), flow.ranking());
         self.keys = old.keys.revised(|number, key| {
             let mut revision = revise(number, key);
             match &mut revision {

@@ -1,7 +1,7 @@
 //! Decides which entries one ordering key may deliver, given its pause, PERKEY and KEYRATE.
 
-use super::key::{Counts, KeyState};
-use super::tag::{Level, Stage, Tag};
+use super::key::{Counts, KeyState, Lane};
+use super::tag::{Stage, Tag};
 use crate::command::{Limits, PRIORITIES};
 use crate::containers::TupleSet;
 use weir_types::EntryId;
@@ -53,27 +53,37 @@ impl<'a> Gate<'a> {
         !self.is_paused() && !self.is_throttled()
     }
 
-    /// The first entry in `stage` of the lane at `level`.
-    pub(super) fn first_in(&self, level: Level, stage: Stage) -> Option<(EntryId, Tag)> {
-        let tag = Tag { key: self.number, level, stage };
-        let [found, ms, seq] = self.by_tag.ceiling([tag.encode(), 0, 0])?;
-        (found == tag.encode()).then(|| (EntryId::new(ms, seq), tag))
+    /// The first entry in `stage` of one of the key's lanes.
+    #[inline]
+    fn first_in(&self, lane: &Lane, stage: Stage) -> Option<(EntryId, Tag)> {
+        let tag = Tag { key: self.number, level: lane.level, stage };
+        if let Some(head) = lane.head.get().filter(|_| stage == Stage::Queued) {
+            return Some((head, tag));
+        }
+        let inline = self.key.inline(lane.level, stage);
+        let row =
+            (lane.count(stage) > inline.is_some().into()).then(|| self.by_tag.ceiling(tag.row(EntryId::MIN)));
+        let first =
+            row.flatten().map(|[_, ms, seq]| EntryId::new(ms, seq)).into_iter().chain(inline).min()?;
+        Some((first, tag))
     }
 
     /// The key's first entry in `stage`, at any level.
+    #[inline]
     pub(super) fn first(&self, stage: Stage) -> Option<(EntryId, Tag)> {
-        let mut seeker = self.by_tag.seeker();
-        let firsts = self.key.lanes.iter().filter(|lane| lane.count(stage) > 0).filter_map(|lane| {
-            let tag = Tag { key: self.number, level: lane.level, stage };
-            let [_, ms, seq] = seeker.ceiling([tag.encode(), 0, 0])?;
-            Some((EntryId::new(ms, seq), tag))
-        });
-        firsts.min_by_key(|(id, _)| *id)
+        let lanes = self.key.lanes.iter().filter(|lane| lane.count(stage) > 0);
+        lanes.filter_map(|lane| self.first_in(lane, stage)).min_by_key(|(id, _)| *id)
     }
 
-    /// The entry in `stage` that is delivered when the lane at `level` has its turn.
-    pub(super) fn head(&self, level: Level, stage: Stage) -> Option<(EntryId, Tag)> {
-        if self.is_ordered() { self.first(stage) } else { self.first_in(level, stage) }
+    /// The entry in `stage` that is delivered when `lane` has its turn. A lane that has none in that stage lends its turn
+    /// to the key's other lanes.
+    #[inline]
+    pub(super) fn head(&self, lane: &Lane, stage: Stage) -> Option<(EntryId, Tag)> {
+        if self.is_ordered() || lane.count(stage) == 0 {
+            self.first(stage)
+        } else {
+            self.first_in(lane, stage)
+        }
     }
 
     /// The number of queued entries that PERKEY allows to be delivered now.
@@ -93,25 +103,27 @@ impl<'a> Gate<'a> {
     /// For each lane, in their order, the stage of the entry that it can deliver now.
     ///
     /// An ordered key is ready only in its most urgent lane that has waiting entries, although it may then deliver an
-    /// earlier entry of another lane.
+    /// earlier entry of another lane. Likewise, if retries use up PERKEY, they inherit the level of the queued entries
+    /// that wait for them.
+    #[inline]
     pub(super) fn readiness(&self) -> [Option<Stage>; PRIORITIES] {
         let mut readiness = [None; PRIORITIES];
-        if !self.is_open() {
+        let (has_room, has_retries) = (self.room() > 0, self.counts.of(Stage::Parked) > 0);
+        if !(has_room || has_retries) || !self.is_open() {
             return readiness;
         }
-        let (has_room, is_ordered) = (self.room() > 0, self.is_ordered());
         for (lane, next) in self.key.lanes.iter().zip(&mut readiness) {
             let (queued, parked) = (lane.count(Stage::Queued), lane.count(Stage::Parked));
             if queued + parked == 0 {
                 continue;
             }
-            let has_retries = if is_ordered { self.counts.of(Stage::Parked) > 0 } else { parked > 0 };
-            if has_retries && self.head(lane.level, Stage::Parked).is_some_and(|(id, _)| self.may_retry(id)) {
+            let offers_retry = parked > 0 || has_retries && !has_room;
+            if offers_retry && self.head(lane, Stage::Parked).is_some_and(|(id, _)| self.may_retry(id)) {
                 *next = Some(Stage::Parked);
             } else if has_room && queued > 0 {
                 *next = Some(Stage::Queued);
             }
-            if is_ordered {
+            if self.is_ordered() {
                 break;
             }
         }

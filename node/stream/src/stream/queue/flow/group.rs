@@ -1,5 +1,7 @@
 //! Applies flow control to a group's deliveries, pending list and cursor.
 
+use super::gate::Gate;
+use super::key::Lane;
 use super::tag::{Level, Stage, Tag, id_of};
 use super::turns::{Demand, Reader};
 use super::{Flow, FlowDebris};
@@ -16,6 +18,8 @@ const CLOSED_FEW: u64 = 32;
 /// The maximum number of old deliveries that a change of the limits removes from the rate windows. Sweeps remove the
 /// rest.
 const FORGOTTEN_MAX: usize = 1024;
+
+const UNKNOWN_IN_FLIGHT: Tag = Tag::unknown(Stage::InFlight);
 
 fn stage_of(row: Nack) -> Stage {
     match row.is_released() {
@@ -42,7 +46,7 @@ impl Flow {
         self.end_grace(id);
         let Some(stage) = row.map(stage_of) else { return self.finish(id) };
         let from = self.tag_of(id);
-        self.retag(id, from, Some(Tag { stage, ..from.unwrap_or(Tag::unknown(stage)) }));
+        self.retag(id, from, Some(Tag { stage, ..from.unwrap_or(UNKNOWN_IN_FLIGHT) }));
     }
 
     /// Keeps a parked retry from the consumer at which it timed out until `until_ms`.
@@ -71,12 +75,16 @@ impl Flow {
         let are_few = totals.closed_in_flight > CLOSED_FEW.max(totals.open_in_flight) && !self.is_level7();
         let gates =
             self.summary.running.as_ref().filter(|_| are_few)?.iter().filter_map(|row| self.gate(row[0]));
-        Some(gates.flat_map(move |gate| {
-            let (key, lanes) =
-                (gate.number, gate.key.lanes.iter().filter(|lane| lane.count(Stage::InFlight) > 0));
-            lanes.flat_map(move |lane| {
-                self.entries_with(Tag { key, level: lane.level, stage: Stage::InFlight })
-            })
+        Some(gates.flat_map(move |Gate { number, key, .. }| {
+            let in_table = move |lane: &&Lane| {
+                lane.count(Stage::InFlight) > key.inline(lane.level, Stage::InFlight).is_some().into()
+            };
+            let tags = key.lanes.iter().filter(in_table).map(move |lane| Tag {
+                key: number,
+                level: lane.level,
+                stage: Stage::InFlight,
+            });
+            tags.flat_map(|tag| self.entries_with(tag)).chain(key.in_flight.0.get())
         }))
     }
 }
@@ -172,9 +180,9 @@ impl Group {
     /// Counts a delivery towards RATE and KEYRATE, and records that the entry's lane has had its turn.
     pub(crate) fn count_delivery(&mut self, id: EntryId, now_ms: u64) {
         if let Some(flow) = self.flow.as_deref_mut() {
-            let tag = flow.tag_of(id).unwrap_or(Tag::unknown(Stage::InFlight));
+            let tag = flow.tag_of(id).unwrap_or(UNKNOWN_IN_FLIGHT);
             let turn = flow.spend(tag.key, now_ms);
-            flow.change_key(tag.key, |key| turn.apply(key, tag.level));
+            flow.change_key(tag.key, |key| turn.apply(key, &[tag.level]));
         }
     }
 

@@ -1,11 +1,36 @@
 //! The state of one ordering key, and of its lanes.
+//!
+//! A key's entries are rows of [`super::Flow::by_tag`], except that it holds the first queued entry of each lane, and one
+//! entry in flight, itself. Most deliveries and acknowledgements therefore need no search of that table. Which entries a
+//! key holds itself depends on its history, and affects no outcome.
 
-use super::tag::{Level, STAGES, Stage};
+use super::tag::{Level, STAGES, Stage, Tag};
+use crate::containers::{Tuple, TupleSet};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use core::ops::{Deref, DerefMut};
 use siphasher::sip::SipHasher13;
+use weir_types::EntryId;
 
-/// The entries of one key at one priority level. The entries themselves are in [`super::Flow::by_tag`].
+/// An optional entry ID in twelve bytes. An ID with a very large sequence number does not fit.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct ShortId([u32; 3]);
+
+impl ShortId {
+    pub(super) const NONE: ShortId = ShortId([0, 0, u32::MAX]);
+
+    /// Returns `None` if `id` does not fit.
+    fn of(id: EntryId) -> Option<ShortId> {
+        let seq = u32::try_from(id.seq).ok().filter(|seq| *seq < u32::MAX)?;
+        Some(ShortId([(id.ms >> 32) as u32, id.ms as u32, seq]))
+    }
+
+    pub(super) fn get(self) -> Option<EntryId> {
+        let [high, low, seq] = self.0;
+        (seq < u32::MAX).then(|| EntryId::new(u64::from(high) << 32 | u64::from(low), seq.into()))
+    }
+}
+
+/// The entries of one key at one priority level.
 #[derive(Clone, Copy)]
 pub(super) struct Lane {
     pub(super) level: Level,
@@ -15,13 +40,15 @@ pub(super) struct Lane {
     pub(super) passed: u16,
     /// The number of the lane's entries in each stage.
     pub(super) counts: [u32; STAGES.len()],
+    /// The lane's first queued entry, if that is not in the table.
+    pub(super) head: ShortId,
     /// The stage of the entry that the lane can deliver next, or `None` if it is not ready.
     pub(super) next: Option<Stage>,
 }
 
 impl Lane {
     pub(super) fn new(level: Level, turn: u64) -> Lane {
-        Lane { level, turn, passed: 0, counts: [0; STAGES.len()], next: None }
+        Lane { level, turn, passed: 0, counts: [0; STAGES.len()], head: ShortId::NONE, next: None }
     }
 
     pub(super) fn count(&self, stage: Stage) -> u64 {
@@ -78,6 +105,8 @@ pub(super) struct KeyState {
     /// The number of the key's deliveries within the window of KEYRATE.
     pub(super) used: u32,
     pub(super) lanes: Lanes,
+    /// An entry in flight that is not in the table, and its level.
+    pub(super) in_flight: (ShortId, Level),
 }
 
 /// The hash by which a key's name is found. It is not stored, and affects no outcome.
@@ -86,8 +115,62 @@ pub(super) fn hash(name: Option<&[u8]>) -> u32 {
 }
 
 impl KeyState {
-    pub(super) fn new(name: Option<&[u8]>, lanes: Lanes) -> KeyState {
-        KeyState { name: name.map(Arc::from), hash: hash(name), paused_until_ms: 0, used: 0, lanes }
+    /// `hash` must be the [`hash`] of `name`.
+    pub(super) fn new(name: Option<&[u8]>, hash: u32, lanes: Lanes) -> KeyState {
+        let in_flight = (ShortId::NONE, Level::DEFAULT);
+        KeyState { name: name.map(Arc::from), hash, paused_until_ms: 0, used: 0, lanes, in_flight }
+    }
+
+    /// Adds an entry with `tag`. A new lane starts at `turn`.
+    #[inline]
+    pub(super) fn add(&mut self, by_tag: &mut TupleSet, id: EntryId, tag: Tag, turn: u64) {
+        let lane = self.lane_mut(tag.level, turn);
+        let (count, short) = (&mut lane.counts[tag.stage as usize], ShortId::of(id));
+        *count = count.wrapping_add(1);
+        match (tag.stage, short) {
+            (Stage::Queued, Some(short)) if *count == 1 => return lane.head = short,
+            (Stage::Queued, _) => {
+                if let Some(head) = lane.head.get().filter(|head| id < *head) {
+                    by_tag.insert(tag.row(head));
+                    lane.head = ShortId::NONE;
+                }
+            }
+            (Stage::InFlight, Some(short)) if self.in_flight.0 == ShortId::NONE => {
+                return self.in_flight = (short, tag.level);
+            }
+            _ => {}
+        }
+        by_tag.insert(tag.row(id));
+    }
+
+    /// Removes an entry that was added with `tag`.
+    #[inline]
+    pub(super) fn remove(&mut self, by_tag: &mut TupleSet, id: EntryId, tag: Tag) {
+        let is_inline = self.inline(tag.level, tag.stage) == Some(id);
+        if !is_inline {
+            by_tag.remove(tag.row(id));
+        } else if tag.stage == Stage::InFlight {
+            self.in_flight.0 = ShortId::NONE;
+        }
+        let Some(lane) = self.lanes.iter_mut().find(|lane| lane.level == tag.level) else { return };
+        let count = &mut lane.counts[tag.stage as usize];
+        *count = count.wrapping_sub(1);
+        if tag.stage == Stage::Queued && (is_inline || lane.head == ShortId::NONE) {
+            let short = |[_, ms, seq]: Tuple| ShortId::of(EntryId::new(ms, seq));
+            let next =
+                (*count > 0).then(|| by_tag.take_ceiling(tag.row(EntryId::MIN), |row| short(row).is_some()));
+            lane.head = next.flatten().and_then(short).unwrap_or(ShortId::NONE);
+        }
+    }
+
+    /// The entry in `stage` of the lane at `level` that the key holds itself.
+    #[inline]
+    pub(super) fn inline(&self, level: Level, stage: Stage) -> Option<EntryId> {
+        match stage {
+            Stage::Queued => self.lane(level)?.head.get(),
+            Stage::InFlight if self.in_flight.1 == level => self.in_flight.0.get(),
+            _ => None,
+        }
     }
 
     pub(super) fn lane(&self, level: Level) -> Option<&Lane> {
@@ -95,16 +178,23 @@ impl KeyState {
     }
 
     /// Returns the lane of `level`, and creates it with `turn` if necessary.
+    #[inline]
     pub(super) fn lane_mut(&mut self, level: Level, turn: u64) -> &mut Lane {
         let at = self.lanes.iter().take_while(|lane| lane.level < level).count();
         if self.lanes.get(at).is_none_or(|lane| lane.level != level) {
-            let (before, after) = self.lanes.split_at(at);
-            self.lanes = [before, &[Lane::new(level, turn)], after].concat().into();
+            self.insert_lane(at, Lane::new(level, turn));
         }
         &mut self.lanes[at]
     }
 
+    #[cold]
+    fn insert_lane(&mut self, at: usize, lane: Lane) {
+        let (before, after) = self.lanes.split_at(at);
+        self.lanes = [before, &[lane], after].concat().into();
+    }
+
     /// The number of the key's entries in each stage.
+    #[inline]
     pub(super) fn counts(&self) -> Counts {
         match &self.lanes {
             Lanes::One(lane) => Counts(lane.counts),

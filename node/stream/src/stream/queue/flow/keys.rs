@@ -2,7 +2,7 @@
 
 use super::gate::Gate;
 use super::key::{KeyState, Lane, Lanes, hash};
-use super::summary::Standing;
+use super::summary::{Ranking, Standing};
 use super::tag::{Level, Stage, Tag, UNKNOWN};
 use super::{Flow, level7};
 use crate::containers::TupleSet;
@@ -17,12 +17,24 @@ impl Flow {
         Gate::new(number, key, &self.state.limits, &self.by_tag)
     }
 
+    pub(super) fn ranking(&self) -> Ranking {
+        match (self.is_level7(), self.is_keyed()) {
+            (true, _) => Ranking::Level7,
+            (false, true) => Ranking::Fair,
+            (false, false) => Ranking::Constant,
+        }
+    }
+
     pub(super) fn standing(&self, number: u64) -> Option<Standing> {
-        Some(Standing::of(&self.gate(number)?, self.is_level7()))
+        Some(Standing::of(&self.gate(number)?, self.ranking()))
     }
 
     pub(super) fn find_key(&self, name: Option<&[u8]>) -> Option<u64> {
-        let (hash, mut from) = (u64::from(hash(name)), 0);
+        self.find_hashed_key(name, hash(name))
+    }
+
+    fn find_hashed_key(&self, name: Option<&[u8]>, hash: u32) -> Option<u64> {
+        let (hash, mut from) = (u64::from(hash), 0);
         loop {
             let [_, number, _] = self.by_name.ceiling([hash, from, 0]).filter(|row| row[0] == hash)?;
             if self.keys.get(number)?.name.as_deref() == name {
@@ -34,10 +46,14 @@ impl Flow {
 
     /// Returns the number of the key `name`. A new key gets a lane at `level`, behind all lanes that are waiting.
     pub(super) fn find_or_add_key(&mut self, name: Option<&[u8]>, level: Level, now_ms: u64) -> u64 {
-        self.find_key(name).unwrap_or_else(|| {
+        let hash = hash(name);
+        self.find_hashed_key(name, hash).unwrap_or_else(|| {
             self.state.last_key = 1 + self.keys.last().unwrap_or(0).max(self.state.last_key);
             let turn = if self.is_level7() { level7::first_turn(now_ms) } else { self.state.turn };
-            self.insert_key(self.state.last_key, KeyState::new(name, Lanes::One(Lane::new(level, turn))));
+            self.insert_key(
+                self.state.last_key,
+                KeyState::new(name, hash, Lanes::One(Lane::new(level, turn))),
+            );
             self.state.last_key
         })
     }
@@ -63,24 +79,42 @@ impl Flow {
         }
     }
 
-    /// Changes a key and updates what is derived from it. Returns whether it is unused. The rows of its entries must
-    /// already be up to date.
+    /// Changes a key and updates what is derived from it. Returns whether it is unused.
     pub(super) fn update_key(&mut self, number: u64, change: impl FnOnce(&mut KeyState)) -> bool {
-        let mut change = Some(change);
-        self.update_key_with(number, &mut |key| change.take().map_or((), |change| change(key)))
+        self.move_entry(number, None, None, change)
     }
 
-    /// The body of [`Flow::update_key`], which is compiled only once.
-    fn update_key_with(&mut self, number: u64, change: &mut dyn FnMut(&mut KeyState)) -> bool {
-        let (is_level7, limits, by_tag) = (self.is_level7(), &self.state.limits, &self.by_tag);
-        let Some(key) = self.keys.get_mut(number) else { return false };
-        let before = Standing::of(&Gate::new(number, key, limits, by_tag), is_level7);
+    /// Removes one entry from the key `number` and adds one, applies `change` to the key, and updates what is derived
+    /// from it. Returns whether it is unused. The tables by ID must already be up to date.
+    #[inline]
+    fn move_entry(
+        &mut self,
+        number: u64,
+        removed: Option<(EntryId, Tag)>,
+        added: Option<(EntryId, Tag)>,
+        change: impl FnOnce(&mut KeyState),
+    ) -> bool {
+        removed.inspect(|(_, tag)| self.count_rows(*tag, -1));
+        added.inspect(|(_, tag)| self.count_rows(*tag, 1));
+        let (ranking, limits, by_tag) = (self.ranking(), &self.state.limits, &mut self.by_tag);
+        let Some(key) = self.keys.get_mut(number) else {
+            removed.map(|(id, tag)| by_tag.remove(tag.row(id)));
+            added.map(|(id, tag)| by_tag.insert(tag.row(id)));
+            return false;
+        };
+        let before = Standing::of(&Gate::new(number, key, limits, by_tag), ranking);
         self.key_bytes -= key.heap_bytes();
+        if let Some((id, tag)) = removed {
+            key.remove(by_tag, id, tag);
+        }
+        if let Some((id, tag)) = added {
+            key.add(by_tag, id, tag, self.state.turn);
+        }
         change(key);
         self.key_bytes += key.heap_bytes();
         let counts = key.counts();
         key.set_readiness(Gate::with_counts(number, key, counts, limits, by_tag).readiness());
-        let after = Standing::of(&Gate::with_counts(number, key, counts, limits, by_tag), is_level7);
+        let after = Standing::of(&Gate::with_counts(number, key, counts, limits, by_tag), ranking);
         let is_unused = counts.total() == 0 && !key.has_restrictions();
         self.summary.update(number, &before, &after);
         self.track_running_keys();
@@ -100,7 +134,7 @@ impl Flow {
         Tag::decode(self.started.get(id.ms, id.seq).or_else(|| self.queued.get(id.ms, id.seq))?)
     }
 
-    /// The entries with `tag`, in ID order.
+    /// The entries with `tag` that are in the table, in ID order. With an unknown key, those are all.
     pub(super) fn entries_with(&self, tag: Tag) -> impl Iterator<Item = EntryId> + '_ {
         let rows = self.by_tag.iter_from([tag.encode(), 0, 0]).take_while(move |row| row[0] == tag.encode());
         rows.map(|[_, ms, seq]| EntryId::new(ms, seq))
@@ -129,15 +163,7 @@ impl Flow {
             (_, Stage::Queued) => (self.started.remove(old), self.queued.insert(new)),
             _ => self.started.replace(old, new),
         };
-        self.by_tag.replace([from.encode(), id.ms, id.seq], [to.encode(), id.ms, id.seq]);
-        self.count_rows(from, -i64::from(removed));
-        self.count_rows(to, added.into());
-        let turn = self.state.turn;
-        self.update_key(to.key, |key| {
-            count(key, to, added.into(), turn);
-            count(key, from, -i32::from(removed), turn);
-            change(key);
-        });
+        self.move_entry(to.key, removed.then_some((id, from)), added.then_some((id, to)), change);
     }
 
     /// Stops tracking an entry that is no longer pending, unless it blocks its key as a dead letter.
@@ -146,7 +172,7 @@ impl Flow {
         match self.started.take(id.ms, id.seq, ends).and_then(Tag::decode) {
             Some(tag) if tag.stage == Stage::Dead => {}
             Some(tag) => {
-                if self.follow_row(id, tag, false) {
+                if self.move_entry(tag.key, Some((id, tag)), None, |_| {}) {
                     self.remove_key(tag.key);
                 }
             }
@@ -157,16 +183,8 @@ impl Flow {
     /// Adds or removes one entry, and returns whether its key is then unused.
     pub(super) fn set_tag(&mut self, id: EntryId, tag: Tag, present: bool) -> bool {
         let table = if tag.stage == Stage::Queued { &mut self.queued } else { &mut self.started };
-        table.set([id.ms, id.seq, tag.encode()], present) && self.follow_row(id, tag, present)
-    }
-
-    /// Updates the derived state after an entry was added to its table or removed from it. Returns whether its key is
-    /// then unused.
-    fn follow_row(&mut self, id: EntryId, tag: Tag, present: bool) -> bool {
-        let (more, turn) = (if present { 1 } else { -1 }, self.state.turn);
-        self.by_tag.set([tag.encode(), id.ms, id.seq], present);
-        self.count_rows(tag, more.into());
-        self.update_key(tag.key, |key| count(key, tag, more, turn))
+        let (removed, added) = ((!present).then_some((id, tag)), present.then_some((id, tag)));
+        table.set([id.ms, id.seq, tag.encode()], present) && self.move_entry(tag.key, removed, added, |_| {})
     }
 
     /// Updates the group's totals after entries with `tag` were added or removed.
@@ -179,10 +197,4 @@ impl Flow {
             add(&mut self.queued_by_level[tag.level.index()]);
         }
     }
-}
-
-/// Changes the number of a key's entries with `tag`. A new lane starts at `turn`.
-fn count(key: &mut KeyState, tag: Tag, more: i32, turn: u64) {
-    let count = &mut key.lane_mut(tag.level, turn).counts[tag.stage as usize];
-    *count = count.wrapping_add_signed(more);
 }

@@ -57,12 +57,14 @@ impl Flow {
         if !self.is_level7() {
             return;
         }
-        let retrying =
-            Vec::from_iter(self.summary.ring(Level::DEFAULT, Stage::Parked).iter().map(|rank| rank[2]));
+        // Without KEYFIELD, the group has keys only while a diff is being applied, and their ranks all change.
+        let stages = [Stage::Parked, Stage::Queued].into_iter().take(if self.is_keyed() { 1 } else { 2 });
+        let ranks = stages.flat_map(|stage| self.summary.ring(Level::DEFAULT, stage).iter());
+        let reranked = Vec::from_iter(ranks.map(|rank| rank[2]));
         // A key must leave its ring under the rules by which it entered.
-        let before = Vec::from_iter(retrying.iter().filter_map(|number| self.standing(*number)));
+        let before = Vec::from_iter(reranked.iter().filter_map(|number| self.standing(*number)));
         self.scheduler = Some(SchedulerState::default());
-        for (number, before) in retrying.into_iter().zip(before) {
+        for (number, before) in reranked.into_iter().zip(before) {
             if let Some(after) = self.standing(number) {
                 self.summary.update(number, &before, &after);
             }

@@ -66,7 +66,8 @@ pub(crate) struct Flow {
     grace: TupleSet,
 
     // The remaining fields are derived, and not stored.
-    /// All tracked entries, as (tag, ID). The entries of a lane in one stage are therefore adjacent, in ID order.
+    /// The tracked entries that their keys do not hold themselves, as (tag, ID). The entries of a lane in one stage are
+    /// therefore adjacent, in ID order.
     by_tag: TupleSet,
     /// Finds a key by its name, as (hash of the name, key, 0).
     by_name: TupleSet,
@@ -104,14 +105,19 @@ impl Flow {
             && self.state.paused_until_ms == 0
     }
 
+    /// The number of entries in the index.
+    fn tracked(&self) -> u64 {
+        self.queued.len() + self.started.len()
+    }
+
     pub(crate) fn memory_bytes(&self) -> u64 {
-        const KEY: u64 = 100;
+        const KEY: u64 = 112;
         const ROW: u64 = 8;
         // The codes of an entry grow with the number of keys.
         let entry = 4 + u64::from(self.keys.len().max(1).ilog2()) / 2;
         let rows =
             self.group_usage.len() + self.key_usage.len() + self.grace.len() + self.summary.pauses.len();
         let keys = self.keys.len() as u64 * KEY + self.key_bytes;
-        (size_of::<Flow>() + self.selection().bytes()) as u64 + self.by_tag.len() * entry + keys + rows * ROW
+        (size_of::<Flow>() + self.selection().bytes()) as u64 + self.tracked() * entry + keys + rows * ROW
     }
 }

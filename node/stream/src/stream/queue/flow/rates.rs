@@ -29,10 +29,10 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// Sends the key's lane at `level` to the back of its ring. An ordered key has one turn for all its lanes.
-    pub(super) fn apply(&self, key: &mut KeyState, level: Level) {
+    /// Sends the key's lanes at `levels` to the back of their rings. An ordered key has one turn for all its lanes.
+    pub(super) fn apply(&self, key: &mut KeyState, levels: &[Level]) {
         let is_ordered = self.per_key == 1 && key.name.is_some();
-        let served = key.lanes.iter_mut().filter(|lane| is_ordered || lane.level == level);
+        let served = key.lanes.iter_mut().filter(|lane| is_ordered || levels.contains(&lane.level));
         served.for_each(|lane| lane.turn = self.number);
         key.used = key.used.wrapping_add(self.counts_toward_rate.into());
     }

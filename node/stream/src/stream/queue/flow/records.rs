@@ -1,7 +1,7 @@
 //! Converts flow control state to and from [`FlowRecord`]s, for snapshots and fragments.
 
-use super::key::{KeyState, Lane};
-use super::tag::{KEY_END, Level, STAGES, Tag, UNKNOWN, id_of};
+use super::key::{KeyState, Lane, hash};
+use super::tag::{KEY_END, Level, Tag, UNKNOWN, id_of};
 use super::{Flow, level7};
 use crate::command::{FILTER_PATTERNS_MAX, FlowRecord, FlowTable, KeyLanes, LaneRecord};
 use crate::containers::{Tuple, TupleSet, pack, unpack};
@@ -205,17 +205,18 @@ impl Flow {
         let known = self.keys.get(number);
         let lanes = record.lanes.iter().map(|lane| {
             let level = Level::of_priority(lane.priority)?;
-            let counts = known.and_then(|key| key.lane(level)).map_or([0; STAGES.len()], |lane| lane.counts);
-            Some(Lane { passed: lane.passed, counts, ..Lane::new(level, lane.turn) })
+            let old = known.and_then(|key| key.lane(level)).copied().unwrap_or_else(|| Lane::new(level, 0));
+            Some(Lane { turn: lane.turn, passed: lane.passed, ..old })
         });
         let lanes = lanes.collect::<Option<Vec<_>>>()?;
         let is_sound = !lanes.is_empty() && lanes.is_sorted_by(|a, b| a.level < b.level);
-        let mut new = KeyState::new(record.name.as_deref(), is_sound.then_some(lanes)?.into());
+        let name = record.name.as_deref();
+        let mut new = KeyState::new(name, hash(name), is_sound.then_some(lanes)?.into());
         match known {
             None => self.insert_key(number, new.clone()),
             Some(known) if known.counts().total() != new.counts().total() => return None,
             Some(known) => {
-                new.used = known.used;
+                (new.used, new.in_flight) = (known.used, known.in_flight);
                 self.by_name.remove([known.hash.into(), number, 0]);
                 self.by_name.insert([new.hash.into(), number, 0]);
             }

@@ -103,8 +103,13 @@ impl Flow {
 impl Gate<'_> {
     /// The entry that holds the key, or else its oldest one.
     fn oldest(&self) -> Option<(EntryId, Tag)> {
-        let oldest = || STAGES.into_iter().filter_map(|stage| self.first(stage)).min_by_key(|(id, _)| *id);
-        self.first(Stage::Dead).or_else(oldest)
+        if let Some(dead) = self.first(Stage::Dead) {
+            return Some(dead);
+        }
+        let oldest = STAGES.into_iter().filter_map(|stage| self.first(stage)).min_by_key(|(id, _)| *id)?;
+        // Later entries can use up PERKEY, because they were more urgent or the oldest one was replayed.
+        let is_held = oldest.1.stage == Stage::Queued && self.room() == 0;
+        Some(is_held.then(|| self.first(Stage::Released)).flatten().unwrap_or(oldest))
     }
 }
 

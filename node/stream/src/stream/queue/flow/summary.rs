@@ -55,15 +55,25 @@ impl Totals {
     }
 }
 
+/// How ready lanes are ranked.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Ranking {
+    Fair,
+    Level7,
+    /// The group has no KEYFIELD, so each level has only one lane, whose rank need not change.
+    Constant,
+}
+
 /// What one key contributes to the [`Summary`].
 pub(super) struct Standing {
-    /// The position of each level's lane, if it is ready.
-    places: [Option<Place>; PRIORITIES],
+    /// One bit for each level whose lane is ready, and the positions of those lanes.
+    ready: u8,
+    places: [Place; PRIORITIES],
     paused_until_ms: u64,
     totals: Totals,
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Default, PartialEq)]
 struct Place {
     ring: u8,
     class: u32,
@@ -71,11 +81,15 @@ struct Place {
 }
 
 impl Place {
-    fn of(lane: &Lane, is_level7: bool) -> Option<Place> {
-        let next = lane.next?;
+    #[inline]
+    fn of(lane: &Lane, next: Stage, ranking: Ranking) -> Place {
         let class = lane.counts[Stage::InFlight as usize].saturating_add(1);
-        let class = if is_level7 { level7::class(next, class) } else { class };
-        Some(Place { ring: ring_of(lane.level, next) as u8, class, turn: lane.turn })
+        let (class, turn) = match ranking {
+            Ranking::Fair => (class, lane.turn),
+            Ranking::Level7 => (level7::class(next, class), lane.turn),
+            Ranking::Constant => (1, 0),
+        };
+        Place { ring: ring_of(lane.level, next) as u8, class, turn }
     }
 
     fn rank(self, number: u64) -> Tuple {
@@ -88,22 +102,33 @@ impl Standing {
         self.totals.open_in_flight > 0
     }
 
+    fn place(&self, level: usize) -> Option<Place> {
+        (self.ready >> level & 1 == 1).then(|| self.places[level])
+    }
+
+    fn places(&self) -> impl Iterator<Item = Place> {
+        (0..PRIORITIES).filter_map(|level| self.place(level))
+    }
+
     /// Uses the readiness that is cached in the key's lanes.
-    pub(super) fn of(gate: &Gate<'_>, is_level7: bool) -> Standing {
-        let (mut places, mut is_ready) = ([None; PRIORITIES], false);
+    #[inline(always)]
+    pub(super) fn of(gate: &Gate<'_>, ranking: Ranking) -> Standing {
+        let (mut places, mut ready) = ([Place::default(); PRIORITIES], 0);
         for lane in gate.key.lanes.iter() {
-            places[lane.level.index()] = Place::of(lane, is_level7);
-            is_ready |= lane.next.is_some();
+            if let Some(next) = lane.next {
+                places[lane.level.index()] = Place::of(lane, next, ranking);
+                ready |= 1 << lane.level.index();
+            }
         }
         let (in_flight, is_open) = (gate.counts.of(Stage::InFlight), gate.is_open());
         let totals = Totals {
-            ready: is_ready.into(),
+            ready: (ready != 0).into(),
             paused: gate.is_paused().into(),
             throttled: gate.is_throttled().into(),
             open_in_flight: if is_open { in_flight } else { 0 },
             closed_in_flight: if is_open { 0 } else { in_flight },
         };
-        Standing { places, paused_until_ms: gate.key.paused_until_ms, totals }
+        Standing { ready, places, paused_until_ms: gate.key.paused_until_ms, totals }
     }
 }
 
@@ -121,13 +146,18 @@ impl Summary {
     }
 
     /// Updates the summary after the key `number` has changed.
+    #[inline]
     pub(super) fn update(&mut self, number: u64, before: &Standing, after: &Standing) {
-        for (before, after) in
-            before.places.iter().zip(&after.places).filter(|(before, after)| before != after)
-        {
-            // Insert first, so that a ring with one lane keeps its memory.
-            after.map(|place| self.rings[usize::from(place.ring)].insert(place.rank(number)));
-            before.map(|place| self.rings[usize::from(place.ring)].remove(place.rank(number)));
+        let mut levels = before.ready | after.ready;
+        while levels != 0 {
+            let level = levels.trailing_zeros() as usize;
+            levels &= levels - 1;
+            let (before, after) = (before.place(level), after.place(level));
+            if before != after {
+                // Insert first, so that a ring with one lane keeps its memory.
+                after.map(|place| self.rings[usize::from(place.ring)].insert(place.rank(number)));
+                before.map(|place| self.rings[usize::from(place.ring)].remove(place.rank(number)));
+            }
         }
         if before.paused_until_ms != after.paused_until_ms {
             self.pauses.remove([before.paused_until_ms, number, 0]);
@@ -159,14 +189,14 @@ impl SummaryRevision {
     /// Records the change of a key, or with `None` its removal. Keys must be recorded in ascending order.
     pub(super) fn update(&mut self, number: u64, before: &Standing, after: Option<&Standing>) {
         self.totals.replace(&before.totals, &after.map(|after| after.totals).unwrap_or_default());
-        if after
-            .is_some_and(|after| after.places == before.places && after.is_running() == before.is_running())
-        {
+        if after.is_some_and(|after| {
+            after.places().eq(before.places()) && after.is_running() == before.is_running()
+        }) {
             return;
         }
         self.moved.push(number);
         let Some(after) = after else { return };
-        for place in after.places.iter().flatten() {
+        for place in after.places() {
             self.rings[usize::from(place.ring)].push(place.rank(number));
         }
         self.running.extend(after.is_running().then_some([number, 0, 0]));

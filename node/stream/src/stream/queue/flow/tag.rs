@@ -68,6 +68,11 @@ impl Tag {
         self.key << 6 | (self.stage as u64) << 3 | u64::from(self.level.0)
     }
 
+    /// The row of an entry with this tag in [`super::Flow::by_tag`].
+    pub(super) fn row(self, id: EntryId) -> Tuple {
+        [self.encode(), id.ms, id.seq]
+    }
+
     /// Whether the encoded tag `number` is that of a queued entry.
     pub(super) fn is_queued(number: u64) -> bool {
         number >> 3 & 7 == Stage::Queued as u64

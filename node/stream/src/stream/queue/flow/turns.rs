@@ -36,14 +36,13 @@ pub(super) struct Demand<'a> {
 impl Demand<'_> {
     /// The entry that the reader would get from a key's lane.
     fn entry(&self, gate: &Gate<'_>, lane: &Lane) -> Option<(EntryId, Tag)> {
-        let retry =
-            (lane.next? == Stage::Parked && self.retries > 0).then(|| gate.head(lane.level, Stage::Parked));
+        let retry = (lane.next? == Stage::Parked && self.retries > 0).then(|| gate.head(lane, Stage::Parked));
         match retry.flatten() {
             Some((id, _)) if self.is_withheld.is_some_and(|is_withheld| is_withheld(id)) => {}
             Some(retry) => return Some(retry),
             None => {}
         }
-        (self.new > 0 && gate.room() > 0).then(|| gate.head(lane.level, Stage::Queued))?
+        (self.new > 0 && gate.room() > 0).then(|| gate.head(lane, Stage::Queued))?
     }
 }
 
@@ -51,8 +50,10 @@ impl Demand<'_> {
 pub(super) struct Choice {
     pub(super) id: EntryId,
     pub(super) tag: Tag,
-    /// The level whose turn it is. The entry of an ordered key may have a less urgent one.
+    /// The level whose turn it is, and that of the key's lane which uses the turn. The entry itself may be in yet another
+    /// lane.
     level: Level,
+    lane: Level,
     /// Whether a less urgent level has ready work, in the whole group and within the key.
     passes_level: bool,
     passes_lane: bool,
@@ -89,10 +90,9 @@ impl Flow {
         let (lane, (id, tag)) =
             by_ratio(offers, |(lane, _)| ratio > 0 && u64::from(lane.passed) >= lane_ratio)?;
 
-        let level = lane.level;
-        let lower = &Level::ALL[level.index() + 1..];
+        let (lane, lower) = (lane.level, &Level::ALL[level.index() + 1..]);
         let passes_level = lower.iter().any(|level| self.front(*level, demand).is_some());
-        Some(Choice { id, tag, level, passes_level, passes_lane: is_ready_below(gate.key, level) })
+        Some(Choice { id, tag, level, lane, passes_level, passes_lane: is_ready_below(gate.key, lane) })
     }
 
     /// The rank of the first lane of `level` that has an entry for the reader.
@@ -119,15 +119,15 @@ impl Flow {
 
     /// Starts the chosen entry, and counts its delivery.
     pub(super) fn start(&mut self, choice: &Choice, now_ms: u64) {
-        let Choice { id, tag, level, passes_level, passes_lane } = *choice;
+        let Choice { id, tag, level, lane, passes_level, passes_lane } = *choice;
         let turn = self.spend(tag.key, now_ms);
         self.restage(id, tag, Tag { stage: Stage::InFlight, ..tag }, |key| {
-            turn.apply(key, level);
-            key.lanes.iter_mut().filter(|lane| lane.level < level).for_each(|lane| lane.passed = 0);
+            turn.apply(key, &[level, lane]);
+            key.lanes.iter_mut().filter(|other| other.level < lane).for_each(|other| other.passed = 0);
         });
-        if passes_lane && self.keys.get(tag.key).is_some_and(|key| !is_ready_below(key, level)) {
+        if passes_lane && self.keys.get(tag.key).is_some_and(|key| !is_ready_below(key, lane)) {
             self.update_key(tag.key, |key| {
-                let lane = key.lane_mut(level, 0);
+                let lane = key.lane_mut(lane, 0);
                 lane.passed = lane.passed.saturating_add(1);
             });
         }
