@@ -2,6 +2,7 @@
 
 mod fairness;
 mod flow;
+mod large_ids;
 mod large_index;
 mod policies;
 mod random;
@@ -121,6 +122,13 @@ impl Shard {
 
     fn fail(&mut self, job: &Job) {
         assert_eq!(self.run(Command::Xnack(xnack("s", "g", NackMode::Fail, &job.id))), "1");
+    }
+
+    /// Queues a finished entry again, and lets the leader index it.
+    fn replay(&mut self, entry: &str) {
+        let nack = Xnack { retry_count: Some(0), force: true, ..xnack("s", "g", NackMode::Silent, entry) };
+        assert_eq!(self.run(Command::Xnack(nack)), "1");
+        self.lead(0);
     }
 
     /// The changes from which a migration would build the shard's keys.

@@ -81,6 +81,42 @@ fn busy_levels_share_the_deliveries_by_the_ratio_even_if_jobs_fail() {
 }
 
 #[test]
+fn a_key_that_gives_urgent_turns_to_its_own_lower_lane_starves_no_other_level() {
+    let mut shard = Shard::with_options(Rules::Level8, ack_wait(30_000), keyed(2, None), priorities(10));
+    shard.append("s", 1..=3000, "k a p 1");
+    shard.append("s", 3001..=3500, "k a p 5");
+    shard.append("s", 3501..=3800, "k b p 3");
+    shard.append("s", 3801..=3850, "k c p 4");
+    shard.append("s", 3851..=3900, "k d p 5");
+    // Each of two workers holds one job, so one of them reads while the other still has its job.
+    let (mut held, mut served) = (shard.take(1).remove(0), Vec::new());
+    for _ in 0..3000 {
+        let next = shard.take(1).remove(0);
+        shard.ack(&held);
+        served.push(std::mem::replace(&mut held, next).fields);
+    }
+    for lane in ["k a p 1", "k a p 5", "k b p 3", "k c p 4", "k d p 5"] {
+        assert!(served.iter().any(|fields| fields == lane), "{lane} got no delivery");
+    }
+}
+
+#[test]
+fn retries_that_use_up_perkey_inherit_the_priority_of_the_entry_that_waits_for_them() {
+    let mut shard = Shard::with_options(Rules::Level8, ack_wait(30_000), keyed(2, None), priorities(0));
+    shard.append("s", 1..=2, "k a p 5");
+    let failed = shard.take(2);
+    shard.append("s", 3..=20, "k b p 3");
+    failed.iter().for_each(|job| shard.fail(job));
+    shard.append("s", 21..=21, "k a p 1");
+    // The second retry holds up nothing urgent, and so keeps its own priority.
+    for expected in ["1-1", "21-1", "3-1", "4-1"] {
+        let job = shard.take(1).remove(0);
+        assert_eq!(job.id, expected);
+        shard.ack(&job);
+    }
+}
+
+#[test]
 fn a_tenant_whose_jobs_always_fail_leaves_a_healthy_tenant_half_of_the_deliveries() {
     let healthy_of_200 = |rules, max_deliver| {
         let change = PolicyChange { max_deliver, ..ack_wait(30_000) };

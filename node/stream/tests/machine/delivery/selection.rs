@@ -30,7 +30,7 @@ fn a_filter_that_matches_every_other_entry_loses_none_and_keeps_the_ledger_bound
     for (retains, has_slow_group, ranges_max) in
         [(true, false, 2), (true, true, 16_384), (false, false, 16_384)]
     {
-        let selection = SelectionChange { filter: Some(filter("t", "wanted")), ..Default::default() };
+        let selection = filtering("wanted");
         let mut shard = Shard::with_options(Rules::Level8, Default::default(), Default::default(), selection);
         shard.run(retain_unacked(key("s"), retains));
         if has_slow_group {
@@ -65,6 +65,95 @@ fn a_filter_that_matches_every_other_entry_loses_none_and_keeps_the_ledger_bound
             "{kept} finished entries are kept"
         );
         assert_eq!(["filtered", "skipped"].map(shard.counters("g")), [MATCHES, MATCHES + kept]);
+    }
+}
+
+fn filtering(patterns: &str) -> SelectionChange {
+    SelectionChange { filter: Some(filter("t", patterns)), ..Default::default() }
+}
+
+#[test]
+fn entries_that_are_read_with_noack_are_dropped_even_if_a_filter_has_filled_the_ledger() {
+    let mut shard = Shard::with_options(Rules::Level8, ack_wait(30_000), Default::default(), filtering("a"));
+    shard.run(xgroup_create("s", "slow", "0"));
+    shard.run(retain_unacked(key("s"), true));
+    let finish_matches = |shard: &mut Shard, count: usize| {
+        shard.run(exec(
+            ["t b", "t b", "t a"].repeat(count).iter().map(|fields| xadd("s", "*", fields)).collect(),
+        ));
+        let ids = Vec::from_iter(shard.take(1000).into_iter().map(|job| job.id));
+        assert_eq!(shard.run(xack("s", "g", &ids.join(" "))), count.to_string());
+    };
+    let read_slowly = |shard: &mut Shard, count: u64| {
+        let read =
+            Xreadgroup { count: Some(count), noack: true, ..xreadgroup_call("slow", "worker", "s", ">") };
+        shard.run(Command::Xreadgroup(read)).starts_with("s: ")
+    };
+    // Each match is a range of its own, and the ledger takes 16,384.
+    for _ in 0..165 {
+        finish_matches(&mut shard, 100);
+    }
+    for _ in 0..30 {
+        finish_matches(&mut shard, 1);
+        for _ in 0..3 {
+            assert!(read_slowly(&mut shard, 1));
+        }
+    }
+    while read_slowly(&mut shard, 1000) {}
+    shard.lead(0);
+    assert_eq!(shard.ask(xlen("s")), "0");
+}
+
+#[test]
+fn finished_entries_are_dropped_once_a_narrower_filter_rejects_them_after_setid() {
+    let mut shard =
+        Shard::with_options(Rules::Level8, Default::default(), Default::default(), filtering("b"));
+    let set_filter =
+        |patterns: &str| set_options("f", ack_wait(30_000), Default::default(), filtering(patterns));
+    shard.run(xgroup_create("s", "f", "0"));
+    assert_eq!(shard.run(set_filter("a b")), "OK");
+    shard.run(retain_unacked(key("s"), true));
+    shard.append("s", 1..=1, "t a");
+    shard.append("s", 2..=21, "t b");
+    shard.take(100).iter().for_each(|job| shard.ack(job));
+    assert_eq!(shard.run(set_filter("a")), "OK");
+    shard.lead(0);
+    assert_eq!(shard.ask(xlen("s")), "21");
+
+    shard.run(xgroup("s", "f", GroupChange::SetId { at: GroupStart::Id(EntryId::MIN), entries_read: None }));
+    shard.lead(0);
+    assert_eq!(shard.ask(whole("s")), "1-1 t a");
+}
+
+#[test]
+fn a_key_whose_later_entries_are_exhausted_is_reported_with_the_first_of_them() {
+    let rows = |shard: &Shard, query: DeliveryQuery| -> Vec<String> {
+        match shard.machine.query_as_logged(shard.now_ms, &Query::Delivery(query)) {
+            Reply::Array(rows) => rows.iter().map(|row| values(row, "key id reason")).collect(),
+            other => panic!("{other:?}"),
+        }
+    };
+    let once = || PolicyChange { max_deliver: Some(1), ..ack_wait(30_000) };
+
+    // The later entries went first because they are more urgent.
+    let mut shard = Shard::with_options(Rules::Level8, once(), keyed(2, None), priorities(10));
+    shard.append("s", 1..=1, "k healthy p 1");
+    shard.take(1);
+    shard.append("s", 2..=2, "k a p 5");
+    shard.append("s", 3..=4, "k a p 1");
+    shard.take(2).iter().for_each(|job| shard.fail(job));
+    let blocked = DeliveryQuery::BlockedKeys { key: key("s"), group: key("g"), count: 10 };
+    assert_eq!(rows(&shard, blocked), ["a 3-1 exhausted", "healthy 1-1 in-flight"]);
+
+    // The oldest entry is queued because it was replayed.
+    for rules in [Rules::Corrected, Rules::Level8] {
+        let mut shard = Shard::with_options(rules, once(), keyed(2, None), Default::default());
+        shard.append("s", 1..=3, "k a");
+        shard.take(1).iter().for_each(|job| shard.ack(job));
+        shard.take(2).iter().for_each(|job| shard.fail(job));
+        shard.replay("1-1");
+        let all = DeliveryQuery::Keys { key: key("s"), group: key("g"), count: 10 };
+        assert_eq!(rows(&shard, all), ["a 2-1 exhausted"], "{rules:?}");
     }
 }
 

@@ -1,5 +1,5 @@
 //! Watches one worker's deliveries from outside, and checks what the manual promises about them. It knows which keys
-//! are ready, but not whose turn it is.
+//! are ready and which level is due, but not which key has the turn.
 
 use crate::delivery::{Job, ack_wait, keyed, pause_key, priorities};
 use crate::support::*;
@@ -162,17 +162,17 @@ impl Observer {
         }
     }
 
-    /// The entries that order, limits and pauses allow to be delivered now, with the lane in which each competes.
-    fn allowed(&self) -> BTreeMap<EntryId, Lane> {
+    /// The entries that order, limits and pauses allow to be delivered now, with the lanes in which each competes.
+    fn allowed(&self) -> Vec<(EntryId, Lane)> {
         let (Options { per_key, key_rate, .. }, now_ms) = (self.options, self.shard.now_ms);
-        let mut allowed = BTreeMap::new();
+        let mut allowed = Vec::new();
         for (key, Tenant { entries, delivered_ms, paused_until_ms, .. }) in &self.keys {
             if *paused_until_ms > now_ms || !allows(key_rate, delivered_ms, now_ms) {
                 continue;
             }
             let pending = entries.values().filter(|entry| entry.state != State::New).count() as u64;
             let inherited = entries.values().map(|entry| entry.level).min().filter(|_| per_key == 1);
-            let mut levels_with_new = BTreeSet::new();
+            let (mut levels_with_new, mut own) = (BTreeSet::<u8>::new(), Vec::<(EntryId, u8)>::new());
             for (id, entry) in entries {
                 let level = inherited.unwrap_or(entry.level);
                 let is_allowed = match entry.state {
@@ -180,8 +180,14 @@ impl Observer {
                     State::InFlight { .. } => false,
                     State::Failed { due_ms } => due_ms <= now_ms,
                 };
-                allowed.extend(is_allowed.then(|| (*id, (key.clone(), level))));
+                own.extend(is_allowed.then_some((*id, level)));
             }
+            // The first due retry inherits the levels of the new entries that wait for PERKEY.
+            if let Some((retry, _)) = own.first().copied().filter(|_| pending >= per_key) {
+                levels_with_new.retain(|level| own.iter().all(|(_, other)| other != level));
+                own.extend(levels_with_new.into_iter().map(|level| (retry, level)));
+            }
+            allowed.extend(own.into_iter().map(|(id, level)| (id, (key.clone(), level))));
         }
         allowed
     }
@@ -194,15 +200,25 @@ impl Observer {
         assert_eq!(job.is_some(), has_work, "{job:?} of {allowed:?}: {}", self.context);
         self.reads += 1;
         let job = job?;
-        let Some(lane) = allowed.get(&id(&job.id)) else {
-            panic!("{job:?} breaks the order, a limit or a pause: {}", self.context)
-        };
-        let ready = BTreeSet::from_iter(allowed.values().cloned());
+        let offers = allowed.iter().filter(|(entry, _)| *entry == id(&job.id));
+        let offering = BTreeSet::from_iter(offers.map(|(_, lane)| lane.clone()));
+        assert!(!offering.is_empty(), "{job:?} breaks the order, a limit or a pause: {}", self.context);
+        let ready = BTreeSet::from_iter(allowed.into_iter().map(|(_, lane)| lane));
+        let lane: Lane = (key_of(&job).to_owned(), self.advance_ratio(&ready));
         // A limited key may give its turn at an urgent level to one of its own lower lanes.
         let is_limited = self.options.key_rate.is_some() || self.options.per_key < 1000;
-        let may_be_ceded = is_limited && ready.iter().any(|other| other.0 == lane.0 && other.1 < lane.1);
-        self.check_ratio(lane.1, &ready, may_be_ceded);
-        self.count_overtakes(lane, &ready, may_be_ceded);
+        let may_cede = is_limited && self.options.ratio.is_some_and(|ratio| ratio > 0);
+        let is_ceded = may_cede && ready.contains(&lane) && offering.iter().any(|other| other.1 > lane.1);
+        assert!(
+            offering.contains(&lane) || is_ceded,
+            "{job:?} in the turn of level {}: {}",
+            lane.1,
+            self.context
+        );
+        // The lanes that may have been served wait no longer.
+        let is_served = |other: &Lane| *other == lane || is_ceded && offering.contains(other);
+        let waiting = BTreeSet::from_iter(ready.into_iter().filter(|other| !is_served(other)));
+        self.count_overtakes(&lane, &waiting);
 
         self.delivered_ms.push(now_ms);
         let tenant = self.tenant(&lane.0);
@@ -211,30 +227,30 @@ impl Observer {
         Some(job)
     }
 
-    fn check_ratio(&mut self, level: u8, ready: &BTreeSet<Lane>, may_be_ceded: bool) {
+    /// Returns the level whose turn it is, and counts its delivery.
+    fn advance_ratio(&mut self, ready: &BTreeSet<Lane>) -> u8 {
         let ratio = self.options.ratio.filter(|ratio| *ratio > 0).unwrap_or(u64::MAX);
-        for (_, urgent) in ready.iter().filter(|other| other.1 < level) {
-            let is_due = self.passed[usize::from(*urgent)] >= ratio || may_be_ceded && ratio < u64::MAX;
-            assert!(is_due, "level {level} went before level {urgent}: {}", self.context);
-        }
-        self.passed[..level.into()].fill(0);
-        let passed = &mut self.passed[usize::from(level)];
-        *passed += u64::from(ready.iter().any(|other| other.1 > level));
-        assert!(*passed <= ratio || may_be_ceded, "level {level} exceeded the ratio: {}", self.context);
+        let levels = BTreeSet::from_iter(ready.iter().map(|lane| lane.1));
+        let lowest = *levels.last().unwrap();
+        let level =
+            levels.into_iter().find(|level| self.passed[usize::from(*level)] < ratio).unwrap_or(lowest);
+        self.passed[..usize::from(level)].fill(0);
+        self.passed[usize::from(level)] += u64::from(level < lowest);
+        level
     }
 
-    fn count_overtakes(&mut self, lane: &Lane, ready: &BTreeSet<Lane>, may_be_ceded: bool) {
+    fn count_overtakes(&mut self, lane: &Lane, waiting: &BTreeSet<Lane>) {
         let in_flight = |(key, level): &Lane| {
             let entries = self.keys[key].entries.values();
             entries
                 .filter(|entry| entry.level == *level && matches!(entry.state, State::InFlight { .. }))
                 .count()
         };
-        self.waits.retain(|other, _| ready.contains(other) && other != lane);
-        for other in ready.iter().filter(|other| *other != lane) {
+        self.waits.retain(|other, _| waiting.contains(other));
+        for other in waiting {
             let new = Wait { first_read: self.reads, served: BTreeSet::new() };
             let wait = self.waits.entry(other.clone()).or_insert(new);
-            if other.1 != lane.1 || may_be_ceded {
+            if other.1 != lane.1 {
                 continue;
             }
             let is_repeated = !wait.served.insert(lane.0.clone());

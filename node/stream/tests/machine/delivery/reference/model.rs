@@ -302,8 +302,13 @@ impl Group {
 
     /// Delivers a retry or a queued entry.
     fn start(&mut self, id: Id, consumer: Name, noack: bool, now: u64) -> Id {
-        self.flow.queued.remove(&id);
         self.flow.count_delivery(id, now);
+        self.hand_over(id, consumer, noack, now)
+    }
+
+    /// Like [`Group::start`], for a caller that counts the delivery itself.
+    fn hand_over(&mut self, id: Id, consumer: Name, noack: bool, now: u64) -> Id {
+        self.flow.queued.remove(&id);
         let before = self.pending.remove(&id).inspect(|_| self.redelivered += 1).unwrap_or_default();
         if !noack {
             self.deliver(id, consumer, FATAL.min(before.deliveries + 1), now);

@@ -151,7 +151,14 @@ impl Flow {
         }
     }
 
+    /// Counts a delivery that uses the turn of the entry's own lane.
     pub(super) fn count_delivery(&mut self, id: Id, now: u64) {
+        let own = self.level_of.get(&id).copied();
+        self.count_delivery_in(id, own.as_slice(), now);
+    }
+
+    /// Counts a delivery that uses the turns of the key's lanes at `levels`.
+    pub(super) fn count_delivery_in(&mut self, id: Id, levels: &[Level], now: u64) {
         self.deliveries.push(now);
         self.events += 1;
         self.turn = (now, self.events);
@@ -162,7 +169,7 @@ impl Flow {
         let state = self.keys.get_mut(key).unwrap();
         state.deliveries.extend(key.as_ref().map(|_| now));
         for (level, lane) in &mut state.lanes {
-            if is_ordered || *level == self.level_of[&id] {
+            if is_ordered || levels.contains(level) {
                 lane.turn = self.turn;
             }
         }

@@ -69,10 +69,15 @@ impl Group {
         values.join(" ")
     }
 
-    /// The dead letter that blocks the key, or else its oldest unfinished entry.
+    /// The dead letter that blocks the key, or else its oldest unfinished entry. If that one waits for PERKEY, the
+    /// first released entry that is not parked takes its place.
     fn oldest(&self, key: &Key) -> Option<Id> {
         let flow = &self.flow;
-        flow.of(key, flow.dead.iter().chain(flow.key_of.keys())).first().copied()
+        let oldest = flow.of(key, flow.dead.iter().chain(flow.key_of.keys())).first().copied()?;
+        let (in_flight, others) = self.pending_of(key);
+        let is_full = key.is_some() && in_flight.len() + others.len() >= flow.limits.per_key;
+        let released = others.into_iter().find(|id| self.pending[id].at != PARKED);
+        Some(released.filter(|_| is_full && flow.queued.contains(&oldest)).unwrap_or(oldest))
     }
 
     fn reason(&self, key: &Key, now: u64) -> Name {

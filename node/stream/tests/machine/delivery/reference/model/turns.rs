@@ -37,7 +37,8 @@ impl Group {
         ids
     }
 
-    /// The entries that a key's lane could deliver: its first parked retry, and then its first queued entry.
+    /// The entries that a key's lane could deliver: its first parked retry, and then its first queued entry. If its
+    /// queued entries wait for PERKEY and it has no parked retry, it offers the first one of the key.
     fn heads(&self, key: &Key, level: Level) -> Vec<Id> {
         let flow = &self.flow;
         let parked = flow.of(key, self.pending.keys().filter(|id| self.pending[id].at == PARKED));
@@ -47,9 +48,10 @@ impl Group {
             true => most_urgent == Some(level),
             false => flow.level_of[id] == level,
         };
-        let retry = parked.iter().copied().find(in_lane).filter(|id| self.may_retry(*id));
-        let new = queued.iter().copied().find(in_lane).filter(|_| self.has_room(key));
-        retry.into_iter().chain(new).collect()
+        let (new, has_room) = (queued.iter().copied().find(in_lane), self.has_room(key));
+        let inherited = parked.first().copied().filter(|_| new.is_some() && !has_room);
+        let retry = parked.iter().copied().find(in_lane).or(inherited).filter(|id| self.may_retry(*id));
+        retry.into_iter().chain(new.filter(|_| has_room)).collect()
     }
 
     /// Whether the key has a ready lane that is less urgent than `level`.
@@ -74,8 +76,9 @@ impl Group {
         offers
     }
 
-    /// Chooses a level, then a key that is ready at that level, and then one of that key's lanes.
-    fn choose<'a>(&self, offers: &'a [Offer]) -> Option<&'a Offer> {
+    /// Chooses a level, then a key that is ready at that level, and then one of that key's lanes. Returns the level
+    /// whose turn it is, and the offer of that lane.
+    fn choose<'a>(&self, offers: &'a [Offer]) -> Option<(Level, &'a Offer)> {
         let (flow, ratio) = (&self.flow, self.flow.selection.ratio());
         let ready = offers.iter().map(|offer| offer.level).collect();
         let level = by_ratio(&ready, ratio, |level| flow.passed.get(&level).copied().unwrap_or(0))?;
@@ -86,23 +89,25 @@ impl Group {
         })?;
         let own = || offers.iter().filter(|offer| offer.key == first.key && offer.level >= level);
         let lanes = &flow.keys[&first.key].lanes;
-        let level = by_ratio(&own().map(|offer| offer.level).collect(), ratio, |level| lanes[&level].passed)?;
-        own().find(|offer| offer.level == level)
+        let lane = by_ratio(&own().map(|offer| offer.level).collect(), ratio, |level| lanes[&level].passed)?;
+        own().find(|offer| offer.level == lane).map(|offer| (level, offer))
     }
 
     /// Makes one delivery, and counts the lower levels that it passes over.
     fn take_turn(&mut self, consumer: Name, now: u64) -> Option<Id> {
         let offers = self.offers(consumer, now);
-        let &Offer { ref key, level, id } = self.choose(&offers)?;
-        let was_ready_below = self.is_ready_below(key, level);
-        self.start(id, consumer, false, now);
-        let used_up_limit = was_ready_below && !self.is_ready_below(key, level);
+        let (level, offer) = self.choose(&offers)?;
+        let (key, served, id) = (&offer.key, offer.level, offer.id);
+        let was_ready_below = self.is_ready_below(key, served);
+        self.flow.count_delivery_in(id, &[level, served], now);
+        self.hand_over(id, consumer, false, now);
+        let used_up_limit = was_ready_below && !self.is_ready_below(key, served);
 
         self.flow.passed.retain(|other, _| *other >= level);
         *self.flow.passed.entry(level).or_default() +=
             u64::from(offers.iter().any(|offer| offer.level > level));
-        for (other, lane) in self.flow.keys.get_mut(key)?.lanes.range_mut(..=level) {
-            lane.passed = if *other < level { 0 } else { lane.passed + u64::from(used_up_limit) };
+        for (other, lane) in self.flow.keys.get_mut(key)?.lanes.range_mut(..=served) {
+            lane.passed = if *other < served { 0 } else { lane.passed + u64::from(used_up_limit) };
         }
         Some(id)
     }
