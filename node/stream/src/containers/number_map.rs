@@ -4,7 +4,7 @@
 //! no other value than its own. With large values, that takes far fewer cache misses than a [`CowMap`].
 
 use super::{CowMap, Debris, Pair, Start};
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
 
 const PAGE_NUMBERS: u64 = u32::BITS as u64;
 
@@ -13,7 +13,7 @@ const PAGE_NUMBERS: u64 = u32::BITS as u64;
 struct Page<V> {
     /// One bit for each number that has a value.
     present: u32,
-    values: Arc<Vec<V>>,
+    values: Arc<VecDeque<V>>,
 }
 
 impl<V> Page<V> {
@@ -89,9 +89,12 @@ impl<V: Clone> NumberMap<V> {
     pub(crate) fn insert(&mut self, number: u64, value: V) {
         let Some(page) = self.pages.get_mut(&(number / PAGE_NUMBERS)) else {
             // Numbers are mostly added in ascending order, so a page after the first one will probably fill up.
-            let mut values =
-                Vec::with_capacity(if self.len < PAGE_NUMBERS as usize { 1 } else { PAGE_NUMBERS as usize });
-            values.push(value);
+            let mut values = VecDeque::with_capacity(if self.len < PAGE_NUMBERS as usize {
+                1
+            } else {
+                PAGE_NUMBERS as usize
+            });
+            values.push_back(value);
             let page = Page { present: bit(number), values: Arc::new(values) };
             self.pages.insert(number / PAGE_NUMBERS, page);
             self.len += 1;
@@ -111,7 +114,7 @@ impl<V: Clone> NumberMap<V> {
     pub(crate) fn remove(&mut self, number: u64) -> Option<V> {
         let page = self.pages.get_mut(&(number / PAGE_NUMBERS))?;
         let (at, values) = (page.position(number).ok()?, Arc::make_mut(&mut page.values));
-        let value = values.remove(at);
+        let value = values.remove(at)?;
         page.present &= !bit(number);
         self.len -= 1;
         if values.is_empty() {
@@ -152,7 +155,7 @@ impl<V: Clone> NumberMap<V> {
                     Revision::Remove => present &= !bit(number),
                 }
             }
-            Some((*at, Page { present, values: Arc::new(values) }))
+            Some((*at, Page { present, values: Arc::new(values.into()) }))
         }));
         NumberMap { pages, len }
     }

@@ -321,15 +321,42 @@ impl EntryStore {
         self.piece_of(id)?.entry(id)
     }
 
-    /// Like [`EntryStore::piece_of`], and also loads the entry's block into the CPU's cache.
-    pub(crate) fn prefetched_piece(&self, id: EntryId) -> Option<PieceRef<'_>> {
-        let piece = self.piece_of(id)?;
-        if let PieceRef::Block(block) = piece
-            && self.open.as_ref().is_none_or(|open| open.first > id)
-        {
-            block.prefetch(id);
+    /// Calls `visit` for each live entry among `wanted`, which must be in ascending ID order. This is faster than a search
+    /// for each, whether the entries share blocks or are far apart.
+    pub(crate) fn visit_scattered<'a, T>(
+        &'a self,
+        wanted: &[(EntryId, T)],
+        mut visit: impl FnMut(Found<'a>, &T),
+    ) {
+        let (mut runs, mut rest) = (Vec::new(), wanted);
+        while let Some((id, _)) = rest.first() {
+            let piece = self.piece_of(*id);
+            let last = piece.map_or(*id, |piece| piece.last().max(*id));
+            let (run, later) = rest.split_at(rest.iter().take_while(|(id, _)| *id <= last).count());
+            if let (Some(PieceRef::Block(block)), [(only, _)]) = (piece, run) {
+                block.prefetch(*only);
+            }
+            runs.extend(piece.map(|piece| (piece, run)));
+            rest = later;
         }
-        Some(piece)
+        for (piece, run) in runs {
+            let PieceRef::Block(block) = piece else {
+                run.iter()
+                    .filter_map(|(id, data)| Some((piece.entry(*id)?, data)))
+                    .for_each(|(entry, data)| visit(entry, data));
+                continue;
+            };
+            let mut entries = block.iter();
+            let mut next = entries.next();
+            for (id, data) in run {
+                if next.is_some_and(|entry| entry.id < *id) {
+                    next = entries.find(|entry| entry.id >= *id);
+                }
+                next.filter(|entry| entry.id == *id && !entry.deleted)
+                    .into_iter()
+                    .for_each(|entry| visit(Found::Resident(entry), data));
+            }
+        }
     }
 
     pub(crate) fn has(&self, id: EntryId) -> bool {

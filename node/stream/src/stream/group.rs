@@ -4,7 +4,7 @@ use super::pending::PendingList;
 use super::{EntryStore, Flow, Nack};
 use crate::command::PolicyState;
 use crate::containers::CowMap;
-use alloc::boxed::Box;
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
@@ -140,6 +140,15 @@ impl Group {
         self.flow.iter_mut().for_each(|flow| flow.row_changed(id, None));
         self.count_pending(nack.owner, -1);
         Some(nack)
+    }
+
+    /// Like [`Group::remove_pending`] for each of `ids`, but faster. Keeps only those in `ids` that were pending.
+    pub(crate) fn remove_all_pending(&mut self, ids: &mut Vec<EntryId>) {
+        // A short loop over one structure runs faster than one that alternates between two.
+        let mut flow = self.flow.take();
+        ids.retain(|id| self.remove_pending(*id).is_some());
+        flow.iter_mut().for_each(|flow| ids.iter().for_each(|id| flow.row_changed(*id, None)));
+        self.flow = flow;
     }
 
     fn count_pending(&mut self, owner: u32, change: i64) {

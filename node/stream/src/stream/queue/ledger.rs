@@ -20,8 +20,8 @@ use weir_types::EntryId;
 /// The maximum number of pending entries that a skip examines while RETAIN-UNACKED is off. With more, the whole range
 /// that they span counts as unfinished. That is safe, because it can only keep more entries.
 const ROWS_EXAMINED_MAX: u64 = 16_384;
-/// The most ranges into which finished entries divide each set of a stream with a filter. Beyond that, entries are not
-/// recorded as finished, which again can only keep more of them.
+/// The most ranges into which finished entries divide each set of a stream with a filter. Beyond that, an entry that
+/// another group will finish later is not recorded as finished now, which again can only keep more entries.
 const FILTERED_RANGES_MAX: usize = 16_384;
 
 /// The finished and skipped entries of a stream. A queue has a ledger from format level 7 on. Any other stream has

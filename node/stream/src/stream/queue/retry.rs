@@ -79,7 +79,7 @@ pub(super) fn is_parked(place: u64) -> bool {
 }
 
 impl Group {
-    /// Parks a due retry until its ordering key allows it. [`Group::start_next`] then delivers it.
+    /// Parks a due retry until its ordering key allows it. [`Group::start_batch`] then delivers it.
     pub(crate) fn park_retry(&mut self, id: EntryId, now_ms: u64) {
         if let Some(row) = self.pending.get(id) {
             self.requeue(id, row.deliveries, Cause::of(row.delivered_ms), TIME_MS_MAX, now_ms);

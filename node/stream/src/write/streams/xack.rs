@@ -28,7 +28,10 @@ impl Machine {
         let keeps_all = !self.rules.has(Rule::AckFinishesOnlyPending);
         let acked = self.change_group(key, group, |_, group| {
             let before = group.pending.len();
-            ids.retain(|id| group.remove_pending(*id).is_some() || keeps_all);
+            match keeps_all {
+                true => ids.iter().for_each(|id| _ = group.remove_pending(*id)),
+                false => group.remove_all_pending(&mut ids),
+            }
             before - group.pending.len()
         });
         if settles {

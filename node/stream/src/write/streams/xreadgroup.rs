@@ -340,34 +340,37 @@ impl Delivery<'_> {
     /// Finding an entry is the most expensive step, and a follower needs it only for its size. Entries are therefore
     /// measured only once their size could end the read.
     fn deliver_queued(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
-        let (reader, mut taken) = (Reader { consumer: self.owner, now_ms: self.unit.now_ms }, Vec::new());
-        let (mut measured, mut piece_bytes) = (0, 0u64);
-        while self.left > 0
-            && !budget.is_spent()
-            && let Some((id, is_retry)) = group.start_next(reader)
-        {
-            taken.push((id, self.take(group, id, is_retry, Group::assign)));
-            self.left -= 1;
-            budget.spend_count();
-            if budget.counts_bytes() {
-                piece_bytes = piece_bytes.saturating_add(entries.piece_of(id).map_or(0, PieceRef::bytes));
-                if !budget.outlasts((taken.len() - measured) as u64, piece_bytes) {
-                    measure(entries, &taken[measured..], budget);
-                    (measured, piece_bytes) = (taken.len(), 0);
+        let reader = Reader { consumer: self.owner, now_ms: self.unit.now_ms };
+        let (mut started, mut taken, mut unmeasured, mut piece_bytes) =
+            (Vec::new(), Vec::new(), Vec::new(), 0u64);
+        while self.left > 0 && !budget.is_spent() {
+            group.start_batch(reader, &mut started, |id| {
+                self.left -= 1;
+                budget.spend_count();
+                if budget.counts_bytes() {
+                    unmeasured.push(id);
+                    piece_bytes = piece_bytes.saturating_add(entries.piece_of(id).map_or(0, PieceRef::bytes));
+                    if !budget.outlasts(unmeasured.len() as u64, piece_bytes) {
+                        unmeasured.drain(..).for_each(|id| budget.spend_bytes(entries.entry(id).as_ref()));
+                        piece_bytes = 0;
+                    }
                 }
+                // With NOACK, each entry frees its key before the next one is chosen.
+                self.left > 0 && !budget.is_spent() && self.acked.is_none()
+            });
+            if started.is_empty() {
+                break;
             }
+            taken.extend(
+                started.drain(..).map(|(id, is_retry)| (id, self.take(group, id, is_retry, Group::assign))),
+            );
         }
-        if budget.counts_bytes() && (self.shares_budget || group.reads_at_cursor()) {
-            measure(entries, &taken[measured..], budget);
+        if self.shares_budget || group.reads_at_cursor() {
+            unmeasured.into_iter().for_each(|id| budget.spend_bytes(entries.entry(id).as_ref()));
         }
         if self.unit.want_reply {
             taken.sort_unstable_by_key(|(id, _)| *id);
-            let pieces = Vec::from_iter(taken.iter().map(|(id, _)| entries.prefetched_piece(*id)));
-            for ((id, before), piece) in taken.into_iter().zip(pieces) {
-                if let Some(entry) = piece.and_then(|piece| piece.entry(id)) {
-                    self.show(&entry, before);
-                }
-            }
+            entries.visit_scattered(&taken, |entry, before| self.show(&entry, *before));
         }
     }
 
@@ -436,11 +439,6 @@ impl Delivery<'_> {
         });
         self.list.read_ahead(entries);
     }
-}
-
-/// Subtracts the sizes of the `taken` entries from `budget`.
-fn measure(entries: &EntryStore, taken: &[(EntryId, Option<u64>)], budget: &mut Budget) {
-    taken.iter().for_each(|(id, _)| budget.spend_bytes(entries.entry(*id).as_ref()));
 }
 
 /// Returns the consumer's own pending entries after the ID `after`.

@@ -12,6 +12,10 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
 
+fn level_of<K>(placed: &Placement<K>) -> Level {
+    Level::of_priority(placed.priority).unwrap_or(Level::DEFAULT)
+}
+
 impl Flow {
     pub(crate) fn has_unknown_keys(&self) -> bool {
         self.is_indexed() && self.unknown != [0; STAGES.len()]
@@ -49,7 +53,7 @@ impl Flow {
 
     /// Returns the tag for an entry with this placement, and creates its key if necessary.
     fn tag_for(&mut self, placed: &Placement<impl AsRef<[u8]>>, stage: Stage, now_ms: u64) -> Tag {
-        let level = Level::of_priority(placed.priority).unwrap_or(Level::DEFAULT);
+        let level = level_of(placed);
         Tag { key: self.find_or_add_key(placed.key.as_ref().map(AsRef::as_ref), level, now_ms), level, stage }
     }
 
@@ -164,9 +168,13 @@ impl Group {
         if flow.queued.len() == 0 {
             flow.state.delivered_id = cursor;
         }
-        let dead = (flow.started.len() > self.pending.len()).then(|| flow.tag_of(id)).flatten();
-        let tag = flow.tag_for(placed, Stage::Queued, now_ms);
-        flow.retag(id, dead, Some(tag));
+        match (flow.started.len() > self.pending.len()).then(|| flow.tag_of(id)).flatten() {
+            None => flow.queue(id, placed.key.as_ref().map(AsRef::as_ref), level_of(placed), now_ms),
+            dead => {
+                let tag = flow.tag_for(placed, Stage::Queued, now_ms);
+                flow.retag(id, dead, Some(tag));
+            }
+        }
     }
 }
 

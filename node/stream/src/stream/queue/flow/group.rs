@@ -186,8 +186,19 @@ impl Group {
         }
     }
 
-    /// Calls `run` with what `reader` can take now. `None` stands for a consumer that can take any retry.
-    fn with_demand<R>(&self, reader: Option<Reader>, run: impl FnOnce(&Flow, &Demand<'_>) -> R) -> Option<R> {
+    /// How many new entries and how many retries the limits of the whole group allow.
+    fn rooms(&self) -> (u64, u64) {
+        (self.room(), self.room_for_retries())
+    }
+
+    /// Calls `run` with what `reader` can take, given these [`Group::rooms`]. `None` stands for a consumer that can take
+    /// any retry.
+    fn with_demand<R>(
+        &self,
+        reader: Option<Reader>,
+        (new, retries): (u64, u64),
+        run: impl FnOnce(&Flow, &Demand<'_>) -> R,
+    ) -> Option<R> {
         let flow = self.flow.as_deref()?;
         let is_withheld = |id: EntryId| {
             reader.zip(self.grace_of(id)).is_some_and(|(reader, (consumer, until_ms))| {
@@ -195,7 +206,6 @@ impl Group {
             })
         };
         let withholds = reader.is_some() && flow.grace.len() > 0;
-        let (new, retries) = (self.room(), self.room_for_retries());
         Some(run(flow, &Demand { new, retries, is_withheld: withholds.then_some(&is_withheld) }))
     }
 
@@ -207,37 +217,59 @@ impl Group {
     /// As [`Group::grace_of`], for the entry whose turn it is.
     pub(crate) fn next_grace(&self) -> Option<(u32, u64)> {
         self.index().filter(|flow| flow.grace.len() > 0)?;
-        self.grace_of(self.with_demand(None, Flow::choose)??.id)
+        self.grace_of(self.with_demand(None, self.rooms(), Flow::choose)??.id)
     }
 
-    /// Takes the next queued entry or parked retry, and counts its delivery. Returns its ID, and whether it is a retry.
-    /// The caller then sets its pending row with [`Group::assign`].
-    pub(crate) fn start_next(&mut self, reader: Reader) -> Option<(EntryId, bool)> {
-        let first_queued = self.first_queued();
-        let (id, stage) = if self.index().is_some() {
-            let choice = self.with_demand(Some(reader), Flow::choose)??;
-            let flow = self.flow.as_deref_mut()?;
-            flow.start(&choice, reader.now_ms);
-            (choice.id, choice.tag.stage)
-        } else {
-            let (id, tag) = self.flow.as_ref()?.first_unindexed().filter(|_| self.room() > 0)?;
+    /// Takes queued entries and parked retries in their turn, and counts their deliveries. After each one, `wants_more`
+    /// decides whether to go on. Adds them to `started` in ID order, with whether each is a retry. The caller then sets
+    /// their pending rows with [`Group::assign`], and calls again until this adds nothing.
+    ///
+    /// The tables by ID are updated afterwards and in order, which is much faster than in the order of turns.
+    pub(crate) fn start_batch(
+        &mut self,
+        reader: Reader,
+        started: &mut Vec<(EntryId, bool)>,
+        mut wants_more: impl FnMut(EntryId) -> bool,
+    ) -> Option<()> {
+        let (mut rooms, mut chosen) = (self.rooms(), Vec::new());
+        if self.index().is_none() {
+            let (id, tag) = self.flow.as_ref()?.first_unindexed().filter(|_| rooms.0 > 0)?;
             self.flow.as_deref_mut()?.retag(id, Some(tag), None);
             self.count_delivery(id, reader.now_ms);
-            (id, tag.stage)
-        };
-        let flow = self.flow.as_deref_mut()?;
-        if first_queued == Some(id) {
-            flow.state.delivered_id = id.max(flow.state.delivered_id);
+            wants_more(id);
+            chosen.push((id, tag));
+        } else {
+            while let Some(choice) = self.with_demand(Some(reader), rooms, Flow::choose)? {
+                let flow = self.flow.as_deref_mut()?;
+                flow.start(&choice, reader.now_ms);
+                chosen.push((choice.id, choice.tag));
+                let is_new = choice.tag.stage == Stage::Queued;
+                rooms = ((rooms.0 - u64::from(is_new)).min(flow.allowance()), rooms.1.saturating_sub(1));
+                if !wants_more(choice.id) || flow.is_level7() {
+                    break;
+                }
+            }
+            chosen.sort_unstable_by_key(|(id, _)| *id);
+            let flow = self.flow.as_deref_mut()?;
+            for &(id, tag) in &chosen {
+                flow.move_row(id, tag, Tag { stage: Stage::InFlight, ..tag });
+                flow.end_grace(id);
+            }
         }
-        flow.end_grace(id);
+        let first_queued = self.first_queued();
+        let new = chosen.iter().filter(|(_, tag)| tag.stage == Stage::Queued).map(|(id, _)| *id);
+        let passed = new.take_while(|id| first_queued.is_none_or(|first| *id < first)).last();
+        let state = &mut self.flow.as_deref_mut()?.state;
+        state.delivered_id = passed.map_or(state.delivered_id, |id| id.max(state.delivered_id));
         self.drop_unused_flow();
-        Some((id, stage == Stage::Parked))
+        started.extend(chosen.into_iter().map(|(id, tag)| (id, tag.stage == Stage::Parked)));
+        Some(())
     }
 
-    /// Estimates how many entries [`Group::start_next`] could return. The estimate is 0 only if there are none.
+    /// Estimates how many entries [`Group::start_batch`] could start. The estimate is 0 only if there are none.
     pub(crate) fn startable(&self, reader: Option<Reader>) -> u64 {
         match self.index() {
-            Some(_) => self.with_demand(reader, Flow::startable).unwrap_or(0),
+            Some(_) => self.with_demand(reader, self.rooms(), Flow::startable).unwrap_or(0),
             None => self.queued().min(self.room()),
         }
     }

@@ -4,11 +4,11 @@
 //! entry in flight, itself. Most deliveries and acknowledgements therefore need no search of that table. Which entries a
 //! key holds itself depends on its history, and affects no outcome.
 
+use super::name::Name;
 use super::tag::{Level, STAGES, Stage, Tag};
 use crate::containers::{Tuple, TupleSet};
-use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, vec::Vec};
 use core::ops::{Deref, DerefMut};
-use siphasher::sip::SipHasher13;
 use weir_types::EntryId;
 
 /// An optional entry ID in twelve bytes. An ID with a very large sequence number does not fit.
@@ -96,10 +96,8 @@ impl DerefMut for Lanes {
 /// KEYRATE, and keeps its lanes for as long.
 #[derive(Clone)]
 pub(super) struct KeyState {
-    /// `None` stands for all entries that lack the KEYFIELD, and for all entries of a group without one. They take
-    /// turns as one key, but PERKEY and KEYRATE do not limit them.
-    pub(super) name: Option<Arc<[u8]>>,
-    /// The [`hash`] of the name.
+    pub(super) name: Name,
+    /// The [`super::name::hash`] of the name.
     pub(super) hash: u32,
     pub(super) paused_until_ms: u64,
     /// The number of the key's deliveries within the window of KEYRATE.
@@ -109,16 +107,11 @@ pub(super) struct KeyState {
     pub(super) in_flight: (ShortId, Level),
 }
 
-/// The hash by which a key's name is found. It is not stored, and affects no outcome.
-pub(super) fn hash(name: Option<&[u8]>) -> u32 {
-    name.map_or(0, |name| SipHasher13::new().hash(name) as u32)
-}
-
 impl KeyState {
-    /// `hash` must be the [`hash`] of `name`.
+    /// `hash` must be the hash of `name`.
     pub(super) fn new(name: Option<&[u8]>, hash: u32, lanes: Lanes) -> KeyState {
         let in_flight = (ShortId::NONE, Level::DEFAULT);
-        KeyState { name: name.map(Arc::from), hash, paused_until_ms: 0, used: 0, lanes, in_flight }
+        KeyState { name: Name::new(name), hash, paused_until_ms: 0, used: 0, lanes, in_flight }
     }
 
     /// Adds an entry with `tag`. A new lane starts at `turn`.
@@ -215,9 +208,8 @@ impl KeyState {
 
     /// The memory that the key has allocated.
     pub(super) fn heap_bytes(&self) -> u64 {
-        const ARC: usize = 24;
         let lanes = if let Lanes::Many(lanes) = &self.lanes { size_of_val(&**lanes) } else { 0 };
-        (self.name.as_ref().map_or(0, |name| ARC + name.len()) + lanes) as u64
+        (self.name.heap_bytes() + lanes) as u64
     }
 }
 

@@ -1,7 +1,8 @@
 //! Finds and changes ordering keys, and moves entries between stages. Every change keeps the derived state consistent.
 
 use super::gate::Gate;
-use super::key::{KeyState, Lane, Lanes, hash};
+use super::key::{KeyState, Lane, Lanes};
+use super::name::hash;
 use super::summary::{Ranking, Standing};
 use super::tag::{Level, Stage, Tag, UNKNOWN};
 use super::{Flow, level7};
@@ -37,7 +38,7 @@ impl Flow {
         let (hash, mut from) = (u64::from(hash), 0);
         loop {
             let [_, number, _] = self.by_name.ceiling([hash, from, 0]).filter(|row| row[0] == hash)?;
-            if self.keys.get(number)?.name.as_deref() == name {
+            if self.keys.get(number)?.name.get() == name {
                 return Some(number);
             }
             from = number + 1;
@@ -48,17 +49,37 @@ impl Flow {
     pub(super) fn find_or_add_key(&mut self, name: Option<&[u8]>, level: Level, now_ms: u64) -> u64 {
         let hash = hash(name);
         self.find_hashed_key(name, hash).unwrap_or_else(|| {
-            self.state.last_key = 1 + self.keys.last().unwrap_or(0).max(self.state.last_key);
-            let turn = if self.is_level7() { level7::first_turn(now_ms) } else { self.state.turn };
-            self.insert_key(
-                self.state.last_key,
-                KeyState::new(name, hash, Lanes::One(Lane::new(level, turn))),
-            );
-            self.state.last_key
+            let (number, key) = self.new_key(name, hash, level, now_ms);
+            self.insert_key(number, key);
+            number
         })
     }
 
-    /// Adds a key that has no entries and no restrictions.
+    fn new_key(&mut self, name: Option<&[u8]>, hash: u32, level: Level, now_ms: u64) -> (u64, KeyState) {
+        self.state.last_key = 1 + self.keys.last().unwrap_or(0).max(self.state.last_key);
+        let turn = if self.is_level7() { level7::first_turn(now_ms) } else { self.state.turn };
+        (self.state.last_key, KeyState::new(name, hash, Lanes::One(Lane::new(level, turn))))
+    }
+
+    /// Queues an entry that is not tracked under the key `name`, and creates that key if necessary.
+    pub(super) fn queue(&mut self, id: EntryId, name: Option<&[u8]>, level: Level, now_ms: u64) {
+        let (hash, stage) = (hash(name), Stage::Queued);
+        if let Some(key) = self.find_hashed_key(name, hash) {
+            self.set_tag(id, Tag { key, level, stage }, true);
+            return;
+        }
+        // A new key is ready under any limits.
+        let (number, mut key) = self.new_key(name, hash, level, now_ms);
+        let tag = Tag { key: number, level, stage };
+        self.queued.insert([id.ms, id.seq, tag.encode()]);
+        self.count_rows(tag, 1);
+        key.add(&mut self.by_tag, id, tag, 0);
+        key.lanes[0].next = Some(stage);
+        self.summary.add_ready_key(number, &key.lanes[0], self.ranking());
+        self.insert_key(number, key);
+    }
+
+    /// Adds a key, but not to the summary.
     pub(super) fn insert_key(&mut self, number: u64, key: KeyState) {
         self.by_name.insert([key.hash.into(), number, 0]);
         self.key_bytes += key.heap_bytes();
@@ -85,9 +106,9 @@ impl Flow {
     }
 
     /// Removes one entry from the key `number` and adds one, applies `change` to the key, and updates what is derived
-    /// from it. Returns whether it is unused. The tables by ID must already be up to date.
+    /// from it. Returns whether it is unused. It does not change the tables by ID.
     #[inline]
-    fn move_entry(
+    pub(super) fn move_entry(
         &mut self,
         number: u64,
         removed: Option<(EntryId, Tag)>,
@@ -144,7 +165,10 @@ impl Flow {
     pub(super) fn retag(&mut self, id: EntryId, from: Option<Tag>, to: Option<Tag>) {
         match (from, to) {
             _ if from == to => {}
-            (Some(from), Some(to)) if from.key == to.key => self.restage(id, from, to, |_| {}),
+            (Some(from), Some(to)) if from.key == to.key => {
+                let (removed, added) = self.move_row(id, from, to);
+                self.move_entry(to.key, removed.then_some((id, from)), added.then_some((id, to)), |_| {});
+            }
             _ => {
                 to.map(|to| self.set_tag(id, to, true));
                 if let Some(unused) = from.filter(|from| self.set_tag(id, *from, false)) {
@@ -154,16 +178,16 @@ impl Flow {
         }
     }
 
-    /// Gives an entry another tag of the same key, and also applies `change` to that key.
-    pub(super) fn restage(&mut self, id: EntryId, from: Tag, to: Tag, change: impl FnOnce(&mut KeyState)) {
+    /// Gives an entry another tag in the tables by ID, and returns whether the old row was removed and the new one added.
+    /// [`Flow::move_entry`] makes the same change to its key.
+    pub(super) fn move_row(&mut self, id: EntryId, from: Tag, to: Tag) -> (bool, bool) {
         let (old, new) = ([id.ms, id.seq, from.encode()], [id.ms, id.seq, to.encode()]);
-        let (removed, added) = match (from.stage, to.stage) {
+        match (from.stage, to.stage) {
             (Stage::Queued, Stage::Queued) => self.queued.replace(old, new),
             (Stage::Queued, _) => (self.queued.remove(old), self.started.insert(new)),
             (_, Stage::Queued) => (self.started.remove(old), self.queued.insert(new)),
             _ => self.started.replace(old, new),
-        };
-        self.move_entry(to.key, removed.then_some((id, from)), added.then_some((id, to)), change);
+        }
     }
 
     /// Stops tracking an entry that is no longer pending, unless it blocks its key as a dead letter.
@@ -171,6 +195,10 @@ impl Flow {
         let ends = |number| Tag::decode(number).is_some_and(|tag| tag.stage != Stage::Dead);
         match self.started.take(id.ms, id.seq, ends).and_then(Tag::decode) {
             Some(tag) if tag.stage == Stage::Dead => {}
+            Some(tag) if self.ends_with(id, tag) => {
+                self.summary.remove_running_key(tag.key);
+                self.remove_key(tag.key);
+            }
             Some(tag) => {
                 if self.move_entry(tag.key, Some((id, tag)), None, |_| {}) {
                     self.remove_key(tag.key);
@@ -178,6 +206,12 @@ impl Flow {
             }
             None => self.retag(id, self.tag_of(id), None),
         }
+    }
+
+    /// Whether the key of an entry consists of nothing but that entry, which it holds itself as the one in flight.
+    fn ends_with(&self, id: EntryId, tag: Tag) -> bool {
+        let is_only = |key: &KeyState| key.counts().total() == 1 && !key.has_restrictions();
+        self.keys.get(tag.key).is_some_and(|key| key.in_flight.0.get() == Some(id) && is_only(key))
     }
 
     /// Adds or removes one entry, and returns whether its key is then unused.

@@ -5,6 +5,7 @@
 //!
 //! - A due retry goes ahead of all keys. It is parked only if its key holds it back, and then still goes first.
 //! - A new key counts as last served ten seconds ago.
+//! - A read starts its entries one at a time, which shows in the lower bound of `last-delivered-id`.
 //! - It has no priorities and no filter, so each key has exactly one lane. Its records have no place for a level.
 
 use super::Flow;

@@ -14,7 +14,7 @@
 //! | `records`, `report` | serialization and statistics |
 //! | `keys` | moves entries between stages, and keeps the derived state consistent |
 //! | `gate`, `summary` | what one key may deliver, and which keys are ready |
-//! | `key`, `tag` | the state of one key and of one entry |
+//! | `key`, `name`, `tag` | the state of one key and of one entry |
 //! | `level7`, `downgrade` | the frozen rules of format level 7, and records for a reader at that level |
 
 mod admission;
@@ -25,6 +25,7 @@ mod group;
 mod key;
 mod keys;
 mod level7;
+mod name;
 mod placement;
 mod rates;
 mod records;
@@ -111,7 +112,7 @@ impl Flow {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        const KEY: u64 = 112;
+        const KEY: u64 = 124;
         const ROW: u64 = 8;
         // The codes of an entry grow with the number of keys.
         let entry = 4 + u64::from(self.keys.len().max(1).ilog2()) / 2;

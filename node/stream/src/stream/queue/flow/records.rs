@@ -1,6 +1,7 @@
 //! Converts flow control state to and from [`FlowRecord`]s, for snapshots and fragments.
 
-use super::key::{KeyState, Lane, hash};
+use super::key::{KeyState, Lane};
+use super::name::hash;
 use super::tag::{KEY_END, Level, Tag, UNKNOWN, id_of};
 use super::{Flow, level7};
 use crate::command::{FILTER_PATTERNS_MAX, FlowRecord, FlowTable, KeyLanes, LaneRecord};
@@ -34,7 +35,7 @@ pub(crate) enum FlowPosition {
 fn key_lanes(number: u64, key: &KeyState) -> KeyLanes {
     let record =
         |lane: &Lane| LaneRecord { priority: lane.level.priority(), turn: lane.turn, passed: lane.passed };
-    let name = key.name.as_deref().map(Bytes::copy_from_slice);
+    let name = key.name.get().map(Bytes::copy_from_slice);
     KeyLanes {
         number,
         name,

@@ -159,7 +159,7 @@ impl Group {
         };
         let occupied = key.lanes.iter().find(|lane| lane.counts.iter().any(|count| *count > 0));
         KeyReport {
-            name: key.name.as_deref(),
+            name: key.name.get(),
             backlog: gate.counts.of(Stage::Queued),
             pending: gate.counts.pending(),
             oldest: oldest.map(|(id, _)| id),

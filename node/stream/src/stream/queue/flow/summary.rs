@@ -169,6 +169,19 @@ impl Summary {
         self.totals.replace(&before.totals, &after.totals);
     }
 
+    /// A shortcut of [`Summary::update`] for a new key, whose only lane has a queued entry.
+    pub(super) fn add_ready_key(&mut self, number: u64, lane: &Lane, ranking: Ranking) {
+        let place = Place::of(lane, Stage::Queued, ranking);
+        self.rings[usize::from(place.ring)].insert(place.rank(number));
+        self.totals.ready += 1;
+    }
+
+    /// A shortcut of [`Summary::update`] for an open key that is removed with its only entry, which is in flight.
+    pub(super) fn remove_running_key(&mut self, number: u64) {
+        self.running.iter_mut().for_each(|running| _ = running.remove([number, 0, 0]));
+        self.totals.open_in_flight -= 1;
+    }
+
     pub(super) fn into_sets(self) -> impl Iterator<Item = TupleSet> {
         self.rings.into_iter().chain([self.pauses]).chain(self.running)
     }

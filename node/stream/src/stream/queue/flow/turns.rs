@@ -117,11 +117,12 @@ impl Flow {
         fresh.into_iter().chain(retrying).min()
     }
 
-    /// Starts the chosen entry, and counts its delivery.
+    /// Starts the chosen entry, and counts its delivery. The caller must [move its row](Flow::move_row) before anything
+    /// looks the entry up by its ID.
     pub(super) fn start(&mut self, choice: &Choice, now_ms: u64) {
         let Choice { id, tag, level, lane, passes_level, passes_lane } = *choice;
         let turn = self.spend(tag.key, now_ms);
-        self.restage(id, tag, Tag { stage: Stage::InFlight, ..tag }, |key| {
+        self.move_entry(tag.key, Some((id, tag)), Some((id, Tag { stage: Stage::InFlight, ..tag })), |key| {
             turn.apply(key, &[level, lane]);
             key.lanes.iter_mut().filter(|other| other.level < lane).for_each(|other| other.passed = 0);
         });
