@@ -193,6 +193,8 @@ proptest! {
         standby.step(Transfer::Standby(StandbyStep::SetRole(ShardRole { epoch: 2, ..ShardRole::default() })));
         standby.now_ms = primary.now_ms;
         standby.run(Command::Configure(primary.machine.settings()));
+        // Settings and rules belong to a cluster, and are not replicated to its standby.
+        standby.run(Command::switch_rules(primary.machine.rules()));
         for command in later {
             prop_assert_eq!(standby.run(command.clone()), primary.run(command));
         }
