@@ -88,12 +88,10 @@ impl<V: Clone> NumberMap<V> {
     /// Adds or replaces a value.
     pub(crate) fn insert(&mut self, number: u64, value: V) {
         let Some(page) = self.pages.get_mut(&(number / PAGE_NUMBERS)) else {
-            // Numbers are mostly added in ascending order, so a page after the first one will probably fill up.
-            let mut values = VecDeque::with_capacity(if self.len < PAGE_NUMBERS as usize {
-                1
-            } else {
-                PAGE_NUMBERS as usize
-            });
+            // If the previous page is dense, this one will probably fill up too. Sparse pages must not waste memory.
+            let previous = self.pages.before(&(number / PAGE_NUMBERS));
+            let is_dense = previous.is_some_and(|(_, page)| page.values.len() as u64 > PAGE_NUMBERS * 3 / 4);
+            let mut values = VecDeque::with_capacity(if is_dense { PAGE_NUMBERS as usize } else { 1 });
             values.push_back(value);
             let page = Page { present: bit(number), values: Arc::new(values) };
             self.pages.insert(number / PAGE_NUMBERS, page);
@@ -196,6 +194,13 @@ mod tests {
     use super::*;
     use alloc::collections::BTreeMap;
     use proptest::prelude::*;
+
+    #[test]
+    fn sparse_numbers_reserve_no_room_for_their_neighbors() {
+        let mut map = NumberMap::default();
+        (0..1000).for_each(|at| map.insert(at * PAGE_NUMBERS, at));
+        assert_eq!(map.pages.iter().map(|(_, page)| page.values.capacity()).sum::<usize>(), 1000);
+    }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(32))]

@@ -68,6 +68,23 @@ fn a_filter_that_matches_every_other_entry_loses_none_and_keeps_the_ledger_bound
     }
 }
 
+#[test]
+fn a_consumer_from_which_an_urgent_retry_is_withheld_gets_the_next_most_urgent_entries() {
+    let mut shard = Shard::with_options(Rules::Level8, ack_wait(2000), Default::default(), priorities(0));
+    let priorities_for = |shard: &mut Shard, consumer: &str, count| {
+        let read = Xreadgroup { count: Some(count), ..xreadgroup_call("g", consumer, "s", ">") };
+        let reply = shard.run(Command::Xreadgroup(read));
+        String::from_iter(reply.split(" p ").skip(1).map(|rest| &rest[..1]))
+    };
+    shard.append("s", 1..=2, "p 1");
+    assert_eq!(priorities_for(&mut shard, "ann", 2), "11");
+    shard.append("s", 3..=22, "p 5");
+    shard.append("s", 23..=27, "p 2");
+    shard.lead(2200);
+    assert_eq!(priorities_for(&mut shard, "bob", 1), "1");
+    assert_eq!(priorities_for(&mut shard, "ann", 5), "22222");
+}
+
 fn filtering(patterns: &str) -> SelectionChange {
     SelectionChange { filter: Some(filter("t", patterns)), ..Default::default() }
 }

@@ -75,11 +75,11 @@ impl<'a> Gate<'a> {
         lanes.filter_map(|lane| self.first_in(lane, stage)).min_by_key(|(id, _)| *id)
     }
 
-    /// The entry in `stage` that is delivered when `lane` has its turn. A lane that has none in that stage lends its turn
-    /// to the key's other lanes.
+    /// The entry in `stage` that is delivered when `lane` has its turn. A lane without a retry of its own lends its
+    /// turn to a retry in another lane, but never to a queued entry.
     #[inline]
     pub(super) fn head(&self, lane: &Lane, stage: Stage) -> Option<(EntryId, Tag)> {
-        if self.is_ordered() || lane.count(stage) == 0 {
+        if self.is_ordered() || stage == Stage::Parked && lane.count(stage) == 0 {
             self.first(stage)
         } else {
             self.first_in(lane, stage)
