@@ -127,11 +127,12 @@ impl Group {
         }
     }
 
-    /// The time at which the first retry is due, or `None` if the group's limits allow no retry now.
+    /// The time at which the first retry is due, or `None` if the group's limits allow no retry now. A parked
+    /// retry that timed out counts as due when the consumer that had it may have it again.
     pub(crate) fn next_retry_ms(&self) -> Option<u64> {
         self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
         let (place, _) = self.pending.released_from(0).next()?;
-        due_ms(place)
+        due_ms(place).into_iter().chain(self.next_grace().map(|(_, until_ms)| until_ms)).min()
     }
 
     /// When the oldest delivery times out.

@@ -82,6 +82,9 @@ fn a_consumer_from_which_an_urgent_retry_is_withheld_gets_the_next_most_urgent_e
     shard.append("s", 23..=27, "p 2");
     shard.lead(2200);
     assert_eq!(priorities_for(&mut shard, "bob", 1), "1");
+    // If Ann blocks now, this is when she is woken for the other retry.
+    let wake_ms = shard.machine.next_retry_ms(Database::ZERO, &key("s"), b"g");
+    assert!(wake_ms.is_some_and(|ms| (shard.now_ms + 1..=shard.now_ms + 2000).contains(&ms)), "{wake_ms:?}");
     assert_eq!(priorities_for(&mut shard, "ann", 5), "22222");
 }
 
