@@ -3,6 +3,7 @@
 //! They are separate from the sweeper, and from each other, so that a slow read delays no other work.
 
 use crate::batch::growth::unapplied_bytes_max;
+use crate::memory::indexes::GROUPS_MAX;
 use crate::payloads;
 use crate::request::{Answer, Submission, submit};
 use crate::state::{Core, alarm::Alarm};
@@ -16,8 +17,6 @@ use weir_env::time::{Duration, Instant, sleep, timeout};
 use weir_stream::delivery::{AdmissionPace, IndexAllowance, IndexShortage};
 use weir_stream::{Cause, Command, Database, Entries, Key, Machine, Refusal, Reply};
 
-/// The most groups whose entries are in flight at once.
-pub(crate) const GROUPS_MAX: usize = 32;
 /// The most groups that are examined to find those.
 const PLANNED_MAX: usize = 512;
 /// With more groups in the shard, listing those with work may take milliseconds.

@@ -1,12 +1,14 @@
 //! Adds up the indexes of all replicas of a node, for the bound that [`IndexLimit`] sets on them.
 
-use crate::background::payload_work::GROUPS_MAX;
-use crate::state::Core;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use weir_stream::MemoryLimit;
 use weir_stream::delivery::IndexLimit;
+
+/// The most groups of one shard whose entries the leader reads and proposes at once.
+pub(crate) const GROUPS_MAX: usize = 32;
 
 /// The sums over all replicas of a node.
 #[derive(Default)]
@@ -48,6 +50,17 @@ impl ReplicaIndexes {
         *own = after;
     }
 
+    /// The bound on the node's indexes under the limit `memory`.
+    pub(crate) fn limit(&self, memory: MemoryLimit) -> IndexLimit {
+        let (node, own) = (&self.node, self.own.lock());
+        IndexLimit {
+            memory,
+            index_bytes_elsewhere: node.bytes.load(Relaxed).saturating_sub(own.bytes),
+            groups: node.groups.load(Relaxed),
+            concurrent_groups: node.concurrent_groups.load(Relaxed),
+        }
+    }
+
     /// Whether the replica has any index, rate or pause.
     pub(crate) fn any(&self) -> bool {
         self.own.lock().bytes > 0
@@ -57,19 +70,5 @@ impl ReplicaIndexes {
 impl Drop for ReplicaIndexes {
     fn drop(&mut self) {
         self.observe(0, 0);
-    }
-}
-
-impl Core {
-    /// Returns the bound on the node's indexes, or `None` if `maxmemory` is not set.
-    pub(crate) fn index_limit(&self) -> Option<IndexLimit> {
-        let memory = self.payloads.memory_limit()?;
-        let (node, own) = (&self.indexes.node, self.indexes.own.lock());
-        Some(IndexLimit {
-            memory,
-            index_bytes_elsewhere: node.bytes.load(Relaxed).saturating_sub(own.bytes),
-            groups: node.groups.load(Relaxed),
-            concurrent_groups: node.concurrent_groups.load(Relaxed),
-        })
     }
 }

@@ -39,6 +39,7 @@ use weir_cluster::clock::StampClock;
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_raft::GroupStatus;
+use weir_stream::delivery::IndexLimit;
 use weir_stream::{Garbage, Machine};
 
 /// How long a task waits for the state lock before it lets the runtime move its thread's other tasks to
@@ -181,6 +182,11 @@ impl Core {
     pub(crate) fn attach(&self, status: watch::Receiver<GroupStatus>) {
         let _ = self.payloads.status.set(status.clone());
         self.status.attach(status);
+    }
+
+    /// Returns the bound on the node's indexes, or `None` if `maxmemory` is not set.
+    pub(crate) fn index_limit(&self) -> Option<IndexLimit> {
+        self.payloads.memory_limit().map(|memory| self.indexes.limit(memory))
     }
 
     /// Updates this replica's share of the node's memory totals, and returns the statistics of `machine`.
