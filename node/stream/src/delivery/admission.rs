@@ -3,10 +3,10 @@
 
 use crate::command::{Command, DeliveryCommand, Key, Placement};
 use crate::keyspace::Agenda;
-use crate::leader::{IndexAllowance, KEY_BYTES, ROW_BYTES};
+use crate::leader::IndexAllowance;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Reply};
-use crate::stream::Fields;
+use crate::stream::{Fields, KEY_BYTES, ROW_BYTES};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;

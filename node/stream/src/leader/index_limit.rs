@@ -11,7 +11,7 @@
 use super::MemoryLimit;
 use crate::command::{Command, DeliveryCommand, Element, GroupChange, Placement, Stamp};
 use crate::machine::Machine;
-use crate::stream::{Flow, Stream};
+use crate::stream::{Flow, KEY_BYTES, ROW_BYTES, Stream};
 use weir_types::Database;
 
 /// The memory that the indexes of a node may use in addition to what the other data leaves of `maxmemory`.
@@ -28,9 +28,6 @@ const HEADROOM_DIVISOR: u64 = 8;
 /// number.
 const HEADROOM_PARTS: u64 = 3;
 
-/// Upper bounds on the memory of an entry's rows in an index, and of an ordering key without its name.
-pub(crate) const ROW_BYTES: u64 = 16;
-pub(crate) const KEY_BYTES: u64 = 160;
 /// The most that one entry adds to one index. Its ordering key is then new, and has the longest possible name.
 pub(crate) const ENTRY_BYTES_MAX: u64 = ROW_BYTES + KEY_BYTES + 128;
 

@@ -14,6 +14,5 @@ mod trial;
 pub use blocked::Ready;
 pub use consumption::DeliveryLimits;
 pub use index_limit::{IndexAllowance, IndexForecast, IndexLimit, IndexShortage};
-pub(crate) use index_limit::{KEY_BYTES, ROW_BYTES};
 pub use memory_limit::{Forecast, MemoryLimit};
 pub use trial::{Trial, Tried};

@@ -19,7 +19,8 @@ pub use policy::PolicyStats;
 
 pub(crate) use dangling::released_without_entries;
 pub(crate) use flow::{
-    Fields, Flow, FlowDebris, FlowPosition, KeyOrder, KeyReport, Reader, flow_changes, shortened,
+    Fields, Flow, FlowDebris, FlowPosition, KEY_BYTES, KeyOrder, KeyReport, ROW_BYTES, Reader, flow_changes,
+    shortened,
 };
 pub(super) use index::GroupFacts;
 pub(crate) use ledger::Ledger;

@@ -6,11 +6,14 @@
 use super::Flow;
 use super::tag::{Level, STAGES, Stage, Tag, UNKNOWN};
 use crate::command::{Placement, Settings};
-use crate::leader::{KEY_BYTES, ROW_BYTES};
 use crate::stream::{EntryStore, Group, Stream};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
+
+/// Upper bounds on the memory of an entry's rows in an index, and of an ordering key without its name.
+pub(crate) const ROW_BYTES: u64 = 16;
+pub(crate) const KEY_BYTES: u64 = 160;
 
 fn level_of<K>(placed: &Placement<K>) -> Level {
     Level::of_priority(placed.priority).unwrap_or(Level::DEFAULT)

@@ -34,6 +34,7 @@ mod summary;
 mod tag;
 mod turns;
 
+pub(crate) use admission::{KEY_BYTES, ROW_BYTES};
 pub(crate) use bulk::FlowDebris;
 pub(crate) use placement::{Fields, shortened};
 pub(crate) use records::{FlowPosition, flow_changes};
