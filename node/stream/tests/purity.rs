@@ -23,6 +23,7 @@ const ALLOWED: &[&str] = &[
     "syn",
     "thiserror",
     "thiserror-impl",
+    "triomphe",
     "twox-hash",
     "unicode-ident",
     "weir-stream",

@@ -4,7 +4,8 @@
 //! no other value than its own. With large values, that takes far fewer cache misses than a [`CowMap`].
 
 use super::{CowMap, Debris, Pair, Start};
-use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
+use alloc::{collections::VecDeque, vec::Vec};
+use triomphe::Arc;
 
 const PAGE_NUMBERS: u64 = u32::BITS as u64;
 
@@ -136,22 +137,25 @@ impl<V: Clone> NumberMap<V> {
     /// Returns a copy in which `revise` has decided about each value, in ascending order. The copy shares the pages in
     /// which all values are kept.
     pub(crate) fn revised(&self, mut revise: impl FnMut(u64, &V) -> Revision<V>) -> NumberMap<V> {
-        let (mut len, mut revisions) = (0, Vec::new());
+        let (mut len, mut replaced) = (0, Vec::new());
         let pages = CowMap::from_sorted(self.pages.iter().filter_map(|(at, page)| {
-            revisions.clear();
-            revisions.extend(page.iter(*at).map(|(number, value)| revise(number, value)));
-            let kept = revisions.iter().filter(|revision| !matches!(revision, Revision::Remove)).count();
-            len += kept;
-            if kept == 0 || revisions.iter().all(|revision| matches!(revision, Revision::Keep)) {
-                return (kept > 0).then(|| (*at, page.clone()));
-            }
-            let (mut present, mut values) = (page.present, Vec::with_capacity(kept));
-            for ((number, value), revision) in page.iter(*at).zip(revisions.drain(..)) {
-                match revision {
-                    Revision::Keep => values.push(value.clone()),
-                    Revision::Replace(value) => values.push(value),
+            let mut present = page.present;
+            for (number, value) in page.iter(*at) {
+                match revise(number, value) {
+                    Revision::Keep => {}
+                    Revision::Replace(value) => replaced.push((number, value)),
                     Revision::Remove => present &= !bit(number),
                 }
+            }
+            let kept = present.count_ones() as usize;
+            len += kept;
+            if kept == 0 || present == page.present && replaced.is_empty() {
+                return (kept > 0).then(|| (*at, page.clone()));
+            }
+            let (mut replaced, mut values) = (replaced.drain(..).peekable(), Vec::with_capacity(kept));
+            for (number, value) in page.iter(*at).filter(|(number, _)| present & bit(*number) != 0) {
+                let new = replaced.next_if(|(other, _)| *other == number);
+                values.push(new.map_or_else(|| value.clone(), |(_, new)| new));
             }
             Some((*at, Page { present, values: Arc::new(values.into()) }))
         }));

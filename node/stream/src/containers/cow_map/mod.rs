@@ -3,14 +3,18 @@
 //! All state of the machine lives in such maps. A snapshot is therefore just a clone, and a command copies only a few
 //! nodes of bounded size, however large the state is. The map is a B-tree of reference-counted nodes, and a node that
 //! is not shared is changed in place.
+//!
+//! The nodes use the `Arc` of `triomphe`, which has no weak references. Checking that a node is not shared is then a
+//! plain load. With the standard `Arc` it is a compare-and-swap, at every level of every change.
 
 mod diff;
 
 pub(crate) use diff::{Pair, differences};
 
-use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::{borrow::Borrow, fmt};
+use triomphe::Arc;
 use weir_types::EntryId;
 
 /// The maximum number of children or pairs in a node. It is small in this crate's tests, so that their trees are
@@ -54,7 +58,7 @@ impl Order for u32 {}
 impl Order for u64 {}
 impl Order for i64 {}
 impl Order for Box<[u8]> {}
-impl Order for Arc<[u8]> {}
+impl Order for alloc::sync::Arc<[u8]> {}
 impl Order for Bytes {}
 impl Order for EntryId {}
 impl<A: Order, B: Order> Order for (A, B) {}
@@ -679,7 +683,7 @@ impl<K, V> Debris<K, V> {
         while *budget > 0 {
             let Some(node) = self.nodes.pop() else { return false };
             // A node that a clone still shares is freed when that clone is dropped.
-            match Arc::into_inner(node) {
+            match Arc::into_unique(node).map(triomphe::UniqueArc::into_inner) {
                 Some(Node::Inner(children)) => {
                     *budget = budget.saturating_sub(1);
                     self.nodes.extend(children.into_iter().map(|(_, child)| child));

@@ -5,8 +5,8 @@
 //! decodes nothing.
 
 use super::Tuple;
-use alloc::{sync::Arc, vec::Vec};
-use core::iter::repeat_n;
+use alloc::vec::Vec;
+use triomphe::Arc;
 
 /// The most tuples in a chunk.
 pub(super) const ROWS_MAX: usize = 128;
@@ -93,7 +93,7 @@ impl Chunk {
         let frame = roomy.or_else(|| Frame::around(tuples, false)).filter(|_| tuples.len() <= ROWS_MAX)?;
         let width = usize::from(frame.width);
         let mut codes = buffer(width * if spare { capacity_for(tuples.len()) } else { tuples.len() });
-        let bytes = Arc::make_mut(&mut codes);
+        let bytes = unshared(&mut codes);
         for (at, tuple) in tuples.iter().enumerate() {
             bytes[at * width..][..WORD].copy_from_slice(&frame.encode(*tuple).0.to_le_bytes());
         }
@@ -111,7 +111,7 @@ impl Chunk {
             _ => tuple[column].saturating_sub((1 << bits[column]) / 4),
         });
         let (frame, mut codes) = (Frame { base, bits, width }, buffer(usize::from(width) * ROWS_MAX / 4));
-        put_code(Arc::make_mut(&mut codes), 0, frame.mask(), frame.encode(tuple).0);
+        put_code(unshared(&mut codes), 0, frame.mask(), frame.encode(tuple).0);
         Chunk { frame, skipped: 0, len: 1, codes }
     }
 
@@ -149,14 +149,33 @@ impl Chunk {
         } else if self.code(self.len() - 1) < code {
             return self.len();
         }
-        // Each round reads its codes independently of one another, so their cache misses overlap. Those of a binary
-        // search would follow one another.
-        let mut low = 0;
-        for (step, probes) in [(16, ROWS_MAX / 16 - 1), (4, 3), (1, 3)] {
-            let is_below = |probe: &usize| self.code((low + probe * step - 1).min(self.len() - 1)) < code;
-            low += step * (1..=probes).filter(is_below).count();
+        let (codes, width, mask) =
+            (&self.codes[self.offset(0)..], usize::from(self.frame.width), self.frame.mask());
+        let is_below = |at: usize| word_at(codes, at * width) & mask < code;
+        // The code at `low` is always below the wanted one, and that at `low + len` never is.
+        let (mut low, mut len) = (0, self.len() - 1);
+        while len > 1 {
+            let half = len / 2;
+            low = core::hint::select_unpredictable(is_below(low + half), low + half, low);
+            len -= half;
         }
-        low
+        low + 1
+    }
+
+    /// Returns a copy with the tuples that `keeps` accepts, or `None` if there are none. Their codes stay as they are.
+    pub(super) fn filtered(&self, mut keeps: impl FnMut(&Tuple) -> bool) -> Option<Chunk> {
+        let (mut kept, mut len, width) = ([0; (ROWS_MAX + 1) * WORD], 0, usize::from(self.frame.width));
+        for code in (0..self.len()).map(|at| self.code(at)) {
+            kept[len * width..][..WORD].copy_from_slice(&code.to_le_bytes());
+            len += usize::from(keeps(&self.frame.decode(code)));
+        }
+        match len {
+            0 => None,
+            _ if len == self.len() => Some(self.clone()),
+            _ => {
+                Some(Chunk { skipped: 0, len: len as u8, codes: kept[..len * width + WORD].into(), ..*self })
+            }
+        }
     }
 
     /// Inserts `tuple` at its [`Chunk::position`]. Returns `false` if the chunk is full or cannot encode it.
@@ -171,12 +190,12 @@ impl Chunk {
             let mut larger = buffer(
                 width * if is_appending { (2 * self.len()).min(ROWS_MAX) } else { capacity_for(self.len()) },
             );
-            Arc::make_mut(&mut larger)[..self.len() * width]
+            unshared(&mut larger)[..self.len() * width]
                 .copy_from_slice(&self.codes[self.offset(0)..self.offset(self.len())]);
             (self.codes, self.skipped) = (larger, 0);
         }
         let (start, end) = (self.offset(at), self.offset(self.len()));
-        let bytes = Arc::make_mut(&mut self.codes);
+        let bytes = unshared(&mut self.codes);
         if start < end {
             bytes.copy_within(start..end, start + width);
         }
@@ -191,7 +210,7 @@ impl Chunk {
         let (code, true) = self.frame.encode(tuple) else { return false };
         let (width, mask) = (usize::from(self.frame.width), self.frame.mask());
         let start = self.offset(0);
-        let bytes = &mut Arc::make_mut(&mut self.codes)[start..];
+        let bytes = &mut unshared(&mut self.codes)[start..];
         let at = if to > from { to - 1 } else { to };
         if at > from {
             bytes.copy_within((from + 1) * width..to * width, from * width);
@@ -208,11 +227,11 @@ impl Chunk {
         let (before, after) = (self.offset(0)..here, here + width..self.offset(self.len()));
         if before.len() <= after.len() {
             if at > 0 {
-                Arc::make_mut(&mut self.codes).copy_within(before.clone(), before.start + width);
+                unshared(&mut self.codes).copy_within(before.clone(), before.start + width);
             }
             self.skipped += 1;
         } else if !after.is_empty() {
-            Arc::make_mut(&mut self.codes).copy_within(after, here);
+            unshared(&mut self.codes).copy_within(after, here);
         }
         self.len -= 1;
     }
@@ -235,7 +254,17 @@ fn capacity_for(len: usize) -> usize {
 }
 
 fn buffer(bytes: usize) -> Arc<[u8]> {
-    repeat_n(0, bytes + WORD).collect()
+    static ZEROS: [u8; 2 * ROWS_MAX * WORD] = [0; _];
+    ZEROS[..bytes + WORD].into()
+}
+
+/// Returns a buffer for writing, after copying it if a clone shares it.
+#[inline]
+fn unshared(codes: &mut Arc<[u8]>) -> &mut [u8] {
+    if !codes.is_unique() {
+        *codes = codes[..].into();
+    }
+    Arc::get_mut(codes).expect("a copy is not shared")
 }
 
 #[inline]

@@ -171,8 +171,17 @@ impl TupleSet {
     pub(crate) fn revised(&self, mut keeps: impl FnMut(&Tuple) -> bool, mut added: Vec<Tuple>) -> TupleSet {
         added.sort_unstable();
         let (mut set, mut added, mut rows) = (TupleSet::default(), added.into_iter().peekable(), Vec::new());
-        for (_, chunk) in self.chunks.iter() {
-            for tuple in chunk.iter_from(0).filter(&mut keeps) {
+        for chunk in self.chunks.iter().filter_map(|(_, chunk)| chunk.filtered(&mut keeps)) {
+            // Encoding is the expensive part, so only small chunks and those that gain tuples are encoded again.
+            let gains = added.peek().is_some_and(|new| Some(*new) < chunk.get(chunk.len() - 1));
+            if let Some(first) = chunk.get(0).filter(|_| chunk.len() >= ROWS_FEW && !gains) {
+                set.append(&rows);
+                rows.clear();
+                set.len += chunk.len() as u64;
+                set.chunks.insert(first, chunk);
+                continue;
+            }
+            for tuple in chunk.iter_from(0) {
                 rows.extend(core::iter::from_fn(|| added.next_if(|new| *new < tuple)));
                 rows.push(tuple);
             }

@@ -117,6 +117,7 @@ impl Flow {
 
     /// Applies `revise` to each key in ascending order, and updates what is derived from those that it does not keep.
     /// `old` is the state before the current change, and the tables and limits must already be the new ones.
+    /// `revise` may remove only keys that have no restrictions, and no entries but queued ones.
     fn revise_keys(&mut self, old: &Flow, mut revise: impl FnMut(u64, &KeyState) -> Revision<KeyState>) {
         let (mut summary, mut removed, mut key_bytes) =
             (SummaryRevision::default(), Vec::new(), self.key_bytes);
@@ -128,10 +129,10 @@ impl Flow {
                 Revision::Keep => {}
                 Revision::Replace(new) => {
                     new.set_readiness(self.gate_of(number, new).readiness());
-                    summary.update(number, &standing(old, number, key), Some(&standing(self, number, new)));
+                    summary.update(number, &standing(old, number, key), &standing(self, number, new));
                 }
                 Revision::Remove => {
-                    summary.update(number, &standing(old, number, key), None);
+                    summary.remove_waiting_key(number, key);
                     removed.push(number);
                     key_bytes -= key.heap_bytes();
                 }

@@ -65,8 +65,7 @@ impl Flow {
     pub(super) fn queue(&mut self, id: EntryId, name: Option<&[u8]>, level: Level, now_ms: u64) {
         let (hash, stage) = (hash(name), Stage::Queued);
         if let Some(key) = self.find_hashed_key(name, hash) {
-            self.set_tag(id, Tag { key, level, stage }, true);
-            return;
+            return self.queue_behind(id, Tag { key, level, stage });
         }
         // A new key is ready under any limits.
         let (number, mut key) = self.new_key(name, hash, level, now_ms);
@@ -77,6 +76,21 @@ impl Flow {
         key.lanes[0].next = Some(stage);
         self.summary.add_ready_key(number, &key.lanes[0], self.ranking());
         self.insert_key(number, key);
+    }
+
+    /// Queues an entry that is not tracked under an existing key.
+    fn queue_behind(&mut self, id: EntryId, tag: Tag) {
+        let has_backlog =
+            |key: &&mut KeyState| key.lane(tag.level).is_some_and(|lane| lane.count(Stage::Queued) > 0);
+        let Some(key) = self.keys.get_mut(tag.key).filter(has_backlog) else {
+            self.set_tag(id, tag, true);
+            return;
+        };
+        // A longer backlog changes neither the readiness of a lane nor its rank.
+        if self.queued.insert([id.ms, id.seq, tag.encode()]) {
+            key.add(&mut self.by_tag, id, tag, self.state.turn);
+            self.count_rows(tag, 1);
+        }
     }
 
     /// Adds a key, but not to the summary.

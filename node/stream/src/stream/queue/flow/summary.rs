@@ -199,16 +199,20 @@ pub(super) struct SummaryRevision {
 }
 
 impl SummaryRevision {
-    /// Records the change of a key, or with `None` its removal. Keys must be recorded in ascending order.
-    pub(super) fn update(&mut self, number: u64, before: &Standing, after: Option<&Standing>) {
-        self.totals.replace(&before.totals, &after.map(|after| after.totals).unwrap_or_default());
-        if after.is_some_and(|after| {
-            after.places().eq(before.places()) && after.is_running() == before.is_running()
-        }) {
+    /// Records the removal of an open key whose entries were all queued.
+    pub(super) fn remove_waiting_key(&mut self, number: u64, key: &KeyState) {
+        let was_ready = key.lanes.iter().any(|lane| lane.next.is_some());
+        self.totals.ready = self.totals.ready.wrapping_sub(was_ready.into());
+        self.moved.push(number);
+    }
+
+    /// Records the change of a key. Changes and removals must be recorded in ascending order of their keys.
+    pub(super) fn update(&mut self, number: u64, before: &Standing, after: &Standing) {
+        self.totals.replace(&before.totals, &after.totals);
+        if after.places().eq(before.places()) && after.is_running() == before.is_running() {
             return;
         }
         self.moved.push(number);
-        let Some(after) = after else { return };
         for place in after.places() {
             self.rings[usize::from(place.ring)].push(place.rank(number));
         }
