@@ -109,6 +109,12 @@ impl Late {
         Some(Late { query, refused: refused.clone(), expect })
     }
 
+    /// The error in the arguments, whatever the key holds.
+    #[doc(hidden)]
+    pub fn argument_error(&self) -> Refusal {
+        Refusal::Text(self.refused.0.to_string())
+    }
+
     /// Returns the client's reply, given the reply to [`Late::query`].
     pub fn answer(self, found: Reply) -> Reply {
         match (self.expect, found) {

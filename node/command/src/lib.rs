@@ -22,6 +22,8 @@ pub mod table;
 mod tests;
 
 pub use errors::{Refused, error};
+#[doc(hidden)]
+pub use parse::jobs::names_guard;
 pub use request::{Block, Control, Request, ScanCall};
 pub use standalone::Standalone;
 pub use table::{parse, parse_as};

@@ -93,17 +93,31 @@ impl Calls {
     /// Runs a command and charges the budget for the memory that it leaves allocated.
     pub(crate) fn call(&mut self, args: &[Bytes]) -> Result<Reply, Stopped> {
         budget::spend(COMMAND_WORK)?;
+        if weir_command::names_guard(args) {
+            self.trial.reach_guard();
+        }
         let reply = match self.dispatch(args) {
             Called::Reply(reply) if reply.is_too_large() => return Err(budget::stop(Reason::OUTPUT)),
             Called::Reply(reply) => reply,
             Called::Elsewhere(slot) => return Err(budget::stop(Reason(End::Elsewhere(slot), NOT_LOCAL))),
         };
+        self.trial.note_reply(&reply);
         // Short commands such as SETRANGE and SUNIONSTORE can create much more data than their arguments hold.
         let bytes = self.kept_bytes.max(self.trial.memory_bytes().saturating_sub(self.initial_bytes));
         if bytes > self.charged_bytes {
             budget::retain(bytes - std::mem::replace(&mut self.charged_bytes, bytes))?;
         }
         Ok(reply)
+    }
+
+    /// Fails a call whose arguments are not all strings or numbers. `words` are its first strings, which may name a guard.
+    pub(crate) fn reject(&mut self, words: &[Bytes], text: &'static str) -> Reply {
+        if weir_command::names_guard(words) {
+            self.trial.reach_guard();
+        }
+        let reply = error(text);
+        self.trial.note_reply(&reply);
+        reply
     }
 
     fn refuse(&mut self, text: &'static str) -> Reply {

@@ -98,7 +98,7 @@ impl Host {
     }
 
     /// Runs a script or transaction on a copy of the state, within the limits of `progress`. Returns its reply and
-    /// the messages that it published. A call that is stopped leaves no changes.
+    /// the messages that it published. A call that is stopped, or that fails after a guard, leaves no changes.
     pub fn run(&self, call: &Runnable, trial: &mut Trial, disk_full: bool, progress: &Arc<Progress>) -> Ran {
         self.run_metered(call, trial, disk_full, progress, &mut Usage::default())
     }
@@ -112,9 +112,22 @@ impl Host {
         progress: &Arc<Progress>,
         usage: &mut Usage,
     ) -> Ran {
-        match call {
+        let before = trial.mark();
+        let ran = match call {
             Runnable::Script(job) => self.script_metered(job, trial, disk_full, progress, usage),
             Runnable::Exec(exec) => self.exec(exec, trial, disk_full, progress, usage),
+        };
+        let is_transaction = matches!(call, Runnable::Exec(_));
+        match &ran.0 {
+            Ok(Reply::Array(replies)) if is_transaction => {
+                replies.iter().for_each(|reply| trial.note_reply(reply))
+            }
+            Ok(reply) => trial.note_reply(reply),
+            Err(_) => {}
+        }
+        match trial.end_guarded(before, is_transaction) {
+            Some(refusal) if ran.0.is_ok() => (Ok(Reply::Error(refusal)), Vec::new()),
+            _ => ran,
         }
     }
 
@@ -176,7 +189,7 @@ impl Host {
         disk_full: bool,
         progress: &Arc<Progress>,
     ) -> Ran {
-        self.script_metered(job, trial, disk_full, progress, &mut Usage::default())
+        self.run(&Runnable::Script(job.clone()), trial, disk_full, progress)
     }
 
     fn script_metered(

@@ -270,6 +270,11 @@ impl Session {
         std::mem::take(&mut self.skip_next) || self.reply_mode == ReplyMode::Off
     }
 
+    /// Whether CLIENT REPLY SKIP applies to the next command.
+    pub(crate) fn skips_next_reply(&self) -> bool {
+        self.skip_next
+    }
+
     /// The metrics of the command `name`. The session caches them, since a connection uses few different commands.
     pub fn metrics(&mut self, all: &Metrics, name: &'static str) -> Arc<CommandMetrics> {
         match self.commands.iter().find(|(known, _)| std::ptr::eq(*known, name)) {

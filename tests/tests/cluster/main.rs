@@ -33,6 +33,7 @@ mod idempotence;
 mod imports;
 mod inspecting;
 mod integrity;
+mod jobs;
 mod joining;
 mod late_heartbeats;
 mod late_replies;

@@ -34,6 +34,8 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "    Show the consumers of a group.",
             "GROUPS <key>",
             "    Show the groups of a stream.",
+            "ENTRY <key> <group> <id>",
+            "    Show the state, owner, attempt and last error of an entry in a group.",
             "FLOW <key> <group>",
             "    Show whether a group is paused or throttled, and count its keys, priorities and filtered entries.",
             "KEYS <key> <group> [KEY <value>] [BLOCKED] [COUNT <count>]",

@@ -19,6 +19,7 @@ pub(crate) mod hyperloglog;
 pub(crate) mod idempotence;
 pub(crate) mod increx;
 pub(crate) mod info;
+pub(crate) mod jobs;
 pub(crate) mod keys;
 pub(crate) mod listing;
 pub(crate) mod lists;

@@ -15,7 +15,7 @@ const QUANTITY_BYTES_MAX: usize = 64;
 const DURATION_MS_MAX: u64 = 365 * 86_400_000;
 /// The maximum length of a field name, and of a pattern of FILTER.
 const FIELD_BYTES_MAX: usize = 1024;
-const OPTIONS: [&str; 15] = [
+const OPTIONS: [&str; 16] = [
     "RESET",
     "ACKWAIT",
     "BACKOFF",
@@ -31,6 +31,7 @@ const OPTIONS: [&str; 15] = [
     "PRIORITYFIELD",
     "PRIORITYRATIO",
     "FILTER",
+    "JITTER",
 ];
 
 pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
@@ -38,7 +39,7 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
         return show(args, false);
     }
     let (mut change, mut limits, mut seen) = (PolicyChange::default(), LimitsChange::default(), Vec::new());
-    let mut selection = SelectionChange::default();
+    let (mut selection, mut jitter_percent) = (SelectionChange::default(), None);
     for at in options(args) {
         let name = OPTIONS.into_iter().find(|name| is(&args[at], name)).ok_or_else(|| {
             let shown = text(&args[at][..args[at].len().min(64)]).escape_debug().to_string();
@@ -69,6 +70,10 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
                 selection.priority_ratio = Some(ratio.ok_or(OptionError::BadRatio)?);
             }
             "FILTER" => selection.filter = Some(filter(&args[at + 1..])?),
+            "JITTER" => {
+                let percent = unsigned(value()?).filter(|percent| *percent <= 100);
+                jitter_percent = Some(percent.ok_or(OptionError::BadJitter)? as u8);
+            }
             "PERKEY" => {
                 let count = unsigned(value()?).filter(|count| (1..=LIMIT_MAX).contains(count));
                 limits.per_key =
@@ -84,8 +89,8 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
     }
     let (key, group) = (args[2].clone(), args[3].clone());
     let command = match limits == LimitsChange::default() {
-        _ if selection != SelectionChange::default() => {
-            DeliveryCommand::SetSelection { key, group, change, limits, selection }
+        _ if selection != SelectionChange::default() || jitter_percent.is_some() => {
+            DeliveryCommand::SetSelection { key, group, change, limits, selection, jitter_percent }
         }
         true => DeliveryCommand::SetPolicy { key, group, change },
         false => DeliveryCommand::SetLimits { key, group, change, limits },
@@ -145,6 +150,8 @@ pub(super) enum OptionError {
     LongField { name: String },
     #[error("ERR PRIORITYRATIO must be between 1 and {LIMIT_MAX}, or 0 for strict priorities")]
     BadRatio,
+    #[error("ERR JITTER takes a percentage as an integer between 0 and 100, such as JITTER 20")]
+    BadJitter,
     #[error("ERR FILTER takes a field, a count and that many patterns, such as FILTER type 2 email sms:*")]
     BadFilter,
     #[error("ERR FILTER needs both a field and a pattern: to remove the filter, use FILTER \"\" 0")]
@@ -228,7 +235,7 @@ fn count(name: &str, arg: &[u8]) -> Parsed<u64> {
     unsigned(arg).ok_or_else(|| format!("ERR {name} must be a positive integer, or 0 for no limit").into())
 }
 
-fn duration(name: &str, arg: &[u8]) -> Result<u64, OptionError> {
+pub(super) fn duration(name: &str, arg: &[u8]) -> Result<u64, OptionError> {
     quantity(name, arg, Bare::Milliseconds, DURATION_MS_MAX)
 }
 

@@ -7,7 +7,7 @@ use super::KeyUse::{Delete, Insert, Read, Update};
 use super::*;
 use crate::facts::REDIS_VERSION;
 use crate::parse::{
-    flow, groups, idempotence, info, pending, policy, ranges, reads, refs, timers, trims, xadd,
+    flow, groups, idempotence, info, jobs, pending, policy, ranges, reads, refs, timers, trims, xadd,
 };
 
 const STREAM: &str = "stream";
@@ -121,6 +121,13 @@ pub(super) const ROWS: &[Row] = &[
         "Gives pending entries of a group back, for any consumer to claim at once.",
         "key group SILENT|FAIL|FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
     ),
+row("xtake", -4, WRITE | BLOCKING, ONE, Update, jobs::xtake).doc(STREAM, REDIS_VERSION, "O(N), N being the jobs returned",
+"Delivers jobs to a consumer of a group, each with a lease and a receipt; waits for them with BLOCK.",
+"key group consumer [COUNT count] [BLOCK milliseconds] [TOKEN token]"),
+row("xsettle", -4, WRITE | FAST, ONE, Update, jobs::xsettle).doc(STREAM, REDIS_VERSION, "O(1) for each receipt",
+"Finishes, fails or renews jobs by their receipts; with GUARD, atomically with its transaction or script.",
+"key group [GUARD] DONE|FAIL|FATAL|SILENT|RENEW [DELAY milliseconds] [ERROR text] RECEIPTS count receipt \
+         [receipt ...]"),
     row("xclaim", -6, WRITE | FAST, ONE, Update, pending::xclaim).doc(
         STREAM,
         "5.0.0",
@@ -236,8 +243,11 @@ const XGROUP: &[Row] = &[
         "key group [RESET] [ACKWAIT milliseconds] [BACKOFF delays] [MAXDELIVER count] [DEADLETTER target] \
          [MAXPENDING count] [CONSUMERTTL milliseconds] [KEYFIELD field] [PERKEY count] [ONDEAD action] \
          [RATE count milliseconds] [KEYRATE count milliseconds] [PRIORITYFIELD field] [PRIORITYRATIO count] \
-         [FILTER field count pattern [pattern ...]]",
+         [FILTER field count pattern [pattern ...]] [JITTER percent]",
     ),
+row("xgroup|replay", -7, WRITE | DENYOOM, SECOND, Insert, jobs::replay).doc(STREAM, REDIS_VERSION, "O(1)",
+"Delivers a finished entry to one group again, whether or not the stream still has it.",
+"key group id field value [field value ...]"),
     row("xgroup|pause", -4, WRITE, SECOND, Update, flow::pause).doc(
         STREAM,
         REDIS_VERSION,
@@ -303,6 +313,13 @@ const XINFO: &[Row] = &[
         "O(N), N being the ordering keys of the group. O(1) with KEY.",
         "Lists the ordering keys of a group that are blocked or have waited longest, or looks one up.",
         "key group [KEY value] [BLOCKED] [COUNT count]",
+    ),
+    row("xinfo|entry", 5, READONLY, SECOND, Read, jobs::entry).doc(
+        STREAM,
+        REDIS_VERSION,
+        "O(1)",
+        "Returns the state, owner, attempt and last error of an entry in a group.",
+        "key group id",
     ),
     plain("xinfo|help", 2, LOADING | STALE, info::help).doc(
         STREAM,

@@ -9,8 +9,8 @@ use crate::convert::{argument, arguments, failure, to_lua};
 use crate::native;
 use crate::source::{FUNCTION, SCRIPT, sha1_hex};
 use crate::values::Values;
+use bytes::Bytes;
 use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, Result, Table, Value, Variadic};
-use weir_command::error;
 use weir_command::facts::REDIS_VERSION;
 use weir_resp::Proto;
 use weir_stream::Reply;
@@ -100,7 +100,7 @@ fn calls(lua: &Lua, now: &Now, redis: &Table) -> Result<()> {
 
 /// Runs a command. Returns its reply, and the protocol version that the script has selected.
 fn call(now: &Now, args: &Values) -> Result<(Reply, Proto)> {
-    let args = match native::take_arguments() {
+    let strings = match native::take_arguments() {
         Some(copied) => {
             budget::spend(copied.iter().map(|arg| arg.len() + budget::STEP).sum())?;
             Some(copied)
@@ -109,10 +109,13 @@ fn call(now: &Now, args: &Values) -> Result<(Reply, Proto)> {
     };
     let mut now = now.lock();
     let Some(running) = now.as_mut() else { return refuse("ERR no script is running") };
-    let reply = match args {
-        Some(args) if args.is_empty() => error(ONE_ARGUMENT),
-        None => error(BAD_ARGUMENT),
-        Some(args) => running.calls.call(&args)?,
+    let reply = match strings {
+        Some(strings) if strings.is_empty() => running.calls.reject(&[], ONE_ARGUMENT),
+        Some(strings) => running.calls.call(&strings)?,
+        None => {
+            let word = |at| Some(Bytes::copy_from_slice(&args.get(at).ok()??.as_string()?.as_bytes()));
+            running.calls.reject(&Vec::from_iter((0..5).filter_map(word)), BAD_ARGUMENT)
+        }
     };
     Ok((reply, running.proto))
 }

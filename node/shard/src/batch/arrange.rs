@@ -265,6 +265,7 @@ impl FedKeys {
                     | Query::XinfoStream { .. }
                     | Query::XinfoGroups { .. }
                     | Query::XinfoConsumers { .. }
+                    | Query::Delivery(_)
             );
             let is_changed = if shows_groups { Waiters::has_takers } else { Waiters::has_pops };
             let mut keys = query.keys().map(|key| (query.database(), key.clone()));

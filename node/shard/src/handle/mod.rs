@@ -154,6 +154,7 @@ impl ShardHandle {
             }
         };
         self.resolve_cron_rules(&mut command);
+        self.note_memory(&mut command);
         if chunked::has_many_ids(&command, self.0.limits.command_part_max) {
             queues.send_chunked(command, sender, charge, tag);
             return pending;

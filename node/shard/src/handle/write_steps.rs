@@ -55,6 +55,14 @@ impl ShardHandle {
         command.plan_series(&|cron| weir_command::cron::next_ms(cron, self.0.core.clock.now_ms()));
     }
 
+    /// Tells each XSETTLE in `command` whether the node is above `maxmemory`, which apply must not check itself.
+    pub(super) fn note_memory(&self, command: &mut Command) {
+        command.note_memory(&|| {
+            let limit = self.0.core.payloads.memory_limit();
+            limit.is_some_and(|limit| self.machine(|machine| limit.room(machine).is_none()))
+        });
+    }
+
     /// Limits how much the group reads in `command` can deliver in one log entry.
     ///
     /// An XREADGROUP that may deliver more than `command-part-max` entries is replaced with its first chunk.

@@ -95,7 +95,7 @@ pub(crate) struct Workers {
 impl Workers {
     fn is_step(command: &Command) -> bool {
         command.group_read().is_some()
-            || matches!(command.bare(), Command::Xack { .. } | Command::Xackdel { .. })
+            || matches!(command.bare(), Command::Xack { .. } | Command::Xackdel { .. } | Command::Xsettle(_))
     }
 
     pub(crate) fn answered(&self, command: &Command, reply: &Reply) {

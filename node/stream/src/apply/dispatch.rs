@@ -60,10 +60,10 @@ impl Machine {
             Command::Expire { key, when, condition } => self.expire(unit, key, *when, *condition),
             Command::Persist { key } => self.persist(unit, key),
             Command::ExpireDue { .. } | Command::Receipts(_) => Ok(Reply::Ok),
-            Command::Exec(ops) => Ok(self.exec(unit, ops)),
+            Command::Exec(ops) => self.transaction(unit, ops),
             Command::ExecWatched { watched, ops } => {
                 let untouched = watched.iter().all(|(key, seen)| self.keyspace.version_of(key) == *seen);
-                Ok(if untouched { self.exec(unit, ops) } else { Reply::NilArray })
+                if untouched { self.transaction(unit, ops) } else { Ok(Reply::NilArray) }
             }
             Command::Script { at_ms, seen, ops } => Ok(self.script(unit, *at_ms, seen, ops)),
             Command::SetOwnedSlots { ranges } => self.set_owned_slots(unit, ranges),
@@ -99,6 +99,8 @@ impl Machine {
             Command::Xdelex { key, refs, ids } => self.xdelex(unit, key, *refs, ids),
             Command::Xackdel { key, group, refs, ids } => self.xackdel(unit, key, group, *refs, ids),
             Command::Xnack(nack) => self.xnack(unit, nack),
+            Command::Xtake(take) => self.xtake(unit, take),
+            Command::Xsettle(settle) => self.xsettle(unit, settle),
             Command::XreadgroupWithin { read, claim_min_idle_ms, limits } => {
                 self.xreadgroup(unit, read, *claim_min_idle_ms, *limits)
             }

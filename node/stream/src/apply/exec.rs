@@ -14,7 +14,13 @@ use weir_types::Database;
 const KEPT_BYTES_MAX: usize = 1024;
 
 impl Machine {
-    pub(crate) fn exec(&mut self, unit: &mut Unit, ops: &[Op]) -> Reply {
+    /// Runs `ops` in order. With `is_guarded`, stops at the first that fails, and returns its position and error.
+    pub(super) fn exec(
+        &mut self,
+        unit: &mut Unit,
+        ops: &[Op],
+        is_guarded: bool,
+    ) -> Result<Reply, (usize, Refusal)> {
         let limit = unit.meter.limit();
         let total = ReplyMeter::new(limit);
         let shard_bytes = usize::try_from(self.stats().data_bytes()).unwrap_or(usize::MAX);
@@ -46,7 +52,17 @@ impl Machine {
                 Op::Command(Command::Exec(_) | Command::ExecWatched { .. } | Command::Script { .. }) => {
                     Reply::Error(Refusal::nested_exec())
                 }
-                Op::Command(command) => self.execute(unit, command).unwrap_or_else(Reply::Error),
+                Op::Command(command) => match self.execute(unit, command) {
+                    Err(refusal) if is_guarded => return Err((at, refusal)),
+                    result => result.unwrap_or_else(Reply::Error),
+                },
+                // These checks do not use the reply, because followers build none.
+                Op::Query(query) if is_guarded && let Some(refusal) = self.error_of(unit.now_ms, query) => {
+                    return Err((at, refusal));
+                }
+                Op::Answer(answer) if is_guarded && let Reply::Error(refusal) = ready(answer) => {
+                    return Err((at, refusal));
+                }
                 Op::Query(_) if discards => Reply::None,
                 Op::Query(query) => {
                     let reply = self.read_within(unit.now_ms, query, limit);
@@ -83,9 +99,9 @@ impl Machine {
         }
         unit.meter = ReplyMeter::new(limit);
         if total.is_exceeded() && read_only {
-            return Reply::too_large();
+            return Ok(Reply::too_large());
         }
-        unit.reply(|| Reply::Array(replies))
+        Ok(unit.reply(|| Reply::Array(replies)))
     }
 
     /// Whether the replies to the queries among `ops` fit within the limit. Only one reply is in memory at a time.
@@ -110,7 +126,8 @@ impl Machine {
         // Build no replies: the script already got them when it ran on the leader.
         let (now_ms, want_reply) = (unit.now_ms, unit.want_reply);
         (unit.now_ms, unit.want_reply) = (at_ms, false);
-        self.exec(unit, writes);
+        // The leader has also checked its guards, and left out the writes of each script that failed one.
+        let _ = self.exec(unit, writes, false);
         (unit.now_ms, unit.want_reply) = (now_ms, want_reply);
         Reply::Ok
     }

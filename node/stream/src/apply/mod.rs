@@ -5,8 +5,10 @@
 
 mod dispatch;
 mod exec;
+mod guard;
 mod key_events;
 mod preflight;
+mod rehearsal;
 
 use crate::command::{Command, Key, Rule, Stamp, Touch, Visitor};
 use crate::machine::{EventClass, Machine, Outcome, Unit};

@@ -53,6 +53,7 @@ impl Command {
         let at_most = |count: Option<u64>| count.filter(|count| *count > 0).unwrap_or(u64::MAX);
         match self.inner() {
             Command::Xreadgroup(read) => at_most(read.count),
+            Command::Xtake(take) => at_most(take.read.count),
             Command::XreadgroupWithin { read, limits, .. } => {
                 at_most(read.count).min(at_most(limits.max_count))
             }

@@ -79,18 +79,21 @@ pub enum DeliveryCommand {
     ClockStepped { from_ms: u64, to_ms: u64 },
     /// Proposed by the leader: switches the shard to these rules, unless it has newer ones. Needs format level 8.
     SwitchRules(Rules),
-    /// XGROUP POLICY with options for priorities or a filter. Needs format level 8.
+    /// XGROUP POLICY with options for priorities, a filter or jitter. Needs format level 8.
     SetSelection {
         key: Key,
         group: Bytes,
         change: PolicyChange,
         limits: LimitsChange,
         selection: SelectionChange,
+        jitter_percent: Option<u8>,
     },
     /// Proposed by the leader: replaces `Admit` from format level 8 on. It is ignored if the fields that the group
     /// looks at were set again since `epoch`. With `catches_up`, apply also admits the remaining entries if it can
     /// read them all.
     Index { key: Key, group: Bytes, epoch: u64, entries: Vec<(EntryId, Placement)>, catches_up: bool },
+    /// XGROUP REPLAY. Replies 1, or 0 if the group has yet to finish the entry. Needs format level 8.
+    Replay { key: Key, group: Bytes, id: EntryId, fields: Vec<Bytes> },
 }
 
 /// The options of XGROUP POLICY. `None` keeps a value.
@@ -146,6 +149,8 @@ pub enum DeliveryQuery {
     BlockedKeys { key: Key, group: Bytes, count: u64 },
     /// XINFO KEYS with KEY. Needs format level 8.
     OneKey { key: Key, group: Bytes, value: Bytes },
+    /// XINFO ENTRY. Needs format level 8.
+    Entry { key: Key, group: Bytes, id: EntryId },
 }
 
 impl DeliveryCommand {
@@ -168,7 +173,7 @@ impl DeliveryCommand {
             | Self::SweepSeries { .. }
             | Self::ClockStepped { .. } => Format::Corrections,
             Self::SwitchRules(rules) => rules.format(),
-            Self::SetSelection { .. } | Self::Index { .. } => Format::Level8,
+            Self::SetSelection { .. } | Self::Index { .. } | Self::Replay { .. } => Format::Level8,
         }
     }
 
@@ -190,6 +195,7 @@ impl DeliveryCommand {
             | Self::Admit { key, .. }
             | Self::SetSelection { key, .. }
             | Self::Index { key, .. }
+            | Self::Replay { key, .. }
             | Self::ScheduleSeries { key, .. }
             | Self::SweepSeries { key, .. }
             | Self::Sweep { key, .. } => Keys::many(core::slice::from_ref(key)),
@@ -205,6 +211,7 @@ impl DeliveryCommand {
                 | Self::Reschedule { .. }
                 | Self::ScheduleSeries { .. }
                 | Self::DeadLetter { .. }
+                | Self::Replay { .. }
         )
     }
 
@@ -250,6 +257,7 @@ impl DeliveryCommand {
             }
             Self::ScheduleSeries { token, fields, repeat, .. } => token.len() + all(fields) + repeat.bytes(),
             Self::Seen { group, consumer, .. } => group.len() + consumer.len(),
+            Self::Replay { group, fields, .. } => group.len() + all(fields),
             Self::Cancel { token, .. } => token.len(),
             Self::RetainUnacked { .. }
             | Self::CorrectRules
@@ -278,7 +286,7 @@ impl DeliveryQuery {
             Self::Skipped { .. } | Self::Flow { .. } | Self::Keys { .. } | Self::Series { .. } => {
                 Format::Corrections
             }
-            Self::BlockedKeys { .. } | Self::OneKey { .. } => Format::Level8,
+            Self::BlockedKeys { .. } | Self::OneKey { .. } | Self::Entry { .. } => Format::Level8,
         }
     }
 
@@ -290,6 +298,7 @@ impl DeliveryQuery {
         | Self::Keys { key, .. }
         | Self::BlockedKeys { key, .. }
         | Self::OneKey { key, .. }
+        | Self::Entry { key, .. }
         | Self::Series { key, .. }
         | Self::Skipped { key }) = self;
         key

@@ -2,7 +2,7 @@
 //!
 //! Fragments are stored in logs and backups. The order of fields and variants is part of format level 3.
 
-use super::{FlowRecord, Format, Key, PolicyState, Repeat, TimerRecord, UnackedScan};
+use super::{FlowRecord, Format, JobRow, Key, PolicyState, Repeat, TimerRecord, UnackedScan};
 use crate::containers::{Block, Run};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -107,6 +107,8 @@ pub enum Change {
     ExtendBlock(EntryBlock),
     /// Empties a stream, but keeps the blocks whose first ID is in one of these ascending, inclusive ranges.
     KeepBlocks(Vec<(EntryId, EntryId)>),
+    /// Changes a group's receipts, error texts, jitter or held payloads. Needs format level 8.
+    Jobs { group: Bytes, rows: Vec<JobRow> },
 }
 
 /// What every key has besides its value.
@@ -297,7 +299,7 @@ pub struct PendingEntry {
 impl Fragment {
     /// The newest addition to the log format that it uses.
     pub fn format(&self) -> Format {
-        if self.has_scheduler_state() {
+        if self.has_level8_state() {
             Format::Level8
         } else if self.has_corrected_state() {
             Format::Corrections
@@ -357,17 +359,21 @@ impl Fragment {
     }
 
     /// Whether it needs format level 8.
-    fn has_scheduler_state(&self) -> bool {
-        let is_new = |change: &Change| matches!(change, Change::Flow { record, .. } if record.format() == Format::Level8);
-        self.changes.iter().any(is_new)
+    fn has_level8_state(&self) -> bool {
+        self.changes.iter().any(|change| match change {
+            Change::Flow { record, .. } => record.format() == Format::Level8,
+            other => matches!(other, Change::Jobs { .. }),
+        })
     }
 
     /// Whether it may add more than bookkeeping to its key.
     pub fn grows(&self) -> bool {
         use Change::{Block, Create, Elements, ExtendBlock, Fields, ListRun, Members, Pages, Scores, Timers};
+        let is_payload = |row: &JobRow| matches!(row, JobRow::Payload(_, Some(_)));
         self.changes.iter().any(|change| {
             matches!(change, Create(..) | Pages { .. } | Fields(_) | Members(_) | Scores(_) | Elements(_))
                 || matches!(change, ListRun(_) | Block(_) | ExtendBlock(_) | Timers(_))
+                || matches!(change, Change::Jobs { rows, .. } if rows.iter().any(is_payload))
         })
     }
 
@@ -422,6 +428,7 @@ impl Change {
                 let target = state.as_ref().and_then(|state| state.policy.dead_letter.as_ref());
                 (1, group.len() + target.map_or(0, Bytes::len))
             }
+            Change::Jobs { rows, .. } => sum(rows, JobRow::bytes),
             Change::Flow { record, .. } => record.size(),
             Change::Series(series) => {
                 sum(series, |(token, repeat)| token.len() + repeat.as_ref().map_or(0, Repeat::bytes))
@@ -449,7 +456,7 @@ impl Change {
 
 /// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
 pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
-    let version = if fragments.iter().any(Fragment::has_scheduler_state) {
+    let version = if fragments.iter().any(Fragment::has_level8_state) {
         VERSION_SCHEDULER
     } else if fragments.iter().any(Fragment::has_corrected_state) {
         VERSION_CORRECTIONS

@@ -28,6 +28,7 @@ pub(crate) mod fragment;
 mod hashes;
 pub(crate) mod history;
 mod hyperloglog;
+mod jobs;
 mod keys;
 mod lists;
 mod query;
@@ -61,6 +62,9 @@ pub use flow::{
 pub use format::Format;
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use hyperloglog::HyperLogLogEdit;
+pub use jobs::{
+    ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobsHeader, LastTake, Lease, SettleAction, Xsettle, Xtake,
+};
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};
 pub use query::Query;
@@ -240,14 +244,19 @@ pub enum Command {
     Delivery(Box<DeliveryCommand>),
     /// PFADD and PFMERGE. Needs format level 7.
     EditHyperLogLog { keys: Vec<Key>, edit: HyperLogLogEdit },
+    /// XTAKE. Returns an array of maps, or `Reply::NilArray` when there is nothing. Needs format level 8.
+    Xtake(Box<Xtake>),
+    /// XSETTLE. Returns `ok`, `repeat` or `stale` for each receipt. Needs format level 8.
+    Xsettle(Box<Xsettle>),
 }
 
 impl Command {
-    /// If this is an XREADGROUP, returns its arguments and the minimum idle time of its CLAIM option, in
+    /// If this is an XREADGROUP or XTAKE, returns its arguments and the minimum idle time of its CLAIM option, in
     /// milliseconds.
     pub fn group_read(&self) -> Option<(&Xreadgroup, Option<u64>)> {
         match self.inner() {
             Command::Xreadgroup(read) => Some((read, None)),
+            Command::Xtake(take) => Some((&take.read, None)),
             Command::XreadgroupWithin { read, claim_min_idle_ms, .. } => Some((read, *claim_min_idle_ms)),
             _ => None,
         }
@@ -263,8 +272,10 @@ impl Command {
 
     /// Marks a group read as the retry of a blocked reader that was woken.
     pub fn woken(mut self) -> Command {
-        if let Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } = self.inner_mut() {
-            read.woken = true;
+        match self.inner_mut() {
+            Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => read.woken = true,
+            Command::Xtake(take) => take.read.woken = true,
+            _ => {}
         }
         self
     }

@@ -93,6 +93,9 @@ pub enum Rule {
     /// While the leader is out of memory or disk space, the entries of timers that fire are left for it to index.
     /// Before, apply admitted them in every indexed group.
     FullNodeDefersIndexing,
+    /// Receipts, JITTER and replays to one group are available, and `dead-error` is one of the fields that the server
+    /// adds to a dead letter. Before, their commands fail with `TRYAGAIN`.
+    JobReceipts,
 }
 
 impl Rule {
@@ -120,6 +123,7 @@ impl Rule {
             | Rule::StandbyHistory
             | Rule::FairScheduler
             | Rule::FullNodeDefersIndexing
+            | Rule::JobReceipts
             | Rule::ReplacePauseAtLimit => Rules::Level8,
         }
     }

@@ -1,6 +1,6 @@
 //! Moves exhausted entries to their group's dead-letter stream.
 
-use crate::command::{AddId, Command, DeliveryCommand, Key, Letter, Refs, Xadd};
+use crate::command::{AddId, Command, DeliveryCommand, Key, Letter, Refs, Rule, Xadd};
 use crate::keyspace::Agenda;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Refusal, Reply, int};
@@ -12,6 +12,8 @@ use weir_types::{Database, EntryId};
 /// The fields that are appended to a dead letter's own fields. The Rust client's `Worker` writes the same
 /// ones.
 const ORIGIN: [&str; 5] = ["dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"];
+/// The field with the last error text. It precedes [`ORIGIN`], because released readers match the last five fields.
+const ERROR: &str = "dead-error";
 /// The bounds of one log entry. It holds at least one letter.
 const LETTERS_MAX: usize = 512;
 const BYTES_MAX: usize = 256 << 10;
@@ -92,7 +94,7 @@ impl Machine {
         }
         let (mut entries, mut places, mut bytes) = (Entries::new(), Vec::new(), 0);
         for (place, id) in group.pending.released_from(EXHAUSTED).take(LETTERS_MAX) {
-            let entry = stream.entries.entry(id);
+            let entry = group.entry(&stream.entries, id);
             bytes += entry.as_ref().map_or(0, |entry| entry.reply_bytes());
             if bytes > BYTES_MAX && !places.is_empty() {
                 break;
@@ -128,12 +130,16 @@ impl Machine {
                 continue;
             };
             if letter.fields.is_empty() {
-                if !stream.entries.has(letter.id) {
+                if !group.has_entry(&stream.entries, letter.id) {
                     self.change_group(key, name, |entries, group| group.drop_if_gone(entries, letter.id));
                 }
                 continue;
             }
-            let fields = letter_fields(letter, key, name, row.deliveries);
+            let mut fields = own_fields(letter).to_vec();
+            if self.rules.has(Rule::JobReceipts) {
+                add_error(&mut fields, letter, group.error_of(letter.id));
+            }
+            fields.extend(origin_fields(letter, key, name, row.deliveries));
             let add = Xadd { key: target.clone(), no_mkstream: false, trim: None, id: AddId::Auto, fields };
             if let Err(refusal) = self.xadd(unit, &add, Refs::Keep) {
                 failure = Some(refusal);
@@ -151,13 +157,28 @@ impl Machine {
     }
 }
 
-fn letter_fields(letter: &Letter, key: &Key, group: &Bytes, deliveries: u64) -> Vec<Bytes> {
-    // If the entry is already a dead letter, replace its origin fields, so that it cannot keep growing in a
-    // cycle of dead-letter streams.
-    let own = match letter.fields.split_last_chunk::<{ 2 * ORIGIN.len() }>() {
+/// If the entry is already a dead letter, leaves out its origin fields, so that it cannot keep growing in a cycle of
+/// dead-letter streams.
+fn own_fields(letter: &Letter) -> &[Bytes] {
+    match letter.fields.split_last_chunk::<{ 2 * ORIGIN.len() }>() {
         Some((own, last)) if last.iter().step_by(2).eq(ORIGIN.iter()) => own,
         _ => &letter.fields,
-    };
+    }
+}
+
+/// Adds the error text to a letter's [`own_fields`], in place of the text from an earlier dead letter.
+fn add_error(own: &mut Vec<Bytes>, letter: &Letter, error: Option<&Bytes>) {
+    let ends_with_error = |fields: &[Bytes]| matches!(fields, [.., name, _] if name == ERROR);
+    if own.len() < letter.fields.len() && ends_with_error(own) {
+        own.truncate(own.len() - 2);
+    }
+    // A replay strips this field. An empty one protects a field of the job that has the same name.
+    if error.is_some() || ends_with_error(own) {
+        own.extend([ERROR.into(), error.cloned().unwrap_or_default()]);
+    }
+}
+
+fn origin_fields(letter: &Letter, key: &Key, group: &Bytes, deliveries: u64) -> impl Iterator<Item = Bytes> {
     let values = [
         key.clone(),
         group.clone(),
@@ -165,6 +186,5 @@ fn letter_fields(letter: &Letter, key: &Key, group: &Bytes, deliveries: u64) -> 
         deliveries.to_string().into(),
         Cause::of(letter.place).name().into(),
     ];
-    let origin = ORIGIN.into_iter().zip(values).flat_map(|(name, value)| [name.into(), value]);
-    own.iter().cloned().chain(origin).collect()
+    ORIGIN.into_iter().zip(values).flat_map(|(name, value)| [name.into(), value])
 }

@@ -7,6 +7,7 @@ mod admission;
 mod dead_letter;
 mod flow;
 mod policy;
+mod replay;
 mod rules;
 mod sweep;
 mod timers;
@@ -18,8 +19,9 @@ pub use crate::command::{
 };
 #[doc(hidden)]
 pub use crate::command::{
-    FILTER_PATTERNS_MAX, Filter, KeyLanes, LaneRecord, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT,
-    Placement, SchedulerState, Selection, SelectionChange,
+    ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX, JobReceipt, JobRow, JobsHeader, KeyLanes,
+    LaneRecord, LastTake, Lease, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement,
+    SchedulerState, Selection, SelectionChange, SettleAction, Xsettle, Xtake,
 };
 #[doc(hidden)]
 pub use crate::leader::{IndexAllowance, IndexForecast, IndexLimit, IndexShortage};
@@ -51,6 +53,7 @@ impl Machine {
                 change,
                 &LimitsChange::default(),
                 &SelectionChange::default(),
+                None,
             ),
             DeliveryCommand::SetLimits { key, group, change, limits } => {
                 self.require_flow_control()?;
@@ -60,11 +63,19 @@ impl Machine {
                     &keeping_policy(change),
                     limits,
                     &SelectionChange::default(),
+                    None,
                 )
             }
-            DeliveryCommand::SetSelection { key, group, change, limits, selection } => {
+            DeliveryCommand::SetSelection { key, group, change, limits, selection, jitter_percent } => {
                 self.require_scheduler()?;
-                self.set_policy(unit, (key, group), &keeping_policy(change), limits, selection)
+                self.set_policy(
+                    unit,
+                    (key, group),
+                    &keeping_policy(change),
+                    limits,
+                    selection,
+                    *jitter_percent,
+                )
             }
             DeliveryCommand::Pause { key, group, value, for_ms } => {
                 let until_ms = for_ms.map_or(u64::MAX, |ms| unit.now_ms.saturating_add(ms).saturating_add(1));
@@ -81,6 +92,9 @@ impl Machine {
             DeliveryCommand::Index { key, group, epoch, entries, catches_up } => {
                 self.require_scheduler()?;
                 Ok(self.admit(unit, (key, group), *epoch, entries, *catches_up))
+            }
+            DeliveryCommand::Replay { key, group, id, fields } => {
+                self.replay(unit, (key, group), *id, fields)
             }
             DeliveryCommand::ClockStepped { from_ms, to_ms } => Ok(self.skip_time(unit, *from_ms, *to_ms)),
             DeliveryCommand::ScheduleSeries { key, token, repeat, first_ms, fields, replace } => {

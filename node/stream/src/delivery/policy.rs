@@ -28,6 +28,7 @@ impl Machine {
         change: &PolicyChange,
         limits: &LimitsChange,
         selection: &SelectionChange,
+        jitter_percent: Option<u8>,
     ) -> Result<Reply, Refusal> {
         let (_, before) = self.group(key, group)?;
         let (is_new, limits) = (before.policy.is_none(), changed_limits(before, change, limits)?);
@@ -48,6 +49,9 @@ impl Machine {
             let done = stream.change_group(group, |entries, group| {
                 let done = group.set_limits((limits, selection), (rules, epoch), unit.now_ms);
                 group.change_policy(change, unit.now_ms);
+                if change.reset || jitter_percent.is_some() {
+                    group.set_jitter(jitter_percent.unwrap_or(0));
+                }
                 if settles && is_new && group.policy.is_some() {
                     for id in released_without_entries(entries, group) {
                         group.drop_if_gone(entries, id);

@@ -4,7 +4,8 @@ use super::{Keyspace, SlotData};
 use crate::cold::Piece;
 use crate::containers::{CowMap, Debris, Order, Run, Runs};
 use crate::stream::{
-    Blocks, Consumer, FlowDebris, Group, PendingDebris, Producer, Producers, Record, Stream, TimerDebris,
+    Blocks, Consumer, FlowDebris, Group, Jobs, PendingDebris, Producer, Producers, Record, Stream,
+    TimerDebris,
 };
 use crate::values::{Item, Typed, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
@@ -34,6 +35,7 @@ enum Heap {
     ListRuns(Debris<i64, Run>),
     Timers(TimerDebris),
     Flow(FlowDebris),
+    Jobs { _freed_at_once: Box<Jobs> },
 }
 
 /// A value of fewer bytes than this is freed immediately.
@@ -81,7 +83,8 @@ impl Garbage {
     /// Wraps a destroyed group if it is large, and frees it immediately otherwise.
     pub(crate) fn of_group(group: Arc<Group>) -> Option<Garbage> {
         let flow_bytes = group.flow.as_ref().map_or(0, |flow| flow.memory_bytes());
-        if (group.pending.len() + group.consumers.len() as u64) * 32 + flow_bytes <= SMALL_BYTES {
+        let job_bytes = group.jobs.as_ref().map_or(0, |jobs| jobs.memory_bytes());
+        if (group.pending.len() + group.consumers.len() as u64) * 32 + flow_bytes + job_bytes <= SMALL_BYTES {
             return None;
         }
         let mut heaps = Vec::new();
@@ -146,6 +149,7 @@ impl Heap {
             Heap::Runs(runs) => runs.drop_slice(budget, drop),
             Heap::ListRuns(runs) => runs.drop_slice(budget, drop),
             Heap::Flow(flow) => flow.drop_slice(budget),
+            Heap::Jobs { .. } => false,
             Heap::Timers(timers) => timers.drop_slice(budget),
         }
     }
@@ -187,6 +191,7 @@ fn shed_group(group: Arc<Group>, heaps: &mut Vec<Heap>) {
         push_map(group.consumers, Heap::Consumers, heaps);
         push_map(group.names, Heap::Names, heaps);
         heaps.extend(group.flow.map(|flow| Heap::Flow(flow.into_debris())));
+        heaps.extend(group.jobs.map(|jobs| Heap::Jobs { _freed_at_once: jobs }));
         if group.pending.len() > 0 {
             heaps.push(Heap::Pending(group.pending.into_debris()));
         }

@@ -1,6 +1,6 @@
 //! Recognizes the group reads and pops that would find nothing, and so need no log entry. See ADR 0004.
 
-use crate::command::{Command, Key, ListEdit, Rule, SortedSetEdit, Xreadgroup};
+use crate::command::{Command, Key, ListEdit, Rule, SortedSetEdit, Xreadgroup, Xtake};
 use crate::machine::Machine;
 use weir_types::Database;
 
@@ -14,6 +14,7 @@ impl Machine {
             Some((read, claim)) => {
                 self.rules.has(Rule::UnloggedEmptyPolls)
                     && !read.woken
+                    && !matches!(command.inner(), Command::Xtake(take) if !self.is_new_take(database, take))
                     && read.keys.iter().all(|(key, from)| {
                         from.is_new() && self.is_idle_group(now_ms, (database, key), read, claim)
                     })
@@ -24,6 +25,16 @@ impl Machine {
             && !self.is_read_only()
             && !command.keys().any(|key| self.is_due_in(database, key, now_ms))
             && self.foreign_slot(|visit| command.visit(Database::ZERO, visit)).is_none()
+    }
+
+    /// Whether `take` is valid, and does not repeat a token under which jobs are still held.
+    fn is_new_take(&self, database: Database, take: &Xtake) -> bool {
+        let group_at =
+            |key: &Key| self.keyspace.database(database)?.get(key)?.stream()?.groups.get(&take.read.group);
+        take.read.keys.iter().filter_map(|(key, _)| group_at(key)).all(|group| {
+            group.lease_ms().is_some()
+                && group.held_under(&take.read.consumer, take.token.as_deref()).is_empty()
+        })
     }
 
     fn is_idle_group(

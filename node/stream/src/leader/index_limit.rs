@@ -297,7 +297,9 @@ impl Machine {
                     new_index(key, group, command.weight(), limits.key_field.is_some())
                 }
                 DeliveryCommand::SetPolicy { key, .. } => (if_indexed(key, 0), 0),
-                DeliveryCommand::Pause { value: Some(_), .. } => (ENTRY_BYTES_MAX, 0),
+                DeliveryCommand::Pause { value: Some(_), .. } | DeliveryCommand::Replay { .. } => {
+                    (ENTRY_BYTES_MAX, 0)
+                }
                 DeliveryCommand::DeadLetter { target, letters, .. } => {
                     (append(target).saturating_mul(letters.len() as u64), 0)
                 }

@@ -13,6 +13,8 @@ use crate::values::hyperloglog;
 const MANY: u64 = 8192;
 /// Trims drop whole blocks of about this many elements.
 const BLOCK: u64 = 64;
+/// The work of taking or settling one job.
+const JOB_STEPS: u64 = 8;
 /// The weight of a short member or field.
 const MEMBER_BYTES: u64 = 16;
 
@@ -38,6 +40,8 @@ impl Machine {
             Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => {
                 at_most(read.count.unwrap_or(u64::MAX))
             }
+            Command::Xtake(take) => at_most(take.read.count.unwrap_or(1).saturating_mul(JOB_STEPS)),
+            Command::Xsettle(settle) if settle.guard => settle.receipts.len() as u64 * JOB_STEPS,
             Command::Xautoclaim { count, .. }
             | Command::EditSet { edit: SetEdit::Pop { count: Some(count) }, .. } => at_most(*count),
             Command::Sort { .. }
@@ -76,6 +80,7 @@ impl Machine {
                 | DeliveryCommand::SweepSeries { .. }
                 | DeliveryCommand::Admit { .. }
                 | DeliveryCommand::Index { .. }
+                | DeliveryCommand::Replay { .. }
                 | DeliveryCommand::Pause { .. }
                 | DeliveryCommand::Resume { .. }
                 | DeliveryCommand::Reschedule { .. }

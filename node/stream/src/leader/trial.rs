@@ -35,6 +35,17 @@ pub struct Trial {
     memory: Option<MemoryLimit>,
     indexes: Option<IndexLimit>,
     out_of_memory: bool,
+    guard: GuardState,
+}
+
+/// How far the current script or transaction has come with `XSETTLE ... GUARD`.
+enum GuardState {
+    NotReached,
+    Reached,
+    /// The first failure since a guard was reached was that of a guard.
+    Refused,
+    /// It was that of another command.
+    Failed(Refusal),
 }
 
 /// The result of a speculative execution: the keys that it touched, and its writes.
@@ -76,6 +87,7 @@ impl Trial {
             memory: None,
             indexes: None,
             out_of_memory: false,
+            guard: GuardState::NotReached,
         }
     }
 
@@ -133,6 +145,7 @@ impl Trial {
 
     /// Starts the next script, transaction or command. As in Redis, `maxmemory` is checked once for all of it.
     pub fn begin_request(&mut self) {
+        self.guard = GuardState::NotReached;
         self.out_of_memory = self.memory.is_some_and(|limit| limit.room(&self.machine).is_none());
     }
 
@@ -208,6 +221,7 @@ impl Trial {
             return Reply::Error(Refusal::read_only());
         }
         command.plan_series(&|cron| (self.calendar)(cron, self.now_ms));
+        command.note_memory(&|| self.out_of_memory);
         let mut bytes_max = self.cold_bytes_max;
         if let Some(limits) = self.deliveries
             && let Cost { deliveries: 1.., mixes_history: false, .. } = command.cost()
@@ -218,8 +232,45 @@ impl Trial {
         self.see(|visit| command.visit(Database::ZERO, visit));
         self.tried.lookups += self.machine.source_lookups(command.database(), command.inner());
         let reply = self.apply(&command);
+        if command.guard().is_some() && matches!(self.guard, GuardState::NotReached | GuardState::Reached) {
+            self.guard =
+                if matches!(reply, Reply::Error(_)) { GuardState::Refused } else { GuardState::Reached };
+        }
         self.tried.writes.push(Op::Command(without_luck(command, &reply)));
         self.filled(reply, bytes_max)
+    }
+
+    /// Records that the request has reached a guard, even if that guard is too malformed to run.
+    #[doc(hidden)]
+    pub fn reach_guard(&mut self) {
+        if matches!(self.guard, GuardState::NotReached) {
+            self.guard = GuardState::Reached;
+        }
+    }
+
+    /// Records the reply to a command or script. After a guard, an error makes [`Trial::end_guarded`] roll back.
+    #[doc(hidden)]
+    pub fn note_reply(&mut self, reply: &Reply) {
+        if let (GuardState::Reached, Reply::Error(refusal)) = (&self.guard, reply) {
+            self.guard = GuardState::Failed(refusal.clone());
+        }
+    }
+
+    /// Ends a script or transaction that began at `mark`. If it has failed after reaching a guard, rolls back all its
+    /// writes and returns its error.
+    #[doc(hidden)]
+    pub fn end_guarded(&mut self, mark: usize, is_transaction: bool) -> Option<Refusal> {
+        let refusal = match core::mem::replace(&mut self.guard, GuardState::NotReached) {
+            GuardState::NotReached | GuardState::Reached => return None,
+            GuardState::Refused => Refusal::stale(),
+            GuardState::Failed(refusal) if is_transaction => refusal.aborting_exec(),
+            GuardState::Failed(refusal) => refusal,
+        };
+        let guards = Vec::from_iter(self.writes_since(mark).filter(|write| write.guard().is_some()).cloned());
+        if self.mark() > mark {
+            self.undo(mark);
+        }
+        Some(self.machine.guard_error(self.now_ms, guards.iter()).unwrap_or(refusal))
     }
 
     /// Runs a query on the trial's state, and returns its reply.

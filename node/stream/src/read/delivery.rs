@@ -30,6 +30,7 @@ impl Machine {
                 self.list_keys(now_ms, (key, group), KeyOrder::BlockedFirst, *count, meter)
             }
             DeliveryQuery::OneKey { key, group, value } => self.show_key(now_ms, (key, group), value, meter),
+            DeliveryQuery::Entry { key, group, id } => self.show_entry(now_ms, (key, group), *id),
             DeliveryQuery::TimerCount { key } => self.count_timers(key),
             DeliveryQuery::Skipped { key } => self.show_skipped(key),
         }
@@ -67,6 +68,9 @@ impl Machine {
         let selection =
             group.flow.iter().map(|flow| flow.selection()).find(|selection| selection.is_active());
         fields.extend(selection.into_iter().flat_map(show_selection));
+        let (jitter, replayed) = (group.jitter_percent(), group.payloads().len());
+        fields.extend((jitter > 0).then(|| ("jitter", int(jitter.into()))));
+        fields.extend((with_stats && replayed > 0).then(|| ("replayed", int(replayed))));
         Ok(map(fields))
     }
 

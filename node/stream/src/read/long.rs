@@ -53,7 +53,10 @@ impl Machine {
                 self.stream_steps(key, Stream::skipped_steps)
             }
             Query::Delivery(
-                DeliveryQuery::TimerCount { .. } | DeliveryQuery::Flow { .. } | DeliveryQuery::OneKey { .. },
+                DeliveryQuery::TimerCount { .. }
+                | DeliveryQuery::Flow { .. }
+                | DeliveryQuery::OneKey { .. }
+                | DeliveryQuery::Entry { .. },
             ) => 1,
             Query::Delivery(
                 DeliveryQuery::Keys { key, group, .. } | DeliveryQuery::BlockedKeys { key, group, .. },

@@ -50,6 +50,8 @@ impl Machine {
             }
             | Command::Xreadgroup(_)
             | Command::XreadgroupWithin { .. }
+            | Command::Xtake(_)
+            | Command::Xsettle(_)
             | Command::Xack { .. }
             | Command::Xackdel { .. }
             | Command::Xclaim(_)

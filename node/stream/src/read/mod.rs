@@ -8,6 +8,7 @@ mod combine;
 mod delivery;
 mod dispatch;
 mod encoding;
+mod entry;
 mod expired;
 mod flow;
 mod hashes;
@@ -79,6 +80,18 @@ impl Machine {
             return Reply::Error(Refusal::NotOwned(slot));
         }
         self.read_within(now_ms.max(self.last_stamp_ms), query, limit)
+    }
+
+    /// The error with which a query fails, whatever the size of its reply. It is the same on every replica.
+    pub(crate) fn error_of(&self, now_ms: u64, query: &Query) -> Option<Refusal> {
+        let without_expired = self.without_expired(now_ms, query);
+        let (state, meter) =
+            (without_expired.as_ref().unwrap_or(self), ReplyMeter::new(ReplyLimit::strict(0)));
+        match state.dispatch_query(now_ms, query, &meter).unwrap_or_else(Reply::Error) {
+            reply if reply.is_too_large() => None,
+            Reply::Error(refusal) => Some(refusal),
+            _ => None,
+        }
     }
 
     pub(crate) fn read_within(&self, now_ms: u64, query: &Query, limit: ReplyLimit) -> Reply {

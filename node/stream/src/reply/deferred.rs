@@ -1,6 +1,7 @@
 //! Replies that refer to cold entries, and their completion outside apply.
 
 use super::entries::{DEFERRED, put_strings};
+use super::jobs::{JobHead, job_maps};
 use super::{Entries, Reply};
 use crate::cold::{Access, Extent, Load, Mark, Scanner, Unreadable};
 use crate::containers::{Block, Start};
@@ -10,6 +11,7 @@ use crate::values::Value;
 use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
+use weir_types::EntryId;
 
 /// The bounds on how many extents are read ahead for a sequential reader. Within them, it is as many as its reply
 /// uses.
@@ -30,8 +32,18 @@ pub(crate) struct Deferred {
     /// Whether the list comes from a walk over the stream, whose reader probably wants the adjacent entries next.
     is_scan: bool,
     ahead: Vec<Arc<Extent>>,
-    /// The list stands for its only entry, as in XINFO STREAM.
-    single: bool,
+    shape: Shape,
+}
+
+/// The reply that a list becomes once it is filled.
+#[derive(Clone, Default)]
+enum Shape {
+    #[default]
+    List,
+    /// Its only entry, as in XINFO STREAM.
+    Single,
+    /// The reply of XTAKE.
+    Jobs(Vec<Option<JobHead>>),
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -106,12 +118,20 @@ impl Entries {
     /// The only entry as `[id, [field, value, ...]]`, now or once the reply is filled.
     pub(crate) fn into_single(mut self) -> Reply {
         if let Some(deferred) = &mut self.deferred {
-            deferred.single = true;
+            deferred.shape = Shape::Single;
             return Reply::Entries(self);
         }
         let Some(entry) = self.iter().next() else { return Reply::NilBulk };
         let strings = entry.fields.into_iter().flatten().map(|s| Reply::Bulk(Bytes::copy_from_slice(s)));
         Reply::Array(vec![Reply::Id(entry.id), Reply::Array(strings.collect())])
+    }
+
+    /// The entries as the reply of XTAKE, now or once the reply is filled.
+    pub(crate) fn into_jobs(mut self, head: impl Fn(EntryId) -> Option<JobHead>) -> Reply {
+        let heads = self.walk(true).map(|entry| head(entry.id)).collect();
+        let Some(deferred) = &mut self.deferred else { return job_maps(self, heads) };
+        deferred.shape = Shape::Jobs(heads);
+        Reply::Entries(self)
     }
 
     /// With `block_access`, it reads single blocks of the extents of which it needs only a few entries.
@@ -198,10 +218,12 @@ impl Reply {
     fn fill_with(&mut self, load: Load<'_>, block_access: Option<Access>) -> Result<(), Unreadable> {
         match self {
             Reply::Entries(list) => {
-                let single = list.deferred.as_ref().is_some_and(|deferred| deferred.single);
+                let shape = list.deferred.as_ref().map(|deferred| deferred.shape.clone());
                 list.fill(load, block_access)?;
-                if single {
-                    *self = core::mem::take(list).into_single();
+                match shape.unwrap_or_default() {
+                    Shape::List => {}
+                    Shape::Single => *self = core::mem::take(list).into_single(),
+                    Shape::Jobs(heads) => *self = job_maps(core::mem::take(list), heads),
                 }
             }
             Reply::Streams(streams) => {

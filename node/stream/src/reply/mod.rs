@@ -6,6 +6,7 @@
 mod buffer;
 mod deferred;
 mod entries;
+mod jobs;
 mod lcs;
 mod refusal;
 mod size;
@@ -15,6 +16,7 @@ pub use lcs::Lcs;
 pub use refusal::{Cause, Refusal};
 pub use size::{DELIVERY_BYTES_MAX, ReplyLimit, ReplyMeter, ReplySize};
 
+pub(crate) use jobs::JobHead;
 pub(crate) use size::{ELEMENT_BYTES, UNMEASURED_BYTES_MAX};
 
 use crate::base::SlotSet;

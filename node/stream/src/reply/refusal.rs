@@ -29,6 +29,25 @@ impl Refusal {
         Refusal::Known(Cause::ReadOnly)
     }
 
+    pub(crate) fn stale() -> Refusal {
+        Self::fixed(
+            "STALE a receipt of the guard is no longer valid, so nothing was changed. Drop this attempt. An earlier \
+             call may have committed, if the group no longer remembers it (IDMP-DURATION)",
+        )
+    }
+
+    pub(crate) fn settled() -> Refusal {
+        Self::fixed(
+            "SETTLED an earlier call has already settled these receipts with this action, so nothing was changed",
+        )
+    }
+
+    /// The reply to EXEC if a command of a guarded transaction fails with this error.
+    #[doc(hidden)]
+    pub fn aborting_exec(&self) -> Refusal {
+        Refusal::Text(alloc::format!("EXECABORT Transaction discarded because of: {self}"))
+    }
+
     pub(crate) fn unsortable() -> Refusal {
         Self::fixed("ERR One or more scores can't be converted into double")
     }

@@ -33,10 +33,11 @@
 //! | 20 | finished | a list of first and last IDs in postcard; after the timers, at least once if the stream has a ledger |
 //! | 21 | skipped | likewise; last of the stream's records |
 //! | 22 | timed out | a list of IDs and consumer numbers in postcard; after its group's rows |
-//! | 23 | flow | a `FlowRecord` in postcard; last of its group's records |
+//! | 23 | flow | a `FlowRecord` in postcard; after record 22 |
 //! | 24 | series | a list of tokens with their `Repeat` in postcard; after the timers |
 //! | 25 | standby | the shard's role and feeds, in postcard (`machine/standby.rs`); before the first key. Its staged keys are the last section |
 //! | 26 | history | `History` in postcard (`command/history.rs`), unless it is empty; after record 25 |
+//! | 27 | jobs | a list of `JobRow` in postcard; last of its group's records |
 //!
 //! # Versions
 //!
@@ -53,7 +54,7 @@
 //! - Version 9 adds record 16 and retention by size. It is written only if one of them occurs (format level 5).
 //! - Version 10 adds records 17 to 19. It is written only if one of them occurs (format level 6).
 //! - Version 11 adds records 20 to 25. It is written whenever the shard follows the rules of format level 7.
-//! - Version 12 adds record 26, and stores only the staged keys that have changed (`transfer/staging.rs`). It is
+//! - Version 12 adds records 26 and 27, and stores only the staged keys that have changed (`transfer/staging.rs`). It is
 //!   written whenever the shard follows the rules of format level 8.
 
 mod restore;
@@ -69,7 +70,7 @@ use crate::containers::{Block, CowMap, Start};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
 use crate::stream::{
-    Consumer, EntryStore, FlowPosition, Group, Idempotence, Nack, Producer, Retention, Stream,
+    Consumer, EntryStore, FlowPosition, Group, Idempotence, Nack, Producer, Retention, RowPosition, Stream,
 };
 use crate::values::{Collection, Head, Item, Value};
 use alloc::{sync::Arc, vec::Vec};
@@ -119,6 +120,7 @@ const FLOW: u8 = 23;
 const SERIES: u8 = 24;
 const STANDBY: u8 = 25;
 const HISTORY: u8 = 26;
+const JOBS: u8 = 27;
 
 /// How a snapshot represents stream blocks.
 #[derive(Clone, Copy, PartialEq)]
@@ -204,6 +206,11 @@ enum At {
         key: Key,
         group: Bytes,
         at: FlowPosition,
+    },
+    Jobs {
+        key: Key,
+        group: Bytes,
+        at: RowPosition,
     },
     Series {
         key: Key,
@@ -307,6 +314,7 @@ impl Snapshot {
             At::Rows { key, group, from } => self.write_rows(key, group, from),
             At::TimedOut { key, group, from } => self.write_timed_out(key, group, from),
             At::Flow { key, group, at } => self.write_flow(key, group, at),
+            At::Jobs { key, group, at } => self.write_jobs(key, group, at),
             At::Timers { key, after } => self.write_timers(key, after),
             At::Series { key, after } => self.write_series(key, after),
             At::Ledger { key, tag, from } => self.write_ledger(key, tag, from),
@@ -502,14 +510,24 @@ impl Snapshot {
         Step::record(TIMED_OUT, next)
     }
 
-    /// Writes the next part of a group's ordering keys, rates and pauses. These are the group's last records.
+    /// Writes the next part of a group's ordering keys, rates and pauses.
     fn write_flow(&mut self, key: Key, group: Bytes, at: FlowPosition) -> Step {
         let found = find_group(&self.machine, &key, &group);
         let Some((record, at)) = found.and_then(|group| group.flow_record(at)) else {
-            return Step::skip_to(At::Group { key, after: Some(group) });
+            return Step::skip_to(At::Jobs { key, group, at: RowPosition::default() });
         };
         put_postcard(&mut self.payload, &record);
         Step::record(FLOW, At::Flow { key, group, at })
+    }
+
+    /// Writes the next part of a group's receipts, error texts and held payloads. These are the group's last records.
+    fn write_jobs(&mut self, key: Key, group: Bytes, at: RowPosition) -> Step {
+        let found = find_group(&self.machine, &key, &group);
+        let Some((rows, at)) = found.and_then(|group| group.job_record(at)) else {
+            return Step::skip_to(At::Group { key, after: Some(group) });
+        };
+        put_postcard(&mut self.payload, &rows);
+        Step::record(JOBS, At::Jobs { key, group, at })
     }
 
     fn write_timers(&mut self, key: Key, after: Option<Bytes>) -> Step {

@@ -2,8 +2,8 @@
 
 use super::{
     BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, HISTORY, IDEMPOTENCE, IIDS,
-    MAGIC, POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT, TIMERS,
-    TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8, VERSION_MIN,
+    JOBS, MAGIC, POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT,
+    TIMERS, TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8, VERSION_MIN,
 };
 use crate::base::{SlotSet, varint};
 use crate::cold::{self, Extent, Piece, Store};
@@ -253,6 +253,7 @@ impl Restore {
             FINISHED | SKIPPED => self.ranges(tag, payload).ok_or(RestoreError::Damaged("ledger")),
             TIMED_OUT => self.timed_out(payload).ok_or(RestoreError::Damaged("timeouts")),
             FLOW => self.flow(payload).ok_or(RestoreError::Damaged("flow control")),
+            JOBS => self.jobs(payload).ok_or(RestoreError::Damaged("receipts")),
             SERIES => self.series(payload).ok_or(RestoreError::Damaged("recurring timers")),
             _ => Err(RestoreError::Damaged("record of unknown kind")),
         }
@@ -406,6 +407,10 @@ impl Restore {
 
     fn flow(&mut self, payload: &[u8]) -> Option<()> {
         self.group.as_mut()?.1.restore_flow(&postcard::from_bytes(payload).ok()?)
+    }
+
+    fn jobs(&mut self, payload: &[u8]) -> Option<()> {
+        self.group.as_mut()?.1.restore_jobs(&postcard::from_bytes::<Vec<_>>(payload).ok()?)
     }
 
     fn series(&mut self, payload: &[u8]) -> Option<()> {

@@ -1,7 +1,7 @@
 //! A consumer group: its cursor, its consumers and its pending entries.
 
 use super::pending::PendingList;
-use super::{EntryStore, Flow, Nack};
+use super::{EntryStore, Flow, Jobs, Nack};
 use crate::command::PolicyState;
 use crate::containers::CowMap;
 use alloc::{boxed::Box, vec::Vec};
@@ -30,6 +30,7 @@ pub(crate) struct Group {
     /// For each entry that waits for a retry after a timeout, the number of the consumer that had it.
     pub(crate) timed_out: CowMap<EntryId, u32>,
     pub(crate) flow: Option<Box<Flow>>,
+    pub(crate) jobs: Option<Box<Jobs>>,
 }
 
 /// A consumer in a group.
@@ -95,6 +96,12 @@ impl Group {
     pub(crate) fn remove_consumer(&mut self, name: &[u8]) -> Option<u64> {
         let consumer = self.consumers.remove(name)?;
         self.names.remove(&consumer.number);
+        if let Some(jobs) = &mut self.jobs {
+            jobs.set_last_take(consumer.number, None);
+            self.pending
+                .iter_owned_from(consumer.number, EntryId::MIN)
+                .for_each(|(id, _)| jobs.forget_entry(id));
+        }
         Some(self.pending.remove_owner(consumer.number))
     }
 
@@ -115,6 +122,9 @@ impl Group {
     /// Like [`Group::hand_over`], for an entry that flow control has already started.
     pub(crate) fn assign(&mut self, id: EntryId, nack: Nack) -> bool {
         self.timed_out.remove(&id);
+        if !nack.is_released() {
+            self.end_lease(id);
+        }
         match self.pending.set(id, nack) {
             Some(old) if old.owner == nack.owner => false,
             Some(old) => {
@@ -123,6 +133,11 @@ impl Group {
             }
             None => true,
         }
+    }
+
+    /// Makes the entry's receipt stale, if it has one.
+    pub(crate) fn end_lease(&mut self, id: EntryId) {
+        self.jobs.iter_mut().for_each(|jobs| jobs.end_lease(id));
     }
 
     /// Records a delivery: sets the consumer's active time, and adds `gained` to its count of pending entries.
@@ -138,6 +153,7 @@ impl Group {
         let nack = self.pending.remove(id)?;
         self.timed_out.remove(&id);
         self.flow.iter_mut().for_each(|flow| flow.row_changed(id, None));
+        self.jobs.iter_mut().for_each(|jobs| jobs.forget_entry(id));
         self.count_pending(nack.owner, -1);
         Some(nack)
     }

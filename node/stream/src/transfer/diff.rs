@@ -1,14 +1,16 @@
 //! Turns keys, or the difference between two versions of them, into [`Change`]s.
 
 use crate::cold::{BlockRef, Piece, PieceRef, Scanner};
-use crate::command::TimerRecord;
 use crate::command::fragment::{
     AppendRecord, Change, ConsumerInfo, Deduplication, ELEMENT_WEIGHT, EntryBlock, HashField, Header,
     Initial, ListRun, PendingEntry, StreamInfo,
 };
+use crate::command::{JobRow, TimerRecord};
 use crate::containers::{CowMap, Pair, differences};
 use crate::keyspace::Keyspace;
-use crate::stream::{EntryStore, Group, Idempotence, Ledger, Producer, Record, Stream, Timers, flow_changes};
+use crate::stream::{
+    EntryStore, Group, Idempotence, Ledger, Producer, Record, Stream, Timers, flow_changes, job_changes,
+};
 use crate::values::{Item, List, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -191,8 +193,7 @@ fn edits_by_id<'a, V: Copy + PartialEq + Send + Sync>(
     old: Option<&'a CowMap<EntryId, V>>,
     new: &'a CowMap<EntryId, V>,
 ) -> impl Iterator<Item = (EntryId, Option<V>)> + Send + 'a {
-    let changed = new.diff(old).filter(|(old, new)| old != new);
-    changed.filter_map(|(old, new)| Some((old.or(new)?.0, new.map(|(_, value)| *value))))
+    new.edits(old).map(|(id, value)| (id, value.copied()))
 }
 
 fn blocks<'a>(old: Option<&'a EntryStore>, new: &'a EntryStore) -> impl Iterator<Item = Change> + Send + 'a {
@@ -310,7 +311,9 @@ fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group, entries: &
     let timed_out = edits_by_id(old.map(|old| &old.timed_out), &new.timed_out);
     let timed_out = grouped(timed_out, |_| 0, |rows| Change::TimedOut { group: name.clone(), rows });
     let flow = flow_changes(old, new).map(|record| Change::Flow { group: name.clone(), record });
-    Box::new(changes.chain(policy).chain(timed_out).chain(flow))
+    let jobs =
+        grouped(job_changes(old, new), JobRow::bytes, |rows| Change::Jobs { group: name.clone(), rows });
+    Box::new(changes.chain(policy).chain(timed_out).chain(flow).chain(jobs))
 }
 
 fn is_changed<K, V>(pair: &Pair<&(K, Arc<V>)>) -> bool {

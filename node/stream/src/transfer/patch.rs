@@ -147,6 +147,11 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
                 group.restore_flow(record).ok_or(FragmentError::MalformedFlow)
             });
         }
+        Change::Jobs { group, rows } => {
+            return in_group(stream, group, &|group| {
+                group.restore_jobs(rows).ok_or(FragmentError::MalformedJobs)
+            });
+        }
         Change::RemoveTimers(tokens) => {
             tokens.iter().for_each(|token| stream.delivery_mut().timers.remove(token))
         }
@@ -193,7 +198,7 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
         }
         Change::RemoveConsumers { group, names } => {
             stream.change_group(group, |_, group| {
-                names.iter().for_each(|name| _ = group.remove_consumer(name))
+                group.keeping_jobs(|group| names.iter().for_each(|name| _ = group.remove_consumer(name)))
             });
         }
         Change::Pending { group, entries } => {
@@ -201,7 +206,8 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
                 // Preserve the timeouts and the flow control. Replacing a pending entry would change them,
                 // and a diff resends them only if they differ.
                 let kept = (core::mem::take(&mut group.timed_out), group.flow.take());
-                let applied = entries.iter().try_for_each(|one| put_pending(group, one));
+                let applied =
+                    group.keeping_jobs(|group| entries.iter().try_for_each(|one| put_pending(group, one)));
                 (group.timed_out, group.flow) = kept;
                 applied
             });
@@ -209,7 +215,7 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
         Change::RemovePending { group, ids } => {
             stream.change_group(group, |_, group| {
                 let flow = group.flow.take();
-                ids.iter().for_each(|id| _ = group.remove_pending(*id));
+                group.keeping_jobs(|group| ids.iter().for_each(|id| _ = group.remove_pending(*id)));
                 group.flow = flow;
             });
         }
@@ -227,12 +233,7 @@ fn edit_ranges(
 }
 
 fn edit_by_id<V: Copy>(map: &mut CowMap<EntryId, V>, edits: &[(EntryId, Option<V>)]) {
-    for (id, value) in edits {
-        match value {
-            Some(value) => map.insert(*id, *value),
-            None => map.remove(id),
-        };
-    }
+    edits.iter().for_each(|(id, value)| _ = map.set(*id, *value));
 }
 
 fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Result<(), FragmentError> {

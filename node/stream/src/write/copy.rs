@@ -12,8 +12,10 @@ impl Machine {
         if copied {
             self.with_database(unit, to.0, |machine, unit| {
                 let delivery = machine.keyspace.get(to.1).and_then(|item| item.stream()?.delivery.as_deref());
-                if delivery.is_some_and(|delivery| delivery.groups.policies > 0) {
-                    machine.keyspace.change_stream(to.1, Stream::clear_dead_letter_targets);
+                if delivery
+                    .is_some_and(|delivery| delivery.groups.policies > 0 || delivery.groups.job_bytes > 0)
+                {
+                    machine.keyspace.change_stream(to.1, Stream::detach_copy);
                 }
                 unit.event(EventClass::Generic, "copy_to", to.1);
             });

@@ -33,7 +33,7 @@ use weir_command::{Block, Control, Request, error, table};
 use weir_env::time::Instant;
 use weir_env::{BoxFuture, in_place};
 use weir_shard::Park;
-use weir_stream::{Reply, Slot};
+use weir_stream::{Command, Reply, Slot};
 
 impl Connection {
     /// Handles one decoded command: rejects it, queues it in a transaction, starts it or holds it back.
@@ -87,9 +87,34 @@ impl Connection {
             && !self.memory.must_wait(&self.node, &self.session, &self.pipeline, &command)
         {
             self.start_observed(command);
+        } else if let Some(first_try) = self.without_blocking(&command) {
+            self.start_observed(first_try);
+            self.pipeline.set_alone();
+            self.blocking_take = Some(Box::new(command));
         } else {
             self.held = Some(command);
         }
+    }
+
+    /// If `command` is a blocking XTAKE that waits only for earlier writes, returns its non-blocking form. That can share
+    /// their log entry, so a worker settles and takes in one round of replication.
+    fn without_blocking(&self, command: &Prepared) -> Option<Prepared> {
+        let Prepared { row, request: Request::Write(take @ Command::Xtake(_), Some(_)), args, .. } = command
+        else {
+            return None;
+        };
+        // MONITOR and CLIENT REPLY SKIP must see the command only once.
+        let may_join = self.pipeline.class() == Class::Writes
+            && !is_paused(&self.node, &self.session, command)
+            && !is_monitored(&self.node, row)
+            && !self.session.skips_next_reply();
+        may_join.then(|| Prepared {
+            request: Request::Write(take.clone(), None),
+            late: None,
+            origin: None,
+            args: args.clone(),
+            ..*command
+        })
     }
 
     /// Whether `command` may start before the commands in flight have finished.

@@ -89,6 +89,8 @@ pub(crate) struct Connection {
     pipeline: Pipeline,
     /// The next command, if it has been parsed but cannot start yet.
     held: Option<Prepared>,
+    /// A blocking XTAKE whose non-blocking form is the last command in flight. It starts only if that finds nothing.
+    blocking_take: Option<Box<Prepared>>,
     memory: MemoryCheck,
     monitor: MonitorQueue,
     /// The queue that forwards commands to the shard leaders. It exists exactly when `session.forwards` is set.
@@ -109,6 +111,7 @@ impl Connection {
             output: Output::default(),
             pipeline: Pipeline::default(),
             held: None,
+            blocking_take: None,
             memory: MemoryCheck::default(),
             monitor: MonitorQueue::default(),
             lane: None,
@@ -178,7 +181,10 @@ impl Connection {
         {
             let reply = self.session.watch(std::mem::take(&mut info.watched), reply);
             let mut reply = info.or_revoked(reply);
-            if is_long(&reply) {
+            let blocking_take = self.blocking_take.take_if(|_| self.pipeline.is_empty());
+            if let (Some(take), Reply::NilArray) = (blocking_take, &reply) {
+                self.held = Some(*take);
+            } else if is_long(&reply) {
                 in_place(|| {
                     reply.share();
                     self.finish(&info, &reply);

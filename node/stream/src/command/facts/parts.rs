@@ -2,8 +2,8 @@
 
 use super::writes::{bulk, modifier, transaction};
 use super::{database_wide, simple};
-use crate::command::{Command, Xclaim, Xnack};
-use alloc::vec::Vec;
+use crate::command::{Command, Xclaim, Xnack, Xsettle};
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
@@ -22,8 +22,9 @@ impl Command {
             Command::Xack { ids, .. } | Command::Xackdel { ids, .. } => ids.len(),
             Command::Xclaim(claim) => claim.ids.len(),
             Command::Xnack(nack) => nack.ids.len(),
+            Command::Xsettle(settle) if !settle.guard => settle.receipts.len(),
             Command::InDatabase { command, .. } => command.divisible_ids(),
-            indivisible!() => 0,
+            Command::Xsettle(_) | indivisible!() => 0,
         }
     }
 
@@ -66,10 +67,20 @@ impl Command {
                 let part = |ids: &[EntryId]| Command::Xnack(Xnack { ids: ids.to_vec(), ..nack.clone() });
                 ids.chunks(ids_max).map(part).collect()
             }
+            Command::Xsettle(mut settle) if !settle.guard => {
+                let receipts = core::mem::take(&mut settle.receipts);
+                let parts = receipts
+                    .chunks(ids_max)
+                    .map(|some| Xsettle { receipts: some.to_vec(), ..*settle.clone() });
+                parts.map(|part| Command::Xsettle(Box::new(part))).collect()
+            }
             Command::InDatabase { database, command } => {
                 command.into_parts(ids_max).into_iter().map(|part| part.in_database(database)).collect()
             }
-            whole @ (Command::Xack { .. } | Command::Xackdel { .. } | indivisible!()) => Vec::from([whole]),
+            whole @ (Command::Xack { .. }
+            | Command::Xackdel { .. }
+            | Command::Xsettle(_)
+            | indivisible!()) => Vec::from([whole]),
         }
     }
 }

@@ -54,6 +54,7 @@ impl Command {
                 command.walk_in(context, visit)
             }
             Command::Checked { command, .. } => command.walk_in(conditional, visit),
+            Command::Exec(ops) if ops.iter().any(Op::is_guard) => walk_ops(ops, conditional, visit),
             Command::Exec(ops) => walk_ops(ops, context, visit),
             Command::ExecWatched { ops, .. } => walk_ops(ops, conditional, visit),
             Command::Script { ops, .. } => walk_ops(ops, replayed, visit),

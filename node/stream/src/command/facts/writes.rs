@@ -49,6 +49,7 @@ macro_rules! bulk {
             | Command::Xgroup { .. }
             | Command::Xreadgroup { .. }
             | Command::XreadgroupWithin { .. }
+            | Command::Xtake { .. }
             | Command::Xautoclaim { .. }
             | Command::Del { .. }
             | Command::SetMany { .. }
@@ -74,6 +75,7 @@ macro_rules! divisible {
             | Command::Xackdel { .. }
             | Command::Xclaim { .. }
             | Command::Xnack { .. }
+            | Command::Xsettle { .. }
     };
 }
 
@@ -112,6 +114,8 @@ impl Command {
             Command::Xreadgroup(read) => Inner::GroupRead(read.keys.iter()),
             Command::Xclaim(claim) => Inner::One(&claim.key),
             Command::Xnack(nack) => Inner::One(&nack.key),
+            Command::Xtake(take) => Inner::GroupRead(take.read.keys.iter()),
+            Command::Xsettle(settle) => Inner::One(&settle.key),
             Command::XreadgroupWithin { read, .. } => Inner::GroupRead(read.keys.iter()),
             Command::WithRefs { command, .. }
             | Command::WithSettings { command, .. }
@@ -168,6 +172,7 @@ impl Command {
     pub(super) fn own_format(&self) -> Format {
         match self {
             Command::Delivery(command) => command.format(),
+            Command::Xtake(_) | Command::Xsettle(_) => Format::Level8,
             Command::RetainBytes { .. } => Format::ColdStreams,
             Command::WithSettings { .. } => Format::StreamSettings,
             Command::InDatabase { .. }
@@ -257,6 +262,13 @@ impl Command {
                 let cost = Cost::plain(read.group.len() + read.consumer.len()).consuming(delivers);
                 let mixes_history = delivers && read.keys.iter().any(|(_, from)| !from.is_new());
                 Cost { deliveries: delivers.into(), mixes_history, ..cost }
+            }
+            Command::Xtake(take) => {
+                let names = [&take.read.group, &take.read.consumer].into_iter().chain(&take.token);
+                Cost { deliveries: 1, ..Cost::plain(strings(names)).consuming(true) }
+            }
+            Command::Xsettle(settle) => {
+                Cost::plain(settle.group.len() + strings(&settle.error) + size_of_val(&settle.receipts[..]))
             }
             Command::Xdel { ids, .. } | Command::Xdelex { ids, .. } => Cost::plain(ids.len() * ID_BYTES),
             Command::Xack { group, ids, .. } | Command::Xackdel { group, ids, .. } => {
@@ -403,6 +415,7 @@ impl Command {
                 | DeliveryCommand::ClockStepped { .. }
                 | DeliveryCommand::Admit { .. }
                 | DeliveryCommand::Index { .. }
+                | DeliveryCommand::Replay { .. }
                 | DeliveryCommand::Resume { .. }
                 | DeliveryCommand::Cancel { .. } => {}
                 DeliveryCommand::SetPolicy { .. }
@@ -419,6 +432,7 @@ impl Command {
             | Command::EditHash { .. }
             | Command::Xack { .. }
             | Command::Xackdel { .. }
+            | Command::Xsettle(_)
             | Command::Xidmprecord { .. }
             | Command::SetOwnedSlots { .. }
             | Command::Configure(_)
@@ -431,6 +445,7 @@ impl Command {
             | Command::Xsetid { .. }
             | Command::Xgroup { .. }
             | Command::Xreadgroup(..)
+            | Command::Xtake(_)
             | Command::Xclaim(..)
             | Command::Xautoclaim { .. }
             | Command::Del { .. }

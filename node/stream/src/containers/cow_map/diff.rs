@@ -1,11 +1,19 @@
 //! Compares a map with an earlier clone of it, in time proportional to what has changed.
 
-use super::{CowMap, Node};
+use super::{CowMap, Node, Order};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 /// The old and the new entry of one key. At least one exists.
 pub(crate) type Pair<T> = (Option<T>, Option<T>);
+
+impl<K: Order + Copy, V: Clone + PartialEq> CowMap<K, V> {
+    /// The values that differ from those in `old`, and `None` for those that are gone.
+    pub(crate) fn edits<'a>(&'a self, old: Option<&'a Self>) -> impl Iterator<Item = (K, Option<&'a V>)> {
+        let changed = self.diff(old).filter(|(old, new)| old != new);
+        changed.filter_map(|(old, new)| Some((old.or(new)?.0, new.map(|(_, value)| value))))
+    }
+}
 
 impl<K: Ord, V> CowMap<K, V> {
     /// The entries of both maps in key order, without the nodes that they share. Entries may still be equal.

@@ -170,6 +170,14 @@ impl<K: Order, V: Clone> CowMap<K, V> {
         self.insert_pair(key, value).map(|(_, old)| old)
     }
 
+    /// Inserts a value, or with `None` removes it, and returns the old one.
+    pub(crate) fn set(&mut self, key: K, value: Option<V>) -> Option<V> {
+        match value {
+            Some(value) => self.insert(key, value),
+            None => self.remove(&key),
+        }
+    }
+
     /// Inserts a pair, and returns the pair that it replaces.
     pub(crate) fn insert_pair(&mut self, key: K, value: V) -> Option<(K, V)> {
         let Some(root) = &mut self.root else {

@@ -26,7 +26,7 @@ impl Stream {
             let is_released = |id: &EntryId| group.pending.get(*id).is_some_and(|row| row.is_released());
             let mut ids: Vec<_> = deleted.iter().copied().filter(is_released).collect();
             if group.pending.first().is_some_and(|first| entries.has_trimmed(first)) {
-                ids.extend(released(group).take_while(|id| entries.has_trimmed(*id)));
+                ids.extend(group.trimmed_released(entries));
             }
             ids
         });
@@ -43,6 +43,9 @@ impl Stream {
         });
         for (name, ids) in selected.collect::<Vec<_>>() {
             self.change_group(&name, |entries, group| {
+                if let Some(last) = ids.last().filter(|id| entries.has_trimmed(**id)) {
+                    group.note_trim_checked(*last);
+                }
                 ids.into_iter().for_each(|id| _ = group.drop_if_gone(entries, id));
             });
         }

@@ -17,6 +17,7 @@ pub(crate) struct GroupFacts {
     exhausted: u64,
     sweep_ms: Option<u64>,
     flow: FlowFacts,
+    job_bytes: u64,
 }
 
 /// The facts about a group's flow control. A group without any has the default value.
@@ -50,6 +51,8 @@ pub(crate) struct GroupIndex {
     /// The groups with flow control.
     pub(crate) flows: Names,
     pub(super) flow_bytes: u64,
+    /// The memory of receipts, error texts and held payloads.
+    pub(crate) job_bytes: u64,
     /// The groups that are indexed, or still have queued entries.
     indexes: Names,
     /// The cursors of the indexed groups, with the number of groups at each.
@@ -65,6 +68,8 @@ pub(crate) struct GroupIndex {
 impl Group {
     pub(crate) fn facts(&self) -> GroupFacts {
         let sweep_ms = self.flow.as_ref().and_then(|flow| flow.next_sweep_ms());
+        let sweep_ms = sweep_ms.into_iter().chain(self.next_receipt_sweep_ms()).min();
+        let job_bytes = self.jobs.as_ref().map_or(0, |jobs| jobs.memory_bytes());
         let flow = self.flow.as_ref().map_or_else(FlowFacts::default, |flow| FlowFacts {
             bytes: flow.memory_bytes(),
             cursor: flow.is_indexed().then_some(self.last_delivered_id),
@@ -74,7 +79,7 @@ impl Group {
             is_level7: flow.is_level7(),
         });
         let (Some(policy), Some(stats)) = (self.policy(), self.policy_stats()) else {
-            return GroupFacts { flow, sweep_ms, ..GroupFacts::default() };
+            return GroupFacts { flow, sweep_ms, job_bytes, ..GroupFacts::default() };
         };
         GroupFacts {
             has_policy: true,
@@ -87,6 +92,7 @@ impl Group {
                 .flatten()
                 .min(),
             flow,
+            job_bytes,
         }
     }
 }
@@ -102,6 +108,7 @@ impl Stream {
         index.bounded = index.bounded + u64::from(after.is_bounded) - u64::from(before.is_bounded);
         index.waiting = index.waiting + after.waiting - before.waiting;
         index.exhausted = index.exhausted + after.exhausted - before.exhausted;
+        index.job_bytes = index.job_bytes + after.job_bytes - before.job_bytes;
         if before.sweep_ms != after.sweep_ms {
             let name = Bytes::copy_from_slice(name);
             before.sweep_ms.map(|at_ms| index.sweeps.remove(&(at_ms, name.clone())));

@@ -6,6 +6,7 @@ mod dangling;
 mod flow;
 mod held;
 mod index;
+mod jobs;
 mod ledger;
 mod policy;
 mod preference;
@@ -23,9 +24,10 @@ pub(crate) use flow::{
     shortened,
 };
 pub(super) use index::GroupFacts;
+pub(crate) use jobs::{Jobs, Payloads, RowPosition, Verdict, job_changes};
 pub(crate) use ledger::Ledger;
 pub(crate) use ranges::{IdRange, NO_IDS, ids_after};
-pub(crate) use retry::{Cause, Claim, EXHAUSTED};
+pub(crate) use retry::{Cause, Claim, EXHAUSTED, due_ms, is_parked};
 pub(crate) use timers::{TimerDebris, Timers};
 
 use super::Stream;
@@ -62,6 +64,7 @@ impl Delivery {
             + released * RELEASED_ROW
             + ranges * RANGE
             + self.groups.flow_bytes
+            + self.groups.job_bytes
     }
 }
 

@@ -97,13 +97,20 @@ impl Group {
 }
 
 impl Stream {
-    /// Removes DEADLETTER from all policies. This is done to a copy of a stream, because the user who copies it may
-    /// lack permission to write to the dead-letter streams.
-    pub(crate) fn clear_dead_letter_targets(&mut self) {
+    /// Removes what a copy of a stream must not inherit. The user who copies it may lack permission to write to the
+    /// dead-letter streams, and a receipt must act on only one job.
+    pub(crate) fn detach_copy(&mut self) {
         let has_target = |group: &Group| group.policy().is_some_and(|policy| policy.dead_letter.is_some());
-        let names = self.groups.iter().filter(|(_, group)| has_target(group)).map(|(name, _)| name.clone());
+        let names = self
+            .groups
+            .iter()
+            .filter(|(_, group)| has_target(group) || group.jobs.is_some())
+            .map(|(name, _)| name.clone());
         for name in names.collect::<Vec<_>>() {
-            self.change_group(&name, |_, group| group.policy.as_mut()?.policy.dead_letter.take());
+            self.change_group(&name, |_, group| {
+                group.jobs.iter_mut().for_each(|jobs| jobs.forget_receipts());
+                group.policy.as_mut()?.policy.dead_letter.take()
+            });
         }
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
 
-use crate::command::{NackMode, Rule, Rules, Xnack};
+use crate::command::{NackMode, Rule, Rules, SettleAction, Xnack};
 use crate::stream::{DELIVERIES_MAX, EntryStore, Group, NOBODY, Nack};
 use alloc::vec::Vec;
 use weir_types::EntryId;
@@ -68,13 +68,13 @@ fn after(from_ms: u64, delay_ms: u64) -> u64 {
 }
 
 /// When the row at `place` is due. `None` if it is exhausted.
-pub(super) fn due_ms(place: u64) -> Option<u64> {
+pub(crate) fn due_ms(place: u64) -> Option<u64> {
     (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
 }
 
 /// Whether a retry is *parked*: it was due, and waits for the turn of its ordering key. A parked retry gets the latest possible
 /// time, so that it does not delay other retries.
-pub(super) fn is_parked(place: u64) -> bool {
+pub(crate) fn is_parked(place: u64) -> bool {
     due_ms(place).is_some_and(|due_ms| due_ms >= TIME_MS_MAX)
 }
 
@@ -231,7 +231,7 @@ impl Group {
         }
         let attempt = nack.retry_count.unwrap_or_else(|| row.map_or(0, |row| row.deliveries));
         let at_once = nack.mode == NackMode::Silent && rules.has(Rule::SilentNackSkipsBackoff);
-        let due_ms = if at_once { now_ms } else { self.retry_ms(attempt, now_ms) };
+        let due_ms = if at_once { now_ms } else { self.retry_ms(id, attempt, now_ms) };
         let (deliveries, cause) = match (nack.retry_count, nack.mode) {
             (None, NackMode::Silent) => (attempt.saturating_sub(1), Cause::Nack),
             (None, NackMode::Fatal) => (attempt, Cause::Fatal),
@@ -243,10 +243,39 @@ impl Group {
         true
     }
 
+    /// Applies XSETTLE FAIL, FATAL or SILENT to a row. If the lease has expired, the row is already released.
+    pub(super) fn end_attempt(
+        &mut self,
+        entries: &EntryStore,
+        (id, row): (EntryId, Nack),
+        action: SettleAction,
+        delay_ms: Option<u64>,
+        now_ms: u64,
+    ) {
+        let is_scheduled = row.is_released() && (delay_ms.is_none() || row.delivered_ms >= EXHAUSTED);
+        let (deliveries, cause, due_ms) = match action {
+            SettleAction::Silent => (row.deliveries.saturating_sub(1), Cause::Nack, now_ms),
+            SettleAction::Fatal => (row.deliveries, Cause::Fatal, now_ms),
+            _ if is_scheduled => return,
+            _ => (row.deliveries, Cause::Nack, self.retry_ms(id, row.deliveries, now_ms)),
+        };
+        if self.policy.is_none() {
+            self.release_without_policy(id, deliveries, cause);
+        } else if !self.drop_if_gone(entries, id) {
+            self.requeue(id, deliveries, cause, delay_ms.map_or(due_ms, |ms| after(now_ms, ms)), now_ms);
+        }
+    }
+
+    fn release_without_policy(&mut self, id: EntryId, deliveries: u64, cause: Cause) {
+        let deliveries = if cause == Cause::Fatal { DELIVERIES_MAX } else { deliveries };
+        let delivered_ms = self.pending.next_release();
+        self.set_pending(id, Nack { owner: NOBODY, delivered_ms, deliveries });
+    }
+
     /// Returns whether the entry is no longer in the stream. If so, also removes it from the pending list and counts
     /// it as dropped.
     pub(crate) fn drop_if_gone(&mut self, entries: &EntryStore, id: EntryId) -> bool {
-        let gone = !entries.has(id);
+        let gone = !self.has_entry(entries, id);
         if gone && self.remove_pending(id).is_some() {
             self.count(|state| &mut state.dropped, 1);
         }
@@ -265,9 +294,7 @@ impl Group {
     pub(super) fn leave_policy(&mut self) {
         self.timed_out = Default::default();
         for (id, deliveries, cause) in self.take_released(|place, _| place >= EXHAUSTED) {
-            let deliveries = if cause == Cause::Fatal { DELIVERIES_MAX } else { deliveries };
-            let delivered_ms = self.pending.next_release();
-            self.set_pending(id, Nack { owner: NOBODY, delivered_ms, deliveries });
+            self.release_without_policy(id, deliveries, cause);
         }
     }
 
@@ -291,22 +318,30 @@ impl Group {
         let rows: Vec<_> = rows.collect();
         // The callers reinsert the rows. Detach flow control meanwhile, so that the rows keep their ordering keys.
         let flow = self.flow.take();
-        rows.iter().for_each(|(id, ..)| _ = self.remove_pending(*id));
+        self.keeping_jobs(|group| rows.iter().for_each(|(id, ..)| _ = group.remove_pending(*id)));
         self.flow = flow;
         rows
     }
 
     fn fail(&mut self, entries: &EntryStore, id: EntryId, attempt: u64, failed_ms: u64, cause: Cause) {
         if !self.drop_if_gone(entries, id) {
-            self.requeue(id, attempt, cause, self.retry_ms(attempt, failed_ms), failed_ms);
+            self.requeue(id, attempt, cause, self.retry_ms(id, attempt, failed_ms), failed_ms);
         }
     }
 
-    fn retry_ms(&self, attempt: u64, failed_ms: u64) -> u64 {
-        after(failed_ms, self.policy().map_or(0, |policy| policy.backoff_after(attempt)))
+    fn retry_ms(&self, id: EntryId, attempt: u64, failed_ms: u64) -> u64 {
+        let backoff_ms = self.policy().map_or(0, |policy| policy.backoff_after(attempt));
+        after(failed_ms, self.jittered(backoff_ms, id, attempt, failed_ms))
     }
 
-    fn requeue(&mut self, id: EntryId, deliveries: u64, cause: Cause, due_ms: u64, failed_ms: u64) {
+    pub(super) fn requeue(
+        &mut self,
+        id: EntryId,
+        deliveries: u64,
+        cause: Cause,
+        due_ms: u64,
+        failed_ms: u64,
+    ) {
         let exhausted =
             cause == Cause::Fatal || self.policy().is_some_and(|policy| policy.is_spent(deliveries));
         let (class, at_ms) = if exhausted { (EXHAUSTED, failed_ms) } else { (0, due_ms) };

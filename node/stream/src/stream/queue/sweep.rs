@@ -53,6 +53,7 @@ impl Stream {
         for name in self.due_groups(now_ms).take(limit).cloned().collect::<Vec<_>>() {
             self.change_group(&name, |entries, group| {
                 group.advance_flow(now_ms, limit);
+                group.expire_receipts(now_ms, limit);
                 limit -= group.release_overdue(entries, now_ms, limit, rules);
                 if blocked.is_some() && group.checks_consumers(now_ms) {
                     group.remove_idle_consumers(entries, now_ms, &mut limit, rules);

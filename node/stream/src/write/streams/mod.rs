@@ -18,4 +18,6 @@ mod xgroup;
 mod xnack;
 mod xreadgroup;
 mod xsetid;
+mod xsettle;
+mod xtake;
 mod xtrim;

@@ -67,7 +67,7 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
             looks -= 1;
             next = id.next();
             let delivers = is_delivery(Some(nack), scan.justid);
-            if group.holds_key(nack) && !entries.has(id) {
+            if group.holds_key(nack) && !group.has_entry(entries, id) {
                 continue;
             }
             if group.drop_if_gone(entries, id) {
@@ -81,7 +81,7 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
                 if delivers {
                     group.count_delivery(id, now_ms);
                 }
-                claimed.push(unit, entries, id);
+                claimed.push(unit, entries, group, id);
                 left -= 1;
                 any = true;
             }

@@ -21,13 +21,13 @@ impl Claimed {
         Claimed { entries: Entries::new(), ids: Vec::new(), justid }
     }
 
-    pub(crate) fn push(&mut self, unit: &Unit, entries: &EntryStore, id: EntryId) {
+    pub(crate) fn push(&mut self, unit: &Unit, entries: &EntryStore, group: &Group, id: EntryId) {
         if !unit.want_reply {
             return;
         }
         if self.justid {
             self.ids.push(Reply::Id(id));
-        } else if let Some(entry) = entries.entry(id) {
+        } else if let Some(entry) = group.entry(entries, id) {
             unit.meter.push_entry(&mut self.entries, &entry);
         }
     }
@@ -72,7 +72,7 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
         // An entry that is no longer in the stream is removed from the pending list, whatever its idle time. If it
         // still blocks its ordering key, it stays pending instead, and only JUSTID can claim it.
         let is_gone = match pending.is_some_and(|row| group.holds_key(row)) {
-            true => !claim.justid && !entries.has(id),
+            true => !claim.justid && !group.has_entry(entries, id),
             false => group.drop_if_gone(entries, id),
         };
         if is_gone {
@@ -96,7 +96,7 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
         if delivers {
             group.count_delivery(id, now_ms);
         }
-        claimed.push(unit, entries, id);
+        claimed.push(unit, entries, group, id);
         any = true;
     }
     if any {

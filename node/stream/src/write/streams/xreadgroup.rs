@@ -6,7 +6,7 @@ use crate::command::{GroupReadId, Key, ReadLimits, Rule, Xreadgroup};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, Refusal, Reply};
-use crate::stream::{Claim, EntryStore, Group, Nack, Reader, ids_after, one_more};
+use crate::stream::{Claim, EntryStore, Group, Nack, Payloads, Reader, ids_after, one_more};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
@@ -51,7 +51,15 @@ impl Machine {
                 let (shown, passed) = stream.change_group(&read.group, |entries, group| {
                     let cursor = group.last_delivered_id;
                     let shown = match history_after(*from) {
-                        None => deliver(entries, group, unit, read, claim, &mut budget, &mut acked),
+                        None => deliver(
+                            entries,
+                            group,
+                            unit,
+                            read,
+                            claim,
+                            &mut budget,
+                            read.noack.then_some(&mut acked),
+                        ),
                         Some(id) => Some(show_history(entries, group, unit, read, id, &mut budget)),
                     };
                     (shown, ids_after(cursor, group.last_delivered_id))
@@ -71,7 +79,7 @@ impl Machine {
 
     /// Releases the group's deliveries that have timed out, so that a read need not wait for the next sweep. Returns
     /// whether the stream needs [`Machine::settle_groups`].
-    fn release_overdue(&mut self, unit: &mut Unit, key: &Key, name: &[u8]) -> bool {
+    pub(super) fn release_overdue(&mut self, unit: &mut Unit, key: &Key, name: &[u8]) -> bool {
         let stream = self.keyspace.stream(key).ok().flatten();
         let Some(stream) = stream.filter(|stream| stream.delivery.is_some()) else { return false };
         let group = stream.groups.get(name);
@@ -95,7 +103,7 @@ impl Machine {
     }
 
     /// Whether a read of new entries from `key` would find nothing for this consumer.
-    fn has_nothing(
+    pub(super) fn has_nothing(
         &self,
         now_ms: u64,
         key: &[u8],
@@ -136,7 +144,7 @@ impl Group {
         let rows = sorted.into_iter().flatten().chain(by_age.into_iter().flatten());
         let mut passed = if self.allowance() == 0 { VANISHED_MAX } else { 0 };
         let rows = rows.map_while(move |(id, row)| {
-            let is_open = self.may_redeliver(id) && entries.has(id);
+            let is_open = self.may_redeliver(id) && self.has_entry(entries, id);
             passed += usize::from(!is_open);
             (passed <= VANISHED_MAX).then_some(is_open.then_some((id, row)))
         });
@@ -186,18 +194,19 @@ fn history_after(from: GroupReadId) -> Option<EntryId> {
 
 /// Serves a read with `>`: claims idle entries, and then delivers due retries and new entries.
 ///
-/// Returns `None` if there was nothing to deliver. The list is empty if no reply is wanted. With NOACK, the IDs of
-/// the delivered retries and queued entries are added to `acked`.
-fn deliver(
+/// Returns `None` if there was nothing to deliver. The list is empty if no reply is wanted. `ids` collects the delivered
+/// retries and queued entries and, without NOACK, also the entries at the cursor.
+pub(super) fn deliver(
     entries: &EntryStore,
     group: &mut Group,
     unit: &Unit,
     read: &Xreadgroup,
     claim: Option<u64>,
     budget: &mut Budget,
-    acked: &mut Vec<EntryId>,
+    ids: Option<&mut Vec<EntryId>>,
 ) -> Option<Entries> {
     let owner = group.see(&read.consumer, unit.now_ms);
+    let payloads = group.payloads().clone();
     let mut delivery = Delivery {
         unit,
         owner,
@@ -206,7 +215,9 @@ fn deliver(
         gained: 0,
         any: false,
         active: !read.noack,
-        acked: read.noack.then_some(acked),
+        noack: read.noack,
+        ids,
+        payloads: &payloads,
         with_delivery: claim.is_some(),
         shares_budget: read.keys.len() > 1,
     };
@@ -246,8 +257,11 @@ struct Delivery<'a> {
     any: bool,
     /// Whether a delivery updates the consumer's active time.
     active: bool,
-    /// With NOACK, collects the IDs that were acknowledged on delivery. Otherwise `None`.
-    acked: Option<&'a mut Vec<EntryId>>,
+    noack: bool,
+    /// See [`deliver`].
+    ids: Option<&'a mut Vec<EntryId>>,
+    /// The group's held payloads at the start of the read. NOACK removes them before the reply is built.
+    payloads: &'a Payloads,
     /// Whether the reply includes each entry's idle time and earlier delivery count, as it does with CLAIM.
     with_delivery: bool,
     /// Whether other streams are read with the same [`Budget`].
@@ -257,10 +271,10 @@ struct Delivery<'a> {
 impl Delivery<'_> {
     /// Claims idle pending entries from any consumer. They stay pending even with NOACK.
     fn claim(&mut self, entries: &EntryStore, group: &mut Group, min_idle_ms: u64, budget: &mut Budget) {
-        let now_ms = self.unit.now_ms;
+        let (now_ms, payloads) = (self.unit.now_ms, self.payloads);
         let mut claimed: Vec<(EntryId, Nack)> = Vec::new();
         for (id, nack) in group.claimable(entries, now_ms, min_idle_ms) {
-            let entry = entries.entry(id);
+            let entry = payloads.entry(entries, id);
             if self.left == 0 || budget.is_spent() {
                 break;
             }
@@ -279,7 +293,8 @@ impl Delivery<'_> {
                 continue;
             }
             if self.unit.want_reply
-                && let Some(entry) = entries.entry(id).filter(|entry| self.unit.meter.add_entry(entry))
+                && let Some(entry) =
+                    payloads.entry(entries, id).filter(|entry| self.unit.meter.add_entry(entry))
             {
                 // As in Redis, a released entry is reported as if it had been delivered at time 0.
                 let idle_ms = nack.idle_ms(now_ms).unwrap_or(now_ms);
@@ -297,7 +312,7 @@ impl Delivery<'_> {
     /// Delivers the retries that are due, ahead of all new entries. In a group that has ordering keys under the rules
     /// of format level 7, a retry whose key is paused, or at its KEYRATE or PERKEY, is parked until the key allows it.
     fn retry(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
-        let now_ms = self.unit.now_ms;
+        let (now_ms, payloads) = (self.unit.now_ms, self.payloads);
         let (mut due, mut gone, mut parked) = (Vec::new(), Vec::new(), Vec::new());
         let room = group.room_for_retries();
         for id in group.offered_retries(now_ms, Some(self.owner)) {
@@ -305,7 +320,7 @@ impl Delivery<'_> {
             if is_full || gone.len() + parked.len() == VANISHED_MAX {
                 break;
             }
-            match entries.entry(id) {
+            match payloads.entry(entries, id) {
                 None => gone.push(id),
                 Some(_) if !group.may_redeliver(id) => parked.push(id),
                 Some(entry) => {
@@ -322,7 +337,7 @@ impl Delivery<'_> {
         if due.last().is_some_and(|id| *id > group.last_delivered_id) {
             self.left = 0;
         }
-        for entry in due.into_iter().filter_map(|id| entries.entry(id)) {
+        for entry in due.into_iter().filter_map(|id| payloads.entry(entries, id)) {
             // Check again, because an earlier retry in this loop may have used up the rate of the same ordering key.
             if group.may_redeliver(entry.id()) {
                 group.count_delivery(entry.id(), now_ms);
@@ -340,6 +355,7 @@ impl Delivery<'_> {
     /// Finding an entry is the most expensive step, and a follower needs it only for its size. Entries are therefore
     /// measured only once their size could end the read.
     fn deliver_queued(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
+        let payloads = self.payloads;
         let reader = Reader { consumer: self.owner, now_ms: self.unit.now_ms };
         let (mut started, mut taken, mut unmeasured, mut piece_bytes) =
             (Vec::new(), Vec::new(), Vec::new(), 0u64);
@@ -349,14 +365,17 @@ impl Delivery<'_> {
                 budget.spend_count();
                 if budget.counts_bytes() {
                     unmeasured.push(id);
-                    piece_bytes = piece_bytes.saturating_add(entries.piece_of(id).map_or(0, PieceRef::bytes));
+                    let piece = payloads.block(id).map(PieceRef::Block).or_else(|| entries.piece_of(id));
+                    piece_bytes = piece_bytes.saturating_add(piece.map_or(0, PieceRef::bytes));
                     if !budget.outlasts(unmeasured.len() as u64, piece_bytes) {
-                        unmeasured.drain(..).for_each(|id| budget.spend_bytes(entries.entry(id).as_ref()));
+                        unmeasured
+                            .drain(..)
+                            .for_each(|id| budget.spend_bytes(payloads.entry(entries, id).as_ref()));
                         piece_bytes = 0;
                     }
                 }
                 // With NOACK, each entry frees its key before the next one is chosen.
-                self.left > 0 && !budget.is_spent() && self.acked.is_none()
+                self.left > 0 && !budget.is_spent() && !self.noack
             });
             if started.is_empty() {
                 break;
@@ -366,11 +385,16 @@ impl Delivery<'_> {
             );
         }
         if self.shares_budget || group.reads_at_cursor() {
-            unmeasured.into_iter().for_each(|id| budget.spend_bytes(entries.entry(id).as_ref()));
+            unmeasured.into_iter().for_each(|id| budget.spend_bytes(payloads.entry(entries, id).as_ref()));
         }
         if self.unit.want_reply {
             taken.sort_unstable_by_key(|(id, _)| *id);
-            entries.visit_scattered(&taken, |entry, before| self.show(&entry, *before));
+            if payloads.len() == 0 {
+                return entries.visit_scattered(&taken, |entry, before| self.show(&entry, *before));
+            }
+            for (id, before) in taken {
+                payloads.entry(entries, id).inspect(|entry| self.show(entry, before));
+            }
         }
     }
 
@@ -390,10 +414,10 @@ impl Delivery<'_> {
             delivered_ms: self.unit.now_ms,
             deliveries: one_more(before.unwrap_or(0)),
         };
-        if let Some(acked) = &mut self.acked {
+        self.ids.iter_mut().for_each(|ids| ids.push(id));
+        if self.noack {
             group.remove_pending(id);
             group.flow.iter_mut().for_each(|flow| flow.row_changed(id, None));
-            acked.push(id);
         } else {
             self.gained += u64::from(assign(group, id, row));
         }
@@ -423,7 +447,10 @@ impl Delivery<'_> {
         entries.walk(start, EntryId::MAX, |entry| {
             group.advance(entries, entry.id());
             group.count_delivery(entry.id(), self.unit.now_ms);
-            if self.acked.is_none() {
+            if self.noack {
+                group.end_lease(entry.id());
+            } else {
+                self.ids.iter_mut().for_each(|ids| ids.push(entry.id()));
                 self.gained += u64::from(group.hand_over(entry.id(), nack));
             }
             self.show(&entry, None);
@@ -454,7 +481,7 @@ fn show_history(
     budget: &mut Budget,
 ) -> Entries {
     let owner = group.see(&read.consumer, unit.now_ms);
-    let mut list = Entries::new();
+    let (mut list, payloads) = (Entries::new(), group.payloads().clone());
     let Some(start) = after.next() else { return list };
     let count_max = usize::try_from(count_max(read)).unwrap_or(usize::MAX);
     let mut rows: Vec<(EntryId, Nack)> = Vec::new();
@@ -462,11 +489,11 @@ fn show_history(
         if budget.is_spent() {
             break;
         }
-        budget.spend(entries.entry(id).as_ref());
+        budget.spend(payloads.entry(entries, id).as_ref());
         rows.push((id, nack));
     }
     for (id, nack) in rows {
-        let entry = entries.entry(id);
+        let entry = payloads.entry(entries, id);
         if entry.is_some() && group.policy.is_none() {
             let deliveries = one_more(nack.deliveries);
             group.pending.set(id, Nack { delivered_ms: unit.now_ms, deliveries, ..nack });

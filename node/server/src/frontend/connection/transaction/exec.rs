@@ -1,5 +1,6 @@
 //! EXEC: turns the queued commands into one request to a shard, and records where each reply will come from.
 
+use super::guard::GuardCheck;
 use super::imports::Imports;
 use super::metadata_changes::{self, DeferredChanges};
 use super::{ABORTED, cross_slot};
@@ -88,6 +89,7 @@ pub(crate) fn plan(
         return Err(error(ABORTED));
     }
     metadata_changes::check(&transaction)?;
+    let guard = GuardCheck::new(&transaction)?;
 
     let slot = transaction.slot.or(watched_slot).or_else(|| slot_for_scripts(node, &transaction));
     let bytes_max = node.settings.client_query_buffer_limit.size();
@@ -105,7 +107,8 @@ pub(crate) fn plan(
         sources.push(builder.add(node, session, monitor, queued, &origin));
     }
 
-    let Builder { steps, imports, changes, .. } = builder;
+    let Builder { mut steps, imports, changes, .. } = builder;
+    steps.extend(guard.finish(&sources)?);
     let target = if slot.is_some() {
         Target::Shard {
             slot,

@@ -2,6 +2,7 @@
 
 pub(super) mod cross_slot;
 pub(super) mod exec;
+mod guard;
 pub(super) mod imports;
 mod metadata_changes;
 pub(super) mod queue;

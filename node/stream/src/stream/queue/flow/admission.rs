@@ -60,6 +60,15 @@ impl Flow {
         Tag { key: self.find_or_add_key(placed.key.as_ref().map(AsRef::as_ref), level, now_ms), level, stage }
     }
 
+    /// Puts a replayed entry into its lane, as one that waits for a retry. The filter does not apply.
+    pub(crate) fn track_replayed(&mut self, id: EntryId, fields: &[impl AsRef<[u8]>], now_ms: u64) {
+        if self.is_indexed() {
+            let placed = self.place(fields.iter().map(AsRef::as_ref));
+            let to = self.tag_for(&placed, Stage::Released, now_ms);
+            self.retag(id, self.tag_of(id), Some(to));
+        }
+    }
+
     /// Moves a tracked entry with an unknown key to its lane. The filter does not apply, because the group has already
     /// accepted the entry.
     fn identify(&mut self, id: EntryId, placed: &Placement<impl AsRef<[u8]>>, now_ms: u64) {
@@ -118,9 +127,15 @@ impl Group {
         placed: &[(EntryId, Placement<K>)],
         now_ms: u64,
     ) {
+        let payloads = self.payloads().clone();
         let Some(flow) = self.flow.as_deref_mut().filter(|flow| flow.is_indexed()) else { return };
         if flow.has_unknown_keys() {
-            placed.iter().for_each(|(id, placed)| flow.identify(*id, placed, now_ms));
+            for (id, placed) in placed {
+                match payloads.block(*id).and_then(|block| block.find(*id)) {
+                    Some(held) => flow.identify(*id, &flow.place(held.strings()), now_ms),
+                    None => flow.identify(*id, placed, now_ms),
+                }
+            }
         }
         let start = self.last_delivered_id.next().filter(|_| !flow.has_queued_without_key());
         let (Some(start), mut placed) = (start, placed.iter()) else { return };

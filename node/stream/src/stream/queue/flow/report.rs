@@ -87,6 +87,14 @@ impl Flow {
         Some(SelectionStats { queued: self.queued_by_level, filtered: scheduler.filtered })
     }
 
+    /// The ordering key and the priority of an entry, as far as the group has them and has indexed the entry.
+    pub(crate) fn lane_of(&self, id: EntryId) -> (Option<&[u8]>, Option<u8>) {
+        let Some((tag, key)) = self.tag_of(id).and_then(|tag| Some((tag, self.keys.get(tag.key)?))) else {
+            return (None, None);
+        };
+        (key.name.get(), self.selection().priority_field.is_some().then(|| tag.level.priority()))
+    }
+
     /// The number of keys that XGROUP PAUSE has paused.
     pub(crate) fn pauses(&self) -> u64 {
         self.summary.pauses.len()

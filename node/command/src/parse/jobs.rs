@@ -1,0 +1,126 @@
+//! XTAKE, XSETTLE, XGROUP REPLAY and XINFO ENTRY.
+
+use super::policy::{duration, unsigned};
+use super::*;
+use weir_stream::delivery::{
+    DeliveryCommand, DeliveryQuery, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, SettleAction, TOKEN_BYTES_MAX,
+    Xsettle, Xtake,
+};
+use weir_stream::{Command, GroupReadId, Query, Xreadgroup};
+
+const TAKE_USAGE: &str = "ERR syntax error, use XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t]";
+const SETTLE_USAGE: &str = "ERR syntax error, use XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|RENEW [DELAY ms] \
+                            [ERROR text] RECEIPTS n receipt ...";
+const BAD_RECEIPT: &str =
+    "ERR invalid receipt: pass the receipt that XTAKE returned, which has the form id:fence";
+const ACTIONS: [(&str, SettleAction); 5] = [
+    ("DONE", SettleAction::Done),
+    ("FAIL", SettleAction::Fail),
+    ("FATAL", SettleAction::Fatal),
+    ("SILENT", SettleAction::Silent),
+    ("RENEW", SettleAction::Renew),
+];
+
+pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
+    let (mut count, mut block, mut token) = (None, None, None);
+    for option in args[4..].chunks(2) {
+        match option {
+            [word, arg] if is(word, "COUNT") && count.is_none() => {
+                count = Some(
+                    unsigned(arg).filter(|count| *count > 0).ok_or("ERR COUNT must be a positive integer")?,
+                );
+            }
+            [word, arg] if is(word, "BLOCK") && block.is_none() => block = Some(Block(timeout_ms(arg)?)),
+            [word, arg] if is(word, "TOKEN") && token.is_none() => token = Some(arg.clone()),
+            _ => return Err(TAKE_USAGE.into()),
+        }
+    }
+    if token.as_ref().is_some_and(|token| !(1..=TOKEN_BYTES_MAX).contains(&token.len())) {
+        return Err(format!("ERR TOKEN must have between 1 and {TOKEN_BYTES_MAX} bytes").into());
+    }
+    let read = Xreadgroup {
+        group: args[2].clone(),
+        consumer: args[3].clone(),
+        count: Some(count.unwrap_or(1).min(JOBS_MAX as u64)),
+        noack: false,
+        keys: vec![(args[1].clone(), GroupReadId::New)],
+        woken: false,
+    };
+    Ok(Request::Write(Command::Xtake(Box::new(Xtake { read, token, max_size: None })), block))
+}
+
+pub(crate) fn xsettle(args: &[Bytes]) -> Parsed {
+    Ok(Request::write(Command::Xsettle(Box::new(settle_arguments(args)?))))
+}
+
+/// Whether `args` is an XSETTLE with GUARD, or a malformed one that was probably meant to be. The commands beside a
+/// malformed guard must not run unguarded.
+#[doc(hidden)]
+pub fn names_guard(args: &[Bytes]) -> bool {
+    let is_guard = |arg: &Bytes| is(arg, "GUARD");
+    args.first().is_some_and(|name| is(name, "XSETTLE"))
+        && (args.get(3).is_some_and(is_guard) || args.iter().any(is_guard) && settle_arguments(args).is_err())
+}
+
+fn settle_arguments(args: &[Bytes]) -> Parsed<Xsettle> {
+    let guard = args.get(3).is_some_and(|arg| is(arg, "GUARD"));
+    let (word, mut rest) =
+        args.get(3 + usize::from(guard)..).and_then(<[_]>::split_first).ok_or(SETTLE_USAGE)?;
+    let (_, action) = ACTIONS.into_iter().find(|(name, _)| is(word, name)).ok_or(SETTLE_USAGE)?;
+    let (mut delay_ms, mut error) = (None, None);
+    let receipts = loop {
+        match rest {
+            [word, arg, ..] if is(word, "DELAY") && delay_ms.is_none() => {
+                delay_ms = Some(duration("DELAY", arg)?)
+            }
+            [word, arg, ..] if is(word, "ERROR") && error.is_none() => error = Some(truncated(arg)),
+            [word, count, listed @ ..] if is(word, "RECEIPTS") => break receipts(count, listed, guard)?,
+            _ => return Err(SETTLE_USAGE.into()),
+        }
+        rest = &rest[2..];
+    };
+    if delay_ms.is_some() && !matches!(action, SettleAction::Fail | SettleAction::Silent) {
+        return Err("ERR DELAY applies only to FAIL and SILENT".into());
+    }
+    if error.is_some() && matches!(action, SettleAction::Done | SettleAction::Renew) {
+        return Err("ERR ERROR applies only to FAIL, FATAL and SILENT".into());
+    }
+    let (key, group) = (args[1].clone(), args[2].clone());
+    Ok(Xsettle { key, group, guard, action, delay_ms, error, receipts, lacks_memory: false })
+}
+
+fn receipts(count: &[u8], listed: &[Bytes], guard: bool) -> Parsed<Vec<JobReceipt>> {
+    if listed.is_empty() || unsigned(count) != Some(listed.len() as u64) {
+        return Err(
+            "ERR RECEIPTS comes last, and takes a positive count followed by that many receipts".into()
+        );
+    }
+    if guard && listed.len() > JOBS_MAX {
+        return Err(format!("ERR a guard takes at most {JOBS_MAX} receipts: use several transactions").into());
+    }
+    listed.iter().map(|text| JobReceipt::parse(text).ok_or_else(|| BAD_RECEIPT.into())).collect()
+}
+
+/// Truncates an error text without splitting a UTF-8 character, which would make clients fail to decode it.
+fn truncated(text: &Bytes) -> Bytes {
+    let is_boundary = |at: &usize| text.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+    let end = (ERROR_BYTES_MAX - 3..=ERROR_BYTES_MAX).rfind(is_boundary).unwrap_or(ERROR_BYTES_MAX);
+    text.slice(..end.min(text.len()))
+}
+
+pub(crate) fn replay(args: &[Bytes]) -> Parsed {
+    let (id, fields) = (id(&args[4])?, args[5..].to_vec());
+    if fields.len() % 2 == 1 {
+        return Err("ERR syntax error, use XGROUP REPLAY key group id field value [field value ...]".into());
+    }
+    if id == EntryId::MIN {
+        return Err(BAD_ID.into());
+    }
+    let command = DeliveryCommand::Replay { key: args[2].clone(), group: args[3].clone(), id, fields };
+    Ok(Request::write(Command::Delivery(Box::new(command))))
+}
+
+pub(crate) fn entry(args: &[Bytes]) -> Parsed {
+    let query = DeliveryQuery::Entry { key: args[2].clone(), group: args[3].clone(), id: id(&args[4])? };
+    Ok(Request::read(Query::Delivery(query)))
+}

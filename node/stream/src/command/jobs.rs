@@ -1,0 +1,179 @@
+//! XTAKE, XSETTLE and their stored records. The order of variants and fields is part of format level 8.
+
+use super::{Command, Key, Op, Xreadgroup};
+use crate::containers::Tuple;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::fmt;
+use serde::{Deserialize, Serialize};
+use weir_types::EntryId;
+
+/// The most jobs that one XTAKE delivers, and the most receipts of a guard. Neither is split into several log entries.
+pub const JOBS_MAX: usize = 10_000;
+/// A longer error text is truncated.
+pub const ERROR_BYTES_MAX: usize = 1024;
+
+/// Names one attempt at a job. Clients see it as `id:fence`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct JobReceipt {
+    /// The stream entry.
+    pub id: EntryId,
+    /// Increases with each job that XTAKE delivers in the group.
+    pub fence: u64,
+}
+
+impl JobReceipt {
+    /// Parses `id:fence`.
+    pub fn parse(text: &[u8]) -> Option<JobReceipt> {
+        let (id, fence) = core::str::from_utf8(text).ok()?.split_once(':')?;
+        Some(JobReceipt { id: EntryId::parse(id.as_bytes(), 0).ok()?, fence: fence.parse().ok()? })
+    }
+}
+
+impl fmt::Display for JobReceipt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.id, self.fence)
+    }
+}
+
+/// The arguments of XTAKE.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Xtake {
+    /// The equivalent XREADGROUP, which reads new entries from one stream.
+    pub read: Xreadgroup,
+    /// TOKEN.
+    pub token: Option<Bytes>,
+    /// The leader's limit on the size of the delivered entries.
+    pub max_size: Option<u64>,
+}
+
+/// What XSETTLE does with an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SettleAction {
+    /// Acknowledges the job.
+    Done,
+    /// Schedules a retry, if attempts are left.
+    Fail,
+    /// Gives up on the job.
+    Fatal,
+    /// Schedules a retry, and does not count this attempt.
+    Silent,
+    /// Restarts the lease.
+    Renew,
+}
+
+/// The arguments of XSETTLE.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Xsettle {
+    /// The stream.
+    pub key: Key,
+    /// The group.
+    pub group: Bytes,
+    /// GUARD: all receipts must be live, and the enclosing transaction or script commits whole or not at all.
+    pub guard: bool,
+    /// What to do with each attempt.
+    pub action: SettleAction,
+    /// DELAY, which replaces the back-off.
+    pub delay_ms: Option<u64>,
+    /// ERROR, of at most [`ERROR_BYTES_MAX`] bytes. An empty text removes the previous one.
+    pub error: Option<Bytes>,
+    /// The attempts.
+    pub receipts: Vec<JobReceipt>,
+    /// Set by a leader that is above `maxmemory`. The group then drops the error text, and remembers fewer receipts.
+    pub lacks_memory: bool,
+}
+
+impl Command {
+    /// If this is an XSETTLE with GUARD, returns its arguments.
+    #[doc(hidden)]
+    pub fn guard(&self) -> Option<&Xsettle> {
+        match self.inner() {
+            Command::Xsettle(settle) if settle.guard => Some(settle),
+            _ => None,
+        }
+    }
+
+    /// Sets [`Xsettle::lacks_memory`] in each XSETTLE within the command.
+    #[doc(hidden)]
+    pub fn note_memory(&mut self, lacks_memory: &dyn Fn() -> bool) {
+        self.edit_leaves(&mut |leaf| {
+            if let Command::Xsettle(settle) = leaf {
+                settle.lacks_memory = lacks_memory();
+            }
+        });
+    }
+}
+
+impl Op {
+    /// Whether this is an XSETTLE with GUARD.
+    #[doc(hidden)]
+    pub fn is_guard(&self) -> bool {
+        matches!(self, Op::Command(command) if command.guard().is_some())
+    }
+}
+
+/// The attempt to which an entry's live receipt belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lease {
+    /// See [`JobReceipt::fence`].
+    pub fence: u64,
+    /// The number of the consumer. The pending list forgets it when the lease expires.
+    pub consumer: u32,
+}
+
+/// A consumer's last XTAKE that had a TOKEN and delivered jobs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastTake {
+    /// TOKEN.
+    pub token: Bytes,
+    /// The jobs, in ID order.
+    pub receipts: Vec<JobReceipt>,
+}
+
+/// The fixed-size part of a group's job state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobsHeader {
+    /// The highest fence so far.
+    pub last_fence: u64,
+    /// JITTER.
+    pub jitter_percent: u8,
+    /// Every released pending entry below this ID has a held payload, so trims need not examine it again.
+    pub trim_checked: EntryId,
+}
+
+/// Sets or removes one row of a group's job state, in a snapshot or a fragment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobRow {
+    /// `None` removes all job state.
+    Header(Option<JobsHeader>),
+    /// An entry's live receipt.
+    Lease(EntryId, Option<Lease>),
+    /// An entry's last error text.
+    Error(EntryId, Option<Bytes>),
+    /// The field names and values of a replayed entry.
+    Payload(EntryId, Option<Vec<Bytes>>),
+    /// The last take of the consumer with this number.
+    LastTake(u32, Option<LastTake>),
+    /// A settled receipt as (4 * fence + action, milliseconds of the ID, sequence number), and whether it is present.
+    Settled(Tuple, bool),
+    /// When a settled receipt is forgotten, as (time, 4 * fence + action, 0), and whether that row is present.
+    Expiry(Tuple, bool),
+}
+
+impl JobRow {
+    /// The size of its variable-length part.
+    pub fn bytes(&self) -> usize {
+        match self {
+            JobRow::Error(_, Some(text)) => text.len(),
+            JobRow::Payload(_, Some(fields)) => fields.iter().map(|field| field.len() + 1).sum(),
+            JobRow::LastTake(_, Some(take)) => take.bytes(),
+            _ => 0,
+        }
+    }
+}
+
+impl LastTake {
+    pub(crate) fn bytes(&self) -> usize {
+        self.token.len() + size_of_val(&self.receipts[..])
+    }
+}

@@ -1,0 +1,33 @@
+//! XGROUP REPLAY: gives a finished entry to one group again, whether or not the stream still has it.
+
+use crate::command::Key;
+use crate::machine::{Machine, Unit};
+use crate::reply::{Refusal, Reply};
+use bytes::Bytes;
+use weir_types::EntryId;
+
+const NO_POLICY: &str = "ERR XGROUP REPLAY needs a group with a policy: set one with XGROUP POLICY";
+const UNUSED_ID: &str = "ERR the stream has not reached this ID: append the entry with XADD instead";
+
+impl Machine {
+    pub(super) fn replay(
+        &mut self,
+        unit: &mut Unit,
+        (key, name): (&Key, &Bytes),
+        id: EntryId,
+        fields: &[Bytes],
+    ) -> Result<Reply, Refusal> {
+        self.require_receipts()?;
+        let (stream, group) = self.group(key, name)?;
+        if group.policy.is_none() {
+            return Err(Refusal::Text(NO_POLICY.into()));
+        }
+        if id > stream.entries.last_id {
+            return Err(Refusal::Text(UNUSED_ID.into()));
+        }
+        let replayed =
+            self.change_group(key, name, |entries, group| group.replay(entries, id, fields, unit.now_ms));
+        unit.wake(key);
+        Ok(Reply::Int(replayed.unwrap_or(false).into()))
+    }
+}

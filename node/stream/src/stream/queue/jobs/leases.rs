@@ -1,0 +1,160 @@
+//! Issues receipts, and applies XSETTLE to them.
+//!
+//! A receipt is *live* until it is settled, or its entry is delivered again, claimed, nacked or removed from the pending
+//! list, or its consumer is removed. A timeout alone does not end it.
+
+use crate::command::{JobReceipt, LastTake, Lease, SettleAction, Xsettle};
+use crate::stream::{EXHAUSTED, EntryStore, Group, Nack};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use weir_types::EntryId;
+
+/// Fences follow the clock, so that they still increase after a restore has lost the latest ones.
+const FENCES_PER_MS: u64 = 1024;
+
+/// The reply of XSETTLE for one receipt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Ok,
+    /// The receipt was already settled with the same action.
+    Repeat,
+    Stale,
+}
+
+impl Verdict {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Verdict::Ok => "ok",
+            Verdict::Repeat => "repeat",
+            Verdict::Stale => "stale",
+        }
+    }
+}
+
+impl Group {
+    /// ACKWAIT, if it is set.
+    pub(crate) fn lease_ms(&self) -> Option<u64> {
+        Some(self.policy()?.ack_wait_ms).filter(|ms| *ms > 0)
+    }
+
+    /// Issues a receipt for each of the entries that `consumer` has just received, which must be in ID order.
+    pub(crate) fn issue_receipts(
+        &mut self,
+        ids: &[EntryId],
+        consumer: u32,
+        token: Option<&[u8]>,
+        now_ms: u64,
+    ) {
+        let jobs = self.jobs.get_or_insert_default();
+        let receipts = Vec::from_iter(ids.iter().map(|&id| {
+            let fence = jobs.header.last_fence.saturating_add(1).max(now_ms.saturating_mul(FENCES_PER_MS));
+            jobs.header.last_fence = fence;
+            jobs.leases.insert(id, Lease { fence, consumer });
+            JobReceipt { id, fence }
+        }));
+        if let Some(token) = token {
+            jobs.set_last_take(consumer, Some(LastTake { token: Bytes::copy_from_slice(token), receipts }));
+        }
+    }
+
+    /// The receipt of an entry that XTAKE has just delivered.
+    pub(crate) fn receipt_of(&self, id: EntryId) -> Option<JobReceipt> {
+        Some(JobReceipt { id, fence: self.jobs.as_ref()?.leases.get(&id)?.fence })
+    }
+
+    /// The receipts of the consumer's last take that are still live, if that take had this token.
+    pub(crate) fn held_under(&self, consumer: &[u8], token: Option<&[u8]>) -> Vec<JobReceipt> {
+        let last = token.and_then(|token| {
+            let last = self.jobs.as_ref()?.last_takes.get(&self.consumers.get(consumer)?.number)?;
+            (last.token == token).then_some(&last.receipts)
+        });
+        last.into_iter().flatten().copied().filter(|receipt| self.live(*receipt).is_some()).collect()
+    }
+
+    /// The lease and the pending row of a receipt, if it is live.
+    fn live(&self, receipt: JobReceipt) -> Option<(Lease, Nack)> {
+        let lease = *self.jobs.as_ref()?.leases.get(&receipt.id)?;
+        let is_live = lease.fence == receipt.fence && self.names.contains_key(&lease.consumer);
+        Some((lease, self.pending.get(receipt.id).filter(|_| is_live)?))
+    }
+
+    fn was_settled(&self, receipt: JobReceipt, action: SettleAction) -> bool {
+        self.jobs.as_ref().is_some_and(|jobs| jobs.settled.contains(receipt, action))
+    }
+
+    /// The verdict on all receipts of a guard together. Any mix of verdicts is stale.
+    pub(crate) fn check_guard(&self, settle: &Xsettle, now_ms: u64) -> Verdict {
+        let receipts = || settle.receipts.iter().copied();
+        let is_expired = |receipt| self.live(receipt).is_some_and(|(_, row)| row.is_released());
+        let passes = if settle.action == SettleAction::Renew && receipts().any(is_expired) {
+            // Each revived lease uses up room that the next one may need.
+            let mut copy = self.clone();
+            receipts().all(|receipt| copy.renew(receipt, now_ms))
+        } else {
+            receipts().all(|receipt| self.live(receipt).is_some())
+        };
+        match passes {
+            true => Verdict::Ok,
+            false if receipts().all(|receipt| self.was_settled(receipt, settle.action)) => Verdict::Repeat,
+            false => Verdict::Stale,
+        }
+    }
+
+    /// Applies `settle` to one of its receipts, and remembers that until `until_ms`.
+    pub(crate) fn settle(
+        &mut self,
+        entries: &EntryStore,
+        settle: &Xsettle,
+        receipt: JobReceipt,
+        now_ms: u64,
+        until_ms: u64,
+    ) -> Verdict {
+        if settle.action == SettleAction::Renew {
+            return if self.renew(receipt, now_ms) { Verdict::Ok } else { Verdict::Stale };
+        }
+        let (Some((lease, row)), Some(jobs)) = (self.live(receipt), &mut self.jobs) else {
+            return if self.was_settled(receipt, settle.action) { Verdict::Repeat } else { Verdict::Stale };
+        };
+        jobs.end_lease(receipt.id);
+        jobs.settled.insert(receipt, settle.action, until_ms, settle.lacks_memory);
+        if let Some(text) = settle.error.as_deref() {
+            jobs.set_error(receipt.id, Some(text).filter(|text| !text.is_empty() && !settle.lacks_memory));
+        }
+        match settle.action {
+            SettleAction::Done => _ = self.remove_pending(receipt.id),
+            action => self.end_attempt(entries, (receipt.id, row), action, settle.delay_ms, now_ms),
+        }
+        self.see_number(lease.consumer, now_ms);
+        Verdict::Ok
+    }
+
+    /// Restarts the lease of a live receipt, and returns whether it did. An expired lease is revived only if the entry
+    /// has attempts left, and the group's limits would let it be delivered now.
+    pub(crate) fn renew(&mut self, receipt: JobReceipt, now_ms: u64) -> bool {
+        let Some((lease, row)) = self.live(receipt) else { return false };
+        let may_revive =
+            || row.delivered_ms < EXHAUSTED && self.room_for_retries() > 0 && self.may_redeliver(receipt.id);
+        if row.is_released() && !may_revive() {
+            return false;
+        }
+        let row = Nack { owner: lease.consumer, delivered_ms: now_ms, ..row };
+        self.keeping_jobs(|group| group.set_pending(receipt.id, row));
+        self.see_number(lease.consumer, now_ms);
+        true
+    }
+
+    /// Calls `change`, whose changes to the pending list then end no lease and remove no error text or payload.
+    pub(crate) fn keeping_jobs<R>(&mut self, change: impl FnOnce(&mut Group) -> R) -> R {
+        let jobs = self.jobs.take();
+        let result = change(self);
+        self.jobs = jobs;
+        result
+    }
+
+    /// Keeps CONSUMERTTL from removing a worker that only settles and renews.
+    fn see_number(&mut self, number: u32, now_ms: u64) {
+        if let Some(consumer) = self.names.get(&number).and_then(|name| self.consumers.get_mut(name)) {
+            consumer.seen_ms = consumer.seen_ms.max(now_ms);
+        }
+    }
+}

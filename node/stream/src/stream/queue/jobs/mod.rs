@@ -1,0 +1,110 @@
+//! The state that a group keeps beside its pending list for receipts, error texts and replays. See ADR 0048.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `leases` | issues receipts, and applies XSETTLE to them |
+//! | `settled` | remembers the settled receipts for a while |
+//! | `payloads` | holds the contents of replayed entries |
+//! | `rows` | serialization |
+
+mod leases;
+mod payloads;
+mod rows;
+mod settled;
+
+pub(crate) use leases::Verdict;
+pub(crate) use payloads::Payloads;
+pub(crate) use rows::{RowPosition, job_changes};
+
+use crate::command::{JobsHeader, LastTake, Lease};
+use crate::containers::CowMap;
+use crate::stream::Group;
+use alloc::sync::Arc;
+use bytes::Bytes;
+use settled::Settled;
+use twox_hash::XxHash3_64;
+use weir_types::EntryId;
+
+/// The job state of a group. It is created by the first XTAKE, JITTER or replay.
+///
+/// Invariant: an entry with a lease, an error text or a payload is pending.
+#[derive(Clone, Default)]
+pub(crate) struct Jobs {
+    header: JobsHeader,
+    leases: CowMap<EntryId, Lease>,
+    errors: CowMap<EntryId, Bytes>,
+    payloads: Payloads,
+    /// By the number of the consumer.
+    last_takes: CowMap<u32, Arc<LastTake>>,
+    settled: Settled,
+    /// The size of the values in `errors`, `payloads` and `last_takes`.
+    value_bytes: u64,
+}
+
+impl Jobs {
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        const LEASE: usize = 40;
+        const VALUE: usize = 80;
+        let values = self.errors.len() + self.payloads.0.len() + self.last_takes.len();
+        let tables = size_of::<Jobs>() + self.leases.len() * LEASE + values * VALUE;
+        tables as u64 + self.value_bytes + self.settled.memory_bytes()
+    }
+
+    /// Makes the entry's receipt stale.
+    pub(crate) fn end_lease(&mut self, id: EntryId) {
+        self.leases.remove(&id);
+    }
+
+    /// Removes everything about an entry that has left the pending list.
+    pub(crate) fn forget_entry(&mut self, id: EntryId) {
+        self.end_lease(id);
+        self.set_error(id, None);
+        self.set_payload(id, None);
+    }
+
+    /// Removes all receipts, live and settled. Later fences are still higher than theirs.
+    pub(crate) fn forget_receipts(&mut self) {
+        self.value_bytes -= self.last_takes.iter().map(|(_, take)| take.bytes() as u64).sum::<u64>();
+        (self.leases, self.last_takes, self.settled) = Default::default();
+    }
+
+    pub(crate) fn set_last_take(&mut self, consumer: u32, take: Option<LastTake>) {
+        self.value_bytes += take.as_ref().map_or(0, LastTake::bytes) as u64;
+        let old = self.last_takes.set(consumer, take.map(Arc::new));
+        self.value_bytes -= old.map_or(0, |old| old.bytes()) as u64;
+    }
+
+    fn set_error(&mut self, id: EntryId, text: Option<&[u8]>) {
+        self.value_bytes += text.map_or(0, <[u8]>::len) as u64;
+        let old = self.errors.set(id, text.map(Bytes::copy_from_slice));
+        self.value_bytes -= old.map_or(0, |old| old.len()) as u64;
+    }
+}
+
+impl Group {
+    /// The last error text of a pending entry.
+    pub(crate) fn error_of(&self, id: EntryId) -> Option<&Bytes> {
+        self.jobs.as_ref()?.errors.get(&id)
+    }
+
+    pub(crate) fn jitter_percent(&self) -> u8 {
+        self.jobs.as_ref().map_or(0, |jobs| jobs.header.jitter_percent)
+    }
+
+    pub(crate) fn set_jitter(&mut self, percent: u8) {
+        if percent != self.jitter_percent() {
+            self.jobs.get_or_insert_default().header.jitter_percent = percent;
+        }
+    }
+
+    /// Shortens a back-off by up to JITTER percent. The amount depends on nothing outside the group, so that a
+    /// script's trial run and its log entry agree.
+    pub(super) fn jittered(&self, backoff_ms: u64, id: EntryId, attempt: u64, failed_ms: u64) -> u64 {
+        let most_ms = backoff_ms.saturating_mul(self.jitter_percent().into()) / 100;
+        if most_ms == 0 {
+            return backoff_ms;
+        }
+        let seed = [id.ms, id.seq, attempt, failed_ms].map(u64::to_le_bytes);
+        backoff_ms - XxHash3_64::oneshot(seed.as_flattened()) % (most_ms + 1)
+    }
+}

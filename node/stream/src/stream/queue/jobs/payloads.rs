@@ -1,0 +1,92 @@
+//! Replays an entry to one group. The group holds the entry's contents until it leaves the pending list, so the stream
+//! need not have it, and no other reader sees it.
+
+use super::Jobs;
+use crate::cold::Found;
+use crate::containers::{Block, CowMap};
+use crate::stream::{Cause, EntryStore, Group, NOBODY};
+use alloc::{sync::Arc, vec::Vec};
+use bytes::Bytes;
+use weir_types::EntryId;
+
+/// The replayed entries of a group, each in a block of its own.
+#[derive(Clone, Default)]
+pub(crate) struct Payloads(pub(super) CowMap<EntryId, Arc<Block>>);
+
+impl Payloads {
+    pub(crate) fn len(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    pub(crate) fn block(&self, id: EntryId) -> Option<&Block> {
+        self.0.get(&id).map(|block| &**block)
+    }
+
+    /// The entry as the group sees it: the held payload if there is one, and otherwise the stream's entry.
+    pub(crate) fn entry<'a>(&'a self, entries: &'a EntryStore, id: EntryId) -> Option<Found<'a>> {
+        match self.block(id) {
+            Some(block) => block.find(id).map(Found::Resident),
+            None => entries.entry(id),
+        }
+    }
+}
+
+impl Jobs {
+    pub(super) fn set_payload(&mut self, id: EntryId, fields: Option<&[Bytes]>) {
+        let block = fields.map(|fields| Arc::new(Block::new(id, fields, 0)));
+        self.value_bytes += block.as_ref().map_or(0, |block| block.memory_bytes());
+        self.value_bytes -= self.payloads.0.set(id, block).map_or(0, |old| old.memory_bytes());
+    }
+}
+
+impl Group {
+    pub(crate) fn payloads(&self) -> &Payloads {
+        static NONE: Payloads = Payloads(CowMap::EMPTY);
+        self.jobs.as_ref().map_or(&NONE, |jobs| &jobs.payloads)
+    }
+
+    /// See [`Payloads::entry`].
+    pub(crate) fn entry<'a>(&'a self, entries: &'a EntryStore, id: EntryId) -> Option<Found<'a>> {
+        self.payloads().entry(entries, id)
+    }
+
+    pub(crate) fn has_entry(&self, entries: &EntryStore, id: EntryId) -> bool {
+        self.entry(entries, id).is_some()
+    }
+
+    /// Whether the entry is in the stream, and the group has yet to deliver it.
+    pub(crate) fn will_deliver(&self, entries: &EntryStore, id: EntryId) -> bool {
+        self.last_delivered_id < id && entries.has(id) || self.queued_from(id).next() == Some(id)
+    }
+
+    /// Makes an entry due now, with all its attempts. Returns `false`, and does nothing, if the group has not finished it.
+    pub(crate) fn replay(
+        &mut self,
+        entries: &EntryStore,
+        id: EntryId,
+        fields: &[Bytes],
+        now_ms: u64,
+    ) -> bool {
+        if self.pending.get(id).is_some() || self.will_deliver(entries, id) {
+            return false;
+        }
+        self.jobs.get_or_insert_default().set_payload(id, Some(fields));
+        self.flow.iter_mut().for_each(|flow| flow.track_replayed(id, fields, now_ms));
+        self.requeue(id, 0, Cause::Nack, now_ms, now_ms);
+        true
+    }
+
+    /// The released pending entries that a trim has passed. Those with a held payload stay pending, and are left out
+    /// once [`Group::note_trim_checked`] has been called for them.
+    pub(crate) fn trimmed_released(&self, entries: &EntryStore) -> Vec<EntryId> {
+        let holding = self.jobs.as_ref().filter(|jobs| jobs.payloads.len() > 0);
+        let from = holding.map_or(EntryId::MIN, |jobs| jobs.header.trim_checked);
+        let released = self.pending.iter_owned_from(NOBODY, from).map(|(id, _)| id);
+        released.take_while(|id| entries.has_trimmed(*id)).collect()
+    }
+
+    /// Records that all of [`Group::trimmed_released`] up to `last` were examined.
+    pub(crate) fn note_trim_checked(&mut self, last: EntryId) {
+        self.jobs.iter_mut().for_each(|jobs| jobs.header.trim_checked = last.next().unwrap_or(last));
+    }
+}

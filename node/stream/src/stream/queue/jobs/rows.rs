@@ -1,0 +1,133 @@
+//! Converts a group's job state to and from the rows of snapshots and fragments.
+
+use super::Jobs;
+use crate::command::{JobRow, LastTake};
+use crate::containers::{Block, Start, Tuple};
+use crate::stream::Group;
+use alloc::{boxed::Box, vec::Vec};
+use bytes::Bytes;
+use weir_types::EntryId;
+
+/// A snapshot record ends after about this many bytes.
+const RECORD_BYTES: usize = 8192;
+const ROW_BYTES: usize = 32;
+
+type Rows<'a> = Box<dyn Iterator<Item = JobRow> + 'a>;
+
+/// The position of a row in a snapshot: the index of its table, and its key. The default is that of the first row.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct RowPosition(usize, Tuple);
+
+fn key_of(row: &JobRow) -> Tuple {
+    match row {
+        JobRow::Header(_) => [0; 3],
+        JobRow::Lease(id, _) | JobRow::Error(id, _) | JobRow::Payload(id, _) => [id.ms, id.seq, 0],
+        JobRow::LastTake(consumer, _) => [u64::from(*consumer), 0, 0],
+        JobRow::Settled(row, _) | JobRow::Expiry(row, _) => *row,
+    }
+}
+
+fn fields_of(block: &Block) -> Vec<Bytes> {
+    block.iter().flat_map(|entry| entry.strings()).map(Bytes::copy_from_slice).collect()
+}
+
+impl Jobs {
+    /// The rows of one table from a key on, or `None` after the last table.
+    fn table(&self, RowPosition(table, key): RowPosition) -> Option<Rows<'_>> {
+        let (id, consumer) = (EntryId::new(key[0], key[1]), key[0] as u32);
+        let from = Start::At(&id);
+        Some(match table {
+            0 => Box::new(core::iter::once(JobRow::Header(Some(self.header)))),
+            1 => Box::new(self.leases.iter_from(from).map(|(id, lease)| JobRow::Lease(*id, Some(*lease)))),
+            2 => {
+                Box::new(self.errors.iter_from(from).map(|(id, text)| JobRow::Error(*id, Some(text.clone()))))
+            }
+            3 => Box::new(
+                self.payloads
+                    .0
+                    .iter_from(from)
+                    .map(|(id, block)| JobRow::Payload(*id, Some(fields_of(block)))),
+            ),
+            4 => {
+                let takes = self.last_takes.iter_from(Start::At(&consumer));
+                Box::new(
+                    takes.map(|(consumer, take)| JobRow::LastTake(*consumer, Some(LastTake::clone(take)))),
+                )
+            }
+            5 => Box::new(self.settled.by_fence.iter_from(key).map(|row| JobRow::Settled(row, true))),
+            6 => Box::new(self.settled.by_expiry.iter_from(key).map(|row| JobRow::Expiry(row, true))),
+            _ => return None,
+        })
+    }
+
+    /// The rows that turn `old` into this state, apart from the header.
+    fn changes<'a>(&'a self, old: Option<&'a Jobs>) -> impl Iterator<Item = JobRow> + Send + 'a {
+        let leases = self.leases.edits(old.map(|old| &old.leases));
+        let errors = self.errors.edits(old.map(|old| &old.errors));
+        let payloads = self.payloads.0.edits(old.map(|old| &old.payloads.0));
+        let takes = self.last_takes.edits(old.map(|old| &old.last_takes));
+        let settled = self.settled.by_fence.differences(old.map(|old| &old.settled.by_fence));
+        let expiry = self.settled.by_expiry.differences(old.map(|old| &old.settled.by_expiry));
+        (leases.map(|(id, lease)| JobRow::Lease(id, lease.copied())))
+            .chain(errors.map(|(id, text)| JobRow::Error(id, text.cloned())))
+            .chain(payloads.map(|(id, block)| JobRow::Payload(id, block.map(|block| fields_of(block)))))
+            .chain(
+                takes.map(|(consumer, take)| {
+                    JobRow::LastTake(consumer, take.map(|take| LastTake::clone(take)))
+                }),
+            )
+            .chain(settled.map(|(row, present)| JobRow::Settled(row, present)))
+            .chain(expiry.map(|(row, present)| JobRow::Expiry(row, present)))
+    }
+}
+
+/// The rows that turn the job state of `old` into that of `new`.
+pub(crate) fn job_changes<'a>(
+    old: Option<&'a Group>,
+    new: &'a Group,
+) -> impl Iterator<Item = JobRow> + Send + 'a {
+    let (old, new) = (old.and_then(|old| old.jobs.as_deref()), new.jobs.as_deref());
+    let [old_header, header] = [old, new].map(|jobs| jobs.map(|jobs| jobs.header));
+    let header = (old_header != header).then_some(JobRow::Header(header));
+    header.into_iter().chain(new.into_iter().flat_map(move |new| new.changes(old)))
+}
+
+impl Group {
+    /// Returns the rows of the snapshot record at `at` and the position of the next one, or `None` after the last.
+    pub(crate) fn job_record(&self, mut at: RowPosition) -> Option<(Vec<JobRow>, RowPosition)> {
+        let (jobs, mut rows, mut bytes) = (self.jobs.as_ref()?, Vec::new(), 0);
+        while let Some(table) = jobs.table(at) {
+            for row in table {
+                if bytes >= RECORD_BYTES {
+                    return Some((rows, RowPosition(at.0, key_of(&row))));
+                }
+                bytes += ROW_BYTES + row.bytes();
+                rows.push(row);
+            }
+            at = RowPosition(at.0 + 1, [0; 3]);
+        }
+        (!rows.is_empty()).then_some((rows, at))
+    }
+
+    /// Applies rows from a snapshot or a fragment. Returns `None` if one is malformed.
+    pub(crate) fn restore_jobs(&mut self, rows: &[JobRow]) -> Option<()> {
+        for row in rows {
+            let jobs = self.jobs.get_or_insert_default();
+            match row {
+                JobRow::Header(Some(header)) if header.jitter_percent > 100 => return None,
+                JobRow::Payload(_, Some(fields)) if fields.is_empty() || fields.len() % 2 == 1 => {
+                    return None;
+                }
+                JobRow::Header(Some(header)) => jobs.header = *header,
+                JobRow::Header(None) => self.jobs = None,
+                JobRow::Lease(id, lease) => _ = jobs.leases.set(*id, *lease),
+                JobRow::Error(id, text) => jobs.set_error(*id, text.as_deref()),
+                JobRow::Payload(id, fields) => jobs.set_payload(*id, fields.as_deref()),
+                JobRow::LastTake(consumer, take) => jobs.set_last_take(*consumer, take.clone()),
+                JobRow::Settled(row, present) => _ = jobs.settled.by_fence.set(*row, *present),
+                JobRow::Expiry(row, present) => _ = jobs.settled.by_expiry.set(*row, *present),
+            }
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,80 @@
+//! Remembers settled receipts, so that a client that has lost the reply to XSETTLE can learn its outcome.
+//!
+//! Safety does not depend on this table: a receipt that it has forgotten is stale.
+
+use crate::command::{JobReceipt, SettleAction};
+use crate::containers::{Tuple, TupleSet};
+use crate::stream::Group;
+
+/// The most settled receipts that a group remembers, normally and above `maxmemory`.
+const REMEMBERED_MAX: u64 = 250_000;
+const REMEMBERED_WITHOUT_MEMORY_MAX: u64 = 1024;
+/// Each XSETTLE removes the expired receipts. A sweep does so this much later, so that a busy group needs none.
+const SWEEP_DELAY_MS: u64 = 10_000;
+
+/// The rows are described at [`crate::command::JobRow`].
+#[derive(Clone, Default)]
+pub(super) struct Settled {
+    pub(super) by_fence: TupleSet,
+    pub(super) by_expiry: TupleSet,
+}
+
+/// Returns `None` for RENEW, which does not end an attempt, and for a fence that no group can have issued.
+fn row_of(receipt: JobReceipt, action: SettleAction) -> Option<Tuple> {
+    let code = match action {
+        SettleAction::Done => 0,
+        SettleAction::Fail => 1,
+        SettleAction::Fatal => 2,
+        SettleAction::Silent => 3,
+        SettleAction::Renew => return None,
+    };
+    Some([receipt.fence.checked_mul(4)? + code, receipt.id.ms, receipt.id.seq])
+}
+
+impl Settled {
+    pub(super) fn contains(&self, receipt: JobReceipt, action: SettleAction) -> bool {
+        row_of(receipt, action).is_some_and(|row| self.by_fence.ceiling(row) == Some(row))
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        receipt: JobReceipt,
+        action: SettleAction,
+        until_ms: u64,
+        lacks_memory: bool,
+    ) {
+        let Some(row) = row_of(receipt, action) else { return };
+        let most = if lacks_memory { REMEMBERED_WITHOUT_MEMORY_MAX } else { REMEMBERED_MAX };
+        // Removing two rows for each new one shrinks a table that is above its limit.
+        let surplus = (self.by_expiry.len() + 1).saturating_sub(most);
+        self.expire(u64::MAX, surplus.min(2) as usize);
+        self.by_fence.insert(row);
+        self.by_expiry.insert([until_ms, row[0], 0]);
+    }
+
+    fn expire(&mut self, now_ms: u64, limit: usize) {
+        for _ in 0..limit {
+            let Some(oldest) = self.by_expiry.first().filter(|row| row[0] <= now_ms) else { return };
+            self.by_expiry.remove(oldest);
+            self.by_fence.take_ceiling([oldest[1], 0, 0], |row| row[0] == oldest[1]);
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        const RECEIPT: u64 = 16;
+        self.by_fence.len() * RECEIPT
+    }
+}
+
+impl Group {
+    /// Forgets up to `limit` settled receipts that have expired.
+    pub(crate) fn expire_receipts(&mut self, now_ms: u64, limit: usize) {
+        self.jobs.iter_mut().for_each(|jobs| jobs.settled.expire(now_ms, limit));
+    }
+
+    /// When a sweep must call [`Group::expire_receipts`]. The time is rounded, so that it seldom changes.
+    pub(crate) fn next_receipt_sweep_ms(&self) -> Option<u64> {
+        let [until_ms, ..] = self.jobs.as_ref()?.settled.by_expiry.first()?;
+        Some((until_ms - until_ms % 1000).saturating_add(SWEEP_DELAY_MS))
+    }
+}

@@ -1,0 +1,72 @@
+//! XTAKE: delivers what XREADGROUP with `>` would, and issues a receipt for each entry.
+
+use super::xreadgroup::deliver;
+use crate::command::{GroupReadId, Key, ReadLimits, Xtake};
+use crate::machine::{Machine, Unit};
+use crate::read::Budget;
+use crate::reply::{Entries, JobHead, Refusal, Reply};
+use crate::stream::{EntryStore, Group};
+use alloc::vec::Vec;
+
+const NO_ACKWAIT: &str = "ERR XTAKE needs a group with ACKWAIT, which is the length of a lease: set it with \
+                          XGROUP POLICY key group ACKWAIT 30s";
+
+impl Machine {
+    pub(crate) fn xtake(&mut self, unit: &mut Unit, take: &Xtake) -> Result<Reply, Refusal> {
+        self.require_receipts()?;
+        let read = &take.read;
+        let [(key, _)] = &read.keys[..] else { return Ok(Reply::NilArray) };
+        let lease_ms =
+            self.group(key, &read.group)?.1.lease_ms().ok_or_else(|| Refusal::Text(NO_ACKWAIT.into()))?;
+        let list = self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take));
+        let Some(list) = list.filter(|list| !list.is_empty()) else { return Ok(Reply::NilArray) };
+        let (_, group) = self.group(key, &read.group)?;
+        Ok(list.into_jobs(|id| {
+            let (receipt, attempt) = (group.receipt_of(id)?, group.pending.get(id)?.deliveries);
+            Some(JobHead { receipt, attempt, lease_ms, error: group.error_of(id).cloned() })
+        }))
+    }
+
+    /// Renews and returns the jobs that the consumer still holds under a repeated token, or `None` if there are none.
+    fn take_again(&mut self, unit: &Unit, key: &Key, take: &Xtake) -> Option<Entries> {
+        let (token, read) = (take.token.as_deref()?, &take.read);
+        let mut held = self.group(key, &read.group).ok()?.1.held_under(&read.consumer, Some(token));
+        if held.is_empty() {
+            return None;
+        }
+        self.change_group(key, &read.group, |entries, group| {
+            held.retain(|receipt| group.has_entry(entries, receipt.id) && group.renew(*receipt, unit.now_ms));
+            let mut list = Entries::new();
+            if unit.want_reply {
+                held.iter()
+                    .filter_map(|receipt| group.entry(entries, receipt.id))
+                    .for_each(|entry| list.push_found(&entry));
+            }
+            (!held.is_empty()).then_some(list)
+        })?
+    }
+
+    fn take_new(&mut self, unit: &mut Unit, key: &Key, take: &Xtake) -> Option<Entries> {
+        let read = &take.read;
+        self.release_overdue(unit, key, &read.group);
+        if read.woken && self.has_nothing(unit.now_ms, key, read, GroupReadId::New, None) {
+            return None;
+        }
+        self.notify_new_consumer(unit, key, &read.group, &read.consumer);
+        let list =
+            self.change_group(key, &read.group, |entries, group| deliver_jobs(entries, group, unit, take));
+        self.settle_groups(unit, key, &[]);
+        list?
+    }
+}
+
+fn deliver_jobs(entries: &EntryStore, group: &mut Group, unit: &Unit, take: &Xtake) -> Option<Entries> {
+    let (mut budget, mut ids) =
+        (Budget::new(ReadLimits { max_count: None, max_size: take.max_size }), Vec::new());
+    let mut list = deliver(entries, group, unit, &take.read, None, &mut budget, Some(&mut ids))?;
+    ids.sort_unstable();
+    list.sort_by_id();
+    let consumer = group.consumers.get(&take.read.consumer)?.number;
+    group.issue_receipts(&ids, consumer, take.token.as_deref(), unit.now_ms);
+    Some(list)
+}

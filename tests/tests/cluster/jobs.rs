@@ -1,0 +1,134 @@
+//! XTAKE and XSETTLE on real nodes: what connections, scripts and forwarding add to the state machine's rules.
+
+mod guards;
+
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::testing::{
+    ask, ask_value, connect, leader_of, metric, plain, receive, script, start, wait_until,
+};
+use weir_resp::Value;
+
+const ONE_SHARD: &str = "--shards 1 --plain-port {plain-port}";
+
+async fn create_queue(client: &mut Connection) {
+    script(client, "XGROUP CREATE {j} g 0 MKSTREAM => OK\nXGROUP POLICY {j} g ACKWAIT 1h => OK").await;
+}
+
+fn receipts(reply: &Value) -> Vec<String> {
+    let Value::Array(jobs) = reply else { panic!("no jobs: {}", show(reply)) };
+    jobs.iter()
+        .map(|job| if let Value::Array(map) = job { show(&map[3]) } else { panic!("{}", show(job)) })
+        .collect()
+}
+
+/// Adds a job, takes it, and returns its receipt.
+async fn new_job(client: &mut Connection) -> String {
+    script(client, "XADD {j} * n 1 => ?-?").await;
+    receipts(&ask_value(client, "XTAKE {j} g ann").await).remove(0)
+}
+
+#[tokio::test]
+async fn a_blocking_take_behind_a_write_replies_once_and_still_blocks() {
+    let cluster = start(1, ONE_SHARD).await;
+    let mut producer = connect(&cluster, 0).await;
+    for mut worker in [connect(&cluster, 0).await, plain(&cluster, 0).await] {
+        create_queue(&mut producer).await;
+        let mut receipt = new_job(&mut producer).await;
+        for is_waiting in [true, false] {
+            if is_waiting {
+                ask(&mut producer, "XADD {j} * n 2").await;
+            }
+            let pipeline = format!(
+                "XSETTLE {{j}} g DONE RECEIPTS 1 {receipt}\r\nXTAKE {{j}} g ann BLOCK 0\r\nECHO end\r\n"
+            );
+            worker.send_raw(pipeline.as_bytes()).await.unwrap();
+            assert_eq!(receive(&mut worker).await, "[ok]");
+            if !is_waiting {
+                wait_until("the take blocks", async || {
+                    metric(&cluster, 0, "weir_waiters", &[]).await == Some(1.0)
+                })
+                .await;
+                ask(&mut producer, "XADD {j} * n 3").await;
+            }
+            receipt = receipts(&worker.receive().await.unwrap()).remove(0);
+            assert_eq!(receive(&mut worker).await, "end");
+        }
+        script(&mut producer, "XPENDING {j} g => [1, ?-?, ?-?, [[ann, 1]]]\nDEL {j} => 1").await;
+    }
+}
+
+#[tokio::test]
+async fn thousands_of_receipts_are_settled_in_parts_but_guarded_as_one() {
+    let cluster = start(1, ONE_SHARD).await;
+    let mut client = connect(&cluster, 0).await;
+    create_queue(&mut client).await;
+    client.send_raw("XADD {j} * n 1\r\n".repeat(1500).as_bytes()).await.unwrap();
+    for _ in 0..1500 {
+        receive(&mut client).await;
+    }
+    let all = receipts(&ask_value(&mut client, "XTAKE {j} g ann COUNT 2000").await).join(" ");
+    let refused = ask(&mut client, &format!("XSETTLE {{j}} g GUARD DONE RECEIPTS 1501 {all} 1-1:1")).await;
+    assert!(refused.contains("STALE"), "{refused}");
+    for word in ["ok, ", "repeat, "] {
+        let reply = ask(&mut client, &format!("XSETTLE {{j}} g DONE RECEIPTS 1501 {all} 1-1:1")).await;
+        assert_eq!(reply, format!("[{}stale]", word.repeat(1500)));
+    }
+}
+
+#[tokio::test]
+async fn an_error_text_is_cut_between_characters_and_dropped_above_maxmemory() {
+    let cluster = start(1, ONE_SHARD).await;
+    let mut client = connect(&cluster, 0).await;
+    create_queue(&mut client).await;
+    let mut receipt = new_job(&mut client).await;
+    for (maxmemory, expected) in [(0, "€".repeat(341)), (1, "nil".into())] {
+        script(&mut client, &format!("CONFIG SET maxmemory {maxmemory} => OK")).await;
+        script(
+            &mut client,
+            &format!("XSETTLE {{j}} g FAIL ERROR {} RECEIPTS 1 {receipt} => [ok]", "€".repeat(500)),
+        )
+        .await;
+        let retry = ask_value(&mut client, "XTAKE {j} g ann").await;
+        assert!(show(&retry).ends_with(&format!("error, {expected}, fields, [n, 1]]]")), "{}", show(&retry));
+        receipt = receipts(&retry).remove(0);
+    }
+}
+
+#[tokio::test]
+async fn a_forwarding_node_recovers_takes_and_guards_after_a_failover() {
+    // Long elections let a slow machine finish a failover within the time for which commands are held.
+    let mut cluster =
+        start(3, &format!("{ONE_SHARD} --election-timeout-ms-min 500 --election-timeout-ms-max 1000")).await;
+    let leader = leader_of(&cluster, "{j}").await;
+    let mut client = plain(&cluster, (leader + 1) % 3).await;
+    create_queue(&mut client).await;
+    let (progress, mut done) = tokio::sync::watch::channel(0);
+    let mut workers = tokio::task::JoinSet::new();
+    for _ in 0..12 {
+        let (mut worker, progress) = (plain(&cluster, (leader + 1) % 3).await, progress.clone());
+        workers.spawn(async move {
+            for _ in 0..25 {
+                let guard = format!("XSETTLE {{j}} g GUARD DONE RECEIPTS 1 {}", new_job(&mut worker).await);
+                for expected in ["[[ok], ", "SETTLED"] {
+                    let reply = exec(&mut worker, &[&guard, "INCR {j}:n"]).await;
+                    assert!(reply.contains(expected), "{reply}");
+                }
+                progress.send_modify(|done| *done += 1);
+            }
+        });
+    }
+    drop(progress);
+    done.wait_for(|done| *done >= 100).await.unwrap();
+    cluster.kill(leader).await.unwrap();
+    workers.join_all().await;
+    script(&mut client, "GET {j}:n => 300\nXPENDING {j} g - + 1 => []").await;
+}
+
+/// Runs a transaction, and returns the reply to EXEC.
+async fn exec(client: &mut Connection, commands: &[&str]) -> String {
+    for command in ["MULTI"].iter().chain(commands) {
+        client.send(&words(command)).await.unwrap();
+        receive(client).await;
+    }
+    ask(client, "EXEC").await
+}
