@@ -126,6 +126,9 @@ bugs! {
     RetriesGoFirst, "retries-go-first", "A due retry is delivered before the entries of all other keys";
     IgnorePriority, "ignore-priority", "A group delivers its entries without regard to their priorities";
     FilterByPrefix, "filter-by-prefix", "FILTER takes an exact value for a prefix";
+    StaleReceiptAccepted, "stale-receipt-accepted", "A guarded transaction commits although its receipt is stale";
+    GuardAppliedTwice, "guard-applied-twice", "A guarded transaction that has committed runs again when it is repeated";
+    HalfAGuardedTransaction, "half-a-guarded-transaction", "A guarded transaction that fails keeps its first write";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -8,14 +8,19 @@ pub(crate) mod blocked_readers_wake;
 pub(crate) mod bounds_are_kept;
 pub(crate) mod caches_converge;
 pub(crate) mod collections;
+pub(crate) mod counters_are_exact;
 pub(crate) mod damaged_nodes_stop;
 pub(crate) mod databases_act_as_servers;
 pub(crate) mod drills;
+pub(crate) mod effects_keep_order;
 pub(crate) mod ends_in_time;
 pub(crate) mod equal_state_at_equal_index;
 pub(crate) mod failing_logins_are_reported;
+pub(crate) mod failures_are_recorded;
+pub(crate) mod fences_rise;
 pub(crate) mod filters_hold;
 pub(crate) mod followers_catch_up;
+pub(crate) mod guards_are_atomic;
 pub(crate) mod heals_in_time;
 pub(crate) mod idle_consumers_are_removed;
 pub(crate) mod jobs_end_once;
@@ -38,6 +43,8 @@ pub(crate) mod one_leader_per_term;
 pub(crate) mod one_lease_holder;
 pub(crate) mod one_owner_per_slot;
 pub(crate) mod one_primary_at_a_time;
+pub(crate) mod only_live_receipts_count;
+pub(crate) mod outputs_appear_once;
 pub(crate) mod pair;
 pub(crate) mod pauses_hold;
 pub(crate) mod pending_is_bounded;
@@ -49,7 +56,9 @@ pub(crate) mod promotions_keep_writes;
 pub(crate) mod queue;
 pub(crate) mod rates_hold;
 pub(crate) mod ready_jobs_are_delivered;
+pub(crate) mod receipts;
 pub(crate) mod records_expire_on_time;
+pub(crate) mod repeats_are_recognized;
 pub(crate) mod replicas_converge;
 pub(crate) mod requests_make_progress;
 pub(crate) mod restores_are_exact;
@@ -125,7 +134,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 80] = [
+pub(crate) const WORDS: [(&str, &str); 88] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -238,6 +247,20 @@ pub(crate) const WORDS: [(&str, &str); 80] = [
     (
         series_fire_once::NAME,
         "a recurring timer appends one entry per occurrence, and one for all that it missed",
+    ),
+    (counters_are_exact::NAME, "a counter that is incremented under a guard counts every job once"),
+    (outputs_appear_once::NAME, "every job of a pipeline commits once at each step, and has one output"),
+    (effects_keep_order::NAME, "the jobs of a key commit in order, despite late workers and replays"),
+    (fences_rise::NAME, "each attempt in a group has its own fence, and later ones have higher fences"),
+    (only_live_receipts_count::NAME, "a stale receipt has no effect, and a live one is not rejected"),
+    (guards_are_atomic::NAME, "a guarded transaction or script that fails leaves nothing behind"),
+    (
+        repeats_are_recognized::NAME,
+        "a repeated XSETTLE reports its earlier effect, and a repeated TOKEN returns the same jobs",
+    ),
+    (
+        failures_are_recorded::NAME,
+        "ERROR reaches the next attempt or the dead letter, and a retry waits for DELAY",
     ),
     (drills::SKIPPED_ENTRIES_STAY, "RETAIN-UNACKED keeps an entry that no group has finished"),
     (

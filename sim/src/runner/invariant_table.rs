@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 96] = [
+const TOPICS: [(&str, &str); 104] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -35,6 +35,14 @@ const TOPICS: [(&str, &str); 96] = [
     ("rates_hold", "limits"),
     ("pauses_hold", "delivery"),
     ("series_fire_once", "time"),
+    ("counters_are_exact", "atomicity"),
+    ("outputs_appear_once", "delivery"),
+    ("effects_keep_order", "ordering"),
+    ("fences_rise", "ordering"),
+    ("only_live_receipts_count", "delivery"),
+    ("guards_are_atomic", "atomicity"),
+    ("repeats_are_recognized", "delivery"),
+    ("failures_are_recorded", "delivery"),
     ("skipped_entries_stay", "delivery"),
     ("deleted_retries_leave", "delivery"),
     ("returns_skip_backoff", "delivery"),
@@ -146,7 +154,9 @@ mod tests {
             for file in std::fs::read_dir(&dir).unwrap() {
                 let path = file.unwrap().path();
                 let name = path.file_stem().unwrap().to_string_lossy().into_owned();
-                if !["mod", "drills", "keyed", "pair", "queue", "search", "waits"].contains(&name.as_str()) {
+                if !["mod", "drills", "keyed", "pair", "queue", "receipts", "search", "waits"]
+                    .contains(&name.as_str())
+                {
                     all.push((name, std::fs::read_to_string(&path).unwrap()));
                 }
             }

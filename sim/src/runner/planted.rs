@@ -97,6 +97,9 @@ impl Bug {
             | ServerBug::FilterByPrefix
             | ServerBug::SeriesBurst
             | ServerBug::RepeatOccurrence => Scenario::Keys,
+            ServerBug::StaleReceiptAccepted
+            | ServerBug::GuardAppliedTwice
+            | ServerBug::HalfAGuardedTransaction => Scenario::Receipts,
         }
     }
 
@@ -228,6 +231,11 @@ impl Bug {
             ServerBug::FilterByPrefix => &["filters_hold"],
             ServerBug::ShortPause | ServerBug::IgnoreOnDead => &["pauses_hold"],
             ServerBug::SeriesBurst | ServerBug::RepeatOccurrence => &["series_fire_once"],
+            ServerBug::StaleReceiptAccepted => &["only_live_receipts_count"],
+            ServerBug::GuardAppliedTwice => {
+                &["counters_are_exact", "outputs_appear_once", "repeats_are_recognized"]
+            }
+            ServerBug::HalfAGuardedTransaction => &["guards_are_atomic"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",

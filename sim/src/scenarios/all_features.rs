@@ -78,9 +78,11 @@ fn crowd(light: Crowd, rng: &mut StdRng) -> Crowd {
     crowd
 }
 
-/// A random part of this scenario's clients, for a run that cannot afford all of them.
+/// A random part of this scenario's clients, for a run that cannot afford all of them. It may also have the pipeline
+/// of `receipts`.
 pub(crate) fn few_of_all_features(rng: &mut StdRng) -> Crowd {
     let mut few = crowd(light_crowd(Plan::calm(Scenario::AllFeatures, 0, rng).crowd), rng);
+    few.guarded_workers = 1;
     // The kinds that only some runs have are all kept.
     for count in [
         &mut few.producers,
@@ -99,6 +101,7 @@ pub(crate) fn few_of_all_features(rng: &mut StdRng) -> Crowd {
         &mut few.drills,
         &mut few.cachers,
         &mut few.cross_checkers,
+        &mut few.guarded_workers,
     ] {
         *count *= usize::from(rng.random_ratio(1, 4));
     }

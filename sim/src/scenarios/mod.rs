@@ -29,6 +29,7 @@ mod partition;
 mod plain_port;
 pub(crate) mod plan;
 mod power_loss;
+mod receipts;
 mod refs;
 mod remove;
 mod replace;
@@ -146,6 +147,8 @@ pub(crate) enum Scenario {
     Retries,
     /// Order per key, rates, pauses and recurring timers while nodes fail, clocks step and slots move.
     Keys,
+    /// A pipeline with receipts and guards while workers are late, nodes fail and slots move.
+    Receipts,
     /// All features at once, while slots move, the membership changes and nodes fail.
     #[value(alias = "all-features")]
     AllFeatures,
@@ -238,6 +241,7 @@ impl Scenario {
             Self::ColdStreams => cold_streams::draw,
             Self::Retries => retries::draw,
             Self::Keys => keys::draw,
+            Self::Receipts => receipts::draw,
             Self::AllFeatures => all_features::draw,
             Self::Standby | Self::Raft | Self::Power | Self::Wal => return None,
         };

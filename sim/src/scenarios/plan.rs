@@ -111,6 +111,7 @@ impl Plan {
                 queues: 0,
                 keyed_workers: 0,
                 true_time_rates: false,
+                guarded_workers: 0,
                 queue_database: 0,
                 drills: 0,
                 plain: false,

@@ -67,6 +67,9 @@ pub(crate) struct Crowd {
     /// Also checks that queue's rates against simulated time. Only for plans whose only fault is a step of all clocks.
     #[serde(default)]
     pub(crate) true_time_rates: bool,
+    /// The consumers of each step of a pipeline. They use XTAKE and guards, on cluster and plain ports.
+    #[serde(default)]
+    pub(crate) guarded_workers: usize,
     /// The database of all those queues.
     #[serde(default)]
     pub(crate) queue_database: u8,
@@ -93,7 +96,7 @@ impl Crowd {
     pub(crate) fn needs_plain_port(&self) -> bool {
         self.plain
             || self.queue_database > 0
-            || self.pipeliners + self.tenants + self.drills + self.cachers > 0
+            || self.pipeliners + self.tenants + self.drills + self.cachers + self.guarded_workers > 0
     }
 }
 

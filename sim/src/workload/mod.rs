@@ -25,8 +25,10 @@ mod queue;
 mod quitter;
 mod read_back;
 mod reader;
+mod receipts;
 pub(crate) mod recorder;
 mod repeater;
+mod replies;
 mod restorer;
 mod scratcher;
 mod surface;
@@ -58,7 +60,7 @@ pub(crate) use self::{
 };
 use crate::{
     cluster::liveness::Reports,
-    invariants::{Breach, Evidence, drills},
+    invariants::{Breach, Evidence, drills, receipts::STEPS},
     workload::{client::Client, recorder::Recorder},
     world::{
         conditions::Conditions,
@@ -260,6 +262,10 @@ impl Stage {
         if crowd.keyed_workers > 0 {
             let consumers = (0..crowd.keyed_workers).map(|_| worker()).collect();
             workers.push(spawn_local(keyed::run(worker(), consumers)));
+        }
+        if crowd.guarded_workers > 0 {
+            let consumers = (0..crowd.guarded_workers * STEPS).map(|_| worker()).collect();
+            workers.push(spawn_local(receipts::run(worker(), consumers)));
         }
         for number in 0..crowd.cross_checkers {
             let key = number * self.keys.len() / crowd.cross_checkers;

@@ -28,3 +28,12 @@ pub(super) fn count(value: &Value) -> Option<u64> {
 pub(super) fn field<'a>(pairs: &'a [Value], name: &str) -> Option<&'a Value> {
     pairs.chunks_exact(2).find(|pair| text(&pair[0]) == Some(name)).map(|pair| &pair[1])
 }
+
+/// The ID of each entry, and what `read` finds in its fields.
+pub(super) fn entries<T>(rows: &Value, read: impl Fn(&[Value]) -> Option<T>) -> Option<Vec<(Id, T)>> {
+    let entry = |row: &Value| {
+        let [entry_id, fields] = row.array()? else { return None };
+        id(entry_id).zip(read(fields.array()?))
+    };
+    rows.array()?.iter().map(entry).collect()
+}

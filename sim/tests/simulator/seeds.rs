@@ -106,6 +106,25 @@ fn keys_rates_pauses_and_series_survive_faults() {
 }
 
 #[test]
+fn guarded_jobs_take_effect_once_despite_faults() {
+    exercises(
+        "receipts",
+        &[
+            "pipeline outputs",
+            "stale receipts",
+            "repeated settlements",
+            "repeated tokens",
+            "aborted guards",
+            "commits without a reply",
+            "renewals",
+            "delayed retries",
+            "replays to one group",
+            "slot migrations",
+        ],
+    );
+}
+
+#[test]
 fn switchovers_and_forced_promotions_survive_faults() {
     exercises(
         "standby",
@@ -119,6 +138,7 @@ fn switchovers_and_forced_promotions_survive_faults() {
             "lock reads on the other cluster",
             "cross-slot writes",
             "verified keys",
+            "runs that copied receipts",
         ],
     );
 }
@@ -300,6 +320,15 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     fn fairness_priority_and_filter_bugs_are_detected() {
         for bug in ["retries-go-first", "ignore-priority", "filter-by-prefix"] {
+            catches(bug);
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn receipt_bugs_are_detected() {
+        for bug in ["stale-receipt-accepted", "guard-applied-twice", "half-a-guarded-transaction"] {
             catches(bug);
         }
     }

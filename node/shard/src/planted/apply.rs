@@ -1,6 +1,7 @@
 //! Bugs in apply. Most of them replace a command with one that has the wrong effect, so that the state machine
 //! itself needs no hooks.
 
+use super::guard;
 use super::inspect::{groups_of, has_counter, released, timer_tokens};
 use bytes::Bytes;
 use std::borrow::Cow;
@@ -64,6 +65,9 @@ fn faulty<'a>(
     match command {
         Command::Exec(ops) if planted(Bug::HalfExec) && !proposed_here && ops.len() > 1 => {
             Cow::Owned(Command::Exec(ops[..ops.len() - 1].to_vec()))
+        }
+        Command::Exec(ops) if guard::BUGS.into_iter().any(planted) && ops.iter().any(Op::is_guard) => {
+            Cow::Owned(Command::Exec(guard::faulty(machine, stamp, ops)))
         }
         Command::Exec(ops) if TRANSACTION_BUGS.into_iter().any(planted) => {
             let make_faulty = |op: &Op| match op {

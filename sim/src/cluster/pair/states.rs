@@ -173,6 +173,7 @@ fn kind_of(change: &Change) -> Option<&'static str> {
         Change::Timers(_) => "timers",
         Change::Series(_) => "series",
         Change::Flow { .. } => "ordering keys",
+        Change::Jobs { .. } => "receipts",
         Change::Finished(_) => "finished ranges",
         _ => return None,
     })

@@ -16,7 +16,7 @@ use crate::{
     },
     workload::{
         Worker, named,
-        values::{field, id, parse},
+        values::{entries, field, id, parse},
     },
 };
 
@@ -79,9 +79,8 @@ impl Audit {
     fn parse_next(&self, queue: &Queue, sample: Sample, replies: &[Value]) -> Option<Self> {
         let [jobs, journal, letters, timers, flow] = replies.first_chunk()?;
         let (jobs, requests) = (protocol::jobs(queue, jobs)?, queue.requests.borrow());
-        let journal =
-            protocol::entries(journal, |fields| requests.get(parse::<usize>(field(fields, "request")?)?))?;
-        let letters = protocol::entries(letters, |fields| id(field(fields, "dead-id")?))?;
+        let journal = entries(journal, |fields| requests.get(parse::<usize>(field(fields, "request")?)?))?;
+        let letters = entries(letters, |fields| id(field(fields, "dead-id")?))?;
         let last =
             [jobs.last().map(|one| one.0), journal.last().map(|one| one.0), letters.last().map(|one| one.0)];
         Some(Self {

@@ -18,10 +18,14 @@ use std::{
 
 use rand::{Rng, rngs::StdRng};
 use tokio::{task::spawn_local, time::sleep};
-use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};
 
-use super::{Worker, client::ErrorReply, command};
+use super::{
+    Worker,
+    client::ErrorReply,
+    command,
+    replies::{RETRY_AFTER, conclude, unexpected},
+};
 use crate::{
     invariants::{
         Breach,
@@ -36,7 +40,6 @@ const WORK: &str = "work";
 const AUDIT: &str = "audit";
 /// How long a client waits for a reply, besides the timeout of a blocking read.
 const PATIENCE: Duration = Duration::from_millis(400);
-const RETRY_AFTER: Duration = Duration::from_millis(40);
 
 /// What the clients of the queue share.
 struct Queue {
@@ -188,22 +191,4 @@ impl Queue {
         self.history.borrow_mut().samples.push(sample.clone());
         Some((sample, replies[first.len() + ops.len()..].to_vec()))
     }
-}
-
-/// Returns the reply, or waits a little if there is none.
-async fn conclude(me: &Worker, request: &str, fate: Fate) -> Option<Value> {
-    me.stage.recorder.count_call();
-    match fate {
-        Fate::Done(reply) => return Some(reply),
-        Fate::Refused(error) if !is_passing(&error) && ErrorKind::of(&error) != ErrorKind::NeedsUpgrade => {
-            unexpected(me, request, &error)
-        }
-        _ => me.stage.trace.line(&me.name, format_args!("{request} > {fate:?}")),
-    }
-    sleep(RETRY_AFTER).await;
-    None
-}
-
-fn unexpected(me: &Worker, request: &str, reply: &dyn std::fmt::Debug) {
-    me.stage.recorder.violation("errors_are_expected", format!("{request} replied {reply:?}"));
 }

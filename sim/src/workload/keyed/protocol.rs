@@ -10,7 +10,7 @@ use crate::{
     invariants::keyed::{Flow, Job, Key, Kind, Op, Row, Sample, Series},
     workload::{
         command,
-        values::{count, field, id, parse, text},
+        values::{count, entries, field, id, parse, text},
         words,
     },
 };
@@ -119,15 +119,6 @@ pub(super) fn sample(replies: &[Value]) -> Option<Sample> {
 fn ready_key(row: &Value) -> Option<Key> {
     let row = row.array()?;
     parse(field(row, "key")?).filter(|_| field(row, "reason").and_then(text) == Some("ready"))
-}
-
-/// The ID of each entry, and what `read` finds in its fields.
-pub(super) fn entries<T>(rows: &Value, read: impl Fn(&[Value]) -> Option<T>) -> Option<Vec<(Id, T)>> {
-    let entry = |row: &Value| {
-        let [entry_id, fields] = row.array()? else { return None };
-        id(entry_id).zip(read(fields.array()?))
-    };
-    rows.array()?.iter().map(entry).collect()
 }
 
 fn series(queue: &Queue, name: &Value) -> Option<Series> {
