@@ -58,6 +58,10 @@ func (g *goRedis) scenarios() []scenario {
 	if g.cluster() != nil {
 		all = append(all, scenario{"each-shard", g.eachShard})
 	}
+	if target.Receipts {
+		all = append(all, g.onQueues("receipts", queue.receipts), g.onQueues("guarded-script", queue.guardedScript),
+			g.onQueues("guarded-transaction", queue.guardedTransaction))
+	}
 	return all
 }
 

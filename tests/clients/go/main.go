@@ -51,6 +51,7 @@ var (
 		Libraries, Modes, Cluster, Sentinels, Tags []string
 		Plain, MasterName, StreamSetting           string
 		Database                                   int
+		Receipts                                   bool
 	}
 	output = log.New(os.Stdout, "", 0)
 )

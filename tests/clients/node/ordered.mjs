@@ -1,6 +1,8 @@
 // Order per key with ioredis. Against `weir dev`: node ordered.mjs 127.0.0.1:7000
 import { Redis } from "ioredis";
 
+const object = (pairs) => Object.fromEntries(pairs.flatMap((name, i) => (i % 2 ? [] : [[name, pairs[i + 1]]])));
+
 const r = new Redis(`redis://${process.argv[2]}`);
 const key = "example-events";
 await r.del(key);
@@ -11,16 +13,18 @@ for (const [customer, step] of [["ann", "created"], ["ann", "paid"], ["bob", "cr
 }
 
 for (let left = 3, failed = false; left > 0; ) { // A real worker loops forever.
-  const reply = await r.xreadgroup("GROUP", "workers", "worker-1", "COUNT", 10, "BLOCK", 1000, "STREAMS", key, ">");
-  for (const [id, [, customer, , step]] of reply?.[0][1] ?? []) {
+  const jobs = await r.call("XTAKE", key, "workers", "worker-1", "COUNT", 10, "BLOCK", 1000);
+  for (const { receipt, fields } of jobs?.map(object) ?? []) {
+    const { customer, step } = object(fields);
     if (!failed) {
       failed = true;
       console.log(customer, step, "failed");
-      await r.call("XNACK", key, "workers", "FAIL", "IDS", 1, id);
+      await r.call("XSETTLE", key, "workers", "FAIL", "RECEIPTS", 1, receipt);
       continue;
     }
     console.log(customer, step);
-    left -= await r.xack(key, "workers", id);
+    await r.call("XSETTLE", key, "workers", "DONE", "RECEIPTS", 1, receipt);
+    left--;
   }
 }
 r.disconnect();

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log"
 	"os"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -28,20 +27,20 @@ func main() {
 		must(r.XAdd(ctx, &redis.XAddArgs{Stream: key, Values: []string{"customer", event[0], "step", event[1]}}).Result())
 	}
 
-	read := &redis.XReadGroupArgs{Group: "workers", Consumer: "worker-1", Streams: []string{key, ">"}, Count: 10, Block: time.Second}
 	for left, failed := 3, false; left > 0; { // A real worker loops forever.
-		for _, stream := range must(r.XReadGroup(ctx, read).Result()) {
-			for _, entry := range stream.Messages {
-				if !failed {
-					failed = true
-					fmt.Println(entry.Values["customer"], entry.Values["step"], "failed")
-					must(r.Do(ctx, "XNACK", key, "workers", "FAIL", "IDS", 1, entry.ID).Result())
-					continue
-				}
-				fmt.Println(entry.Values["customer"], entry.Values["step"])
-				must(r.XAck(ctx, key, "workers", entry.ID).Result())
-				left--
+		for _, item := range must(r.Do(ctx, "XTAKE", key, "workers", "worker-1", "COUNT", 10, "BLOCK", 1000).Slice()) {
+			job := item.(map[any]any)
+			fields := job["fields"].([]any)
+			customer, step := fields[1], fields[3]
+			if !failed {
+				failed = true
+				fmt.Println(customer, step, "failed")
+				must(r.Do(ctx, "XSETTLE", key, "workers", "FAIL", "RECEIPTS", 1, job["receipt"]).Result())
+				continue
 			}
+			fmt.Println(customer, step)
+			must(r.Do(ctx, "XSETTLE", key, "workers", "DONE", "RECEIPTS", 1, job["receipt"]).Result())
+			left--
 		}
 	}
 }

@@ -12,7 +12,8 @@ record Target(
         String masterName,
         int database,
         List<String> tags,
-        String streamSetting) {
+        String streamSetting,
+        boolean receipts) {
 
     /** Returns at least one key for each shard. */
     List<String> keys(String name) {

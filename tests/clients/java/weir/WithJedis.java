@@ -49,6 +49,13 @@ final class WithJedis extends Client {
         if (!mode.equals("cluster")) {
             scenario("transaction", this::transaction);
         }
+        if (target.receipts()) {
+            scenarioPerShard("receipts", key -> new JedisQueue(redis, key).receipts());
+            scenarioPerShard("guarded-script", key -> new JedisQueue(redis, key).guardedScript());
+            if (!mode.equals("cluster")) {
+                scenarioPerShard("guarded-transaction", key -> new JedisQueue(redis, key).guardedTransaction());
+            }
+        }
     }
 
     private static Set<HostAndPort> addresses(List<String> addresses) {

@@ -228,9 +228,9 @@ const steps = {
     await click(dialog, "Close");
     await click(card("Dead letters"), "Replay all…");
     await click(dialog, "Preview");
-    await sees(dialog, "the source entry is gone, so all groups would see it");
+    await sees(dialog, "2 for group sender of mail: retried by this group only");
     await look("replay");
-    await dialog.getByLabel("If a letter cannot go to its group alone").selectOption("append");
+    await dialog.getByLabel("If the source entry cannot be retried").selectOption("append");
     await click(dialog, "Preview");
     await click(dialog, "Replay");
     await sees(dialog, "Replayed 2 dead letters.");
