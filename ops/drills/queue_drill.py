@@ -1,4 +1,4 @@
-"""The workers, jobs and faults of retry-drill and key-drill."""
+"""The workers, jobs and faults of retry-drill, key-drill and receipt-drill."""
 
 import itertools
 import json

@@ -16,7 +16,7 @@ mod targets;
 use anyhow::{Result, ensure};
 use benchmarks::{
     backlog, bullmq, commands, complexity, cost, delivery, floor, guard, keys, lifecycle, memory, model,
-    one_slot, retries, rss, slow_link, stalls, sweep,
+    one_slot, receipts, retries, rss, slow_link, stalls, sweep,
 };
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
@@ -39,7 +39,8 @@ const EXAMPLES: &str = "Examples:
   weir-bench --before old/weir
   weir-bench backlog --entry json-100
   weir-bench retries --only timers,retries
-  weir-bench keys --only fairness,rates";
+  weir-bench keys --only fairness,rates
+  weir-bench receipts --only guard";
 
 #[derive(Parser)]
 #[command(
@@ -107,6 +108,8 @@ enum Part {
     Retries(Box<retries::Retries>),
     /// Measure keys in a group: memory, fairness, priorities, filters, rates through failovers, stalls and throughput.
     Keys(Box<keys::Keys>),
+    /// Measure the CPU cost of guarded transactions, and of XTAKE and XSETTLE.
+    Receipts(Box<receipts::Receipts>),
     /// Run one process of the baseline that only appends, syncs and replies.
     #[command(hide = true)]
     Ideal(servers::ideal::Ideal),
@@ -120,6 +123,7 @@ async fn main() -> ExitCode {
         Some(Part::Backlog(backlog)) => backlog.run().await,
         Some(Part::Retries(retries)) => retries.run().await,
         Some(Part::Keys(keys)) => keys.run().await,
+        Some(Part::Receipts(receipts)) => receipts.run().await,
         Some(Part::Ideal(ideal)) => ideal.run().await,
         None => run(&arguments).await,
     };

@@ -14,6 +14,7 @@ pub(crate) mod memory;
 pub(crate) mod model;
 pub(crate) mod one_slot;
 pub(crate) mod queue;
+pub(crate) mod receipts;
 pub(crate) mod retries;
 pub(crate) mod rss;
 pub(crate) mod slow_link;

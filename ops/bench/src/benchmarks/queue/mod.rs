@@ -1,4 +1,4 @@
-//! What the benchmarks of retries and keys share.
+//! What the benchmarks of retries, keys and receipts share.
 
 pub(crate) mod client;
 pub(crate) mod nodes;
