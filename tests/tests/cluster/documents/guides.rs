@@ -34,6 +34,14 @@ mod system {
 
     #[tokio::test]
     #[ignore = "system: run by `just test-system`"]
+    async fn the_guide_to_receipts_commits_each_job_once() {
+        let terminal = follow("docs/receipts.md", Tools::Installed).await;
+        let replies = terminal.call(&["XLEN {orders}:invoices", "XPENDING orders billing - + 1"]).await;
+        assert_eq!(replies, ["2", "[]"]);
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
     async fn the_recipes_print_the_output_shown() {
         let terminal = follow("docs/recipes.md", Tools::Installed).await;
         assert_eq!(terminal.call(&["XPENDING images workers - + 1", "GET {lock}:token"]).await, ["[]", "2"]);
