@@ -5,7 +5,13 @@ mod counting;
 
 use bytes::Bytes;
 use counting::live;
+use weir_stream::delivery::{DeliveryCommand, JobReceipt, PolicyChange, SettleAction, Xsettle, Xtake};
 use weir_stream::*;
+
+/// The time of command number `n`.
+fn time_ms(n: u64) -> u64 {
+    1_700_000_000_000 + n / 3
+}
 
 fn text(text: String) -> Bytes {
     Bytes::from(text.into_bytes().into_boxed_slice())
@@ -16,6 +22,11 @@ fn add(key: String, value_len: usize) -> Command {
     Command::Xadd(Xadd { key: text(key), no_mkstream: false, trim: None, id: AddId::Auto, fields })
 }
 
+fn read_new() -> Xreadgroup {
+    let keys = vec![("s".into(), GroupReadId::New)];
+    Xreadgroup { group: "g".into(), consumer: "c".into(), count: Some(10), noack: false, keys, woken: false }
+}
+
 /// Ten entries, their delivery, and so on.
 fn pending(n: u64) -> Command {
     let (key, group) = (text("s".into()), text("g".into()));
@@ -24,16 +35,48 @@ fn pending(n: u64) -> Command {
             let change = GroupChange::Create { at: GroupStart::Last, mkstream: true, entries_read: None };
             Command::Xgroup { key, group, change }
         }
-        0 => Command::Xreadgroup(Xreadgroup {
-            group,
-            consumer: text("c".into()),
-            count: Some(10),
-            noack: false,
-            keys: vec![(key, GroupReadId::New)],
-            woken: false,
-        }),
+        0 => Command::Xreadgroup(read_new()),
         _ => add("s".into(), 9),
     }
+}
+
+/// Adds an entry, takes it with XTAKE, and runs the commands that `then` returns for its receipt.
+fn job(n: u64, then: fn(JobReceipt) -> Vec<Command>) -> Command {
+    let mut commands = Vec::new();
+    if n == 0 {
+        let hour_ms = 3_600_000;
+        let change = PolicyChange {
+            ack_wait_ms: Some(hour_ms),
+            backoff_ms: Some(vec![hour_ms]),
+            ..Default::default()
+        };
+        let policy = DeliveryCommand::SetPolicy { key: "s".into(), group: "g".into(), change };
+        commands =
+            vec![Command::switch_rules(Rules::Level8), pending(0), Command::Delivery(Box::new(policy))];
+    }
+    let take = Xtake { read: read_new(), token: None, max_size: None };
+    commands.extend([add("s".into(), 9), Command::Xtake(Box::new(take))]);
+    commands
+        .extend(then(JobReceipt { id: EntryId::new(time_ms(n), n % 3), fence: time_ms(n) * 1024 + n % 3 }));
+    Command::Exec(commands.into_iter().map(Op::Command).collect())
+}
+
+fn settle(action: SettleAction, receipt: JobReceipt) -> Command {
+    let (key, group, receipts, error) = ("s".into(), "g".into(), vec![receipt], Some(text("x".repeat(50))));
+    let settle =
+        Xsettle { key, group, guard: false, action, delay_ms: None, error, receipts, lacks_memory: false };
+    Command::Xsettle(Box::new(settle))
+}
+
+/// Finishes a job, replays it, and delivers it again.
+fn replay(receipt: JobReceipt) -> Vec<Command> {
+    let fields = vec!["f".into(), text("x".repeat(100))];
+    let replay = DeliveryCommand::Replay { key: "s".into(), group: "g".into(), id: receipt.id, fields };
+    vec![
+        settle(SettleAction::Done, receipt),
+        Command::Delivery(Box::new(replay)),
+        Command::Xreadgroup(read_new()),
+    ]
 }
 
 fn set(key: String, value_len: usize) -> Command {
@@ -114,20 +157,29 @@ fn memory_estimates_are_close_to_measured_allocations() {
         ("strings that end", Box::new(|n| with_end(set(format!("key:{n}"), 100), n))),
         ("fields that end", Box::new(move |n| hsetex("h".into(), format!("field{}", mixed(n)), n))),
     ];
+    let jobs: Vec<(&str, Make)> = vec![
+        ("running jobs", Box::new(|n| job(n, |_| Vec::new()))),
+        ("finished jobs", Box::new(|n| job(n, |receipt| vec![settle(SettleAction::Done, receipt)]))),
+        ("failed jobs", Box::new(|n| job(n, |receipt| vec![settle(SettleAction::Fail, receipt)]))),
+        ("replayed jobs", Box::new(|n| job(n, replay))),
+    ];
+    let shapes = shapes.into_iter().map(|shape| (shape, MANY, 1.1));
+    // Consecutive receipts pack better than those of many workers, so their estimate may be higher.
+    let jobs = jobs.into_iter().map(|shape| (shape, MANY / 10, 1.25));
     let mut wrong = Vec::new();
-    for (name, make) in shapes {
+    for ((name, make), count, ratio_max) in shapes.chain(jobs) {
         let before = live();
         let mut machine = Machine::new();
         let all = Command::SetOwnedSlots { ranges: vec![SlotRange { first: Slot(0), last: Slot(16383) }] };
         machine.apply(Stamp { now_ms: 1 }, &all, false);
-        for n in 0..MANY {
-            machine.apply(Stamp { now_ms: 1_700_000_000_000 + n / 3 }, &make(n), false);
+        for n in 0..count {
+            machine.apply(Stamp { now_ms: time_ms(n) }, &make(n), false);
         }
         let told = machine.stats().memory_bytes as f64;
         let counted = live() - before;
-        let line = format!("{name}: {:.1} B each, told {:.1} B", counted / MANY as f64, told / MANY as f64);
+        let line = format!("{name}: {:.1} B each, told {:.1} B", counted / count as f64, told / count as f64);
         println!("{line}");
-        if !(0.9..1.1).contains(&(told / counted)) {
+        if !(0.9..ratio_max).contains(&(told / counted)) {
             wrong.push(line);
         }
     }

@@ -1,6 +1,7 @@
 //! Cold blocks: apply never reads them, and which blocks are cold changes no outcome.
 
-use crate::random::{any_command, any_id, any_key};
+use crate::delivery::{any_workload, with_receipts};
+use crate::random::{any_group, any_id, any_key};
 use crate::support::*;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -111,7 +112,7 @@ enum Step {
     Migrate,
 }
 
-fn any_query() -> impl Strategy<Value = Query> {
+pub(crate) fn any_query() -> impl Strategy<Value = Query> {
     let count = || prop::option::of(1..9u64);
     prop_oneof![
         4 => (any_key(), any_id(), any_id(), count(), any::<bool>())
@@ -121,10 +122,12 @@ fn any_query() -> impl Strategy<Value = Query> {
         2 => (any_key(), count()).prop_map(|(key, full)| Query::XinfoStream { key, full }),
         1 => any_key().prop_map(|key| Query::XinfoGroups { key }),
         1 => any_key().prop_map(|key| Query::Dump { key }),
+        1 => (any_key(), any_group(), any_id())
+            .prop_map(|(key, group, id)| Query::Delivery(delivery::DeliveryQuery::Entry { key, group, id })),
     ]
 }
 
-fn any_step() -> impl Strategy<Value = Step> {
+fn any_step(command: impl Strategy<Value = Command>) -> impl Strategy<Value = Step> {
     let extent_bytes = || prop_oneof![Just(0), 0..600u64, Just(u64::MAX)];
     let retain = (any_key(), 0..900u64).prop_map(|(key, bytes)| Command::RetainBytes {
         key,
@@ -134,7 +137,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         bytes,
     });
     prop_oneof![
-        100 => any_command().prop_map(Step::Apply),
+        100 => command.prop_map(Step::Apply),
         1 => retain.prop_map(Step::Apply),
         20 => any_query().prop_map(Step::Ask),
         12 => extent_bytes().prop_map(Step::Evict),
@@ -151,7 +154,9 @@ fn fragments(keys: &Slice) -> String {
 
 proptest! {
     #[test]
-    fn a_replica_with_cold_blocks_agrees_with_one_without(steps in prop::collection::vec(any_step(), 1..400)) {
+    fn a_replica_with_cold_blocks_agrees_with_one_without(
+        steps in any_workload(|command| prop::collection::vec(any_step(command), 1..400)),
+    ) {
         let mut resident = Machine::new();
         let small_blocks = Command::Configure(Settings { stream_node_max_entries: 3, stream_node_max_bytes: 0 });
         for command in [all_slots(), small_blocks] {
@@ -163,6 +168,7 @@ proptest! {
             let now_ms = 1 + at as u64 / 3;
             match step {
                 Step::Apply(command) => {
+                    let command = with_receipts(command, &resident);
                     let expected = resident.apply(Stamp { now_ms }, &command, true);
                     let outcome = disk.without_reads(|| cold.apply(Stamp { now_ms }, &command, true));
                     prop_assert_eq!(format!("{:?}", outcome.effects), format!("{:?}", expected.effects));

@@ -2,6 +2,7 @@
 
 mod fairness;
 mod flow;
+mod jobs;
 mod large_ids;
 mod large_index;
 mod policies;
@@ -12,7 +13,9 @@ mod selection;
 mod timers;
 mod unacked;
 
-use crate::random::{any_command, any_group, any_key};
+pub(crate) use jobs::random::{any_workload, with_receipts};
+
+use crate::random::{any_group, any_key};
 use crate::support::*;
 use proptest::prelude::*;
 use weir_stream::delivery::*;
@@ -40,7 +43,9 @@ fn set_options(
     let (key, group) = (key("s"), key(group));
     command(match selection == SelectionChange::default() {
         true => DeliveryCommand::SetLimits { key, group, change, limits },
-        false => DeliveryCommand::SetSelection { key, group, change, limits, selection },
+        false => {
+            DeliveryCommand::SetSelection { key, group, change, limits, selection, jitter_percent: None }
+        }
     })
 }
 
@@ -251,7 +256,7 @@ pub(crate) fn any_delivery_command() -> impl Strategy<Value = Command> {
         3 => (any_key(), any_group(), change.clone(), prop::option::of(limits.clone()), selection).prop_map(
             |(key, group, change, limits, selection)| {
                 let limits = limits.unwrap_or_default();
-                command(DeliveryCommand::SetSelection { key, group, change, limits, selection })
+                command(DeliveryCommand::SetSelection { key, group, change, limits, selection, jitter_percent: None })
             },
         ),
         4 => (any_key(), any_group(), change.clone(), limits)
@@ -274,12 +279,14 @@ pub(crate) fn any_delivery_command() -> impl Strategy<Value = Command> {
 proptest! {
     #[test]
     fn the_leaders_work_ends_and_the_indexes_match_a_rebuilt_state(
-        steps in prop::collection::vec((prop_oneof![5 => any_command(), 1 => any_delivery_command()], 0..4u64), 1..300),
+        steps in any_workload(|command| {
+            prop::collection::vec((prop_oneof![5 => command, 1 => any_delivery_command()], 0..4u64), 1..300)
+        }),
     ) {
         let mut shard = Shard { machine: Machine::new(), now_ms: 1, effects: Vec::new() };
         shard.run(all_slots());
         for (command, ms) in steps {
-            shard.run(command);
+            shard.run(with_receipts(command, &shard.machine));
             if ms > 0 {
                 shard.lead(ms);
             }

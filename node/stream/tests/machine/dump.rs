@@ -1,7 +1,7 @@
 //! DUMP and RESTORE: payloads from other servers restore to the same values, and Weir's own keep all that the format
 //! can hold.
 
-use crate::random::any_command;
+use crate::delivery::{any_workload, with_receipts};
 use crate::support::*;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -351,11 +351,11 @@ proptest! {
 
     /// A payload holds everything, except a group's counter that is above the number of all entries.
     #[test]
-    fn dump_and_restore_round_trip(steps in prop::collection::vec(any_command(), 1..200)) {
+    fn dump_and_restore_round_trip(steps in any_workload(|command| prop::collection::vec(command, 1..200))) {
         let mut machine = Machine::new();
         machine.apply(Stamp { now_ms: 1 }, &all_slots(), true);
         for (at, command) in steps.iter().enumerate() {
-            machine.apply(Stamp { now_ms: 100 + at as u64 }, command, false);
+            machine.apply(Stamp { now_ms: 100 + at as u64 }, &with_receipts(command.clone(), &machine), false);
         }
         for name in ["s", "t", "{s}2"] {
             let name = Bytes::from_static(name.as_bytes());

@@ -1,7 +1,7 @@
 //! A poll that the leader does not log has the same effect as one that it logs.
 
-use crate::delivery::any_delivery_command;
-use crate::random::{any_command, any_stream_command};
+use crate::delivery::{any_delivery_command, any_workload, with_receipts};
+use crate::random::any_stream_command;
 use crate::support::*;
 use proptest::prelude::*;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, PolicyChange};
@@ -36,12 +36,15 @@ proptest! {
 
     #[test]
     fn an_empty_poll_only_sets_the_seen_time(
-        commands in prop::collection::vec(prop_oneof![any_command(), any_stream_command(), any_delivery_command()], 1..120),
+        commands in any_workload(|command| {
+            prop::collection::vec(prop_oneof![command, any_stream_command(), any_delivery_command()], 1..120)
+        }),
     ) {
         let mut shard = with_consumer();
         let own = [xreadgroup("g", "c", "s", ">"), xreadgroup_claim("g", "c", "s", 20)];
         for command in commands.into_iter().zip(own.into_iter().cycle()).flat_map(<[_; 2]>::from) {
             shard.wait_ms(3);
+            let command = with_receipts(command, &shard.machine);
             let (mut unlogged, now_ms) = (shard.machine.clone(), shard.now_ms.max(shard.machine.last_stamp_ms()));
             let reply = shard.machine.apply(Stamp { now_ms }, &command, true).reply;
             if !unlogged.is_empty_poll(now_ms, &command) {

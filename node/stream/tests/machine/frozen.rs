@@ -1,12 +1,15 @@
 //! Guards the log format and the outcome of apply, which all format levels share. Level 3 adds `Transfer`, level 4
 //! the variants after it, level 5 `RetainBytes` and `DiskUsage`, level 6 `Delivery`, level 7 `CorrectRules`, and
-//! level 8 `SwitchRules`, `InheritRules`, `SetSelection`, `Index`, and a standby's `Stage` and `History`.
+//! level 8 `SwitchRules`, `InheritRules`, `SetSelection`, `Index`, `Xtake`, `Xsettle`, `Replay`, `Jobs`, and a
+//! standby's `Stage` and `History`.
 //!
 //! If this file fails or stops compiling, replicas on different releases would diverge or crash. Do not record the log
 //! again: put the new behavior in a new variant, and propose it only at a new level (`weir_cluster::level`).
 
 use bytes::Bytes;
-use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, Repeat};
+use weir_stream::delivery::{
+    DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobRow, Repeat, SettleAction,
+};
 use weir_stream::receipt::ReplySource;
 use weir_stream::transfer::{Change, HistoryStep, Initial, LoadStep, Mode, StandbyStep, Transfer};
 use weir_stream::*;
@@ -25,12 +28,15 @@ frozen! {
         ExpireDue Exec SetOwnedSlots Configure Flush TouchConsumer Xcfgset Xidmprecord WithRefs Xdelex
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
-        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog;
+        Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
+        Xtake Xsettle;
+    SettleAction: Done Fail Fatal Silent Renew;
+    JobRow: Header Lease Error Payload LastTake Settled Expiry;
     HyperLogLogEdit: Add Merge CacheCount;
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
-        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index;
+        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index Replay;
     Rules: Original Corrected Level8;
-    DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey;
+    DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry;
     Repeat: Every Cron;
     FlowRecord: State Keys Rows RemoveKeys Remove Scheduler Lanes;
     FlowTable: Queued Started GroupUsage KeyUsage RankedQueued RankedStarted Grace;
@@ -89,7 +95,7 @@ frozen! {
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
         RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked Ledger Finished Skipped
-        TimedOut Flow Series Pages ExtendBlock KeepBlocks;
+        TimedOut Flow Series Pages ExtendBlock KeepBlocks Jobs;
     Initial: String Stream Hash Set SortedSet List;
 }
 

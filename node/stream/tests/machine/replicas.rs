@@ -1,5 +1,6 @@
 //! Same log, same state, on every node.
 
+use crate::delivery::{any_workload, with_receipts};
 use crate::random::{any_command, any_key};
 use crate::support::*;
 use proptest::prelude::*;
@@ -42,7 +43,7 @@ proptest! {
     /// then. All must end in the same state, and the clones must stay unchanged.
     #[test]
     fn replicas_agree_with_or_without_replies_and_snapshots(
-        steps in prop::collection::vec((any_command(), -1..3i64), 1..300),
+        steps in any_workload(|command| prop::collection::vec((command, -1..3i64), 1..300)),
         restored_at in 0..300usize,
         piece in 1..400usize,
     ) {
@@ -54,7 +55,7 @@ proptest! {
         let mut frozen: Vec<(Machine, u64)> = Vec::new();
         for (at, (command, passed)) in steps.iter().enumerate() {
             now_ms = now_ms.saturating_add_signed(*passed);
-            let batch = Batch { stamp: Stamp { now_ms }, commands: vec![command.clone()] };
+            let batch = Batch { stamp: Stamp { now_ms }, commands: vec![with_receipts(command.clone(), &answering)] };
             let encoded = bytes::Bytes::from(batch.encode());
             for bytes in [encoded.clone(), encoded.slice(..piece % encoded.len()), encoded.repeat(2).into()] {
                 prop_assert_eq!(Batch::decode_shared(&bytes), Batch::decode(&bytes));

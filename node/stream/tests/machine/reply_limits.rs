@@ -1,6 +1,6 @@
 //! Reply limits differ between nodes, so they must not influence the state.
 
-use crate::random::any_command;
+use crate::delivery::{any_workload, with_receipts};
 use crate::support::*;
 use proptest::prelude::*;
 use weir_stream::*;
@@ -114,7 +114,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn wrappers_hide_no_fact(commands in prop::collection::vec(any_command(), 1..50)) {
+    fn wrappers_hide_no_fact(commands in any_workload(|command| prop::collection::vec(command, 1..50))) {
         for command in commands {
             let cost = command.cost();
             for (outer, expected) in wrapped(&command).into_iter().zip(wrapped(&limited(command.clone()))) {
@@ -128,12 +128,12 @@ proptest! {
 
     #[test]
     fn a_reply_limit_neither_changes_the_state_nor_truncates_a_reply(
-        commands in prop::collection::vec(any_command(), 1..300),
+        commands in any_workload(|command| prop::collection::vec(command, 1..300)),
         bytes in 0..100usize,
     ) {
         let (mut limited, mut unlimited) = (Machine::new(), Machine::new());
         for (now_ms, command) in (1..).zip([all_slots()].iter().chain(&commands)) {
-            let stamp = Stamp { now_ms };
+            let (stamp, command) = (Stamp { now_ms }, &with_receipts(command.clone(), &unlimited));
             let reply = limited.apply_within(stamp, command, Some(ReplyLimit::strict(bytes)), false).reply;
             let full = unlimited.apply(stamp, command, true).reply;
             prop_assert!(is_complete_or_refused(&reply, &full), "{command:?}: {reply:?}");

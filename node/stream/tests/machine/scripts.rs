@@ -1,6 +1,6 @@
 //! A script that commits has the same effect as its speculative run on a copy of the state.
 
-use crate::random::any_command;
+use crate::delivery::{any_workload, with_receipts};
 use crate::support::*;
 use proptest::prelude::*;
 use weir_stream::*;
@@ -116,16 +116,19 @@ proptest! {
     /// leaves the same state as a transaction of its commands.
     #[test]
     fn a_committed_script_saw_the_replies_that_apply_gives(
-        before in prop::collection::vec(any_command(), 0..30),
-        tried in prop::collection::vec(any_command(), 1..8),
-        meanwhile in prop::collection::vec(any_command(), 0..3),
+        (before, tried, meanwhile) in any_workload(|command| (
+            prop::collection::vec(command.clone(), 0..30),
+            prop::collection::vec(command.clone(), 1..8),
+            prop::collection::vec(command, 0..3),
+        )),
     ) {
         let mut shard = Shard::new();
         shard.now_ms = 100;
         for command in before {
-            shard.run(command);
+            shard.run(with_receipts(command, &shard.machine));
         }
-        let tried: Vec<Command> = tried.into_iter().filter(is_for_scripts).collect();
+        let tried = tried.into_iter().filter(is_for_scripts);
+        let tried = Vec::from_iter(tried.map(|command| with_receipts(command, &shard.machine)));
         let run = |machine: &Machine| {
             let mut trial = Trial::new(machine.clone(), 100);
             let told: Vec<String> = tried.iter().map(|command| show(&trial.write(command.clone()))).collect();
@@ -135,7 +138,7 @@ proptest! {
         // The leader runs a script again after a switch of the rules.
         let keeps_rules = |command: &Command| !format!("{command:?}").contains("Rules");
         for command in meanwhile.into_iter().filter(keeps_rules).filter(|command| !matches!(command, Command::Configure(_))) {
-            shard.run(command);
+            shard.run(with_receipts(command, &shard.machine));
         }
         let mut twin = Shard { machine: shard.machine.clone(), now_ms: 100, effects: Vec::new() };
         if shard.run(script) == "OK" {

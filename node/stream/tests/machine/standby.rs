@@ -1,7 +1,7 @@
 //! A standby's shard: it equals its primary after each round, through breaks, and changes nothing by itself.
 
 use crate::cold::Disk;
-use crate::random::any_command;
+use crate::delivery::{any_workload, with_receipts};
 use crate::support::*;
 use crate::transfer::{contents, large_edit};
 use proptest::prelude::*;
@@ -159,6 +159,7 @@ fn play(pair: &mut Pair, steps: Vec<Step>) {
         match step {
             // The reply may refer to cold blocks, so it is not shown.
             Step::Write(command) => {
+                let command = with_receipts(command, &pair.primary.machine);
                 drop(pair.primary.machine.apply(Stamp { now_ms: pair.primary.now_ms }, &command, true))
             }
             Step::Round => drop(pair.round()),
@@ -177,8 +178,10 @@ proptest! {
 
     #[test]
     fn a_standby_equals_its_primary_through_breaks_and_then_behaves_the_same(
-        steps in prop::collection::vec(any_step(any_command()), 1..250),
-        later in prop::collection::vec(any_command(), 0..30),
+        (steps, later) in any_workload(|command| (
+            prop::collection::vec(any_step(command.clone()), 1..250),
+            prop::collection::vec(command, 0..30),
+        )),
         weight_max in 1..1000usize,
         proof in prop::sample::select(&[Proof::Versions, Proof::Contents, Proof::Nothing]),
         has_history in prop::bool::weighted(0.7),
@@ -196,6 +199,7 @@ proptest! {
         // Settings and rules belong to a cluster, and are not replicated to its standby.
         standby.run(Command::switch_rules(primary.machine.rules()));
         for command in later {
+            let command = with_receipts(command, &primary.machine);
             prop_assert_eq!(standby.run(command.clone()), primary.run(command));
         }
     }
@@ -213,8 +217,10 @@ proptest! {
 proptest! {
     #[test]
     fn no_command_changes_a_read_only_shard(
-        before in prop::collection::vec(any_command(), 0..40),
-        after in prop::collection::vec(any_command(), 1..40),
+        (before, after) in any_workload(|command| (
+            prop::collection::vec(command.clone(), 0..40),
+            prop::collection::vec(command, 1..40),
+        )),
         mode in prop_oneof![Just(Mode::Following), Just(Mode::Fenced(1))],
     ) {
         let mut shard = Shard::new();
@@ -223,7 +229,7 @@ proptest! {
         let expected = contents(&shard.keys());
         for command in after {
             shard.wait_ms(60_000);
-            shard.run(command);
+            shard.run(with_receipts(command, &shard.machine));
         }
         prop_assert_eq!(contents(&shard.keys()), expected);
         prop_assert_eq!(shard.machine.next_due_ms(), None);

@@ -1,6 +1,6 @@
 //! Slot migration and loads: what arrives equals what was sent, and every step is safe to repeat.
 
-use crate::random::any_command;
+use crate::delivery::{any_workload, with_receipts};
 use crate::support::*;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -65,13 +65,13 @@ pub(crate) fn contents(keys: &Slice) -> Vec<String> {
 }
 
 /// Runs each round of commands at the source, and stages the changes. Returns the destination after the handover.
-fn migrate(source: &mut Shard, rounds: Vec<Vec<Command>>, weight_max: usize) -> Shard {
+pub(crate) fn migrate(source: &mut Shard, rounds: Vec<Vec<Command>>, weight_max: usize) -> Shard {
     let (mut destination, mut sent, mut sequence) = (Shard::without_slots(), Slice::default(), 0);
     assert_eq!(source.step(offer(1)), "1");
     for commands in rounds {
         for command in commands {
             source.wait_ms(37);
-            source.run(command);
+            source.run(with_receipts(command, &source.machine));
         }
         let now = source.keys();
         for fragments in now.changes_since(&sent, weight_max).map(Result::unwrap) {
@@ -128,8 +128,10 @@ proptest! {
 
     #[test]
     fn a_copy_and_its_diffs_arrive_equal_and_behave_the_same(
-        rounds in prop::collection::vec(prop::collection::vec(any_command(), 0..60), 1..8),
-        later in prop::collection::vec(any_command(), 0..30),
+        (rounds, later) in any_workload(|command| (
+            prop::collection::vec(prop::collection::vec(command.clone(), 0..60), 1..8),
+            prop::collection::vec(command, 0..30),
+        )),
         weight_max in 1..1000usize,
     ) {
         let mut source = Shard::new();
@@ -138,6 +140,7 @@ proptest! {
         destination.run(Command::Configure(source.machine.settings()));
         destination.run(Command::switch_rules(source.machine.rules()));
         for command in later {
+            let command = with_receipts(command, &source.machine);
             prop_assert_eq!(destination.run(command.clone()), source.run(command));
         }
     }

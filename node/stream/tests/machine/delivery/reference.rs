@@ -5,10 +5,11 @@
 mod model;
 mod steps;
 
+use super::jobs::xinfo_entry;
 use super::random::Random;
 use super::{command, sweep, values};
 use crate::support::*;
-use model::{GroupStep, Limits, Model, Name, Policy, Step, list};
+use model::{GroupStep, Limits, Model, Name, Policy, Step, list, show_entries, text};
 use steps::command_of;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, Rules};
 use weir_stream::transfer::{Slice, SlotSet};
@@ -72,7 +73,9 @@ impl Run {
             _ => {}
         }
         let reply = shard.run(command_of(step, &self.model, &shard.machine));
-        same("reply", if reply.starts_with('!') { "!" } else { &reply }, &expected)?;
+        if !(expected.starts_with('!') && reply.starts_with(&expected)) {
+            same("reply", reply, expected)?;
+        }
         while let Some(admission) = shard.admissions().pop() {
             shard.run(admission);
         }
@@ -130,10 +133,15 @@ impl Run {
 
     fn compare(&mut self) -> Result<(), String> {
         let Run { shard, model, .. } = self;
-        same("entries", shard.ask(whole("s")), model.show(model.entries.keys()))?;
+        same("entries", shard.ask(whole("s")), show_entries(model.entries.iter()))?;
         let timers = DeliveryQuery::Timers { key: key("s"), from_ms: 0, count: u64::MAX };
         same("timers", shard.ask(Query::Delivery(timers)), model.show_timers())?;
-        for group in model.groups.keys() {
+        for (group, state) in &model.groups {
+            let held = state.pending.keys().chain(&state.flow.dead);
+            for ids in [Vec::from_iter(held), Vec::from_iter(model.entries.keys())] {
+                let id = ids.get(model.steps as usize % (ids.len() + 1)).map_or(model.last_id, |id| **id);
+                same("entry", shard.ask(xinfo_entry(group, &text(id))), model.show_entry(group, id))?;
+            }
             same("pending", shard.ask(pending_rows("s", group)), model.show_pending(group))?;
             let (shown, expected) = (shard.counters(group), model.counters(group));
             same("counters", expected.map(|(name, _)| (name, shown(name))), expected)?;
@@ -250,6 +258,20 @@ fn the_rules_of_level_8_agree_with_the_reference_model() {
 fn the_order_of_a_backlog_agrees_with_the_reference_model() {
     for_each_seed(|seed| {
         assert_agrees(Rules::Level8, seed, |at| with_backlog(seed, at, true), keeps_backlog)
+    });
+}
+
+#[test]
+fn workers_with_receipts_agree_with_the_reference_model() {
+    let uses_receipts = |step: &Step| match step {
+        Step::In("g", step) => !matches!(
+            step,
+            GroupStep::Read { .. } | GroupStep::Ack(_) | GroupStep::Nack(..) | GroupStep::SetPolicy(_)
+        ),
+        step => matches!(step, Step::Wait(..=50) | Step::Delete(_) | Step::Trim(_) | Step::RetainUnacked(_)),
+    };
+    for_each_seed(|seed| {
+        assert_agrees(Rules::Level8, seed, |at| with_backlog(seed, at, true), uses_receipts)
     });
 }
 

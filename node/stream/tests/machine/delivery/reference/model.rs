@@ -1,12 +1,15 @@
 //! What `docs/retries.md` promises for one stream, written without indexes and without any code of the server.
 
 mod flow;
+mod jobs;
 mod level7;
 mod report;
 mod turns;
 
 use flow::{Flow, PARKED};
 pub(super) use flow::{Limits, Selection};
+use jobs::Jobs;
+pub(super) use jobs::{JobStep, Settle};
 use std::collections::BTreeMap;
 
 pub(super) type Id = (u64, u64);
@@ -95,6 +98,7 @@ pub(super) enum GroupStep {
         id: Id,
         last: Id,
     },
+    Job(JobStep),
 }
 
 #[derive(Clone, Default)]
@@ -119,6 +123,7 @@ pub(super) struct Group {
     seen: BTreeMap<Name, u64>,
     policy: Option<Policy>,
     pub(super) flow: Flow,
+    pub(super) jobs: Jobs,
     turns: u64,
     redelivered: u64,
     dead_lettered: u64,
@@ -126,7 +131,7 @@ pub(super) struct Group {
 }
 
 pub(super) struct Entry {
-    value: u64,
+    pub(super) value: u64,
     finished: bool,
 }
 
@@ -168,6 +173,10 @@ pub(super) fn list(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.collect::<Vec<_>>().join(" "))
 }
 
+pub(super) fn show_entries<'a>(entries: impl Iterator<Item = (&'a Id, &'a Entry)>) -> String {
+    Vec::from_iter(entries.map(|(id, entry)| format!("{} {}", text(*id), fields(entry.value)))).join(", ")
+}
+
 fn flag(value: bool) -> String {
     u8::from(value).to_string()
 }
@@ -185,6 +194,7 @@ impl Group {
     }
 
     fn deliver(&mut self, id: Id, consumer: Name, deliveries: u64, now: u64) {
+        self.jobs.make_stale(id);
         self.pending.insert(id, Row { owner: Some(consumer), deliveries, at: now, ..Row::default() });
     }
 
@@ -218,6 +228,7 @@ impl Group {
         let Some(row) = self.pending.get(&id).cloned() else {
             return false;
         };
+        self.jobs.make_stale(id);
         let deliveries = match mode {
             "silent" => row.deliveries.saturating_sub(1),
             "fatal" if self.policy.is_none() => FATAL,
@@ -243,6 +254,7 @@ impl Group {
             }
         }
         self.pending.values_mut().for_each(|row| _ = row.timed_out_at.take_if(|at| *at == name));
+        self.jobs.live.retain(|_, consumer| *consumer != name);
         self.seen.remove(name);
         owned.len()
     }
@@ -343,6 +355,7 @@ impl Group {
         for id in stream.iter().filter(|id| **id > cursor).take(left.min(self.room(self.pending.len()))) {
             self.cursor = *id;
             self.flow.count_delivery(*id, now);
+            self.jobs.make_stale(*id);
             ids.push(*id);
             if !noack {
                 self.deliver(*id, consumer, 1, now);
@@ -366,7 +379,7 @@ impl Group {
 }
 
 impl Model {
-    /// Runs a step and all work that is then due. Returns the step's reply, or `!` for any error.
+    /// Runs a step and all work that is then due. Returns the step's reply, or the start of its error.
     pub(super) fn run(&mut self, step: &Step) -> String {
         self.steps += 1;
         let reply = self.command(step);
@@ -468,11 +481,13 @@ impl Model {
             }
             GroupStep::Read { consumer, count, noack } => {
                 let ids = group.read(&stream, consumer, count as usize, noack, now);
-                ids.iter().for_each(|id| self.entries.get_mut(id).unwrap().finished |= noack);
+                ids.iter()
+                    .for_each(|id| _ = self.entries.entry(*id).and_modify(|entry| entry.finished |= noack));
+                let entries = ids.iter().map(|id| (id, group.jobs.entry(&self.entries, *id).unwrap()));
                 return if ids.is_empty() {
                     "nil-array".into()
                 } else {
-                    format!("s: {}", self.show(ids.iter()))
+                    format!("s: {}", show_entries(entries))
                 };
             }
             GroupStep::Ack(ref ids) => {
@@ -488,7 +503,9 @@ impl Model {
                 return "[1]".into();
             }
             GroupStep::Nack(id, mode) => return flag(group.nack(id, mode, now)),
+            GroupStep::Job(ref step) => return self.job_command(name, step),
             GroupStep::Replay(id) => {
+                group.jobs.make_stale(id);
                 match group.pending.get_mut(&id) {
                     None if !stream.contains(&id) || group.flow.queued.contains(&id) => {
                         return flag(false);
@@ -513,7 +530,7 @@ impl Model {
                     Some(row) => !row.exhausted && group.may_retry(id),
                     None => !group.flow.is_indexed() && !group.holds(id),
                 };
-                if !(stream.contains(&id) || is_heartbeat && group.is_keyed()) {
+                if !(group.jobs.entry(&self.entries, id).is_some() || is_heartbeat && group.is_keyed()) {
                     group.dropped += u64::from(group.pending.remove(&id).is_some());
                 } else if is_heartbeat || is_allowed && may_start() {
                     if !is_heartbeat {
@@ -585,11 +602,11 @@ impl Model {
         for (name, group) in &mut self.groups {
             let moves = group.policy.as_ref().is_some_and(|policy| policy.dead_letter);
             for (id, Row { deliveries, reason, .. }) in group.rows(|row| moves && row.exhausted) {
-                let entry = self.entries.get_mut(&id).unwrap();
-                let origin =
-                    format!("{} dead-stream s dead-group {name} dead-id {}", fields(entry.value), text(id));
+                let mut own = fields(group.jobs.entry(&self.entries, id).unwrap().value);
+                own.extend(group.jobs.errors.get(&id).map(|error| format!(" dead-error {error}")));
+                let origin = format!("{own} dead-stream s dead-group {name} dead-id {}", text(id));
                 self.letters.push(format!("{origin} dead-deliveries {deliveries} dead-reason {reason}"));
-                entry.finished = true;
+                self.entries.entry(id).and_modify(|entry| entry.finished = true);
                 group.pending.remove(&id);
                 group.flow.dead_letter(id);
                 group.dead_lettered += 1;
@@ -612,9 +629,12 @@ impl Model {
             self.entries.retain(|id, _| id.0 + age >= self.now);
         }
         for group in self.groups.values_mut().filter(|group| group.policy.is_some()) {
-            let is_gone = |id: &Id, row: &mut Row| row.owner.is_none() && !self.entries.contains_key(id);
+            let is_gone = |id: &Id, row: &mut Row| {
+                row.owner.is_none() && group.jobs.entry(&self.entries, *id).is_none()
+            };
             group.dropped += group.pending.extract_if(.., is_gone).count() as u64;
         }
+        self.groups.values_mut().for_each(|group| group.jobs.keep_only(&group.pending));
         // An entry that all groups need again is unfinished, even if their filters then reject it.
         for (id, entry) in &mut self.entries {
             entry.finished &= self.retain_unacked || !self.groups.values().all(|group| group.needs(*id));
@@ -625,12 +645,6 @@ impl Model {
                 self.entries.remove(&id);
             }
         }
-    }
-
-    pub(super) fn show<'a>(&self, ids: impl Iterator<Item = &'a Id>) -> String {
-        ids.map(|id| format!("{} {}", text(*id), fields(self.entries[id].value)))
-            .collect::<Vec<_>>()
-            .join(", ")
     }
 
     pub(super) fn show_timers(&self) -> String {
@@ -645,7 +659,7 @@ impl Model {
     }
 
     /// The counters of XINFO POLICY.
-    pub(super) fn counters(&self, group: Name) -> [(Name, u64); 6] {
+    pub(super) fn counters(&self, group: Name) -> [(Name, u64); 7] {
         let none = Group::default();
         let group = self.groups.get(group).filter(|group| group.policy.is_some()).unwrap_or(&none);
         let count =
@@ -658,6 +672,7 @@ impl Model {
             ("dead-lettered", group.dead_lettered),
             ("dropped", group.dropped),
             ("skipped", skipped as u64),
+            ("replayed", group.jobs.payloads.len() as u64),
         ]
     }
 }

@@ -1,12 +1,16 @@
 //! Random steps for the model, and the commands that they stand for.
 
-use super::model::{GroupStep, Id, Limits, Model, Name, Policy, Selection, Step, fields, text};
+use super::model::{
+    GroupStep, Id, JobStep, Limits, Model, Name, Policy, Selection, Settle, Step, fields, text,
+};
+use crate::delivery::jobs::{replay, settling, xsettle, xtake};
 use crate::delivery::random::Random;
 use crate::delivery::{command, filter, retain_unacked, set_options};
 use crate::dump::{dump, restore};
 use crate::support::*;
 use weir_stream::delivery::{
-    Cron, DeliveryCommand, LimitsChange, PolicyChange, Rate, Repeat, SelectionChange,
+    Cron, DeliveryCommand, JobReceipt, LimitsChange, PolicyChange, Rate, Repeat, SelectionChange,
+    SettleAction, Xsettle,
 };
 use weir_stream::*;
 
@@ -55,6 +59,9 @@ impl Random {
     fn group_step(&mut self, model: &Model, group: Name) -> GroupStep {
         let consumer = self.pick(&["a", "a", "b", "c"]);
         let key = self.pick(&[None, Some("0"), Some("1"), Some("2")]);
+        if model.is_level8 && self.below(3) == 0 {
+            return GroupStep::Job(self.job_step(model, group, consumer));
+        }
         match self.below(58) {
             0..3 => GroupStep::SetPolicy((self.below(4) > 0).then(|| self.policy(model.is_level8))),
             3 | 4 => GroupStep::SetId(self.id(model)),
@@ -71,6 +78,44 @@ impl Random {
             52 | 53 => GroupStep::Pause { key, ms: self.pick(&[None, Some(9), Some(10), Some(60)]) },
             54 | 55 => GroupStep::Resume(key),
             _ => GroupStep::Claim { consumer, id: self.pending(model, group), last: self.id(model) },
+        }
+    }
+
+    fn job_step(&mut self, model: &Model, group: Name, consumer: Name) -> JobStep {
+        let (has_receipts, token) =
+            (!model.groups[group].jobs.issued.is_empty(), self.pick(&[None, Some("t"), Some("u")]));
+        let id = if self.below(2) == 0 { self.id(model) } else { self.pending(model, group) };
+        match self.below(16) {
+            0..6 if has_receipts => JobStep::Settle(self.settle(model, group)),
+            6..9 if has_receipts => {
+                JobStep::Commit { guard: self.settle(model, group), fails: self.below(4) == 0 }
+            }
+            // A replay has the fields of its original. IDs that XSETID could free for another entry are left out.
+            9 | 10 if id.0 < model.now || id > model.last_id => {
+                JobStep::Replay(id, model.entries.get(&id).map_or(model.steps, |entry| entry.value))
+            }
+            _ => JobStep::Take { consumer, count: 1 + self.below(4), token },
+        }
+    }
+
+    /// Most of its receipts are live, and the others recent.
+    fn settle(&mut self, model: &Model, group: Name) -> Settle {
+        let jobs = &model.groups[group].jobs;
+        let live = Vec::from_iter(jobs.live.keys().copied());
+        let recent = &jobs.issued[jobs.issued.len().saturating_sub(8)..];
+        let receipts = (0..self.pick(&[1, 1, 2, 3])).map(|_| match live.is_empty() || self.below(4) == 0 {
+            true => self.pick(recent),
+            false => self.pick(&live),
+        });
+        let receipts = receipts.collect();
+        let action = self.pick(&["done", "done", "fail", "fail", "silent", "fatal", "renew", "renew"]);
+        let delay = self.pick(&[None, None, Some(0), Some(9), Some(10), Some(200)]);
+        let error = self.pick(&[None, Some("refused"), Some("timeout"), Some("")]);
+        Settle {
+            action,
+            delay: delay.filter(|_| matches!(action, "fail" | "silent")),
+            error: error.filter(|_| !matches!(action, "done" | "renew")),
+            receipts,
         }
     }
 
@@ -158,7 +203,7 @@ pub(super) fn command_of(step: &Step, model: &Model, machine: &Machine) -> Comma
         Step::Cancel(token) => command(DeliveryCommand::Cancel { key: s, token: key(token) }),
         Step::Create(group, id) => xgroup_create("s", group, &text(id)),
         Step::Destroy(group) => xgroup("s", group, GroupChange::Destroy),
-        Step::In(group, ref step) => group_command(group, step),
+        Step::In(group, ref step) => group_command(group, step, &fields),
         Step::AddOnce(name) => {
             let id = AddId::Once(Box::new(Idempotent { producer: key("p"), iid: key(&name.to_string()) }));
             Command::Xadd(Xadd {
@@ -174,8 +219,36 @@ pub(super) fn command_of(step: &Step, model: &Model, machine: &Machine) -> Comma
     }
 }
 
-fn group_command(group: Name, step: &GroupStep) -> Command {
+fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
+    let action = match settle.action {
+        "done" => SettleAction::Done,
+        "fail" => SettleAction::Fail,
+        "fatal" => SettleAction::Fatal,
+        "silent" => SettleAction::Silent,
+        _ => SettleAction::Renew,
+    };
+    let receipts =
+        Vec::from_iter(settle.receipts.iter().map(|&(id, fence)| JobReceipt { id: entry_id(id), fence }));
+    let (group, delay_ms, error) = (key(group), settle.delay, settle.error.map(key));
+    xsettle(Xsettle { group, guard, delay_ms, error, ..settling(action, &receipts) })
+}
+
+fn job_command(group: Name, step: &JobStep, new_fields: &str) -> Command {
     match *step {
+        JobStep::Take { consumer, count, token } => xtake(group, consumer, count, token),
+        JobStep::Settle(ref settle) => settle_command(group, settle, false),
+        JobStep::Commit { ref guard, fails } => {
+            let mut commands = vec![settle_command(group, guard, true), xadd("s", "*", new_fields)];
+            commands.extend(fails.then(|| xgroup_create("s", group, "0")));
+            exec(commands)
+        }
+        JobStep::Replay(id, value) => replay(group, &text(id), &fields(value)),
+    }
+}
+
+fn group_command(group: Name, step: &GroupStep, new_fields: &str) -> Command {
+    match *step {
+        GroupStep::Job(ref step) => job_command(group, step, new_fields),
         GroupStep::SetPolicy(ref policy) => {
             let policy = policy.as_ref();
             let change = PolicyChange {

@@ -122,6 +122,14 @@ impl Flow {
         self.keys.entry(key.clone()).or_insert(new).lanes.entry(level).or_insert(Lane { turn, passed: 0 });
     }
 
+    /// Gives an entry its key and level.
+    pub(super) fn place(&mut self, id: Id, entry: Option<&Entry>, now: u64) {
+        let (key, level) = (value_of(entry, self.limits.field), self.selection.level_of(entry));
+        self.add_lane(&key, level, now);
+        self.key_of.insert(id, key);
+        self.level_of.insert(id, level);
+    }
+
     pub(super) fn of<'a>(&self, key: &Key, ids: impl IntoIterator<Item = &'a Id>) -> Vec<Id> {
         ids.into_iter().copied().filter(|id| self.key_of.get(id) == Some(key)).collect()
     }
@@ -265,11 +273,7 @@ impl Group {
         self.cursor = new.last().copied().unwrap_or(self.cursor);
         for id in (&held - &flow.queued).iter().chain(&flow.queued.clone()) {
             if !flow.key_of.contains_key(id) {
-                let entry = entries.get(id);
-                let (key, level) = (value_of(entry, flow.limits.field), flow.selection.level_of(entry));
-                flow.add_lane(&key, level, now);
-                flow.key_of.insert(*id, key);
-                flow.level_of.insert(*id, level);
+                flow.place(*id, self.jobs.entry(entries, *id), now);
             }
         }
     }

@@ -1,0 +1,252 @@
+//! What receipts, tokens, guards, error texts and replays to one group promise.
+
+use super::flow::PARKED;
+use super::{Entry, FATAL, Group, Id, Model, Name, Row, TOKEN_LIFETIME_MS, fields, flag, list, text};
+use std::collections::BTreeMap;
+
+/// An ID and a fence.
+pub(crate) type Receipt = (Id, u64);
+
+#[derive(Debug, Clone)]
+pub(crate) enum JobStep {
+    Take {
+        consumer: Name,
+        count: u64,
+        token: Option<Name>,
+    },
+    Settle(Settle),
+    /// XSETTLE GUARD and XADD in a transaction, which may end with a command that fails.
+    Commit {
+        guard: Settle,
+        fails: bool,
+    },
+    /// XGROUP REPLAY with the fields of this value.
+    Replay(Id, u64),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Settle {
+    pub(crate) action: Name,
+    pub(crate) delay: Option<u64>,
+    pub(crate) error: Option<Name>,
+    pub(crate) receipts: Vec<Receipt>,
+}
+
+#[derive(Default)]
+pub(crate) struct Jobs {
+    /// All receipts so far, in order.
+    pub(crate) issued: Vec<Receipt>,
+    /// The consumer of each live receipt.
+    pub(crate) live: BTreeMap<Receipt, Name>,
+    /// The action that ended each attempt, and its time.
+    settled: BTreeMap<Receipt, (Name, u64)>,
+    /// Each consumer's last token, with its jobs.
+    tokens: BTreeMap<Name, (Name, Vec<Receipt>)>,
+    pub(super) errors: BTreeMap<Id, Name>,
+    pub(super) payloads: BTreeMap<Id, Entry>,
+}
+
+impl Jobs {
+    pub(super) fn make_stale(&mut self, id: Id) {
+        self.live.retain(|receipt, _| receipt.0 != id);
+    }
+
+    /// Forgets the entries that are no longer pending.
+    pub(super) fn keep_only(&mut self, pending: &BTreeMap<Id, Row>) {
+        self.live.retain(|(id, _), _| pending.contains_key(id));
+        self.errors.retain(|id, _| pending.contains_key(id));
+        self.payloads.retain(|id, _| pending.contains_key(id));
+    }
+
+    /// The entry as the group sees it.
+    pub(super) fn entry<'a>(&'a self, entries: &'a BTreeMap<Id, Entry>, id: Id) -> Option<&'a Entry> {
+        self.payloads.get(&id).or_else(|| entries.get(&id))
+    }
+
+    fn issue(&mut self, id: Id, consumer: Name, now: u64) -> Receipt {
+        let receipt = (id, self.issued.last().map_or(0, |last| last.1 + 1).max(now * 1024));
+        self.issued.push(receipt);
+        self.live.insert(receipt, consumer);
+        receipt
+    }
+
+    fn is_repeat(&self, receipt: Receipt, action: Name, now: u64) -> bool {
+        self.settled.get(&receipt).is_some_and(|(was, at)| *was == action && now < at + TOKEN_LIFETIME_MS)
+    }
+}
+
+impl Group {
+    /// ACKWAIT, or a shorter CONSUMERTTL.
+    fn lease(&self) -> Option<u64> {
+        let policy = self.policy.as_ref().filter(|policy| policy.ack_wait > 0)?;
+        [policy.ack_wait, policy.consumer_ttl].into_iter().filter(|ms| *ms > 0).min()
+    }
+
+    fn renew(&mut self, receipt @ (id, _): Receipt, now: u64) -> bool {
+        let Some(&consumer) = self.jobs.live.get(&receipt) else {
+            return false;
+        };
+        let Row { owner, deliveries, exhausted, .. } = self.pending[&id];
+        if owner.is_none() && (exhausted || !self.may_start(id) || !self.may_retry(id)) {
+            return false;
+        }
+        self.pending.insert(id, Row { owner: Some(consumer), deliveries, at: now, ..Row::default() });
+        self.seen.insert(consumer, now);
+        true
+    }
+
+    /// FAIL, FATAL or SILENT.
+    fn give_back(&mut self, id: Id, action: Name, delay: Option<u64>, now: u64) {
+        let (row, has_policy) = (self.pending[&id].clone(), self.policy.is_some());
+        let row = match (action, delay) {
+            // The timeout has already counted as this attempt's failure.
+            ("fail", None) if row.owner.is_none() => return,
+            ("fail", _) if row.exhausted => return,
+            ("fail", None) if has_policy => self.fail(id, "nack", now),
+            ("fail", _) => self.release(id, row.deliveries, "nack", now),
+            ("silent", _) => self.release(id, row.deliveries - 1, "nack", now),
+            _ if has_policy => self.release(id, row.deliveries, "fatal", now),
+            _ => self.release(id, FATAL, "nack", now),
+        };
+        if let Some(delay @ 1..) = delay.filter(|_| has_policy && !row.exhausted) {
+            row.at += delay + 1;
+        }
+    }
+
+    /// The error of a guard that does not pass.
+    fn guard_error(&mut self, guard: &Settle, now: u64) -> Option<Name> {
+        let before = (self.pending.clone(), self.seen.clone());
+        let passes = guard.receipts.iter().all(|receipt| match guard.action {
+            "renew" => self.renew(*receipt, now),
+            _ => self.jobs.live.contains_key(receipt),
+        });
+        (self.pending, self.seen) = before;
+        let is_repeat = guard.receipts.iter().all(|receipt| self.jobs.is_repeat(*receipt, guard.action, now));
+        (!passes).then_some(if is_repeat { "!SETTLED" } else { "!STALE" })
+    }
+}
+
+impl Model {
+    pub(super) fn job_command(&mut self, name: Name, step: &JobStep) -> String {
+        match *step {
+            JobStep::Take { consumer, count, token } => self.take(name, consumer, count as usize, token),
+            JobStep::Settle(ref settle) => self.settle_receipts(name, settle),
+            JobStep::Commit { ref guard, fails } => {
+                let error = self.groups.get_mut(name).unwrap().guard_error(guard, self.now);
+                if let Some(error) = error.or_else(|| fails.then_some("!EXECABORT")) {
+                    return error.into();
+                }
+                let verdicts = self.settle_receipts(name, guard);
+                self.settle();
+                format!("[{verdicts} {}]", text(self.append(self.steps)))
+            }
+            JobStep::Replay(id, value) => self.replay(name, id, Entry { value, finished: false }),
+        }
+    }
+
+    fn take(&mut self, name: Name, consumer: Name, count: usize, token: Option<Name>) -> String {
+        let (group, entries, now) = (self.groups.get_mut(name).unwrap(), &self.entries, self.now);
+        let Some(lease) = group.lease() else {
+            return "!ERR".into();
+        };
+        let repeated = group.jobs.tokens.get(consumer).filter(|last| Some(last.0) == token);
+        let mut receipts = repeated.map(|last| last.1.clone()).unwrap_or_default();
+        receipts
+            .retain(|receipt| group.jobs.entry(entries, receipt.0).is_some() && group.renew(*receipt, now));
+        if receipts.is_empty() {
+            let mut ids = group.read(&Vec::from_iter(entries.keys().copied()), consumer, count, false, now);
+            if ids.is_empty() {
+                return "nil-array".into();
+            }
+            ids.sort();
+            receipts = ids.into_iter().map(|id| group.jobs.issue(id, consumer, now)).collect();
+            group.jobs.tokens.extend(token.map(|token| (consumer, (token, receipts.clone()))));
+        }
+        list(receipts.into_iter().map(|(id, fence)| {
+            let (attempt, error) =
+                (group.pending[&id].deliveries, group.jobs.errors.get(&id).unwrap_or(&"nil"));
+            let (fields, id) = (fields(group.jobs.entry(entries, id).unwrap().value), text(id));
+            let head = format!("id={id} receipt={id}:{fence} attempt={attempt} lease={lease}");
+            format!("{{{head} error={error} fields=[{fields}]}}")
+        }))
+    }
+
+    fn settle_receipts(&mut self, name: Name, settle: &Settle) -> String {
+        list(settle.receipts.iter().map(|receipt| self.settle_receipt(name, settle, *receipt).into()))
+    }
+
+    fn settle_receipt(&mut self, name: Name, settle: &Settle, receipt @ (id, _): Receipt) -> Name {
+        let (group, now) = (self.groups.get_mut(name).unwrap(), self.now);
+        if settle.action == "renew" {
+            return if group.renew(receipt, now) { "ok" } else { "stale" };
+        }
+        let Some(consumer) = group.jobs.live.remove(&receipt) else {
+            return if group.jobs.is_repeat(receipt, settle.action, now) { "repeat" } else { "stale" };
+        };
+        group.seen.insert(consumer, now);
+        group.jobs.settled.insert(receipt, (settle.action, now));
+        group.jobs.errors.extend(settle.error.map(|error| (id, error)));
+        group.jobs.errors.retain(|_, error| !error.is_empty());
+        match settle.action {
+            "done" => _ = self.ack(name, id),
+            action => group.give_back(id, action, settle.delay, now),
+        }
+        "ok"
+    }
+
+    fn replay(&mut self, name: Name, id: Id, payload: Entry) -> String {
+        let is_finished = matches!(self.state(name, id), "dead" | "finished" | "gone");
+        let group = self.groups.get_mut(name).unwrap();
+        if group.policy.is_none() || id > self.last_id {
+            return "!ERR".into();
+        }
+        if is_finished {
+            group.flow.dead.remove(&id);
+            if group.flow.is_indexed() {
+                group.flow.place(id, Some(&payload), self.now);
+            }
+            group.jobs.payloads.insert(id, payload);
+            group.release(id, 0, "nack", self.now);
+        }
+        flag(is_finished)
+    }
+
+    fn state(&self, name: Name, id: Id) -> Name {
+        let group = &self.groups[name];
+        match group.pending.get(&id) {
+            Some(Row { owner: Some(_), .. }) => "running",
+            Some(Row { exhausted: true, .. }) => "exhausted",
+            Some(_) => "retrying",
+            None if group.flow.dead.contains(&id) => "dead",
+            None if !self.entries.contains_key(&id) => "gone",
+            None if group.needs(id) => "waiting",
+            None => "finished",
+        }
+    }
+
+    /// The reply to XINFO ENTRY.
+    pub(crate) fn show_entry(&self, name: Name, id: Id) -> String {
+        let (group, state) = (&self.groups[name], self.state(name, id));
+        let (row, flow) = (group.pending.get(&id).cloned().unwrap_or_default(), &group.flow);
+        let until = match state {
+            "running" => group.lease().map(|lease| row.at + lease),
+            "retrying" => Some(row.at).filter(|at| (self.now + 1..PARKED).contains(at)),
+            _ => None,
+        };
+        let key = flow.key_of.get(&id);
+        let priority = key.and(flow.selection.priority_field).map(|_| flow.level_of[&id]);
+        format!(
+            "{{state={state} owner={} attempt={} until={} key={} priority={} error={}}}",
+            or_nil(row.owner),
+            row.deliveries,
+            or_nil(until),
+            or_nil(key.cloned().flatten()),
+            or_nil(priority),
+            or_nil(group.jobs.errors.get(&id)),
+        )
+    }
+}
+
+fn or_nil(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "nil".into(), |value| value.to_string())
+}
