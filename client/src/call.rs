@@ -7,6 +7,7 @@ use crate::nodes::Lent;
 use crate::router::Router;
 use bytes::Bytes;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use weir_env::time::{Instant, sleep_until, timeout_at};
 use weir_resp::{ErrorKind, Value};
@@ -292,8 +293,28 @@ impl<'a> Call<'a> {
 
     fn finish(&self, values: Vec<Value>) -> Result<Vec<Value>, Error> {
         match values.last() {
+            Some(Value::Error(_)) if self.unit.guarded => self.guard_error(&values).map_or(Ok(values), Err),
             Some(Value::Error(text)) => Err(self.end(rejected(text))),
             _ => Ok(values),
+        }
+    }
+
+    /// Returns the error of a guarded transaction that did not run, or `None` if the guard's reply is conclusive.
+    fn guard_error(&self, values: &[Value]) -> Option<Error> {
+        // If a command was rejected while it was queued, `EXEC` does not repeat the reason.
+        let (at, text) = values.iter().enumerate().find_map(|(at, value)| Some((at, value.error()?)))?;
+        let error = rejected(text);
+        if at == 0 && self.unit.repeat != Repeat::Read {
+            self.inner.multi_allowed.store(false, Ordering::Relaxed);
+            return Some(Error::unknown(format!(
+                "MULTI failed, so its commands may have run unguarded: {error}"
+            )));
+        }
+        match error.server().map(ServerError::kind) {
+            Some(ErrorKind::Settled) => None,
+            // After a lost reply, the group may have committed the transaction and forgotten its receipts.
+            Some(ErrorKind::Stale) if self.doubtful.is_none() => None,
+            _ => Some(self.end(error)),
         }
     }
 }

@@ -165,6 +165,7 @@ impl Cmd {
             repeat: self.repeat,
             block: self.block,
             on_noscript: self.on_noscript.clone(),
+            guarded: false,
         }
     }
 }
@@ -180,6 +181,8 @@ pub(crate) struct Unit {
     pub(crate) repeat: Repeat,
     pub(crate) block: Option<Duration>,
     pub(crate) on_noscript: Option<Arc<Cmd>>,
+    /// Whether this is a guarded transaction, for which `SETTLED` and `STALE` are results rather than errors.
+    pub(crate) guarded: bool,
 }
 
 impl Unit {
@@ -202,7 +205,16 @@ impl Unit {
             };
         }
         Args::default().push("EXEC").encode(&mut frame);
-        Unit { name, frame: frame.into(), replies, target, repeat, block: None, on_noscript: None }
+        Unit {
+            name,
+            frame: frame.into(),
+            replies,
+            target,
+            repeat,
+            block: None,
+            on_noscript: None,
+            guarded: false,
+        }
     }
 
     /// Returns the slot to route to, or [`Error::CrossSlot`] if the keys are in different slots.

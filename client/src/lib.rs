@@ -50,7 +50,8 @@
 //!   It has typed methods for streams and basic key commands, and [`Client::raw`] for other commands.
 //! - [`Producer`] appends entries exactly once and in order.
 //! - [`Worker`] runs a handler for each entry of a consumer group. It retries failures and claims the
-//!   entries of crashed consumers.
+//!   entries of crashed consumers. With [`Delivery::attach`], a handler's writes commit exactly once.
+//! - [`Client::xtake`] and [`Client::xsettle`] take and settle jobs by receipt, for your own consumer loop.
 //! - [`Topic`] partitions entries by key across several streams, and divides the partitions among the
 //!   members of a group.
 //! - [`Client::read_many`] and [`Client::consume_many`] merge streams from different shards.
@@ -128,11 +129,12 @@ mod tests;
 pub use arg::{AsBytes, AsText, ToArg};
 pub use client::{Call, Client};
 pub use commands::{
-    Add, AddId, AutoClaimed, Claimed, ConsumerInfo, Due, EntryFilter, Eval, ExpireIf, FlowInfo, GroupInfo,
-    GroupStart, KeyInfo, Nack, OnDead, PendingEntry, PendingSummary, Policy, PolicyInfo, Rate, Raw,
-    Recurrence, Refs, Removal, Retention, Scan, Script, Set, SetRetention, StreamInfo, Timer, Transaction,
-    Trim, WaitReason, Watch, XAdd, XAutoClaim, XClaim, XClaimIds, XGroupPause, XGroupResume, XPending,
-    XRange, XRead, XReadGroup, XReadGroupClaim, XSchedule, XScheduleList,
+    Add, AddId, AutoClaimed, Claimed, ConsumerInfo, Due, EntryFilter, EntryInfo, EntryState, Eval, ExpireIf,
+    FlowInfo, GroupInfo, GroupStart, Guarded, KeyInfo, Nack, OnDead, PendingEntry, PendingSummary, Policy,
+    PolicyInfo, Rate, Raw, Receipt, Recurrence, Refs, Removal, Retention, Scan, Script, Set, SetRetention,
+    Settle, Settled, StreamInfo, TakenJob, Timer, Transaction, Trim, WaitReason, Watch, XAdd, XAutoClaim,
+    XClaim, XClaimIds, XGroupPause, XGroupResume, XPending, XRange, XRead, XReadGroup, XReadGroupClaim,
+    XSchedule, XScheduleList, XSettle, XTake,
 };
 pub use entry::{Entry, EntryId};
 pub use error::{Error, Fate, ServerError};

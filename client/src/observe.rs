@@ -44,6 +44,8 @@ pub trait Observer: Send + Sync {
     /// Called when a producer's task exits with sent entries that are unconfirmed, or whose failure nobody received.
     fn abandoned(&self, stream: &[u8], entries: u64) {}
     /// Called when a worker's handler finishes. `failure` is the error message if it failed.
+    ///
+    /// If the handler has attached writes, this is called after their commit, whose error counts as a failure.
     fn handled(&self, stream: &[u8], id: EntryId, took: Duration, failure: Option<&str>) {}
     /// Called when a worker has acknowledged entries.
     fn acknowledged(&self, stream: &[u8], entries: usize) {}

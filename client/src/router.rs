@@ -10,6 +10,7 @@ use crate::topology::{Topology, is_standalone, is_standby};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -42,6 +43,8 @@ pub(crate) struct Router {
     pub(crate) options: Options,
     pub(crate) nodes: Nodes,
     pub(crate) topology: RwLock<Topology>,
+    /// Whether the server has accepted `MULTI` from this user.
+    pub(crate) multi_allowed: AtomicBool,
     seeds: Vec<Arc<str>>,
     contacts: Mutex<Contacts>,
     map_wanted: Arc<Notify>,
@@ -56,6 +59,7 @@ impl Router {
         let inner = Arc::new(Router {
             nodes: Nodes::new(options.clone())?,
             topology: RwLock::new(Topology::empty()),
+            multi_allowed: AtomicBool::new(false),
             contacts: Mutex::new(Contacts::new(&seeds)),
             seeds,
             map_wanted: Arc::default(),

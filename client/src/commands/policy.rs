@@ -50,6 +50,9 @@ pub struct Policy {
     pub priority_ratio: u64,
     /// Selects the entries that the group receives (`FILTER`).
     pub filter: Option<EntryFilter>,
+    /// The most by which each back-off is shortened, in percent from 0 to 100. It spreads out the retries of entries
+    /// that failed together (`JITTER`).
+    pub jitter: u64,
 }
 
 /// The condition that an entry must meet to be delivered to a group, set with [`Policy::filter`].
@@ -113,6 +116,7 @@ impl Default for Policy {
             priority_field: None,
             priority_ratio: PRIORITY_RATIO_DEFAULT,
             filter: None,
+            jitter: 0,
         }
     }
 }
@@ -201,6 +205,11 @@ impl Policy {
         Policy { filter: Some(EntryFilter { field, patterns }), ..self }
     }
 
+    /// Sets [`jitter`](#structfield.jitter).
+    pub fn jitter(self, percent: u64) -> Policy {
+        Policy { jitter: percent, ..self }
+    }
+
     /// Appends the options for priorities and the filter, if they are in use. Older servers reject them.
     fn append_selection(&self, cmd: &mut Cmd) {
         if let Some(field) = &self.priority_field {
@@ -253,6 +262,7 @@ impl Policy {
             priority_field: fields.get("priorityfield")?,
             priority_ratio: fields.get::<Option<u64>>("priorityratio")?.unwrap_or(PRIORITY_RATIO_DEFAULT),
             filter: EntryFilter::read(fields)?,
+            jitter: fields.get::<Option<u64>>("jitter")?.unwrap_or(0),
         })
     }
 }
@@ -282,6 +292,8 @@ pub struct PolicyInfo {
     /// The number of entries that `RETAIN-UNACKED` keeps because every group passed over them unfinished, or
     /// filtered them out.
     pub skipped: u64,
+    /// The number of unfinished entries whose fields the group holds because they were replayed to it.
+    pub replayed: u64,
 }
 
 impl FromValue for PolicyInfo {
@@ -295,6 +307,7 @@ impl FromValue for PolicyInfo {
             dead_lettered: fields.get("dead-lettered")?,
             dropped: fields.get("dropped")?,
             skipped: fields.get::<Option<u64>>("skipped")?.unwrap_or(0),
+            replayed: fields.get::<Option<u64>>("replayed")?.unwrap_or(0),
         })
     }
 }
@@ -327,7 +340,7 @@ impl Client {
     ///
     /// Returns [`Error::CrossSlot`] if the dead-letter stream is in another slot. Returns [`Error::Server`] with
     /// code `NOGROUP` if the group does not exist, or `ERR` if a value is out of range or the server lacks an option.
-    /// Priorities and filters need format level 8.
+    /// Priorities, filters and jitter need format level 8.
     pub fn xgroup_set_policy(
         &self,
         key: impl AsRef<[u8]>,
@@ -354,6 +367,9 @@ impl Client {
         }
         policy.append_limits(&mut cmd);
         policy.append_selection(&mut cmd);
+        if policy.jitter > 0 {
+            cmd = cmd.arg("JITTER").int(policy.jitter);
+        }
         self.call(cmd.idempotent())
     }
 

@@ -65,7 +65,7 @@ impl Raw {
 #[must_use = "a transaction does nothing until it is run"]
 pub struct Transaction {
     client: Client,
-    cmds: Vec<Cmd>,
+    pub(crate) cmds: Vec<Cmd>,
 }
 
 impl Transaction {
@@ -80,7 +80,7 @@ impl Transaction {
     /// Executes the transaction atomically and returns one result per command.
     ///
     /// As in Redis, there is no rollback: if one command fails during execution, the others are still
-    /// applied.
+    /// applied. [`XSettle::guard`](crate::XSettle::guard) runs a transaction that does roll back.
     ///
     /// # Errors
     ///

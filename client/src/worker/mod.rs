@@ -1,7 +1,11 @@
 //! Consumer group workers, which read entries, run a handler for each, and acknowledge them.
 
+mod delivery;
 mod ops;
+mod receipt_ops;
 mod runner;
+
+pub use delivery::Delivery;
 
 use crate::client::Client;
 use crate::commands::GroupStart;
@@ -12,7 +16,6 @@ use bytes::Bytes;
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use weir_env::BoxFuture;
@@ -20,28 +23,6 @@ use weir_env::time::Instant;
 use weir_types::hash_tag;
 
 const LEASE_MIN: Duration = Duration::from_millis(100);
-
-/// An entry passed to a worker's handler.
-#[derive(Debug, Clone)]
-pub struct Delivery {
-    /// The key of the stream that contains the entry.
-    pub stream: Bytes,
-    /// The entry.
-    pub entry: Entry,
-    /// The number of times the entry was delivered to any consumer in the group, including this time.
-    pub deliveries: u64,
-    lost: Arc<AtomicBool>,
-}
-
-impl Delivery {
-    /// Returns `false` once the worker has detected that it no longer owns the entry.
-    ///
-    /// Another consumer can claim the entry if a process pause or network failure prevents renewal for
-    /// longer than the lease. Detection is delayed, so `true` does not guarantee ownership.
-    pub fn is_ours(&self) -> bool {
-        !self.lost.load(Ordering::Acquire)
-    }
-}
 
 /// The application's handler, with its future and its error type erased.
 pub(crate) type Handler = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
@@ -82,6 +63,7 @@ pub(crate) struct Config {
     pub(crate) dead_letters_max: u64,
     pub(crate) retry: (Duration, Duration),
     pub(crate) forget_after: Option<Duration>,
+    pub(crate) require_receipts: bool,
     /// Whether this is the stream's only worker, which claims all pending entries immediately.
     pub(crate) exclusive: bool,
     /// The time at which the worker aborts. Extended whenever the partition's lease is renewed.
@@ -98,7 +80,7 @@ impl Client {
     /// # Group policy
     ///
     /// If the group has a [`Policy`](crate::Policy), the server retries, reclaims and dead-letters entries. The
-    /// worker releases a failed entry with `XNACK` and continues with the next, and renews its entries within the
+    /// worker releases a failed entry and continues with the next, and renews its entries within the
     /// policy's `ack_wait`. It ignores [`retry`](WorkerBuilder::retry),
     /// [`deliveries_max`](WorkerBuilder::deliveries_max) and the dead-letter options, and
     /// [`WorkDone::dead_lettered`] and [`WorkDone::claimed`] do not grow.
@@ -109,6 +91,15 @@ impl Client {
     ///
     /// The worker reads the policy every second. If the server has no policies, or the user may not read them, it
     /// uses its own options and asks again every minute.
+    ///
+    /// # Receipts
+    ///
+    /// If the policy has an `ack_wait`, the worker uses [`Client::xtake`] and [`Client::xsettle`]. A late handler then
+    /// cannot affect a later attempt, the server records the text of a handler's error, and a handler can
+    /// [attach](Delivery::attach) writes that commit exactly once.
+    ///
+    /// Below format level 8, or if the user may not run both commands, the worker uses `XREADGROUP`, `XACK` and `XNACK`
+    /// instead, and tries again every minute. [`WorkerBuilder::require_receipts`] prevents that.
     ///
     /// # Examples
     ///
@@ -156,6 +147,7 @@ impl Client {
                 dead_letters_max: 100_000,
                 retry: (Duration::from_millis(200), Duration::from_secs(30)),
                 forget_after: Some(Duration::from_secs(24 * 3600)),
+                require_receipts: false,
                 exclusive: false,
                 valid_until: None,
             },
@@ -279,6 +271,16 @@ impl WorkerBuilder {
         self
     }
 
+    /// Makes the worker fail instead of reading entries without [receipts](Client::worker#receipts).
+    ///
+    /// Use this if the handler [attaches](Delivery::attach) writes. Otherwise a missing policy or permission would fail
+    /// every job. The error is [`Error::Unsupported`]. It comes from [`run`](Self::run), or from [`Worker::ended`] if
+    /// `XTAKE` is denied or receipts become unavailable later.
+    pub fn require_receipts(mut self) -> Self {
+        self.config.require_receipts = true;
+        self
+    }
+
     /// Creates the stream and group if necessary, and starts the worker in the background.
     ///
     /// The worker begins with the entries that this consumer left pending. Each handler call runs in
@@ -292,7 +294,7 @@ impl WorkerBuilder {
     /// # Errors
     ///
     /// Returns [`Error::Invalid`] if the dead-letter stream is in a different slot. Also fails if the
-    /// group cannot be created.
+    /// group cannot be created, or if [required receipts](Self::require_receipts) are unavailable.
     pub async fn run<F, R, E>(self, handler: F) -> Result<Worker, Error>
     where
         F: Fn(Delivery) -> R + Send + Sync + 'static,
@@ -317,6 +319,9 @@ impl WorkerBuilder {
         }
         config.prefetch = config.prefetch.max(config.concurrency);
         ops::make_group(&self.client, config).await?;
+        if config.require_receipts {
+            receipt_ops::require(&self.client, config).await?;
+        }
         let (stop, stopping) = watch::channel(Stop::No);
         let (ended, end) = oneshot::channel();
         let env = self.client.env().clone();
@@ -353,7 +358,7 @@ pub struct Worker {
 pub struct WorkDone {
     /// The number of entries that were handled successfully and acknowledged.
     pub acknowledged: u64,
-    /// The number of handler calls that returned an error, panicked or timed out.
+    /// The number of handler calls that returned an error, panicked or timed out, or whose attached writes failed.
     pub failures: u64,
     /// The number of entries moved to the dead-letter stream.
     pub dead_lettered: u64,
@@ -510,6 +515,30 @@ mod tests {
         let count = |word| world.log().iter().filter(|line| line.contains(word)).count();
         assert_eq!((count("XINFO POLICY"), count(" CLAIM ")), (2, 0));
         assert!(count("XREADGROUP") > 80);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_without_receipts_is_probed_once_a_minute() {
+        for rejection in ["-ERR unknown command 'XSETTLE'|", "-ERR XSETTLE needs format level 8|"] {
+            let world = World::default();
+            world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), move |words| match words[0].as_str() {
+                "XGROUP" => say("+OK|"),
+                "XINFO" => say(concat!(
+                    "%9|+ackwait|:9000|+maxdeliver|:0|+maxpending|:0|+consumerttl|:0|",
+                    "+waiting|:0|+exhausted|:0|+redelivered|:0|+dead-lettered|:0|+dropped|:0|"
+                )),
+                "XSETTLE" => say(rejection),
+                "XREADGROUP" => Act::Late(Duration::from_secs(1), "*0\r\n"),
+                _ => say("*0|"),
+            });
+            let client = world.connect(&["a:1"]).await.unwrap();
+            let worker = client.worker("s", "g", "c").run(|_| async { Ok::<(), Error>(()) }).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(90)).await;
+            worker.stop().await.unwrap();
+            let count = |word| world.log().iter().filter(|line| line.contains(word)).count();
+            assert_eq!((count("XSETTLE"), count("XTAKE")), (2, 0));
+            assert!(count("XREADGROUP") > 80);
+        }
     }
 
     // Uses real time: a paused clock never reaches the timeout while a task spins.

@@ -15,6 +15,9 @@ use weir_resp::ErrorKind;
 const NEVER_IDLE: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// The number of rows to ask of `XPENDING`, beyond those of the entries that the worker holds.
 const PENDING_PAGE: usize = 10_000;
+/// How much longer to wait than a read blocks, to detect an unresponsive node. Any entries that it delivered are later
+/// recovered by the read's token, or from the pending list.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Entries to release, each with the number of the delivery that failed, or `u64::MAX` if that is not known.
 pub(super) type Releases = BTreeMap<EntryId, u64>;
@@ -38,14 +41,11 @@ pub(super) async fn read_new(
 ) -> Result<Vec<Taken>, Error> {
     let read = client.xreadgroup(&config.group, &config.consumer).new_of(&config.stream);
     let read = read.count(count as u64).block(block);
-    // Wait this much longer than the read blocks, to detect an unresponsive node. Any entries that it delivered are
-    // later found in the pending list.
-    let timeout = Duration::from_secs(3);
     if counted {
-        let entries = read.claim(NEVER_IDLE).timeout(timeout).await?.into_only();
+        let entries = read.claim(NEVER_IDLE).timeout(READ_TIMEOUT).await?.into_only();
         return Ok(entries.into_iter().map(|read| (read.entry, read.deliveries.saturating_add(1))).collect());
     }
-    Ok(read.timeout(timeout).await?.into_only().into_iter().map(|entry| (entry, 1)).collect())
+    Ok(read.timeout(READ_TIMEOUT).await?.into_only().into_iter().map(|entry| (entry, 1)).collect())
 }
 
 /// Reads the group's policy with whichever command the user may run.

@@ -72,6 +72,15 @@ pub enum ErrorKind {
     /// The server lacks an option of `XGROUP POLICY` or `XINFO KEYS`.
     #[doc(hidden)]
     UnknownOption,
+    /// A receipt of a guard is no longer valid.
+    #[doc(hidden)]
+    Stale,
+    /// An earlier call has already settled the receipts of a guard.
+    #[doc(hidden)]
+    Settled,
+    /// `XTAKE` named a group whose policy has no `ACKWAIT`.
+    #[doc(hidden)]
+    NoAckWait,
 }
 
 impl ErrorKind {
@@ -89,6 +98,8 @@ impl ErrorKind {
             "EXECABORT" => Self::TransactionAborted,
             "NOGROUP" => Self::NoGroup,
             "BUSYGROUP" => Self::GroupExists,
+            "STALE" => Self::Stale,
+            "SETTLED" => Self::Settled,
             // These three come first, because they repeat the client's arguments.
             "ERR" if text.starts_with("unknown command") => Self::UnknownCommand,
             "ERR" if text.starts_with("unknown subcommand") => Self::UnknownSubcommand,
@@ -102,6 +113,7 @@ impl ErrorKind {
             "ERR" if text.contains("without any password configured") => Self::NoPasswordSet,
             _ if reply.contains(" needs format level ") => Self::NeedsUpgrade,
             "ERR" if text.starts_with("the group has no keys") => Self::NoOrderingKeys,
+            "ERR" if text.starts_with("XTAKE needs a group with ACKWAIT") => Self::NoAckWait,
             "ERR" if text.starts_with("Invalid stream ID") => Self::InvalidId,
             "ERR" if text.contains("equal or smaller") => Self::IdTooSmall,
             "ERR" if text.contains("cluster support disabled") => Self::ClusterDisabled,
@@ -186,6 +198,9 @@ mod tests {
             ("EXECABORT Transaction discarded because of previous errors.", TransactionAborted),
             ("NOGROUP No such key 's' or consumer group 'g'", NoGroup),
             ("BUSYGROUP Consumer Group name already exists", GroupExists),
+            ("STALE a receipt of the guard is no longer valid", Stale),
+            ("SETTLED an earlier call has already settled these receipts", Settled),
+            ("ERR XTAKE needs a group with ACKWAIT, which is the length of a lease", NoAckWait),
             ("ERR the group has no keys: set KEYFIELD with XGROUP POLICY, or omit KEY", NoOrderingKeys),
             ("ERR Invalid stream ID specified as stream command argument", InvalidId),
             ("ERR The ID specified in XADD is equal or smaller than the target stream top item", IdTooSmall),

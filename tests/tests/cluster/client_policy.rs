@@ -2,6 +2,8 @@
 
 mod keys;
 mod priorities;
+mod receipt_worker;
+mod receipts;
 
 use crate::client_commands::{LossyProxy, plain_address};
 use std::sync::atomic::Ordering;
@@ -202,15 +204,19 @@ async fn a_long_job_is_renewed_and_a_dead_worker_is_left_to_the_server() -> Outc
 
 #[tokio::test]
 async fn a_restart_counts_as_an_attempt_and_a_lost_reply_does_not() -> Outcome {
-    let (cluster, client) = setup(Some(attempts(2))).await;
-    let id = add(&client).await;
-    client.xreadgroup("g", "c").new_of("s").await?;
-    let proxy = LossyProxy::start(plain_address(&cluster, 0), ("XREADGROUP", "%1"), async || ()).await;
-    proxy.losses.store(2, Ordering::SeqCst);
-    let mut driven = Driven::start(Client::connect([&proxy.address]).await?.worker("s", "g", "c")).await;
-    let _ = driven.expect(id, 2).await.succeed.send(());
-    assert_eq!(proxy.losses.load(Ordering::SeqCst), 0);
-    until_nothing_is_pending(&client).await;
+    let (cluster, client) = setup(None).await;
+    for (ack_wait, lost) in [(HOUR, ("XTAKE", "receipt")), (Duration::ZERO, ("XREADGROUP", "%1"))] {
+        client.xgroup_set_policy("s", "g", &attempts(2).ack_wait(ack_wait)).await?;
+        let id = add(&client).await;
+        client.xreadgroup("g", "c").new_of("s").await?;
+        let proxy = LossyProxy::start(plain_address(&cluster, 0), lost, async || ()).await;
+        proxy.losses.store(2, Ordering::SeqCst);
+        let mut driven = Driven::start(Client::connect([&proxy.address]).await?.worker("s", "g", "c")).await;
+        let _ = driven.expect(id, 2).await.succeed.send(());
+        assert_eq!(proxy.losses.load(Ordering::SeqCst), 0);
+        until_nothing_is_pending(&client).await;
+        driven.worker.stop().await?;
+    }
     Ok(())
 }
 
@@ -253,7 +259,9 @@ async fn a_worker_with_few_permissions_still_gets_entries_dead_lettered() -> Out
     for (user, rules, ack_wait, own_backoff, reason) in [
         ("no-xinfo", "-xinfo", HOUR, HOUR, "nack"),
         ("no-policy", "-xinfo -xgroup|policy", HOUR, MS, "ack-timeout"),
-        ("no-xnack", "-xnack", 300 * MS, HOUR, "ack-timeout"),
+        ("no-xnack", "-xnack", HOUR, HOUR, "nack"),
+        ("no-xsettle", "-xsettle", HOUR, HOUR, "nack"),
+        ("neither", "-xnack -xsettle", 300 * MS, HOUR, "ack-timeout"),
     ] {
         let created = format!("ACL SETUSER {user} on >p ~* +@all {rules}");
         assert_eq!(ask(&mut connect(&cluster, 0).await, &created).await, "OK");

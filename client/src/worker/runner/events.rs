@@ -7,7 +7,6 @@ use crate::error::Error;
 use crate::router::jittered;
 use crate::worker::ids_of;
 use crate::worker::ops::{self, Whose};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use weir_env::time::Instant;
 
@@ -35,6 +34,7 @@ impl Runner {
                     }
                 }
             }
+            Event::Receipt(event) => self.on_receipt_event(event),
             Event::Policy(result) => self.policy_checked(result),
             Event::Released(entries, result) => self.released(&entries, result),
             Event::ReleasedStrays(result) => self.strays_released(result),
@@ -72,8 +72,7 @@ impl Runner {
                 match result {
                     Ok(()) => {
                         self.went_well();
-                        self.done.acknowledged += ids.len() as u64;
-                        self.client.options().observer.acknowledged(&self.config.stream, ids.len());
+                        self.count_acknowledged(ids.len());
                         ids.iter().for_each(|id| {
                             self.to_ack.remove(id);
                         });
@@ -106,7 +105,7 @@ impl Runner {
                                 "entry claimed by another consumer; consider a longer lease"
                             );
                             self.client.options().observer.lost(&self.config.stream, id, silent);
-                            job.lost.store(true, Ordering::Release);
+                            job.ownership.set_lost(true);
                             if !matches!(job.state, State::Running(_)) {
                                 self.jobs.remove(&id);
                             }
@@ -186,7 +185,7 @@ impl Runner {
         if let Some(job) = self.jobs.get_mut(&id).filter(|_| server_retries) {
             // The entry timed out during a stall and came back to this worker, whose handler takes over the attempt.
             (job.deliveries, job.counted, job.held_since) = (deliveries, true, Instant::now());
-            job.lost.store(false, Ordering::Release);
+            job.ownership.set_lost(false);
         }
         if self.jobs.contains_key(&id) || self.to_ack.contains(&id) {
             return;
@@ -204,13 +203,22 @@ impl Runner {
         self.failed_in_a_row = 0;
     }
 
-    /// Handles a failed request by backing off, recreating the group, or stopping the worker.
-    pub(super) fn failed(&mut self, error: &Error) {
+    pub(super) fn count_acknowledged(&mut self, entries: usize) {
+        self.done.acknowledged += entries as u64;
+        self.client.options().observer.acknowledged(&self.config.stream, entries);
+    }
+
+    pub(super) fn back_off(&mut self) {
         self.failed_in_a_row += 1;
         let options = self.client.options();
         let pause =
             jittered(self.client.env(), options.backoff_min, options.backoff_max, self.failed_in_a_row);
         self.quiet_until = Instant::now() + pause;
+    }
+
+    /// Handles a failed request by backing off, recreating the group, or stopping the worker.
+    pub(super) fn failed(&mut self, error: &Error) {
+        self.back_off();
         match error {
             Error::Server(refusal) if refusal.code() == "NOGROUP" && !self.taking => {
                 tracing::warn!(target: "weir_client", "consumer group not found; recreating it");

@@ -4,19 +4,21 @@
 
 mod events;
 mod policy;
+mod receipts;
 
+use super::delivery::{Ownership, Requests};
 use super::ops::{self, Releases, Whose};
-use super::{Config, Delivery, Handler, Stop, Taken, WorkDone};
+use super::{Config, Delivery, Handler, Stop, Taken, WorkDone, receipt_ops};
 use crate::error::Error;
-use crate::{Entry, EntryId, Nack, Policy};
+use crate::{Entry, EntryId, Nack, Policy, Receipt, Settle};
 use crate::{client::Client, router::jittered};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use policy::Mode;
+use receipts::{ReceiptEvent, Receipts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use weir_env::time::{Instant, sleep_until, timeout};
@@ -30,7 +32,9 @@ pub(super) struct Runner {
     config: Config,
     handler: Handler,
     stop: watch::Receiver<Stop>,
+    /// The entries that were read without receipts.
     jobs: BTreeMap<EntryId, Job>,
+    receipts: Receipts,
     running: usize,
     /// The number of entries received so far.
     received: u64,
@@ -77,7 +81,7 @@ struct Job {
     state: State,
     /// The time of the last confirmed lease renewal.
     held_since: Instant,
-    lost: Arc<AtomicBool>,
+    ownership: Arc<Ownership>,
 }
 
 enum State {
@@ -97,6 +101,8 @@ struct End {
     id: EntryId,
     took: Duration,
     failure: Option<String>,
+    receipt: Option<Receipt>,
+    requests: Requests,
 }
 
 /// The result of a request.
@@ -106,6 +112,7 @@ enum Event {
         counted: bool,
         result: Result<Vec<Taken>, Error>,
     },
+    Receipt(ReceiptEvent),
     Policy(Result<Option<Box<Policy>>, Error>),
     Released(Releases, Result<(), Error>),
     /// Entries that the worker does not hold were released. `true` if there may be more.
@@ -136,6 +143,7 @@ impl Runner {
             handler,
             stop,
             jobs: BTreeMap::new(),
+            receipts: Receipts::default(),
             running: 0,
             received: 0,
             to_ack: BTreeSet::new(),
@@ -170,6 +178,13 @@ impl Runner {
             if stop == Stop::Now || self.is_out_of_time(now) {
                 break;
             }
+            if self.config.require_receipts
+                && self.fatal.is_none()
+                && self.mode != Mode::Undetermined
+                && !self.uses_receipts(now)
+            {
+                self.failed(&receipt_ops::unsupported());
+            }
             let stopping = stop != Stop::No || self.fatal.is_some();
             self.begin(now, stopping);
             if stopping && self.is_idle() {
@@ -191,6 +206,7 @@ impl Runner {
                 task.abort();
             }
         }
+        self.receipts.abort();
         match self.fatal {
             Some(error) => Err(error),
             None => Ok(self.done),
@@ -204,15 +220,28 @@ impl Runner {
 
     fn is_idle(&self) -> bool {
         let asks = self.reading || self.taking || self.acking || self.giving_back > 0;
-        self.jobs.is_empty() && self.to_ack.is_empty() && self.to_release.is_empty() && !asks
+        self.jobs.is_empty()
+            && self.to_ack.is_empty()
+            && self.to_release.is_empty()
+            && self.receipts.is_idle()
+            && !asks
+    }
+
+    /// The entries that the worker holds, or has yet to acknowledge.
+    fn held_ids(&self) -> impl Iterator<Item = &EntryId> {
+        self.jobs.keys().chain(&self.to_ack).chain(self.receipts.ids())
     }
 
     /// Returns how many more entries the worker can accept.
     fn room(&self) -> usize {
-        if self.to_ack.len().max(self.to_release.len()) >= ACKS_MAX {
+        // After a fallback, the jobs with receipts start before any other entry is read.
+        let is_draining = self.receipts.has_ready() && !self.uses_receipts(Instant::now());
+        if is_draining
+            || self.to_ack.len().max(self.to_release.len()).max(self.receipts.finished_count()) >= ACKS_MAX
+        {
             0
         } else {
-            self.config.prefetch.saturating_sub(self.jobs.len())
+            self.config.prefetch.saturating_sub(self.jobs.len() + self.receipts.held_count())
         }
     }
 
@@ -222,6 +251,7 @@ impl Runner {
         self.release_failed(now, stopping);
         self.renew(now);
         self.go_on_with_jobs(now, stopping);
+        self.advance_attempts(now, stopping);
         if stopping || now < self.quiet_until {
             return;
         }
@@ -244,14 +274,21 @@ impl Runner {
             self.take(Whose::Idle(self.config.lease), room);
             let lease = self.config.lease;
             self.next_claim = now + jittered(self.client.env(), lease / 2, lease / 2, 1);
+        } else if self.uses_receipts(now) {
+            self.take_jobs(now, room);
         } else if !self.reading {
             self.reading = true;
-            let block = match &self.config.valid_until {
-                Some(until) => self.config.block.min(*until.borrow() - now),
-                None => self.config.block,
-            };
+            let block = self.block(now);
             let read = ops::read_new(self.client.clone(), self.config.clone(), room, block, server_retries);
             self.ask(async move { Event::Read { counted: server_retries, result: read.await } });
+        }
+    }
+
+    /// Returns how long a read may block.
+    fn block(&self, now: Instant) -> Duration {
+        match &self.config.valid_until {
+            Some(until) => self.config.block.min(*until.borrow() - now),
+            None => self.config.block,
         }
     }
 
@@ -275,7 +312,7 @@ impl Runner {
 
     fn take(&mut self, whose: Whose, room: usize) {
         self.taking = true;
-        let in_hand = self.jobs.keys().chain(&self.to_ack).copied().collect();
+        let in_hand = self.held_ids().copied().collect();
         let take = ops::take(self.client.clone(), self.config.clone(), whose, room, in_hand);
         self.ask(async move { Event::Took(whose, take.await) });
     }
@@ -299,7 +336,7 @@ impl Runner {
         let held: Vec<(EntryId, Instant)> = self
             .jobs
             .iter()
-            .filter(|(_, job)| !job.lost.load(Ordering::Acquire))
+            .filter(|(_, job)| !job.ownership.is_lost())
             .map(|(id, job)| (*id, job.held_since))
             .collect();
         if held.is_empty() {
@@ -320,7 +357,7 @@ impl Runner {
         if stopping {
             self.give_back();
         }
-        if self.policy().is_some_and(|policy| policy.key_field.is_some() || policy.priority_field.is_some()) {
+        if self.reorders() {
             self.discard_overtaken(now);
             return self.start_in_delivery_order();
         }
@@ -382,8 +419,17 @@ impl Runner {
             stream: self.config.stream.clone(),
             entry: job.entry.clone(),
             deliveries: job.deliveries,
-            lost: job.lost.clone(),
+            receipt: None,
+            previous_error: None,
+            ownership: job.ownership.clone(),
+            requests: Arc::default(),
         };
+        let task = self.spawn_handler(delivery);
+        self.jobs.entry(id).and_modify(|job| job.state = State::Running(task));
+    }
+
+    fn spawn_handler(&mut self, delivery: Delivery) -> TaskHandle {
+        let (id, receipt, requests) = (delivery.entry.id, delivery.receipt, delivery.requests.clone());
         let (handler, ends) = (self.handler.clone(), self.ends.0.clone());
         let limit = self.config.handler_timeout;
         let task = async move {
@@ -393,22 +439,33 @@ impl Runner {
                 None => Some(run.await),
                 Some(limit) => timeout(limit, run).await.ok(),
             };
+            let mut requests = requests.lock().close();
+            // A panic or a timeout is always an ordinary failure.
+            requests.on_error.take_if(|_| !matches!(outcome, Some(Ok(Err(_)))));
             let failure = match outcome {
                 Some(Ok(Ok(()))) => None,
                 Some(Ok(Err(error))) => Some(error.message),
                 Some(Err(panic)) => Some(format!("panicked: {}", text_of(&*panic))),
                 None => Some(format!("not done within {:?}", limit.unwrap_or_default())),
             };
-            let _ = ends.send(End { id, took: began.elapsed(), failure });
+            let _ = ends.send(End { id, took: began.elapsed(), failure, receipt, requests });
         };
         self.running += 1;
-        job.state = State::Running(self.client.env().spawn.spawn("weir-client handler", Box::pin(task)));
+        self.client.env().spawn.spawn("weir-client handler", Box::pin(task))
+    }
+
+    /// Reports a handler's result, and makes room for the next handler.
+    fn free_slot(&mut self, end: &End) {
+        self.client.options().observer.handled(&self.config.stream, end.id, end.took, end.failure.as_deref());
+        self.running -= 1;
     }
 
     fn ended(&mut self, end: End) {
-        let End { id, took, failure } = end;
-        self.client.options().observer.handled(&self.config.stream, id, took, failure.as_deref());
-        self.running -= 1;
+        if let Some(receipt) = end.receipt {
+            return self.attempt_ended(receipt, end);
+        }
+        self.free_slot(&end);
+        let End { id, failure, requests, .. } = end;
         let Some(job) = self.jobs.get_mut(&id) else { return };
         match failure {
             None => {
@@ -418,15 +475,17 @@ impl Runner {
             Some(why) => {
                 self.done.failures += 1;
                 tracing::warn!(target: "weir_client", %id, deliveries = job.deliveries, why, "handler failed");
-                if job.lost.load(Ordering::Acquire) {
+                let (action, delay) = requests.on_error.unwrap_or((Settle::Fail, None));
+                let is_last = action == Settle::Fatal || job.deliveries >= self.config.deliveries_max;
+                if job.ownership.is_lost() {
                     // Another consumer owns the entry now.
                     self.jobs.remove(&id);
-                } else if self.config.dead_letters.is_some() && job.deliveries >= self.config.deliveries_max {
+                } else if self.config.dead_letters.is_some() && is_last {
                     job.state = State::Doomed(why, Instant::now());
                 } else {
                     let (min, max) = self.config.retry;
                     let attempts = u32::try_from(job.deliveries).unwrap_or(u32::MAX);
-                    let pause = jittered(self.client.env(), min, max, attempts);
+                    let pause = delay.unwrap_or_else(|| jittered(self.client.env(), min, max, attempts));
                     job.state = State::Waits(Instant::now() + pause);
                 }
             }
@@ -439,6 +498,9 @@ impl Runner {
         let mut sooner = |at: Instant| next = next.min(at);
         if !self.renewing {
             sooner(self.next_renewal);
+        }
+        if let Some(at) = self.next_lease_timer() {
+            sooner(at);
         }
         if let Some(check) = self.next_policy_check.filter(|_| !stopping) {
             sooner(check.max(self.quiet_until));
@@ -481,7 +543,7 @@ impl Job {
             arrival: 0,
             state: State::Ready,
             held_since: Instant::now(),
-            lost: Arc::default(),
+            ownership: Arc::default(),
         }
     }
 }

@@ -15,7 +15,7 @@ use weir_env::time::Instant;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The interval after the server rejected the check. Each rejection appears in its statistics or ACL log.
-const CHECK_REJECTED_EVERY: Duration = Duration::from_secs(60);
+pub(super) const CHECK_REJECTED_EVERY: Duration = Duration::from_secs(60);
 
 /// Which side retries failed entries.
 #[derive(Debug, Clone, PartialEq)]
@@ -35,6 +35,11 @@ impl Runner {
             Mode::Server(policy) => Some(policy),
             _ => None,
         }
+    }
+
+    /// Whether the group delivers its entries in another order than that of their IDs.
+    pub(super) fn reorders(&self) -> bool {
+        self.policy().is_some_and(|policy| policy.key_field.is_some() || policy.priority_field.is_some())
     }
 
     /// Returns the time within which held entries must be renewed.
@@ -110,13 +115,14 @@ impl Runner {
         if self.policy().is_some() {
             // The held entries may be close to a new ACKWAIT.
             self.next_renewal = Instant::now();
+            self.receipts.renew_by(self.next_renewal);
         } else if matches!(previous, Mode::Server(_)) {
             self.claim_released();
         }
     }
 
     /// Claims released entries soon, because the server no longer redelivers them.
-    fn claim_released(&mut self) {
+    pub(super) fn claim_released(&mut self) {
         self.next_claim = Instant::now();
         self.recover |= self.config.exclusive;
     }
@@ -168,7 +174,7 @@ impl Runner {
         self.taking = true;
         // A crash counts as an attempt, or an entry that causes one would be retried forever. A lost reply does not.
         let why = if self.resumed { Nack::Silent } else { Nack::Fail };
-        let held = self.jobs.keys().chain(&self.to_ack).chain(self.to_release.keys()).copied().collect();
+        let held = self.held_ids().chain(self.to_release.keys()).copied().collect();
         let release = ops::release_strays(self.client.clone(), self.config.clone(), why, held);
         self.ask(async move { Event::ReleasedStrays(release.await) });
     }
@@ -185,7 +191,7 @@ impl Runner {
     }
 
     /// Handles the error of a release, if any. Returns `false` if the release should be repeated.
-    fn is_settled(&mut self, error: Option<&Error>) -> bool {
+    pub(super) fn is_settled(&mut self, error: Option<&Error>) -> bool {
         match error {
             None => self.went_well(),
             Some(error @ Error::Auth(_)) => tracing::warn!(

@@ -151,7 +151,10 @@ async fn a_prefetched_entry_does_not_start_after_its_key_has_moved_on() -> Outco
     let ack_wait = 500 * MS;
     let (cluster, admin) = setup(Some(keyed().ack_wait(ack_wait).deliveries_max(1))).await;
     // Like a worker that is cut off, this one cannot renew its entries.
-    assert_eq!(ask(&mut connect(&cluster, 0).await, "ACL SETUSER u on >p ~* +@all -xpending").await, "OK");
+    assert_eq!(
+        ask(&mut connect(&cluster, 0).await, "ACL SETUSER u on >p ~* +@all -xtake -xpending").await,
+        "OK"
+    );
     let client = Client::connect_with(cluster.addresses(), Options::default().user("u", "p")).await?;
     let [slow, _expired] = add(&admin, ["a", "b"]).await;
     let mut driven = Driven::start(client.worker("s", "g", "c").prefetch(2)).await;

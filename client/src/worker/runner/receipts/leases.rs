@@ -1,0 +1,109 @@
+//! Renews the leases of jobs with receipts, and reports their loss.
+
+use super::{Attempt, ReceiptEvent, Receipts, Stage};
+use crate::Receipt;
+use crate::worker::receipt_ops::{self, Outcome, Settlement};
+use crate::worker::runner::Runner;
+use crate::worker::{Config, LEASE_MIN};
+use std::time::Duration;
+use weir_env::time::Instant;
+
+impl Receipts {
+    /// Schedules a renewal for `at`, unless one is due sooner.
+    pub(in crate::worker::runner) fn renew_by(&mut self, at: Instant) {
+        self.next_renewal = Some(self.next_renewal.map_or(at, |next| next.min(at)));
+    }
+}
+
+impl Runner {
+    /// `ACKWAIT`, or a shorter `CONSUMERTTL`. Returns `None` without `ACKWAIT`.
+    pub(super) fn server_lease(&self) -> Option<Duration> {
+        let policy = self.policy()?;
+        Some(policy.ack_wait?.min(policy.consumer_ttl.unwrap_or(Duration::MAX)).max(LEASE_MIN))
+    }
+
+    /// The attempts that can become overdue, each with the time at which it does.
+    fn deadlines(&self) -> impl Iterator<Item = (&Attempt, Instant)> {
+        let lease = self.server_lease();
+        let current = self.receipts.held.values().filter(|(attempt, _)| !attempt.ownership.is_overdue());
+        current.filter_map(move |(attempt, _)| Some((attempt, attempt.confirmed + lease?)))
+    }
+
+    /// When [`Runner::maintain_leases`] has work next.
+    pub(in crate::worker::runner) fn next_lease_timer(&self) -> Option<Instant> {
+        let renewal = self.receipts.next_renewal.filter(|_| !self.receipts.renewing);
+        self.deadlines().map(|(_, at)| at).chain(renewal).min()
+    }
+
+    /// Marks the leases that are overdue, and renews all leases if that is due.
+    pub(super) fn maintain_leases(&mut self, now: Instant) {
+        for (attempt, _) in self.deadlines().filter(|(_, at)| *at <= now) {
+            attempt.ownership.set_overdue(true);
+        }
+        if self.receipts.renewing || self.receipts.next_renewal.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let ours = self.receipts.held.iter().filter(|(_, (attempt, _))| !attempt.ownership.is_lost());
+        let attempts = Vec::from_iter(ours.map(|(receipt, (attempt, _))| (*receipt, attempt.number)));
+        if attempts.is_empty() {
+            return;
+        }
+        let config = Config { lease: self.lease(), ..self.config.clone() };
+        self.receipts.renewing = true;
+        self.receipts.renew_by(now + config.lease / 3);
+        let receipts = attempts.iter().map(|(receipt, _)| *receipt).collect();
+        let renew = receipt_ops::settle(self.client.clone(), config, Settlement::RENEW, attempts);
+        self.request(async move { ReceiptEvent::Renewed(receipts, renew.await) });
+    }
+
+    pub(super) fn leases_renewed(&mut self, receipts: Vec<Receipt>, outcome: Outcome) {
+        let now = Instant::now();
+        self.receipts.renewing = false;
+        if let Some(error) = &outcome.rejection {
+            self.fall_back(error);
+        }
+        let stale = match outcome.stale {
+            Ok(stale) => stale,
+            Err(error) if receipt_ops::is_transient(&error) => {
+                return self.receipts.renew_by(now + self.lease() / 12);
+            }
+            Err(error) => {
+                tracing::warn!(target: "weir_client", %error, "cannot renew leases");
+                // Nothing will confirm these, so they could never start.
+                return self.receipts.held.retain(|_, (attempt, stage)| {
+                    !(matches!(stage, Stage::Ready(_)) && attempt.ownership.is_overdue())
+                });
+            }
+        };
+        stale.into_iter().for_each(|receipt| self.lose_lease(receipt));
+        for receipt in receipts {
+            if let Some((attempt, _)) = self.receipts.held.get_mut(&receipt) {
+                attempt.confirmed = now;
+                attempt.ownership.set_overdue(false);
+            }
+        }
+    }
+
+    /// Notifies the handler of a stale receipt, or discards the attempt if it has not started.
+    pub(super) fn lose_lease(&mut self, receipt: Receipt) {
+        match self.receipts.held.get(&receipt) {
+            Some((attempt, Stage::Running(_))) => self.report_stale(receipt, attempt),
+            Some((attempt, Stage::Ready(_))) => {
+                self.report_stale(receipt, attempt);
+                self.receipts.held.remove(&receipt);
+            }
+            // The worker's own settlement may have ended the lease. Its reply will show that.
+            Some((_, Stage::Committing)) | None => {}
+        }
+    }
+
+    /// Reports the loss of a lease, once per attempt.
+    pub(super) fn report_stale(&self, receipt: Receipt, attempt: &Attempt) {
+        if !attempt.ownership.is_lost() {
+            let (id, silent) = (receipt.id, attempt.confirmed.elapsed());
+            tracing::warn!(target: "weir_client", %id, ?silent, "lost the lease on a job; consider a longer ACKWAIT");
+            self.client.options().observer.lost(&self.config.stream, id, silent);
+            attempt.ownership.set_lost(true);
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The worker's jobs with receipts.
+//!
+//! These are tracked per attempt, apart from the entries that `XREADGROUP` delivers. A worker holds both kinds for a
+//! while after a policy, a permission or the format level has changed, and finishes each in the way that it was read.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `take` | decides whether to use receipts, takes jobs, and starts their handlers |
+//! | `leases` | renews leases, and reports their loss |
+//! | `settle` | sends the results of handlers |
+
+mod leases;
+mod settle;
+mod take;
+
+use super::{End, Runner};
+use crate::worker::delivery::Ownership;
+use crate::worker::receipt_ops::{Outcome, Settlement};
+use crate::{EntryId, Error, Guarded, Receipt, TakenJob};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use weir_env::TaskHandle;
+use weir_env::time::Instant;
+
+#[derive(Default)]
+pub(super) struct Receipts {
+    support: Support,
+    /// The attempts that wait for a handler, are being handled, or are committing their writes.
+    held: BTreeMap<Receipt, (Attempt, Stage)>,
+    /// The attempts whose results the server has yet to confirm.
+    finished: BTreeMap<Receipt, (Attempt, Settlement)>,
+    /// The token of the next `XTAKE`. It changes only after one has returned jobs.
+    token: Option<Bytes>,
+    /// Whether a lost reply may have delivered jobs under that token.
+    in_doubt: bool,
+    /// The number of settlements in flight.
+    settling: usize,
+    renewing: bool,
+    /// When to renew next, or `None` if no attempt needs it.
+    next_renewal: Option<Instant>,
+}
+
+/// Whether the server accepts `XTAKE` and `XSETTLE` from this user.
+#[derive(Default, Clone, Copy, PartialEq)]
+enum Support {
+    #[default]
+    Untested,
+    Available,
+    Rejected {
+        until: Instant,
+    },
+}
+
+struct Attempt {
+    number: u64,
+    /// When the server last confirmed the lease.
+    confirmed: Instant,
+    ownership: Arc<Ownership>,
+}
+
+enum Stage {
+    Ready(TakenJob),
+    Running(TaskHandle),
+    Committing,
+}
+
+/// The result of a request.
+pub(super) enum ReceiptEvent {
+    Probed(Result<(), Error>),
+    Taken { sent: Instant, result: Result<Vec<TakenJob>, Error> },
+    Renewed(Vec<Receipt>, Outcome),
+    Settled(Vec<Receipt>, Outcome),
+    Committed(Receipt, End, Result<Guarded, Error>),
+}
+
+impl Receipts {
+    pub(super) fn held_count(&self) -> usize {
+        self.held.len()
+    }
+
+    pub(super) fn finished_count(&self) -> usize {
+        self.finished.len()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.held.is_empty() && self.finished.is_empty()
+    }
+
+    pub(super) fn has_ready(&self) -> bool {
+        self.held.values().any(|(_, stage)| matches!(stage, Stage::Ready(_)))
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = &EntryId> {
+        self.held.keys().chain(self.finished.keys()).map(|receipt| &receipt.id)
+    }
+
+    /// Cancels the handlers, and notifies any tasks that they have given their delivery to.
+    pub(super) fn abort(&self) {
+        for (attempt, stage) in self.held.values() {
+            if let Stage::Running(task) = stage {
+                task.abort();
+                attempt.ownership.set_overdue(true);
+            }
+        }
+    }
+}
+
+/// All possible receipts of an entry.
+fn receipts_of(id: EntryId) -> RangeInclusive<Receipt> {
+    Receipt { id, fence: 0 }..=Receipt { id, fence: u64::MAX }
+}
+
+impl Runner {
+    /// Starts the work that is due for the jobs that the worker has taken.
+    pub(super) fn advance_attempts(&mut self, now: Instant, stopping: bool) {
+        self.send_settlements(now);
+        self.maintain_leases(now);
+        self.start_attempts();
+        self.release_unreceived(now, stopping);
+    }
+
+    pub(super) fn on_receipt_event(&mut self, event: ReceiptEvent) {
+        match event {
+            ReceiptEvent::Probed(result) => self.probed(result),
+            ReceiptEvent::Taken { sent, result } => self.jobs_taken(sent, result),
+            ReceiptEvent::Renewed(receipts, outcome) => self.leases_renewed(receipts, outcome),
+            ReceiptEvent::Settled(receipts, outcome) => self.attempts_settled(&receipts, outcome),
+            ReceiptEvent::Committed(receipt, end, result) => self.committed(receipt, end, result),
+        }
+    }
+
+    fn request(&mut self, future: impl Future<Output = ReceiptEvent> + Send + 'static) {
+        self.ask(async move { super::Event::Receipt(future.await) });
+    }
+}

@@ -1,0 +1,97 @@
+//! Sends the results of handlers whose jobs have receipts.
+
+use super::{ReceiptEvent, Stage};
+use crate::worker::receipt_ops::{self, Outcome, Settlement};
+use crate::worker::runner::{ACKS_MAX, End, Runner};
+use crate::{Error, Guarded, Receipt, Settle};
+use std::collections::BTreeMap;
+use weir_env::time::Instant;
+
+impl Runner {
+    /// Handles the result of a handler. It is sent even if the lease seems lost, because only the server can decide that.
+    pub(in crate::worker::runner) fn attempt_ended(&mut self, receipt: Receipt, mut end: End) {
+        if end.failure.is_some() || end.requests.writes.is_empty() {
+            return self.queue_settlement(receipt, &end);
+        }
+        // The commit keeps the handler's slot, so that at a concurrency of 1 each handler sees the writes of the last.
+        self.receipts.held.entry(receipt).and_modify(|(_, stage)| *stage = Stage::Committing);
+        let writes = std::mem::take(&mut end.requests).writes;
+        let commit = receipt_ops::commit(self.client.clone(), self.config.clone(), receipt, writes);
+        self.request(async move { ReceiptEvent::Committed(receipt, end, commit.await) });
+    }
+
+    pub(super) fn committed(&mut self, receipt: Receipt, end: End, result: Result<Guarded, Error>) {
+        if let Err(error) = result {
+            let failure = Some(format!("cannot commit the attached writes: {error}"));
+            return self.queue_settlement(receipt, &End { failure, ..end });
+        }
+        self.free_slot(&end);
+        match self.receipts.held.remove(&receipt) {
+            Some((attempt, _)) if result == Ok(Guarded::Stale) => self.report_stale(receipt, &attempt),
+            _ => self.count_acknowledged(1),
+        }
+    }
+
+    fn queue_settlement(&mut self, receipt: Receipt, end: &End) {
+        self.free_slot(end);
+        let Some((attempt, _)) = self.receipts.held.remove(&receipt) else { return };
+        let settlement = match &end.failure {
+            None => Settlement::DONE,
+            Some(why) => {
+                self.done.failures += 1;
+                tracing::warn!(target: "weir_client", id = %end.id, deliveries = attempt.number, why, "handler failed");
+                let (action, delay) = end.requests.on_error.unwrap_or((Settle::Fail, None));
+                Settlement::failure(action, delay, why)
+            }
+        };
+        self.receipts.finished.insert(receipt, (attempt, settlement));
+    }
+
+    /// Sends the results that have accumulated since the last settlements were sent.
+    pub(super) fn send_settlements(&mut self, now: Instant) {
+        if self.receipts.settling > 0 || now < self.quiet_until {
+            return;
+        }
+        let mut batches = BTreeMap::<Settlement, Vec<(Receipt, u64)>>::new();
+        for (receipt, (attempt, settlement)) in self.receipts.finished.iter().take(ACKS_MAX) {
+            batches.entry(settlement.clone()).or_default().push((*receipt, attempt.number));
+        }
+        self.receipts.settling = batches.len();
+        for (settlement, attempts) in batches {
+            let receipts = attempts.iter().map(|(receipt, _)| *receipt).collect();
+            let settle = receipt_ops::settle(self.client.clone(), self.config.clone(), settlement, attempts);
+            self.request(async move { ReceiptEvent::Settled(receipts, settle.await) });
+        }
+    }
+
+    pub(super) fn attempts_settled(&mut self, receipts: &[Receipt], outcome: Outcome) {
+        self.receipts.settling -= 1;
+        if let Some(error) = &outcome.rejection {
+            self.fall_back(error);
+        }
+        let first = receipts.first().and_then(|receipt| self.receipts.finished.get(receipt));
+        let is_done = first.is_some_and(|(_, settlement)| settlement.action == Settle::Done);
+        let is_final = match outcome.stale.as_ref().err() {
+            Some(error) if is_done => {
+                self.failed(error);
+                self.fatal.is_some()
+            }
+            error => self.is_settled(error),
+        };
+        if !is_final {
+            return;
+        }
+        for receipt in outcome.stale.iter().flatten() {
+            if let Some((attempt, _)) = self.receipts.finished.remove(receipt) {
+                self.report_stale(*receipt, &attempt);
+            }
+        }
+        let settled = receipts.iter().filter_map(|receipt| self.receipts.finished.remove(receipt)).count();
+        if is_done && outcome.stale.is_ok() && settled > 0 {
+            self.count_acknowledged(settled);
+        }
+        if !is_done && self.policy().is_none() {
+            self.claim_released();
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Decides whether to use receipts, takes jobs, and starts their handlers.
+
+use super::{Attempt, ReceiptEvent, Stage, Support, receipts_of};
+use crate::worker::runner::policy::{CHECK_REJECTED_EVERY, Mode};
+use crate::worker::runner::{Job, Runner, State};
+use crate::worker::{Delivery, ops, receipt_ops};
+use crate::{Error, Fate, Receipt, TakenJob};
+use std::sync::Arc;
+use weir_env::time::Instant;
+
+impl Runner {
+    /// Whether the next read should be an `XTAKE`.
+    pub(in crate::worker::runner) fn uses_receipts(&self, now: Instant) -> bool {
+        self.server_lease().is_some()
+            && !matches!(self.receipts.support, Support::Rejected { until } if now < until)
+    }
+
+    pub(in crate::worker::runner) fn take_jobs(&mut self, now: Instant, room: usize) {
+        // The entries that `XREADGROUP` delivered earlier start first.
+        if self.reading || self.jobs.values().any(Job::is_ready) {
+            return;
+        }
+        self.reading = true;
+        // A user may have the permission to take jobs, but not to settle them.
+        if self.receipts.support != Support::Available {
+            let probe = receipt_ops::probe(self.client.clone(), self.config.clone());
+            return self.request(async move { ReceiptEvent::Probed(probe.await) });
+        }
+        let token = self.receipts.token.get_or_insert_with(|| self.client.random_token());
+        let take =
+            self.client.xtake(&self.config.stream, &self.config.group, &self.config.consumer).token(token);
+        let take = take.count(room as u64).block(self.block(now)).timeout(ops::READ_TIMEOUT);
+        self.request(async move { ReceiptEvent::Taken { sent: now, result: take.await } });
+    }
+
+    pub(super) fn probed(&mut self, result: Result<(), Error>) {
+        self.reading = false;
+        match result {
+            Ok(()) => self.receipts.support = Support::Available,
+            Err(error) if receipt_ops::is_transient(&error) || receipt_ops::is_removal(&error) => {
+                self.take_failed(&error)
+            }
+            Err(error) => self.fall_back(&error),
+        }
+    }
+
+    pub(super) fn jobs_taken(&mut self, sent: Instant, result: Result<Vec<TakenJob>, Error>) {
+        self.reading = false;
+        match result {
+            Ok(jobs) => {
+                self.went_well();
+                self.receipts.in_doubt = false;
+                self.receipts.token.take_if(|_| !jobs.is_empty());
+                jobs.into_iter().for_each(|job| self.hold(job, sent));
+            }
+            Err(error) => {
+                self.receipts.in_doubt |= error.fate() == Fate::Unknown;
+                self.take_failed(&error);
+            }
+        }
+    }
+
+    fn take_failed(&mut self, error: &Error) {
+        if receipt_ops::is_rejection(error) {
+            self.fall_back(error);
+        } else if receipt_ops::is_removal(error) {
+            self.next_policy_check = self.next_policy_check.map(|_| Instant::now());
+            self.back_off();
+        } else {
+            self.failed(error);
+        }
+    }
+
+    /// Reads with `XREADGROUP` for a while.
+    pub(super) fn fall_back(&mut self, error: &Error) {
+        let now = Instant::now();
+        if self.uses_receipts(now) {
+            tracing::info!(target: "weir_client", %error, "cannot use XTAKE and XSETTLE");
+        }
+        self.receipts.support = Support::Rejected { until: now + CHECK_REJECTED_EVERY };
+    }
+
+    /// Gives back the jobs of a lost reply, if no further `XTAKE` will recover them.
+    pub(super) fn release_unreceived(&mut self, now: Instant, stopping: bool) {
+        if self.receipts.in_doubt && !self.reading && !self.taking && (stopping || !self.uses_receipts(now)) {
+            (self.receipts.in_doubt, self.recover) = (false, true);
+            self.release_strays();
+        }
+    }
+
+    fn hold(&mut self, job: TakenJob, sent: Instant) {
+        let (now, id) = (Instant::now(), job.entry.id);
+        // The job may have timed out during a stall, and come back to this worker.
+        for earlier in Vec::from_iter(self.receipts.held.range(receipts_of(id)).map(|(receipt, _)| *receipt))
+        {
+            self.lose_lease(earlier);
+        }
+        self.to_release.remove(&id);
+        match self.jobs.get(&id) {
+            Some(Job { state: State::Running(_), ownership, .. }) => ownership.set_lost(true),
+            _ => _ = self.jobs.remove(&id),
+        }
+        // ACKWAIT may have been shortened since the worker read the policy.
+        if let Mode::Server(policy) = &mut self.mode
+            && policy.consumer_ttl != Some(job.lease)
+        {
+            policy.ack_wait = policy.ack_wait.min(Some(job.lease));
+        }
+        let attempt = Attempt { number: job.attempt, confirmed: now, ownership: Arc::default() };
+        // The lease began at some time after `sent`, and the reply may have been delayed ever since.
+        attempt.ownership.set_overdue(now - sent >= job.lease);
+        self.receipts.renew_by(sent + self.lease() / 3);
+        self.receipts.held.insert(job.receipt, (attempt, Stage::Ready(job)));
+    }
+
+    pub(super) fn start_attempts(&mut self) {
+        if self.running >= self.config.concurrency {
+            return;
+        }
+        let ready = self.receipts.held.iter().filter(|(_, (_, stage))| matches!(stage, Stage::Ready(_)));
+        let mut ready =
+            Vec::from_iter(ready.map(|(receipt, (attempt, _))| (*receipt, attempt.ownership.is_overdue())));
+        if self.reorders() {
+            ready.sort_unstable_by_key(|(receipt, _)| receipt.fence);
+        }
+        for (receipt, is_overdue) in ready {
+            // An overdue job waits for its renewal, because later jobs of its key may be finished by now.
+            if is_overdue || self.running >= self.config.concurrency {
+                break;
+            }
+            // A worker runs one handler per entry at a time.
+            if self.receipts.held.range(receipts_of(receipt.id)).count() == 1
+                && !self.jobs.contains_key(&receipt.id)
+            {
+                self.start_attempt(receipt);
+            }
+        }
+    }
+
+    fn start_attempt(&mut self, receipt: Receipt) {
+        let Some((attempt, Stage::Ready(job))) = self.receipts.held.remove(&receipt) else { return };
+        let task = self.spawn_handler(Delivery {
+            stream: self.config.stream.clone(),
+            entry: job.entry,
+            deliveries: job.attempt,
+            receipt: Some(receipt),
+            previous_error: job.error,
+            ownership: attempt.ownership.clone(),
+            requests: Arc::default(),
+        });
+        self.receipts.held.insert(receipt, (attempt, Stage::Running(task)));
+    }
+}
