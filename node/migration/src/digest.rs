@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::Hasher as _;
 use weir_stream::EntryId;
-use weir_stream::delivery::{FlowRecord, FlowTable, Limits, PolicyState, Repeat, Selection};
+use weir_stream::delivery::{FlowRecord, FlowTable, JobRow, Limits, PolicyState, Repeat, Selection};
 use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
 
 /// Redis 6.2 replicates relative TTLs, so that its replicas compute slightly different deadlines.
@@ -55,11 +55,12 @@ pub enum Aspect {
     Counters,
     /// Consumer groups, their last delivered IDs, their policies and the names of their consumers.
     Groups,
-    /// Pending entries, with their owners and delivery counts, and the finished and skipped entries of RETAIN-UNACKED.
+    /// Pending entries, with their owners, delivery counts, receipts, error texts and held payloads, and the
+    /// finished and skipped entries of RETAIN-UNACKED.
     Pending,
     /// When consumers were last seen and active, and when pending entries were delivered.
     Times,
-    /// The settings and records of idempotent appends.
+    /// The settings and records of idempotent appends, and the settled receipts.
     Idempotence,
 }
 
@@ -284,6 +285,7 @@ impl Hasher {
             }
             Change::Ledger(true) => {}
             Change::Flow { group, record } => self.add_flow(group, record)?,
+            Change::Jobs { group, rows } => rows.iter().try_for_each(|row| self.add_job_row(group, row))?,
             Change::Series(series) => {
                 for (token, repeat) in series {
                     match repeat.as_ref().ok_or(InvalidChange::Removal)? {
@@ -407,6 +409,50 @@ impl Hasher {
         Ok(())
     }
 
+    /// Leaves out `trim_checked`, which only saves work. An empty job state has the same digest as none.
+    fn add_job_row(&mut self, name: &Bytes, row: &JobRow) -> Result<(), InvalidChange> {
+        let group = &name[..];
+        // A receipt may outlive its consumer.
+        let consumer = |number| self.consumers.get(&(name.clone(), number)).cloned().unwrap_or_default();
+        match row {
+            JobRow::Header(Some(header)) => {
+                if header.jitter_percent > 0 {
+                    self.put(Aspect::Groups, [group, b"JITTER"], &[header.jitter_percent.into()]);
+                }
+                if header.last_fence > 0 {
+                    self.put(Aspect::Pending, [group, b"FENCE"], &[header.last_fence]);
+                }
+            }
+            JobRow::Lease(id, Some(lease)) => {
+                let owner = consumer(lease.consumer);
+                self.put(Aspect::Pending, [group, b"RECEIPT", &owner], &[id.ms, id.seq, lease.fence]);
+            }
+            JobRow::Error(id, Some(text)) => {
+                self.put(Aspect::Pending, [group, b"ERROR", text], &[id.ms, id.seq])
+            }
+            JobRow::Payload(id, Some(fields)) => {
+                let strings = [group, b"REPLAY"].into_iter().chain(fields.iter().map(|field| &field[..]));
+                self.put(Aspect::Pending, strings, &[id.ms, id.seq]);
+            }
+            JobRow::LastTake(number, Some(take)) => {
+                let owner = consumer(*number);
+                for receipt in &take.receipts {
+                    self.put(Aspect::Pending, [group, b"TOKEN", &owner, &take.token], &[receipt.fence]);
+                }
+            }
+            JobRow::Settled(row, true) => self.put(Aspect::Idempotence, [group, b"SETTLED"], row),
+            JobRow::Expiry(row, true) => self.put(Aspect::Idempotence, [group, b"EXPIRY"], row),
+            JobRow::Header(None)
+            | JobRow::Lease(_, None)
+            | JobRow::Error(_, None)
+            | JobRow::Payload(_, None)
+            | JobRow::LastTake(_, None)
+            | JobRow::Settled(_, false)
+            | JobRow::Expiry(_, false) => return Err(InvalidChange::Removal),
+        }
+        Ok(())
+    }
+
     fn add_pause(&mut self, group: &[u8], key: Option<&[u8]>, until_ms: u64) {
         if until_ms > 0 {
             self.put(Aspect::Groups, [group, key.unwrap_or_default()], &[until_ms]);
@@ -440,7 +486,7 @@ impl Hasher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use weir_stream::delivery::{Filter, SchedulerState};
+    use weir_stream::delivery::{Filter, JobsHeader, Lease, SchedulerState};
     use weir_stream::transfer::{ConsumerInfo, EntryBlock, HashField, Header, PendingEntry};
 
     fn digest(initial: Initial, deadline_ms: Option<u64>, changes: &[Change]) -> Digest {
@@ -548,6 +594,24 @@ mod tests {
         let digests = selections.map(|selection| with_flow([scheduler(selection)]));
         for (at, one) in digests.iter().enumerate() {
             digests[..at].iter().for_each(|other| assert_eq!(one.differences(other), [Aspect::Groups]));
+        }
+    }
+
+    #[test]
+    fn job_state_counts_unless_it_is_empty() {
+        let with =
+            |row| digest(Initial::Stream, None, &[Change::Jobs { group: "g".into(), rows: vec![row] }]);
+        let (none, id) = (digest(Initial::Stream, None, &[]), EntryId::new(1, 1));
+        let empty = JobsHeader { trim_checked: id, ..JobsHeader::default() };
+        assert_eq!(with(JobRow::Header(Some(empty))), none);
+        for (row, aspect) in [
+            (JobRow::Header(Some(JobsHeader { jitter_percent: 5, ..empty })), Aspect::Groups),
+            (JobRow::Lease(id, Some(Lease { fence: 7, consumer: 0 })), Aspect::Pending),
+            (JobRow::Error(id, Some("declined".into())), Aspect::Pending),
+            (JobRow::Payload(id, Some(strings("f v"))), Aspect::Pending),
+            (JobRow::Settled([28, 1, 1], true), Aspect::Idempotence),
+        ] {
+            assert_eq!(with(row).differences(&none), [aspect]);
         }
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use weir_env::Env;
-use weir_stream::delivery::FlowRecord;
+use weir_stream::delivery::{FlowRecord, JobRow};
 use weir_stream::dump::default_deduplication;
 use weir_stream::transfer::{Change, Fragment, PendingEntry};
 use weir_stream::{Database, EntryId};
@@ -217,6 +217,15 @@ impl Summarizer {
             Change::Timers(timers) => {
                 for fired in timers.iter().filter(|timer| timer.fields.is_empty() && lasts(timer.at_ms)) {
                     summary.idempotence.add(&fired.token);
+                }
+            }
+            Change::Jobs { group, rows } => {
+                for row in rows {
+                    if let JobRow::Expiry([until_ms, receipt, _], _) = row
+                        && *until_ms > self.horizon_ms
+                    {
+                        summary.idempotence.add((group, until_ms, receipt));
+                    }
                 }
             }
             // Without an owner, this number says when the entry is retried, or why it is exhausted.

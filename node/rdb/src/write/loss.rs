@@ -28,6 +28,9 @@ pub enum Loss {
     Pauses,
     Priorities,
     Filters,
+    ReplayedEntries,
+    Receipts,
+    ErrorTexts,
 }
 
 impl Loss {
@@ -49,6 +52,9 @@ impl Loss {
             Loss::Pauses => "pauses",
             Loss::Priorities => "priorities",
             Loss::Filters => "filters",
+            Loss::ReplayedEntries => "replayed-entries",
+            Loss::Receipts => "receipts",
+            Loss::ErrorTexts => "error-texts",
         }
     }
 
@@ -71,6 +77,11 @@ impl Loss {
             Loss::Pauses => "paused groups and keys are resumed",
             Loss::Priorities => "PRIORITYFIELD is gone: urgent entries wait for all earlier ones",
             Loss::Filters => "FILTER is gone: groups also receive the entries that do not match",
+            Loss::ReplayedEntries => {
+                "held payloads are gone: replayed entries that have left the stream are lost"
+            }
+            Loss::Receipts => "the receipts of XTAKE are stale; their entries stay pending",
+            Loss::ErrorTexts => "the error texts of pending entries are gone",
         }
     }
 
@@ -84,7 +95,10 @@ impl Loss {
             | Loss::KeyOrder
             | Loss::Pauses
             | Loss::Priorities
-            | Loss::Filters => None,
+            | Loss::Filters
+            | Loss::ReplayedEntries
+            | Loss::Receipts
+            | Loss::ErrorTexts => None,
             Loss::FieldDeadlines => Some("12 or later, or 80"),
             Loss::Idempotence => Some("13 to 15"),
             Loss::ReleasedEntries => Some("14 or 15"),

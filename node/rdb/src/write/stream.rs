@@ -8,7 +8,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use weir_stream::EntryId;
-use weir_stream::delivery::{FlowRecord, FlowTable};
+use weir_stream::delivery::{FlowRecord, FlowTable, JobRow};
 use weir_stream::dump::types::StreamForm;
 use weir_stream::dump::{
     BackLengths, default_deduplication, put_id, put_node, put_number, put_raw_id, put_string, put_time_ms,
@@ -38,6 +38,7 @@ pub(super) struct Stream {
     has_pauses: bool,
     has_priorities: bool,
     has_filters: bool,
+    job_losses: BTreeSet<Loss>,
 }
 
 struct Group {
@@ -78,6 +79,7 @@ impl Stream {
             has_pauses: false,
             has_priorities: false,
             has_filters: false,
+            job_losses: BTreeSet::new(),
         }
     }
 
@@ -106,6 +108,7 @@ impl Stream {
                 }
                 FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
             },
+            Change::Jobs { rows, .. } => self.job_losses.extend(rows.iter().filter_map(job_loss)),
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {
                 let next = self.producers.len();
@@ -178,6 +181,7 @@ impl Stream {
         ]
         .into_iter()
         .filter_map(|(loss, applies)| applies.then_some(loss))
+        .chain(self.job_losses.clone())
     }
 
     pub(super) fn write(&self, spool: &Spool, output: &mut Output<impl Write>) -> io::Result<()> {
@@ -222,6 +226,16 @@ impl Stream {
             put_number(out, settings.added);
             put_number(out, settings.duplicates);
         })
+    }
+}
+
+fn job_loss(row: &JobRow) -> Option<Loss> {
+    match row {
+        // JITTER is part of the policy, and a token only has a meaning while its receipts are live.
+        JobRow::Header(_) | JobRow::LastTake(..) => None,
+        JobRow::Lease(..) | JobRow::Settled(..) | JobRow::Expiry(..) => Some(Loss::Receipts),
+        JobRow::Error(..) => Some(Loss::ErrorTexts),
+        JobRow::Payload(..) => Some(Loss::ReplayedEntries),
     }
 }
 
