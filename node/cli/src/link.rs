@@ -49,6 +49,10 @@ impl Link {
 impl Connection for Link {
     type Error = anyhow::Error;
 
+    fn error_kind(error: &anyhow::Error) -> ErrorKind {
+        error.downcast_ref::<CallError>().map_or(ErrorKind::Other, |error| error.kind.clone())
+    }
+
     async fn call(&mut self, command: Command) -> anyhow::Result<Value> {
         let raw = self.client.raw(command.name).args(&command.before);
         let raw = command.keys.iter().fold(raw, |raw, key| raw.key(key)).args(&command.after);

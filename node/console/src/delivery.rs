@@ -4,12 +4,12 @@ use crate::auth::Caller;
 use crate::entries::{Fields, IN_PAGE};
 use crate::error::ApiError;
 use crate::extract::{self, Params, entry_id};
-use crate::link::{Argument, command, number};
+use crate::link::{Argument, Link, command, number};
 use axum::Json;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use weir_admin::Name;
-use weir_admin::dlq::{Filter, Policy, Scan, short_name};
+use weir_admin::dlq::{ContentFilter, Filter, Policy, Scan, short_name};
 use weir_admin::repair;
 
 const PAGE_MAX: usize = 200;
@@ -37,6 +37,11 @@ pub(crate) async fn policy(
         reply => Policy::parse(&reply?)?,
     };
     Ok(Json(json!({ "policy": policy })))
+}
+
+/// For warnings: the number of pending entries whose payload the group holds, or 0 if the policy cannot be read.
+pub(crate) async fn replayed(link: &mut Link, key: &Name, group: &Name) -> u64 {
+    link.call(&command!["XINFO", "POLICY", key, group]).await.map_or(0, |reply| Policy::replayed(&reply))
 }
 
 #[derive(Deserialize)]
@@ -103,6 +108,8 @@ pub(crate) struct LettersOf {
     db: u8,
     stream: Option<Name>,
     group: Option<Name>,
+    ordering_key: Option<Name>,
+    error: Option<Name>,
     min_id: Option<String>,
     count: Option<usize>,
     /// The most entries to search.
@@ -117,6 +124,8 @@ struct Letter {
     source_id: String,
     deliveries: u64,
     reason: Name,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Name>,
     #[serde(flatten)]
     fields: Fields,
 }
@@ -137,7 +146,11 @@ pub(crate) async fn dead_letters(
         ..Filter::default()
     };
     let mut link = caller.connect(of.db).await?;
-    let mut scan = Scan::start(&mut link, of.key.to_bytes(), filter).await?;
+    let contents = ContentFilter::new(
+        of.ordering_key.as_ref().map(Argument::to_bytes),
+        of.error.as_ref().map(Argument::to_bytes),
+    );
+    let mut scan = Scan::start(&mut link, of.key.to_bytes(), filter).await?.matching(contents);
     let mut found = Vec::new();
     while found.len() < count && scan.examined < examine && scan.examined_bytes < PAGE_BYTES as u64 {
         // Reads grow while the filter rejects entries.
@@ -153,7 +166,8 @@ pub(crate) async fn dead_letters(
         source_id: letter.source_id.to_string(),
         deliveries: letter.deliveries,
         reason: short_name(&letter.reason),
-        fields: Fields::new(&letter.fields, IN_PAGE),
+        error: letter.error().map(|text| short_name(text)),
+        fields: Fields::new(letter.payload(), IN_PAGE),
     });
     Ok(Json(json!({ "letters": Vec::from_iter(letters), "next": next.map(|id| id.to_string()) })))
 }

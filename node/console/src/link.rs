@@ -4,7 +4,7 @@ use crate::error::ApiError;
 use bytes::Bytes;
 use std::time::Duration;
 use tokio::io::DuplexStream;
-use weir_resp::{Connection, Value};
+use weir_resp::{Connection, ErrorKind, Value};
 use weir_stream::EntryId;
 
 /// Decoding starts over each time, so a longer reply is only tried when it has doubled or has paused for [`PAUSE`].
@@ -89,6 +89,10 @@ impl Link {
 
 impl weir_admin::dlq::Connection for Link {
     type Error = ApiError;
+
+    fn error_kind(error: &ApiError) -> ErrorKind {
+        error.kind.clone()
+    }
 
     async fn call(&mut self, command: weir_admin::dlq::Command) -> Result<Value, ApiError> {
         Link::call(self, &command.into_words()).await

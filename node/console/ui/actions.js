@@ -37,10 +37,10 @@ export const replay = (target) => ({
   harmless: true,
   target,
   inputs: html`
-    <label>If a letter cannot go to its group alone
+    <label>If the source entry cannot be retried
       <select name="fallback">
-        <option value="keep">keep it</option>
-        <option value="append">append it; all groups will see it</option>
+        <option value="keep">give a copy to its group alone, or else keep the letter</option>
+        <option value="append">append the letter; all groups will see it</option>
       </select>
     </label>`,
   rest: ({ fallback }) => ({ all_groups: fallback === "append" }),

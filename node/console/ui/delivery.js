@@ -80,6 +80,7 @@ function PolicyFacts({ of, policy, limits, flow }) {
     <${Facts} facts=${[
       ["Ack wait", orOff(policy.ack_wait_ms, setting)],
       ["Back-off", policy.backoff_ms.map(setting).join(", ")],
+      ["Jitter", orOff(limits.jitter, (percent) => `${percent}%`)],
       ["Max deliveries", orOff(policy.max_deliver, number)],
       ["Dead-letter stream", policy.dead_letter === null ? "off" : target(policy.dead_letter)],
       ["Max pending", orOff(policy.max_pending, number)],
@@ -146,7 +147,7 @@ function Letters({ at, changes, act, open }) {
   const [ids, setIds] = useState([]);
   const request = { ...at, ...filter, min_id: pages.at(-1), count: PAGE };
   // A filter makes the server search, which is not repeated by itself.
-  const isFiltered = filter.stream !== undefined || filter.group !== undefined;
+  const isFiltered = Object.keys(filter).length > 0;
   const poll = usePoll(JSON.stringify(request), isFiltered ? 0 : REFRESH_MS, async () => {
     const page = await get("dead-letters", request);
     return { ...page, cost_us: cost(page.letters) };
@@ -161,13 +162,12 @@ function Letters({ at, changes, act, open }) {
     { title: "Source", kind: "key wide", cell: ({ stream }) => html`<${NameLink} text=${stream} href=${link("stream", { db: at.db, key: stream })} />` },
     { title: "Group", kind: "key", cell: ({ group }) => html`<${Name} text=${group} />` },
     { title: "Deliveries", kind: "num wide", cell: (letter) => number(letter.deliveries) },
-    { title: "Reason", kind: "key", cell: ({ reason }) => html`<${Name} text=${reason} />` },
+    { title: "Reason", kind: "key", cell: ({ reason, error }) => html`<${Name} text=${error ? `${reason}: ${error}` : reason} />` },
     { title: "Fields", kind: "prose letter wide", cell: fields },
   ];
   function search(event) {
     event.preventDefault();
-    const { stream, group } = event.currentTarget.elements;
-    setFilter({ stream: stream.value || undefined, group: group.value || undefined });
+    setFilter(Object.fromEntries([...new FormData(event.currentTarget)].filter(([, value]) => value !== "")));
     setPages([]);
     poll.refresh();
   }
@@ -175,6 +175,8 @@ function Letters({ at, changes, act, open }) {
     <form class="tools" onSubmit=${search}>
       <input name="stream" aria-label="Source stream" placeholder="Source stream" />
       <input name="group" aria-label="Failed group" placeholder="Group" />
+      <input name="ordering_key" aria-label="Key of the letter" placeholder="Ordering key" />
+      <input name="error" aria-label="Error text" placeholder="Error contains" />
       <button>Filter</button>
     </form>`;
   const selection = ids.length > 0 ? { ...at, ids } : { ...at, ...filter };

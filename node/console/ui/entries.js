@@ -111,7 +111,7 @@ export function EntryDialog({ at, id, onClose }) {
   const save = (field) => download({ ...at, id, field }, `${id}-${field}.bin`).catch(setError);
   return html`
     <${Dialog} title="Entry ${id}" onClose=${onClose}>
-      ${!poll.data ? html`<${Loading} poll=${poll} />` : !entry ? html`<p>This entry was deleted or trimmed from the stream.</p>` : html`
+      ${!poll.data ? html`<${Loading} poll=${poll} />` : !entry ? html`<p>This entry was deleted or trimmed from the stream. If it was replayed, its group holds a copy until it is finished.</p>` : html`
         <p class="hint">
           ${idTime(id) && `${idTime(id)}, `}${plural(entry.field_count, "field")}, ${bytes(entry.bytes)}
           ${entry.field_count > entry.fields.length && `; the first ${entry.fields.length} are shown`}

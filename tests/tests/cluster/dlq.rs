@@ -1,5 +1,6 @@
 //! `weir dlq`, on letters from the server and from the Rust worker.
 
+mod one_group;
 mod retention;
 
 use crate::listing::write;
@@ -9,7 +10,9 @@ use std::time::Instant;
 use weir_client::{Client, Delivery};
 use weir_harness::connection::{Connection, show};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{PLAIN, ask, ask_until, leader_of, plain, run_weir, script, start, wait_for};
+use weir_harness::testing::{
+    PLAIN, ask, ask_until, ask_value, leader_of, plain, run_weir, script, start, wait_for,
+};
 
 /// Adds the entries 1-0 to `count`-0 to `key`, and lets its new group `g` fail them all.
 pub(crate) async fn dead_letter(c: &mut Connection, key: &str, dead: &str, count: usize) {
@@ -32,6 +35,11 @@ pub(crate) fn letter(dead: &str, stream: &str, group: &str, id: &str) -> String 
     )
 }
 
+/// Takes the next job of group `g` in stream `s`, and returns its receipt.
+pub(crate) async fn take(c: &mut Connection) -> String {
+    show(&ask_value(c, "XTAKE s g c").await.items()[0].items()[3])
+}
+
 /// Runs `weir dlq`, checks its exit code, and returns standard output followed by standard error.
 async fn dlq(cluster: &Cluster, command: &str, code: i32) -> String {
     let output = run_weir(cluster, 0, &format!("dlq {command}"), code).await;
@@ -49,6 +57,11 @@ async fn replay(cluster: &Cluster, arguments: &str) -> Value {
     let mut report = output.json().unwrap();
     assert_eq!(output.success(), report["kept"] == 0, "{output}");
     report["outcomes"].take()
+}
+
+/// Denies XGROUP REPLAY, so that a replay can only retry a source entry or append, as below format level 8.
+pub(crate) async fn deny_group_replay(c: &mut Connection) {
+    write(c, "ACL SETUSER default -xgroup|replay").await;
 }
 
 #[tokio::test]
@@ -87,14 +100,16 @@ async fn letters_are_listed_as_text_and_purged_only_on_purpose() {
 
     for (command, code, text) in [
         ("list dead", 0, "does not exist"),
-        ("list jobs --db 2", 0, "the dead letters of group g are in dead"),
+        ("list jobs --db 2", 1, "the dead letters of group g are in dead"),
         ("list string --db 2", 1, "string is not a stream"),
         ("list dead --from soon", 2, "expected an entry ID"),
         ("purge dead --db 2 --yes", 2, "--all"),
         ("purge dead --db 2 --all", 1, "pass --yes"),
         ("replay dead --db 2", 1, "pass --yes"),
         ("purge dead --db 2 --all --dry-run --yes", 0, "Would delete 1,201 dead letters"),
-        ("purge jobs --db 2 --all --yes", 0, "No dead letters match"),
+        ("purge jobs --db 2 --all --yes", 1, "jobs is a source stream"),
+        ("replay jobs --db 2 --yes", 1, "the dead letters of group g are in dead"),
+        ("purge dead --db 2 --group nobody --yes", 0, "No dead letters match"),
     ] {
         let output = dlq(&cluster, command, code).await;
         assert!(output.contains(text), "{command}: {output}");
@@ -112,6 +127,7 @@ async fn letters_are_listed_as_text_and_purged_only_on_purpose() {
 async fn a_replay_appends_a_letter_only_if_its_group_would_receive_it() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;
+    deny_group_replay(c).await;
     dead_letter(c, "s", "{s}:dead", 12).await;
     write(c, "XDEL s 2-0 3-0 4-0 12-0; XGROUP POLICY s g FILTER n 2 2 1*").await;
     write(c, "XGROUP CREATE s other $; XGROUP POLICY s other FILTER n 2 3 12").await;
@@ -134,6 +150,7 @@ async fn a_replay_reaches_other_groups_only_with_the_flag() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;
     dead_letter(c, "s", "{s}:dead", 3).await;
+    deny_group_replay(c).await;
     write(c, "XGROUP CREATE s other $; XDEL s 2-0").await;
     let plan = dlq(&cluster, "replay {s}:dead --dry-run", 1).await;
     assert!(plan.contains("Would replay 2 dead letters; 1 kept") && plan.contains("--all-groups"), "{plan}");
@@ -176,6 +193,7 @@ async fn a_replay_keeps_a_letter_rather_than_risk_losing_an_entry() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;
     dead_letter(c, "s", "{s}:dead", 3).await;
+    deny_group_replay(c).await;
     // The append for the last letter could trim the two retries.
     write(c, "XDEL s 3-0; XADD s 4-0 n 0; XGROUP SETID s g $; XCFGSET s RETAIN-MAXLEN 3").await;
     assert_eq!(replay(&cluster, "{s}:dead").await, json!({"retried": 2, "stream-full": 1}));
@@ -217,6 +235,9 @@ async fn a_letter_of_the_rust_worker_is_appended_again() -> Result<()> {
     };
     let first = settled(c).await;
     assert_eq!((&first["source_id"], &first["reason"]), (&json!("1-0"), &json!("card declined")));
+
+    assert_eq!(list(&cluster, "{s}:dead --error declined").await.len(), 1);
+    assert!(dlq(&cluster, "list s", 1).await.contains("its dead letters are in {s}:dead"));
 
     // It fails again at once, and the replay does not meet the new letter.
     assert_eq!(replay(&cluster, "{s}:dead").await, json!({"appended": 1}));

@@ -2,7 +2,7 @@
 
 mod selection;
 
-use crate::dlq::{dead_letter, letter};
+use crate::dlq::{dead_letter, deny_group_replay, letter};
 use crate::listing::write;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read};
@@ -86,8 +86,8 @@ async fn settings_pauses_and_timers_can_be_changed() {
     let c = &mut plain(&cluster, 0).await;
     write(c, "XGROUP CREATE s g 0 MKSTREAM; XADD s 1 k a; XADD s 2 k b; XSCHEDULE ADD s tick EVERY 1d k c")
         .await;
-    let mut policy = json!({ "ack-wait": "1h", "backoff": "500ms,1m", "max-deliver": "3", "dead-letter": "{s}:d",
-        "max-pending": "9", "consumer-ttl": "2d", "rate": "50/1s", "key-field": "k", "per-key": "2",
+    let mut policy = json!({ "ack-wait": "1h", "backoff": "500ms,1m", "jitter": "20", "max-deliver": "3",
+        "dead-letter": "{s}:d", "max-pending": "9", "consumer-ttl": "2d", "rate": "50/1s", "key-field": "k", "per-key": "2",
         "on-dead": "pause", "key-rate": "7/1m", "priority-field": "p", "priority-ratio": "0", "filter": "k=a,b,c*" });
     let retention =
         json!({ "max-length": "10", "max-age": "36500d", "max-bytes": "5mb", "drop-finished": "yes" });
@@ -95,6 +95,7 @@ async fn settings_pauses_and_timers_can_be_changed() {
         ("policy s g --key-field k", "needs ack-wait"),
         ("policy s g --per-key 2", "needs key-field"),
         ("policy s g --priority-ratio 0", "needs priority-field"),
+        ("policy s g --jitter 101", "percentage from 0 to 100"),
         ("policy s g --filter k", "such as type=email"),
         ("policy s g --filter k=", "such as type=email"),
         ("policy s g --filter =a", "such as type=email"),
@@ -157,7 +158,10 @@ async fn a_replay_resumes_its_key_and_a_purge_says_that_it_does_not() {
     says(&cluster, "resume s g --key a --yes", 0, "Resumed").await;
     fail(c, "2-0").await;
     write(c, "XDEL s 2-0").await;
-    says(&cluster, "dlq replay {s}:d --yes", 0, "still pause keys in group g of s, such as a").await;
+    says(&cluster, "dlq replay {s}:d --yes", 0, "retried by this group only").await;
+    fail(c, "2-0").await;
+    says(&cluster, "dlq replay {s}:d --all-groups --yes", 0, "still pause keys in group g of s, such as a")
+        .await;
 }
 
 #[tokio::test]
@@ -171,6 +175,7 @@ async fn a_replay_keeps_a_letter_that_would_lose_its_place_in_its_key() {
     assert_eq!(received(c).await, [&*old]);
     write(c, &format!("XNACK s g FATAL IDS 1 {old}")).await;
     ask_until(c, "XLEN {s}:d", |length| length == "1").await;
+    deny_group_replay(c).await;
     cluster.weir(0, "dlq replay {s}:d --yes").await.unwrap();
     assert_eq!([ask(c, "XLEN {s}:d").await, ask(c, "XLEN s").await], ["1", "2"]);
     write(c, "XCFGSET s RETAIN-DURATION 86400").await;

@@ -3,7 +3,7 @@
 use crate::Name;
 use bytes::Bytes;
 use std::fmt;
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 /// Runs commands in one database, in RESP2 or RESP3.
 pub trait Connection {
@@ -12,6 +12,12 @@ pub trait Connection {
 
     /// Sends a command and returns its reply. After a lost reply, it may be sent again if [`Command::is_repeatable`].
     fn call(&mut self, command: Command) -> impl Future<Output = Result<Value, Self::Error>> + Send;
+
+    /// Classifies an error reply. Any other failure is [`ErrorKind::Other`].
+    #[doc(hidden)]
+    fn error_kind(_error: &Self::Error) -> ErrorKind {
+        ErrorKind::Other
+    }
 }
 
 /// A command, with its keys set apart for routing.

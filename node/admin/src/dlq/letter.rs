@@ -8,6 +8,10 @@ use weir_types::{EntryId, hash_tag, parse_u64};
 
 /// The fields that the server and the Rust worker append, in this order.
 const TRAILER: [&str; 5] = ["dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"];
+/// The field that the server puts before [`TRAILER`] if the entry has an error text.
+const ERROR: &str = "dead-error";
+/// The reasons that the server gives. The Rust worker gives its error text instead.
+const SERVER_REASONS: [&str; 4] = ["ack-timeout", "nack", "fatal", "consumer-removed"];
 const SHORT_NAME_BYTES: usize = 256;
 
 /// An entry of a dead-letter stream.
@@ -25,11 +29,27 @@ pub struct Letter {
     pub deliveries: u64,
     /// Why the group gave up.
     pub reason: Bytes,
-    /// The fields of the source entry.
+    /// The fields of the source entry, and then `dead-error` if the server has added it.
     pub fields: Vec<(Bytes, Bytes)>,
 }
 
 impl Letter {
+    /// The fields of the source entry.
+    #[doc(hidden)]
+    pub fn payload(&self) -> &[(Bytes, Bytes)] {
+        let is_by_server = SERVER_REASONS.iter().any(|reason| self.reason == *reason);
+        match self.fields.split_last() {
+            Some(((name, _), payload @ [_, ..])) if is_by_server && name == ERROR => payload,
+            _ => &self.fields,
+        }
+    }
+
+    /// The last ERROR that a worker gave to XSETTLE.
+    #[doc(hidden)]
+    pub fn error(&self) -> Option<&Bytes> {
+        self.fields.get(self.payload().len()).map(|(_, text)| text).filter(|text| !text.is_empty())
+    }
+
     /// `None` unless the entry ends with the five fields. Earlier fields of the same names belong to the payload.
     pub(crate) fn parse(Entry { id, mut fields }: Entry) -> Option<Letter> {
         let trailer = fields.split_off(fields.len().checked_sub(TRAILER.len()).filter(|at| *at > 0)?);

@@ -4,6 +4,7 @@
 //! that may write to a stream can add an entry that looks like a letter, so no field of a letter is trusted.
 
 pub(crate) mod connection;
+mod contents;
 mod letter;
 mod policy;
 mod replay;
@@ -11,6 +12,8 @@ mod report;
 mod scan;
 
 pub use connection::{Command, Connection, UnexpectedReply};
+#[doc(hidden)]
+pub use contents::ContentFilter;
 pub use letter::{Entry, Letter, default_key, short_name};
 pub use policy::Policy;
 pub use replay::{Replay, purge};

@@ -1,7 +1,7 @@
 //! The reply to `XINFO POLICY`.
 
 use crate::Name;
-use crate::dlq::connection::{UnexpectedReply, array, field, number};
+use crate::dlq::connection::{UnexpectedReply, array, field, number, number_in};
 use serde::Serialize;
 use weir_resp::{ErrorKind, Value};
 
@@ -56,6 +56,13 @@ impl Policy {
             dead_lettered: number(field("dead-lettered")?)?,
             dropped: number(field("dropped")?)?,
         }))
+    }
+
+    /// Reads from the same reply how many pending entries were replayed. The group holds their contents, so they are
+    /// delivered even if the stream no longer has them.
+    #[doc(hidden)]
+    pub fn replayed(reply: &Value) -> u64 {
+        number_in(reply, "replayed").unwrap_or(0)
     }
 
     /// Whether an error reply to `XINFO POLICY` means that the cluster has no policies yet.

@@ -43,11 +43,28 @@ end
 
 -- Whether the source entry has the letter's payload. A recreated stream may have reused the ID.
 local function is_original(entry, letter, length)
-    if not entry or (#entry ~= length and entry[length + 1] ~= 'dead-stream') then return false end
+    if not entry then return false end
+    -- If the entry is a dead letter itself, its dead-* fields were replaced.
+    local trailer_at = length + (entry[length + 1] == 'dead-error' and 3 or 1)
+    if #entry ~= length and entry[trailer_at] ~= 'dead-stream' then return false end
     for i = 1, length do
         if entry[i] ~= letter[i] then return false end
     end
     return true
+end
+
+-- Whether the server has added `dead-error` to the letter. Before format level 8, only an entry had such a field.
+local function has_error_text(entry, letter, length)
+    if length < 4 or letter[length - 1] ~= 'dead-error' or not BY_SERVER[letter[#letter]] then return false end
+    return not (entry and #entry == length and is_original(entry, letter, length))
+end
+
+-- Returns whether the cluster and the user's permissions allow XGROUP REPLAY, and whether memory is too full for it.
+local function probe_replay()
+    -- The ID is invalid, so this command changes nothing.
+    local probe = { 'XGROUP', 'REPLAY', source, group, '0-0', '', '' }
+    if redis.pcall('XINFO', 'ENTRY', source, group, '0-1').err or not redis.acl_check_cmd(unpack(probe)) then return false end
+    return true, redis.pcall(unpack(probe)).err:find('^OOM') ~= nil
 end
 
 -- For a user who may not call TIME, the newest dead letter gives a lower bound.
@@ -66,11 +83,13 @@ for i, row in ipairs(is_stream and redis.call('XINFO', 'GROUPS', source) or {}) 
     groups[i] = as_map(row)
     if groups[i].name == group then info = groups[i] end
 end
-local policy, retention, skips_appends
+local policy, retention, skips_appends, last_id, has_replay, lacks_memory
 if info then
     local stream, now_ms, cursor = as_map(redis.call('XINFO', 'STREAM', source)), read_now_ms(), info['last-delivered-id']
     policy, retention = read_policy(group), open_retention(source, stream, groups, now_ms, ARGV[4])
-    skips_appends = is_before(stream['last-generated-id'], cursor) and ms_of(cursor) >= now_ms
+    last_id = stream['last-generated-id']
+    skips_appends = is_before(last_id, cursor) and ms_of(cursor) >= now_ms
+    if policy and not all_groups then has_replay, lacks_memory = probe_replay() end
     -- Letters are unfinished work too.
     if source == dead then retention.protect('0-1') end
 end
@@ -85,6 +104,13 @@ local function reaches_others(letter, length)
         end
     end
     return false
+end
+
+-- The XGROUP REPLAY that gives the group its own copy of a payload, or nil if the server would not accept it.
+local function replay_command(id, fields, length)
+    if not has_replay or length > VALUES_MAX or id == '0-0' or is_before(last_id, id) then return nil end
+    if as_map(redis.call('XINFO', 'ENTRY', source, group, id)).state == 'waiting' then return nil end
+    return { 'XGROUP', 'REPLAY', source, group, id, unpack(fields, 1, length) }
 end
 
 local retried = {}
@@ -102,7 +128,20 @@ local function decide(id)
     if retried[source_id] or redis.call('XPENDING', source, group, source_id, source_id, 1)[1] then return 'pending' end
 
     local may_retry = policy and BY_SERVER[letter[#letter]]
-    local has_original = may_retry and is_original(fields_of(source, source_id), letter, length)
+    local entry = BY_SERVER[letter[#letter]] and fields_of(source, source_id)
+    if has_error_text(entry, letter, length) then length = length - 2 end
+    local has_original = may_retry and is_original(entry, letter, length)
+    local replay
+    if may_retry and not entry then
+        replay = replay_command(source_id, letter, length)
+    elseif has_original and not (lacks_memory and retention.keeps(source_id)) then
+        -- No later trim can remove a copy. A retry of the original, however, needs no memory.
+        replay = replay_command(source_id, entry, #entry)
+    end
+    if replay then
+        retried[source_id] = true
+        return 'retried', replay
+    end
     if has_original and retention.keeps(source_id) then
         retried[source_id] = true
         retention.protect(source_id)

@@ -20,7 +20,7 @@ pub struct Replay {
     pub key: Bytes,
     /// Its database.
     pub database: u8,
-    /// Whether a letter may be appended to a source stream that has other groups.
+    /// Whether a letter whose source entry cannot be retried is appended, even if other groups then receive it.
     pub all_groups: bool,
     /// Reports the outcomes, and changes nothing.
     pub dry_run: bool,

@@ -1,6 +1,7 @@
 //! Reads the letters of a stream, page by page.
 
 use crate::dlq::connection::{Command, Connection, UnexpectedReply, array, text};
+use crate::dlq::contents::ContentFilter;
 use crate::dlq::letter::{Entry, Letter};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -33,6 +34,7 @@ pub struct Filter {
 pub struct Scan {
     key: Bytes,
     filter: Filter,
+    contents: ContentFilter,
     next: Option<EntryId>,
     last: EntryId,
     /// The number of entries read.
@@ -58,10 +60,30 @@ impl Scan {
         let range = [text(filter.last.unwrap_or(EntryId::MAX)), text(first), "COUNT".into(), text(1)];
         let newest = Entry::list(&connection.call(Command::read("XREVRANGE", &key, range)).await?)?;
         let last = newest.first().map_or(EntryId::MIN, |entry| entry.id);
-        let mut scan =
-            Scan { key, filter, next: None, last, examined: 0, examined_bytes: 0, other_entries: 0 };
+        let mut scan = Scan {
+            key,
+            filter,
+            contents: ContentFilter::default(),
+            next: None,
+            last,
+            examined: 0,
+            examined_bytes: 0,
+            other_entries: 0,
+        };
         scan.continue_at(Some(first));
         Ok(scan)
+    }
+
+    /// Also selects letters by their contents.
+    #[doc(hidden)]
+    pub fn matching(self, contents: ContentFilter) -> Scan {
+        Scan { contents, ..self }
+    }
+
+    /// The number of letters that could not match an ordering key, because their group has no KEYFIELD.
+    #[doc(hidden)]
+    pub fn unkeyed(&self) -> u64 {
+        self.contents.unkeyed
     }
 
     /// The ID from which the next page is read, or `None` at the end.
@@ -92,7 +114,13 @@ impl Scan {
             stream.as_ref().is_none_or(|stream| *stream == letter.stream)
                 && group.as_ref().is_none_or(|group| *group == letter.group)
         });
-        Ok(Some(letters))
+        let mut matching = Vec::with_capacity(letters.len());
+        for letter in letters {
+            if self.contents.matches(connection, &letter).await? {
+                matching.push(letter);
+            }
+        }
+        Ok(Some(matching))
     }
 
     /// The same for entries of any kind.

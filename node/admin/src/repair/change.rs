@@ -261,6 +261,7 @@ fn policy(
                 && !has("dead-letter"),
             "Without dead-letter, an entry that has no attempts left stays pending, and blocks its key.",
         )
+        .warn_if(edit.sets("jitter") && !has("backoff"), "Without backoff, jitter has no effect.")
         .warn_if(
             edit.changes("key-field") && before.has("key-field"),
             "The present keys lose their order and their pauses.",

@@ -31,6 +31,7 @@ enum Kind {
     Seconds,
     /// With its default.
     Count(u64),
+    Percent,
     Size,
     Name,
     Rate,
@@ -49,6 +50,7 @@ const fn setting(name: &'static str, option: &'static str, kind: Kind, help: &'s
 pub const POLICY: &[Setting] = &[
     setting("ack-wait", "ackwait", Kind::Milliseconds, "Retry an entry that is unacknowledged for this long"),
     setting("backoff", "backoff", Kind::Steps, "Waits after the first, second and later failures"),
+    setting("jitter", "jitter", Kind::Percent, "Shorten each back-off at random by up to this percentage"),
     setting("max-deliver", "maxdeliver", Kind::Count(0), "Deliver an entry at most this often"),
     setting("dead-letter", "deadletter", Kind::Name, "Stream for entries without attempts left"),
     setting("max-pending", "maxpending", Kind::Count(0), "Deliver nothing new while this many are pending"),
@@ -104,6 +106,7 @@ impl Setting {
             Kind::Steps => "DURATION,...",
             Kind::Count(_) | Kind::Ratio => "N",
             Kind::Filter => "FIELD=VALUE,...",
+            Kind::Percent => "PERCENT",
             Kind::Size => "SIZE",
             Kind::Name => "NAME",
             Kind::Rate => "N/DURATION",
@@ -120,6 +123,7 @@ impl Setting {
             Kind::Seconds => duration_text(positive(value)?.saturating_mul(1000)),
             Kind::Count(default) => positive(value).filter(|count| *count != default)?.to_string(),
             Kind::Ratio => number(value).filter(|ratio| *ratio != RATIO_DEFAULT)?.to_string(),
+            Kind::Percent => positive(value)?.to_string(),
             Kind::Filter => filter_text::show(reply)?,
             Kind::Size => {
                 in_units(positive(value)?, &[(1 << 30, "gb"), (1 << 20, "mb"), (1 << 10, "kb")], "")
@@ -153,6 +157,11 @@ impl Setting {
             Kind::Milliseconds => text(ms(value)?),
             Kind::Seconds => text(ms(value)?.div_ceil(1000)),
             Kind::Count(default) => text(count(value)?.max(default)),
+            Kind::Percent => {
+                let percent =
+                    count(value.strip_suffix('%').unwrap_or(value)).ok().filter(|percent| *percent <= 100);
+                text(percent.ok_or_else(|| invalid("a whole percentage from 0 to 100"))?)
+            }
             Kind::Ratio if is_unset => text(RATIO_DEFAULT),
             Kind::Ratio => text(count(value)?),
             Kind::Filter => return Ok([arguments, filter_text::arguments(given)?].concat()),

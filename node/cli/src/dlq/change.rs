@@ -55,7 +55,7 @@ async fn replay_pass(
     match run.await {
         Err(error) if replay.dry_run => return Err(error),
         Err(error) => return Err(interrupted(&error, "replayed", report.count(Outcome::is_replayed))),
-        Ok(()) if pass.letters == 0 => letters.explain_none(pass).await,
+        Ok(()) if pass.letters == 0 => letters.explain_none(pass).await?,
         Ok(()) if replay.dry_run => {}
         Ok(()) => note_paused_keys(letters, &origins).await,
     }
@@ -104,7 +104,7 @@ pub(super) async fn purge(mut letters: DeadLetters, matches: &ArgMatches) -> any
     let (total, key, dry_run) = (pass.letters, key_name(&letters.key), matches.get_flag("dry-run"));
     let mut deleted = if dry_run { total } else { 0 };
     if total == 0 {
-        letters.explain_none(pass).await;
+        letters.explain_none(pass).await?;
     } else if !dry_run {
         confirm(
             &format!("Delete {} from {key}? This cannot be undone.", count(total)),

@@ -13,7 +13,7 @@ use weir_admin::dlq::{Letter, short_name};
 /// A longer list is printed as several tables, so that its size is not limited by memory.
 const TABLE_ROWS_MAX: usize = 1000;
 const TABLE_BYTES_MAX: usize = 16 << 20;
-const REASON_WIDTH: usize = 40;
+const REASON_WIDTH: usize = 60;
 const FIELDS_WIDTH: usize = 80;
 
 #[derive(Serialize)]
@@ -28,6 +28,8 @@ struct JsonLetter {
     source_id: String,
     deliveries: u64,
     reason: Name,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<Name>,
     fields: Vec<Field>,
 }
 
@@ -62,7 +64,7 @@ pub(super) async fn run(letters: &mut DeadLetters, matches: &ArgMatches) -> anyh
     if let Some(next) = next {
         note(&format!("There are more: continue with --from {next}, or pass --all."));
     } else if listed == 0 && output.place.is_none() {
-        letters.explain_none(pass).await;
+        letters.explain_none(pass).await?;
         if !output.format.json {
             print("No dead letters match.")?;
         }
@@ -87,19 +89,33 @@ impl Output {
         let (id, source_id, deliveries) =
             (letter.id.to_string(), letter.source_id.to_string(), letter.deliveries);
         let (stream, group, reason) = (name(&letter.stream), name(&letter.group), name(&letter.reason));
+        let error = letter.error().map(|text| name(text));
         if json {
-            let fields = self.format.fields(&letter.fields).collect();
+            let fields = self.format.fields(letter.payload()).collect();
             let (key, db) = self.place.clone().unzip();
-            let line =
-                json_line(&JsonLetter { key, db, id, stream, group, source_id, deliveries, reason, fields })?;
+            let line = json_line(&JsonLetter {
+                key,
+                db,
+                id,
+                stream,
+                group,
+                source_id,
+                deliveries,
+                reason,
+                error,
+                fields,
+            })?;
             self.bytes += line.len();
             self.lines.push(line);
             return Ok(());
         }
         let cut =
             |text: &str, width| truncate_str(text, if full { usize::MAX } else { width }, "...").into_owned();
-        let reason = cut(&reason.to_string(), REASON_WIDTH);
-        let fields = cut(self.format.pairs(&letter.fields).trim_start(), FIELDS_WIDTH);
+        let reason = cut(
+            &error.map_or_else(|| reason.to_string(), |error| format!("{reason}: {error}")),
+            REASON_WIDTH,
+        );
+        let fields = cut(self.format.pairs(letter.payload()).trim_start(), FIELDS_WIDTH);
         let row = [
             crate::times::with_time(&id),
             stream.to_string(),

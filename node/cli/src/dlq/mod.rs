@@ -21,16 +21,19 @@ const LIST_HELP: &str = "Examples:
   weir dlq list                                      # every dead-letter stream, in all databases
   weir dlq list '{orders}:dead'                      # the oldest 50
   weir dlq list '{orders}:dead' --group billing --from 1700000000000
+  weir dlq list '{orders}:dead' --key customer-7 --error declined
   weir dlq list failed --db 1 --id 1700000000000-0 --full
   weir dlq list '{orders}:dead' --all --json | jq -r .reason | sort | uniq -c";
 
 const REPLAY_HELP: &str = "Examples:
   weir dlq replay '{orders}:dead' --dry-run          # show who would receive what
-  weir dlq replay '{orders}:dead' --group billing
+  weir dlq replay '{orders}:dead' --group billing --error 'timed out'
   weir dlq replay '{orders}:dead' --id 1700000000000-0 --all-groups --yes
 
-If the group has a policy and the source entry still exists, only that group receives it again.
-Otherwise it is appended to the source stream, which needs --all-groups if that has other groups.
+If the server wrote the letter and the group has a policy, only that group receives it again, under
+its original ID. Any other letter is appended to the source stream, which needs --all-groups if that
+has other groups. A letter whose source entry is gone is also appended if you pass --all-groups, if
+the user may not run XGROUP REPLAY, or below format level 8.
 
 Each letter is delivered and deleted in one step, so the command is safe to interrupt and repeat.
 It exits with 1 if any selected letter could not be replayed.";
@@ -42,7 +45,7 @@ const PURGE_HELP: &str = "Examples:
 
 Needs a filter or --all. Entries that are not dead letters are never deleted.";
 
-const FILTERS: [&str; 5] = ["id", "from", "to", "stream", "group"];
+const FILTERS: [&str; 7] = ["id", "from", "to", "stream", "group", "ordering-key", "error"];
 
 pub(crate) fn command() -> Command {
     let list = subcommand("list", "List dead letters, oldest first", LIST_HELP).args([
@@ -58,7 +61,7 @@ pub(crate) fn command() -> Command {
         subcommand("replay", "Give dead letters back to the groups that failed", REPLAY_HELP).args([
             switch(
                 "all-groups",
-                "Also replay letters that all groups of the source stream will then receive",
+                "Append letters whose source entry cannot be retried, even if all groups then receive them",
             ),
             flags::dry_run(),
             flags::yes(),
@@ -88,6 +91,11 @@ fn subcommand(name: &'static str, about: &'static str, help: &'static str) -> Co
         option("to", "ID|TIME", "Letters up to and including this ID or time").value_parser(times::last_id),
         option("stream", "KEY", "Letters from this source stream").value_parser(value_parser!(Name)),
         option("group", "NAME", "Letters of this group").value_parser(value_parser!(Name)),
+        option("ordering-key", "VALUE", "Letters with this ordering key in their group's key field")
+            .long("key")
+            .value_parser(value_parser!(Name)),
+        option("error", "TEXT", "Letters whose error text, or without one whose reason, contains this")
+            .value_parser(value_parser!(Name)),
     ];
     Command::new(name)
         .about(about)

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use clap::ArgMatches;
 use indicatif::HumanCount;
 use weir_admin::Name;
-use weir_admin::dlq::{Filter, Letter, Policy, Scan};
+use weir_admin::dlq::{ContentFilter, Filter, Letter, Policy, Scan, default_key};
 use weir_env::time::Instant;
 
-const PERMISSIONS: &str = "listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd, \
-                           on both the dead-letter and the source stream";
+const PERMISSIONS: &str = "listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd \
+                           +xgroup|replay, on both the dead-letter and the source stream";
 /// The most groups whose policies are read for a hint.
 const HINT_GROUPS_MAX: usize = 20;
 
@@ -22,6 +22,7 @@ pub(super) struct DeadLetters {
     pub(super) key: Bytes,
     pub(super) database: u8,
     pub(super) filter: Filter,
+    contents: ContentFilter,
 }
 
 impl DeadLetters {
@@ -40,39 +41,81 @@ impl DeadLetters {
         if filter.first.zip(filter.last).is_some_and(|(first, last)| first > last) {
             bail!("--from is after --to: swap them");
         }
+        if name("error").is_some_and(|text| text.is_empty()) {
+            bail!("--error is empty: pass a part of the error text");
+        }
+        let contents = ContentFilter::new(name("ordering-key"), name("error"));
         let link = Link::connect(endpoint, database, "weir-dlq", PERMISSIONS).await?;
-        Ok(DeadLetters { link, key: name("key").unwrap_or_default(), database, filter })
+        Ok(DeadLetters { link, key: name("key").unwrap_or_default(), database, filter, contents })
     }
 
     /// `activity` names the pass in its progress.
     pub(super) async fn start(&mut self, activity: &'static str) -> anyhow::Result<Pass> {
         let scan = Scan::start(&mut self.link, self.key.clone(), self.filter.clone()).await?;
+        let scan = scan.matching(self.contents.clone());
         Ok(Pass { scan, activity, letters: 0, total: None, started: Instant::now(), meter: None })
     }
 
     /// Says why a pass found nothing. A missing key is no error, because the first letter creates it.
-    pub(super) async fn explain_none(&self, pass: Pass) {
-        let (key, client, scan) = (key_name(&self.key), &self.link.client, pass.scan);
-        if client.exists([&self.key]).await.is_ok_and(|count| count == 0) {
-            return note(&format!(
-                "{key} does not exist: it has had no letter yet, or the key or --db is wrong"
-            ));
+    ///
+    /// # Errors
+    /// The key is that of a source stream.
+    pub(super) async fn explain_none(&mut self, pass: Pass) -> anyhow::Result<()> {
+        let (key, scan) = (key_name(&self.key), pass.scan);
+        if self.link.client.exists([&self.key]).await.is_ok_and(|count| count == 0) {
+            note(&format!("{key} does not exist: it has had no letter yet, or the key or --db is wrong"));
+            return Ok(());
+        }
+        // A stream with letters is a dead-letter stream, even if its own groups have another one.
+        if scan.examined == scan.other_entries && !self.starts_with_letter().await? {
+            let hints = self.target_hints().await;
+            if !hints.is_empty() {
+                bail!(
+                    "{key} is a source stream, so pass its dead-letter stream instead: {}",
+                    hints.join("; ")
+                );
+            }
         }
         if scan.other_entries > 0 {
             note(&format!("{key} has entries that are not dead letters: {}", HumanCount(scan.other_entries)));
         }
-        // The operator may have named the source stream.
+        if scan.unkeyed() > 0 {
+            note(&format!(
+                "--key skips the letters of groups without a key field: {}",
+                HumanCount(scan.unkeyed())
+            ));
+        }
+        Ok(())
+    }
+
+    async fn starts_with_letter(&mut self) -> anyhow::Result<bool> {
+        let mut scan = Scan::start(&mut self.link, self.key.clone(), Filter::default()).await?;
+        Ok(scan.next_page(&mut self.link, 1).await?.is_some_and(|page| !page.is_empty()))
+    }
+
+    /// Says where this stream's own dead letters go. Empty if that is nowhere, or the stream itself.
+    async fn target_hints(&self) -> Vec<String> {
+        let (client, mut hints) = (&self.link.client, Vec::new());
         for group in client.xinfo_groups(&self.key).await.unwrap_or_default().iter().take(HINT_GROUPS_MAX) {
             let reply = client.raw("XINFO POLICY").key(&self.key).arg(&group.name).is_read().query().await;
             let policy = reply.ok().and_then(|reply| Policy::parse(&reply).ok().flatten());
-            if let Some(target) = policy.and_then(|policy| policy.dead_letter) {
-                note(&format!(
-                    "the dead letters of group {} are in {}",
-                    key_name(&group.name),
-                    key_name(&target.0)
-                ));
+            match policy.and_then(|policy| policy.dead_letter) {
+                Some(Name(target)) if target == self.key => return Vec::new(),
+                Some(Name(target)) => {
+                    hints.push(format!(
+                        "the dead letters of group {} are in {}",
+                        key_name(&group.name),
+                        key_name(&target)
+                    ));
+                }
+                None => {}
             }
         }
+        let default = Bytes::from(default_key(&self.key));
+        if hints.is_empty() && client.exists([&default]).await.is_ok_and(|count| count > 0) {
+            hints.push(format!("its dead letters are in {}", key_name(&default)));
+        }
+        hints
     }
 }
 

@@ -202,6 +202,8 @@ pub(super) struct Group {
     pub(super) next_id: Fact<Option<EntryId>>,
     /// Its `exhausted` leaves out entries that are just being moved to the dead-letter stream.
     pub(super) policy: Fact<Option<Policy>>,
+    /// The number of pending entries whose payload the group holds. They need not be in the stream.
+    pub(super) replayed: u64,
     /// Whether the policy has RATE or KEYRATE.
     pub(super) has_rate: bool,
     pub(super) flow: Fact<Flow>,

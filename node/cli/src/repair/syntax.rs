@@ -33,6 +33,7 @@ const POLICY_HELP: &str = "Examples:
   weir policy orders billing                  # show it
   weir policy orders billing --ack-wait 30s --backoff 1s,10s --max-deliver 5 --dead-letter '{orders}:dead'
   weir policy orders billing --key-field customer --on-dead pause --key-rate 10/1s
+  weir policy orders billing --backoff 1s,10s,1m --jitter 20
   weir policy orders billing --priority-field urgency --priority-ratio 20
   weir policy orders billing --filter 'type=invoice,refund:*'
   weir policy orders billing --rate ''        # turn one setting off

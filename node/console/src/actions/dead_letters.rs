@@ -7,7 +7,7 @@ use crate::extract::{Body, entry_id};
 use crate::link::{Argument, Link, command};
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
-use weir_admin::dlq::{Filter, Letter, Outcome, Replay, Report, Scan};
+use weir_admin::dlq::{ContentFilter, Filter, Letter, Outcome, Replay, Report, Scan};
 use weir_admin::repair::Origins;
 use weir_stream::EntryId;
 
@@ -27,6 +27,8 @@ pub(crate) struct Selection {
     ids: Option<Vec<String>>,
     stream: Option<Name>,
     group: Option<Name>,
+    ordering_key: Option<Name>,
+    error: Option<Name>,
     min_id: Option<String>,
     max_id: Option<String>,
     /// Lets a replay append to a stream that has other groups.
@@ -59,8 +61,12 @@ impl Pass {
             stream: of.stream.as_ref().map(Argument::to_bytes),
             group: of.group.as_ref().map(Argument::to_bytes),
         };
+        let contents = ContentFilter::new(
+            of.ordering_key.as_ref().map(Argument::to_bytes),
+            of.error.as_ref().map(Argument::to_bytes),
+        );
         Ok(Pass {
-            scan: Scan::start(link, of.key.to_bytes(), filter).await?,
+            scan: Scan::start(link, of.key.to_bytes(), filter).await?.matching(contents),
             last: None,
             origins: Origins::default(),
         })

@@ -2,6 +2,7 @@
 
 use super::{Reply, done, entries, nothing_to_do, preview};
 use crate::auth::Caller;
+use crate::delivery::replayed;
 use crate::error::ApiError;
 use crate::extract::{Body, entry_id};
 use crate::groups::all_consumers;
@@ -142,8 +143,8 @@ async fn missing_entries(link: &mut Link, of: &Selection, selected: &[Pending]) 
     let (first, last) = (selected.first()?.id, selected.last()?.id);
     let (_, before) = split(link, &of.key, of.db, command!["AT", first]).await.ok()?;
     let (_, through) = split(link, &of.key, of.db, command!["AT", last.next().unwrap_or(last)]).await.ok()?;
-    let gone =
-        (selected.len() as u64).saturating_sub(through.entries_before.saturating_sub(before.entries_before));
+    let in_stream = through.entries_before.saturating_sub(before.entries_before);
+    let gone = (selected.len() as u64).saturating_sub(in_stream + replayed(link, &of.key, &of.group).await);
     (gone > 0).then(|| {
         format!(
             "At least {} left the stream, and will be removed from the pending list instead.",

@@ -2,6 +2,7 @@
 
 use super::{Reply, done, entries, nothing_to_do, preview};
 use crate::auth::Caller;
+use crate::delivery::replayed;
 use crate::error::ApiError;
 use crate::extract::{Body, entry_id};
 use crate::link::{command, number};
@@ -60,8 +61,11 @@ pub(crate) async fn trim(caller: Caller, Body(request): Body<Trim>) -> Reply {
             warnings.push(format!("Group {} loses {}.", group.name, undelivered(group.lag - kept, group)));
         }
         if let Some(pending @ 1..) = group.pending_before {
+            let has_replayed =
+                warnings.len() < GROUPS_SHOWN && replayed(&mut link, key, &group.name).await > 0;
+            let exception = if has_replayed { ", except for replayed dead letters" } else { "" };
             warnings.push(format!(
-                "Group {} can no longer retry {}.",
+                "Group {} can no longer retry {}{exception}.",
                 group.name,
                 entries(pending, "pending ")
             ));

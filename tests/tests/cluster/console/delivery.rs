@@ -1,7 +1,7 @@
 //! Policies, timers and dead letters.
 
 use super::Http;
-use crate::dlq::{dead_letter, letter};
+use crate::dlq::{dead_letter, deny_group_replay, letter};
 use crate::listing::write;
 use serde_json::{Value, json};
 use weir_harness::testing::{PLAIN, column, plain, script, start};
@@ -45,6 +45,7 @@ async fn dead_letter_actions_affect_only_what_was_previewed() {
     let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
     write(c, "SELECT 1; ACL SETUSER viewer on >pw +@read +select ~dead").await;
     write(c, "ACL SETUSER narrow on >pw +@all ~dead").await;
+    deny_group_replay(c).await;
     dead_letter(c, "s", "dead", 600).await;
     write(c, &format!("XGROUP CREATE s other $; XDEL s 2-0; {}", letter("dead", "s", "other", "9-0"))).await;
 
@@ -88,4 +89,35 @@ async fn dead_letter_actions_affect_only_what_was_previewed() {
     write(c, &letter("dead", "s", "g", "1-0")).await;
     assert_eq!(http.post("actions/purge", &purge["request"]).await.ok()["summary"], "Deleted 1 dead letter.");
     script(c, "XLEN dead => 1").await;
+}
+
+#[tokio::test]
+async fn letters_are_selected_by_contents_and_replayed_without_their_source_entries() {
+    let cluster = start(1, PLAIN).await;
+    let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
+    write(c, "XADD s MAXLEN 0 9-0 n 0; XGROUP CREATE s g $; XGROUP CREATE s other $").await;
+    write(c, "XGROUP POLICY s g ACKWAIT 1h KEYFIELD k").await;
+    for (group, id, fields) in [
+        ("missing", "1-0", "k a dead-error declined"),
+        ("g", "2-0", "k a dead-error timeout"),
+        ("g", "3-0", "k b dead-error declined"),
+        ("g", "4-0", "k a dead-error declined"),
+    ] {
+        write(c, &letter("{s}:dead", "s", group, id).replace("n 0", fields)).await;
+    }
+    let found = http.get("dead-letters?key=%7Bs%7D:dead&ordering_key=a").await.ok();
+    assert_eq!(column(&found["letters"], "error"), json!(["timeout", "declined"]));
+    assert_eq!(column(&found["letters"][0]["fields"], "name"), json!(["k"]));
+
+    let selection = json!({"key": "{s}:dead", "ordering_key": "a", "error": "clin"});
+    let replay = http.post("actions/replay", &selection).await.ok();
+    assert_eq!(http.post("actions/replay", &replay["request"]).await.ok()["affected"], 1);
+    let read = "XREADGROUP GROUP g c STREAMS s > => [[s, [[4-0, [k, a]]]]]";
+    script(c, &format!("{read}\nXLEN s => 0")).await;
+
+    let give_back =
+        http.post("actions/give-back", &json!({"key": "s", "group": "g", "ids": ["4-0"]})).await.ok();
+    assert!(!give_back["warnings"].to_string().contains("left the stream"), "{give_back}");
+    assert_eq!(http.post("actions/give-back", &give_back["request"]).await.ok()["affected"], 1);
+    script(c, read).await;
 }

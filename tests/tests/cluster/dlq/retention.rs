@@ -1,6 +1,6 @@
 //! A replay into a stream with `RETAIN` bounds loses neither letters nor jobs.
 
-use super::{dead_letter, letter, replay};
+use super::{dead_letter, deny_group_replay, letter, replay};
 use crate::listing::write;
 use serde_json::json;
 use std::ops::Range;
@@ -84,6 +84,7 @@ async fn an_append_spares_old_pending_entries_and_the_backlog_of_other_groups() 
 async fn an_entry_that_is_about_to_be_trimmed_is_appended_instead_of_retried() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;
+    deny_group_replay(c).await;
     for bound in ["RETAIN-BYTES 200000", "RETAIN-MAXLEN 200"] {
         write(c, "FLUSHALL").await;
         dead_letter(c, "s", "{s}:dead", 1).await;

@@ -55,3 +55,22 @@ async fn a_policy_silences_what_it_handles_and_has_findings_of_its_own() {
     }
     assert_eq!(found_on(&doctor(&cluster, "").await, "stream"), set(&lasting));
 }
+
+#[tokio::test]
+async fn a_replayed_entry_does_not_count_as_trimmed() {
+    let cluster = start(1, "--plain-port {plain-port}").await;
+    let plain = &mut plain(&cluster, 0).await;
+    for (key, read) in [("replayed", 0), ("also-lost", 1)] {
+        create(plain, key, 1, read).await;
+        run_all(plain, [age_first(key), format!("XGROUP POLICY {key} g ACKWAIT 1d")]).await;
+        run_all(
+            plain,
+            [format!("XTRIM {key} MAXLEN 0"), format!("XGROUP REPLAY {key} g {LONG_AGO_MS}-0 a 1")],
+        )
+        .await;
+    }
+    let report = doctor(&cluster, "").await;
+    let [case] = cases(&report, "trimmed-pending") else { panic!("{report:#}") };
+    assert_eq!(case["stream"], "also-lost");
+    assert!(case["evidence"].as_str().unwrap().starts_with("at least 1 of 2 "), "{case}");
+}

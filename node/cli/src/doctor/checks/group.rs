@@ -192,12 +192,14 @@ fn stuck_pending(group: &Group, context: &Context) -> Verdict {
     let (retry, has_policy) = (group.retry_command(context)?, group.policy.as_ref()?.is_some());
     let (silent, details) =
         (group.silent_consumers(context).unwrap_or_default(), group.stream.details.as_ref().ok());
+    let is_trimmed = |entry: &&PendingEntry| details.is_some_and(|details| details.has_trimmed(entry.id));
+    let has_lost = group.pending.iter().flatten().filter(is_trimmed).count() as u64 > group.replayed;
     let is_stuck = |entry: &&PendingEntry| {
         let is_left_to_policy = has_policy && is_released(entry);
         waited(entry, context) > context.stale_after
             && !is_left_to_policy
             && !silent.iter().any(|consumer| consumer.name == entry.consumer)
-            && !details.is_some_and(|details| details.has_trimmed(entry.id))
+            && !(has_lost && is_trimmed(entry))
     };
     let pending = HumanCount(group.row.pending);
     let evidence = match &group.pending {
@@ -237,11 +239,14 @@ fn poison_entry(group: &Group, context: &Context) -> Verdict {
         _ => group.policy_command("")?,
     };
     let (id, key) = (entry.id, argument(&group.stream.row.key, "KEY"));
-    let remedy = format!(
-        "let the server move such entries aside with {limit}, or save this one from `XRANGE {key} {id} {id}` and \
-         run `XACK {} {id}`",
-        group.arguments()
-    );
+    let mut remedy = format!("let the server move such entries aside with {limit}");
+    // XRANGE may not find a replayed entry, and XACK would then discard its only copy.
+    if group.replayed == 0 {
+        remedy += &format!(
+            ", or save this one from `XRANGE {key} {id} {id}` and run `XACK {} {id}`",
+            group.arguments()
+        );
+    }
     Ok(Some(group.case(Warning, evidence, remedy)))
 }
 
@@ -249,16 +254,17 @@ fn trimmed_pending(group: &Group, context: &Context) -> Verdict {
     if group.row.pending == 0 {
         return Ok(None);
     }
-    // Each entry of the stream can be pending only once.
-    let mut trimmed = group.row.pending.saturating_sub(group.stream.row.length);
+    // Each entry of the stream can be pending only once. Any of the missing entries may be a replayed one.
+    let mut trimmed = group.row.pending.saturating_sub(group.stream.row.length + group.replayed);
     if trimmed < TRIMMED_MANY {
         let details = group.stream.details.as_ref()?;
         let sampled = group.pending.as_ref()?.iter().filter(|entry| details.has_trimmed(entry.id));
         // A handler that is still running has its own copy.
-        if !sampled.clone().any(|entry| waited(entry, context) > context.stale_after) {
+        let stale = sampled.clone().filter(|entry| waited(entry, context) > context.stale_after);
+        if stale.count() as u64 <= group.replayed {
             return Ok(None);
         }
-        trimmed = trimmed.max(sampled.count() as u64);
+        trimmed = trimmed.max(sampled.count() as u64 - group.replayed);
     }
     let (trimmed, pending) = (HumanCount(trimmed), HumanCount(group.row.pending));
     let evidence =

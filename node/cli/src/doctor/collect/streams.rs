@@ -170,6 +170,7 @@ impl Inspector {
         let settings =
             reply.as_ref().ok().and_then(Option::as_ref).map(|reply| Settings::parse(POLICY, reply));
         let has_rate = settings.is_some_and(|settings| settings.has("rate") || settings.has("key-rate"));
+        let replayed = reply.as_ref().ok().and_then(Option::as_ref).map_or(0, Policy::replayed);
         let mut policy = reply.and_then(parse_policy);
         if let Ok(Some(first)) = &policy
             && first.exhausted > 0
@@ -203,6 +204,7 @@ impl Inspector {
             pending,
             next_id,
             policy,
+            replayed,
             has_rate,
             flow,
             keys,
