@@ -105,8 +105,8 @@ pub enum Error {
     #[error("{0}")]
     MalformedFragments(&'static str),
     #[error(
-        "a consumer group of the primary uses priorities or a filter, which the standby lacks below format level 8: \
-         upgrade the standby, and run `weir upgrade finalize` there"
+        "a consumer group of the primary has priorities, a filter, jitter or a replayed dead letter, which the standby \
+         lacks below format level 8: upgrade the standby, and run `weir upgrade finalize` there"
     )]
     StandbyLacksScheduler,
     #[error("shard {} of the standby has reached maxmemory: raise it", .0.0)]

@@ -6,6 +6,7 @@ mod following;
 mod health;
 mod late;
 mod operators;
+mod receipts;
 mod resources;
 mod takeover;
 mod time;

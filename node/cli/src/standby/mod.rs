@@ -170,7 +170,8 @@ impl Pair<'_> {
             }
             None => {
                 note(
-                    "A standby gets all keys, users and functions, but no settings, cached scripts or Pub/Sub messages.",
+                    "A standby gets all keys, users and functions, but no settings, cached scripts or Pub/Sub messages. \
+                     Below format level 8, it also gets no receipts or error texts.",
                 );
                 request.discard = self.matches.get_flag("yes");
             }

@@ -150,6 +150,8 @@ impl Feed {
             rounds.filter_map(|(range, round)| Some((*range, round.mark?))).unzip();
         let differs = machine.checks().iter().any(|(range, check)| check.differs && is_ours(*range));
         let has_diverged = matches!(pairing.origin, pairing::Origin::Diverged | pairing::Origin::Discarded);
+        // A former primary may have receipts that it never sent to its standby at level 7, in keys of equal versions.
+        let may_have_more = has_diverged || machine.rules().has(Rule::JobReceipts);
         let terms = OpenTerms {
             shard_slots: machine.owned_ranges(),
             marks,
@@ -165,7 +167,7 @@ impl Feed {
             term: pairing.position.term,
             ranges: self.key.1.clone(),
             fingerprints: inventory.fingerprints(),
-            trusts_versions: !differs && (!has_diverged || is_copied.covers(&self.slots)),
+            trusts_versions: !differs && (!may_have_more || is_copied.covers(&self.slots)),
             chunk_weight: self.chunk_weight(),
             terms: Added(Some(terms)),
         }

@@ -5,6 +5,7 @@
 //! slow. Writes never wait for a feed.
 
 mod clones;
+mod downgrade;
 mod shard;
 
 use crate::context::{Context, Pinned};
@@ -14,6 +15,7 @@ use crate::link::SILENCE_MAX;
 use crate::protocol::{Added, Audit, Digests, FeedId, Next, Open, Opened, Part, PartDetails, Then, encode};
 use bytes::Bytes;
 use clones::Clones;
+use downgrade::Downgrade;
 use parking_lot::Mutex;
 use shard::{Description, Proof, SourceShard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +25,8 @@ use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant, sleep, timeout};
-use weir_stream::Format;
 use weir_stream::cold::Unreadable;
-use weir_stream::transfer::{self, Change, Fragment, Section, SlotSet};
+use weir_stream::transfer::{self, Fragment, Section, SlotSet};
 
 /// A feed ends after this long without a call.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -54,8 +55,8 @@ struct Source {
     shard: SourceShard,
     clones: Arc<Clones>,
     chunk_weight: usize,
-    /// Whether the standby is below format level 8.
-    needs_downgrade: bool,
+    /// Set if the standby is below format level 8.
+    downgrade: Option<Arc<Downgrade>>,
     calls: mpsc::Receiver<Asked>,
     /// The number of parts that were made, and the last of them.
     sent: (u64, Option<Bytes>),
@@ -114,7 +115,7 @@ impl Sources {
             shard,
             clones,
             chunk_weight: open.chunk_weight.min(CHUNK_WEIGHT_MAX),
-            needs_downgrade: open.terms.get().is_none_or(|terms| !terms.has_scheduler),
+            downgrade: open.terms.get().is_none_or(|terms| !terms.has_scheduler).then(Arc::default),
             calls,
             sent: (0, None),
             waiting: None,
@@ -225,11 +226,11 @@ impl Source {
 
     /// Replies to the waiting call, and to further ones until `chunks` is empty.
     async fn send(&mut self, chunks: Chunks<'_>, description: Description, last: Then) -> Result<(), Error> {
-        let needs_downgrade = self.needs_downgrade;
+        let downgrade = self.downgrade.clone();
         let mut encoded = chunks.map(|chunk| {
             let mut chunk = chunk?;
-            if needs_downgrade {
-                chunk.iter_mut().try_for_each(downgrade)?;
+            if let Some(downgrade) = &downgrade {
+                chunk.iter_mut().try_for_each(|fragment| downgrade.rewrite(fragment))?;
             }
             Ok::<_, Error>(Bytes::from(transfer::encode(&chunk)))
         });
@@ -294,14 +295,4 @@ impl Source {
             }
         }
     }
-}
-
-/// Rewrites the consumer groups in a fragment for a standby at format level 7.
-fn downgrade(fragment: &mut Fragment) -> Result<(), Error> {
-    for change in &mut fragment.changes {
-        if let Change::Flow { record, .. } = change {
-            record.downgrade();
-        }
-    }
-    if fragment.format() == Format::Level8 { Err(Error::StandbyLacksScheduler) } else { Ok(()) }
 }
