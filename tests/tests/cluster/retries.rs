@@ -9,6 +9,7 @@ pub(crate) mod fixture;
 mod keys;
 mod priorities;
 mod protocol;
+mod settle_metrics;
 mod stranded;
 
 use weir_harness::connection::Connection;

@@ -1,5 +1,6 @@
 //! The node's counters. Values that have an owner elsewhere, such as Raft terms, are read there on demand.
 
+use super::settlements::Settlements;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,6 +65,8 @@ pub struct Metrics {
     pub cluster_down: Counter,
     /// Largest resident memory seen.
     pub memory_peak: Gauge,
+    /// The results of XSETTLE and of guards.
+    pub(crate) settlements: Settlements,
     commands: RwLock<BTreeMap<&'static str, Arc<CommandMetrics>>>,
     errors: RwLock<BTreeMap<String, u64>>,
     shards: RwLock<BTreeMap<ShardId, Arc<ShardMetrics>>>,
@@ -120,6 +123,7 @@ impl Metrics {
 
     /// Counts an error reply by the first word of its text.
     pub fn error(&self, text: &str) {
+        self.settlements.count_error(text);
         // A script chooses the text. Escaping it here keeps one series per escaped prefix.
         let prefix = &*weir_admin::printable(text.split(' ').next().unwrap_or("ERR").as_bytes());
         let mut errors = self.errors.write();

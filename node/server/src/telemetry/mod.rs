@@ -9,6 +9,7 @@ pub mod rates;
 pub mod saves;
 pub(crate) mod scanner;
 pub(crate) mod selection;
+pub(crate) mod settlements;
 pub mod slowlog;
 
 use bytes::Bytes;

@@ -76,6 +76,7 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
             count,
         );
     }
+    settlements(node, page);
     clock(node, page);
     commands(node, page);
 }
@@ -107,5 +108,16 @@ fn commands(node: &Node, page: &mut Page) {
             labels,
             &command.latency,
         );
+    }
+}
+
+fn settlements(node: &Node, page: &mut Page) {
+    for (result, count) in node.metrics.settlements.results() {
+        let help = "Receipts that clients passed to XSETTLE outside scripts, by result: ok, repeat or stale.";
+        page.counter("weir_settle_results_total", help, &[("result", &result)], count);
+    }
+    for (reason, count) in node.metrics.settlements.refusals() {
+        let help = "Commands, transactions and scripts that a guard refused, by reason: stale or settled.";
+        page.counter("weir_guard_refusals_total", help, &[("reason", &reason)], count);
     }
 }

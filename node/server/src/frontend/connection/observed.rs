@@ -17,6 +17,9 @@ pub(super) fn record(node: &Node, session: &Session, info: &CallInfo, reply: &Re
         false => info.metrics.record(took, matches!(reply, Reply::Error(_))),
     }
     record_if_slow(node, session, info, took);
+    if let Some(row) = info.row {
+        node.metrics.settlements.count_reply(row.name, reply);
+    }
     if let Reply::Error(refusal) = reply {
         match refusal {
             Refusal::Text(text) => node.metrics.error(text),
