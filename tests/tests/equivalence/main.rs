@@ -11,4 +11,5 @@ mod commands;
 mod context;
 mod limits;
 mod observe;
+mod receipts;
 mod wire;

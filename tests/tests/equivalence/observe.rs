@@ -49,14 +49,20 @@ fn read_details(key: &str, state: &[Value]) -> String {
             groups
                 .items()
                 .iter()
-                .map(|group| {
-                    format!("XINFO POLICY {key} {0}; XINFO FLOW {key} {0};", show(&group.items()[1]))
-                })
+                .map(|group| read_group(key, group))
                 .chain([format!("XINFO POLICY {key}")])
                 .collect()
         }
         _ => String::new(),
     }
+}
+
+/// Includes the state and the error text of the first pending entries.
+fn read_group(key: &str, group: &Value) -> String {
+    let (name, pending) = (show(&group.items()[1]), field(group, "pending").unwrap().items());
+    let entries =
+        pending.iter().take(4).map(|row| format!("XINFO ENTRY {key} {name} {};", show(&row.items()[0])));
+    format!("XINFO POLICY {key} {name}; XINFO FLOW {key} {name}; {}", String::from_iter(entries))
 }
 
 /// The failures of a test. Each is reported once, with all the contexts in which it occurred.

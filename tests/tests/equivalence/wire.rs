@@ -48,16 +48,13 @@ pub(crate) async fn pipeline(connection: &mut Connection, commands: &[Command]) 
     replies
 }
 
-/// Runs commands that must succeed.
-pub(crate) async fn execute(connection: &mut Connection, commands: &[Command]) {
-    for (command, reply) in commands.iter().zip(pipeline(connection, commands).await) {
-        assert!(
-            !is_error(&reply),
-            "{:.200}: {}",
-            String::from_utf8_lossy(&command.join(&b' ')),
-            show(&reply)
-        );
+/// Runs commands that must succeed, and returns their replies.
+pub(crate) async fn execute(connection: &mut Connection, commands: &[Command]) -> Vec<Value> {
+    let replies = pipeline(connection, commands).await;
+    for (command, reply) in commands.iter().zip(&replies) {
+        assert!(!is_error(reply), "{:.200}: {}", String::from_utf8_lossy(&command.join(&b' ')), show(reply));
     }
+    replies
 }
 
 /// As [`execute`], from text.

@@ -2,7 +2,8 @@
 
 use crate::context::TAG;
 use crate::observe::{Differences, contents};
-use crate::wire::{data_file, lines, plain, write};
+use crate::receipts;
+use crate::wire::{commands, data_file, execute, lines, plain, write};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use weir_harness::connection::{Connection, show};
@@ -30,16 +31,16 @@ async fn play(cluster: &Cluster, node: usize, file: &str) {
     let text = data_file(file).replace('@', TAG);
     for database in DATABASES {
         let connection = &mut plain(cluster, node, database).await;
+        let mut receipt = String::new();
         for line in lines(&text) {
+            let line = &line.replace(receipts::PLACEHOLDER, &receipt);
             if line.contains(" => ") {
                 script_eventually(connection, line).await;
             } else {
                 let numbers = 1..=if line.contains('%') { 300 } else { 1 };
-                write(
-                    connection,
-                    &String::from_iter(numbers.map(|n| line.replace('%', &n.to_string()) + ";")),
-                )
-                .await;
+                let repeated = String::from_iter(numbers.map(|n| line.replace('%', &n.to_string()) + ";"));
+                receipt =
+                    receipts::last_in(&execute(connection, &commands(&repeated)).await).unwrap_or(receipt);
             }
         }
     }

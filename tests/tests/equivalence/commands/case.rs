@@ -1,8 +1,10 @@
 //! The examples in `cases.txt`, and the keys that they start with.
 
 use crate::context::TAG;
+use crate::receipts;
 use crate::wire::{Command, commands, data_file, lines};
 use std::collections::{BTreeMap, BTreeSet};
+use weir_resp::Value;
 
 /// What a case finds when it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +71,16 @@ impl Case {
 
     pub(super) fn uses_streams(&self) -> bool {
         self.fixtures.iter().any(|command| command[0] == b"XADD")
+    }
+
+    /// The commands to send, given the replies to [`Case::setup`].
+    pub(super) fn commands_after(&self, setup: &[Value]) -> Vec<Command> {
+        let receipt = receipts::last_in(setup).unwrap_or_else(|| "1-1:1".to_owned());
+        let mut commands = self.commands.clone();
+        for word in commands.iter_mut().flatten().filter(|word| *word == receipts::PLACEHOLDER.as_bytes()) {
+            *word = receipt.clone().into();
+        }
+        commands
     }
 
     pub(super) fn setup(&self, data: Data) -> &[Command] {

@@ -46,17 +46,22 @@ impl Suite {
     async fn run(&self, cases: &[&Case], data: Data, context: Context) -> Vec<String> {
         let leader = &mut self.nodes.connect(Route::Plain(context.database())).await;
         write(leader, "FLUSHALL").await;
-        execute(leader, &Vec::from_iter(cases.iter().flat_map(|case| case.setup(data)).cloned())).await;
+        let setup = Vec::from_iter(cases.iter().flat_map(|case| case.setup(data)).cloned());
+        let mut setup_replies = execute(leader, &setup).await.into_iter();
+        let requests = Vec::from_iter(cases.iter().map(|case| {
+            let own = Vec::from_iter(setup_replies.by_ref().take(case.setup(data).len()));
+            (case.commands_after(&own), &case.keys)
+        }));
         match data {
             Data::Cold => self.nodes.make_cold().await,
             Data::Full => write(leader, "CONFIG SET maxmemory 1").await,
             Data::Fixtures | Data::Missing | Data::WrongType => {}
         }
         let reads_before = if data == Data::Cold { Some(self.block_reads().await) } else { None };
-        let shares = cases.chunks(cases.len().div_ceil(CONNECTIONS)).map(async |share| {
+        let shares = requests.chunks(cases.len().div_ceil(CONNECTIONS)).map(async |share| {
             let (mut connection, mut replies) = (self.nodes.connect(context.route).await, Vec::new());
-            for case in share {
-                replies.push(context.wrapper.run(&mut connection, &case.commands, &case.keys).await);
+            for (commands, keys) in share {
+                replies.push(context.wrapper.run(&mut connection, commands, keys).await);
             }
             replies
         });

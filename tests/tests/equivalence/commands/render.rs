@@ -1,5 +1,6 @@
 //! Replies as text that does not depend on when a case ran. Times are rounded to hours, and types stay distinct.
 
+use crate::receipts;
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 use weir_resp::Value;
@@ -43,6 +44,9 @@ fn render_list(list: &[Value], now_ms: i64, text: &mut String) -> std::fmt::Resu
             Value::Int(ms @ 0..) if is_idle_time(list, at) => write!(text, "{}h", hours(*ms)),
             Value::Int(number) => write!(text, ":{number}"),
             Value::Bulk(_) if id_ms(value).is_some_and(|ms| is_near(ms, now_ms)) => text.write_str("new-id"),
+            Value::Bulk(_) if let Some(receipt) = receipts::parse(value) => {
+                write!(text, "{}:fence", receipt.id)
+            }
             Value::Bulk(bytes) => write!(text, "'{}'", bytes.escape_ascii()),
             // Lua has only one kind of nil.
             _ if value.is_nil() => text.write_str("nil"),
