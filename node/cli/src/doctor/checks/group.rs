@@ -196,10 +196,11 @@ fn stuck_pending(group: &Group, context: &Context) -> Verdict {
     let has_lost = group.pending.iter().flatten().filter(is_trimmed).count() as u64 > group.replayed;
     let is_stuck = |entry: &&PendingEntry| {
         let is_left_to_policy = has_policy && is_released(entry);
+        let is_lost = has_lost && is_trimmed(entry);
         waited(entry, context) > context.stale_after
             && !is_left_to_policy
             && !silent.iter().any(|consumer| consumer.name == entry.consumer)
-            && !(has_lost && is_trimmed(entry))
+            && !is_lost
     };
     let pending = HumanCount(group.row.pending);
     let evidence = match &group.pending {
