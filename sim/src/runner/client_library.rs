@@ -1,11 +1,12 @@
 //! Runs the unmodified client library with the simulator's network, clocks and randomness. Leaders die and replies are
-//! lost while it appends and consumes. Every entry must be stored once and in order, and must be processed.
+//! lost while it appends and consumes. Every entry must be stored once and in order, and must be processed. A second
+//! worker uses receipts, so its results must also be stored once.
 
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use rand::Rng;
-use weir_client::{Client, EntryId, Options};
+use weir_client::{Client, EntryId, Options, Worker};
 use weir_env::{Env, time::sleep};
 
 use crate::{
@@ -14,9 +15,27 @@ use crate::{
 };
 
 const CLIENT: &str = "c";
+const GUARDED_GROUP: &str = "guarded";
+const RESULTS: &str = "{s}:results";
 const ENTRIES: usize = 300;
 /// Simulated time within which all must be done.
 const WITHIN: Duration = Duration::from_secs(120);
+
+/// Starts a worker that appends the ID of each entry to [`RESULTS`] as it acknowledges the entry.
+async fn start_guarded_worker(client: &Client) -> Result<Worker, weir_client::Error> {
+    for (subcommand, options) in [("CREATE", &["0"][..]), ("POLICY", &["ACKWAIT", "1s"])] {
+        client.raw("XGROUP").arg(subcommand).key("s").arg(GUARDED_GROUP).args(options).query::<()>().await?;
+    }
+    let writer = client.clone();
+    let worker = client.worker("s", GUARDED_GROUP, "w").concurrency(4).run(move |delivery| {
+        let result = writer.xadd(RESULTS).field("id", delivery.entry.id).call();
+        async move {
+            sleep(Duration::from_millis(5)).await;
+            delivery.attach(result)
+        }
+    });
+    worker.await
+}
 
 /// The program on the client's host.
 async fn produce_and_work(env: Env, nodes: Vec<String>, done: Rc<Cell<bool>>) -> turmoil::Result {
@@ -34,6 +53,7 @@ async fn produce_and_work(env: Env, nodes: Vec<String>, done: Rc<Cell<bool>>) ->
             }
         });
     let worker = worker.await?;
+    let guarded_worker = start_guarded_worker(&client).await?;
     let producer = client.producer("s").entries_max(20).open().await?;
     let mut sent = Vec::new();
     for n in 0..ENTRIES {
@@ -54,6 +74,16 @@ async fn produce_and_work(env: Env, nodes: Vec<String>, done: Rc<Cell<bool>>) ->
     assert_eq!(numbers, (0..ENTRIES).map(|n| n.to_string()).collect::<Vec<_>>());
     assert_eq!(entries.iter().map(|entry| entry.id).collect::<Vec<_>>(), ids);
     assert_eq!(client.xpending("s", "g").await?.count, 0);
+    while client.xlen(RESULTS).await? < ENTRIES as u64 {
+        sleep(Duration::from_millis(50)).await;
+    }
+    guarded_worker.stop().await?;
+    let results = client.xrange(RESULTS, EntryId::MIN, EntryId::MAX).await?;
+    let mut finished: Vec<EntryId> =
+        results.iter().map(|one| one.get_str("id").unwrap().parse().unwrap()).collect();
+    finished.sort_unstable();
+    assert_eq!(finished, ids);
+    assert_eq!(client.xpending("s", GUARDED_GROUP).await?.count, 0);
     done.set(true);
     Ok(())
 }
