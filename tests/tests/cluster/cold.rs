@@ -17,7 +17,8 @@ use std::path::PathBuf;
 use weir_harness::connection::{Connection, show};
 use weir_harness::process::Cluster;
 use weir_harness::testing::{
-    PATIENCE, TestCluster, ask, ask_value, connect, http_get, plain, prepare, script, start, wait_until,
+    PATIENCE, TestCluster, ask, ask_value, connect, http_get, plain, prepare, script, start, wait_for,
+    wait_until,
 };
 use weir_resp::Value;
 
@@ -71,7 +72,7 @@ async fn assert_entries(client: &mut Connection, key: &str, numbers: impl IntoIt
     let (length, mut start) = (numbers.len().to_string(), "-".to_owned());
     weir_harness::testing::ask_until(client, &format!("XLEN {key}"), |reply| reply == length).await;
     for page in numbers.chunks(500) {
-        let reply = ask_value(client, &format!("XRANGE {key} {start} + COUNT 500")).await;
+        let reply = read_here(client, &format!("XRANGE {key} {start} + COUNT 500")).await;
         let Value::Array(entries) = reply else { panic!("XRANGE {key} {start}: {}", show(&reply)) };
         assert_eq!(entries.len(), page.len());
         for (entry, n) in entries.iter().zip(page) {
@@ -79,6 +80,14 @@ async fn assert_entries(client: &mut Connection, key: &str, numbers: impl IntoIt
             start = format!("({n}-1");
         }
     }
+}
+
+/// Waits until the node serves a read itself. A few seconds after a restart, a shard returns to its preferred leader, and
+/// the previous leader redirects reads until it has heard two heartbeats.
+async fn read_here(client: &mut Connection, command: &str) -> Value {
+    let is_served = |reply: &Value| !matches!(reply, Value::Error(text) if text.starts_with(b"MOVED "));
+    wait_for("the replica serves reads", async || Some(ask_value(client, command).await).filter(is_served))
+        .await
 }
 
 async fn number(client: &mut Connection, command: &str) -> u64 {
