@@ -58,6 +58,25 @@ async fn a_blocking_take_behind_a_write_replies_once_and_still_blocks() {
 }
 
 #[tokio::test]
+async fn a_failed_job_goes_to_the_newest_connection_of_a_blocked_worker() {
+    let cluster = start(1, ONE_SHARD).await;
+    let (mut failing, mut abandoned, mut healthy) =
+        (connect(&cluster, 0).await, connect(&cluster, 0).await, connect(&cluster, 0).await);
+    create_queue(&mut failing).await;
+    let receipt = new_job(&mut failing).await;
+    let take = words("XTAKE {j} g bob BLOCK 0 TOKEN t");
+    abandoned.send(&take).await.unwrap();
+    wait_until("the take blocks", async || metric(&cluster, 0, "weir_waiters", &[]).await == Some(1.0)).await;
+    healthy.send(&take).await.unwrap();
+    assert_eq!(receive(&mut abandoned).await, "nil");
+
+    let pipeline = format!("XSETTLE {{j}} g FAIL RECEIPTS 1 {receipt}\r\nXTAKE {{j}} g ann BLOCK 1\r\n");
+    failing.send_raw(pipeline.as_bytes()).await.unwrap();
+    assert_eq!([receive(&mut failing).await, receive(&mut failing).await], ["[ok]", "nil"]);
+    assert!(receive(&mut healthy).await.contains("attempt, 2"));
+}
+
+#[tokio::test]
 async fn thousands_of_receipts_are_settled_in_parts_but_guarded_as_one() {
     let cluster = start(1, ONE_SHARD).await;
     let mut client = connect(&cluster, 0).await;

@@ -40,6 +40,9 @@ pub(crate) enum WaiterKind {
 /// A key on which clients can block, with its database.
 pub(crate) type AwaitedKey = (Database, Key);
 
+/// The token, consumer and group of an XTAKE, and its stream.
+type TakeToken = ([Bytes; 3], AwaitedKey);
+
 /// Returns the keys on which `command` blocks.
 pub(crate) fn awaited(command: &Command) -> impl Iterator<Item = AwaitedKey> {
     command.awaited_keys().map(|key| (command.database(), key.clone()))
@@ -77,6 +80,14 @@ impl WaiterKind {
         if let WaiterKind::Taker(command) = self { command.awaits() } else { None }
     }
 
+    /// Identifies an XTAKE with TOKEN.
+    fn take_token(&self) -> Option<TakeToken> {
+        let WaiterKind::Taker(command) = self else { return None };
+        let Command::Xtake(take) = command.inner() else { return None };
+        let names = [take.token.as_ref()?, &take.read.consumer, &take.read.group];
+        Some((names.map(Bytes::clone), awaited(command).next()?))
+    }
+
     fn on_follower(&self) -> bool {
         matches!(self, WaiterKind::Plain { follower: true, .. })
     }
@@ -94,6 +105,8 @@ pub(crate) struct Waiters {
     deadlines: BTreeSet<(Instant, u64)>,
     /// The ticket of each blocked client by its client ID, for CLIENT UNBLOCK.
     by_client: BTreeMap<u64, u64>,
+    /// The ticket of each blocked XTAKE that has a TOKEN.
+    by_token: BTreeMap<TakeToken, u64>,
     /// The number of blocked XREADGROUP CLAIM commands for each key, group and minimum idle time.
     claims: BTreeMap<(AwaitedKey, Bytes, u64), usize>,
     retries: retries::RetryTimes,
@@ -110,6 +123,7 @@ impl Waiters {
             by_key: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             by_client: BTreeMap::new(),
+            by_token: BTreeMap::new(),
             claims: BTreeMap::new(),
             retries: Default::default(),
             confirmation: Default::default(),
@@ -146,6 +160,17 @@ impl Waiters {
             self.confirmation.expect(&waiter);
         } else if waiter.park.deadline.is_some_and(|at| at <= Instant::now()) {
             return send_reply(waiter, Reply::NilArray);
+        }
+        if let Some(token) = waiter.kind.take_token() {
+            // A client repeats its token after giving up on a connection, which may still look open. Jobs must not go there.
+            match self.by_token.get(&token) {
+                Some(newer) if *newer > waiter.ticket => return send_reply(waiter, Reply::NilArray),
+                Some(&older) => {
+                    self.remove(older).into_iter().for_each(|older| send_reply(older, Reply::NilArray))
+                }
+                None => {}
+            }
+            self.by_token.insert(token, waiter.ticket);
         }
         for key in waiter.kind.keys() {
             self.by_key
@@ -191,6 +216,9 @@ impl Waiters {
                     self.claims.remove(&claim);
                 }
             }
+        }
+        if let Some(token) = waiter.kind.take_token() {
+            self.by_token.remove(&token);
         }
         if self.by_client.get(&waiter.park.client) == Some(&ticket) {
             self.by_client.remove(&waiter.park.client);

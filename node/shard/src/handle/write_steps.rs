@@ -59,7 +59,7 @@ impl ShardHandle {
     pub(super) fn note_memory(&self, command: &mut Command) {
         command.note_memory(&|| {
             let limit = self.0.core.payloads.memory_limit();
-            limit.is_some_and(|limit| self.machine(|machine| limit.room(machine).is_none()))
+            limit.map(|limit| self.machine(|machine| limit.room(machine).unwrap_or(0)))
         });
     }
 

@@ -14,13 +14,8 @@ use weir_types::Database;
 const KEPT_BYTES_MAX: usize = 1024;
 
 impl Machine {
-    /// Runs `ops` in order. With `is_guarded`, stops at the first that fails, and returns its position and error.
-    pub(super) fn exec(
-        &mut self,
-        unit: &mut Unit,
-        ops: &[Op],
-        is_guarded: bool,
-    ) -> Result<Reply, (usize, Refusal)> {
+    /// Runs `ops` in order. With `is_guarded`, stops at the first that fails, and returns its error.
+    pub(super) fn exec(&mut self, unit: &mut Unit, ops: &[Op], is_guarded: bool) -> Result<Reply, Refusal> {
         let limit = unit.meter.limit();
         let total = ReplyMeter::new(limit);
         let shard_bytes = usize::try_from(self.stats().data_bytes()).unwrap_or(usize::MAX);
@@ -53,15 +48,15 @@ impl Machine {
                     Reply::Error(Refusal::nested_exec())
                 }
                 Op::Command(command) => match self.execute(unit, command) {
-                    Err(refusal) if is_guarded => return Err((at, refusal)),
+                    Err(refusal) if is_guarded => return Err(refusal),
                     result => result.unwrap_or_else(Reply::Error),
                 },
                 // These checks do not use the reply, because followers build none.
                 Op::Query(query) if is_guarded && let Some(refusal) = self.error_of(unit.now_ms, query) => {
-                    return Err((at, refusal));
+                    return Err(refusal);
                 }
                 Op::Answer(answer) if is_guarded && let Reply::Error(refusal) = ready(answer) => {
-                    return Err((at, refusal));
+                    return Err(refusal);
                 }
                 Op::Query(_) if discards => Reply::None,
                 Op::Query(query) => {

@@ -8,7 +8,7 @@ use crate::stream::Verdict;
 impl Machine {
     pub(super) fn transaction(&mut self, unit: &mut Unit, ops: &[Op]) -> Result<Reply, Refusal> {
         if !ops.iter().any(Op::is_guard) || self.will_succeed(unit.now_ms, ops) {
-            return self.exec(unit, ops, false).map_err(|(_, refusal)| refusal);
+            return self.exec(unit, ops, false);
         }
         let (before, effects, limit) = (self.clone(), unit.effects.len(), unit.meter.limit());
         match self.exec(unit, ops, true) {
@@ -19,34 +19,46 @@ impl Machine {
                 }
                 Ok(reply)
             }
-            Err((at, refusal)) => {
+            Err(refusal) => {
                 *self = before;
                 unit.effects.truncate(effects);
                 unit.meter = ReplyMeter::new(limit);
                 let commands = ops
                     .iter()
                     .filter_map(|op| if let Op::Command(command) = op { Some(command) } else { None });
-                let refusal = if ops[at].is_guard() { Refusal::stale() } else { refusal.aborting_exec() };
-                Err(self.guard_error(unit.now_ms, commands).unwrap_or(refusal))
+                Err(match self.check_guards(unit.now_ms, commands) {
+                    Verdict::Repeat => Refusal::settled(),
+                    Verdict::Ok if !refusal.is_guard_verdict() => refusal.aborting_exec(),
+                    Verdict::Ok | Verdict::Stale => Refusal::stale(),
+                })
             }
         }
     }
 
-    /// Returns `SETTLED` or `STALE` if the guards among `commands` do not pass in this state, which must be the one
-    /// before their transaction. That error takes precedence over any other: when a client repeats a transaction that
-    /// has committed, the first run may be the very reason why one of its commands fails.
-    pub(crate) fn guard_error<'a>(
+    /// The verdict on the guards among `commands` together, leaving out those whose group does not exist. The state must
+    /// be the one before their transaction.
+    ///
+    /// It takes precedence over other errors: when a client repeats a transaction that has committed, the first run may be
+    /// the very reason why one of its commands fails.
+    pub(crate) fn check_guards<'a>(
         &self,
         now_ms: u64,
         commands: impl Iterator<Item = &'a Command>,
-    ) -> Option<Refusal> {
+    ) -> Verdict {
         let (mut all_live, mut any_settled, mut all_settled) = (true, false, true);
         for (database, guard) in commands.filter_map(|command| Some((command.database(), command.guard()?))) {
-            let verdict = self.in_database(database).check_guard(guard, now_ms);
+            let Ok(verdict) = self.in_database(database).check_guard(guard, now_ms) else {
+                all_settled = false;
+                continue;
+            };
             all_live &= verdict == Verdict::Ok;
             any_settled |= verdict == Verdict::Repeat;
             all_settled &= verdict == Verdict::Repeat || guard.action == SettleAction::Renew;
         }
-        (!all_live).then(|| if any_settled && all_settled { Refusal::settled() } else { Refusal::stale() })
+        match all_live {
+            true => Verdict::Ok,
+            false if any_settled && all_settled => Verdict::Repeat,
+            false => Verdict::Stale,
+        }
     }
 }

@@ -79,7 +79,7 @@ pub struct Xsettle {
     pub error: Option<Bytes>,
     /// The attempts.
     pub receipts: Vec<JobReceipt>,
-    /// Set by a leader that is above `maxmemory`. The group then drops the error text, and remembers fewer receipts.
+    /// Set by a leader that has no room below `maxmemory`. The group then drops the error text, and remembers fewer receipts.
     pub lacks_memory: bool,
 }
 
@@ -93,12 +93,16 @@ impl Command {
         }
     }
 
-    /// Sets [`Xsettle::lacks_memory`] in each XSETTLE within the command.
+    /// Sets [`Xsettle::lacks_memory`] in each XSETTLE within the command. `room` returns the bytes left of
+    /// `maxmemory`, if that is set.
     #[doc(hidden)]
-    pub fn note_memory(&mut self, lacks_memory: &dyn Fn() -> bool) {
+    pub fn note_memory(&mut self, room: &dyn Fn() -> Option<u64>) {
+        let mut text_bytes = 0;
         self.edit_leaves(&mut |leaf| {
             if let Command::Xsettle(settle) = leaf {
-                settle.lacks_memory = lacks_memory();
+                text_bytes +=
+                    settle.error.as_ref().map_or(0, |text| text.len() * settle.receipts.len()) as u64;
+                settle.lacks_memory = room().is_some_and(|room| room <= text_bytes);
             }
         });
     }

@@ -32,7 +32,8 @@ impl Machine {
         let group_at =
             |key: &Key| self.keyspace.database(database)?.get(key)?.stream()?.groups.get(&take.read.group);
         take.read.keys.iter().filter_map(|(key, _)| group_at(key)).all(|group| {
-            group.lease_ms().is_some()
+            self.rules.has(Rule::JobReceipts)
+                && group.lease_ms().is_some()
                 && group.held_under(&take.read.consumer, take.token.as_deref()).is_empty()
         })
     }

@@ -10,6 +10,7 @@ use crate::command::{
 };
 use crate::machine::{Lookups, Machine};
 use crate::reply::{Refusal, Reply, ready};
+use crate::stream::Verdict;
 use alloc::{boxed::Box, collections::BTreeMap, vec, vec::Vec};
 use core::ops::ControlFlow;
 use weir_types::{Database, Slot};
@@ -42,9 +43,7 @@ pub struct Trial {
 enum GuardState {
     NotReached,
     Reached,
-    /// The first failure since a guard was reached was that of a guard.
-    Refused,
-    /// It was that of another command.
+    /// The first error since a guard was reached.
     Failed(Refusal),
 }
 
@@ -221,7 +220,7 @@ impl Trial {
             return Reply::Error(Refusal::read_only());
         }
         command.plan_series(&|cron| (self.calendar)(cron, self.now_ms));
-        command.note_memory(&|| self.out_of_memory);
+        command.note_memory(&|| self.memory_room());
         let mut bytes_max = self.cold_bytes_max;
         if let Some(limits) = self.deliveries
             && let Cost { deliveries: 1.., mixes_history: false, .. } = command.cost()
@@ -232,9 +231,9 @@ impl Trial {
         self.see(|visit| command.visit(Database::ZERO, visit));
         self.tried.lookups += self.machine.source_lookups(command.database(), command.inner());
         let reply = self.apply(&command);
-        if command.guard().is_some() && matches!(self.guard, GuardState::NotReached | GuardState::Reached) {
-            self.guard =
-                if matches!(reply, Reply::Error(_)) { GuardState::Refused } else { GuardState::Reached };
+        if command.guard().is_some() {
+            self.reach_guard();
+            self.note_reply(&reply);
         }
         self.tried.writes.push(Op::Command(without_luck(command, &reply)));
         self.filled(reply, bytes_max)
@@ -262,7 +261,7 @@ impl Trial {
     pub fn end_guarded(&mut self, mark: usize, is_transaction: bool) -> Option<Refusal> {
         let refusal = match core::mem::replace(&mut self.guard, GuardState::NotReached) {
             GuardState::NotReached | GuardState::Reached => return None,
-            GuardState::Refused => Refusal::stale(),
+            GuardState::Failed(refusal) if refusal.is_guard_verdict() => Refusal::stale(),
             GuardState::Failed(refusal) if is_transaction => refusal.aborting_exec(),
             GuardState::Failed(refusal) => refusal,
         };
@@ -270,7 +269,8 @@ impl Trial {
         if self.mark() > mark {
             self.undo(mark);
         }
-        Some(self.machine.guard_error(self.now_ms, guards.iter()).unwrap_or(refusal))
+        let is_repeat = self.machine.check_guards(self.now_ms, guards.iter()) == Verdict::Repeat;
+        Some(if is_repeat { Refusal::settled() } else { refusal })
     }
 
     /// Runs a query on the trial's state, and returns its reply.

@@ -42,6 +42,11 @@ impl Refusal {
         )
     }
 
+    /// Whether this is `STALE` or `SETTLED`.
+    pub(crate) fn is_guard_verdict(&self) -> bool {
+        [Self::stale(), Self::settled()].contains(self)
+    }
+
     /// The reply to EXEC if a command of a guarded transaction fails with this error.
     #[doc(hidden)]
     pub fn aborting_exec(&self) -> Refusal {

@@ -122,8 +122,10 @@ impl Group {
     /// Like [`Group::hand_over`], for an entry that flow control has already started.
     pub(crate) fn assign(&mut self, id: EntryId, nack: Nack) -> bool {
         self.timed_out.remove(&id);
-        if !nack.is_released() {
-            self.end_lease(id);
+        match &mut self.jobs {
+            Some(jobs) if nack.is_released() => jobs.note_released(id),
+            Some(jobs) => jobs.end_lease(id),
+            None => {}
         }
         match self.pending.set(id, nack) {
             Some(old) if old.owner == nack.owner => false,

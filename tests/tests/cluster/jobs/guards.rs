@@ -80,6 +80,9 @@ async fn any_failure_discards_a_guarded_transaction() {
             job.assert_untouched().await;
         }
 
+        let misspelled = job.guard().replace(" g ", " typo ");
+        assert_has(&exec(&mut job.client, &[&misspelled]).await, "NOGROUP");
+
         // The repeated XADD fails before the guard is reached, because the first run has committed.
         let commands = ["XADD {j}:next 1-1 n 1", &job.guard()];
         assert_eq!(exec(&mut job.client, &commands).await, "[1-1, [ok]]");
@@ -98,6 +101,7 @@ async fn any_failure_after_its_guard_discards_a_script_despite_pcall() {
         (format!("{LUA_GUARD}return(redis.error_reply('declined'))"), "declined"),
         (format!("{LUA_GUARD}{LUA_GUARD}"), "STALE"),
         (LUA_GUARD.replace("ARGV[1]", "'1-1:1'"), "STALE"),
+        (LUA_GUARD.replace("'g'", "'typo'"), "NOGROUP"),
         (LUA_GUARD.replace("ARGV[1]", "'garbage'"), "invalid receipt"),
         (LUA_GUARD.replace("ARGV[1]", "ARGV[2]"), "arguments"),
     ] {

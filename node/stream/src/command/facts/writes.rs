@@ -8,7 +8,7 @@ use super::{Added, Context, Cost, Growth, Impact, ImpactVisitor};
 use crate::command::keys::Inner;
 use crate::command::{
     AddId, BitEdit, Command, Condition, DeliveryCommand, ExpireWhen, Format, GroupChange, HYPERLOGLOG_BYTES,
-    HyperLogLogEdit, Key, Keys, ListEdit, SetEdit, SetMany, SortedSetEdit, Trim, TrimTo,
+    HyperLogLogEdit, Key, Keys, ListEdit, SetEdit, SetMany, SettleAction, SortedSetEdit, Trim, TrimTo,
 };
 use alloc::boxed::Box;
 use bytes::Bytes;
@@ -394,6 +394,15 @@ impl Command {
             // A reader whose group was deleted must get its error, not an entry of the new group.
             Command::Xgroup { change: GroupChange::Create { .. }, .. } | Command::Restore { .. } => {
                 on_all(Impact::Replaces)
+            }
+            // A retry that is due at once goes to a blocked worker, not to the next take of the one that has just failed.
+            Command::Xsettle(settle)
+                if matches!(
+                    (settle.action, settle.delay_ms),
+                    (SettleAction::Fail | SettleAction::Silent, None | Some(0))
+                ) =>
+            {
+                on_all(adds(Added::Entries, settle.receipts.len() as u64, false))
             }
             // Readers with CLAIM wait for released entries.
             Command::Xnack(nack) => on_all(adds(Added::Released, nack.ids.len() as u64, false)),

@@ -16,9 +16,12 @@ use weir_types::EntryId;
 const LOOKS_MAX: usize = 16_384;
 
 impl Stream {
-    /// Removes the entry from the pending lists of all groups.
+    /// Removes the entry from the pending lists of all groups, except those that hold their own copy after a replay.
     pub(crate) fn drop_references(&mut self, id: EntryId) {
-        let holding = self.groups.iter().filter(|(_, group)| group.pending.get(id).is_some());
+        let holding = self
+            .groups
+            .iter()
+            .filter(|(_, group)| group.pending.get(id).is_some() && group.payloads().block(id).is_none());
         let names: Vec<_> = holding.map(|(name, _)| name.clone()).collect();
         for name in names {
             self.change_group(&name, |_, group| group.remove_pending(id));
@@ -60,8 +63,8 @@ impl Stream {
         removed
     }
 
-    /// Removes the entries that a trim has just deleted from all pending lists. `before` holds the entries before the
-    /// trim.
+    /// Removes the entries that a trim has just deleted from all pending lists, except replayed ones. `before` holds the
+    /// entries before the trim.
     fn drop_trimmed(&mut self, before: &EntryStore) {
         let (first, left) = (before.first_id, self.entries.first_id);
         let names: Vec<_> = self.groups.iter().map(|(name, _)| name.clone()).collect();
@@ -69,7 +72,8 @@ impl Stream {
             self.change_group(&name, |entries, group| {
                 let rows = group.pending.iter_from(first).map(|(id, _)| id);
                 let rows = rows.take_while(|id| entries.len == 0 || *id < left);
-                let trimmed: Vec<EntryId> = rows.filter(|id| before.has(*id)).collect();
+                let trimmed: Vec<EntryId> =
+                    rows.filter(|id| before.has(*id) && group.payloads().block(*id).is_none()).collect();
                 trimmed.into_iter().for_each(|id| {
                     group.remove_pending(id);
                 });

@@ -18,7 +18,7 @@ impl Machine {
         let window_s = stream.idempotence.as_ref().map_or(IDMP_DURATION_S_DEFAULT, |one| one.duration_s);
         let (now_ms, until_ms) = (unit.now_ms, unit.now_ms.saturating_add(u64::from(window_s) * 1000));
         if settle.guard {
-            match self.check_guard(settle, now_ms) {
+            match self.check_guard(settle, now_ms)? {
                 Verdict::Ok => {}
                 Verdict::Repeat => return Err(Refusal::settled()),
                 Verdict::Stale => return Err(Refusal::stale()),
@@ -48,9 +48,10 @@ impl Machine {
     }
 
     /// The verdict on all receipts of a guard in the selected database.
-    pub(crate) fn check_guard(&self, settle: &Xsettle, now_ms: u64) -> Verdict {
-        let Ok((_, group)) = self.group(&settle.key, &settle.group) else { return Verdict::Stale };
-        match group.check_guard(settle, now_ms) {
+    pub(crate) fn check_guard(&self, settle: &Xsettle, now_ms: u64) -> Result<Verdict, Refusal> {
+        self.require_receipts()?;
+        let (_, group) = self.group(&settle.key, &settle.group)?;
+        Ok(match group.check_guard(settle, now_ms) {
             // A guard that fails changes nothing, so the expired receipts are removed from a copy.
             Verdict::Repeat => {
                 let mut copy = group.clone();
@@ -58,7 +59,7 @@ impl Machine {
                 copy.check_guard(settle, now_ms)
             }
             verdict => verdict,
-        }
+        })
     }
 
     pub(crate) fn require_receipts(&self) -> Result<(), Refusal> {

@@ -32,9 +32,10 @@ impl Verdict {
 }
 
 impl Group {
-    /// ACKWAIT, if it is set.
+    /// How long a silent worker keeps a job: ACKWAIT, or CONSUMERTTL if that is shorter. `None` without ACKWAIT.
     pub(crate) fn lease_ms(&self) -> Option<u64> {
-        Some(self.policy()?.ack_wait_ms).filter(|ms| *ms > 0)
+        let policy = self.policy().filter(|policy| policy.ack_wait_ms > 0)?;
+        [policy.ack_wait_ms, policy.consumer_ttl_ms].into_iter().filter(|ms| *ms > 0).min()
     }
 
     /// Issues a receipt for each of the entries that `consumer` has just received, which must be in ID order.
@@ -125,7 +126,19 @@ impl Group {
             action => self.end_attempt(entries, (receipt.id, row), action, settle.delay_ms, now_ms),
         }
         self.see_number(lease.consumer, now_ms);
+        self.drop_finished_take(lease.consumer);
         Verdict::Ok
+    }
+
+    /// Frees the last take of an idle consumer, once repeating its token could return nothing.
+    fn drop_finished_take(&mut self, number: u32) {
+        let Some(take) = self.jobs.as_ref().and_then(|jobs| jobs.last_takes.get(&number)) else { return };
+        let consumer = self.names.get(&number).and_then(|name| self.consumers.get(name));
+        if consumer.is_some_and(|one| one.pending == 0)
+            && take.receipts.iter().rev().all(|one| self.live(*one).is_none())
+        {
+            self.jobs.iter_mut().for_each(|jobs| jobs.set_last_take(number, None));
+        }
     }
 
     /// Restarts the lease of a live receipt, and returns whether it did. An expired lease is revived only if the entry

@@ -32,6 +32,13 @@ impl Payloads {
 }
 
 impl Jobs {
+    /// Makes trims examine a released entry whose ID is below those that they have passed, as it can be after XSETID.
+    pub(crate) fn note_released(&mut self, id: EntryId) {
+        if id < self.header.trim_checked && self.payloads.block(id).is_none() {
+            self.header.trim_checked = id;
+        }
+    }
+
     pub(super) fn set_payload(&mut self, id: EntryId, fields: Option<&[Bytes]>) {
         let block = fields.map(|fields| Arc::new(Block::new(id, fields, 0)));
         self.value_bytes += block.as_ref().map_or(0, |block| block.memory_bytes());

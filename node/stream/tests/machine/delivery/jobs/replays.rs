@@ -47,7 +47,9 @@ fn a_replay_needs_a_policy_and_an_id_that_the_group_has_finished() {
 fn no_trim_removes_a_held_payload() {
     let trim = |refs| Command::WithRefs { refs, command: Box::new(xtrim("s", maxlen(0))) };
     let by_age = Command::Retain { key: key("s"), idmp: (None, None), maxlen: None, retain_s: Some(1) };
-    for removal in [trim(Refs::Keep), trim(Refs::Acked), by_age, xdel("s", "1-0"), trim(Refs::Delete)] {
+    let by_id = Command::Xdelex { key: "s".into(), refs: Refs::Delete, ids: vec![EntryId::new(1, 0)] };
+    for removal in [by_id, trim(Refs::Keep), trim(Refs::Acked), by_age, xdel("s", "1-0"), trim(Refs::Delete)]
+    {
         for limits in [LimitsChange::default(), keyed(1, None)] {
             let mut shard = with_replay(limits);
             for attempt in 1..=2 {
