@@ -36,6 +36,8 @@ pub(super) struct Requests {
     pub(super) writes: Vec<Cmd>,
     /// The action and delay if it returns an error.
     pub(super) on_error: Option<(Settle, Option<Duration>)>,
+    /// Whether it has read its receipt. Its effects may then have been rejected as stale.
+    pub(super) used_receipt: bool,
     closed: bool,
 }
 
@@ -74,6 +76,7 @@ impl Delivery {
     ///
     /// Use it as a fencing token, or to [guard](crate::XSettle::guard) a checkpoint with [`Settle::Renew`].
     pub fn receipt(&self) -> Option<Receipt> {
+        self.requests.lock().used_receipt = true;
         self.receipt
     }
 

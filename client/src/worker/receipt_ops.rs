@@ -12,6 +12,8 @@ const ERROR_BYTES_MAX: usize = 1025;
 /// The number of unknown outcomes after which a commit counts as failed. The writes themselves may be the cause, for
 /// example by their size. If one of the commits did succeed, the failure is stale and changes nothing.
 const UNKNOWN_COMMITS_MAX: u32 = 3;
+/// Keeps a very short lease from making every renewal time out.
+const RENEWAL_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// The arguments of `XSETTLE`. Attempts with equal arguments share one command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,7 +95,12 @@ pub(super) async fn settle(
     if let Some(text) = settlement.error {
         call = call.error(text);
     }
-    let stale = match call.await {
+    let results = match settlement.action {
+        // A reply that never arrives must leave time for another renewal.
+        Settle::Renew => call.timeout((config.lease / 3).max(RENEWAL_TIMEOUT_MIN)).await,
+        _ => call.await,
+    };
+    let stale = match results {
         Ok(results) => {
             let stale = receipts.into_iter().zip(results).filter(|(_, result)| *result == Settled::Stale);
             Ok(stale.map(|(receipt, _)| receipt).collect())
@@ -146,6 +153,13 @@ pub(super) async fn commit(
             Err(error) if is_transient(&error) || is_aborted_for_memory(&error) => error,
             result => return result,
         };
+        // A full node rejects the writes before it checks the guard, but it accepts a renewal.
+        if error.fate() != Fate::Unknown {
+            let renew = client.xsettle(&config.stream, &config.group, Settle::Renew, [receipt]);
+            if renew.await.is_ok_and(|results| results == [Settled::Stale]) {
+                return Err(error);
+            }
+        }
         failures += 1;
         unknown += u32::from(error.fate() == Fate::Unknown);
         if unknown == UNKNOWN_COMMITS_MAX {

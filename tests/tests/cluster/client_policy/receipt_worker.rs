@@ -98,6 +98,26 @@ async fn a_job_that_returns_to_its_worker_is_a_new_attempt() -> Outcome {
 }
 
 #[tokio::test]
+async fn a_late_success_finishes_the_next_attempt_unless_it_used_its_receipt() -> Outcome {
+    let (_cluster, client) = setup(Some(attempts(9))).await;
+    let mut driven = Driven::start(client.worker("s", "g", "c").concurrency(3).lease(HOUR)).await;
+    for uses_receipt in [false, true] {
+        let id = add(&client).await;
+        let late = driven.expect(id, 1).await;
+        client.xnack("s", "g", Nack::Fail, [id]).await?;
+        timeout(PATIENCE, late.delivery.lease_lost()).await?;
+        assert!(!uses_receipt || late.delivery.receipt().is_some());
+        let _ = late.succeed.send(());
+        if uses_receipt {
+            let _ = driven.expect(id, 2).await.succeed.send(());
+        }
+        until_nothing_is_pending(&client).await;
+    }
+    assert_eq!(driven.worker.stop().await?.acknowledged, 2);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_worker_that_cannot_settle_or_take_falls_back_and_refuses_writes() -> Outcome {
     let (cluster, admin) = setup(None).await;
     for (policy, rules) in [(attempts(9), "-xtake"), (attempts(9), "-xsettle"), (Policy::default(), "-keys")]

@@ -53,10 +53,10 @@ impl Runner {
         self.receipts.renew_by(now + config.lease / 3);
         let receipts = attempts.iter().map(|(receipt, _)| *receipt).collect();
         let renew = receipt_ops::settle(self.client.clone(), config, Settlement::RENEW, attempts);
-        self.request(async move { ReceiptEvent::Renewed(receipts, renew.await) });
+        self.request(async move { ReceiptEvent::Renewed { sent: now, receipts, outcome: renew.await } });
     }
 
-    pub(super) fn leases_renewed(&mut self, receipts: Vec<Receipt>, outcome: Outcome) {
+    pub(super) fn leases_renewed(&mut self, sent: Instant, receipts: Vec<Receipt>, outcome: Outcome) {
         let now = Instant::now();
         self.receipts.renewing = false;
         if let Some(error) = &outcome.rejection {
@@ -76,10 +76,12 @@ impl Runner {
             }
         };
         stale.into_iter().for_each(|receipt| self.lose_lease(receipt));
+        // The lease restarted at some time after `sent`, and the reply may have been delayed ever since.
+        let is_overdue = self.server_lease().is_some_and(|lease| now - sent >= lease);
         for receipt in receipts {
             if let Some((attempt, _)) = self.receipts.held.get_mut(&receipt) {
-                attempt.confirmed = now;
-                attempt.ownership.set_overdue(false);
+                attempt.confirmed = sent;
+                attempt.ownership.set_overdue(is_overdue);
             }
         }
     }

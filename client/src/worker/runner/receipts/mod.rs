@@ -31,6 +31,8 @@ pub(super) struct Receipts {
     held: BTreeMap<Receipt, (Attempt, Stage)>,
     /// The attempts whose results the server has yet to confirm.
     finished: BTreeMap<Receipt, (Attempt, Settlement)>,
+    /// The attempt numbers of unconfirmed successes that did not depend on their receipts.
+    successes: BTreeMap<EntryId, u64>,
     /// The token of the next `XTAKE`. It changes only after one has returned jobs.
     token: Option<Bytes>,
     /// Whether a lost reply may have delivered jobs under that token.
@@ -70,7 +72,7 @@ enum Stage {
 pub(super) enum ReceiptEvent {
     Probed(Result<(), Error>),
     Taken { sent: Instant, result: Result<Vec<TakenJob>, Error> },
-    Renewed(Vec<Receipt>, Outcome),
+    Renewed { sent: Instant, receipts: Vec<Receipt>, outcome: Outcome },
     Settled(Vec<Receipt>, Outcome),
     Committed(Receipt, End, Result<Guarded, Error>),
 }
@@ -125,7 +127,7 @@ impl Runner {
         match event {
             ReceiptEvent::Probed(result) => self.probed(result),
             ReceiptEvent::Taken { sent, result } => self.jobs_taken(sent, result),
-            ReceiptEvent::Renewed(receipts, outcome) => self.leases_renewed(receipts, outcome),
+            ReceiptEvent::Renewed { sent, receipts, outcome } => self.leases_renewed(sent, receipts, outcome),
             ReceiptEvent::Settled(receipts, outcome) => self.attempts_settled(&receipts, outcome),
             ReceiptEvent::Committed(receipt, end, result) => self.committed(receipt, end, result),
         }

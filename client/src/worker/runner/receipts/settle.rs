@@ -1,11 +1,33 @@
 //! Sends the results of handlers whose jobs have receipts.
 
-use super::{ReceiptEvent, Stage};
+use super::{ReceiptEvent, Receipts, Stage, receipts_of};
 use crate::worker::receipt_ops::{self, Outcome, Settlement};
 use crate::worker::runner::{ACKS_MAX, End, Runner};
-use crate::{Error, Guarded, Receipt, Settle};
+use crate::{EntryId, Error, Guarded, Receipt, Settle};
 use std::collections::BTreeMap;
 use weir_env::time::Instant;
+
+impl Receipts {
+    /// Finishes a job without running it again, if this worker's success at the previous attempt came too late.
+    ///
+    /// A handler that blocks the runtime for longer than `ACKWAIT` loses its job to the worker's own blocked `XTAKE`.
+    /// Running it again would have the same result every time.
+    pub(super) fn reuse_success(&mut self, id: EntryId) {
+        let Some(number) = self.successes.get_mut(&id) else { return };
+        let next = self.held.range(receipts_of(id)).find_map(|(receipt, (attempt, stage))| {
+            (attempt.number == *number + 1 && matches!(stage, Stage::Ready(_))).then_some(*receipt)
+        });
+        if let Some((receipt, (attempt, _))) = next.and_then(|receipt| self.held.remove_entry(&receipt)) {
+            *number = attempt.number;
+            self.finished.insert(receipt, (attempt, Settlement::DONE));
+        }
+    }
+
+    /// Forgets the successes that were stale. Call this when no `XTAKE` is in flight that could return their jobs.
+    pub(super) fn forget_stale_successes(&mut self) {
+        self.successes.retain(|id, _| self.finished.range(receipts_of(*id)).next().is_some());
+    }
+}
 
 impl Runner {
     /// Handles the result of a handler. It is sent even if the lease seems lost, because only the server can decide that.
@@ -25,9 +47,11 @@ impl Runner {
             let failure = Some(format!("cannot commit the attached writes: {error}"));
             return self.queue_settlement(receipt, &End { failure, ..end });
         }
-        self.free_slot(&end);
+        let is_stale = result == Ok(Guarded::Stale);
+        let failure = is_stale.then(|| "cannot commit the attached writes: the receipt is stale".into());
+        self.free_slot(&End { failure, ..end });
         match self.receipts.held.remove(&receipt) {
-            Some((attempt, _)) if result == Ok(Guarded::Stale) => self.report_stale(receipt, &attempt),
+            Some((attempt, _)) if is_stale => self.report_stale(receipt, &attempt),
             _ => self.count_acknowledged(1),
         }
     }
@@ -44,6 +68,10 @@ impl Runner {
                 Settlement::failure(action, delay, why)
             }
         };
+        if end.failure.is_none() && !end.requests.used_receipt {
+            self.receipts.successes.insert(end.id, attempt.number);
+            self.receipts.reuse_success(end.id);
+        }
         self.receipts.finished.insert(receipt, (attempt, settlement));
     }
 
@@ -86,7 +114,13 @@ impl Runner {
                 self.report_stale(*receipt, &attempt);
             }
         }
-        let settled = receipts.iter().filter_map(|receipt| self.receipts.finished.remove(receipt)).count();
+        let mut settled = 0;
+        for receipt in receipts {
+            if self.receipts.finished.remove(receipt).is_some() {
+                self.receipts.successes.remove(&receipt.id);
+                settled += 1;
+            }
+        }
         if is_done && outcome.stale.is_ok() && settled > 0 {
             self.count_acknowledged(settled);
         }

@@ -52,6 +52,7 @@ impl Runner {
                 self.receipts.in_doubt = false;
                 self.receipts.token.take_if(|_| !jobs.is_empty());
                 jobs.into_iter().for_each(|job| self.hold(job, sent));
+                self.receipts.forget_stale_successes();
             }
             Err(error) => {
                 self.receipts.in_doubt |= error.fate() == Fate::Unknown;
@@ -111,6 +112,7 @@ impl Runner {
         attempt.ownership.set_overdue(now - sent >= job.lease);
         self.receipts.renew_by(sent + self.lease() / 3);
         self.receipts.held.insert(job.receipt, (attempt, Stage::Ready(job)));
+        self.receipts.reuse_success(id);
     }
 
     pub(super) fn start_attempts(&mut self) {
