@@ -22,8 +22,8 @@ pub struct ContentFilter {
 }
 
 impl ContentFilter {
-    /// `ordering_key` is a value of the present KEYFIELD of the letter's group. `error` is a part of the error text, or
-    /// of the reason of a letter without one. An empty `error` matches nothing, so that it cannot purge everything.
+    /// `ordering_key` is a value of the present KEYFIELD of the letter's group. `error` is a part of `reason: error text`,
+    /// as listings show it. An empty `error` matches nothing, so that it cannot purge everything.
     pub fn new(ordering_key: Option<Bytes>, error: Option<Bytes>) -> ContentFilter {
         ContentFilter { ordering_key, error, ..ContentFilter::default() }
     }
@@ -33,8 +33,11 @@ impl ContentFilter {
         connection: &mut C,
         letter: &Letter,
     ) -> Result<bool, C::Error> {
-        let text = letter.error().unwrap_or(&letter.reason);
-        if self.error.as_ref().is_some_and(|part| !contains(text, part)) {
+        let text = || match letter.error() {
+            Some(error) => [&letter.reason[..], b": ", &error[..]].concat(),
+            None => letter.reason.to_vec(),
+        };
+        if self.error.as_ref().is_some_and(|part| !contains(&text(), part)) {
             return Ok(false);
         }
         if self.ordering_key.is_none() {

@@ -61,7 +61,7 @@ pub(crate) fn command() -> Command {
         subcommand("replay", "Give dead letters back to the groups that failed", REPLAY_HELP).args([
             switch(
                 "all-groups",
-                "Append letters whose source entry cannot be retried, even if all groups then receive them",
+                "If a letter cannot go to its group alone, append it, so that all groups receive it",
             ),
             flags::dry_run(),
             flags::yes(),
@@ -94,7 +94,7 @@ fn subcommand(name: &'static str, about: &'static str, help: &'static str) -> Co
         option("ordering-key", "VALUE", "Letters with this ordering key in their group's key field")
             .long("key")
             .value_parser(value_parser!(Name)),
-        option("error", "TEXT", "Letters whose error text, or without one whose reason, contains this")
+        option("error", "TEXT", "Letters whose reason or error text contains this")
             .value_parser(value_parser!(Name)),
     ];
     Command::new(name)

@@ -80,7 +80,7 @@ impl Loss {
             Loss::ReplayedEntries => {
                 "held payloads are gone: replayed entries that have left the stream are lost"
             }
-            Loss::Receipts => "the receipts of XTAKE are stale; their entries stay pending",
+            Loss::Receipts => "the receipts of XTAKE are stale; unfinished jobs stay pending",
             Loss::ErrorTexts => "the error texts of pending entries are gone",
         }
     }

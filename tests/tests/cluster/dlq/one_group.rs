@@ -106,6 +106,7 @@ async fn letters_show_their_error_and_are_selected_by_it_and_by_key() {
         ("--key a", json!(["1-0", "3-0"])),
         ("--error declined", json!(["1-0", "2-0"])),
         ("--key a --error declined", json!(["1-0"])),
+        ("--key a --error fatal", json!(["1-0", "3-0"])),
     ] {
         let letters = list(&cluster, &format!("{{s}}:dead {filter}")).await;
         assert_eq!(column(&letters.into(), "source_id"), expected, "{filter}");
