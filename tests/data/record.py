@@ -133,6 +133,21 @@ XINFO POLICY %ranked g; XINFO FLOW %ranked g; XINFO KEYS %ranked g BLOCKED; XINF
 XINFO POLICY %urgent g; XINFO FLOW %urgent g; XINFO POLICY %rejected g; XINFO FLOW %rejected g
 """
 
+RECEIPT_SETUP = f"""
+XGROUP CREATE %taken g 0 MKSTREAM; XGROUP POLICY %taken g ACKWAIT 1h BACKOFF 1 JITTER 50 DEADLETTER %failed
+{";".join(f"XADD %taken {n}-1 n {n}" for n in range(1, 6))}
+"""
+
+# The placeholders are receipts. No job stays in flight, because its lease would expire.
+RECEIPT_WRITES = """
+XSETTLE %taken g RENEW RECEIPTS 1 {0}; MULTI; XSETTLE %taken g GUARD DONE RECEIPTS 1 {0}; INCR %guarded; EXEC
+EVAL "return redis.call('XSETTLE', KEYS[1], 'g', 'GUARD', 'DONE', 'RECEIPTS', 1, ARGV[1])" 1 %taken {1}
+XSETTLE %taken g FAIL ERROR declined RECEIPTS 1 {2}; XSETTLE %taken g SILENT DELAY 1 RECEIPTS 1 {3}
+XSETTLE %taken g FATAL ERROR malformed RECEIPTS 1 {4}; XDEL %taken 1-1; XGROUP REPLAY %taken g 1-1 n replayed
+"""
+
+RECEIPT_READS = "XINFO POLICY %taken g;" + ";".join(f"XINFO ENTRY %taken g {n}-1" for n in range(1, 6))
+
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.
 DATABASE_WRITES = """
 MSET one 1 two 2 weight_a 2 weight_b 1; RPUSH letters a b; SORT letters BY weight_* STORE by-weight
@@ -173,12 +188,21 @@ def commands(text: str, prefix: str) -> list[str]:
     return [command.strip() for command in re.split("[;\n]", text.strip().replace("%", prefix))]
 
 
+def write_receipts(node: redis.Connection, prefix: str) -> None:
+    for command in commands(RECEIPT_SETUP, prefix):
+        call(node, *command.split())
+    jobs = show(call(node, "XTAKE", f"{prefix}taken", "g", "ann", "COUNT", 5, "TOKEN", "first"))
+    for command in commands(RECEIPT_WRITES.format(*re.findall(r"receipt, ([^,]+)", jobs)), prefix):
+        call(node, *shlex.split(command))
+
+
 def write(node: redis.Connection, name: str) -> list[str]:
     """Uses every feature, and returns the commands that read the results."""
     prefix = f"{{{name}}}"
     for writes in (WRITES, DELIVERY_WRITES, MEMBER_RANGE_WRITES, FLOW_WRITES, SCHEDULER_WRITES):
         for command in commands(writes, prefix):
             call(node, *shlex.split(command))
+    write_receipts(node, prefix)
     for key in ("stream", "hash"):
         call(node, "RESTORE", f"{prefix}restored-{key}", 0, call(node, "DUMP", prefix + key))
     call(node, "ACL", "SETUSER", name, "on", ">password", f"~{prefix}*", "&news", "+@read", "-hgetall")
@@ -189,7 +213,8 @@ def write(node: redis.Connection, name: str) -> list[str]:
     for key in sorted(show(call(node, "KEYS", prefix + "*"))[1:-1].split(", ")):
         reads.append(READS[show(call(node, "TYPE", key))].format(key))
     reads += [f"PEXPIRETIME {prefix}{key}" for key in ("counter", "ends", "b", "expired")]
-    reads += commands(DELIVERY_READS, prefix) + commands(FLOW_READS, prefix) + commands(SCHEDULER_READS, prefix)
+    for text in (DELIVERY_READS, FLOW_READS, SCHEDULER_READS, RECEIPT_READS):
+        reads += commands(text, prefix)
     return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
 
 

@@ -207,6 +207,8 @@ async fn data_of_level_8_opens_whole_with_its_rules() -> Result<()> {
     let mut connection = connect(&cluster, 0).await;
     for tag in ["snapshot", "log"] {
         script(&mut connection, &format!("ZRANGEBYLEX {{{tag}}}ordered (a1 [a5 => [a5]")).await;
+        let jobs = ask(&mut connection, &format!("XTAKE {{{tag}}}taken g bob COUNT 9")).await;
+        assert!(jobs.contains("[n, replayed]") && jobs.contains("error, declined"), "{jobs}");
     }
     Ok(())
 }

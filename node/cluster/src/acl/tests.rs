@@ -72,6 +72,7 @@ fn fill(arguments: &[syntax::Argument], dice: &mut Dice, words: &mut Vec<String>
                 syntax::Kind::Value(_) if argument.name == "numkeys" => {
                     words.push(dice.pick(&["1", "2"]).to_owned())
                 }
+                syntax::Kind::Value(_) if argument.name == "receipt" => words.push("1-1:1".to_owned()),
                 syntax::Kind::Value(_) => words.push(
                     dice.pick(&["1", "1-1", "0", "*", "g", "theirs", "mine:1", "$", ">", "-", "+", "(1"])
                         .to_owned(),

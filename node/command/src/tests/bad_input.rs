@@ -9,11 +9,17 @@ use weir_stream::{Command, Machine, Reply, Rules, SLOT_COUNT, Slot, SlotRange, S
 
 const EXAMPLES: &str = include_str!("../../../../tests/compat/bad-input.txt");
 
-/// Extensions of commands that Redis has, so that the comparison with it would not skip them.
+/// Extensions of Redis' commands, and commands that need a policy. Neither can be compared with Redis.
 const OWN_EXAMPLES: &str = "\
 XCFGSET {d}s RETAIN-MAXLEN 1 RETAIN-DURATION 5 RETAIN-BYTES 9 RETAIN-UNACKED yes
 XGROUP POLICY {d}s g RESET ACKWAIT 5 BACKOFF 1,2 MAXDELIVER 3 DEADLETTER {d}new MAXPENDING 4 CONSUMERTTL 6
 XGROUP POLICY {d}s g ACKWAIT 5 KEYFIELD f PRIORITYFIELD p PRIORITYRATIO 2 FILTER f 2 v w* DEADLETTER {d}new
+XGROUP POLICY {d}s jobs JITTER 10 BACKOFF 5
+XGROUP REPLAY {d}s jobs 2-0 f v
+XTAKE {d}s jobs c COUNT 2 BLOCK 1 TOKEN t
+XSETTLE {d}s jobs FAIL DELAY 5 ERROR text RECEIPTS 2 1-0:1 2-0:2
+XSETTLE {d}s jobs GUARD DONE RECEIPTS 1 1-0:1
+XINFO ENTRY {d}s jobs 1-0
 XINFO POLICY {d}s g
 XINFO KEYS {d}s g KEY v BLOCKED COUNT 2";
 
@@ -59,6 +65,8 @@ fn machine() -> Machine {
         "XADD {d}s 3-0 f v",
         "XGROUP CREATE {d}s g 0",
         "XREADGROUP GROUP g c COUNT 3 STREAMS {d}s >",
+        "XGROUP CREATE {d}s jobs 2-0",
+        "XGROUP POLICY {d}s jobs ACKWAIT 1000",
         "SET {d}t text",
         "SET {d}n 10",
         "SADD {d}u a b 7",

@@ -95,7 +95,7 @@ async fn bad_input(client: &mut Connection) {
          XGROUP POLICY s g MAXDELIVER 1 DEADLETTER {{s}}:text => WRONGTYPE
          XGROUP POLICY s g MAXDELIVER 1 DEADLETTER s => DEADLETTER
          XGROUP POLICY s g MAXDELIVER 1 ACKWAIT => ERR
-         XGROUP POLICY s g MAXDELIVER 1 JITTER 5 => ERR
+         XGROUP POLICY s g MAXDELIVER 1 NOSUCHOPTION 5 => ERR
          XGROUP POLICY s g ACKWAIT -1 => ACKWAIT
          XGROUP POLICY s g ACKWAIT soon => milliseconds
          XGROUP POLICY s g ACKWAIT 30M => minutes or months

@@ -112,7 +112,7 @@ async fn a_standby_at_level_7_gets_ordering_keys_and_names_the_remedy_for_priori
     script(primary, "XGROUP POLICY later g PRIORITYFIELD p => OK").await;
     let names_remedy = async || {
         let status = west.weir(0, "standby status").await;
-        status.is_ok_and(|status| status.to_string().contains("uses priorities or a filter"))
+        status.is_ok_and(|status| status.to_string().contains("has priorities, a filter"))
     };
     wait_until("the standby reports the cause", names_remedy).await;
     west.operate(0, "upgrade finalize").await?;
