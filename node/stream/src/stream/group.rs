@@ -124,7 +124,10 @@ impl Group {
         self.timed_out.remove(&id);
         match &mut self.jobs {
             Some(jobs) if nack.is_released() => jobs.note_released(id),
-            Some(jobs) => jobs.end_lease(id),
+            Some(jobs) => {
+                jobs.end_lease(id);
+                self.flow.iter().for_each(|flow| jobs.end_overtaken_leases(flow, id));
+            }
             None => {}
         }
         match self.pending.set(id, nack) {

@@ -41,6 +41,11 @@ impl<'a> Gate<'a> {
         self.limit() == 1
     }
 
+    /// Whether the key has more pending entries than PERKEY, as after a replay or a change of the policy.
+    pub(super) fn is_overfull(&self) -> bool {
+        self.counts.pending() > self.limit()
+    }
+
     pub(super) fn is_throttled(&self) -> bool {
         (1..=self.key.used.into()).contains(&self.limits.key_rate.count)
     }

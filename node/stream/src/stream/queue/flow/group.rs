@@ -68,6 +68,32 @@ impl Flow {
         }
     }
 
+    /// The released entries whose place in their ordering key the delivery of `id` may have taken. The result may leave
+    /// out those that are not among the `count` `candidates`.
+    pub(crate) fn overtaken_by(
+        &self,
+        id: EntryId,
+        count: u64,
+        candidates: impl Iterator<Item = EntryId>,
+    ) -> Vec<EntryId> {
+        const RELEASED: [Stage; 2] = [Stage::Released, Stage::Parked];
+        let Some(gate) = self.tag_of(id).and_then(|tag| self.gate(tag.key)).filter(Gate::is_overfull) else {
+            return Vec::new();
+        };
+        let key = gate.number;
+        // Either set can be large, so search the smaller one.
+        if count < gate.counts.pending() {
+            let is_overtaken = |tag: Tag| tag.key == key && RELEASED.contains(&tag.stage);
+            return candidates.filter(|id| self.tag_of(*id).is_some_and(is_overtaken)).collect();
+        }
+        let tags = gate
+            .key
+            .lanes
+            .iter()
+            .flat_map(|lane| RELEASED.map(|stage| Tag { key, level: lane.level, stage }));
+        tags.flat_map(|tag| self.entries_with(tag)).collect()
+    }
+
     /// Returns the entries in flight whose keys are open, if that is cheaper than finding them among all entries in
     /// flight.
     pub(crate) fn few_open_in_flight(&self) -> Option<impl Iterator<Item = EntryId> + '_> {

@@ -1,9 +1,11 @@
 //! Issues receipts, and applies XSETTLE to them.
 //!
 //! A receipt is *live* until it is settled, or its entry is delivered again, claimed, nacked or removed from the pending
-//! list, or its consumer is removed. A timeout alone does not end it.
+//! list, or its consumer is removed. A timeout ends it only if another entry then takes its place in its ordering key.
 
+use super::Jobs;
 use crate::command::{JobReceipt, LastTake, Lease, SettleAction, Xsettle};
+use crate::stream::queue::flow::Flow;
 use crate::stream::{EXHAUSTED, EntryStore, Group, Nack};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -27,6 +29,17 @@ impl Verdict {
             Verdict::Ok => "ok",
             Verdict::Repeat => "repeat",
             Verdict::Stale => "stale",
+        }
+    }
+}
+
+impl Jobs {
+    /// Ends the expired leases that `delivered` overtakes. Otherwise, more jobs of one ordering key than PERKEY allows
+    /// could run at once and all commit.
+    pub(crate) fn end_overtaken_leases(&mut self, flow: &Flow, delivered: EntryId) {
+        let leased = self.leases.iter().map(|(id, _)| *id);
+        for id in flow.overtaken_by(delivered, self.leases.len() as u64, leased) {
+            self.end_lease(id);
         }
     }
 }

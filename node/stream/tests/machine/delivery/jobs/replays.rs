@@ -44,6 +44,28 @@ fn a_replay_needs_a_policy_and_an_id_that_the_group_has_finished() {
 }
 
 #[test]
+fn a_replay_that_overtakes_an_expired_lease_of_its_key_makes_it_stale() {
+    for other_keys in [0, 5] {
+        let mut shard = Shard::with_queue(2);
+        shard.run(set_limits(keyed(1, None)));
+        shard.lead(0);
+        let first = shard.receipts::<1>("a");
+        shard.settle(Done, &first);
+        let [late] = shard.receipts("a");
+        let others = Vec::from_iter((0..other_keys).flat_map(|n| {
+            shard.run(xadd("s", &format!("3-{n}"), &format!("k {n}")));
+            shard.receipts::<1>("a")
+        }));
+        shard.lead(2 * LEASE_MS);
+        shard.run(replay("g", "1-0", "k x"));
+        let replayed = shard.receipts::<1>("b");
+        assert_eq!(shard.settle(Done, &replayed), "[ok]");
+        shard.assert_stale(late, "the replay");
+        others.into_iter().for_each(|receipt| assert_eq!(shard.settle(Done, &[receipt]), "[ok]"));
+    }
+}
+
+#[test]
 fn no_trim_removes_a_held_payload() {
     let trim = |refs| Command::WithRefs { refs, command: Box::new(xtrim("s", maxlen(0))) };
     let by_age = Command::Retain { key: key("s"), idmp: (None, None), maxlen: None, retain_s: Some(1) };

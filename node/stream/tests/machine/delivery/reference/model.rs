@@ -196,6 +196,12 @@ impl Group {
     fn deliver(&mut self, id: Id, consumer: Name, deliveries: u64, now: u64) {
         self.jobs.make_stale(id);
         self.pending.insert(id, Row { owner: Some(consumer), deliveries, at: now, ..Row::default() });
+        if let Some(key @ Some(_)) = self.flow.key_of.get(&id) {
+            let (in_flight, overtaken) = self.pending_of(key);
+            if in_flight.len() + overtaken.len() > self.flow.limits.per_key {
+                overtaken.into_iter().for_each(|id| self.jobs.make_stale(id));
+            }
+        }
     }
 
     fn is_exhausted(&self, deliveries: u64, reason: Name) -> bool {
