@@ -36,8 +36,8 @@ pub(super) struct Requests {
     pub(super) writes: Vec<Cmd>,
     /// The action and delay if it returns an error.
     pub(super) on_error: Option<(Settle, Option<Duration>)>,
-    /// Whether it has read its receipt. Its effects may then have been rejected as stale.
-    pub(super) used_receipt: bool,
+    /// Whether it has read its receipt, or has seen that its lease is lost. It may then succeed without doing its work.
+    pub(super) depends_on_lease: bool,
     closed: bool,
 }
 
@@ -54,7 +54,9 @@ impl Delivery {
     /// Another consumer can claim the entry if a process pause or network failure prevents renewal for
     /// longer than the lease. Detection is delayed, so `true` does not guarantee ownership.
     pub fn is_ours(&self) -> bool {
-        !self.ownership.is_lost()
+        let is_lost = self.ownership.is_lost();
+        self.requests.lock().depends_on_lease |= is_lost;
+        !is_lost
     }
 
     /// Waits until [`is_ours`](Self::is_ours) becomes `false`. With a receipt, it also returns when the worker has been
@@ -66,6 +68,7 @@ impl Delivery {
         loop {
             let changed = self.ownership.changed.notified();
             if self.ownership.is_lost() || self.ownership.is_overdue() {
+                self.requests.lock().depends_on_lease = true;
                 return;
             }
             changed.await;
@@ -76,7 +79,7 @@ impl Delivery {
     ///
     /// Use it as a fencing token, or to [guard](crate::XSettle::guard) a checkpoint with [`Settle::Renew`].
     pub fn receipt(&self) -> Option<Receipt> {
-        self.requests.lock().used_receipt = true;
+        self.requests.lock().depends_on_lease = true;
         self.receipt
     }
 

@@ -14,6 +14,8 @@ const ERROR_BYTES_MAX: usize = 1025;
 const UNKNOWN_COMMITS_MAX: u32 = 3;
 /// Keeps a very short lease from making every renewal time out.
 const RENEWAL_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// A receipt that is stale in every group.
+const NEVER_ISSUED: Receipt = Receipt { id: EntryId::MIN, fence: 0 };
 
 /// The arguments of `XSETTLE`. Attempts with equal arguments share one command.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +45,7 @@ pub(super) struct Outcome {
 
 /// The error for a program that needs receipts and cannot have them.
 pub(super) fn unsupported() -> Error {
-    let needs = "a policy with ACKWAIT, format level 8, and the permissions +xinfo|policy +xtake +xsettle";
+    let needs = "a policy with ACKWAIT, format level 8, and the permissions +xinfo|policy +xtake +xsettle +multi +exec";
     Error::Unsupported(format!("receipts for this worker: they need {needs}"))
 }
 
@@ -64,18 +66,18 @@ pub(super) fn is_transient(error: &Error) -> bool {
     error.is_passing() || error.fate() == Fate::Unknown
 }
 
-/// Tests whether `XSETTLE` works, by renewing a receipt that no group can have issued.
+/// Tests whether `XSETTLE` works.
 pub(super) async fn probe(client: Client, config: Config) -> Result<(), Error> {
-    let receipt = Receipt { id: EntryId::MIN, fence: 0 };
-    client.xsettle(&config.stream, &config.group, Settle::Renew, [receipt]).await.map(drop)
+    client.xsettle(&config.stream, &config.group, Settle::Renew, [NEVER_ISSUED]).await.map(drop)
 }
 
-/// Fails unless the group has `ACKWAIT` and `XSETTLE` works.
+/// Fails unless the group has `ACKWAIT` and guarded transactions work.
 pub(super) async fn require(client: &Client, config: &Config) -> Result<(), Error> {
     let check = async {
         let policy = ops::read_policy(client.clone(), config.clone()).await?;
         policy.and_then(|policy| policy.ack_wait).ok_or_else(unsupported)?;
-        probe(client.clone(), config.clone()).await
+        let done = client.xsettle(&config.stream, &config.group, Settle::Done, [NEVER_ISSUED]);
+        done.guard(client.transaction()).await.map(drop)
     };
     check.await.map_err(|error| if is_transient(&error) { error } else { unsupported() })
 }

@@ -61,7 +61,7 @@ impl Outcome {
             Outcome::NoPolicy => {
                 "kept: the group has no policy or a client wrote it, so all groups would see it"
             }
-            Outcome::EntryGone => "kept: the source entry is gone, so all groups would see it",
+            Outcome::EntryGone => "kept: the source entry is gone or differs, so all groups would see it",
             Outcome::EntryExpiring => {
                 "kept: the source entry will soon be trimmed; a new one would go last, and to all groups"
             }

@@ -98,23 +98,33 @@ async fn a_job_that_returns_to_its_worker_is_a_new_attempt() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_late_success_finishes_the_next_attempt_unless_it_used_its_receipt() -> Outcome {
+async fn a_late_success_finishes_the_next_attempt_unless_it_depends_on_its_lease() -> Outcome {
     let (_cluster, client) = setup(Some(attempts(9))).await;
     let mut driven = Driven::start(client.worker("s", "g", "c").concurrency(3).lease(HOUR)).await;
-    for uses_receipt in [false, true] {
+    for (uses_receipt, sees_loss) in [(false, false), (true, false), (false, true)] {
         let id = add(&client).await;
         let late = driven.expect(id, 1).await;
         client.xnack("s", "g", Nack::Fail, [id]).await?;
-        timeout(PATIENCE, late.delivery.lease_lost()).await?;
+        // A later job shows that the worker has taken the retry.
+        let _ = driven.expect(add(&client).await, 1).await.succeed.send(());
+        assert!(!sees_loss || !late.delivery.is_ours());
         assert!(!uses_receipt || late.delivery.receipt().is_some());
         let _ = late.succeed.send(());
-        if uses_receipt {
+        if uses_receipt || sees_loss {
             let _ = driven.expect(id, 2).await.succeed.send(());
         }
         until_nothing_is_pending(&client).await;
     }
-    assert_eq!(driven.worker.stop().await?.acknowledged, 2);
+    assert_eq!(driven.worker.stop().await?.acknowledged, 6);
     Ok(())
+}
+
+#[tokio::test]
+async fn a_worker_that_requires_receipts_does_not_start_without_transactions() {
+    let (cluster, _admin) = setup(Some(attempts(9))).await;
+    let builder = restricted(&cluster, "-multi").await.worker("s", "g", "c").require_receipts();
+    let started = builder.run(async |_| Ok::<(), Error>(())).await;
+    assert!(matches!(started, Err(Error::Unsupported(text)) if text.contains("+multi")));
 }
 
 #[tokio::test]

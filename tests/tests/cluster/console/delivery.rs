@@ -72,7 +72,7 @@ async fn dead_letter_actions_affect_only_what_was_previewed() {
     );
     assert_eq!(
         replay["warnings"],
-        json!(["1 for group g of s: kept: the source entry is gone, so all groups would see it."])
+        json!(["1 for group g of s: kept: the source entry is gone or differs, so all groups would see it."])
     );
     script(c, "XLEN dead => 601").await;
     for affected in [599, 0] {

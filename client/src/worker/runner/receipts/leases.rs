@@ -8,6 +8,9 @@ use crate::worker::{Config, LEASE_MIN};
 use std::time::Duration;
 use weir_env::time::Instant;
 
+/// How often the timeout of a renewal doubles, at most.
+const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
+
 impl Receipts {
     /// Schedules a renewal for `at`, unless one is due sooner.
     pub(in crate::worker::runner) fn renew_by(&mut self, at: Instant) {
@@ -48,9 +51,12 @@ impl Runner {
         if attempts.is_empty() {
             return;
         }
-        let config = Config { lease: self.lease(), ..self.config.clone() };
+        // The request times out after a third of this. If replies are merely slow, a later one must get through.
+        let lease =
+            self.lease().saturating_mul(1 << self.receipts.failed_renewals.min(TIMEOUT_DOUBLINGS_MAX));
+        let config = Config { lease, ..self.config.clone() };
         self.receipts.renewing = true;
-        self.receipts.renew_by(now + config.lease / 3);
+        self.receipts.renew_by(now + self.lease() / 3);
         let receipts = attempts.iter().map(|(receipt, _)| *receipt).collect();
         let renew = receipt_ops::settle(self.client.clone(), config, Settlement::RENEW, attempts);
         self.request(async move { ReceiptEvent::Renewed { sent: now, receipts, outcome: renew.await } });
@@ -59,6 +65,8 @@ impl Runner {
     pub(super) fn leases_renewed(&mut self, sent: Instant, receipts: Vec<Receipt>, outcome: Outcome) {
         let now = Instant::now();
         self.receipts.renewing = false;
+        self.receipts.failed_renewals =
+            if outcome.stale.is_ok() { 0 } else { self.receipts.failed_renewals.saturating_add(1) };
         if let Some(error) = &outcome.rejection {
             self.fall_back(error);
         }

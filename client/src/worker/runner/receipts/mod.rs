@@ -40,6 +40,8 @@ pub(super) struct Receipts {
     /// The number of settlements in flight.
     settling: usize,
     renewing: bool,
+    /// The number of consecutive renewals that have failed.
+    failed_renewals: u32,
     /// When to renew next, or `None` if no attempt needs it.
     next_renewal: Option<Instant>,
 }

@@ -68,7 +68,7 @@ impl Runner {
                 Settlement::failure(action, delay, why)
             }
         };
-        if end.failure.is_none() && !end.requests.used_receipt {
+        if end.failure.is_none() && !end.requests.depends_on_lease && !self.config.require_receipts {
             self.receipts.successes.insert(end.id, attempt.number);
             self.receipts.reuse_success(end.id);
         }
