@@ -12,7 +12,9 @@ async fn a_standby_at_level_7_follows_without_receipts_but_stops_at_a_held_paylo
     unpack(7, west.dir.path()).unwrap();
     west.start_node(0).await.unwrap();
     write(&mut plain(&west, 0).await, "FLUSHALL").await;
-    run_weir(&west, 0, &format!("standby start {} --yes", east.url(0)), 0).await;
+    // The cluster map may still have the port of the recording.
+    let follow = format!("standby start {} --advertise {} --yes", east.url(0), west.url(0));
+    run_weir(&west, 0, &follow, 0).await;
     let (primary, standby) = (&mut plain(&east, 0).await, &mut plain(&west, 0).await);
 
     write(primary, "XGROUP CREATE s g 0 MKSTREAM; XGROUP POLICY s g ACKWAIT 1h; XADD s 1-0 n 1").await;

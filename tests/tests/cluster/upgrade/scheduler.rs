@@ -101,7 +101,9 @@ async fn a_standby_at_level_7_gets_ordering_keys_and_names_the_remedy_for_priori
     let (east, west) = (start(1, PLAIN).await, start_level_7().await?);
     let primary = &mut plain(&east, 0).await;
     write_keyed(primary, "first").await;
-    west.operate(0, &format!("standby start {} --accept-crossslot-errors", east.url(0))).await?;
+    // The cluster map may still have the port of the recording.
+    let follow = format!("standby start {} --advertise {}", east.url(0), west.url(0));
+    west.operate(0, &format!("{follow} --accept-crossslot-errors")).await?;
     write_keyed(primary, "later").await;
     let standby = &mut plain(&west, 0).await;
     for key in ["first", "later"] {
