@@ -128,7 +128,9 @@ proptest! {
             shard.run(with_receipts(command, &shard.machine));
         }
         let tried = tried.into_iter().filter(is_for_scripts);
-        let tried = Vec::from_iter(tried.map(|command| with_receipts(command, &shard.machine)));
+        let mut tried = Vec::from_iter(tried.map(|command| with_receipts(command, &shard.machine)));
+        // The leader decides whether memory is short, for a transaction as for a script.
+        tried.iter_mut().for_each(|command| command.note_memory(&|| None));
         let run = |machine: &Machine| {
             let mut trial = Trial::new(machine.clone(), 100);
             let told: Vec<String> = tried.iter().map(|command| show(&trial.write(command.clone()))).collect();
