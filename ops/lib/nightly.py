@@ -46,6 +46,9 @@ def steps(first_seed: int) -> list[Step]:
              f'WEIR_BIN="$PWD/target/ci/weir" just profile=dev test-long --skip upgrade:: --skip {INSTALL_TEST}'),
         step("model", 10, "the state machine agrees with the reference model",
              f"WEIR_MODEL_SEED={first_seed} WEIR_MODEL_COMMANDS=100000 cargo test --workspace --test machine reference"),
+        step("properties", 30, "the property tests hold with ten new seeds",
+             *(f"PROPTEST_RNG_SEED={first_seed + offset} cargo test --workspace --lib --test machine --test any_bytes"
+               for offset in range(10))),
         step("seeds", 35, "30 simulator seeds per scenario", f"just sim-seeds all {first_seed}..{first_seed + 30}"),
         step("planted", 15, "the simulator detects each planted bug", "just planted"),
         step("scale", 20, "30 simulated nodes; predictions match real nodes", "just bench scale", "just bench calibrate"),
