@@ -444,7 +444,10 @@ impl Delivery<'_> {
         }
         let Some(start) = group.last_delivered_id.next() else { return };
         let nack = Nack { owner: self.owner, delivered_ms: self.unit.now_ms, deliveries: 1 };
+        let payloads = self.payloads;
         entries.walk(start, EntryId::MAX, |entry| {
+            // After XGROUP SETID, the cursor can pass an entry that the group holds as a replay.
+            let entry = payloads.held(entry.id()).unwrap_or(entry);
             group.advance(entries, entry.id());
             group.count_delivery(entry.id(), self.unit.now_ms);
             if self.noack {

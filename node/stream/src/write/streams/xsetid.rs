@@ -5,6 +5,8 @@ use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use weir_types::EntryId;
 
+const BELOW_REPLAY: &str = "ERR a group holds a replayed entry above this ID: finish or acknowledge it first";
+
 impl Machine {
     pub(crate) fn xsetid(
         &mut self,
@@ -17,7 +19,8 @@ impl Machine {
         if max_deleted_id.is_some_and(|max_deleted| max_deleted > last_id) {
             return Err(Refusal::xsetid_below_given_max_deleted());
         }
-        let entries = &self.keyspace.stream(key)?.ok_or_else(Refusal::no_such_key)?.entries;
+        let stream = self.keyspace.stream(key)?.ok_or_else(Refusal::no_such_key)?;
+        let entries = &stream.entries;
         if last_id < entries.max_deleted_id {
             return Err(Refusal::xsetid_below_max_deleted());
         }
@@ -26,6 +29,10 @@ impl Machine {
         }
         if entries.len > 0 && entries_added.is_some_and(|added| added < entries.len) {
             return Err(Refusal::xsetid_entries_added_below_length());
+        }
+        // The group would mistake a new entry with that ID for the one that it holds.
+        if stream.groups.iter().any(|(_, group)| group.payloads().last_id() > Some(last_id)) {
+            return Err(Refusal::Text(BELOW_REPLAY.into()));
         }
         self.keyspace.change_stream(key, |stream| {
             let entries = &mut stream.entries;

@@ -22,12 +22,18 @@ impl Payloads {
         self.0.get(&id).map(|block| &**block)
     }
 
+    pub(crate) fn last_id(&self) -> Option<EntryId> {
+        self.0.last().map(|(id, _)| *id)
+    }
+
+    #[inline]
+    pub(crate) fn held(&self, id: EntryId) -> Option<Found<'_>> {
+        self.block(id)?.find(id).map(Found::Resident)
+    }
+
     /// The entry as the group sees it: the held payload if there is one, and otherwise the stream's entry.
     pub(crate) fn entry<'a>(&'a self, entries: &'a EntryStore, id: EntryId) -> Option<Found<'a>> {
-        match self.block(id) {
-            Some(block) => block.find(id).map(Found::Resident),
-            None => entries.entry(id),
-        }
+        self.held(id).or_else(|| entries.entry(id))
     }
 }
 

@@ -88,6 +88,26 @@ fn no_trim_removes_a_held_payload() {
 }
 
 #[test]
+fn a_cursor_that_passes_a_replay_delivers_the_held_payload() {
+    let mut shard = with_replay(LimitsChange::default());
+    shard.receipts::<1>("a");
+    shard.run(xgroup("s", "g", GroupChange::SetId { at: GroupStart::Id(EntryId::MIN), entries_read: None }));
+    let reply = shard.run(xreadgroup("g", "b", "s", ">"));
+    assert!(reply.contains("k y j z p 1"), "{reply}");
+}
+
+#[test]
+fn xsetid_cannot_free_the_id_of_a_held_payload() {
+    let mut shard = with_replay(keyed(1, None));
+    shard.run(xtrim("s", maxlen(0)));
+    let rewind =
+        Command::Xsetid { key: key("s"), last_id: EntryId::MIN, entries_added: None, max_deleted_id: None };
+    assert!(shard.run(rewind.clone()).contains("holds a replayed entry"));
+    shard.run(xack("s", "g", "1-0"));
+    assert_eq!(shard.run(rewind), "OK");
+}
+
+#[test]
 fn trims_still_drop_the_other_released_entries_also_with_reused_ids() {
     let mut shard = with_replay(LimitsChange::default());
     let [held] = shard.receipts("a");
