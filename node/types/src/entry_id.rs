@@ -4,7 +4,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 /// Id of one stream entry. Ordered by `ms`, then `seq`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EntryId {
     /// Milliseconds part.
     pub ms: u64,
@@ -101,6 +101,22 @@ pub fn parse_u64(text: &[u8]) -> Result<u64, IdParseError> {
         _ if plainly_negative => Err(IdParseError),
         true => Ok(number.wrapping_neg()),
         false => Ok(number),
+    }
+}
+
+impl Ord for EntryId {
+    /// Compares one wide number, so that a binary search over IDs has no unpredictable branch.
+    #[inline]
+    fn cmp(&self, other: &Self) -> core::cmp::Ordering {
+        let wide = |id: &EntryId| u128::from(id.ms) << 64 | u128::from(id.seq);
+        wide(self).cmp(&wide(other))
+    }
+}
+
+impl PartialOrd for EntryId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+        Some(self.cmp(other))
     }
 }
 

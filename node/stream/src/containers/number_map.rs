@@ -3,7 +3,7 @@
 //! Values are stored in pages of consecutive numbers. Only the small directory of pages is searched, so a lookup touches
 //! no other value than its own. With large values, that takes far fewer cache misses than a [`CowMap`].
 
-use super::{CowMap, Debris, Pair, Start};
+use super::{CowMap, Debris, Pair, Start, unshared};
 use alloc::{collections::VecDeque, vec::Vec};
 use triomphe::Arc;
 
@@ -78,7 +78,7 @@ impl<V: Clone> NumberMap<V> {
     pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut V> {
         let page = self.pages.get_mut(&(number / PAGE_NUMBERS))?;
         let at = page.position(number).ok()?;
-        Arc::make_mut(&mut page.values).get_mut(at)
+        unshared(&mut page.values).get_mut(at)
     }
 
     /// The highest number that has a value.
@@ -99,7 +99,7 @@ impl<V: Clone> NumberMap<V> {
             self.len += 1;
             return;
         };
-        let (position, values) = (page.position(number), Arc::make_mut(&mut page.values));
+        let (position, values) = (page.position(number), unshared(&mut page.values));
         match position {
             Ok(at) => values[at] = value,
             Err(at) => {
@@ -112,7 +112,7 @@ impl<V: Clone> NumberMap<V> {
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<V> {
         let page = self.pages.get_mut(&(number / PAGE_NUMBERS))?;
-        let (at, values) = (page.position(number).ok()?, Arc::make_mut(&mut page.values));
+        let (at, values) = (page.position(number).ok()?, unshared(&mut page.values));
         let value = values.remove(at)?;
         page.present &= !bit(number);
         self.len -= 1;

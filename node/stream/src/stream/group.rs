@@ -121,6 +121,33 @@ impl Group {
 
     /// Like [`Group::hand_over`], for an entry that flow control has already started.
     pub(crate) fn assign(&mut self, id: EntryId, nack: Nack) -> bool {
+        self.end_earlier_attempts(id, nack);
+        match self.pending.set(id, nack) {
+            Some(old) if old.owner == nack.owner => false,
+            Some(old) => {
+                self.count_pending(old.owner, -1);
+                true
+            }
+            None => true,
+        }
+    }
+
+    /// Like [`Group::assign`] for each of `ids`, which must be strictly ascending, but faster. `nack` must have an owner.
+    /// Returns by how much that owner's count must grow.
+    pub(crate) fn assign_all(&mut self, mut ids: &[EntryId], nack: Nack) -> u64 {
+        let mut gained = 0;
+        while let Some(first) = ids.first() {
+            let added = self.pending.insert_run(ids, nack);
+            ids[..added].iter().for_each(|id| self.end_earlier_attempts(*id, nack));
+            gained += if added == 0 { self.assign(*first, nack).into() } else { added as u64 };
+            ids = &ids[added.max(1)..];
+        }
+        gained
+    }
+
+    /// Updates the timeouts and leases that the new pending row of `id` affects.
+    #[inline]
+    fn end_earlier_attempts(&mut self, id: EntryId, nack: Nack) {
         self.timed_out.remove(&id);
         match &mut self.jobs {
             Some(jobs) if nack.is_released() => jobs.note_released(id),
@@ -129,14 +156,6 @@ impl Group {
                 self.flow.iter().for_each(|flow| jobs.end_overtaken_leases(flow, id));
             }
             None => {}
-        }
-        match self.pending.set(id, nack) {
-            Some(old) if old.owner == nack.owner => false,
-            Some(old) => {
-                self.count_pending(old.owner, -1);
-                true
-            }
-            None => true,
         }
     }
 
@@ -165,11 +184,24 @@ impl Group {
 
     /// Like [`Group::remove_pending`] for each of `ids`, but faster. Keeps only those in `ids` that were pending.
     pub(crate) fn remove_all_pending(&mut self, ids: &mut Vec<EntryId>) {
-        // A short loop over one structure runs faster than one that alternates between two.
-        let mut flow = self.flow.take();
-        ids.retain(|id| self.remove_pending(*id).is_some());
-        flow.iter_mut().for_each(|flow| ids.iter().for_each(|id| flow.row_changed(*id, None)));
-        self.flow = flow;
+        let (mut kept, mut at) = (0, 0);
+        while at < ids.len() {
+            let Some((count, owner)) = self.pending.remove_run(&ids[at..]) else {
+                at += 1;
+                continue;
+            };
+            self.count_pending(owner, -(count as i64));
+            ids.copy_within(at..at + count, kept);
+            (kept, at) = (kept + count, at + count);
+        }
+        ids.truncate(kept);
+        for id in ids.iter() {
+            self.timed_out.remove(id);
+            self.jobs.iter_mut().for_each(|jobs| jobs.forget_entry(*id));
+        }
+        if let Some(flow) = &mut self.flow {
+            ids.chunk_by(|a, b| a < b).for_each(|ascending| flow.finish(ascending));
+        }
     }
 
     fn count_pending(&mut self, owner: u32, change: i64) {

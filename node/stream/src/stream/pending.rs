@@ -8,12 +8,15 @@
 //! A *released* row (see XNACK) has no owner and no idle time. A third index orders those rows by a unique number,
 //! their *place*. That is the order of release or, under a policy, the order of their retries (`queue/retry.rs`).
 
+mod batch;
+
 use super::EXHAUSTED;
-use crate::containers::{CowMap, Debris, Iter, Start, differences};
-use alloc::collections::{BTreeMap, BinaryHeap};
-use alloc::{sync::Arc, vec::Vec};
+use crate::containers::{CowMap, Debris, Iter, Start, differences, unshared};
+use alloc::{collections::BinaryHeap, vec::Vec};
 use core::cmp::{Ordering, Reverse};
 use core::mem;
+use smallvec::SmallVec;
+use triomphe::Arc;
 use weir_types::EntryId;
 
 /// The maximum number of rows in a chunk.
@@ -264,9 +267,15 @@ impl Chunk {
         }
     }
 
-    fn owners(&self) -> BTreeMap<u32, u32> {
-        let mut owners = BTreeMap::new();
-        self.rows.iter().for_each(|(_, nack)| *owners.entry(nack.owner).or_insert(0) += 1);
+    /// Each owner with its number of rows.
+    fn owners(&self) -> SmallVec<[(u32, u32); 16]> {
+        let mut owners = SmallVec::<[(u32, u32); 16]>::new();
+        for (_, nack) in self.rows.iter() {
+            match owners.iter_mut().rfind(|(owner, _)| *owner == nack.owner) {
+                Some((_, count)) => *count += 1,
+                None => owners.push((nack.owner, 1)),
+            }
+        }
         owners
     }
 }
@@ -313,7 +322,7 @@ impl PendingList {
     pub(crate) fn remove(&mut self, id: EntryId) -> Option<Nack> {
         let (key, chunk) = self.chunks.floor_mut(&id)?;
         let (key, at) = (*key, chunk.rows.position(id).ok()?);
-        let chunk = Arc::make_mut(chunk);
+        let chunk = unshared(chunk);
         let (_, nack) = chunk.rows.get(at);
         chunk.rows.remove(at);
         let left = chunk.rows.len();
@@ -325,16 +334,21 @@ impl PendingList {
             self.vacate(nack.delivered_ms);
         }
         self.count_owner(nack.owner, key, -1);
+        self.shrunk(key, left, (oldest, oldest_now));
+        Some(nack)
+    }
+
+    /// Updates the chunk at `key` after a removal has left it `left` rows, and changed its oldest delivery time.
+    fn shrunk(&mut self, key: EntryId, left: usize, (oldest, oldest_now): (u64, u64)) {
         if left == 0 {
             self.chunks.remove(&key);
             self.by_age.remove(&(oldest, key));
-            return Some(nack);
+            return;
         }
         self.move_age(key, oldest, oldest_now);
         if left < CHUNK_FEW {
             self.merge(key, left);
         }
-        Some(nack)
     }
 
     /// Iterates over the rows in ID order, starting at `id`.
@@ -518,7 +532,7 @@ impl PendingList {
     }
 
     fn replace(&mut self, key: EntryId, at: usize, id: EntryId, nack: Nack) -> Nack {
-        let Some(chunk) = self.chunks.get_mut(&key).map(Arc::make_mut) else { return nack };
+        let Some(chunk) = self.chunks.get_mut(&key).map(unshared) else { return nack };
         let (_, old) = chunk.rows.get(at);
         chunk.rows.set(at, id, nack);
         let oldest = chunk.oldest_ms;
@@ -540,7 +554,7 @@ impl PendingList {
     }
 
     fn insert_into(&mut self, key: EntryId, at: usize, id: EntryId, nack: Nack) {
-        let Some(chunk) = self.chunks.get_mut(&key).map(Arc::make_mut) else { return };
+        let Some(chunk) = self.chunks.get_mut(&key).map(unshared) else { return };
         chunk.rows.insert(at, id, nack);
         let oldest = chunk.oldest_ms;
         chunk.row_added(nack);
@@ -570,12 +584,12 @@ impl PendingList {
 
     fn count_owner(&mut self, owner: u32, key: EntryId, change: i32) {
         match self.by_owner.get_mut(&(owner, key)) {
-            Some(count) if change < 0 && *count <= 1 => {
+            Some(count) if count.saturating_add_signed(change) == 0 => {
                 self.by_owner.remove(&(owner, key));
             }
             Some(count) => *count = count.saturating_add_signed(change),
             None => {
-                self.by_owner.insert((owner, key), 1);
+                self.by_owner.insert((owner, key), change.unsigned_abs());
             }
         }
     }
@@ -587,7 +601,9 @@ impl PendingList {
         for (owner, count) in chunk.owners() {
             self.by_owner.insert((owner, key), count);
         }
-        for (id, nack) in chunk.rows.iter().filter(|(_, nack)| chunk.released > 0 && nack.is_released()) {
+        for (id, nack) in
+            chunk.rows.iter().filter(|(_, nack)| nack.is_released()).take(chunk.released as usize)
+        {
             self.occupy(nack.delivered_ms, id);
         }
         self.chunks.insert(key, Arc::new(chunk));
@@ -598,10 +614,12 @@ impl PendingList {
         let Some(chunk) = self.chunks.remove(&key) else { return Vec::new() };
         self.len -= chunk.rows.len() as u64;
         self.by_age.remove(&(chunk.oldest_ms, key));
-        for owner in chunk.owners().into_keys() {
+        for (owner, _) in chunk.owners() {
             self.by_owner.remove(&(owner, key));
         }
-        for (_, nack) in chunk.rows.iter().filter(|(_, nack)| chunk.released > 0 && nack.is_released()) {
+        for (_, nack) in
+            chunk.rows.iter().filter(|(_, nack)| nack.is_released()).take(chunk.released as usize)
+        {
             self.vacate(nack.delivered_ms);
         }
         chunk.rows.iter().collect()
@@ -618,8 +636,8 @@ impl PendingList {
     fn merge(&mut self, key: EntryId, len: usize) {
         let fits =
             |(key, chunk): (&EntryId, &Arc<Chunk>)| (chunk.rows.len() + len <= MERGED_MAX).then_some(*key);
-        let after = self.chunks.iter_from(Start::Beyond(&key)).next().and_then(fits);
-        let before = self.chunks.iter_back_from(Start::Beyond(&key)).next().and_then(fits);
+        let after = self.chunks.after(&key).and_then(fits);
+        let before = self.chunks.before(&key).and_then(fits);
         let (left, right) = match (before, after) {
             (Some(before), _) => (before, key),
             (None, Some(after)) => (key, after),

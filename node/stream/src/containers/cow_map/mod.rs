@@ -8,12 +8,15 @@
 //! plain load. With the standard `Arc` it is a compare-and-swap, at every level of every change.
 
 mod diff;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use diff::{Pair, differences};
 
+use super::unshared;
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
-use core::{borrow::Borrow, fmt};
+use core::{borrow::Borrow, cmp::Ordering, fmt};
 use triomphe::Arc;
 use weir_types::EntryId;
 
@@ -154,13 +157,13 @@ impl<K: Order, V: Clone> CowMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let mut node = Arc::make_mut(self.root.as_mut()?);
+        let mut node = unshared(self.root.as_mut()?);
         loop {
             match node {
                 Node::Leaf(pairs) => return position(pairs, key).ok().map(|at| &mut pairs[at]),
                 Node::Inner(children) => {
                     let at = child_of(children, key);
-                    node = Arc::make_mut(&mut children[at].1);
+                    node = unshared(&mut children[at].1);
                 }
             }
         }
@@ -272,12 +275,36 @@ impl<K: Order, V: Clone> CowMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        floor(self.root.as_deref()?, key)
+        self.last_where(|other| other.borrow() <= key)
+    }
+
+    /// The last pair whose key `is_low` accepts. It must accept all keys up to some point, and none after it.
+    #[inline]
+    pub(crate) fn last_where(&self, is_low: impl Fn(&K) -> bool + Copy) -> Option<(&K, &V)> {
+        last_where(self.root.as_deref()?, is_low)
+    }
+
+    /// As [`CowMap::last_where`]. Copies the path to the value where it is shared.
+    #[inline]
+    pub(crate) fn last_where_mut(&mut self, is_low: impl Fn(&K) -> bool + Copy) -> Option<(&K, &mut V)> {
+        last_where_mut(self.root.as_mut()?, is_low)
+    }
+
+    /// As [`CowMap::first`]. Copies the path to the value where it is shared.
+    #[inline]
+    pub(crate) fn first_mut(&mut self) -> Option<&mut V> {
+        let mut node = unshared(self.root.as_mut()?);
+        loop {
+            match node {
+                Node::Leaf(pairs) => return pairs.first_mut().map(|(_, value)| value),
+                Node::Inner(children) => node = unshared(&mut children.first_mut()?.1),
+            }
+        }
     }
 
     /// The pair with the largest key below `key`.
     pub(crate) fn before(&self, key: &K) -> Option<(&K, &V)> {
-        before(self.root.as_deref()?, key)
+        self.last_where(|other| other < key)
     }
 
     /// The pair with the smallest key above `key`.
@@ -290,7 +317,7 @@ impl<K: Order, V: Clone> CowMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        floor_mut(self.root.as_mut()?, key)
+        self.last_where_mut(|other| other.borrow() <= key)
     }
 
     pub(crate) fn iter(&self) -> Iter<'_, K, V> {
@@ -364,10 +391,12 @@ impl<K: Order, V: Clone> CowMap<K, V> {
 }
 
 fn position<K: Borrow<Q>, V, Q: Ord + ?Sized>(pairs: &[(K, V)], key: &Q) -> Result<usize, usize> {
-    // Entry IDs increase, so most searches are for a key after the last one. Check that first.
-    match pairs.last() {
-        Some((last, _)) if last.borrow() < key => Err(pairs.len()),
-        _ => pairs.binary_search_by(|(k, _)| k.borrow().cmp(key)),
+    // Entry IDs increase, so most searches are for the last key or one after it. Check that first.
+    let Some(((last, _), rest)) = pairs.split_last() else { return Err(0) };
+    match last.borrow().cmp(key) {
+        Ordering::Less => Err(pairs.len()),
+        Ordering::Equal => Ok(rest.len()),
+        Ordering::Greater => rest.binary_search_by(|(k, _)| k.borrow().cmp(key)),
     }
 }
 
@@ -454,7 +483,7 @@ fn insert_item<T>(items: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
 }
 
 fn insert<K: Order, V: Clone>(node: &mut Arc<Node<K, V>>, key: K, value: V) -> Inserted<K, V> {
-    match Arc::make_mut(node) {
+    match unshared(node) {
         Node::Leaf(pairs) => match position(pairs, &key) {
             Ok(at) => {
                 let (key, value) = core::mem::replace(&mut pairs[at], (key, value));
@@ -482,7 +511,7 @@ fn remove<K: Order + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(
     node: &mut Arc<Node<K, V>>,
     key: &Q,
 ) -> Option<(K, V)> {
-    match Arc::make_mut(node) {
+    match unshared(node) {
         Node::Leaf(pairs) => {
             let at = position(pairs, key).ok()?;
             Some(pairs.remove(at))
@@ -516,7 +545,7 @@ fn tidy<K: Order, V: Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
         return;
     };
     let (bound, right) = children.remove(left + 1);
-    match (Arc::make_mut(&mut children[left].1), Arc::unwrap_or_clone(right)) {
+    match (unshared(&mut children[left].1), Arc::unwrap_or_clone(right)) {
         (Node::Leaf(left), Node::Leaf(right)) => left.extend(right),
         (Node::Inner(left), Node::Inner(mut right)) => {
             // A first child's bound is ignored, so it may be stale. This child will no longer be first, so it needs a
@@ -533,7 +562,7 @@ fn split_below<K: Order + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(
     node: &mut Arc<Node<K, V>>,
     key: &Q,
 ) -> Option<Arc<Node<K, V>>> {
-    match Arc::make_mut(node) {
+    match unshared(node) {
         Node::Leaf(pairs) => {
             let at = position(pairs, key).unwrap_or_else(|at| at);
             let below: Vec<_> = pairs.drain(..at).collect();
@@ -554,28 +583,22 @@ fn split_below<K: Order + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(
     }
 }
 
-fn floor<'a, K: Borrow<Q>, V, Q: Ord + ?Sized>(node: &'a Node<K, V>, key: &Q) -> Option<(&'a K, &'a V)> {
-    match node {
-        Node::Leaf(pairs) => {
-            let end = position(pairs, key).map_or_else(|at| at, |at| at + 1);
-            pairs[..end].last().map(|(k, v)| (k, v))
-        }
-        // The child that covers `key` may have only higher keys. The result is then the last pair of the previous
-        // child.
-        Node::Inner(children) => {
-            let at = child_of(children, key);
-            children[..=at].iter().rev().find_map(|(_, child)| floor(child, key))
-        }
+/// The number of items at the start whose keys `is_low` accepts. Most searches end at the last item.
+#[inline]
+fn count_low<K, T>(items: &[(K, T)], is_low: impl Fn(&K) -> bool) -> usize {
+    match items.split_last() {
+        Some(((last, _), rest)) if !is_low(last) => rest.partition_point(|(key, _)| is_low(key)),
+        _ => items.len(),
     }
 }
 
-fn before<'a, K: Ord, V>(node: &'a Node<K, V>, key: &K) -> Option<(&'a K, &'a V)> {
+fn last_where<K, V>(node: &Node<K, V>, is_low: impl Fn(&K) -> bool + Copy) -> Option<(&K, &V)> {
     match node {
-        Node::Leaf(pairs) => {
-            pairs[..position(pairs, key).unwrap_or_else(|at| at)].last().map(|(k, v)| (k, v))
-        }
+        Node::Leaf(pairs) => pairs[..count_low(pairs, is_low)].last().map(|(key, value)| (key, value)),
+        // The last child with a low bound may have no low key. The result is then the last pair of the previous child.
         Node::Inner(children) => {
-            children[..=child_of(children, key)].iter().rev().find_map(|(_, child)| before(child, key))
+            let at = count_low(&children[1..], is_low);
+            children[..=at].iter().rev().find_map(|(_, child)| last_where(child, is_low))
         }
     }
 }
@@ -591,18 +614,18 @@ fn after<'a, K: Ord, V>(node: &'a Node<K, V>, key: &K) -> Option<(&'a K, &'a V)>
     }
 }
 
-fn floor_mut<'a, K: Order + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(
-    node: &'a mut Arc<Node<K, V>>,
-    key: &Q,
-) -> Option<(&'a K, &'a mut V)> {
-    match Arc::make_mut(node) {
+fn last_where_mut<K: Order, V: Clone>(
+    node: &mut Arc<Node<K, V>>,
+    is_low: impl Fn(&K) -> bool + Copy,
+) -> Option<(&K, &mut V)> {
+    match unshared(node) {
         Node::Leaf(pairs) => {
-            let end = position(pairs, key).map_or_else(|at| at, |at| at + 1);
+            let end = count_low(pairs, is_low);
             pairs[..end].last_mut().map(|(key, value)| (&*key, value))
         }
         Node::Inner(children) => {
-            let at = child_of(children, key);
-            children[..=at].iter_mut().rev().find_map(|(_, child)| floor_mut(child, key))
+            let at = count_low(&children[1..], is_low);
+            children[..=at].iter_mut().rev().find_map(|(_, child)| last_where_mut(child, is_low))
         }
     }
 }
@@ -710,152 +733,5 @@ impl<K, V> Debris<K, V> {
 impl<K: Order + fmt::Debug, V: Clone + fmt::Debug> fmt::Debug for CowMap<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use alloc::collections::BTreeMap;
-    use proptest::prelude::*;
-
-    #[derive(Debug, Clone)]
-    enum Step {
-        Insert(u16, u32),
-        Append(u32),
-        Remove(u16),
-        /// Removes consecutive keys, so that whole nodes become empty.
-        RemoveRun(u16, u16),
-        RemoveFirst,
-        Change(u16, u32),
-        SplitBelow(u16),
-        Keep,
-    }
-
-    fn step() -> impl Strategy<Value = Step> {
-        prop_oneof![
-            6 => (0..500u16, any::<u32>()).prop_map(|(k, v)| Step::Insert(k, v)),
-            6 => any::<u32>().prop_map(Step::Append),
-            4 => (0..500u16).prop_map(Step::Remove),
-            2 => (0..500u16, 1..40u16).prop_map(|(k, n)| Step::RemoveRun(k, n)),
-            2 => Just(Step::RemoveFirst),
-            2 => (0..500u16, any::<u32>()).prop_map(|(k, v)| Step::Change(k, v)),
-            1 => (0..500u16).prop_map(Step::SplitBelow),
-            1 => Just(Step::Keep),
-        ]
-    }
-
-    fn check(map: &CowMap<u16, u32>, model: &BTreeMap<u16, u32>) {
-        assert_eq!(map.len(), model.len());
-        assert!(map.iter().eq(model.iter()));
-        assert!(map.iter_back_from::<u16>(Start::Edge).eq(model.iter().rev()));
-        assert_eq!(map.first(), model.first_key_value());
-        assert_eq!(map.last(), model.last_key_value());
-        if let Some(root) = &map.root {
-            assert_shape(root);
-        }
-    }
-
-    /// Depth of the leaves under `node`, after checking the invariants.
-    fn assert_shape(node: &Node<u16, u32>) -> usize {
-        assert!((1..=NODE_MAX).contains(&node_len(node)));
-        match node {
-            Node::Leaf(_) => 0,
-            Node::Inner(children) => {
-                let depths: Vec<_> = children.iter().map(|(_, child)| assert_shape(child)).collect();
-                assert!(depths.iter().all(|d| *d == depths[0]));
-                assert!(children.iter().skip(1).all(|(bound, child)| *bound <= min_key(child)));
-                assert!(children[1..].windows(2).all(|w| w[0].0 < w[1].0));
-                depths[0] + 1
-            }
-        }
-    }
-
-    fn min_key(node: &Node<u16, u32>) -> u16 {
-        match node {
-            Node::Leaf(pairs) => pairs[0].0,
-            Node::Inner(children) => min_key(&children[0].1),
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
-
-        #[test]
-        fn a_map_and_its_clones_each_behave_like_a_btree_map(
-            steps in prop::collection::vec(step(), 0..1500),
-            probes in prop::collection::vec(0..600u16, 60),
-        ) {
-            let mut map = CowMap::new();
-            let mut model = BTreeMap::new();
-            let mut kept: Vec<(CowMap<u16, u32>, BTreeMap<u16, u32>)> = Vec::new();
-            for step in steps {
-                match step {
-                    Step::Insert(k, v) => prop_assert_eq!(map.insert(k, v), model.insert(k, v)),
-                    Step::Append(v) => {
-                        let k = model.keys().next_back().map_or(0, |k| k + 1);
-                        prop_assert_eq!(map.insert(k, v), model.insert(k, v));
-                    }
-                    Step::Remove(k) => prop_assert_eq!(map.remove(&k), model.remove(&k)),
-                    Step::RemoveRun(from, n) => {
-                        for k in from..from + n {
-                            prop_assert_eq!(map.remove(&k), model.remove(&k));
-                        }
-                    }
-                    Step::RemoveFirst => {
-                        let k = model.keys().next().copied().unwrap_or(0);
-                        prop_assert_eq!(map.remove(&k), model.remove(&k));
-                    }
-                    Step::Change(k, v) => {
-                        let (a, b) = (map.get_mut(&k), model.get_mut(&k));
-                        prop_assert_eq!(a.is_some(), b.is_some());
-                        if let (Some(a), Some(b)) = (a, b) {
-                            (*a, *b) = (v, v);
-                        }
-                    }
-                    Step::SplitBelow(k) => {
-                        let above = model.split_off(&k);
-                        let below = core::mem::replace(&mut model, above);
-                        check(&map.split_below(&k), &below);
-                    }
-                    Step::Keep => kept.push((map.clone(), model.clone())),
-                }
-            }
-            check(&map, &model);
-            for probe in probes {
-                prop_assert_eq!(map.get(&probe), model.get(&probe));
-                prop_assert_eq!(map.floor(&probe), model.range(..=probe).next_back());
-                let floor = map.clone().floor_mut(&probe).map(|(key, value)| (*key, *value));
-                prop_assert_eq!(floor, model.range(..=probe).next_back().map(|(key, value)| (*key, *value)));
-                prop_assert!(map.iter_from(Start::At(&probe)).eq(model.range(probe..)));
-                prop_assert!(map.iter_from(Start::Beyond(&probe)).eq(model.range(probe + 1..)));
-                prop_assert!(map.iter_back_from(Start::At(&probe)).eq(model.range(..=probe).rev()));
-                prop_assert!(map.iter_back_from(Start::Beyond(&probe)).eq(model.range(..probe).rev()));
-            }
-            for (map, model) in &kept {
-                check(map, model);
-            }
-        }
-    }
-
-    #[test]
-    fn a_removed_map_is_freed_incrementally_except_for_shared_nodes() {
-        let mut map = CowMap::new();
-        for k in 0..10_000u16 {
-            map.insert(k, u32::from(k));
-        }
-        let kept = map.clone();
-        let mut debris = map.into_debris();
-        let mut shed = 0;
-        while debris.drop_slice(&mut 100, |_| shed += 1) {}
-        assert_eq!(shed, 0);
-        assert_eq!(kept.iter().count(), 10_000);
-        let mut debris = kept.into_debris();
-        let mut slices = 1;
-        while debris.drop_slice(&mut 100, |_| shed += 1) {
-            slices += 1;
-        }
-        assert_eq!(shed, 10_000);
-        assert!(slices > 50);
     }
 }

@@ -15,6 +15,9 @@ const CODE_BITS_MAX: u32 = 63;
 /// A code is read as a whole word, so the buffer extends this far beyond the last one.
 const WORD: usize = size_of::<u64>();
 
+/// One bit for each position in a chunk.
+pub(super) type Positions = u128;
+
 /// The range of tuples that a chunk can encode.
 #[derive(Clone, Copy, PartialEq)]
 struct Frame {
@@ -43,22 +46,41 @@ impl Frame {
             bits[column] = (u64::BITS - span.saturating_add(margin.saturating_mul(2)).leading_zeros()) as u8;
         }
         let total: u32 = bits.into_iter().map(u32::from).sum();
-        (total <= CODE_BITS_MAX).then(|| Frame { base, bits, width: total.div_ceil(8).max(1) as u8 })
+        let width = total.div_ceil(8).max(1);
+        // The bits up to the next whole byte cost nothing, so they widen the ranges further.
+        for extra in 0..(8 * width).min(CODE_BITS_MAX).checked_sub(total)? as usize {
+            let column = 2 - extra % 3;
+            base[column] = base[column].saturating_sub((1 << bits[column]) / 2);
+            bits[column] += 1;
+        }
+        Some(Frame { base, bits, width: width as u8 })
     }
 
-    /// Returns the lowest code whose tuple is not below `tuple`, and whether it is the code of `tuple` itself.
+    /// Returns the code of `tuple`, if the frame covers it.
     #[inline]
-    fn encode(&self, tuple: Tuple) -> (u64, bool) {
+    fn encode(&self, tuple: Tuple) -> Option<u64> {
+        let [a_bits, b_bits, c_bits] = self.bits;
+        let [a, b, c] = [
+            tuple[0].checked_sub(self.base[0])?,
+            tuple[1].checked_sub(self.base[1])?,
+            tuple[2].checked_sub(self.base[2])?,
+        ];
+        (a >> a_bits | b >> b_bits | c >> c_bits == 0).then_some((a << b_bits | b) << c_bits | c)
+    }
+
+    /// Returns the lowest code whose tuple is not below `tuple`.
+    #[inline]
+    fn ceiling(&self, tuple: Tuple) -> u64 {
         let (mut code, mut shift) = (0, self.bits[0] + self.bits[1] + self.bits[2]);
         for ((number, base), bits) in tuple.into_iter().zip(self.base).zip(self.bits) {
-            let Some(offset) = number.checked_sub(base) else { return (code, false) };
+            let Some(offset) = number.checked_sub(base) else { return code };
             if offset >> bits != 0 {
-                return (code + (1 << shift), false);
+                return code + (1 << shift);
             }
             shift -= bits;
             code |= offset << shift;
         }
-        (code, true)
+        code
     }
 
     #[inline]
@@ -95,7 +117,7 @@ impl Chunk {
         let mut codes = buffer(width * if spare { capacity_for(tuples.len()) } else { tuples.len() });
         let bytes = unshared(&mut codes);
         for (at, tuple) in tuples.iter().enumerate() {
-            bytes[at * width..][..WORD].copy_from_slice(&frame.encode(*tuple).0.to_le_bytes());
+            bytes[at * width..][..WORD].copy_from_slice(&frame.encode(*tuple)?.to_le_bytes());
         }
         Some(Chunk { frame, skipped: 0, len: tuples.len() as u8, codes })
     }
@@ -111,7 +133,7 @@ impl Chunk {
             _ => tuple[column].saturating_sub((1 << bits[column]) / 4),
         });
         let (frame, mut codes) = (Frame { base, bits, width }, buffer(usize::from(width) * ROWS_MAX / 4));
-        put_code(unshared(&mut codes), 0, frame.mask(), frame.encode(tuple).0);
+        put_code(unshared(&mut codes), 0, frame.mask(), frame.ceiling(tuple));
         Chunk { frame, skipped: 0, len: 1, codes }
     }
 
@@ -142,18 +164,30 @@ impl Chunk {
     /// The position of the first tuple that is not below `tuple`.
     #[inline]
     pub(super) fn position(&self, tuple: Tuple) -> usize {
-        let (code, _) = self.frame.encode(tuple);
+        self.position_from(0, tuple)
+    }
+
+    /// As [`Chunk::position`], but at least `from`.
+    #[inline]
+    pub(super) fn position_from(&self, from: usize, tuple: Tuple) -> usize {
+        let code = self.frame.ceiling(tuple);
         // Queues change at their ends.
-        if self.code(0) >= code {
-            return 0;
+        if from == self.len() || self.code(from) >= code {
+            from
         } else if self.code(self.len() - 1) < code {
-            return self.len();
+            self.len()
+        } else {
+            self.search(from, code)
         }
+    }
+
+    /// The position of the first code that is not below `code`. It must exist, and lie after `from`.
+    fn search(&self, from: usize, code: u64) -> usize {
         let (codes, width, mask) =
             (&self.codes[self.offset(0)..], usize::from(self.frame.width), self.frame.mask());
         let is_below = |at: usize| word_at(codes, at * width) & mask < code;
         // The code at `low` is always below the wanted one, and that at `low + len` never is.
-        let (mut low, mut len) = (0, self.len() - 1);
+        let (mut low, mut len) = (from, self.len() - 1 - from);
         while len > 1 {
             let half = len / 2;
             low = core::hint::select_unpredictable(is_below(low + half), low + half, low);
@@ -180,20 +214,9 @@ impl Chunk {
 
     /// Inserts `tuple` at its [`Chunk::position`]. Returns `false` if the chunk is full or cannot encode it.
     pub(super) fn insert(&mut self, at: usize, tuple: Tuple) -> bool {
-        let (code, is_exact) = self.frame.encode(tuple);
-        if !is_exact || self.len() == ROWS_MAX {
-            return false;
-        }
+        let Some(code) = self.frame.encode(tuple).filter(|_| self.len() < ROWS_MAX) else { return false };
         let (width, mask) = (usize::from(self.frame.width), self.frame.mask());
-        if self.offset(self.len() + 1) + WORD > self.codes.len() {
-            let is_appending = at == self.len() && self.len() >= ROWS_MAX / 4 && self.skipped == 0;
-            let mut larger = buffer(
-                width * if is_appending { (2 * self.len()).min(ROWS_MAX) } else { capacity_for(self.len()) },
-            );
-            unshared(&mut larger)[..self.len() * width]
-                .copy_from_slice(&self.codes[self.offset(0)..self.offset(self.len())]);
-            (self.codes, self.skipped) = (larger, 0);
-        }
+        self.reserve(1, at == self.len());
         let (start, end) = (self.offset(at), self.offset(self.len()));
         let bytes = unshared(&mut self.codes);
         if start < end {
@@ -204,10 +227,70 @@ impl Chunk {
         true
     }
 
+    /// Appends `tuple`. Returns `false` unless it follows all others, and the chunk can take it.
+    #[inline]
+    pub(super) fn push(&mut self, tuple: Tuple) -> bool {
+        let follows = |code: &u64| self.len() < ROWS_MAX && self.code(self.len() - 1) < *code;
+        let Some(code) = self.frame.encode(tuple).filter(follows) else { return false };
+        self.reserve(1, true);
+        let end = self.offset(self.len());
+        unshared(&mut self.codes)[end..][..WORD].copy_from_slice(&code.to_le_bytes());
+        self.len += 1;
+        true
+    }
+
+    /// Inserts strictly ascending tuples, and returns how many. It stops at the first one that the chunk already has,
+    /// cannot encode, or has no room for.
+    pub(super) fn merge(&mut self, tuples: &[Tuple]) -> usize {
+        let (mut places, mut count, mut at) = ([0u8; ROWS_MAX], 0, 0);
+        for tuple in tuples.iter().take(ROWS_MAX - self.len()) {
+            let Some(code) = self.frame.encode(*tuple) else { break };
+            if at < self.len() {
+                at = self.position_from(at, *tuple);
+                if at < self.len() && self.code(at) == code {
+                    break;
+                }
+            }
+            places[count] = at as u8;
+            count += 1;
+        }
+        self.reserve(count, false);
+        let (frame, start, mut end) = (self.frame, self.offset(0), self.len());
+        let (width, bytes) = (usize::from(frame.width), &mut unshared(&mut self.codes)[start..]);
+        // Open the gaps from the back, so that each old code moves once.
+        for (earlier, at) in places[..count].iter().map(|at| usize::from(*at)).enumerate().rev() {
+            if at < end {
+                bytes.copy_within(at * width..end * width, (at + earlier + 1) * width);
+            }
+            put_code(bytes, (at + earlier) * width, frame.mask(), frame.ceiling(tuples[earlier]));
+            end = at;
+        }
+        self.len += count as u8;
+        count
+    }
+
+    /// Makes room for `more` codes after the last one.
+    #[inline]
+    fn reserve(&mut self, more: usize, is_appending: bool) {
+        if self.offset(self.len() + more) + WORD > self.codes.len() {
+            self.grow(more, is_appending);
+        }
+    }
+
+    #[cold]
+    fn grow(&mut self, more: usize, is_appending: bool) {
+        let (len, width) = (self.len(), usize::from(self.frame.width));
+        let doubles = is_appending && len >= ROWS_MAX / 4 && self.skipped == 0;
+        let mut larger =
+            buffer(width * if doubles { (2 * len).min(ROWS_MAX) } else { capacity_for(len + more - 1) });
+        unshared(&mut larger)[..len * width].copy_from_slice(&self.codes[self.offset(0)..self.offset(len)]);
+        (self.codes, self.skipped) = (larger, 0);
+    }
+
     /// Replaces the tuple at `from` by `tuple`, whose [`Chunk::position`] is `to`. Returns `false` if the chunk cannot
     /// encode it.
     pub(super) fn replace(&mut self, from: usize, to: usize, tuple: Tuple) -> bool {
-        let (code, true) = self.frame.encode(tuple) else { return false };
+        let Some(code) = self.frame.encode(tuple) else { return false };
         let (width, mask) = (usize::from(self.frame.width), self.frame.mask());
         let start = self.offset(0);
         let bytes = &mut unshared(&mut self.codes)[start..];
@@ -222,6 +305,7 @@ impl Chunk {
     }
 
     /// Removes the tuple at `at`. The caller must discard the chunk if that was its only one.
+    #[inline]
     pub(super) fn remove(&mut self, at: usize) {
         let (width, here) = (usize::from(self.frame.width), self.offset(at));
         let (before, after) = (self.offset(0)..here, here + width..self.offset(self.len()));
@@ -234,6 +318,29 @@ impl Chunk {
             unshared(&mut self.codes).copy_within(after, here);
         }
         self.len -= 1;
+    }
+
+    /// As [`Chunk::remove`], for each of `positions`.
+    pub(super) fn remove_all(&mut self, positions: Positions) {
+        let leading = positions.trailing_ones();
+        (self.skipped, self.len) = (self.skipped + leading as u8, self.len - leading as u8);
+        let mut rest = positions.unbounded_shr(leading);
+        if rest == 0 {
+            return;
+        }
+        let (width, start, len) = (usize::from(self.frame.width), self.offset(0), self.len());
+        let bytes = &mut unshared(&mut self.codes)[start..];
+        let mut kept = rest.trailing_zeros() as usize;
+        while rest != 0 {
+            let from = rest.trailing_zeros() as usize + 1;
+            rest &= rest - 1;
+            let to = len.min(rest.trailing_zeros() as usize);
+            if from < to {
+                bytes.copy_within(from * width..to * width, kept * width);
+                kept += to - from;
+            }
+        }
+        self.len = kept as u8;
     }
 
     /// Where the code at the position `at` starts in the buffer.
@@ -261,15 +368,20 @@ fn buffer(bytes: usize) -> Arc<[u8]> {
 /// Returns a buffer for writing, after copying it if a clone shares it.
 #[inline]
 fn unshared(codes: &mut Arc<[u8]>) -> &mut [u8] {
-    if !codes.is_unique() {
+    #[cold]
+    #[inline(never)]
+    fn copy(codes: &mut Arc<[u8]>) {
         *codes = codes[..].into();
+    }
+    if !codes.is_unique() {
+        copy(codes);
     }
     Arc::get_mut(codes).expect("a copy is not shared")
 }
 
 #[inline]
 fn word_at(bytes: &[u8], at: usize) -> u64 {
-    bytes[at..].first_chunk().map_or(0, |word| u64::from_le_bytes(*word))
+    bytes.get(at..at + WORD).and_then(<[u8]>::first_chunk).map_or(0, |word| u64::from_le_bytes(*word))
 }
 
 /// Writes a code at the offset `at`, and keeps the bytes after it.

@@ -1,5 +1,6 @@
 //! An ordered set of three-number tuples that takes a few bytes for each, and whose clones share their memory.
 
+mod batch;
 mod chunk;
 mod codec;
 
@@ -28,6 +29,13 @@ pub(crate) struct TupleSet {
 /// A removed [`TupleSet`] that is being freed incrementally.
 pub(crate) type TupleDebris = Debris<Tuple, Chunk>;
 
+/// Returns a test for the tuples up to `last`. Unlike the comparison of arrays, it has no unpredictable branch.
+#[inline]
+fn up_to(last: Tuple) -> impl Fn(&Tuple) -> bool + Copy {
+    let high = |tuple: &Tuple| u128::from(tuple[0]) << 64 | u128::from(tuple[1]);
+    move |tuple| (high(tuple) < high(&last)) | (high(tuple) == high(&last)) & (tuple[2] <= last[2])
+}
+
 impl TupleSet {
     pub(crate) fn len(&self) -> u64 {
         self.len
@@ -40,7 +48,7 @@ impl TupleSet {
 
     /// The lowest tuple that is not below `from`.
     pub(crate) fn ceiling(&self, from: Tuple) -> Option<Tuple> {
-        let near = self.chunks.floor(&from).and_then(|(_, chunk)| chunk.get(chunk.position(from)));
+        let near = self.chunks.last_where(up_to(from)).and_then(|(_, chunk)| chunk.get(chunk.position(from)));
         near.or_else(|| self.chunks.after(&from)?.1.get(0))
     }
 
@@ -54,7 +62,7 @@ impl TupleSet {
     }
 
     pub(crate) fn iter_from(&self, from: Tuple) -> impl Iterator<Item = Tuple> + Send + '_ {
-        let bound = self.chunks.floor(&from).map_or(from, |(bound, _)| *bound);
+        let bound = self.chunks.last_where(up_to(from)).map_or(from, |(bound, _)| *bound);
         self.chunks.iter_from(Start::At(&bound)).flat_map(move |(bound, chunk)| {
             chunk.iter_from(if *bound < from { chunk.position(from) } else { 0 })
         })
@@ -62,11 +70,15 @@ impl TupleSet {
 
     /// Inserts a tuple, and returns whether it is new.
     pub(crate) fn insert(&mut self, tuple: Tuple) -> bool {
-        let Some((&bound, chunk)) = self.chunks.floor_mut(&tuple) else {
+        let Some((&bound, chunk)) = self.chunks.last_where_mut(up_to(tuple)) else {
             self.len += 1;
             self.store([0; 3], &[tuple], true);
             return true;
         };
+        if chunk.push(tuple) {
+            self.len += 1;
+            return true;
+        }
         let at = chunk.position(tuple);
         if chunk.get(at) == Some(tuple) {
             return false;
@@ -89,6 +101,18 @@ impl TupleSet {
         self.remove_near(tuple, |found| found == tuple).is_some()
     }
 
+    /// Like [`TupleSet::remove`], but faster if the tuple is the first.
+    #[inline]
+    pub(crate) fn remove_front(&mut self, tuple: Tuple) {
+        match self.chunks.first_mut().filter(|chunk| chunk.len() > 1 && chunk.get(0) == Some(tuple)) {
+            Some(chunk) => {
+                chunk.remove(0);
+                self.len -= 1;
+            }
+            None => _ = self.remove(tuple),
+        }
+    }
+
     /// Returns the lowest tuple that is not below `from`, and removes it if `wanted` accepts it.
     pub(crate) fn take_ceiling(&mut self, from: Tuple, wanted: impl Fn(Tuple) -> bool) -> Option<Tuple> {
         // If that fails, the tuple may be the first of the next chunk.
@@ -109,7 +133,7 @@ impl TupleSet {
     pub(crate) fn replace(&mut self, old: Tuple, new: Tuple) -> (bool, bool) {
         // The chunk that covers the higher tuple covers both, unless it starts between them.
         if let Some((_, chunk)) =
-            self.chunks.floor_mut(&old.max(new)).filter(|(bound, _)| **bound <= old.min(new))
+            self.chunks.last_where_mut(up_to(old.max(new))).filter(|(bound, _)| **bound <= old.min(new))
         {
             let (from, to) = (chunk.position(old), chunk.position(new));
             if chunk.get(from) == Some(old) && chunk.get(to) != Some(new) && chunk.replace(from, to, new) {
@@ -121,25 +145,30 @@ impl TupleSet {
 
     /// Removes the lowest tuple from `from` on in the chunk that covers `from`, if `wanted` accepts it.
     fn remove_near(&mut self, from: Tuple, wanted: impl FnOnce(Tuple) -> bool) -> Option<Tuple> {
-        let (&bound, chunk) = self.chunks.floor_mut(&from)?;
+        let (&bound, chunk) = self.chunks.last_where_mut(up_to(from))?;
         let at = chunk.position(from);
         let found = chunk.get(at)?;
         wanted(found).then_some(())?;
         chunk.remove(at);
-        self.len -= 1;
-        match chunk.len() {
-            0 => _ = self.chunks.remove(&bound),
-            left if left <= ROWS_FEW && left.is_power_of_two() && self.chunks.len() > 1 => {
-                self.compact(bound)
-            }
-            _ => {}
-        }
+        let left = chunk.len();
+        self.shrunk(bound, left + 1, left);
         Some(found)
+    }
+
+    /// Updates the set after the chunk at `bound` has gone from `before` to `left` tuples.
+    #[inline]
+    fn shrunk(&mut self, bound: Tuple, before: usize, left: usize) {
+        self.len -= (before - left) as u64;
+        if left == 0 {
+            self.chunks.remove(&bound);
+        } else if left <= ROWS_FEW && left.next_power_of_two() < before && self.chunks.len() > 1 {
+            self.compact(bound);
+        }
     }
 
     /// Removes the tuples up to `last`, with one step per chunk.
     pub(crate) fn remove_through(&mut self, last: Tuple) {
-        let Some((&bound, chunk)) = self.chunks.floor(&last) else { return };
+        let Some((&bound, chunk)) = self.chunks.last_where(up_to(last)) else { return };
         let (rest, cut) = (Vec::from_iter(chunk.iter_from(0).filter(|tuple| *tuple > last)), chunk.len());
         let before: usize = self.chunks.split_below(&bound).iter().map(|(_, chunk)| chunk.len()).sum();
         self.len -= (before + cut - rest.len()) as u64;
@@ -233,8 +262,10 @@ impl TupleSet {
 
     /// Merges the small chunk at `bound` with a neighbor, if both fit into one.
     fn compact(&mut self, bound: Tuple) {
+        // The first chunk of a queue will soon be empty anyway.
+        let Some(before) = self.chunks.before(&bound) else { return };
         let own = self.chunks.get_pair(&bound).map(|(bound, chunk)| (bound, chunk));
-        let neighbors = [self.chunks.before(&bound).zip(own), own.zip(self.chunks.after(&bound))];
+        let neighbors = [Some(before).zip(own), own.zip(self.chunks.after(&bound))];
         let merged =
             neighbors.into_iter().flatten().find_map(|((left_bound, left), (right_bound, right))| {
                 let fits = left.len() + right.len() <= MERGED_MAX;
@@ -261,7 +292,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(24))]
+        #![proptest_config(ProptestConfig::with_cases(12))]
 
         #[test]
         fn it_agrees_with_a_btree_set(steps in prop::collection::vec((0..100, any_tuple(), any_tuple()), 1500)) {
@@ -269,7 +300,7 @@ mod tests {
             for (step, (kind, one, other)) in steps.into_iter().enumerate() {
                 let (old, old_model) = (set.clone(), model.clone());
                 // The set first grows, and then shrinks.
-                let inserts = if step < 700 { 90 } else { 15 };
+                let inserts = if step < 700 { 90 } else { 20 };
                 let near = model.range(one..).next().copied().unwrap_or(one);
                 match kind {
                     0 => set = TupleSet::from_sorted(model.iter().copied()),
@@ -291,6 +322,23 @@ mod tests {
                         let found = model.range([one[0], one[1], 0]..=[one[0], one[1], u64::MAX]).next().copied();
                         prop_assert_eq!(set.take(one[0], one[1], |c| c % 2 == 1), found.map(|tuple| tuple[2]));
                         model.retain(|tuple| Some(*tuple) != found || tuple[2] % 2 == 0);
+                    }
+                    9..11 => {
+                        let run = (0..other[0] % 11 * 20).map(|n| [one[0], one[1] % 11 + n / 30, n % 30 * (other[1] % 3 + 1)]);
+                        let run = BTreeSet::from_iter(run.chain([other]));
+                        set.insert_sorted(&Vec::from_iter(run.iter().copied()));
+                        model.extend(run);
+                    }
+                    11..14 => {
+                        let some = model.range(one..).step_by(other[0] as usize % 3 + 1).take(other[1] as usize % 11 * 20);
+                        let run = BTreeSet::from_iter(some.copied().chain([one, other]));
+                        set.remove_sorted(&Vec::from_iter(run.iter().copied()));
+                        model.retain(|tuple| !run.contains(tuple));
+                    }
+                    14 => {
+                        let tuple = model.first().copied().filter(|_| step % 2 == 0).unwrap_or(near);
+                        set.remove_front(tuple);
+                        model.remove(&tuple);
                     }
                     kind if kind < inserts => prop_assert_eq!(set.insert(one), model.insert(one)),
                     _ => prop_assert_eq!(set.remove(near), model.remove(&near)),

@@ -1,4 +1,5 @@
 use super::*;
+use alloc::collections::BTreeMap;
 use proptest::prelude::*;
 
 #[derive(Debug, Clone)]
@@ -15,6 +16,9 @@ enum Step {
     /// Acknowledges this many of the first rows.
     RemoveFirst(u8),
     RemoveOwner(u32),
+    /// Adds or removes a run of rows whose IDs are this far apart.
+    InsertRun(EntryId, u64, Nack),
+    RemoveRun(EntryId, u64),
 }
 
 fn any_id() -> impl Strategy<Value = EntryId> {
@@ -42,6 +46,8 @@ fn step() -> impl Strategy<Value = Step> {
         3 => any_id().prop_map(Step::Release),
         8 => any_id().prop_map(Step::Remove),
         2 => (1..90u8).prop_map(Step::RemoveFirst),
+        6 => (any_id(), 1..4u64, any_nack()).prop_map(|(id, gap, nack)| Step::InsertRun(id, gap, nack)),
+        6 => (any_id(), 1..4u64).prop_map(|(id, gap)| Step::RemoveRun(id, gap)),
         1 => (0..4u32).prop_map(Step::RemoveOwner),
     ]
 }
@@ -105,6 +111,20 @@ proptest! {
                     for _ in 0..rows {
                         let id = model.keys().next().copied().unwrap_or(EntryId::MIN);
                         prop_assert_eq!(list.remove(id), model.remove(&id));
+                    }
+                }
+                Step::InsertRun(first, gap, nack) => {
+                    let ids = Vec::from_iter((0..40).map(|n| EntryId::new(first.ms / 2 + n * gap, first.seq)));
+                    for id in &ids[..list.insert_run(&ids, nack)] {
+                        prop_assert_eq!(model.insert(*id, nack), None);
+                    }
+                }
+                Step::RemoveRun(from, gap) => {
+                    let ids = Vec::from_iter(model.range(from..).map(|(id, _)| *id).step_by(gap as usize).take(40));
+                    let (count, owner) = list.remove_run(&ids).unwrap_or_default();
+                    prop_assert_eq!(count == 0, ids.is_empty());
+                    for id in &ids[..count] {
+                        prop_assert_eq!(model.remove(id).map(|nack| nack.owner), Some(owner));
                     }
                 }
                 Step::RemoveOwner(owner) => {

@@ -380,9 +380,14 @@ impl Delivery<'_> {
             if started.is_empty() {
                 break;
             }
-            taken.extend(
-                started.drain(..).map(|(id, is_retry)| (id, self.take(group, id, is_retry, Group::assign))),
-            );
+            if self.noack || started.iter().any(|(_, is_retry)| *is_retry) {
+                let take = |(id, is_retry)| (id, self.take(group, id, is_retry, Group::assign));
+                taken.extend(started.drain(..).map(take));
+            } else {
+                let ids = Vec::from_iter(started.drain(..).map(|(id, _)| id));
+                self.take_queued(group, &ids);
+                taken.extend(ids.into_iter().map(|id| (id, None)));
+            }
         }
         if self.shares_budget || group.reads_at_cursor() {
             unmeasured.into_iter().for_each(|id| budget.spend_bytes(payloads.entry(entries, id).as_ref()));
@@ -423,6 +428,14 @@ impl Delivery<'_> {
         }
         self.any = true;
         before
+    }
+
+    /// Like [`Delivery::take`] without NOACK, for ascending entries that are delivered for the first time.
+    fn take_queued(&mut self, group: &mut Group, ids: &[EntryId]) {
+        let row = Nack { owner: self.owner, delivered_ms: self.unit.now_ms, deliveries: 1 };
+        self.ids.iter_mut().for_each(|all| all.extend(ids));
+        self.gained += group.assign_all(ids, row);
+        self.any = true;
     }
 
     /// Adds an entry to the reply, if one is wanted. `deliveries` is the earlier delivery count of a retry.

@@ -10,6 +10,11 @@ const HOUR_MS: u64 = 3_600_000;
 /// Three entries for each key, at mixed levels. Some keys are paused or throttled, and some have entries in flight,
 /// released or parked. Under `Rules::Corrected` the group has no priorities.
 fn large_index(rules: Rules) -> Shard {
+    large_index_after(rules, 450)
+}
+
+/// As [`large_index`], after two reads of `count` entries.
+fn large_index_after(rules: Rules, count: u64) -> Shard {
     let selection = if rules == Rules::Level8 { priorities(2) } else { Default::default() };
     let limits = keyed(2, Some(Rate { count: 2, window_ms: 1000 }));
     let mut shard = Shard::with_options(rules, ack_wait(HOUR_MS), limits, selection);
@@ -20,7 +25,7 @@ fn large_index(rules: Rules) -> Shard {
     }
     (0..KEYS).step_by(97).for_each(|tenant| _ = shard.run(pause_key(&tenant.to_string(), Some(500))));
     for _ in 0..2 {
-        for (n, job) in shard.take(450).iter().enumerate() {
+        for (n, job) in shard.take(count).iter().enumerate() {
             match n % 3 {
                 0 => shard.ack(job),
                 1 => shard.fail(job),
@@ -105,9 +110,13 @@ fn retain(maxlen: Option<u64>, retain_s: Option<u32>) -> Command {
 
 #[test]
 fn one_large_trim_leaves_the_same_index_as_many_small_ones() {
-    for rules in [Rules::Corrected, Rules::Level8] {
-        let start = large_index(rules);
-        for length in [ENTRIES / 3, 0] {
+    // If little remains, the index is built from that instead of being revised.
+    let cases = [(450, [ENTRIES / 3, 0]), (12, [50, 0])];
+    for (rules, (count, lengths)) in
+        cases.into_iter().flat_map(|case| [(Rules::Corrected, case), (Rules::Level8, case)])
+    {
+        let start = large_index_after(rules, count);
+        for length in lengths {
             let (mut at_once, mut in_steps) = (start.copy(), start.copy());
             at_once.rebuild(xtrim("s", maxlen(length)));
             for length in (length..=ENTRIES).rev().step_by(50) {

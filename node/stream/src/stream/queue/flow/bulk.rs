@@ -8,8 +8,8 @@ use super::key::{KeyState, Lane, ShortId};
 use super::summary::{Standing, SummaryRevision};
 use super::tag::{STAGES, Stage, Tag, UNKNOWN, id_of};
 use crate::command::{Limits, PRIORITIES, SchedulerState};
-use crate::containers::{NumberDebris, NumberSet, Revision, Tuple, TupleDebris, TupleSet};
-use alloc::vec::Vec;
+use crate::containers::{HashDebris, NumberDebris, NumberSet, Revision, Tuple, TupleDebris, TupleSet};
+use alloc::{collections::BTreeSet, vec::Vec};
 use weir_types::EntryId;
 
 /// Removing one entry on its own costs about as much as copying this many entries, or this many keys.
@@ -21,6 +21,7 @@ const REMOVALS_FEW: u64 = 64;
 /// Tables that have been replaced, and are being freed incrementally.
 pub(crate) struct FlowDebris {
     keys: NumberDebris<KeyState>,
+    names: HashDebris,
     sets: Vec<TupleDebris>,
     /// An estimate of their memory.
     pub(crate) bytes: u64,
@@ -29,7 +30,9 @@ pub(crate) struct FlowDebris {
 impl FlowDebris {
     /// As [`NumberDebris::drop_slice`].
     pub(crate) fn drop_slice(&mut self, budget: &mut usize) -> bool {
-        self.keys.drop_slice(budget) || self.sets.iter_mut().any(|set| set.drop_slice(budget, drop))
+        self.keys.drop_slice(budget)
+            || self.names.drop_slice(budget, drop)
+            || self.sets.iter_mut().any(|set| set.drop_slice(budget, drop))
     }
 }
 
@@ -37,8 +40,13 @@ impl Flow {
     pub(crate) fn into_debris(self) -> FlowDebris {
         let bytes = self.memory_bytes();
         let tables = [self.queued, self.started, self.group_usage, self.key_usage, self.grace];
-        let sets = tables.into_iter().chain([self.by_tag, self.by_name]).chain(self.summary.into_sets());
-        FlowDebris { keys: self.keys.into_debris(), sets: sets.map(TupleSet::into_debris).collect(), bytes }
+        let sets = tables.into_iter().chain([self.by_tag]).chain(self.summary.into_sets());
+        FlowDebris {
+            keys: self.keys.into_debris(),
+            names: self.by_name.into_debris(),
+            sets: sets.map(TupleSet::into_debris).collect(),
+            bytes,
+        }
     }
 
     /// Removes the queued entries up to `last`.
@@ -54,6 +62,11 @@ impl Flow {
             return None;
         }
         let old = self.clone();
+        self.queued.remove_through([last.ms, last.seq, u64::MAX]);
+        if self.tracked() + self.key_usage.len() + self.summary.pauses.len() < few / 2 {
+            *self = self.rebuilt();
+            return Some(old.into_debris());
+        }
         // The number of removed entries for each tag, in ascending order.
         let mut dropped: Vec<(u64, u32)> = Vec::new();
         let stays = |&[tag, ms, seq]: &Tuple| {
@@ -66,7 +79,6 @@ impl Flow {
             stays
         };
         self.by_tag = old.by_tag.revised(stays, Vec::new());
-        self.queued.remove_through([last.ms, last.seq, u64::MAX]);
 
         let dropped = dropped.iter().filter_map(|(tag, count)| Some((Tag::decode(*tag)?, *count)));
         dropped.clone().for_each(|(tag, count)| self.count_rows(tag, -i64::from(count)));
@@ -97,6 +109,32 @@ impl Flow {
         });
         self.queued_by_level.iter_mut().zip(lost_heads).for_each(|(queued, lost)| *queued -= lost);
         Some(old.into_debris())
+    }
+
+    /// Returns a copy that is derived from the stored tables, and has only the keys that still have rows or a pause. It
+    /// does not visit the other keys.
+    fn rebuilt(&self) -> Flow {
+        let mut flow = Flow {
+            state: self.state.clone(),
+            scheduler: self.scheduler.clone(),
+            group_usage: self.group_usage.clone(),
+            key_usage: self.key_usage.clone(),
+            grace: self.grace.clone(),
+            used: self.used,
+            ..Flow::default()
+        };
+        let rows = self.started.iter().chain(self.queued.iter());
+        let entries = Vec::from_iter(rows.filter_map(|row| Some((id_of(row), Tag::decode(row[2])?))));
+        let restricted = self.key_usage.iter().chain(self.summary.pauses.iter()).map(|row| row[1]);
+        for number in BTreeSet::from_iter(entries.iter().map(|(_, tag)| tag.key).chain(restricted)) {
+            let Some(old) = self.keys.get(number) else { continue };
+            let lanes =
+                old.lanes.iter().map(|lane| Lane { passed: lane.passed, ..Lane::new(lane.level, lane.turn) });
+            flow.insert_key(number, KeyState::new(old.name.get(), old.hash, Vec::from_iter(lanes).into()));
+            flow.update_key(number, |key| (key.paused_until_ms, key.used) = (old.paused_until_ms, old.used));
+        }
+        entries.into_iter().for_each(|(id, tag)| _ = flow.set_tag(id, tag, true));
+        flow
     }
 
     /// Replaces the limits, and keeps the keys.
@@ -143,7 +181,7 @@ impl Flow {
         summary.apply(&mut self.summary);
         self.track_running_keys();
         if let Some(removed) = NumberSet::of(&removed) {
-            self.by_name = self.by_name.revised(|row| !removed.contains(row[1]), Vec::new());
+            self.by_name = self.by_name.filtered(|number| !removed.contains(number));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Applies flow control to a group's deliveries, pending list and cursor.
 
+use super::batch::Started;
 use super::gate::Gate;
 use super::key::Lane;
 use super::tag::{Level, Stage, Tag, id_of};
@@ -8,7 +9,7 @@ use super::{Flow, FlowDebris};
 use crate::command::{Limits, Rule, Rules, Selection};
 use crate::stream::queue::retry::is_parked;
 use crate::stream::{EntryStore, Group, Nack};
-use alloc::{boxed::Box, vec::Vec};
+use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
@@ -43,8 +44,8 @@ impl Flow {
         if !self.is_indexed() {
             return;
         }
+        let Some(stage) = row.map(stage_of) else { return self.finish(&[id]) };
         self.end_grace(id);
-        let Some(stage) = row.map(stage_of) else { return self.finish(id) };
         let from = self.tag_of(id);
         self.retag(id, from, Some(Tag { stage, ..from.unwrap_or(UNKNOWN_IN_FLIGHT) }));
     }
@@ -54,7 +55,8 @@ impl Flow {
         self.grace.insert([id.ms, id.seq, until_ms]);
     }
 
-    fn end_grace(&mut self, id: EntryId) {
+    #[inline]
+    pub(super) fn end_grace(&mut self, id: EntryId) {
         if self.grace.len() > 0 {
             self.grace.take(id.ms, id.seq, |_| true);
         }
@@ -249,39 +251,32 @@ impl Group {
     /// Takes queued entries and parked retries in their turn, and counts their deliveries. After each one, `wants_more`
     /// decides whether to go on. Adds them to `started` in ID order, with whether each is a retry. The caller then sets
     /// their pending rows with [`Group::assign`], and calls again until this adds nothing.
-    ///
-    /// The tables by ID are updated afterwards and in order, which is much faster than in the order of turns.
     pub(crate) fn start_batch(
         &mut self,
         reader: Reader,
         started: &mut Vec<(EntryId, bool)>,
         mut wants_more: impl FnMut(EntryId) -> bool,
     ) -> Option<()> {
-        let (mut rooms, mut chosen) = (self.rooms(), Vec::new());
-        if self.index().is_none() {
+        let mut rooms = self.rooms();
+        let chosen = if self.index().is_none() {
             let (id, tag) = self.flow.as_ref()?.first_unindexed().filter(|_| rooms.0 > 0)?;
             self.flow.as_deref_mut()?.retag(id, Some(tag), None);
             self.count_delivery(id, reader.now_ms);
             wants_more(id);
-            chosen.push((id, tag));
+            vec![(id, tag)]
         } else {
+            let mut batch = Started::default();
             while let Some(choice) = self.with_demand(Some(reader), rooms, Flow::choose)? {
                 let flow = self.flow.as_deref_mut()?;
-                flow.start(&choice, reader.now_ms);
-                chosen.push((choice.id, choice.tag));
+                flow.start(&mut batch, &choice, reader.now_ms);
                 let is_new = choice.tag.stage == Stage::Queued;
                 rooms = ((rooms.0 - u64::from(is_new)).min(flow.allowance()), rooms.1.saturating_sub(1));
                 if !wants_more(choice.id) || flow.is_level7() {
                     break;
                 }
             }
-            chosen.sort_unstable_by_key(|(id, _)| *id);
-            let flow = self.flow.as_deref_mut()?;
-            for &(id, tag) in &chosen {
-                flow.move_row(id, tag, Tag { stage: Stage::InFlight, ..tag });
-                flow.end_grace(id);
-            }
-        }
+            self.flow.as_deref_mut()?.end_batch(batch)
+        };
         let first_queued = self.first_queued();
         let new = chosen.iter().filter(|(_, tag)| tag.stage == Stage::Queued).map(|(id, _)| *id);
         let passed = new.take_while(|id| first_queued.is_none_or(|first| *id < first)).last();

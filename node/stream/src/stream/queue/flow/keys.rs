@@ -35,14 +35,7 @@ impl Flow {
     }
 
     fn find_hashed_key(&self, name: Option<&[u8]>, hash: u32) -> Option<u64> {
-        let (hash, mut from) = (u64::from(hash), 0);
-        loop {
-            let [_, number, _] = self.by_name.ceiling([hash, from, 0]).filter(|row| row[0] == hash)?;
-            if self.keys.get(number)?.name.get() == name {
-                return Some(number);
-            }
-            from = number + 1;
-        }
+        self.by_name.find(hash, |number| self.keys.get(number).is_some_and(|key| key.name.get() == name))
     }
 
     /// Returns the number of the key `name`. A new key gets a lane at `level`, behind all lanes that are waiting.
@@ -70,7 +63,7 @@ impl Flow {
         // A new key is ready under any limits.
         let (number, mut key) = self.new_key(name, hash, level, now_ms);
         let tag = Tag { key: number, level, stage };
-        self.queued.insert([id.ms, id.seq, tag.encode()]);
+        self.queued.insert(tag.row_by_id(id));
         self.count_rows(tag, 1);
         key.add(&mut self.by_tag, id, tag, 0);
         key.lanes[0].next = Some(stage);
@@ -87,7 +80,7 @@ impl Flow {
             return;
         };
         // A longer backlog changes neither the readiness of a lane nor its rank.
-        if self.queued.insert([id.ms, id.seq, tag.encode()]) {
+        if self.queued.insert(tag.row_by_id(id)) {
             key.add(&mut self.by_tag, id, tag, self.state.turn);
             self.count_rows(tag, 1);
         }
@@ -95,14 +88,14 @@ impl Flow {
 
     /// Adds a key, but not to the summary.
     pub(super) fn insert_key(&mut self, number: u64, key: KeyState) {
-        self.by_name.insert([key.hash.into(), number, 0]);
+        self.by_name.insert(key.hash, number);
         self.key_bytes += key.heap_bytes();
         self.keys.insert(number, key);
     }
 
-    fn remove_key(&mut self, number: u64) {
+    pub(super) fn remove_key(&mut self, number: u64) {
         if let Some(key) = self.keys.remove(number) {
-            self.by_name.remove([key.hash.into(), number, 0]);
+            self.by_name.remove(key.hash, number);
             self.key_bytes -= key.heap_bytes();
         }
     }
@@ -194,8 +187,8 @@ impl Flow {
 
     /// Gives an entry another tag in the tables by ID, and returns whether the old row was removed and the new one added.
     /// [`Flow::move_entry`] makes the same change to its key.
-    pub(super) fn move_row(&mut self, id: EntryId, from: Tag, to: Tag) -> (bool, bool) {
-        let (old, new) = ([id.ms, id.seq, from.encode()], [id.ms, id.seq, to.encode()]);
+    fn move_row(&mut self, id: EntryId, from: Tag, to: Tag) -> (bool, bool) {
+        let (old, new) = (from.row_by_id(id), to.row_by_id(id));
         match (from.stage, to.stage) {
             (Stage::Queued, Stage::Queued) => self.queued.replace(old, new),
             (Stage::Queued, _) => (self.queued.remove(old), self.started.insert(new)),
@@ -204,35 +197,11 @@ impl Flow {
         }
     }
 
-    /// Stops tracking an entry that is no longer pending, unless it blocks its key as a dead letter.
-    pub(super) fn finish(&mut self, id: EntryId) {
-        let ends = |number| Tag::decode(number).is_some_and(|tag| tag.stage != Stage::Dead);
-        match self.started.take(id.ms, id.seq, ends).and_then(Tag::decode) {
-            Some(tag) if tag.stage == Stage::Dead => {}
-            Some(tag) if self.ends_with(id, tag) => {
-                self.summary.remove_running_key(tag.key);
-                self.remove_key(tag.key);
-            }
-            Some(tag) => {
-                if self.move_entry(tag.key, Some((id, tag)), None, |_| {}) {
-                    self.remove_key(tag.key);
-                }
-            }
-            None => self.retag(id, self.tag_of(id), None),
-        }
-    }
-
-    /// Whether the key of an entry consists of nothing but that entry, which it holds itself as the one in flight.
-    fn ends_with(&self, id: EntryId, tag: Tag) -> bool {
-        let is_only = |key: &KeyState| key.counts().total() == 1 && !key.has_restrictions();
-        self.keys.get(tag.key).is_some_and(|key| key.in_flight.0.get() == Some(id) && is_only(key))
-    }
-
     /// Adds or removes one entry, and returns whether its key is then unused.
     pub(super) fn set_tag(&mut self, id: EntryId, tag: Tag, present: bool) -> bool {
         let table = if tag.stage == Stage::Queued { &mut self.queued } else { &mut self.started };
         let (removed, added) = ((!present).then_some((id, tag)), present.then_some((id, tag)));
-        table.set([id.ms, id.seq, tag.encode()], present) && self.move_entry(tag.key, removed, added, |_| {})
+        table.set(tag.row_by_id(id), present) && self.move_entry(tag.key, removed, added, |_| {})
     }
 
     /// Updates the group's totals after entries with `tag` were added or removed.

@@ -10,6 +10,7 @@
 //! | `admission`, `placement` | read the fields of entries, and put the entries into their lanes |
 //! | `turns` | chooses the next entry |
 //! | `rates` | everything that depends on time |
+//! | `batch` | starts and finishes the entries of one command, with shortcuts for the common cases |
 //! | `bulk` | changes to a large part of the index |
 //! | `records`, `report` | serialization and statistics |
 //! | `keys` | moves entries between stages, and keeps the derived state consistent |
@@ -18,6 +19,7 @@
 //! | `level7`, `downgrade` | the frozen rules of format level 7, and records for a reader at that level |
 
 mod admission;
+mod batch;
 mod bulk;
 mod downgrade;
 mod gate;
@@ -43,7 +45,7 @@ pub(crate) use report::{KeyOrder, KeyReport};
 pub(crate) use turns::Reader;
 
 use crate::command::{FlowState, Limits, PRIORITIES, SchedulerState, Selection};
-use crate::containers::{NumberMap, TupleSet};
+use crate::containers::{HashIndex, NumberMap, TupleSet};
 use key::KeyState;
 use summary::Summary;
 use tag::STAGES;
@@ -71,8 +73,8 @@ pub(crate) struct Flow {
     /// The tracked entries that their keys do not hold themselves, as (tag, ID). The entries of a lane in one stage are
     /// therefore adjacent, in ID order.
     by_tag: TupleSet,
-    /// Finds a key by its name, as (hash of the name, key, 0).
-    by_name: TupleSet,
+    /// Finds a key by the hash of its name.
+    by_name: HashIndex,
     summary: Summary,
     /// The total number of deliveries in `group_usage`.
     used: u64,
@@ -113,7 +115,7 @@ impl Flow {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        const KEY: u64 = 124;
+        const KEY: u64 = 136;
         const ROW: u64 = 8;
         // The codes of an entry grow with the number of keys.
         let entry = 4 + u64::from(self.keys.len().max(1).ilog2()) / 2;

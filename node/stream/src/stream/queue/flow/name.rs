@@ -1,7 +1,7 @@
 //! The name of an ordering key.
 
-use alloc::sync::Arc;
 use siphasher::sip::SipHasher13;
+use triomphe::Arc;
 
 /// A name of up to this many bytes needs no allocation.
 const SHORT_BYTES_MAX: usize = 22;

@@ -218,8 +218,8 @@ impl Flow {
             Some(known) if known.counts().total() != new.counts().total() => return None,
             Some(known) => {
                 (new.used, new.in_flight) = (known.used, known.in_flight);
-                self.by_name.remove([known.hash.into(), number, 0]);
-                self.by_name.insert([new.hash.into(), number, 0]);
+                self.by_name.remove(known.hash, number);
+                self.by_name.insert(new.hash, number);
             }
         }
         self.update_key(number, |key| *key = KeyState { paused_until_ms: record.paused_until_ms, ..new });

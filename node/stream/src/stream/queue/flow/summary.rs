@@ -97,6 +97,11 @@ impl Place {
     }
 }
 
+/// The rank of a lane of the key `number` whose next entry is queued.
+pub(super) fn queued_rank(number: u64, lane: &Lane, ranking: Ranking) -> Tuple {
+    Place::of(lane, Stage::Queued, ranking).rank(number)
+}
+
 impl Standing {
     fn is_running(&self) -> bool {
         self.totals.open_in_flight > 0
@@ -176,10 +181,33 @@ impl Summary {
         self.totals.ready += 1;
     }
 
-    /// A shortcut of [`Summary::update`] for an open key that is removed with its only entry, which is in flight.
+    /// A shortcut of [`Summary::update`] for a key that starts a queued entry. It had one ready lane and nothing in
+    /// flight, and stays open but not ready.
+    #[inline]
+    pub(super) fn start_key(&mut self, number: u64, lane: &Lane, ranking: Ranking) {
+        let place = Place::of(lane, Stage::Queued, ranking);
+        self.rings[usize::from(place.ring)].remove_front(place.rank(number));
+        self.running.iter_mut().for_each(|running| _ = running.insert([number, 0, 0]));
+        self.totals.ready -= 1;
+        self.totals.open_in_flight += 1;
+    }
+
+    /// As [`Summary::add_ready_key`], for many keys whose lanes have one level. `ranks` come from [`queued_rank`], and
+    /// must ascend.
+    pub(super) fn add_ready_keys(&mut self, level: Level, ranks: &[Tuple]) {
+        self.rings[ring_of(level, Stage::Queued)].insert_sorted(ranks);
+        self.totals.ready += ranks.len() as u64;
+    }
+
+    /// A shortcut of [`Summary::update`] for an open key that is not ready, and finishes its only entry in flight.
     pub(super) fn remove_running_key(&mut self, number: u64) {
         self.running.iter_mut().for_each(|running| _ = running.remove([number, 0, 0]));
         self.totals.open_in_flight -= 1;
+    }
+
+    /// Whether the number of an open key's entries in flight affects nothing but their total.
+    pub(super) fn ignores_in_flight(&self, key: &KeyState, ranking: Ranking) -> bool {
+        ranking == Ranking::Constant && !key.name.is_some() && self.running.is_none()
     }
 
     pub(super) fn into_sets(self) -> impl Iterator<Item = TupleSet> {

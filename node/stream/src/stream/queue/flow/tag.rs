@@ -73,6 +73,16 @@ impl Tag {
         [self.encode(), id.ms, id.seq]
     }
 
+    /// The row of an entry with this tag in the tables by ID.
+    pub(super) fn row_by_id(self, id: EntryId) -> Tuple {
+        [id.ms, id.seq, self.encode()]
+    }
+
+    /// The tag of the same lane for an entry in flight.
+    pub(super) fn in_flight(self) -> Tag {
+        Tag { stage: Stage::InFlight, ..self }
+    }
+
     /// Whether the encoded tag `number` is that of a queued entry.
     pub(super) fn is_queued(number: u64) -> bool {
         number >> 3 & 7 == Stage::Queued as u64

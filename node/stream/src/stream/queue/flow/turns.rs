@@ -5,6 +5,7 @@
 //! therefore be served twice while an equal one waits, and none that arrives later can overtake it.
 
 use super::Flow;
+use super::batch::Started;
 use super::gate::Gate;
 use super::key::{KeyState, Lane};
 use super::tag::{Level, Stage, Tag, id_of};
@@ -77,9 +78,10 @@ impl Flow {
     pub(super) fn choose(&self, demand: &Demand<'_>) -> Option<Choice> {
         let ratio = self.selection().priority_ratio;
         let passed = self.scheduler.as_ref().map_or([0; PRIORITIES], |scheduler| scheduler.passed);
-        let ready = Level::ALL.into_iter().filter_map(|level| Some((level, self.front(level, demand)?)));
-        let (level, [.., number]) =
-            by_ratio(ready, |(level, _)| ratio > 0 && passed[level.index()] >= ratio)?;
+        let mut ready = Level::ALL.into_iter().filter(|level| self.has_front(*level, demand));
+        let level = by_ratio(&mut ready, |level| ratio > 0 && passed[level.index()] >= ratio)?;
+        let passes_level = ready.next().is_some();
+        let [.., number] = self.front(level, demand)?;
 
         // A key whose urgent entries always use up its limits is rarely ready when a lower level has its turn. The
         // ratio therefore also applies within the key.
@@ -90,9 +92,15 @@ impl Flow {
         let (lane, (id, tag)) =
             by_ratio(offers, |(lane, _)| ratio > 0 && u64::from(lane.passed) >= lane_ratio)?;
 
-        let (lane, lower) = (lane.level, &Level::ALL[level.index() + 1..]);
-        let passes_level = lower.iter().any(|level| self.front(*level, demand).is_some());
+        let lane = lane.level;
         Some(Choice { id, tag, level, lane, passes_level, passes_lane: is_ready_below(gate.key, lane) })
+    }
+
+    /// Whether [`Flow::front`] finds a lane.
+    #[inline(always)]
+    fn has_front(&self, level: Level, demand: &Demand<'_>) -> bool {
+        self.summary.ring(level, Stage::Queued).len() > 0 && demand.new > 0
+            || self.summary.ring(level, Stage::Parked).len() > 0 && self.front(level, demand).is_some()
     }
 
     /// The rank of the first lane of `level` that has an entry for the reader.
@@ -117,12 +125,12 @@ impl Flow {
         fresh.into_iter().chain(retrying).min()
     }
 
-    /// Starts the chosen entry, and counts its delivery. The caller must [move its row](Flow::move_row) before anything
-    /// looks the entry up by its ID.
-    pub(super) fn start(&mut self, choice: &Choice, now_ms: u64) {
+    /// Starts the chosen entry, and counts its delivery. The caller must [end the batch](Flow::end_batch) before it uses
+    /// the index for anything but the next choice.
+    pub(super) fn start(&mut self, batch: &mut Started, choice: &Choice, now_ms: u64) {
         let Choice { id, tag, level, lane, passes_level, passes_lane } = *choice;
         let turn = self.spend(tag.key, now_ms);
-        self.move_entry(tag.key, Some((id, tag)), Some((id, Tag { stage: Stage::InFlight, ..tag })), |key| {
+        self.start_entry(batch, id, tag, |key| {
             turn.apply(key, &[level, lane]);
             key.lanes.iter_mut().filter(|other| other.level < lane).for_each(|other| other.passed = 0);
         });
