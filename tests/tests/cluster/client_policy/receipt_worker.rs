@@ -120,23 +120,6 @@ async fn a_late_success_finishes_the_next_attempt_unless_it_depends_on_its_lease
 }
 
 #[tokio::test]
-async fn a_late_success_finishes_a_job_that_comes_back_from_another_worker() -> Outcome {
-    let (_cluster, client) = setup(Some(attempts(9))).await;
-    let mut driven = Driven::start(client.worker("s", "g", "c").concurrency(3).lease(HOUR)).await;
-    let id = add(&client).await;
-    let late = driven.expect(id, 1).await;
-    client.xclaim("s", "g", "other", Duration::ZERO, [id]).await?;
-    let _ = late.succeed.send(());
-    for _ in 0..3 {
-        let _ = driven.expect(add(&client).await, 1).await.succeed.send(());
-    }
-    client.xnack("s", "g", Nack::Fail, [id]).await?;
-    until_nothing_is_pending(&client).await;
-    assert_eq!(driven.worker.stop().await?.acknowledged, 4);
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_worker_that_requires_receipts_does_not_start_without_transactions() {
     let (cluster, _admin) = setup(Some(attempts(9))).await;
     let builder = restricted(&cluster, "-multi").await.worker("s", "g", "c").require_receipts();

@@ -31,8 +31,8 @@ pub(super) struct Receipts {
     held: BTreeMap<Receipt, (Attempt, Stage)>,
     /// The attempts whose results the server has yet to confirm.
     finished: BTreeMap<Receipt, (Attempt, Settlement)>,
-    /// The unconfirmed and the late successes that did not depend on their receipts.
-    successes: BTreeMap<EntryId, Success>,
+    /// The attempt numbers of unconfirmed successes that did not depend on their receipts.
+    successes: BTreeMap<EntryId, u64>,
     /// The token of the next `XTAKE`. It changes only after one has returned jobs.
     token: Option<Bytes>,
     /// Whether a lost reply may have delivered jobs under that token.
@@ -62,11 +62,6 @@ struct Attempt {
     /// When the server last confirmed the lease.
     confirmed: Instant,
     ownership: Arc<Ownership>,
-}
-
-struct Success {
-    attempt: u64,
-    expires: Instant,
 }
 
 enum Stage {

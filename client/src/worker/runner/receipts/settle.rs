@@ -1,35 +1,31 @@
 //! Sends the results of handlers whose jobs have receipts.
 
-use super::{ReceiptEvent, Receipts, Stage, Success, receipts_of};
+use super::{ReceiptEvent, Receipts, Stage, receipts_of};
 use crate::worker::receipt_ops::{self, Outcome, Settlement};
 use crate::worker::runner::{ACKS_MAX, End, Runner};
 use crate::{EntryId, Error, Guarded, Receipt, Settle};
 use std::collections::BTreeMap;
 use weir_env::time::Instant;
 
-/// How long a late success waits for its job to come back, in multiples of the lease plus the time without renewal.
-const SUCCESS_KEPT_FOR_RUNS: u32 = 10;
-
 impl Receipts {
-    /// Finishes a job without running it again, if this worker's success at an earlier attempt came too late.
+    /// Finishes a job without running it again, if this worker's success at the previous attempt came too late.
     ///
-    /// A handler that blocks the runtime for longer than `ACKWAIT` loses its job, to the worker's own blocked `XTAKE`
-    /// or to a worker that will lose it in the same way. Running it again would have the same result every time.
+    /// A handler that blocks the runtime for longer than `ACKWAIT` loses its job to the worker's own blocked `XTAKE`.
+    /// Running it again would have the same result every time.
     pub(super) fn reuse_success(&mut self, id: EntryId) {
-        let Some(success) = self.successes.get_mut(&id) else { return };
-        let next = self.held.range(receipts_of(id)).find(|(_, (_, stage))| matches!(stage, Stage::Ready(_)));
-        let Some((&receipt, (attempt, _))) = next else { return };
-        // Attempts count from 1 again after a replay or a rewind, which must run the job.
-        if attempt.number <= success.attempt || success.expires <= Instant::now() {
-            self.successes.remove(&id);
-        } else if let Some((attempt, _)) = self.held.remove(&receipt) {
-            success.attempt = attempt.number;
+        let Some(number) = self.successes.get_mut(&id) else { return };
+        let next = self.held.range(receipts_of(id)).find_map(|(receipt, (attempt, stage))| {
+            (attempt.number == *number + 1 && matches!(stage, Stage::Ready(_))).then_some(*receipt)
+        });
+        if let Some((receipt, (attempt, _))) = next.and_then(|receipt| self.held.remove_entry(&receipt)) {
+            *number = attempt.number;
             self.finished.insert(receipt, (attempt, Settlement::DONE));
         }
     }
 
-    pub(super) fn forget_expired_successes(&mut self, now: Instant) {
-        self.successes.retain(|_, success| now < success.expires);
+    /// Forgets the successes that were stale. Call this when no `XTAKE` is in flight that could return their jobs.
+    pub(super) fn forget_stale_successes(&mut self) {
+        self.successes.retain(|id, _| self.finished.range(receipts_of(*id)).next().is_some());
     }
 }
 
@@ -73,9 +69,7 @@ impl Runner {
             }
         };
         if end.failure.is_none() && !end.requests.depends_on_lease && !self.config.require_receipts {
-            let now = Instant::now();
-            let expires = now + (now - attempt.confirmed + self.lease()) * SUCCESS_KEPT_FOR_RUNS;
-            self.receipts.successes.insert(end.id, Success { attempt: attempt.number, expires });
+            self.receipts.successes.insert(end.id, attempt.number);
             self.receipts.reuse_success(end.id);
         }
         self.receipts.finished.insert(receipt, (attempt, settlement));

@@ -52,7 +52,7 @@ impl Runner {
                 self.receipts.in_doubt = false;
                 self.receipts.token.take_if(|_| !jobs.is_empty());
                 jobs.into_iter().for_each(|job| self.hold(job, sent));
-                self.receipts.forget_expired_successes(sent);
+                self.receipts.forget_stale_successes();
             }
             Err(error) => {
                 self.receipts.in_doubt |= error.fate() == Fate::Unknown;
@@ -65,7 +65,6 @@ impl Runner {
         if receipt_ops::is_rejection(error) {
             self.fall_back(error);
         } else if receipt_ops::is_removal(error) {
-            self.receipts.successes.clear();
             self.next_policy_check = self.next_policy_check.map(|_| Instant::now());
             self.back_off();
         } else {
