@@ -3,10 +3,12 @@
 //! As in [`dlq`](crate::dlq), everything is an ordinary command on the caller's connection.
 
 mod change;
+mod check;
 mod error;
 mod filter_text;
 mod flow;
 mod give_back;
+mod job;
 mod key_query;
 mod pending;
 mod search;
@@ -14,8 +16,12 @@ mod settings;
 mod timers;
 
 pub use change::{Change, Repair};
+#[doc(hidden)]
+pub use check::Obstacle;
 pub use flow::{Flow, KeyState, Origins};
 pub use give_back::{GiveBack, GivenBack};
+#[doc(hidden)]
+pub use job::JobState;
 #[doc(hidden)]
 pub use key_query::{KeyList, KeyQuery};
 pub use pending::{Pending, PendingFilter};

@@ -3,7 +3,7 @@
 use super::settings::duration_text;
 use crate::Name;
 use crate::dlq::connection::{array, name_in, number, number_in, pairs, string, text};
-use crate::dlq::{Command, UnexpectedReply};
+use crate::dlq::{Command, Connection, UnexpectedReply};
 use bytes::Bytes;
 use weir_resp::Value;
 
@@ -27,6 +27,27 @@ impl Timer {
         let mut after = vec!["FROM".into(), text(from_ms), "COUNT".into(), text(count)];
         after.extend(with_repeat.then(|| "WITHREPEAT".into()));
         Command::read("XSCHEDULE LIST", &key.into(), after)
+    }
+
+    /// Searches a stream's timers for `token`. The result has no `repeat`.
+    ///
+    /// # Errors
+    /// The timers cannot be listed.
+    #[doc(hidden)]
+    pub async fn find<C: Connection>(
+        connection: &mut C,
+        key: &Name,
+        token: &Name,
+    ) -> Result<Option<Timer>, C::Error> {
+        const PAGE: usize = 1000;
+        let (mut from_ms, mut count) = (0, PAGE);
+        loop {
+            let page = Timer::list(&connection.call(Timer::command(key, from_ms, count, false)).await?)?;
+            let found = page.iter().find(|timer| timer.token == *token);
+            let (None, Some(last)) = (found, page.get(count - 1)) else { return Ok(found.cloned()) };
+            // A page can start only at a time, so it has to hold all timers that share one.
+            (from_ms, count) = if last.due_ms > from_ms { (last.due_ms, PAGE) } else { (from_ms, count * 2) };
+        }
     }
 
     /// Whether an error reply to [`Timer::command`] means that the cluster does not support `with_repeat`.
