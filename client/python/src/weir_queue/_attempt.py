@@ -1,0 +1,69 @@
+"""A job that a worker holds, and the result that it reports."""
+
+import math
+import traceback
+from dataclasses import dataclass
+from typing import Any, Literal, NamedTuple
+
+from ._connection import Command
+from ._job import Fatal, Job, RetryAfter
+
+ERROR_BYTES_MAX = 1024
+HEADLINE_BYTES_MAX = 300
+
+
+class Result(NamedTuple):
+    action: Literal["DONE", "FAIL", "FATAL", "SILENT"]
+    error: str | None = None
+    delay_ms: int | None = None
+
+    def arguments(self) -> Command:
+        delay: Command = [] if self.delay_ms is None else ["DELAY", self.delay_ms]
+        return [self.action, *delay, *([] if self.error is None else ["ERROR", self.error])]
+
+
+DONE = Result("DONE")
+RETURNED = Result("SILENT")
+
+
+@dataclass(eq=False)
+class Attempt:
+    job: Job[Any]
+    receipt: bytes
+    lease: float
+    renewed_at: float
+    """When the last request that started or renewed the lease was sent."""
+    timeout_at: float = math.inf
+    result: Result | None = None
+
+    def has_commit(self) -> bool:
+        return self.result == DONE and bool(self.job._writes)
+
+
+def result_of(error: BaseException | None) -> Result:
+    if error is None:
+        return DONE
+    if isinstance(error, RetryAfter):
+        return Result("SILENT", describe(error), error.delay_ms)
+    return Result("FATAL" if isinstance(error, Fatal) else "FAIL", describe(error))
+
+
+def describe(error: BaseException) -> str:
+    """Returns a headline and the innermost frames that fit, because the server cuts off the end of a long text."""
+    details = traceback.TracebackException.from_exception(error)
+    lines = [clip(f"{type(error).__name__}: {details}", HEADLINE_BYTES_MAX)]
+    if details.__cause__:
+        lines.append(clip(f"Caused by {type(error.__cause__).__name__}: {details.__cause__}", HEADLINE_BYTES_MAX // 2))
+    lines.append("Traceback (most recent call last):")
+    frames: list[str] = []
+    # The outermost frame is the library's.
+    for frame in reversed(details.stack[1:]):
+        entry = clip(f'  File "{frame.filename}", line {frame.lineno}, in {frame.name}\n    {frame.line}', 300)
+        if len("\n".join([*lines, entry, *frames]).encode()) > ERROR_BYTES_MAX:
+            break
+        frames.insert(0, entry)
+    return "\n".join(lines + frames)
+
+
+def clip(text: str, bytes_max: int) -> str:
+    return text.encode(errors="backslashreplace")[:bytes_max].decode(errors="ignore")

@@ -1,0 +1,175 @@
+"""Sends commands to the node that serves one queue, through redirects, failovers and switchovers.
+
+A queue lives in one slot, so it needs no slot map. redis-py's cluster and Sentinel clients are not used, because the
+first cannot follow a switchover to another cluster, and the second waits for a frozen sentinel.
+"""
+
+import logging
+import os
+import random
+import ssl
+import threading
+import time
+from collections.abc import Sequence
+from typing import Any, TypeAlias
+
+import redis
+from redis.crc import key_slot
+
+from ._errors import ServerError, UnavailableError
+from ._url import Address, Url
+
+Argument: TypeAlias = str | bytes | int | float
+Command: TypeAlias = Sequence[Argument]
+
+log = logging.getLogger("weir_queue")
+
+SOCKET_SECONDS = 5
+WARN_EVERY_SECONDS = 10
+REDIRECTS_MAX = 3
+TRANSIENT = {"UNKNOWN", "TRYAGAIN", "CLUSTERDOWN", "BUSY", "READONLY", "LOADING", "UNBLOCKED"}
+
+
+class Connection:
+    """A pool of sockets that threads and forked processes can share. Every command must be safe to repeat."""
+
+    def __init__(self, url: Url, key: str) -> None:
+        self.url, self.slot = url, key_slot(key.encode())
+        self.discovered: list[Address] = []
+        self.target: Address | None = None
+        self.turn = 0
+        self.idle: list[Any] = []
+        self.pid, self.lock = os.getpid(), threading.Lock()
+
+    def call(self, commands: Sequence[Command], seconds: float) -> list[Any]:
+        """Runs the commands atomically, and retries for about `seconds`. Raises the first error reply."""
+        is_transaction = len(commands) > 1
+        deadline, backoff = time.monotonic() + seconds, Backoff()
+        while True:
+            try:
+                replies = checked(self.send([["MULTI"], *commands, ["EXEC"]] if is_transaction else commands))
+                return checked(replies[-1]) if is_transaction else replies
+            except UnavailableError as error:
+                if time.monotonic() >= deadline:
+                    raise
+                backoff.wait(error)
+
+    def send(self, commands: Sequence[Command]) -> list[Any]:
+        """Tries a pipeline once, and follows redirects. Permanent errors are returned among the replies."""
+        if self.pid != os.getpid():
+            self.pid, self.lock, self.idle = os.getpid(), threading.Lock(), []
+        turn, candidates = self.turn, [*self.url.seeds, *self.discovered]
+        address = candidates[turn % len(candidates)]
+        try:
+            address = self.target or self._locate(address)
+            for _ in range(REDIRECTS_MAX):
+                replies = self._exchange(address, commands)
+                if not (moved := self._redirect(replies)):
+                    self.target = address
+                    return replies
+                address = (moved[0] or address[0], moved[1])
+                self._discover(address)
+            raise UnavailableError("the leader keeps changing")
+        except (redis.AuthenticationError, redis.ResponseError) as error:
+            raise server_error(error) from None
+        except (redis.RedisError, OSError, UnavailableError) as error:
+            if self.turn == turn:
+                self.turn, self.target = turn + 1, None
+                self.close()
+            hint = " Check the URL's ssl_ parameters." if isinstance(error.__context__, ssl.SSLError) else ""
+            raise UnavailableError(f"Weir is unavailable at {address[0]}:{address[1]}: {error}{hint}") from None
+
+    def close(self) -> None:
+        with self.lock:
+            idle, self.idle = self.idle, []
+        for socket in idle:
+            socket.disconnect()
+
+    def _redirect(self, replies: list[Any]) -> Address | None:
+        """Returns the address in a MOVED reply, and raises for other transient errors."""
+        for index, reply in enumerate(replies):
+            if isinstance(reply, ServerError) and reply.code in TRANSIENT:
+                raise UnavailableError(str(reply))
+            if isinstance(reply, ServerError) and reply.code == "MOVED":
+                _, slot, address = str(reply).split()
+                host, _, port = address.rpartition(":")
+                if int(slot) == self.slot:
+                    return host.strip("[]"), int(port)
+                replies[index] = ServerError("CROSSSLOT a key is not in the queue's slot; use a common hash tag")
+        return None
+
+    def _locate(self, seed: Address) -> Address:
+        if self.url.master is None:
+            self._discover(seed)
+            return seed
+        [master] = self._exchange(seed, [["SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.url.master]], is_sentinel=True)
+        if not isinstance(master, list):
+            raise UnavailableError(f"the sentinel reports no master named {self.url.master!r}: {master}")
+        return text(master[0]), int(master[1])
+
+    def _discover(self, address: Address) -> None:
+        """Learns the other nodes, so that one seed is enough. A plain port does not list them."""
+        [ranges] = self._exchange(address, [["CLUSTER", "SLOTS"]])
+        if isinstance(ranges, list):
+            nodes = {(text(node[0] or b"") or address[0], node[1]) for each in ranges for node in each[2:]}
+            self.discovered = sorted(nodes - set(self.url.seeds))
+
+    def _exchange(self, address: Address, commands: Sequence[Command], is_sentinel: bool = False) -> list[Any]:
+        with self.lock:
+            socket = self.idle.pop() if self.idle else None
+        if socket is None or (socket.host, socket.port) != address:
+            socket = self._open(address, is_sentinel)
+        socket.send_packed_command(socket.pack_commands(commands))
+        replies = []
+        for _ in commands:
+            try:
+                replies.append(socket.read_response())
+            except redis.ResponseError as error:
+                replies.append(server_error(error))
+        with self.lock:
+            self.idle.append(socket)
+        return replies
+
+    def _open(self, address: Address, is_sentinel: bool) -> Any:
+        url = self.url
+        kind: Any = redis.Connection if url.tls is None else redis.SSLConnection
+        login = {} if is_sentinel else {"username": url.username, "password": url.password, "db": url.database}
+        timeouts = {"socket_timeout": SOCKET_SECONDS, "socket_connect_timeout": SOCKET_SECONDS}
+        return kind(host=address[0], port=address[1], protocol=2, **timeouts, **login, **(url.tls or {}))
+
+
+class Backoff:
+    """The pauses between retries. It logs only an outage that outlasts an ordinary failover."""
+
+    def __init__(self) -> None:
+        self.seconds = 0.01
+        self.warn_at: float | None = None
+
+    def wait(self, error: Exception) -> None:
+        now = time.monotonic()
+        self.warn_at = self.warn_at or now + 2
+        if now >= self.warn_at:
+            log.warning("retrying: %s", error)
+            self.warn_at = now + WARN_EVERY_SECONDS
+        time.sleep(random.uniform(self.seconds / 2, self.seconds))
+        self.seconds = min(2 * self.seconds, 0.25)
+
+
+def server_error(error: redis.RedisError) -> ServerError:
+    """redis-py removes the codes that it knows from the message."""
+    return ServerError(f"{error.status_code} {error}" if error.status_code else str(error))
+
+
+def checked(replies: list[Any]) -> list[Any]:
+    for reply in replies:
+        if isinstance(reply, Exception):
+            raise server_error(reply) if isinstance(reply, redis.RedisError) else reply
+    return replies
+
+
+def text(value: bytes) -> str:
+    return value.decode(errors="replace")
+
+
+def as_map(pairs: list[Any]) -> dict[str, Any]:
+    return dict(zip(map(text, pairs[::2]), pairs[1::2], strict=True))

@@ -1,0 +1,106 @@
+"""Encodes jobs as stream entries and timers. The TypeScript library uses the same format."""
+
+import hashlib
+import json
+import secrets
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, Unpack
+
+from ._connection import Argument, Command
+from ._tracing import current_context
+from ._units import Duration, check_names, integer, label, milliseconds
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
+    T = TypeVar("T", default=Any)
+else:
+    from typing import TypeVar
+
+    T = TypeVar("T")
+
+BYTES_MAX = 8 << 20
+
+
+class FieldOptions(TypedDict, total=False):
+    name: str | None
+    """The kind of job, by which a group can select jobs."""
+    key: str | int | None
+    """Jobs with the same key run one at a time, in order. Keys take turns."""
+    priority: int | None
+    """From 1 (urgent) to 5. The default is 3."""
+
+
+class JobOptions(FieldOptions, total=False):
+    id: str | int | None
+    """Adding the same id again does nothing, for an hour or until 150,000 other ids have been added."""
+    delay: Duration | None
+    """The job joins the queue after this time."""
+
+
+class ScheduleOptions(FieldOptions, total=False):
+    every: Duration | None
+    cron: str | None
+    """Five fields, or a shorthand such as "@daily"."""
+    timezone: str | None
+    """The IANA time zone of `cron`. The default is UTC."""
+
+
+class NewJob(Generic[T]):
+    """The arguments of `add`, for `add_many`."""
+
+    def __init__(self, data: T, **options: Unpack[JobOptions]) -> None:
+        self.data, self.options = data, options
+
+
+class Addition(NamedTuple):
+    command: Command
+    timer_id: str | None
+
+
+def encode_job(stream: str, data: object, options: JobOptions, in_commit: bool = False) -> Addition:
+    check_names(options, JobOptions.__annotations__)
+    fields = encode_fields(data, options) + [word for pair in current_context().items() for word in pair]
+    given = options.get("id")
+    job_id = secrets.token_hex(16) if given is None else label("id", given)
+    if (delay := options.get("delay")) is not None:
+        timer: Command = ["XSCHEDULE", "ADD", stream, f"job:{job_id}", "IN", milliseconds("delay", delay)]
+        return Addition([*timer, *fields], job_id)
+    # The server remembers 10,000 ids per producer name. 32 names stay just below its limit of 64 MiB per stream, and
+    # generated ids have their own 16, so that they never displace the user's.
+    digest = job_id if given is None else hashlib.sha256(job_id.encode()).hexdigest()
+    deduplication = ["IDMP", f"{'auto' if given is None else 'id'}-{digest[0]}", digest[1:25]]
+    if in_commit:
+        return Addition(["XADD", stream, *([] if given is None else deduplication), "*", *fields], None)
+    return Addition(["XADD", stream, "NOMKSTREAM", *deduplication, "*", *fields], None)
+
+
+def encode_schedule(stream: str, schedule_id: str, data: object, options: ScheduleOptions) -> Command:
+    check_names(options, ScheduleOptions.__annotations__)
+    every, cron, timezone = options.get("every"), options.get("cron"), options.get("timezone")
+    if cron is not None and every is None:
+        rule: Command = ["CRON", label("cron", cron), "TZ", "UTC" if timezone is None else label("timezone", timezone)]
+    elif every is not None and cron is None and timezone is None:
+        rule = ["EVERY", milliseconds("every", every, least=1)]
+    else:
+        raise ValueError("give either every, or cron with an optional timezone")
+    token = f"schedule:{label('id', schedule_id)}"
+    return ["XSCHEDULE", "ADD", stream, token, "REPLACE", *rule, *encode_fields(data, options)]
+
+
+def encode_fields(data: object, options: FieldOptions) -> list[Argument]:
+    document = json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    encoded = document.encode(errors="backslashreplace")
+    if len(encoded) > BYTES_MAX:
+        raise ValueError("a job's data is limited to 8 MiB; store it elsewhere and add a reference to it")
+    fields: list[Argument] = ["data", encoded]
+    if (name := options.get("name")) is not None:
+        fields += ["name", label("name", name)]
+    if (key := options.get("key")) is not None:
+        fields += ["key", label("key", key)]
+    if (priority := options.get("priority")) is not None:
+        fields += ["priority", integer("priority", priority, 5)]
+    return fields
+
+
+def size_of(command: Command) -> int:
+    return sum(len(word) for word in command if isinstance(word, str | bytes))

@@ -1,0 +1,97 @@
+"""What a handler receives and raises."""
+
+import json
+import threading
+from typing import Any, Generic, TypeVar, Unpack, cast
+
+from ._connection import Argument, Command, as_map, text
+from ._entry import BYTES_MAX, JobOptions, T, encode_job, size_of
+from ._stream import Stream
+from ._units import Duration, milliseconds
+
+U = TypeVar("U")
+
+WRITES_MAX = 5000
+# These would end the commit's transaction, or change its connection.
+FORBIDDEN = {b"MULTI", b"EXEC", b"DISCARD", b"WATCH", b"SELECT", b"RESET", b"QUIT", b"AUTH", b"HELLO", b"CLIENT"}
+
+
+class Fatal(Exception):
+    """Raise this in a handler to dead-letter the job without further attempts."""
+
+
+class RetryAfter(Exception):
+    """Raise this in a handler to run the job again after a delay. It spends no attempt, and the job keeps its key."""
+
+    def __init__(self, delay: Duration, reason: str = "") -> None:
+        super().__init__(reason or delay)
+        self.delay_ms = milliseconds("the delay of RetryAfter", delay)
+
+
+class Destination(Generic[T]):
+    """A queue, as far as a job needs to know it."""
+
+    _stream: Stream
+
+
+class Job(Generic[T]):
+    """One attempt at a job."""
+
+    data: T
+    """The decoded JSON. For an entry without a `data` field, this is `fields`."""
+
+    def __init__(self, stream: Stream, reply: dict[str, Any]) -> None:
+        self._stream, self._raw = stream, as_map(reply["fields"])
+        self._writes: list[Command] = []
+        self._written_bytes = 0
+        self._is_over = False
+        self.id = text(reply["id"])
+        """The ID of the stream entry. It is the same for all attempts."""
+        self.fields = {name: text(value) for name, value in self._raw.items()}
+        self.name = self.fields.get("name")
+        self.key = self.fields.get("key")
+        self.attempt: int = reply["attempt"]
+        """Counts from 1."""
+        self.last_error = text(reply["error"]) if reply["error"] else None
+        self.fence = int(reply["receipt"].rpartition(b":")[2])
+        """Increases with every delivery in the group, so another database can use it to reject a late worker."""
+        self.cancelled = threading.Event()
+        """Set when the lease is lost, or the timeout or a shutdown's grace period ends. The result is then ignored."""
+
+    def __repr__(self) -> str:
+        return f"Job(id={self.id!r}, name={self.name!r}, key={self.key!r}, attempt={self.attempt})"
+
+    def write(self, command: str, *arguments: Argument) -> None:
+        """Runs a command exactly once, in the transaction that finishes this job. It is discarded if the job fails."""
+        words = [*command.encode().split(), *map(encode_argument, arguments)]
+        if not command.strip() or words[0].upper() in FORBIDDEN:
+            raise ValueError(f"{command!r} cannot be part of a job's commit")
+        self._attach(words)
+
+    def add(self, queue: Destination[U], data: U, **options: Unpack[JobOptions]) -> None:
+        """Adds a job to `queue` exactly once, in the transaction that finishes this job."""
+        target = queue._stream
+        if target.connection.url != self._stream.connection.url:
+            raise ValueError("job.add needs a queue with the same URL; otherwise use queue.add with an id")
+        target.prepare()
+        self._attach(encode_job(target.name, data, options, in_commit=True).command)
+
+    def _attach(self, command: Command) -> None:
+        if self._is_over:
+            raise RuntimeError("the attempt is over, so nothing more can commit with it")
+        if len(self._writes) >= WRITES_MAX or self._written_bytes + size_of(command) > BYTES_MAX:
+            raise ValueError(f"a job can commit at most {WRITES_MAX} writes and 8 MiB; split it into several jobs")
+        self._written_bytes += size_of(command)
+        self._writes.append(command)
+
+    def _decode(self) -> None:
+        try:
+            self.data = cast(T, json.loads(self._raw["data"]) if "data" in self._raw else self.fields)
+        except ValueError as error:
+            raise Fatal(f"the data field is not JSON: {error}") from None
+
+
+def encode_argument(value: Argument) -> bytes:
+    if isinstance(value, bool) or not isinstance(value, Argument):
+        raise TypeError(f"an argument must be a string, bytes or a number, not {type(value).__name__}")
+    return value if isinstance(value, bytes) else (value if isinstance(value, str) else str(value)).encode()

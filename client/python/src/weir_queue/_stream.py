@@ -1,0 +1,120 @@
+"""The blocking operations on a queue's stream, which both kinds of queue and their workers share."""
+
+import json
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from importlib import resources
+from typing import Any
+
+from ._connection import Command, Connection, as_map, log, text
+from ._entry import BYTES_MAX, Addition, size_of
+from ._errors import QueueError, ServerError
+from ._units import Duration, label, milliseconds
+from ._url import parse_url
+
+SETUP = resources.files(__package__).joinpath("setup.lua").read_bytes()
+BATCH_JOBS_MAX = 1000
+
+
+@dataclass(frozen=True)
+class Counts:
+    """The jobs of one group. `scheduled` and `dead` cover the whole queue."""
+
+    waiting: int
+    running: int
+    retrying: int
+    scheduled: int
+    dead: int
+
+
+class Stream:
+    def __init__(self, url: str, name: str, timeout: Duration) -> None:
+        self.name = label("the queue's name", name)
+        has_tag = re.match(r"[^{]*\{[^}]+\}", self.name)
+        if not has_tag and "}" in self.name:
+            raise ValueError('braces in the name of a queue must enclose a hash tag, as in "{shop}:orders"')
+        prefix = self.name if has_tag else f"{{{self.name}}}"
+        self.dead_letters, self.declared = f"{prefix}:dead", f"{prefix}:options"
+        self.connection = Connection(parse_url(url), self.name)
+        self.seconds = milliseconds("timeout", timeout, least=1) / 1000
+        self.is_prepared = False
+
+    def call(self, *commands: Command) -> list[Any]:
+        return self.connection.call(commands, self.seconds)
+
+    def prepare(self) -> None:
+        if not self.is_prepared:
+            self._set_up(self.name)
+
+    def prepare_group(self, group: str, policy: Mapping[str, list[str]]) -> float:
+        """Creates or updates a group, and returns its lease in seconds."""
+        return self._set_up(f"{self.name}/{group}", group, json.dumps(policy))
+
+    def _set_up(self, title: str, *arguments: str) -> float:
+        # The second command makes this a transaction. For a user without MULTI, commits would run unguarded.
+        keys = [self.name, self.dead_letters, self.declared]
+        (lease_ms, warnings), _ = self.call(["EVAL", SETUP, len(keys), *keys, *arguments], ["EXISTS", self.name])
+        for warning in warnings:
+            log.warning("%s: %s", title, text(warning))
+        self.is_prepared = True
+        return float(lease_ms / 1000)
+
+    def add(self, additions: Sequence[Addition]) -> list[str]:
+        ids: list[str] = []
+        try:
+            for batch in batches(additions):
+                ids += self._add_batch(batch)
+        except QueueError as error:
+            if ids:
+                error.add_note(f"The first {len(ids)} jobs were added.")
+            raise
+        return ids
+
+    def _add_batch(self, batch: list[Addition]) -> list[str]:
+        while True:
+            self.prepare()
+            replies = self.call(*(addition.command for addition in batch))
+            if None not in replies:
+                return [addition.timer_id or text(reply) for addition, reply in zip(batch, replies, strict=True)]
+            # The stream was deleted, along with its settings.
+            self.is_prepared = False
+
+    def schedule(self, command: Command) -> None:
+        self.prepare()
+        self.call(command)
+
+    def cancel(self, kind: str, timer_id: str | int) -> bool:
+        return bool(self.call(["XSCHEDULE", "CANCEL", self.name, f"{kind}:{label('id', timer_id)}"])[0])
+
+    def counts(self, group: str, seconds: float) -> Counts:
+        name, call = self.name, self.connection.call
+        totals: list[Command] = [["XSCHEDULE", "LEN", name], ["XLEN", self.dead_letters]]
+        details: list[Command] = [["XPENDING", name, group], ["XINFO", "POLICY", name, group]]
+        try:
+            replies = call([*totals, *details, ["XINFO", "FLOW", name, group], ["XINFO", "GROUPS", name]], seconds)
+        except ServerError as error:
+            if error.code != "NOGROUP":
+                raise
+            scheduled, dead, length = call([*totals, ["XLEN", name]], seconds)
+            return Counts(length, 0, 0, scheduled, dead)
+        scheduled, dead, (pending, *_), policy, flow, groups = replies
+        policy, flow = as_map(policy or []), as_map(flow)
+        lag = next(each["lag"] for each in map(as_map, groups) if text(each["name"]) == group)
+        waiting = flow["queued"] + flow["indexing"] if lag is None else lag
+        retrying, exhausted = policy.get("waiting", 0), policy.get("exhausted", 0)
+        # An exhausted job counts as running until the server has written its dead letter.
+        abandoned = 0 if policy.get("deadletter") else exhausted
+        return Counts(waiting, pending - retrying - abandoned, retrying, scheduled, dead + abandoned)
+
+
+def batches(additions: Sequence[Addition]) -> Iterator[list[Addition]]:
+    batch, size = [], 0
+    for addition in additions:
+        batch.append(addition)
+        size += size_of(addition.command)
+        if len(batch) == BATCH_JOBS_MAX or size > BYTES_MAX:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch

@@ -1,0 +1,252 @@
+"""Takes, renews and settles the jobs of one group. Each has its own thread, so no handler can delay it."""
+
+import contextlib
+import os
+import secrets
+import socket
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from ._attempt import DONE, RETURNED, Attempt, Result, result_of
+from ._connection import Backoff, Command, as_map, checked, log
+from ._entry import BYTES_MAX
+from ._errors import QueueError, ServerError, UnavailableError
+from ._executor import Executor
+from ._job import Job
+from ._options import Definition
+
+TICK_SECONDS = 0.05
+BLOCK_SECONDS = 1.0
+PIPELINE_COMMANDS_MAX = 1000
+OOM_DELAY_MS = 5000
+OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "returned"}
+
+
+@dataclass(frozen=True)
+class Summary:
+    """The attempts of one run."""
+
+    done: int = 0
+    failed: int = 0
+    returned: int = 0
+    """Given back without spending an attempt, as by `RetryAfter` or a shutdown."""
+    lost: int = 0
+    """The server rejected the result as late, or never confirmed it."""
+
+
+class Worker:
+    def __init__(self, definition: Definition, lease: float) -> None:
+        self.definition, self.stream, self.lease = definition, definition.stream, lease
+        self.group: Command = [self.stream.name, definition.group]
+        self.consumer = f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}"
+        self.executor = Executor(definition, self._handler_ended)
+        self.token = secrets.token_hex(8)
+        self.is_in_doubt = False
+        """Whether a lost reply may have delivered jobs under the token."""
+        self.is_taking = True
+        self.failure: Exception | None = None
+        self.outcomes: Counter[str] = Counter()
+        self.has_room, self.has_results, self.closed = threading.Event(), threading.Event(), threading.Event()
+
+        self.lock = threading.Lock()
+        self.held: set[Attempt] = set()
+        """The attempts that are not settled."""
+        self.active: set[Attempt] = set()
+        """Those that use a slot, because they have no result yet or are committing writes."""
+        self.running: set[Attempt] = set()
+        """The attempts whose handlers have not returned, even if they were cancelled."""
+
+    def start(self) -> None:
+        log.info("%s: started with concurrency %d", self.definition.title, self.definition.concurrency)
+        for step in (self._take, self._settle, self._renew, self._watch):
+            threading.Thread(target=self._repeat, args=[step], name=f"weir{step.__name__}", daemon=True).start()
+
+    def return_jobs(self) -> None:
+        for attempt in self._held():
+            self._cancel(attempt, Result("SILENT", "Shutdown: the worker stopped before the job was finished"))
+
+    def close(self) -> None:
+        self.closed.set()
+        self.has_results.set()
+        self.executor.close()
+        if unsettled := len(self.held):
+            self.outcomes["lost"] += unsettled
+            log.warning("%s: %d results are not confirmed, so those jobs may run again", self.definition.title, unsettled)
+        elif not self.is_taking:
+            with contextlib.suppress(QueueError):
+                self.stream.connection.send([["XGROUP", "DELCONSUMER", *self.group, self.consumer]])
+
+    def _repeat(self, step: Callable[[], None]) -> None:
+        backoff = Backoff()
+        while not self.closed.is_set():
+            try:
+                step()
+                backoff = Backoff()
+            except Exception as error:  # noqa: BLE001 - The runner stops, and raises it.
+                is_full = isinstance(error, ServerError) and error.code == "OOM"
+                if not is_full and not isinstance(error, UnavailableError):
+                    self.failure = self.failure or error
+                backoff.wait(error)
+
+    def _held(self) -> list[Attempt]:
+        with self.lock:
+            return list(self.held)
+
+    def _free_slots(self) -> int:
+        """Cancelled handlers and unconfirmed results use no slot, until there are as many of them as slots."""
+        slots = self.definition.concurrency
+        return min(slots - len(self.active), 2 * slots - len(self.running), 2 * slots - len(self.held))
+
+    def _take(self) -> None:
+        is_stopping = self.definition.stop_requested
+        if is_stopping and not self.is_in_doubt:
+            self.is_taking = False
+            self.closed.wait()
+            return
+        self.has_room.clear()
+        if (count := self._free_slots()) <= 0:
+            self.has_room.wait(TICK_SECONDS)
+            return
+        block_ms = 1 if is_stopping else max(1, int(1000 * min(BLOCK_SECONDS, self.lease / 4)))
+        take: Command = ["XTAKE", *self.group, self.consumer, "COUNT", count, "BLOCK", block_ms, "TOKEN", self.token]
+        sent, self.is_in_doubt = time.monotonic(), True
+        [reply] = self.stream.connection.send([take])
+        self.is_in_doubt = False
+        if isinstance(reply, ServerError):
+            if not is_removal(reply):
+                raise reply
+            log.warning("%s: setting the group up again after: %s", self.definition.title, reply)
+            self.lease = self.stream.prepare_group(self.definition.group, self.definition.policy)
+        elif reply:
+            self._accept([as_map(job) for job in reply], sent)
+
+    def _accept(self, jobs: list[dict[str, Any]], sent: float) -> None:
+        self.lease = jobs[0]["lease"] / 1000
+        if time.monotonic() - sent > self.lease * 2 / 3:
+            # Others may have these jobs by now. Repeating the token returns those that are still ours.
+            self.is_in_doubt = True
+            raise UnavailableError(f"jobs arrived too late for their lease of {self.lease:g}s")
+        self.token = secrets.token_hex(8)
+        attempts = [Attempt(Job(self.stream, job), job["receipt"], self.lease, sent) for job in jobs]
+        with self.lock:
+            self.held.update(attempts)
+            self.active.update(attempts)
+        if self.definition.stop_requested or self.closed.is_set():
+            for attempt in attempts:
+                self._finish(attempt, RETURNED)
+        else:
+            self.running.update(attempts)
+            self.executor.start(attempts, len(self.running))
+
+    def _handler_ended(self, attempt: Attempt, error: BaseException | None) -> None:
+        self.running.discard(attempt)
+        result = result_of(error)
+        if self._finish(attempt, result) and result.action in ("FAIL", "FATAL"):
+            log.warning("%s: %r failed", self.definition.title, attempt.job, exc_info=error)
+
+    def _finish(self, attempt: Attempt, result: Result) -> bool:
+        """The first result wins, so a handler that returns early because it was cancelled does not finish its job."""
+        with self.lock:
+            if attempt.result:
+                return False
+            attempt.job._is_over, attempt.result = True, result
+            if not attempt.has_commit():
+                self.active.discard(attempt)
+        self.has_results.set()
+        self.has_room.set()
+        return True
+
+    def _cancel(self, attempt: Attempt, result: Result) -> None:
+        if self._finish(attempt, result):
+            log.warning("%s: cancelled %r: %s", self.definition.title, attempt.job, result.error)
+            if len(self.running) >= 2 * self.definition.concurrency and not self.active:
+                log.error("%s: no job can start until a cancelled handler returns", self.definition.title)
+            self.executor.cancel(attempt)
+
+    def _watch(self) -> None:
+        self.closed.wait(TICK_SECONDS)
+        now = time.monotonic()
+        for attempt in self._held():
+            if now >= attempt.timeout_at:
+                self._cancel(attempt, Result("FAIL", f"Timeout: the handler took over {self.definition.timeout:g}s"))
+            elif now >= attempt.renewed_at + attempt.lease:
+                self._cancel(attempt, Result("FAIL", "LeaseLost: the worker could not renew the lease in time"))
+
+    def _renew(self) -> None:
+        self.closed.wait(TICK_SECONDS)
+        sent, attempts = time.monotonic(), self._held()
+        if all(sent < attempt.renewed_at + attempt.lease / 3 for attempt in attempts):
+            return
+        # An operator may have changed the lease.
+        replies = self.stream.connection.send([self._xsettle(["RENEW"], attempts), ["XINFO", "POLICY", *self.group]])
+        policy = as_map(replies[1]) if isinstance(replies[1], list) else {}
+        lease = min((policy[name] / 1000 for name in ("ackwait", "consumerttl") if policy.get(name)), default=self.lease)
+        for attempt, is_live in zip(attempts, accepted(replies[0], len(attempts)), strict=True):
+            attempt.renewed_at, attempt.lease = sent, lease
+            if not is_live:
+                self._cancel(attempt, Result("FAIL", "LeaseLost: the server has taken the job back"))
+
+    def _settle(self) -> None:
+        self.has_results.clear()
+        plain: dict[Result, list[Attempt]] = {}
+        commits: list[Attempt] = []
+        transactions: list[Command] = []
+        size = 0
+        for attempt in sorted(self._held(), key=lambda attempt: attempt.job.fence):
+            if attempt.result is None or len(plain) + len(transactions) >= PIPELINE_COMMANDS_MAX or size >= BYTES_MAX:
+                continue
+            if attempt.has_commit():
+                commits.append(attempt)
+                transactions += [["MULTI"], self._xsettle(["GUARD", "DONE"], [attempt]), *attempt.job._writes, ["EXEC"]]
+                size += attempt.job._written_bytes
+            else:
+                plain.setdefault(attempt.result, []).append(attempt)
+        if not plain and not commits:
+            self.has_results.wait(BLOCK_SECONDS)
+            return
+        settlements = [self._xsettle(result.arguments(), attempts) for result, attempts in plain.items()]
+        replies = iter(self.stream.connection.send(settlements + transactions))
+        for result, attempts in plain.items():
+            for attempt, is_accepted in zip(attempts, accepted(next(replies), len(attempts)), strict=True):
+                self._release(attempt, result, is_accepted)
+        for attempt in commits:
+            self._committed(attempt, [next(replies) for _ in range(len(attempt.job._writes) + 3)])
+        self.has_room.set()
+
+    def _committed(self, attempt: Attempt, replies: list[Any]) -> None:
+        error = next((reply for reply in replies if isinstance(reply, ServerError)), None)
+        if error is None or error.code in ("SETTLED", "STALE"):
+            self._release(attempt, DONE, error is None or error.code == "SETTLED")
+            return
+        log.warning("%s: cannot commit the writes of %r: %r", self.definition.title, attempt.job, str(error))
+        # A full server is not the job's fault. Either result is stale if an earlier try has committed.
+        is_full = "OOM" in str(error).split()
+        reason = f"CommitFailed: {error}"
+        attempt.result = Result("SILENT", reason, OOM_DELAY_MS) if is_full else Result("FAIL", reason)
+
+    def _release(self, attempt: Attempt, result: Result, is_accepted: bool) -> None:
+        if not is_accepted and not attempt.job.cancelled.is_set():
+            log.warning("%s: the result of %r came too late, and was discarded", self.definition.title, attempt.job)
+        with self.lock:
+            self.outcomes[OUTCOMES[result.action] if is_accepted else "lost"] += 1
+            self.held.discard(attempt)
+            self.active.discard(attempt)
+
+    def _xsettle(self, action: Command, attempts: list[Attempt]) -> Command:
+        return ["XSETTLE", *self.group, *action, "RECEIPTS", len(attempts), *(each.receipt for each in attempts)]
+
+
+def is_removal(error: ServerError) -> bool:
+    """Whether the group or its policy no longer exists."""
+    return error.code == "NOGROUP" or "needs a group with ACKWAIT" in str(error)
+
+
+def accepted(reply: Any, count: int) -> list[bool]:
+    """Returns for each receipt of an XSETTLE whether it was valid."""
+    if isinstance(reply, ServerError) and is_removal(reply):
+        return [False] * count
+    return [word != b"stale" for word in checked([reply])[0]]

@@ -1,0 +1,120 @@
+-- Configures a queue's stream, and one of its groups if ARGV names one. Both libraries ship this same file.
+--
+-- KEYS: the stream, its dead-letter stream, and a hash of the options that programs last asked for.
+-- ARGV: the group, and a JSON object that maps each option that the program sets to its XGROUP POLICY arguments.
+-- Returns the group's ACKWAIT and a list of warnings.
+--
+-- An option is applied only when the program's value changes, so a restart keeps an operator's edit. A restart also
+-- writes nothing, so that workers can start above maxmemory.
+local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
+local warnings = {}
+
+-- Each row has an option, the library's default, and the server's value when it is not set.
+local OPTIONS = {
+  { 'ackwait', { '30000' }, '0' },
+  { 'backoff', { '1000,5000,15000,30000,60000,120000,300000' }, '0' },
+  { 'jitter', { '20' }, '0' },
+  { 'maxdeliver', { '10' }, '0' },
+  { 'deadletter', { dead_letters }, '' },
+  { 'consumerttl', { '3600000' }, '0' },
+  { 'keyfield', { 'key' }, '' },
+  { 'priorityfield', { 'priority' }, '' },
+  { 'perkey', { '1' }, '1' },
+  { 'ondead', { 'release' }, 'release' },
+  { 'rate', { '0', '0' }, '0 0' },
+  { 'keyrate', { '0', '0' }, '0 0' },
+  { 'filter', { '', '0' }, ' 0' },
+}
+local IDS_PER_PRODUCER, ID_SECONDS = 10000, 3600
+
+local function warn(...)
+  table.insert(warnings, string.format(...))
+end
+
+local function as_map(list)
+  local map = {}
+  for i = 1, #list, 2 do map[list[i]] = list[i + 1] end
+  return map
+end
+
+local function configure_stream()
+  if redis.call('EXISTS', stream) == 0 then
+    redis.call('XGROUP', 'CREATE', stream, 'setup', '0', 'MKSTREAM')
+    redis.call('XGROUP', 'DESTROY', stream, 'setup')
+    redis.call('DEL', declared)
+  end
+  local info = as_map(redis.call('XINFO', 'STREAM', stream))
+  local is_known, is_small = redis.call('HEXISTS', declared, 'stream') == 1, info['idmp-maxsize'] < IDS_PER_PRODUCER
+  -- A small window without groups means that another client has deleted and recreated the stream.
+  if is_known and not (is_small and info.groups == 0) then
+    if is_small then warn('keeping IDMP-MAXSIZE %d, so job ids are forgotten early', info['idmp-maxsize']) end
+    return
+  end
+  if info.groups == 0 then
+    redis.call('XCFGSET', stream, 'RETAIN-UNACKED', 'yes')
+    if info.length > 0 then warn('configured the existing stream to delete finished jobs and remember ids') end
+  elseif info['retain-unacked'] ~= 1 then
+    warn('the stream already has groups, so finished jobs are kept; to delete them, set RETAIN-UNACKED with XCFGSET')
+  end
+  local seconds = math.max(ID_SECONDS, info['idmp-duration'])
+  redis.call('XCFGSET', stream, 'IDMP-MAXSIZE', IDS_PER_PRODUCER, 'IDMP-DURATION', seconds)
+  redis.call('HSET', declared, 'stream', 1)
+end
+
+local function has_group(group)
+  for _, each in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
+    if as_map(each).name == group then return true end
+  end
+  return false
+end
+
+-- Returns an option of a policy in the syntax of XGROUP POLICY, or nil.
+local function current_value(policy, name)
+  local value = policy[name]
+  if type(value) ~= 'table' then return value and tostring(value) or nil end
+  local words = table.concat(value, name == 'backoff' and ',' or ' ')
+  if name ~= 'filter' then return words end
+  return policy.filterfield and string.format('%s %d %s', policy.filterfield, #value, words) or nil
+end
+
+local function configure_group(group, given)
+  local is_new = not has_group(group)
+  if is_new then redis.call('XGROUP', 'CREATE', stream, group, '0') end
+  local policy = as_map(redis.call('XINFO', 'POLICY', stream, group) or {})
+  local lacks_lease = (policy.ackwait or 0) == 0
+  local changes, records = {}, {}
+  for _, option in ipairs(OPTIONS) do
+    local name, default, unset = unpack(option)
+    local words, field = given[name] or default, name .. ':' .. group
+    local wanted, current = table.concat(words, ' '), current_value(policy, name) or unset
+    local previous = not lacks_lease and redis.call('HGET', declared, field)
+    local is_news = not previous or (given[name] and previous ~= wanted)
+    if is_news then records[field] = wanted end
+    if current ~= wanted and is_news and (given[name] or current == unset) then
+      table.insert(changes, name)
+      for _, word in ipairs(words) do table.insert(changes, word) end
+      if not is_new then warn('changed %s from %q to %q', name:upper(), current, wanted) end
+    elseif current ~= wanted then
+      local source = given[name] and "this program's" or 'the default'
+      warn('keeping %s %q instead of %s %q; `weir policy` changes it', name:upper(), current, source, wanted)
+    end
+  end
+  if #changes > 0 then
+    local reply = redis.pcall('XGROUP', 'POLICY', stream, group, unpack(changes))
+    if reply.err and is_new then redis.call('XGROUP', 'DESTROY', stream, group) end
+    if reply.err then return reply end
+  end
+  for field, value in pairs(records) do redis.call('HSET', declared, field, value) end
+
+  local flow = as_map(redis.call('XINFO', 'FLOW', stream, group))
+  if flow.paused == 1 then warn('the group is paused; `weir resume` resumes it') end
+  if flow['paused-keys'] > 0 then warn('paused keys: %d; `weir keys` lists them', flow['paused-keys']) end
+  return { as_map(redis.call('XINFO', 'POLICY', stream, group)).ackwait, warnings }
+end
+
+if not pcall(redis.acl_check_cmd, 'XTAKE', stream, 'group', 'consumer') then
+  return redis.error_reply('ERR this server has no XTAKE command; weir-queue needs Weir 0.1.3 or later')
+end
+configure_stream()
+if ARGV[1] then return configure_group(ARGV[1], cjson.decode(ARGV[2])) end
+return { 0, warnings }
