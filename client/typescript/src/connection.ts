@@ -1,0 +1,157 @@
+/**
+ * Sends commands to the node that serves one queue, through redirects, failovers and switchovers.
+ *
+ * A queue lives in one slot, so it needs no slot map. ioredis' cluster and Sentinel clients are not used, because the
+ * first cannot follow a switchover to another cluster, and the second waits for a frozen master.
+ */
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { Command as RedisCommand } from "ioredis";
+import { ServerError, UnavailableError } from "./errors.js";
+import type { Logger } from "./log.js";
+import { type Command, Socket } from "./socket.js";
+import type { Address, Url } from "./url.js";
+
+export const WARN_EVERY_MS = 10_000;
+const REDIRECTS_MAX = 3;
+const IDLE_SOCKETS_MAX = 32;
+const TRANSIENT = new Set(["UNKNOWN", "TRYAGAIN", "CLUSTERDOWN", "BUSY", "READONLY", "LOADING", "UNBLOCKED"]);
+
+const show = ({ host, port }: Address): string => `${host}:${port}`;
+
+/** A pool of sockets. Every command must be safe to repeat. */
+export class Connection {
+  readonly #slot: number;
+  #candidates: Address[];
+  #target: Address | undefined;
+  #turn = 0;
+  #idle: Socket[] = [];
+
+  constructor(readonly url: Url, key: string, readonly log: Logger) {
+    this.#slot = new RedisCommand("xlen", [key]).getSlot();
+    this.#candidates = url.seeds;
+  }
+
+  /** Runs the commands atomically, and retries for about `timeoutMs`. Throws the first error reply. */
+  async call(commands: Command[], timeoutMs: number): Promise<unknown[]> {
+    const isTransaction = commands.length > 1;
+    const deadline = performance.now() + timeoutMs;
+    const backoff = new Backoff(this.log);
+    for (;;) {
+      try {
+        const replies = checked(await this.send(isTransaction ? [["MULTI"], ...commands, ["EXEC"]] : commands));
+        return isTransaction ? checked(replies.at(-1) as unknown[]) : replies;
+      } catch (error) {
+        if (!(error instanceof UnavailableError) || performance.now() >= deadline) throw error;
+        await backoff.wait(error);
+      }
+    }
+  }
+
+  /** Tries a pipeline once, and follows redirects. Permanent errors are returned among the replies. */
+  async send(commands: Command[]): Promise<unknown[]> {
+    const turn = this.#turn;
+    let address = this.#candidates[turn % this.#candidates.length]!;
+    try {
+      address = this.#target ?? (await this.#locate(address));
+      for (let redirects = 0; redirects < REDIRECTS_MAX; redirects++) {
+        const replies = await this.#exchange(address, commands);
+        const moved = this.#redirect(replies);
+        if (!moved) {
+          this.#target = address;
+          return replies;
+        }
+        address = { host: moved.host || address.host, port: moved.port };
+        await this.#discover(address);
+      }
+      throw new UnavailableError("the leader keeps changing");
+    } catch (error) {
+      if (!(error instanceof UnavailableError)) throw error;
+      if (this.#turn === turn) {
+        this.#turn++;
+        this.#target = undefined;
+        this.close();
+      }
+      throw new UnavailableError(`Weir is unavailable at ${show(address)}: ${error.message}`);
+    }
+  }
+
+  close(): void {
+    for (const socket of this.#idle.splice(0)) socket.close();
+  }
+
+  /** Returns the address in a MOVED reply, and throws for other transient errors. */
+  #redirect(replies: unknown[]): Address | undefined {
+    for (const [index, reply] of replies.entries()) {
+      if (!(reply instanceof ServerError)) continue;
+      if (TRANSIENT.has(reply.code)) throw new UnavailableError(reply.message);
+      const [, slot, host = "", port] = /^MOVED (\d+) \[?(.*?)\]?:(\d+)$/.exec(reply.message) ?? [];
+      if (Number(slot) === this.#slot) return { host, port: Number(port) };
+      if (slot) replies[index] = new ServerError("CROSSSLOT a key is not in the queue's slot; use a common hash tag");
+    }
+    return undefined;
+  }
+
+  async #locate(seed: Address): Promise<Address> {
+    const name = this.url.master;
+    if (name === undefined) {
+      await this.#discover(seed);
+      return seed;
+    }
+    const [master] = await this.#exchange(seed, [["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]], true);
+    if (Array.isArray(master)) return { host: String(master[0]), port: Number(master[1]) };
+    throw new UnavailableError(`the sentinel reports no master named '${name}': ${String(master)}`);
+  }
+
+  /** Learns the other nodes, so that one seed is enough. A plain port does not list them. */
+  async #discover(address: Address): Promise<void> {
+    const [ranges] = await this.#exchange(address, [["CLUSTER", "SLOTS"]]);
+    if (!Array.isArray(ranges)) return;
+    const rows = (ranges as [string, number][][]).flatMap((range) => range.slice(2));
+    const nodes = rows.sort().map(([host, port]) => ({ host: host || address.host, port }));
+    this.#candidates = [...new Map([...this.url.seeds, ...nodes].map((node) => [show(node), node])).values()];
+  }
+
+  async #exchange(address: Address, commands: Command[], isSentinel = false): Promise<unknown[]> {
+    let socket = this.#idle.pop();
+    if (!socket?.isReady || show(socket.address) !== show(address)) {
+      socket?.close();
+      socket = new Socket(this.url, address, isSentinel);
+    }
+    const replies = await socket.exchange(commands);
+    if (this.#idle.push(socket) > IDLE_SOCKETS_MAX) this.#idle.shift()?.close();
+    return replies;
+  }
+}
+
+/** The pauses between retries. It logs only an outage that outlasts an ordinary failover. */
+export class Backoff {
+  #pauseMs = 10;
+  #warnAt: number | undefined;
+
+  constructor(readonly log: Logger) {}
+
+  async wait(error: Error): Promise<void> {
+    const now = performance.now();
+    this.#warnAt ??= now + 2000;
+    if (now >= this.#warnAt) {
+      this.log.warn(`retrying: ${error.message}`);
+      this.#warnAt = now + WARN_EVERY_MS;
+    }
+    await sleep((this.#pauseMs * (1 + Math.random())) / 2);
+    this.#pauseMs = Math.min(2 * this.#pauseMs, 250);
+  }
+}
+
+export function checked(replies: unknown[]): unknown[] {
+  const error = replies.find((reply) => reply instanceof Error);
+  if (error) throw new ServerError(error.message);
+  return replies;
+}
+
+/** Converts a flat array of names and values. Anything else gives an empty object. */
+export function asMap<T>(reply: unknown): T {
+  const pairs: unknown[][] = [];
+  for (let at = 0; Array.isArray(reply) && at < reply.length; at += 2) pairs.push(reply.slice(at, at + 2));
+  return Object.fromEntries(pairs) as T;
+}

@@ -1,0 +1,95 @@
+/** Encodes jobs as stream entries and timers. The Python library uses the same format. */
+
+import { createHash, randomUUID } from "node:crypto";
+import type { Argument, Command } from "./socket.js";
+import { currentContext } from "./tracing.js";
+import { checkNames, type Duration, integer, label, milliseconds } from "./units.js";
+
+export const BYTES_MAX = 8 << 20;
+
+interface FieldOptions {
+  /** The kind of job, by which a group can select jobs. */
+  name?: string;
+  /** Jobs with the same key run one at a time, in order. Keys take turns. */
+  key?: string | number;
+  /** From 1 (urgent) to 5. The default is 3. */
+  priority?: number;
+}
+
+export interface JobOptions extends FieldOptions {
+  /** Adding the same id again does nothing, for an hour or until 150,000 other ids have been added. */
+  id?: string | number;
+  /** The job joins the queue after this time. */
+  delay?: Duration;
+}
+
+export interface ScheduleOptions extends FieldOptions {
+  every?: Duration;
+  /** Five fields, or a shorthand such as "@daily". */
+  cron?: string;
+  /** The IANA time zone of `cron`. The default is UTC. */
+  timezone?: string;
+}
+
+/** The arguments of `add`, for `addMany`. */
+export interface NewJob<T> extends JobOptions {
+  data: T;
+}
+
+export interface Addition {
+  command: Command;
+  timerId?: string;
+}
+
+export function encodeJob(stream: string, data: unknown, options: JobOptions, inCommit = false): Addition {
+  checkNames(options, ["name", "key", "priority", "id", "delay"]);
+  const fields = [...encodeFields(data, options), ...currentContext()];
+  const given = options.id == null ? undefined : label("id", options.id);
+  const id = given ?? randomUUID().replaceAll("-", "");
+  if (options.delay != null) {
+    const delay = milliseconds("delay", options.delay);
+    return { command: ["XSCHEDULE", "ADD", stream, `job:${id}`, "IN", delay, ...fields], timerId: id };
+  }
+  // The server remembers 10,000 ids per producer name. 32 names stay just below its limit of 64 MiB per stream, and
+  // generated ids have their own 16, so that they never displace the user's.
+  const digest = given ? createHash("sha256").update(id).digest("hex") : id;
+  const deduplication = ["IDMP", `${given ? "id" : "auto"}-${digest[0]}`, digest.slice(1, 25)];
+  if (inCommit) return { command: ["XADD", stream, ...(given ? deduplication : []), "*", ...fields] };
+  return { command: ["XADD", stream, "NOMKSTREAM", ...deduplication, "*", ...fields] };
+}
+
+export function encodeSchedule(stream: string, id: string, data: unknown, options: ScheduleOptions): Command {
+  checkNames(options, ["name", "key", "priority", "every", "cron", "timezone"]);
+  const { every, cron, timezone } = options;
+  let rule: Argument[];
+  if (cron != null && every == null) rule = ["CRON", label("cron", cron), "TZ", label("timezone", timezone ?? "UTC")];
+  else if (every != null && cron == null && timezone == null) rule = ["EVERY", milliseconds("every", every, 1)];
+  else throw new TypeError("give either every, or cron with an optional timezone");
+  return ["XSCHEDULE", "ADD", stream, `schedule:${label("id", id)}`, "REPLACE", ...rule, ...encodeFields(data, options)];
+}
+
+function encodeFields(data: unknown, { name, key, priority }: FieldOptions): Argument[] {
+  const encoded = JSON.stringify(data, refuseLoss) as string | undefined;
+  if (encoded === undefined) throw new TypeError(`a job's data must be JSON, not ${typeof data}`);
+  if (Buffer.byteLength(encoded) > BYTES_MAX) {
+    throw new RangeError("a job's data is limited to 8 MiB; store it elsewhere and add a reference to it");
+  }
+  const fields: Argument[] = ["data", encoded];
+  if (name != null) fields.push("name", label("name", name));
+  if (key != null) fields.push("key", label("key", key));
+  if (priority != null) fields.push("priority", integer("priority", priority, 5));
+  return fields;
+}
+
+/** JSON.stringify would silently store these values as `null` or `{}`. */
+function refuseLoss(_name: string, value: unknown): unknown {
+  const isOpaque = value instanceof Map || value instanceof Set || value instanceof Promise;
+  if (isOpaque || (typeof value === "number" && !Number.isFinite(value))) {
+    throw new TypeError(`a job's data must be JSON, which has no ${isOpaque ? value.constructor.name : value}`);
+  }
+  return value;
+}
+
+export function sizeOf(command: Command): number {
+  return command.reduce<number>((size, word) => size + (typeof word === "number" ? 0 : Buffer.byteLength(word)), 0);
+}

@@ -1,0 +1,55 @@
+/** What a handler receives and throws. */
+
+import type { JobOptions } from "./entry.js";
+import type { Argument } from "./socket.js";
+import type { Stream } from "./stream.js";
+import { type Duration, milliseconds } from "./units.js";
+
+/** The job is done when the handler returns or resolves, and is retried when it throws or rejects. */
+export type Handler<T> = (job: Job<T>) => unknown;
+
+/** One attempt at a job. */
+export interface Job<T = unknown> {
+  /** The ID of the stream entry. It is the same for all attempts. */
+  readonly id: string;
+  /** The decoded JSON. For an entry without a `data` field, this is `fields`. */
+  readonly data: T;
+  readonly name: string | undefined;
+  readonly key: string | undefined;
+  readonly fields: Readonly<Record<string, string>>;
+  /** Counts from 1. */
+  readonly attempt: number;
+  readonly lastError: string | undefined;
+  /** Increases with every delivery in the group, so another database can use it to reject a late worker. */
+  readonly fence: bigint;
+  /** Aborted when the lease is lost, or the timeout or a shutdown's grace period ends. The result is then ignored. */
+  readonly signal: AbortSignal;
+  /** Runs a command exactly once, in the transaction that finishes this job. It is discarded if the job fails. */
+  readonly write: (command: string, ...words: Argument[]) => void;
+  /** Adds a job to `queue` exactly once, in the transaction that finishes this job. */
+  readonly add: <U>(queue: Destination<U>, data: NoInfer<U>, options?: JobOptions) => void;
+}
+
+export const STREAM = Symbol("stream");
+
+/** A queue, as far as a job needs to know it. */
+export interface Destination<T> {
+  readonly [STREAM]: Stream;
+  add(data: T): unknown;
+}
+
+/** Throw this in a handler to dead-letter the job without further attempts. */
+export class Fatal extends Error {
+  override name = "Fatal";
+}
+
+/** Throw this in a handler to run the job again after a delay. It spends no attempt, and the job keeps its key. */
+export class RetryAfter extends Error {
+  override name = "RetryAfter";
+  readonly delayMs: number;
+
+  constructor(delay: Duration, reason: string = delay) {
+    super(reason);
+    this.delayMs = milliseconds("the delay of RetryAfter", delay);
+  }
+}

@@ -1,0 +1,74 @@
+/** One ioredis connection, without its own retries: those would go to the same node, and could split a transaction. */
+
+import { readFileSync } from "node:fs";
+import { isIP } from "node:net";
+import { Redis } from "ioredis";
+import { ServerError, UnavailableError } from "./errors.js";
+import type { Address, Url } from "./url.js";
+
+export type Argument = string | number | Uint8Array;
+export type Command = [name: string, ...Argument[]];
+
+const SILENCE_SECONDS_MAX = 5;
+
+export class Socket {
+  readonly #redis: Redis;
+  #failure: Error | undefined;
+
+  constructor(url: Url, readonly address: Address, isSentinel: boolean) {
+    const files = url.tls && Object.fromEntries(url.tls.map(([option, file]) => [option, readFileSync(file)]));
+    const tls = files && { key: files.cert, ...files, servername: isIP(address.host) ? undefined : address.host };
+    const options = { protocol: 2, lazyConnect: true, enableReadyCheck: false, retryStrategy: null } as const;
+    this.#redis = new Redis({ ...address, ...options, ...(isSentinel ? {} : url.login), tls, disconnectTimeout: 0 });
+    this.#redis.on("error", (error: Error) => (this.#failure ??= error));
+  }
+
+  get isReady(): boolean {
+    return this.#redis.status === "ready";
+  }
+
+  /** Sends a pipeline. Error replies are returned among the others. */
+  async exchange(commands: Command[]): Promise<unknown[]> {
+    // Ticks are counted instead of time, so that a blocked event loop does not look like a silent server.
+    let ticks = 0;
+    let bytes = 0;
+    const watchdog = setInterval(() => {
+      const stream = this.#redis.stream;
+      ticks = stream.bytesRead > bytes ? 1 : ticks + 1;
+      bytes = stream.bytesRead;
+      if (ticks >= SILENCE_SECONDS_MAX) stream.destroy(new Error(`no reply for ${ticks}s`));
+    }, 1000);
+    try {
+      if (!this.isReady) await this.#connect();
+      this.#redis.stream.cork();
+      const replies = commands.map(([name, ...words]) => this.#redis.call(name, words as string[]).catch(errorReply));
+      this.#redis.stream.uncork();
+      return await Promise.all(replies);
+    } catch (error) {
+      this.close();
+      const { name, message, code } = (this.#failure ?? error) as NodeJS.ErrnoException;
+      const isRefused = name === "ReplyError" && !message.includes("max number of clients");
+      throw isRefused ? new ServerError(message) : new UnavailableError(message || code);
+    } finally {
+      clearInterval(watchdog);
+    }
+  }
+
+  close(): void {
+    this.#redis.disconnect();
+  }
+
+  async #connect(): Promise<void> {
+    await this.#redis.connect();
+    // After a refused SELECT, ioredis only emits an error, and goes on in database 0.
+    await this.#redis.ping().catch(errorReply);
+    if (this.#failure) throw this.#failure;
+    // Only the watchdog of a request keeps the process alive.
+    this.#redis.stream.unref();
+  }
+}
+
+function errorReply(error: Error): ServerError {
+  if (error.name === "ReplyError") return new ServerError(error.message);
+  throw error;
+}

@@ -1,0 +1,91 @@
+/** The operations on a queue's stream, which the queue and its workers share. */
+
+import { asMap, Connection } from "./connection.js";
+import { ServerError } from "./errors.js";
+import type { Logger } from "./log.js";
+import { SETUP } from "./setup.js";
+import type { Command } from "./socket.js";
+import { label } from "./units.js";
+import { parseUrl } from "./url.js";
+
+/** The jobs of one group. `scheduled` and `dead` cover the whole queue. */
+export interface Counts {
+  waiting: number;
+  running: number;
+  retrying: number;
+  scheduled: number;
+  dead: number;
+}
+
+export class Stream {
+  readonly name: string;
+  readonly connection: Connection;
+  readonly #prefix: string;
+  isPrepared = false;
+
+  constructor(url: string, name: string, readonly timeoutMs: number, readonly log: Logger) {
+    const parsed = parseUrl(url);
+    this.name = label("the queue's name", name);
+    const hasTag = /^[^{]*\{[^}]+\}/.test(this.name);
+    if (!hasTag && this.name.includes("}")) {
+      throw new RangeError('braces in the name of a queue must enclose a hash tag, as in "{shop}:orders"');
+    }
+    this.#prefix = hasTag ? this.name : `{${this.name}}`;
+    this.connection = new Connection(parsed, this.name, log);
+  }
+
+  call(...commands: Command[]): Promise<unknown[]> {
+    return this.connection.call(commands, this.timeoutMs);
+  }
+
+  async prepare(): Promise<void> {
+    if (!this.isPrepared) await this.#setUp(this.name);
+  }
+
+  /** Creates or updates a group, and returns its lease in milliseconds. */
+  prepareGroup(group: string, policy: Record<string, string[]>): Promise<number> {
+    return this.#setUp(`${this.name}/${group}`, group, JSON.stringify(policy));
+  }
+
+  async #setUp(title: string, ...words: string[]): Promise<number> {
+    // The second command makes this a transaction. For a user without MULTI, commits would run unguarded.
+    const keys = [this.name, `${this.#prefix}:dead`, `${this.#prefix}:options`];
+    const [reply] = await this.call(["EVAL", SETUP, keys.length, ...keys, ...words], ["EXISTS", this.name]);
+    const [leaseMs, warnings] = reply as [number, string[]];
+    for (const warning of warnings) this.log.warn(`${title}: ${warning}`);
+    this.isPrepared = true;
+    return leaseMs;
+  }
+
+  async cancel(kind: "job" | "schedule", id: string | number): Promise<boolean> {
+    const [found] = await this.call(["XSCHEDULE", "CANCEL", this.name, `${kind}:${label("id", id)}`]);
+    return found === 1;
+  }
+
+  async counts(group: string, timeoutMs: number): Promise<Counts> {
+    const { name } = this;
+    const totals: Command[] = [["XSCHEDULE", "LEN", name], ["XLEN", `${this.#prefix}:dead`]];
+    const withTotals = async (...more: Command[]) =>
+      (await this.connection.call([...totals, ...more], timeoutMs)) as [number, number, ...unknown[]];
+    try {
+      const [scheduled, dead, summary, policy, flow, groups] = await withTotals(
+        ["XPENDING", name, group],
+        ["XINFO", "POLICY", name, group],
+        ["XINFO", "FLOW", name, group],
+        ["XINFO", "GROUPS", name],
+      );
+      const [pending] = summary as [number];
+      const { waiting: retrying = 0, exhausted = 0, deadletter } = asMap<Record<string, number>>(policy);
+      const { queued = 0, indexing = 0 } = asMap<Record<string, number>>(flow);
+      const info = (groups as unknown[]).map(asMap<{ name: string; lag: number | null }>);
+      const waiting = info.find((each) => each.name === group)?.lag ?? queued + indexing;
+      // An exhausted job counts as running until the server has written its dead letter.
+      const abandoned = deadletter ? 0 : exhausted;
+      return { waiting, running: pending - retrying - abandoned, retrying, scheduled, dead: dead + abandoned };
+    } catch (error) {
+      if (!(error instanceof ServerError && error.code === "NOGROUP")) throw error;
+      const [scheduled, dead, length] = await withTotals(["XLEN", name]);
+      return { waiting: Number(length), running: 0, retrying: 0, scheduled, dead };
+    }
+  }
+}

@@ -1,0 +1,275 @@
+/** Takes, renews and settles the jobs of one group. Each has its own loop, so none waits for another's reply. */
+
+import { randomUUID } from "node:crypto";
+import { hostname } from "node:os";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { Attempt, DONE, type Result, type Taken } from "./attempt.js";
+import { asMap, Backoff, checked } from "./connection.js";
+import { BYTES_MAX } from "./entry.js";
+import { ServerError, UnavailableError } from "./errors.js";
+import type { Definition } from "./options.js";
+import type { Argument, Command } from "./socket.js";
+
+export const TICK_MS = 50;
+const BLOCK_MS = 1000;
+const PIPELINE_COMMANDS_MAX = 1000;
+const OOM_DELAY_MS = 5000;
+const RETURNED: Result = { action: "SILENT" };
+const OUTCOMES = { DONE: "done", FAIL: "failed", FATAL: "failed", SILENT: "returned" } as const;
+
+/** The attempts of one run. */
+export interface Summary {
+  done: number;
+  failed: number;
+  /** Given back without spending an attempt, as by `RetryAfter` or a shutdown. */
+  returned: number;
+  /** The server rejected the result as late, or never confirmed it. */
+  lost: number;
+}
+
+export class Worker {
+  /** The attempts that are not settled. */
+  readonly held = new Set<Attempt>();
+  /** Those that use a slot, because they have no result yet or are committing writes. */
+  readonly active = new Set<Attempt>();
+  /** The number of handlers that have not returned, even if they were cancelled. */
+  #running = 0;
+  token = randomUUID();
+  /** Whether a lost reply may have delivered jobs under the token. */
+  #isInDoubt = false;
+  isTaking = true;
+  #isClosed = false;
+  failure: Error | undefined;
+  readonly #group: string[];
+  readonly #consumer = `${hostname()}-${process.pid}-${randomUUID().slice(0, 8)}`;
+  readonly #sleepers: (() => void)[] = [];
+
+  constructor(readonly definition: Definition, private leaseMs: number, readonly summary: Summary) {
+    this.#group = [definition.stream.name, definition.group];
+  }
+
+  start(): void {
+    const { stream, title, concurrency } = this.definition;
+    stream.log.info(`${title}: started with concurrency ${concurrency}`);
+    void this.#repeat(() => this.#take());
+    void this.#repeat(() => this.#settle());
+    void this.#repeat(() => this.#renew());
+    void this.#repeat(() => this.#watch());
+  }
+
+  returnJobs(): void {
+    const result: Result = { action: "SILENT", error: "Shutdown: the worker stopped before the job was finished" };
+    for (const attempt of this.held) this.#cancel(attempt, result);
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    if (this.held.size > 0) {
+      this.summary.lost += this.held.size;
+      this.definition.warn(`${this.held.size} results are not confirmed, so those jobs may run again`);
+    } else if (!this.isTaking) {
+      await this.#send(["XGROUP", "DELCONSUMER", ...this.#group, this.#consumer]).catch(() => undefined);
+    }
+  }
+
+  async #repeat(step: () => Promise<void>): Promise<void> {
+    let backoff: Backoff | undefined;
+    while (!this.#isClosed) {
+      try {
+        await step();
+        backoff = undefined;
+      } catch (error) {
+        const isFull = error instanceof ServerError && error.code === "OOM";
+        if (!isFull && !(error instanceof UnavailableError)) this.failure ??= error as Error;
+        backoff ??= new Backoff(this.definition.stream.log);
+        await backoff.wait(error as Error);
+      }
+    }
+  }
+
+  /** Waits for the next result, free slot or tick. */
+  #changed(): Promise<void> {
+    return new Promise((resolve) => this.#sleepers.push(resolve));
+  }
+
+  #notify(): void {
+    for (const wake of this.#sleepers.splice(0)) wake();
+  }
+
+  /** Cancelled handlers and unconfirmed results use no slot, until there are as many of them as slots. */
+  #freeSlots(): number {
+    const slots = this.definition.concurrency;
+    return Math.min(slots - this.active.size, 2 * slots - this.#running, 2 * slots - this.held.size);
+  }
+
+  async #take(): Promise<void> {
+    // The handlers that finish in this turn of the event loop share one request.
+    await nextTurn();
+    const { stream, group, policy, stopRequested } = this.definition;
+    if (stopRequested && !this.#isInDoubt) this.isTaking = false;
+    const count = this.#freeSlots();
+    if (count <= 0 || !this.isTaking) return this.#changed();
+    const blockMs = stopRequested ? 1 : Math.ceil(Math.min(BLOCK_MS, this.leaseMs / 4));
+    const options = ["COUNT", count, "BLOCK", blockMs, "TOKEN", this.token];
+    const sent = performance.now();
+    this.#isInDoubt = true;
+    const [reply] = await this.#send(["XTAKE", ...this.#group, this.#consumer, ...options]);
+    this.#isInDoubt = false;
+    if (reply instanceof ServerError) {
+      if (!isRemoval(reply)) throw reply;
+      this.definition.warn(`setting the group up again after: ${reply.message}`);
+      this.leaseMs = await stream.prepareGroup(group, policy);
+    } else if (Array.isArray(reply)) {
+      this.#accept(reply.map(asMap<Taken>), sent);
+    }
+  }
+
+  #accept(jobs: Taken[], sent: number): void {
+    this.leaseMs = jobs[0]?.lease ?? this.leaseMs;
+    if (performance.now() - sent > (this.leaseMs * 2) / 3) {
+      // Others may have these jobs by now. Repeating the token returns those that are still ours.
+      this.#isInDoubt = true;
+      throw new UnavailableError(`jobs arrived too late for their lease of ${this.leaseMs / 1000}s`);
+    }
+    this.token = randomUUID();
+    for (const job of jobs) {
+      const attempt = new Attempt(this.definition.stream, job, sent);
+      this.held.add(attempt);
+      this.active.add(attempt);
+      // A handler that blocked the event loop may have used up the leases of the jobs after it.
+      const isLate = job !== jobs[0] && performance.now() - sent > this.leaseMs / 3;
+      if (isLate || this.definition.stopRequested || this.#isClosed) this.#finish(attempt, RETURNED);
+      else void this.#run(attempt);
+    }
+  }
+
+  async #run(attempt: Attempt): Promise<void> {
+    attempt.timeoutAt = performance.now() + this.definition.timeoutMs;
+    this.#running++;
+    const result = await attempt.run(this.definition.handler);
+    this.#running--;
+    if (this.#finish(attempt, result) && OUTCOMES[result.action] === "failed") {
+      this.definition.warn(`${attempt.title} failed: ${result.error}`);
+    }
+  }
+
+  /** The first result wins, so a handler that returns early because it was cancelled does not finish its job. */
+  #finish(attempt: Attempt, result: Result): boolean {
+    if (attempt.result) return false;
+    attempt.result = result;
+    if (!attempt.hasCommit) this.active.delete(attempt);
+    this.#notify();
+    return true;
+  }
+
+  #cancel(attempt: Attempt, result: Result): void {
+    if (!this.#finish(attempt, result)) return;
+    this.definition.warn(`cancelled ${attempt.title}: ${result.error}`);
+    if (this.#running >= 2 * this.definition.concurrency && this.active.size === 0) {
+      this.definition.warn("no job can start until a cancelled handler returns");
+    }
+    attempt.controller.abort(new Error(result.error));
+  }
+
+  async #watch(): Promise<void> {
+    await sleep(TICK_MS);
+    this.#notify();
+    const now = performance.now();
+    for (const attempt of this.held) {
+      if (now >= attempt.timeoutAt) {
+        this.#cancel(attempt, failure(`Timeout: the handler took over ${this.definition.timeoutMs / 1000}s`));
+      } else if (now >= attempt.renewedAt + attempt.leaseMs) {
+        this.#cancel(attempt, failure("LeaseLost: the worker could not renew the lease in time"));
+      }
+    }
+  }
+
+  async #renew(): Promise<void> {
+    await sleep(TICK_MS);
+    const sent = performance.now();
+    const attempts = [...this.held];
+    if (attempts.every((attempt) => sent < attempt.renewedAt + attempt.leaseMs / 3)) return;
+    // An operator may have changed the lease.
+    const [reply, policy] = await this.#send(this.#xsettle(["RENEW"], attempts), ["XINFO", "POLICY", ...this.#group]);
+    const { ackwait, consumerttl } = asMap<Record<string, number>>(policy);
+    for (const [index, attempt] of attempts.entries()) {
+      if (!isAccepted(reply, index)) this.#cancel(attempt, failure("LeaseLost: the server has taken the job back"));
+      attempt.renewedAt = sent;
+      attempt.leaseMs = Math.min(ackwait || this.leaseMs, consumerttl || Infinity);
+    }
+  }
+
+  async #settle(): Promise<void> {
+    await nextTurn();
+    const plain = new Map<Result, Attempt[]>();
+    const commits: Attempt[] = [];
+    const transactions: Command[] = [];
+    let size = 0;
+    for (const attempt of this.held) {
+      if (plain.size + transactions.length >= PIPELINE_COMMANDS_MAX || size >= BYTES_MAX) break;
+      if (attempt.hasCommit) {
+        commits.push(attempt);
+        transactions.push(["MULTI"], this.#xsettle(["GUARD", "DONE"], [attempt]), ...attempt.writes, ["EXEC"]);
+        size += attempt.writtenBytes;
+      } else if (attempt.result) {
+        if (!plain.has(attempt.result)) plain.set(attempt.result, []);
+        plain.get(attempt.result)?.push(attempt);
+      }
+    }
+    if (plain.size + commits.length === 0) return this.#changed();
+    const settlements = [...plain].map(([result, attempts]) => this.#xsettle(argumentsOf(result), attempts));
+    const replies = await this.#send(...settlements, ...transactions);
+    for (const [result, attempts] of plain) {
+      const reply = replies.shift();
+      attempts.forEach((attempt, index) => this.#release(attempt, result, isAccepted(reply, index)));
+    }
+    for (const attempt of commits) this.#committed(attempt, replies.splice(0, attempt.writes.length + 3));
+    this.#notify();
+  }
+
+  #committed(attempt: Attempt, replies: unknown[]): void {
+    const refusal = replies.find((reply) => reply instanceof ServerError);
+    if (!refusal || refusal.code === "SETTLED" || refusal.code === "STALE") {
+      return this.#release(attempt, DONE, refusal?.code !== "STALE");
+    }
+    this.definition.warn(`cannot commit the writes of ${attempt.title}: ${refusal.message}`);
+    // A full server is not the job's fault. Either result is stale if an earlier try has committed.
+    const error = `CommitFailed: ${refusal.message}`;
+    attempt.result = error.includes(" OOM ") ? { action: "SILENT", error, delayMs: OOM_DELAY_MS } : failure(error);
+  }
+
+  #release(attempt: Attempt, result: Result, wasAccepted: boolean): void {
+    if (!wasAccepted && !attempt.controller.signal.aborted) {
+      this.definition.warn(`the result of ${attempt.title} came too late, and was discarded`);
+    }
+    this.summary[wasAccepted ? OUTCOMES[result.action] : "lost"]++;
+    this.held.delete(attempt);
+    this.active.delete(attempt);
+  }
+
+  #xsettle(action: Argument[], attempts: Attempt[]): Command {
+    const receipts = attempts.map(({ taken }) => taken.receipt);
+    return ["XSETTLE", ...this.#group, ...action, "RECEIPTS", receipts.length, ...receipts];
+  }
+
+  #send(...commands: Command[]): Promise<unknown[]> {
+    return this.definition.stream.connection.send(commands);
+  }
+}
+
+const failure = (error: string): Result => ({ action: "FAIL", error });
+
+function argumentsOf({ action, delayMs, error }: Result): Argument[] {
+  return [action, ...(delayMs === undefined ? [] : ["DELAY", delayMs]), ...(error === undefined ? [] : ["ERROR", error])];
+}
+
+/** Whether the group or its policy no longer exists. */
+function isRemoval(error: ServerError): boolean {
+  return error.code === "NOGROUP" || error.message.includes("needs a group with ACKWAIT");
+}
+
+/** Whether one receipt of an XSETTLE was valid. */
+function isAccepted(reply: unknown, index: number): boolean {
+  if (reply instanceof ServerError && isRemoval(reply)) return false;
+  return (checked([reply])[0] as string[])[index] !== "stale";
+}
