@@ -42,6 +42,7 @@ async fn follow(page: &str, tools: Tools) -> Terminal {
             Block::Session(commands) => terminal.run(&commands).await,
             // The install test builds these.
             Block::Build(_) | Block::Dependencies(_) | Block::Program(_) => {}
+            Block::Worker => {}
             Block::File { path, text } => terminal.write(&path, &text),
         }
     }

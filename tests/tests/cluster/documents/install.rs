@@ -26,7 +26,7 @@ async fn the_readme_installs_a_working_server_simulator_and_client() {
                 workspace.write("app/Cargo.toml", &format!("{PACKAGE}{}", with_url(&text)))
             }
             Block::Program(text) => workspace.write("app/src/main.rs", &text),
-            Block::File { path, .. } => panic!("this test does not create {path}"),
+            Block::File { .. } | Block::Worker => {}
         }
     }
     workspace.run("cd app && cargo build");

@@ -13,6 +13,8 @@ pub(super) const NODES: &[&str] = &["n1", "n2", "n3"];
 pub(super) enum Block {
     /// `console`: commands after a prompt, each followed by its output.
     Session(Vec<Command>),
+    /// `console` with the `weir-queue` command, which `tests/clients/queues/test_examples.py` runs.
+    Worker,
     /// `sh`: commands that need a build of their own. Their output is not shown.
     Build(Vec<BuildStep>),
     /// `toml` or `python` that starts with `# NAME.toml` or `# NAME.py`: a file on the reader's computer.
@@ -71,6 +73,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Block>> {
 fn block(Fence { language, text }: Fence) -> Result<Block> {
     let first = text.lines().next().context("an empty block")?;
     Ok(match language.as_str() {
+        "console" if text.contains("$ weir-queue ") => Block::Worker,
         "console" => Block::Session(session(&text)?),
         "sh" => Block::Build(text.lines().map(build_step).collect::<Result<_>>()?),
         "toml" | "python"

@@ -1,0 +1,86 @@
+"""The Python side of the shared scenarios. app.mjs and tests/src/bin/queue-worker.rs follow the same protocol.
+
+The `weir-queue` command runs its worker, which does what each job's data says and prints events as JSON lines.
+As a script, it calls one method of the queue for each line of stdin, and prints the result.
+"""
+
+import asyncio
+import contextlib
+import dataclasses
+import json
+import os
+import sys
+import time
+
+from weir_queue import AsyncQueue, Fatal, NewJob, Queue, QueueError, RetryAfter
+
+config = json.loads(os.environ["SCENARIO"])
+is_async = config["language"] == "asyncio"
+queue = (AsyncQueue if is_async else Queue)(config["url"], config["name"], **config.get("queue", {}))
+if config.get("tracing"):
+    from opentelemetry import trace
+    from opentelemetry.sdk.trace import TracerProvider
+
+    trace.set_tracer_provider(TracerProvider())
+
+
+def emit(**event):
+    if config.get("tracing"):
+        event["trace"] = f"{trace.get_current_span().get_span_context().trace_id:032x}"
+    os.write(1, json.dumps(event).encode() + b"\n")
+
+
+def begin(job):
+    emit(event="start", data=job.data, attempt=job.attempt, error=job.last_error, key=job.key, name=job.name)
+    for words in job.data.get("writes", []):
+        job.write(*words)
+    if "next" in job.data:
+        job.add(queue, job.data["next"])
+    return job.data.get("sleep", 0) if job.attempt == 1 and not job.last_error else 0
+
+
+def conclude(job):
+    if job.attempt <= job.data.get("failures", 0):
+        raise ValueError(f"failure {job.attempt}" + job.data.get("padding", ""))
+    if "fatal" in job.data:
+        raise Fatal(job.data["fatal"])
+    if "retry_after" in job.data and not job.last_error:
+        raise RetryAfter(job.data["retry_after"])
+
+
+def handle(job):
+    seconds = begin(job)
+    if job.data.get("deaf"):
+        time.sleep(seconds)
+    elif job.cancelled.wait(seconds):
+        emit(event="cancelled")
+    conclude(job)
+
+
+async def handle_async(job):
+    seconds = begin(job)
+    time.sleep(job.data.get("block", 0))  # noqa: ASYNC251
+    try:
+        await asyncio.sleep(seconds)
+    except asyncio.CancelledError:
+        emit(event="cancelled")
+    conclude(job)
+
+
+def call(method, arguments, options):
+    if method == "add_many":
+        arguments = [[NewJob(**job) for job in arguments[0]]]
+    try:
+        result = getattr(queue, method)(*arguments, **options)
+        result = asyncio.run(result) if is_async else result
+        emit(event="reply", result=dataclasses.asdict(result) if method == "counts" else result)
+    except (QueueError, TypeError, ValueError) as error:
+        emit(event="reply", error=f"{type(error).__name__}: {error}")
+
+
+if __name__ == "__main__":
+    with trace.get_tracer("app").start_as_current_span("add") if config.get("tracing") else contextlib.nullcontext():
+        for line in sys.stdin:
+            call(*json.loads(line))
+else:
+    queue.worker(handle_async if is_async else handle, **config["worker"])

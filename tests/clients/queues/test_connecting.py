@@ -1,0 +1,94 @@
+"""URLs, credentials, TLS and lost replies, in each package."""
+
+import contextlib
+import select
+import socket
+import socketserver
+import threading
+
+import pytest
+import trustme
+from lib.testbed import Cluster
+from local_cluster import PLAIN, TLS
+from programs import once_per_package, until
+
+pytestmark = once_per_package
+
+
+@contextlib.contextmanager
+def lossy_proxy(port, markers):
+    """Closes the connection instead of replying to the first request with each marker, and removes the marker."""
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as server:
+                while data := (source := select.select([self.request, server], [], [])[0][0]).recv(1 << 20):
+                    (server if source is self.request else self.request).sendall(data)
+                    if source is self.request and (marker := next((one for one in markers if one in data), None)):
+                        markers.remove(marker)
+                        # This reply comes after all those that are to be lost.
+                        server.sendall(b"ECHO barrier\r\n")
+                        any(b"barrier" in line for line in server.makefile("rb"))
+                        return
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as proxy:
+        proxy.daemon_threads = True
+        threading.Thread(target=proxy.serve_forever, args=[0.02], daemon=True).start()
+        yield f"redis://127.0.0.1:{proxy.server_address[1]}/1"
+        proxy.shutdown()
+
+
+def test_lost_replies_cost_no_attempt_and_repeat_no_write(app, cluster, db):
+    markers = [b"\nXADD\r", b"\nXSCHEDULE\r", b"\nXTAKE\r", b"\nGUARD\r"]
+    with lossy_proxy(cluster.port(1) + PLAIN, markers) as url:
+        producer = app.producer(url=url)
+        producer.call("add", {"writes": [["INCR", f"{app.name}:count"]]})
+        producer.call("add", {}, delay="1h")
+        assert app.worker("--drain", url=url, options={"attempts": 1}).summary() == {"done": 1}
+    assert not markers
+    assert (db("GET", f"{app.name}:count"), db("XSCHEDULE", "LEN", app.name)) == ("1", 1)
+
+
+def test_a_write_to_another_slot_fails_only_its_job(app, cluster):
+    app.config["url"] = f"redis://{cluster.address(2)}"
+    keys = ["a", "b", "c", f"{{{app.name}}}:count"]
+    app.producer().call("add_many", [{"data": {"writes": [["INCR", key]]}} for key in keys])
+    worker = app.drain(attempts=1, concurrency=4)
+    assert worker.summary() == {"done": 1, "failed": 3}
+    assert worker.log.count("CROSSSLOT") == 3
+
+
+def test_refusals_name_their_cause_and_not_the_password(app, cluster, db, url):
+    def error_at(url):
+        return app.producer(url=url).reply("add", {})["error"]
+
+    db("ACL", "SETUSER", app.name, "on", ">p@ss/word", "~*", "+@all", "-multi")
+    assert "NOPERM" in error_at(url.replace("//", f"//{app.name}:p%40ss%2Fword@"))
+    assert "WRONGPASS" in error_at(url.replace("//", f"//{app.name}:secret@"))
+    assert "SELECT is not allowed" in error_at(f"redis://{cluster.address(1)}/1")
+    log = app.producer(url="redis://:secret@127.0.0.1:port").finish(status=1).log
+    assert "HOST:PORT" in log and "secret" not in log
+    assert db("XLEN", app.name) == 0
+
+
+@pytest.fixture
+def tls_node(weir, tmp_path):
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(ca := tmp_path / "ca.pem")
+    authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pair := tmp_path / "pair.pem")
+    with contextlib.closing(Cluster(weir, tmp_path, 1, plain_ports=True)) as nodes:
+        port = nodes.port(1)
+        files = [f"--tls-ca-cert-file={ca}", f"--tls-cert-file={pair}", f"--tls-key-file={pair}"]
+        ports = [f"--sentinel-port={port + TLS}", "--plain-port-tls", "--tls-auth-clients=yes"]
+        nodes.spawn(1, "--cluster", nodes.members(1), *files, *ports)
+        until(nodes.running[1].ready)
+        yield port, f"?ssl_ca_certs={ca}&ssl_certfile={pair}&ssl_keyfile={pair}"
+
+
+def test_tls_directly_and_through_a_sentinel(app, tls_node):
+    port, files = tls_node
+    direct = f"rediss://127.0.0.1:{port + PLAIN}/2"
+    assert "certificate" in app.producer(url=direct, queue={"timeout": "1ms"}).reply("add", {})["error"]
+    app.producer(url=direct + files).call("add", {})
+    sentinel = f"rediss+sentinel://127.0.0.1:{port + TLS}/mymaster/2{files}"
+    assert app.worker("--drain", url=sentinel).summary() == {"done": 1}

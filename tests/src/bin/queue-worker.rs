@@ -1,0 +1,54 @@
+//! The Rust worker's side of the scenarios in `tests/clients/queues`, where `app.py` describes the protocol.
+
+use anyhow::{Context, Result, bail};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::time::Duration;
+use weir_client::{Client, Delivery};
+
+#[derive(Deserialize)]
+struct Scenario {
+    url: String,
+    name: String,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Instructions {
+    /// Each has a command, a key and further arguments.
+    writes: Vec<Vec<String>>,
+    sleep: f64,
+    failures: u64,
+}
+
+async fn handle(client: Client, job: Delivery) -> Result<()> {
+    let data: Value = serde_json::from_str(job.entry.get_str("data").context("a job without data")?)?;
+    println!("{}", json!({"event": "start", "data": data, "attempt": job.deliveries}));
+    let instructions = Instructions::deserialize(&data)?;
+    for words in &instructions.writes {
+        let name = ["INCR", "RPUSH"].into_iter().find(|name| *name == words[0]).context("unknown write")?;
+        let mut command = client.raw(name).key(words[1].as_str());
+        for word in &words[2..] {
+            command = command.arg(word.as_str());
+        }
+        job.attach(command.query::<()>())?;
+    }
+    if job.deliveries == 1 {
+        tokio::time::sleep(Duration::from_secs_f64(instructions.sleep)).await;
+    }
+    if job.deliveries <= instructions.failures {
+        bail!("failure {}", job.deliveries);
+    }
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let scenario: Scenario = serde_json::from_str(&std::env::var("SCENARIO")?)?;
+    let client = Client::connect_url(&scenario.url).await?;
+    let consumer = format!("rust-{}", std::process::id());
+    let worker = client.worker(scenario.name.as_str(), "workers", consumer.as_str());
+    let _worker =
+        worker.concurrency(16).require_receipts().run(move |job| handle(client.clone(), job)).await?;
+    std::future::pending().await
+}
