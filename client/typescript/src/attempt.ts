@@ -33,16 +33,20 @@ export interface Taken {
 
 export class Attempt {
   readonly controller = new AbortController();
+  readonly fields: Record<string, string>;
   readonly writes: Command[] = [];
   readonly #destinations: Stream[] = [];
   writtenBytes = 0;
   leaseMs: number;
   timeoutAt = Infinity;
   result: Result | undefined;
+  /** Until then, the result of a cancelled attempt waits for its handler to return. */
+  settleAt = 0;
 
   /** `renewedAt` is when the last request that started or renewed the lease was sent. */
   constructor(readonly stream: Stream, readonly taken: Taken, public renewedAt: number) {
     this.leaseMs = taken.lease;
+    this.fields = asMap(taken.fields);
   }
 
   get hasCommit(): boolean {
@@ -57,7 +61,8 @@ export class Attempt {
     try {
       const job = this.#job();
       await inHandlerSpan(this.stream.name, job.id, job.fields, () => handler(job));
-      for (const destination of this.#destinations) await destination.prepare();
+      // The commit reports such an error, and does not blame the job for an outage or a full server.
+      for (const destination of this.#destinations) await destination.prepare().catch(() => undefined);
       return DONE;
     } catch (error) {
       if (error instanceof RetryAfter) return { action: "SILENT", error: describe(error), delayMs: error.delayMs };
@@ -66,8 +71,7 @@ export class Attempt {
   }
 
   #job(): Job {
-    const { taken, controller } = this;
-    const fields = asMap<Record<string, string>>(taken.fields);
+    const { taken, controller, fields } = this;
     return {
       id: taken.id,
       data: fields.data === undefined ? fields : decode(fields.data),

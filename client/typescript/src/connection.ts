@@ -9,7 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Command as RedisCommand } from "ioredis";
 import { ServerError, UnavailableError } from "./errors.js";
 import type { Logger } from "./log.js";
-import { type Command, Socket } from "./socket.js";
+import { type Command, SILENCE_MS, Socket } from "./socket.js";
 import type { Address, Url } from "./url.js";
 
 export const WARN_EVERY_MS = 10_000;
@@ -49,13 +49,13 @@ export class Connection {
   }
 
   /** Tries a pipeline once, and follows redirects. Permanent errors are returned among the replies. */
-  async send(commands: Command[]): Promise<unknown[]> {
+  async send(commands: Command[], silenceMs = SILENCE_MS): Promise<unknown[]> {
     const turn = this.#turn;
     let address = this.#candidates[turn % this.#candidates.length]!;
     try {
       address = this.#target ?? (await this.#locate(address));
       for (let redirects = 0; redirects < REDIRECTS_MAX; redirects++) {
-        const replies = await this.#exchange(address, commands);
+        const replies = await this.#exchange(address, commands, { silenceMs });
         const moved = this.#redirect(replies);
         if (!moved) {
           this.#target = address;
@@ -98,7 +98,7 @@ export class Connection {
       await this.#discover(seed);
       return seed;
     }
-    const [master] = await this.#exchange(seed, [["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]], true);
+    const [master] = await this.#exchange(seed, [["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]], { isSentinel: true });
     if (Array.isArray(master)) return { host: String(master[0]), port: Number(master[1]) };
     throw new UnavailableError(`the sentinel reports no master named '${name}': ${String(master)}`);
   }
@@ -112,13 +112,17 @@ export class Connection {
     this.#candidates = [...new Map([...this.url.seeds, ...nodes].map((node) => [show(node), node])).values()];
   }
 
-  async #exchange(address: Address, commands: Command[], isSentinel = false): Promise<unknown[]> {
+  async #exchange(
+    address: Address,
+    commands: Command[],
+    { isSentinel = false, silenceMs = SILENCE_MS } = {},
+  ): Promise<unknown[]> {
     let socket = this.#idle.pop();
     if (!socket?.isReady || show(socket.address) !== show(address)) {
       socket?.close();
       socket = new Socket(this.url, address, isSentinel);
     }
-    const replies = await socket.exchange(commands);
+    const replies = await socket.exchange(commands, silenceMs);
     if (this.#idle.push(socket) > IDLE_SOCKETS_MAX) this.#idle.shift()?.close();
     return replies;
   }

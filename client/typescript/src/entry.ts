@@ -6,6 +6,7 @@ import { currentContext } from "./tracing.js";
 import { checkNames, type Duration, integer, label, milliseconds } from "./units.js";
 
 export const BYTES_MAX = 8 << 20;
+const OPAQUE = [Map, Set, Promise, Error, RegExp, ArrayBuffer, Blob, Headers, URLSearchParams];
 
 interface FieldOptions {
   /** The kind of job, by which a group can select jobs. */
@@ -83,7 +84,7 @@ function encodeFields(data: unknown, { name, key, priority }: FieldOptions): Arg
 
 /** JSON.stringify would silently store these values as `null` or `{}`. */
 function refuseLoss(_name: string, value: unknown): unknown {
-  const isOpaque = value instanceof Map || value instanceof Set || value instanceof Promise;
+  const isOpaque = value instanceof Object && OPAQUE.some((kind) => value instanceof kind);
   if (isOpaque || (typeof value === "number" && !Number.isFinite(value))) {
     throw new TypeError(`a job's data must be JSON, which has no ${isOpaque ? value.constructor.name : value}`);
   }

@@ -11,6 +11,6 @@ export class UnavailableError extends QueueError {
 /** The server refused the request. */
 export class ServerError extends QueueError {
   override name = "ServerError";
-  /** The first word of the reply, such as `OOM` or `NOPERM`. */
-  readonly code: string = this.message.split(" ")[0] ?? "";
+  /** The cause, such as `OOM` or `NOPERM`. */
+  readonly code: string = this.message.replace(/^EXECABORT [^:]*: (?=OOM)/, "").split(" ")[0] ?? "";
 }

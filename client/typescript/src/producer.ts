@@ -1,6 +1,7 @@
 /** Adds jobs in the order of the calls. Concurrent calls share a transaction, and only one is in flight. */
 
 import { type Addition, BYTES_MAX, sizeOf } from "./entry.js";
+import { ServerError, UnavailableError } from "./errors.js";
 import type { Stream } from "./stream.js";
 
 const BATCH_JOBS_MAX = 1000;
@@ -13,14 +14,28 @@ interface Request extends Addition {
 export class Producer {
   #waiting: Request[] = [];
   /** Resolves when all jobs so far are added or have failed. */
-  flushed = Promise.resolve();
+  flushed: Promise<unknown> = Promise.resolve();
 
   constructor(readonly stream: Stream) {}
 
   add(addition: Addition): Promise<string> {
-    return new Promise((resolve, reject) => {
-      if (this.#waiting.push({ ...addition, resolve, reject }) === 1) this.flushed = this.#flush();
+    const added = new Promise<string>((resolve, reject) => {
+      if (this.#waiting.push({ ...addition, resolve, reject }) === 1) void this.#flush();
     });
+    this.flushed = added.catch(() => undefined);
+    return added;
+  }
+
+  async addAll(additions: Addition[]): Promise<string[]> {
+    const ids: string[] = [];
+    try {
+      await Promise.all(additions.map(async (addition) => ids.push(await this.add(addition))));
+      return ids;
+    } catch (error) {
+      if (ids.length === 0) throw error;
+      const Kind = error instanceof ServerError ? ServerError : UnavailableError;
+      throw new Kind(`${(error as Error).message} (the first ${ids.length} jobs were added)`);
+    }
   }
 
   async #flush(): Promise<void> {

@@ -47,19 +47,18 @@ export class Queue<T = unknown> {
   /** Adds jobs in order. If one job is invalid, none is added. */
   async addMany(jobs: Iterable<NewJob<T>>): Promise<string[]> {
     const additions = [...jobs].map(({ data, ...options }) => encodeJob(this.name, data, options));
-    return Promise.all(additions.map((addition) => this.#producer.add(addition)));
+    return this.#producer.addAll(additions);
   }
 
   /** Removes a delayed job that is not due yet, and returns whether it was found. */
-  cancel(id: string | number): Promise<boolean> {
+  async cancel(id: string | number): Promise<boolean> {
+    await this.#producer.flushed;
     return this[STREAM].cancel("job", id);
   }
 
   /** Creates or replaces a recurring job. An unchanged rule keeps its next time, so call this at every start. */
   async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
-    const command = encodeSchedule(this.name, id, data, options);
-    await this[STREAM].prepare();
-    await this[STREAM].call(command);
+    await this[STREAM].schedule(encodeSchedule(this.name, id, data, options));
   }
 
   /** Removes a recurring job, and returns whether it was found. */

@@ -4,10 +4,11 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { WARN_EVERY_MS } from "./connection.js";
 import { UnavailableError } from "./errors.js";
 import type { Definition } from "./options.js";
+import { SILENCE_MS } from "./socket.js";
 import { checkNames, type Duration, milliseconds } from "./units.js";
 import { type Summary, TICK_MS, Worker } from "./worker.js";
 
-const FLUSH_MS = 4000;
+const FLUSH_MS = SILENCE_MS + 3000;
 const REPEATED_SIGNAL_MS = 250;
 
 export interface RunOptions {
@@ -28,6 +29,10 @@ export class Runner {
     checkNames(options, ["drain", "grace", "signals"]);
     if (definitions.length === 0) throw new RangeError("there is no worker to run; define one with queue.worker()");
     this.#graceMs = milliseconds("grace", options.grace ?? "25s");
+    for (const definition of definitions) {
+      const first = definitions.find((other) => other.title === definition.title);
+      if (first !== definition) definition.warn("several handlers have this queue and group, and each job goes to only one");
+    }
   }
 
   start(): Promise<Summary> {
@@ -86,7 +91,7 @@ export class Runner {
         const counts = await definition.stream.counts(definition.group, 0);
         if (counts.waiting + counts.running + counts.retrying === 0) continue;
         if (performance.now() >= this.#reportAt) {
-          definition.warn(`still draining: ${JSON.stringify(counts)}`);
+          definition.warn(`still draining: ${JSON.stringify(counts)}; \`weir keys\` shows why jobs wait`);
           this.#reportAt = performance.now() + WARN_EVERY_MS;
         }
         return false;

@@ -9,7 +9,8 @@ import type { Address, Url } from "./url.js";
 export type Argument = string | number | Uint8Array;
 export type Command = [name: string, ...Argument[]];
 
-const SILENCE_SECONDS_MAX = 5;
+export const SILENCE_MS = 5000;
+const TICKS = 10;
 
 export class Socket {
   readonly #redis: Redis;
@@ -28,7 +29,7 @@ export class Socket {
   }
 
   /** Sends a pipeline. Error replies are returned among the others. */
-  async exchange(commands: Command[]): Promise<unknown[]> {
+  async exchange(commands: Command[], silenceMs: number): Promise<unknown[]> {
     // Ticks are counted instead of time, so that a blocked event loop does not look like a silent server.
     let ticks = 0;
     let bytes = 0;
@@ -36,8 +37,8 @@ export class Socket {
       const stream = this.#redis.stream;
       ticks = stream.bytesRead > bytes ? 1 : ticks + 1;
       bytes = stream.bytesRead;
-      if (ticks >= SILENCE_SECONDS_MAX) stream.destroy(new Error(`no reply for ${ticks}s`));
-    }, 1000);
+      if (ticks >= TICKS) stream.destroy(new Error("no reply in time"));
+    }, silenceMs / TICKS);
     try {
       if (!this.isReady) await this.#connect();
       this.#redis.stream.cork();

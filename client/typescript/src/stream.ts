@@ -8,6 +8,8 @@ import type { Command } from "./socket.js";
 import { label } from "./units.js";
 import { parseUrl } from "./url.js";
 
+const TIMERS_MAX = 10_000;
+
 /** The jobs of one group. `scheduled` and `dead` cover the whole queue. */
 export interface Counts {
   waiting: number;
@@ -21,6 +23,7 @@ export class Stream {
   readonly name: string;
   readonly connection: Connection;
   readonly #prefix: string;
+  readonly #groups = new Map<string, Record<string, string[]>>();
   isPrepared = false;
 
   constructor(url: string, name: string, readonly timeoutMs: number, readonly log: Logger) {
@@ -44,7 +47,17 @@ export class Stream {
 
   /** Creates or updates a group, and returns its lease in milliseconds. */
   prepareGroup(group: string, policy: Record<string, string[]>): Promise<number> {
-    return this.#setUp(`${this.name}/${group}`, group, JSON.stringify(policy));
+    this.#groups.set(group, policy);
+    const words = [`${this.name}/${group}`, group, JSON.stringify(policy)] as const;
+    return this.#setUp(...words).catch((error: unknown) => {
+      if (!(error instanceof ServerError && error.code === "OOM")) throw error;
+      return this.#setUp(...words, "defer");
+    });
+  }
+
+  /** Recreates all groups at once, so that a busy one misses no job. */
+  async restoreGroups(): Promise<void> {
+    for (const [group, policy] of this.#groups) await this.prepareGroup(group, policy);
   }
 
   async #setUp(title: string, ...words: string[]): Promise<number> {
@@ -55,6 +68,20 @@ export class Stream {
     for (const warning of warnings) this.log.warn(`${title}: ${warning}`);
     this.isPrepared = true;
     return leaseMs;
+  }
+
+  async schedule(command: Command): Promise<void> {
+    await this.prepare();
+    try {
+      await this.call(command);
+    } catch (error) {
+      if (!(error instanceof ServerError && error.code === "OOM")) throw error;
+      // A program that declares its schedules at each start must be able to drain a full server.
+      const [timers] = await this.call(["XSCHEDULE", "LIST", this.name, "COUNT", TIMERS_MAX]);
+      const token = String(command[3]);
+      if (!(timers as string[][]).some((timer) => timer[0] === token)) throw error;
+      this.log.warn(`${this.name}: keeping '${token}' unchanged: ${error.message}`);
+    }
   }
 
   async cancel(kind: "job" | "schedule", id: string | number): Promise<boolean> {

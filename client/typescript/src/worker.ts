@@ -8,10 +8,13 @@ import { asMap, Backoff, checked } from "./connection.js";
 import { BYTES_MAX } from "./entry.js";
 import { ServerError, UnavailableError } from "./errors.js";
 import type { Definition } from "./options.js";
-import type { Argument, Command } from "./socket.js";
+import { type Argument, type Command, SILENCE_MS } from "./socket.js";
 
 export const TICK_MS = 50;
 const BLOCK_MS = 1000;
+/** Frequent renewals notice a lost lease early, and survive an operator who shortens it. */
+const RENEW_MS = 1000;
+const CLEANUP_MS = 2000;
 const PIPELINE_COMMANDS_MAX = 1000;
 const OOM_DELAY_MS = 5000;
 const RETURNED: Result = { action: "SILENT" };
@@ -32,12 +35,13 @@ export class Worker {
   readonly held = new Set<Attempt>();
   /** Those that use a slot, because they have no result yet or are committing writes. */
   readonly active = new Set<Attempt>();
-  /** The number of handlers that have not returned, even if they were cancelled. */
-  #running = 0;
+  /** The attempts whose handlers have not returned, even if they were cancelled. */
+  readonly #running = new Set<Attempt>();
   token = randomUUID();
   /** Whether a lost reply may have delivered jobs under the token. */
   #isInDoubt = false;
   isTaking = true;
+  #countMax = Infinity;
   #isClosed = false;
   failure: Error | undefined;
   readonly #group: string[];
@@ -59,7 +63,10 @@ export class Worker {
 
   returnJobs(): void {
     const result: Result = { action: "SILENT", error: "Shutdown: the worker stopped before the job was finished" };
-    for (const attempt of this.held) this.#cancel(attempt, result);
+    for (const attempt of this.held) {
+      attempt.settleAt = 0;
+      this.#cancel(attempt, result, CLEANUP_MS);
+    }
   }
 
   async close(): Promise<void> {
@@ -99,16 +106,22 @@ export class Worker {
   /** Cancelled handlers and unconfirmed results use no slot, until there are as many of them as slots. */
   #freeSlots(): number {
     const slots = this.definition.concurrency;
-    return Math.min(slots - this.active.size, 2 * slots - this.#running, 2 * slots - this.held.size);
+    return Math.min(slots - this.active.size, 2 * slots - this.#running.size, 2 * slots - this.held.size);
   }
 
   async #take(): Promise<void> {
     // The handlers that finish in this turn of the event loop share one request.
     await nextTurn();
-    const { stream, group, policy, stopRequested } = this.definition;
+    const { stream, title, stopRequested } = this.definition;
     if (stopRequested && !this.#isInDoubt) this.isTaking = false;
-    const count = this.#freeSlots();
-    if (count <= 0 || !this.isTaking) return this.#changed();
+    const count = Math.min(this.#freeSlots(), this.#countMax);
+    if (count <= 0 && this.held.size === 0) {
+      throw new UnavailableError(`${title}: no job can start until a cancelled handler returns`);
+    }
+    // After the event loop was blocked, a late result still counts unless this worker takes the job again first.
+    const [oldest] = this.held;
+    const isBehind = oldest && performance.now() >= oldest.renewedAt + oldest.leaseMs;
+    if (count <= 0 || isBehind || !this.isTaking) return this.#changed();
     const blockMs = stopRequested ? 1 : Math.ceil(Math.min(BLOCK_MS, this.leaseMs / 4));
     const options = ["COUNT", count, "BLOCK", blockMs, "TOKEN", this.token];
     const sent = performance.now();
@@ -118,36 +131,48 @@ export class Worker {
     if (reply instanceof ServerError) {
       if (!isRemoval(reply)) throw reply;
       this.definition.warn(`setting the group up again after: ${reply.message}`);
-      this.leaseMs = await stream.prepareGroup(group, policy);
+      await stream.restoreGroups();
     } else if (Array.isArray(reply)) {
-      this.#accept(reply.map(asMap<Taken>), sent);
+      await this.#accept(reply.map(asMap<Taken>), sent);
     }
   }
 
-  #accept(jobs: Taken[], sent: number): void {
+  async #accept(jobs: Taken[], sent: number): Promise<void> {
     this.leaseMs = jobs[0]?.lease ?? this.leaseMs;
-    if (performance.now() - sent > (this.leaseMs * 2) / 3) {
-      // Others may have these jobs by now. Repeating the token returns those that are still ours.
+    const attempts = new Set(jobs.map((job) => new Attempt(this.definition.stream, job, sent)));
+    if (performance.now() - sent > this.leaseMs / 2) {
+      // Others may have these jobs by now. A slow link also needs smaller replies.
+      this.#countMax = Math.ceil(jobs.length / 2);
       this.#isInDoubt = true;
-      throw new UnavailableError(`jobs arrived too late for their lease of ${this.leaseMs / 1000}s`);
+      for (const lost of await this.#extend([...attempts])) attempts.delete(lost);
+      this.#isInDoubt = false;
+    } else {
+      this.#countMax++;
     }
     this.token = randomUUID();
-    for (const job of jobs) {
-      const attempt = new Attempt(this.definition.stream, job, sent);
+    for (const attempt of attempts) {
       this.held.add(attempt);
       this.active.add(attempt);
-      // A handler that blocked the event loop may have used up the leases of the jobs after it.
-      const isLate = job !== jobs[0] && performance.now() - sent > this.leaseMs / 3;
+    }
+    let yieldAt = performance.now() + TICK_MS;
+    for (const attempt of attempts) {
+      const isLate = performance.now() - attempt.renewedAt > (attempt.leaseMs * 2) / 3 && attempts.size > 1;
       if (isLate || this.definition.stopRequested || this.#isClosed) this.#finish(attempt, RETURNED);
-      else void this.#run(attempt);
+      if (!attempt.result) void this.#run(attempt);
+      // Handlers that compute must leave time for renewals, even if they first await something that is ready.
+      await new Promise((resolve) => process.nextTick(resolve));
+      if (performance.now() >= yieldAt) {
+        await sleep(5);
+        yieldAt = performance.now() + TICK_MS;
+      }
     }
   }
 
   async #run(attempt: Attempt): Promise<void> {
     attempt.timeoutAt = performance.now() + this.definition.timeoutMs;
-    this.#running++;
+    this.#running.add(attempt);
     const result = await attempt.run(this.definition.handler);
-    this.#running--;
+    this.#running.delete(attempt);
     if (this.#finish(attempt, result) && OUTCOMES[result.action] === "failed") {
       this.definition.warn(`${attempt.title} failed: ${result.error}`);
     }
@@ -162,12 +187,11 @@ export class Worker {
     return true;
   }
 
-  #cancel(attempt: Attempt, result: Result): void {
+  /** The worker keeps the job until its handler returns, but for at most `keepMs`. */
+  #cancel(attempt: Attempt, result: Result, keepMs = 0): void {
     if (!this.#finish(attempt, result)) return;
+    attempt.settleAt = performance.now() + keepMs;
     this.definition.warn(`cancelled ${attempt.title}: ${result.error}`);
-    if (this.#running >= 2 * this.definition.concurrency && this.active.size === 0) {
-      this.definition.warn("no job can start until a cancelled handler returns");
-    }
     attempt.controller.abort(new Error(result.error));
   }
 
@@ -177,7 +201,9 @@ export class Worker {
     const now = performance.now();
     for (const attempt of this.held) {
       if (now >= attempt.timeoutAt) {
-        this.#cancel(attempt, failure(`Timeout: the handler took over ${this.definition.timeoutMs / 1000}s`));
+        // Later jobs of a key should not overtake a handler that is still running.
+        const keepMs = attempt.fields.key ? attempt.leaseMs : 0;
+        this.#cancel(attempt, failure(`Timeout: the handler took over ${this.definition.timeoutMs / 1000}s`), keepMs);
       } else if (now >= attempt.renewedAt + attempt.leaseMs) {
         this.#cancel(attempt, failure("LeaseLost: the worker could not renew the lease in time"));
       }
@@ -186,17 +212,29 @@ export class Worker {
 
   async #renew(): Promise<void> {
     await sleep(TICK_MS);
-    const sent = performance.now();
+    const now = performance.now();
     const attempts = [...this.held];
-    if (attempts.every((attempt) => sent < attempt.renewedAt + attempt.leaseMs / 3)) return;
+    if (attempts.every((attempt) => now < attempt.renewedAt + Math.min(RENEW_MS, attempt.leaseMs / 3))) return;
+    for (const lost of await this.#extend(attempts)) {
+      this.#cancel(lost, failure("LeaseLost: the server has taken the job back"));
+    }
+  }
+
+  /** Renews leases, and returns the attempts that have lost theirs. */
+  async #extend(attempts: Attempt[]): Promise<Attempt[]> {
+    const sent = performance.now();
+    const commands: Command[] = [this.#xsettle(["RENEW"], attempts), ["XINFO", "POLICY", ...this.#group]];
+    // A silent node must leave time to try another.
+    const silenceMs = Math.min(SILENCE_MS, Math.max(1000, this.leaseMs / 3));
+    const [reply, policy] = await this.definition.stream.connection.send(commands, silenceMs);
+    const lost = attempts.filter((_, index) => !isAccepted(reply, index));
     // An operator may have changed the lease.
-    const [reply, policy] = await this.#send(this.#xsettle(["RENEW"], attempts), ["XINFO", "POLICY", ...this.#group]);
     const { ackwait, consumerttl } = asMap<Record<string, number>>(policy);
-    for (const [index, attempt] of attempts.entries()) {
-      if (!isAccepted(reply, index)) this.#cancel(attempt, failure("LeaseLost: the server has taken the job back"));
+    for (const attempt of attempts) {
       attempt.renewedAt = sent;
       attempt.leaseMs = Math.min(ackwait || this.leaseMs, consumerttl || Infinity);
     }
+    return lost;
   }
 
   async #settle(): Promise<void> {
@@ -211,7 +249,7 @@ export class Worker {
         commits.push(attempt);
         transactions.push(["MULTI"], this.#xsettle(["GUARD", "DONE"], [attempt]), ...attempt.writes, ["EXEC"]);
         size += attempt.writtenBytes;
-      } else if (attempt.result) {
+      } else if (attempt.result && !(this.#running.has(attempt) && performance.now() < attempt.settleAt)) {
         if (!plain.has(attempt.result)) plain.set(attempt.result, []);
         plain.get(attempt.result)?.push(attempt);
       }
@@ -235,7 +273,7 @@ export class Worker {
     this.definition.warn(`cannot commit the writes of ${attempt.title}: ${refusal.message}`);
     // A full server is not the job's fault. Either result is stale if an earlier try has committed.
     const error = `CommitFailed: ${refusal.message}`;
-    attempt.result = error.includes(" OOM ") ? { action: "SILENT", error, delayMs: OOM_DELAY_MS } : failure(error);
+    attempt.result = refusal.code === "OOM" ? { action: "SILENT", error, delayMs: OOM_DELAY_MS } : failure(error);
   }
 
   #release(attempt: Attempt, result: Result, wasAccepted: boolean): void {

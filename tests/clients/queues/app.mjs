@@ -28,6 +28,8 @@ async function handle(job) {
   if (data.sleep && attempt === 1 && !error) {
     await sleep(data.sleep * 1000, null, data.deaf ? {} : { signal: job.signal }).catch(() => emit({ event: "cancelled" }));
   }
+  if (data.deaf) emit({ event: "end" });
+  if (await data.block) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, data.block * 1000);
   conclude(job);
 }
 

@@ -52,6 +52,7 @@ def handle(job):
     seconds = begin(job)
     if job.data.get("deaf"):
         time.sleep(seconds)
+        emit(event="end")
     elif job.cancelled.wait(seconds):
         emit(event="cancelled")
     conclude(job)

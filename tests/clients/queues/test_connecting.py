@@ -5,6 +5,7 @@ import select
 import socket
 import socketserver
 import threading
+import time
 
 import pytest
 import trustme
@@ -16,13 +17,17 @@ pytestmark = once_per_package
 
 
 @contextlib.contextmanager
-def lossy_proxy(port, markers):
-    """Closes the connection instead of replying to the first request with each marker, and removes the marker."""
+def lossy_proxy(port, markers, delivery_seconds=0):
+    """Closes the connection instead of replying to the first request with each marker, and removes the marker.
+
+    Replies with jobs are delayed by `delivery_seconds`.
+    """
 
     class Relay(socketserver.BaseRequestHandler):
         def handle(self):
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as server:
                 while data := (source := select.select([self.request, server], [], [])[0][0]).recv(1 << 20):
+                    time.sleep(delivery_seconds if b"\nreceipt\r" in data else 0)
                     (server if source is self.request else self.request).sendall(data)
                     if source is self.request and (marker := next((one for one in markers if one in data), None)):
                         markers.remove(marker)
@@ -47,6 +52,12 @@ def test_lost_replies_cost_no_attempt_and_repeat_no_write(app, cluster, db):
         assert app.worker("--drain", url=url, options={"attempts": 1}).summary() == {"done": 1}
     assert not markers
     assert (db("GET", f"{app.name}:count"), db("XSCHEDULE", "LEN", app.name)) == ("1", 1)
+
+
+def test_a_job_that_arrives_late_runs_if_it_is_still_ours(app, cluster, queue):
+    queue.add({})
+    with lossy_proxy(cluster.port(1) + PLAIN, [], delivery_seconds=1.5) as url:
+        assert app.worker("--drain", url=url, options={"lease": "2s"}).summary()["done"] == 1
 
 
 def test_a_write_to_another_slot_fails_only_its_job(app, cluster):

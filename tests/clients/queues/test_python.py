@@ -2,10 +2,13 @@
 
 import asyncio
 import multiprocessing
+import os
+import pickle
+import signal
 from datetime import timedelta
 
 import pytest
-from weir_queue import AsyncQueue, Counts, Queue, Summary, run
+from weir_queue import AsyncQueue, Counts, Queue, RetryAfter, Summary, run
 
 
 @pytest.mark.filterwarnings("ignore:.*fork")
@@ -60,3 +63,35 @@ def test_a_stream_that_has_other_readers_keeps_its_history(db, queue, caplog):
     queue.add(1)
     assert db("XLEN", queue.name) == 2
     assert "finished jobs are kept" in caplog.text
+
+
+def test_a_signal_stops_all_runs_and_forked_children_do_not_inherit_that(url, queue):
+    async def main():
+        async with AsyncQueue(url, queue.name) as first, AsyncQueue(url, f"{queue.name}:2") as second:
+            both = asyncio.Barrier(2)
+
+            async def handle(job):
+                await both.wait()
+                if (child := os.fork()) == 0:
+                    os._exit(signal.getsignal(signal.SIGTERM) != signal.SIG_DFL)
+                status = os.waitpid(child, 0)[1]  # noqa: ASYNC222
+                if job.data == first.name:
+                    signal.raise_signal(signal.SIGTERM)
+                assert status == 0
+
+            for each in (first, second):
+                each.worker(handle)
+                await each.add(each.name)
+            return await asyncio.wait_for(asyncio.gather(first.run(), second.run()), 60)
+
+    assert asyncio.run(main()) == [Summary(done=1)] * 2
+
+
+def test_retry_after_survives_pickling_and_exception_groups(queue):
+    @queue.worker(attempts=1)
+    def handle(job):
+        if not job.last_error:
+            raise ExceptionGroup("tasks", [pickle.loads(pickle.dumps(RetryAfter("1ms", "busy")))])
+
+    queue.add(1)
+    assert queue.run(drain=True) == Summary(done=1, returned=1)

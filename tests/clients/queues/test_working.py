@@ -1,8 +1,10 @@
 """Handlers, their failures, leases and shutdowns, in each library."""
 
 import signal
+import time
 
 import pytest
+import redis
 from programs import entries, once_per_package, until
 from weir_queue import Counts, NewJob
 
@@ -65,6 +67,7 @@ def test_a_shutdown_finishes_running_jobs_and_returns_the_rest(app, queue):
     worker.wait_for("start", 2)
     worker.process.terminate()
     until(lambda: queue.counts() == Counts(2, 1, 0, 0, 0))
+    time.sleep(0.3)  # Signals in quick succession count as one.
     worker.process.send_signal(signal.SIGINT)
     assert worker.summary() == {"done": 1, "returned": 1}
     assert queue.counts() == Counts(2, 0, 1, 0, 0)
@@ -94,3 +97,45 @@ def test_a_start_keeps_and_reports_an_operators_changes(app, db):
 def test_bad_options_change_nothing(app, db, options, message):
     assert message in app.worker(options=options).finish(status=1).log
     assert db("EXISTS", app.name) == 0
+
+
+@once_per_package
+def test_a_key_waits_for_a_handler_that_outlives_its_timeout(app, queue):
+    queue.add_many([NewJob({"sleep": 1, "deaf": True}, key="k"), NewJob({}, key="k")])
+    worker = app.drain(timeout="200ms", attempts=1)
+    worker.events("start")
+    assert [event.get("event") for event in worker.seen[:3]] == ["start", "end", "start"]
+
+
+@pytest.mark.parametrize("language", ["typescript"])
+def test_handlers_that_each_block_briefly_keep_their_leases(app, queue):
+    queue.add_many(NewJob({"block": 0.2}) for _ in range(20))
+    assert app.drain(lease="3s", concurrency=20, attempts=1).summary()["done"] == 20
+
+
+@once_per_package
+def test_removing_names_removes_the_filter(app, queue):
+    app.drain(group="g", names=["a"])
+    assert "changed FILTER" in app.drain(group="g").log
+    queue.add({}, name="b")
+    assert app.drain(group="g").summary() == {"done": 1}
+
+
+@once_per_package
+def test_a_changed_program_can_drain_a_full_server(app, queue, cluster):
+    def set_limit(value):
+        for node in cluster.running.values():
+            redis.Redis(port=node.port).config_set("maxmemory", value)
+
+    app.drain()
+    producer, limit = app.producer(), redis.Redis(port=cluster.port(1)).config_get("maxmemory")["maxmemory"]
+    producer.call("schedule", "daily", {}, every="1d")
+    queue.add({})
+    try:
+        set_limit(1)
+        until(lambda: "OOM" in producer.reply("add", {}, delay="1d").get("error", ""))
+        producer.call("schedule", "daily", {}, every="1d")
+        assert app.drain(rate="5/1s").summary() == {"done": 1}
+    finally:
+        set_limit(limit)
+        until(lambda: "error" not in producer.reply("add", {}))

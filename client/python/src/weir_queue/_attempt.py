@@ -1,6 +1,7 @@
 """A job that a worker holds, and the result that it reports."""
 
 import math
+import os
 import traceback
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
@@ -8,6 +9,7 @@ from typing import Any, Literal, NamedTuple
 from ._connection import Command
 from ._job import Fatal, Job, RetryAfter
 
+PACKAGE = os.path.dirname(__file__) + os.sep
 ERROR_BYTES_MAX = 1024
 HEADLINE_BYTES_MAX = 300
 
@@ -35,6 +37,8 @@ class Attempt:
     """When the last request that started or renewed the lease was sent."""
     timeout_at: float = math.inf
     result: Result | None = None
+    settle_at: float = 0
+    """Until then, the result of a cancelled attempt waits for its handler to return."""
 
     def has_commit(self) -> bool:
         return self.result == DONE and bool(self.job._writes)
@@ -43,6 +47,9 @@ class Attempt:
 def result_of(error: BaseException | None) -> Result:
     if error is None:
         return DONE
+    # A TaskGroup wraps the errors of its tasks. The first one has cancelled the others.
+    if isinstance(error, BaseExceptionGroup):
+        return result_of(error.exceptions[0])
     if isinstance(error, RetryAfter):
         return Result("SILENT", describe(error), error.delay_ms)
     return Result("FATAL" if isinstance(error, Fatal) else "FAIL", describe(error))
@@ -56,8 +63,7 @@ def describe(error: BaseException) -> str:
         lines.append(clip(f"Caused by {type(error.__cause__).__name__}: {details.__cause__}", HEADLINE_BYTES_MAX // 2))
     lines.append("Traceback (most recent call last):")
     frames: list[str] = []
-    # The outermost frame is the library's.
-    for frame in reversed(details.stack[1:]):
+    for frame in reversed([frame for frame in details.stack if not frame.filename.startswith(PACKAGE)]):
         entry = clip(f'  File "{frame.filename}", line {frame.lineno}, in {frame.name}\n    {frame.line}', 300)
         if len("\n".join([*lines, entry, *frames]).encode()) > ERROR_BYTES_MAX:
             break

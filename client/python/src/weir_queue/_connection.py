@@ -54,7 +54,7 @@ class Connection:
                     raise
                 backoff.wait(error)
 
-    def send(self, commands: Sequence[Command]) -> list[Any]:
+    def send(self, commands: Sequence[Command], seconds: float = SOCKET_SECONDS) -> list[Any]:
         """Tries a pipeline once, and follows redirects. Permanent errors are returned among the replies."""
         if self.pid != os.getpid():
             self.pid, self.lock, self.idle = os.getpid(), threading.Lock(), []
@@ -63,7 +63,7 @@ class Connection:
         try:
             address = self.target or self._locate(address)
             for _ in range(REDIRECTS_MAX):
-                replies = self._exchange(address, commands)
+                replies = self._exchange(address, commands, seconds)
                 if not (moved := self._redirect(replies)):
                     self.target = address
                     return replies
@@ -114,16 +114,18 @@ class Connection:
             nodes = {(text(node[0] or b"") or address[0], node[1]) for each in ranges for node in each[2:]}
             self.discovered = sorted(nodes - set(self.url.seeds))
 
-    def _exchange(self, address: Address, commands: Sequence[Command], is_sentinel: bool = False) -> list[Any]:
+    def _exchange(
+        self, address: Address, commands: Sequence[Command], seconds: float = SOCKET_SECONDS, is_sentinel: bool = False
+    ) -> list[Any]:
         with self.lock:
             socket = self.idle.pop() if self.idle else None
         if socket is None or (socket.host, socket.port) != address:
             socket = self._open(address, is_sentinel)
         socket.send_packed_command(socket.pack_commands(commands))
-        replies = []
+        replies, limit = [], {} if seconds == SOCKET_SECONDS else {"timeout": seconds}
         for _ in commands:
             try:
-                replies.append(socket.read_response())
+                replies.append(socket.read_response(**limit))
             except redis.ResponseError as error:
                 replies.append(server_error(error))
         with self.lock:

@@ -14,5 +14,6 @@ class ServerError(QueueError):
 
     @property
     def code(self) -> str:
-        """The first word of the reply, such as `OOM` or `NOPERM`."""
-        return str(self).partition(" ")[0]
+        """The cause, such as `OOM` or `NOPERM`."""
+        is_full = str(self).startswith("EXECABORT Transaction discarded because of: OOM")
+        return "OOM" if is_full else str(self).partition(" ")[0]

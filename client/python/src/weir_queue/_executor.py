@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import cast
 
 from ._attempt import Attempt
+from ._job import RetryAfter
 from ._options import Definition
 from ._tracing import handler_span
 
@@ -93,8 +94,8 @@ class Executor:
 
     def _begin(self, attempt: Attempt) -> contextlib.AbstractContextManager[object]:
         job = attempt.job
-        if job.cancelled.is_set():
-            raise asyncio.CancelledError
+        if job.cancelled.is_set() or self.definition.stop_requested:
+            raise RetryAfter("0s", "the worker stopped before the job began")
         attempt.timeout_at = time.monotonic() + self.definition.timeout
         job._decode()
         return handler_span(self.definition.stream.name, job.id, job.fields)

@@ -1,11 +1,13 @@
 """What a handler receives and raises."""
 
+import contextlib
 import json
 import threading
 from typing import Any, Generic, TypeVar, Unpack, cast
 
 from ._connection import Argument, Command, as_map, text
 from ._entry import BYTES_MAX, JobOptions, T, encode_job, size_of
+from ._errors import QueueError
 from ._stream import Stream
 from ._units import Duration, milliseconds
 
@@ -24,8 +26,12 @@ class RetryAfter(Exception):
     """Raise this in a handler to run the job again after a delay. It spends no attempt, and the job keeps its key."""
 
     def __init__(self, delay: Duration, reason: str = "") -> None:
-        super().__init__(reason or delay)
+        super().__init__(delay, reason)
         self.delay_ms = milliseconds("the delay of RetryAfter", delay)
+
+    def __str__(self) -> str:
+        delay, reason = self.args
+        return str(reason or delay)
 
 
 class Destination(Generic[T]):
@@ -73,7 +79,9 @@ class Job(Generic[T]):
         target = queue._stream
         if target.connection.url != self._stream.connection.url:
             raise ValueError("job.add needs a queue with the same URL; otherwise use queue.add with an id")
-        target.prepare()
+        # The commit reports such an error, and does not blame the job for an outage or a full server.
+        with contextlib.suppress(QueueError):
+            target.prepare()
         self._attach(encode_job(target.name, data, options, in_commit=True).command)
 
     def _attach(self, command: Command) -> None:

@@ -1,7 +1,7 @@
 """The public queue classes."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, Self, TypeVar, Unpack, overload
 
 from ._entry import Addition, JobOptions, NewJob, ScheduleOptions, T, encode_job, encode_schedule
@@ -135,11 +135,16 @@ class AsyncQueue(BaseQueue[T]):
         """See `Queue.counts`."""
         return await in_thread(self._stream.counts, group, self._stream.seconds)
 
-    async def run(self, **options: Unpack[RunOptions]) -> Summary:
+    def run(self, **options: Unpack[RunOptions]) -> Coroutine[Any, Any, Summary]:
         """See `Queue.run`. Async handlers run on the current loop. Cancelling the call shuts down gracefully."""
+        # The runner exists before its task starts, so it cannot miss an early `stop`.
         runner = Runner(self._definitions, options)
-        await in_thread(runner.prepare)
-        return await runner.run()
+
+        async def prepare_and_run() -> Summary:
+            await in_thread(runner.prepare)
+            return await runner.run()
+
+        return prepare_and_run()
 
     async def __aenter__(self) -> Self:
         return self

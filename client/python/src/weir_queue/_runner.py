@@ -2,21 +2,22 @@
 
 import asyncio
 import contextlib
-import signal
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import TypedDict
 
-from ._connection import WARN_EVERY_SECONDS, log
+from ._connection import SOCKET_SECONDS, WARN_EVERY_SECONDS, log
 from ._errors import UnavailableError
 from ._options import Definition
+from ._signals import listening
 from ._threads import in_thread
 from ._units import Duration, check_names, milliseconds
 from ._worker import TICK_SECONDS, Summary, Worker
 
-FLUSH_SECONDS = 4
+FLUSH_SECONDS = SOCKET_SECONDS + 3
+REPEATED_SIGNAL_SECONDS = 0.25
 
 
 class RunOptions(TypedDict, total=False):
@@ -38,6 +39,10 @@ class Runner:
         self.leases: list[float] = []
         self.workers: list[Worker] = []
         self.report_at = time.monotonic() + WARN_EVERY_SECONDS
+        self.first_signal_at: float | None = None
+        for title, count in Counter(definition.title for definition in definitions).items():
+            if count > 1:
+                log.warning("%s: %d handlers have this queue and group, and each job goes to only one", title, count)
         for definition in definitions:
             definition.stop_requested = False
 
@@ -47,7 +52,8 @@ class Runner:
 
     async def run(self) -> Summary:
         self.workers = [Worker(*pair) for pair in zip(self.definitions, self.leases, strict=True)]
-        with self._signals():
+        has_signals = self.options.get("signals", True) and threading.current_thread() is threading.main_thread()
+        with listening(self._on_signal) if has_signals else contextlib.nullcontext():
             try:
                 for worker in self.workers:
                     worker.start()
@@ -79,7 +85,7 @@ class Runner:
                 return False
             if counts.waiting or counts.running or counts.retrying:
                 if time.monotonic() >= self.report_at:
-                    log.warning("%s: still draining: %s", definition.title, counts)
+                    log.warning("%s: still draining: %s; `weir keys` shows why jobs wait", definition.title, counts)
                     self.report_at = time.monotonic() + WARN_EVERY_SECONDS
                 return False
         return tokens == [worker.token for worker in self.workers]
@@ -105,15 +111,9 @@ class Runner:
         for worker in self.workers:
             worker.close()
 
-    @contextlib.contextmanager
-    def _signals(self) -> Iterator[None]:
-        def on_signal(*_: object) -> None:
-            if self._is_stopping():
-                self.grace = 0
-            self._stop()
-
-        with contextlib.ExitStack() as restore:
-            if self.options.get("signals", True) and threading.current_thread() is threading.main_thread():
-                for number in (signal.SIGINT, signal.SIGTERM):
-                    restore.callback(signal.signal, number, signal.signal(number, on_signal))
-            yield
+    def _on_signal(self) -> None:
+        # A launcher may forward a signal that the terminal has already sent to the whole process group.
+        self.first_signal_at = self.first_signal_at or time.monotonic()
+        if time.monotonic() - self.first_signal_at > REPEATED_SIGNAL_SECONDS:
+            self.grace = 0
+        self._stop()

@@ -15,6 +15,7 @@ from ._url import parse_url
 
 SETUP = resources.files(__package__).joinpath("setup.lua").read_bytes()
 BATCH_JOBS_MAX = 1000
+TIMERS_MAX = 10_000
 
 
 @dataclass(frozen=True)
@@ -39,6 +40,7 @@ class Stream:
         self.connection = Connection(parse_url(url), self.name)
         self.seconds = milliseconds("timeout", timeout, least=1) / 1000
         self.is_prepared = False
+        self.groups: dict[str, Mapping[str, list[str]]] = {}
 
     def call(self, *commands: Command) -> list[Any]:
         return self.connection.call(commands, self.seconds)
@@ -49,7 +51,19 @@ class Stream:
 
     def prepare_group(self, group: str, policy: Mapping[str, list[str]]) -> float:
         """Creates or updates a group, and returns its lease in seconds."""
-        return self._set_up(f"{self.name}/{group}", group, json.dumps(policy))
+        self.groups[group] = policy
+        arguments = f"{self.name}/{group}", group, json.dumps(policy)
+        try:
+            return self._set_up(*arguments)
+        except ServerError as error:
+            if error.code != "OOM":
+                raise
+            return self._set_up(*arguments, "defer")
+
+    def restore_groups(self) -> None:
+        """Recreates all groups at once, so that a busy one misses no job."""
+        for group, policy in list(self.groups.items()):
+            self.prepare_group(group, policy)
 
     def _set_up(self, title: str, *arguments: str) -> float:
         # The second command makes this a transaction. For a user without MULTI, commits would run unguarded.
@@ -82,7 +96,15 @@ class Stream:
 
     def schedule(self, command: Command) -> None:
         self.prepare()
-        self.call(command)
+        try:
+            self.call(command)
+        except ServerError as error:
+            # A program that declares its schedules at each start must be able to drain a full server.
+            timers = self.call(["XSCHEDULE", "LIST", self.name, "COUNT", TIMERS_MAX])[0] if error.code == "OOM" else []
+            token = command[3]
+            if not any(text(timer[0]) == token for timer in timers):
+                raise
+            log.warning("%s: keeping %r unchanged: %s", self.name, token, error)
 
     def cancel(self, kind: str, timer_id: str | int) -> bool:
         return bool(self.call(["XSCHEDULE", "CANCEL", self.name, f"{kind}:{label('id', timer_id)}"])[0])

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._attempt import DONE, RETURNED, Attempt, Result, result_of
-from ._connection import Backoff, Command, as_map, checked, log
+from ._connection import SOCKET_SECONDS, Backoff, Command, as_map, checked, log
 from ._entry import BYTES_MAX
 from ._errors import QueueError, ServerError, UnavailableError
 from ._executor import Executor
@@ -21,6 +21,9 @@ from ._options import Definition
 
 TICK_SECONDS = 0.05
 BLOCK_SECONDS = 1.0
+# Frequent renewals notice a lost lease early, and survive an operator who shortens it.
+RENEW_SECONDS = 1.0
+CLEANUP_SECONDS = 2.0
 PIPELINE_COMMANDS_MAX = 1000
 OOM_DELAY_MS = 5000
 OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "returned"}
@@ -48,6 +51,7 @@ class Worker:
         self.is_in_doubt = False
         """Whether a lost reply may have delivered jobs under the token."""
         self.is_taking = True
+        self.count_max = definition.concurrency
         self.failure: Exception | None = None
         self.outcomes: Counter[str] = Counter()
         self.has_room, self.has_results, self.closed = threading.Event(), threading.Event(), threading.Event()
@@ -66,8 +70,10 @@ class Worker:
             threading.Thread(target=self._repeat, args=[step], name=f"weir{step.__name__}", daemon=True).start()
 
     def return_jobs(self) -> None:
+        result = Result("SILENT", "Shutdown: the worker stopped before the job was finished")
         for attempt in self._held():
-            self._cancel(attempt, Result("SILENT", "Shutdown: the worker stopped before the job was finished"))
+            attempt.settle_at = 0
+            self._cancel(attempt, result, CLEANUP_SECONDS)
 
     def close(self) -> None:
         self.closed.set()
@@ -108,7 +114,9 @@ class Worker:
             self.closed.wait()
             return
         self.has_room.clear()
-        if (count := self._free_slots()) <= 0:
+        if (count := min(self._free_slots(), self.count_max)) <= 0:
+            if self.running and not self.held:
+                raise UnavailableError(f"{self.definition.title}: no job can start until a cancelled handler returns")
             self.has_room.wait(TICK_SECONDS)
             return
         block_ms = 1 if is_stopping else max(1, int(1000 * min(BLOCK_SECONDS, self.lease / 4)))
@@ -120,18 +128,21 @@ class Worker:
             if not is_removal(reply):
                 raise reply
             log.warning("%s: setting the group up again after: %s", self.definition.title, reply)
-            self.lease = self.stream.prepare_group(self.definition.group, self.definition.policy)
+            self.stream.restore_groups()
         elif reply:
             self._accept([as_map(job) for job in reply], sent)
 
     def _accept(self, jobs: list[dict[str, Any]], sent: float) -> None:
         self.lease = jobs[0]["lease"] / 1000
-        if time.monotonic() - sent > self.lease * 2 / 3:
-            # Others may have these jobs by now. Repeating the token returns those that are still ours.
-            self.is_in_doubt = True
-            raise UnavailableError(f"jobs arrived too late for their lease of {self.lease:g}s")
-        self.token = secrets.token_hex(8)
         attempts = [Attempt(Job(self.stream, job), job["receipt"], self.lease, sent) for job in jobs]
+        if time.monotonic() - sent > self.lease / 2:
+            # Others may have these jobs by now. A slow link also needs smaller replies.
+            self.is_in_doubt, self.count_max = True, (len(jobs) + 1) // 2
+            lost = self._extend(attempts)
+            self.is_in_doubt, attempts = False, [attempt for attempt in attempts if attempt not in lost]
+        else:
+            self.count_max += 1
+        self.token = secrets.token_hex(8)
         with self.lock:
             self.held.update(attempts)
             self.active.update(attempts)
@@ -148,23 +159,22 @@ class Worker:
         if self._finish(attempt, result) and result.action in ("FAIL", "FATAL"):
             log.warning("%s: %r failed", self.definition.title, attempt.job, exc_info=error)
 
-    def _finish(self, attempt: Attempt, result: Result) -> bool:
+    def _finish(self, attempt: Attempt, result: Result, settle_at: float = 0) -> bool:
         """The first result wins, so a handler that returns early because it was cancelled does not finish its job."""
         with self.lock:
             if attempt.result:
                 return False
-            attempt.job._is_over, attempt.result = True, result
+            attempt.job._is_over, attempt.settle_at, attempt.result = True, settle_at, result
             if not attempt.has_commit():
                 self.active.discard(attempt)
         self.has_results.set()
         self.has_room.set()
         return True
 
-    def _cancel(self, attempt: Attempt, result: Result) -> None:
-        if self._finish(attempt, result):
+    def _cancel(self, attempt: Attempt, result: Result, seconds: float = 0) -> None:
+        """The worker keeps the job until its handler returns, but for at most `seconds`."""
+        if self._finish(attempt, result, time.monotonic() + seconds):
             log.warning("%s: cancelled %r: %s", self.definition.title, attempt.job, result.error)
-            if len(self.running) >= 2 * self.definition.concurrency and not self.active:
-                log.error("%s: no job can start until a cancelled handler returns", self.definition.title)
             self.executor.cancel(attempt)
 
     def _watch(self) -> None:
@@ -172,23 +182,30 @@ class Worker:
         now = time.monotonic()
         for attempt in self._held():
             if now >= attempt.timeout_at:
-                self._cancel(attempt, Result("FAIL", f"Timeout: the handler took over {self.definition.timeout:g}s"))
+                # Later jobs of a key should not overtake a handler that is still running.
+                result = Result("FAIL", f"Timeout: the handler took over {self.definition.timeout:g}s")
+                self._cancel(attempt, result, attempt.lease if attempt.job.key else 0)
             elif now >= attempt.renewed_at + attempt.lease:
                 self._cancel(attempt, Result("FAIL", "LeaseLost: the worker could not renew the lease in time"))
 
     def _renew(self) -> None:
         self.closed.wait(TICK_SECONDS)
-        sent, attempts = time.monotonic(), self._held()
-        if all(sent < attempt.renewed_at + attempt.lease / 3 for attempt in attempts):
-            return
-        # An operator may have changed the lease.
-        replies = self.stream.connection.send([self._xsettle(["RENEW"], attempts), ["XINFO", "POLICY", *self.group]])
-        policy = as_map(replies[1]) if isinstance(replies[1], list) else {}
-        lease = min((policy[name] / 1000 for name in ("ackwait", "consumerttl") if policy.get(name)), default=self.lease)
-        for attempt, is_live in zip(attempts, accepted(replies[0], len(attempts)), strict=True):
-            attempt.renewed_at, attempt.lease = sent, lease
-            if not is_live:
+        now, attempts = time.monotonic(), self._held()
+        if any(now >= attempt.renewed_at + min(RENEW_SECONDS, attempt.lease / 3) for attempt in attempts):
+            for attempt in self._extend(attempts):
                 self._cancel(attempt, Result("FAIL", "LeaseLost: the server has taken the job back"))
+
+    def _extend(self, attempts: list[Attempt]) -> set[Attempt]:
+        """Renews leases, and returns the attempts that have lost theirs."""
+        sent, commands = time.monotonic(), [self._xsettle(["RENEW"], attempts), ["XINFO", "POLICY", *self.group]]
+        # A silent node must leave time to try another.
+        reply, info = self.stream.connection.send(commands, min(SOCKET_SECONDS, max(1, self.lease / 3)))
+        are_live, policy = accepted(reply, len(attempts)), as_map(info) if isinstance(info, list) else {}
+        # An operator may have changed the lease.
+        limits = [policy[name] / 1000 for name in ("ackwait", "consumerttl") if policy.get(name)]
+        for attempt in attempts:
+            attempt.renewed_at, attempt.lease = sent, min(limits, default=self.lease)
+        return {attempt for attempt, is_live in zip(attempts, are_live, strict=True) if not is_live}
 
     def _settle(self) -> None:
         self.has_results.clear()
@@ -197,7 +214,9 @@ class Worker:
         transactions: list[Command] = []
         size = 0
         for attempt in sorted(self._held(), key=lambda attempt: attempt.job.fence):
-            if attempt.result is None or len(plain) + len(transactions) >= PIPELINE_COMMANDS_MAX or size >= BYTES_MAX:
+            if len(plain) + len(transactions) >= PIPELINE_COMMANDS_MAX or size >= BYTES_MAX:
+                break
+            if attempt.result is None or (attempt in self.running and time.monotonic() < attempt.settle_at):
                 continue
             if attempt.has_commit():
                 commits.append(attempt)
@@ -206,7 +225,7 @@ class Worker:
             else:
                 plain.setdefault(attempt.result, []).append(attempt)
         if not plain and not commits:
-            self.has_results.wait(BLOCK_SECONDS)
+            self.has_results.wait(TICK_SECONDS)
             return
         settlements = [self._xsettle(result.arguments(), attempts) for result, attempts in plain.items()]
         replies = iter(self.stream.connection.send(settlements + transactions))
@@ -224,9 +243,8 @@ class Worker:
             return
         log.warning("%s: cannot commit the writes of %r: %r", self.definition.title, attempt.job, str(error))
         # A full server is not the job's fault. Either result is stale if an earlier try has committed.
-        is_full = "OOM" in str(error).split()
         reason = f"CommitFailed: {error}"
-        attempt.result = Result("SILENT", reason, OOM_DELAY_MS) if is_full else Result("FAIL", reason)
+        attempt.result = Result("SILENT", reason, OOM_DELAY_MS) if error.code == "OOM" else Result("FAIL", reason)
 
     def _release(self, attempt: Attempt, result: Result, is_accepted: bool) -> None:
         if not is_accepted and not attempt.job.cancelled.is_set():

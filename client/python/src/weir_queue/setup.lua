@@ -2,12 +2,13 @@
 --
 -- KEYS: the stream, its dead-letter stream, and a hash of the options that programs last asked for.
 -- ARGV: the group, and a JSON object that maps each option that the program sets to its XGROUP POLICY arguments.
+-- A third argument defers changes to an existing group, so that its workers can start above maxmemory.
 -- Returns the group's ACKWAIT and a list of warnings.
 --
--- An option is applied only when the program's value changes, so a restart keeps an operator's edit. A restart also
--- writes nothing, so that workers can start above maxmemory.
+-- An option is applied only when the program's value changes, so a restart keeps an operator's edit.
 local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
 local warnings = {}
+local CONSUMER_TTL_MS = 3600000
 
 -- Each row has an option, the library's default, and the server's value when it is not set.
 local OPTIONS = {
@@ -16,7 +17,7 @@ local OPTIONS = {
   { 'jitter', { '20' }, '0' },
   { 'maxdeliver', { '10' }, '0' },
   { 'deadletter', { dead_letters }, '' },
-  { 'consumerttl', { '3600000' }, '0' },
+  { 'consumerttl', { tostring(CONSUMER_TTL_MS) }, '0' },
   { 'keyfield', { 'key' }, '' },
   { 'priorityfield', { 'priority' }, '' },
   { 'perkey', { '1' }, '1' },
@@ -83,28 +84,38 @@ local function configure_group(group, given)
   local policy = as_map(redis.call('XINFO', 'POLICY', stream, group) or {})
   local lacks_lease = (policy.ackwait or 0) == 0
   local changes, records = {}, {}
+  local notes = {}
+  -- A lease cannot outlast its consumer.
+  if given.ackwait and tonumber(given.ackwait[1]) > CONSUMER_TTL_MS then given.consumerttl = given.ackwait end
   for _, option in ipairs(OPTIONS) do
     local name, default, unset = unpack(option)
     local words, field = given[name] or default, name .. ':' .. group
     local wanted, current = table.concat(words, ' '), current_value(policy, name) or unset
     local previous = not lacks_lease and redis.call('HGET', declared, field)
-    local is_news = not previous or (given[name] and previous ~= wanted)
+    -- A filter that is removed from the program must go, or the group would go on skipping jobs.
+    local is_given = given[name] or (name == 'filter' and previous)
+    local is_news = not previous or (is_given and previous ~= wanted)
     if is_news then records[field] = wanted end
-    if current ~= wanted and is_news and (given[name] or current == unset) then
+    if current ~= wanted and is_news and (is_given or current == unset) then
       table.insert(changes, name)
       for _, word in ipairs(words) do table.insert(changes, word) end
-      if not is_new then warn('changed %s from %q to %q', name:upper(), current, wanted) end
+      local hint = name == 'filter' and '; jobs that were skipped so far need XGROUP SETID' or ''
+      table.insert(notes, string.format('%s from %q to %q%s', name:upper(), current, wanted, hint))
     elseif current ~= wanted then
       local source = given[name] and "this program's" or 'the default'
       warn('keeping %s %q instead of %s %q; `weir policy` changes it', name:upper(), current, source, wanted)
     end
   end
-  if #changes > 0 then
-    local reply = redis.pcall('XGROUP', 'POLICY', stream, group, unpack(changes))
-    if reply.err and is_new then redis.call('XGROUP', 'DESTROY', stream, group) end
-    if reply.err then return reply end
+  local is_deferred = ARGV[3] and not lacks_lease
+  if not is_deferred then
+    local failure = #changes > 0 and redis.pcall('XGROUP', 'POLICY', stream, group, unpack(changes)).err
+    if failure and is_new then redis.call('XGROUP', 'DESTROY', stream, group) end
+    if failure then return redis.error_reply(failure) end
+    for field, value in pairs(records) do redis.call('HSET', declared, field, value) end
   end
-  for field, value in pairs(records) do redis.call('HSET', declared, field, value) end
+  for _, note in ipairs(is_new and {} or notes) do
+    warn(is_deferred and 'the server is full, so only a later start can change %s' or 'changed %s', note)
+  end
 
   local flow = as_map(redis.call('XINFO', 'FLOW', stream, group))
   if flow.paused == 1 then warn('the group is paused; `weir resume` resumes it') end
