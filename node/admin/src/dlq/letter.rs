@@ -13,6 +13,8 @@ const ERROR: &str = "dead-error";
 /// The reasons that the server gives. The Rust worker gives its error text instead.
 const SERVER_REASONS: [&str; 4] = ["ack-timeout", "nack", "fatal", "consumer-removed"];
 const SHORT_NAME_BYTES: usize = 256;
+/// The server cuts an error text to this length. Letters of clients can have longer ones.
+const ERROR_BYTES_MAX: usize = 1024;
 
 /// An entry of a dead-letter stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +50,26 @@ impl Letter {
     #[doc(hidden)]
     pub fn error(&self) -> Option<&Bytes> {
         self.fields.get(self.payload().len()).map(|(_, text)| text).filter(|text| !text.is_empty())
+    }
+
+    /// The error text, or else the reason.
+    #[doc(hidden)]
+    pub fn error_or_reason(&self) -> &[u8] {
+        self.error().unwrap_or(&self.reason)
+    }
+
+    /// The first line of that text that is not blank. Unlike a traceback, it is the same for failures of one kind.
+    #[doc(hidden)]
+    pub fn error_line(&self) -> &[u8] {
+        let text = self.error_or_reason().trim_ascii_start();
+        let length = text.iter().take(ERROR_BYTES_MAX).take_while(|byte| !b"\r\n".contains(byte)).count();
+        text[..length].trim_ascii_end()
+    }
+
+    /// The value of a field of the source entry. As on the server, the first one counts.
+    #[doc(hidden)]
+    pub fn value(&self, field: &[u8]) -> Option<&Bytes> {
+        self.payload().iter().find(|(name, _)| name == field).map(|(_, value)| value)
     }
 
     /// `None` unless the entry ends with the five fields. Earlier fields of the same names belong to the payload.

@@ -5,6 +5,7 @@
 
 pub(crate) mod connection;
 mod contents;
+mod key_fields;
 mod letter;
 mod policy;
 mod replay;
@@ -14,6 +15,8 @@ mod scan;
 pub use connection::{Command, Connection, UnexpectedReply};
 #[doc(hidden)]
 pub use contents::ContentFilter;
+#[doc(hidden)]
+pub use key_fields::KeyFields;
 pub use letter::{Entry, Letter, default_key, short_name};
 pub use policy::Policy;
 pub use replay::{Replay, purge};

@@ -124,7 +124,8 @@ impl Scan {
     }
 
     /// The same for entries of any kind.
-    pub(crate) async fn next_entries<C: Connection>(
+    #[doc(hidden)]
+    pub async fn next_entries<C: Connection>(
         &mut self,
         connection: &mut C,
         entries_max: u64,
