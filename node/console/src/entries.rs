@@ -2,20 +2,20 @@
 
 use crate::auth::Caller;
 use crate::error::ApiError;
-use crate::extract::{self, Params, entry_id};
+use crate::extract::{self, Params, entry_id, optional_id};
 use crate::link::{array, command, id, string};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header;
 use serde::{Deserialize, Serialize};
-use weir_admin::Name;
+use weir_admin::{Name, printable};
 use weir_resp::Value;
 use weir_stream::EntryId;
 
-const PAGE_MAX: usize = 200;
+pub(crate) const PAGE_MAX: usize = 200;
 /// A page ends early once this much was read for it, so that large entries cannot fill the node's memory.
-const PAGE_BYTES: usize = 8 << 20;
+pub(crate) const PAGE_BYTES: usize = 8 << 20;
 /// Entry sizes are unknown until they are read, so reads start with one entry and grow by this factor.
 const READ_GROWTH: usize = 4;
 const NAME_BYTES_MAX: usize = 256;
@@ -28,7 +28,7 @@ pub(crate) struct Detail {
 }
 
 pub(crate) const IN_PAGE: Detail = Detail { fields: 20, value_bytes: 512 };
-const ALONE: Detail = Detail { fields: 200, value_bytes: 32 * 1024 };
+pub(crate) const ALONE: Detail = Detail { fields: 200, value_bytes: 32 * 1024 };
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -84,6 +84,15 @@ impl Fields {
     }
 }
 
+/// An error for display. It keeps its lines and indentation, and other control characters are escaped.
+pub(crate) fn error_text(error: &[u8]) -> String {
+    let shown = &error[..error.len().min(ALONE.value_bytes)];
+    let line = |line: &[u8]| {
+        Vec::from_iter(line.trim_ascii_end().split(|byte| *byte == b'\t').map(printable)).join("\t")
+    };
+    Vec::from_iter(shown.trim_ascii().split(|byte| *byte == b'\n').map(line)).join("\n")
+}
+
 #[derive(Debug, PartialEq, Serialize)]
 struct Field {
     name: Name,
@@ -96,10 +105,9 @@ struct Field {
 
 pub(crate) async fn entries(caller: Caller, Params(range): Params<Range>) -> Result<Json<Page>, ApiError> {
     let count = extract::count(range.count, 25, PAGE_MAX)?;
-    let bound = |name, text: &Option<String>| text.as_deref().map(|text| entry_id(name, text)).transpose();
-    let only = bound("id", &range.id)?;
-    let min = only.or(bound("min", &range.min)?).unwrap_or(EntryId::MIN);
-    let max = only.or(bound("max", &range.max)?).unwrap_or(EntryId::MAX);
+    let only = optional_id("id", &range.id)?;
+    let min = only.or(optional_id("min", &range.min)?).unwrap_or(EntryId::MIN);
+    let max = only.or(optional_id("max", &range.max)?).unwrap_or(EntryId::MAX);
     let (name, mut next, end) =
         if range.oldest_first { ("XRANGE", Some(min), max) } else { ("XREVRANGE", Some(max), min) };
     let detail = if only.is_some() { ALONE } else { IN_PAGE };
@@ -123,7 +131,7 @@ pub(crate) async fn entries(caller: Caller, Params(range): Params<Range>) -> Res
     Ok(Json(Page { entries, next: next.map(|id| id.to_string()) }))
 }
 
-fn parts(row: &Value) -> Result<(EntryId, &[Value]), ApiError> {
+pub(crate) fn parts(row: &Value) -> Result<(EntryId, &[Value]), ApiError> {
     match array(row)? {
         [entry, fields] => Ok((id(entry)?, array(fields)?)),
         _ => Err(ApiError::unexpected_reply()),

@@ -37,6 +37,10 @@ pub(crate) fn entry_id(parameter: &str, text: &str) -> Result<EntryId, ApiError>
         .map_err(|_| ApiError::invalid(format!("`{parameter}` must be an entry ID, such as 1700000000000-0")))
 }
 
+pub(crate) fn optional_id(parameter: &str, text: &Option<String>) -> Result<Option<EntryId>, ApiError> {
+    text.as_deref().map(|text| entry_id(parameter, text)).transpose()
+}
+
 /// The size of a page.
 pub(crate) fn count(given: Option<usize>, default: usize, max: usize) -> Result<usize, ApiError> {
     match given.unwrap_or(default) {

@@ -3,7 +3,7 @@
 use crate::auth::Caller;
 use crate::error::ApiError;
 use crate::extract::{self, Params};
-use crate::link::{Link, array, command, number, string};
+use crate::link::{Link, array, command, field, number, string};
 use axum::Json;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -14,11 +14,13 @@ use weir_admin::repair::{Pending, PendingFilter};
 use weir_resp::Value;
 use weir_stream::{AGES_MS, EntryId};
 
-/// A consumer is stuck if it has held an entry for this long.
+/// A consumer is stuck if it has held an entry for this long, and for longer than the group's ACKWAIT.
 const STUCK_MS: u64 = AGES_MS[0];
 /// The number of such entries that are examined.
 const STUCK_SAMPLE: usize = 1000;
 const PAGE_MAX: usize = 1000;
+/// Only entries without an owner match this minimum of XPENDING.
+pub(crate) const UNOWNED_IDLE_MS: u64 = i64::MAX as u64;
 
 #[derive(Serialize)]
 pub(crate) struct Consumer {
@@ -36,7 +38,7 @@ pub(crate) async fn all_consumers(
     let parse = |row: &Value| match array(row)? {
         [_, name, _, pending, _, idle, ..] => {
             let (name, pending, idle_ms) = (Name::from(&string(name)?[..]), number(pending)?, number(idle)?);
-            Ok(Consumer { name, pending, idle_ms, stuck: pending > 0 && idle_ms >= STUCK_MS })
+            Ok(Consumer { name, pending, idle_ms, stuck: false })
         }
         _ => Err(ApiError::unexpected_reply()),
     };
@@ -62,17 +64,53 @@ pub(crate) async fn consumers(
     let count = extract::count(of.count, 100, PAGE_MAX)?;
     let mut link = caller.connect(of.db).await?;
     let mut consumers = all_consumers(&mut link, &of.key, &of.group).await?;
-    let old = PendingFilter { key: &of.key, group: &of.group, consumer: None, min_idle_ms: STUCK_MS };
+    let ack_wait_ms = ack_wait_ms(&caller, &mut link, &of).await?;
+    let stuck_after_ms = ack_wait_ms.max(STUCK_MS);
+    for consumer in &mut consumers {
+        // Under ACKWAIT, a consumer that is silent has a valid lease, or it would have lost its entries.
+        consumer.stuck = ack_wait_ms == 0 && consumer.pending > 0 && consumer.idle_ms >= STUCK_MS;
+    }
+    let old = PendingFilter { key: &of.key, group: &of.group, consumer: None, min_idle_ms: stuck_after_ms };
     let request = old.command(EntryId::MIN, EntryId::MAX, STUCK_SAMPLE).into_words();
     if caller.may(&request) {
-        let holders: BTreeSet<_> =
-            Pending::list(&link.call(&request).await?)?.into_iter().map(|row| row.consumer).collect();
+        let holders: BTreeSet<_> = Pending::list(&link.call(&request).await?)?
+            .into_iter()
+            .filter(|row| row.idle_ms.is_some())
+            .map(|row| row.consumer)
+            .collect();
         consumers.iter_mut().for_each(|consumer| consumer.stuck |= holders.contains(&consumer.name));
     }
     consumers.sort_by_key(|consumer| Reverse((consumer.stuck, consumer.pending)));
     let total = consumers.len();
+    let released = released(&caller, &mut link, &of).await?;
     consumers.truncate(count);
-    Ok(Json(json!({ "consumers": consumers, "total": total })))
+    Ok(Json(
+        json!({ "consumers": consumers, "total": total, "released": released, "stuck_after_ms": stuck_after_ms }),
+    ))
+}
+
+/// The number of pending entries that no consumer has, if the user may ask.
+async fn released(caller: &Caller, link: &mut Link, of: &ConsumersOf) -> Result<Option<u64>, ApiError> {
+    let request = command!["XPENDING", of.key, of.group];
+    if !caller.may(&request) {
+        return Ok(None);
+    }
+    let reply = link.call(&request).await?;
+    let [total, _, _, owners] = array(&reply)? else { return Err(ApiError::unexpected_reply()) };
+    let count = |owner: &Value| std::str::from_utf8(owner.items().get(1)?.bytes()?).ok()?.parse::<u64>().ok();
+    Ok(Some(number(total)?.saturating_sub(owners.items().iter().filter_map(count).sum())))
+}
+
+/// 0 if the group has no ACKWAIT, or the user may not read its policy.
+async fn ack_wait_ms(caller: &Caller, link: &mut Link, of: &ConsumersOf) -> Result<u64, ApiError> {
+    let request = command!["XINFO", "POLICY", of.key, of.group];
+    if !caller.may(&request) {
+        return Ok(0);
+    }
+    match link.call(&request).await {
+        Err(error) if error.kind.is_unsupported() => Ok(0),
+        reply => field(&reply?, "ackwait").map_or(Ok(0), number),
+    }
 }
 
 #[derive(Deserialize)]

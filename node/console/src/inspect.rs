@@ -1,4 +1,4 @@
-//! Settings, keys, doctor's findings, and the history of the charts.
+//! Settings, doctor's findings, and the history of the charts.
 
 use crate::auth::Caller;
 use crate::error::ApiError;
@@ -11,9 +11,8 @@ use http::header;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use weir_admin::Name;
-use weir_admin::repair::{Flow, KeyList, KeyQuery, POLICY, RETENTION, Settings};
+use weir_admin::repair::{POLICY, RETENTION, Settings};
 
-const KEYS_MAX: usize = 1000;
 /// The most streams that doctor inspects for one request.
 const INSPECTED_MAX: usize = 200;
 
@@ -41,33 +40,6 @@ pub(crate) async fn settings(caller: Caller, Params(of): Params<Subject>) -> Res
         |(it, value)| json!({ "name": it.name, "value": value, "form": it.placeholder(), "help": it.help }),
     );
     Ok(Json(json!({ "settings": Value::from_iter(rows) })))
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct KeysOf {
-    key: Option<Name>,
-    #[serde(default)]
-    db: u8,
-    group: Option<Name>,
-    /// One ordering key of the group.
-    value: Option<Name>,
-    count: Option<usize>,
-}
-
-pub(crate) async fn keys(caller: Caller, Params(of): Params<KeysOf>) -> Result<Json<Value>, ApiError> {
-    let (key, group) = (required("key", &of.key)?, required("group", &of.group)?);
-    let count = extract::count(of.count, 10, KEYS_MAX)? as u64;
-    let mut link = caller.connect(of.db).await?;
-    let flow = match link.call(&Flow::command(key, group).into_words()).await {
-        Err(error) if error.kind.is_unsupported() => Flow::default(),
-        reply => Flow::parse(&reply?)?,
-    };
-    let KeyList { keys, is_partial } = match flow.has_keys() {
-        false => KeyList::default(),
-        true => KeyQuery { stream: key, group, value: of.value.as_ref(), count }.run(&mut link).await?,
-    };
-    Ok(Json(json!({ "flow": flow, "keys": keys, "partial": is_partial })))
 }
 
 pub(crate) async fn findings(caller: Caller, Params(of): Params<Subject>) -> Result<Response, ApiError> {

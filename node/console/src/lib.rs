@@ -18,6 +18,9 @@ mod extract;
 mod groups;
 mod guard;
 mod inspect;
+mod jobs;
+mod keys;
+mod letters;
 mod link;
 mod listing;
 mod search;
@@ -52,9 +55,12 @@ impl Console {
             .route("/value", get(entries::value))
             .route("/policy", get(delivery::policy))
             .route("/timers", get(delivery::timers))
-            .route("/dead-letters", get(delivery::dead_letters))
+            .route("/dead-letters", get(letters::list::letters))
+            .route("/dead-letter-summary", get(letters::summary::summary))
+            .route("/jobs", get(jobs::list::jobs))
+            .route("/job", get(jobs::job))
             .route("/settings", get(inspect::settings))
-            .route("/keys", get(inspect::keys))
+            .route("/keys", get(keys::keys))
             .route("/findings", get(inspect::findings))
             .route("/history", get(inspect::history))
             .route("/search", get(search::search))

@@ -107,6 +107,12 @@ pub(crate) fn array(value: &Value) -> Result<&[Value], ApiError> {
     value.array().ok_or_else(ApiError::unexpected_reply)
 }
 
+/// A value of a map, which is a flat array in RESP2.
+pub(crate) fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
+    let pair = map.array()?.chunks_exact(2).find(|pair| pair[0].bytes().is_some_and(|it| it == name))?;
+    Some(&pair[1])
+}
+
 pub(crate) fn string(value: &Value) -> Result<&Bytes, ApiError> {
     value.bytes().ok_or_else(ApiError::unexpected_reply)
 }

@@ -3,7 +3,7 @@
 use crate::auth::Caller;
 use crate::entries::{Entry, Fields, IN_PAGE};
 use crate::error::ApiError;
-use crate::extract::{self, Params, entry_id};
+use crate::extract::{self, Params, optional_id};
 use axum::Json;
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
@@ -43,8 +43,7 @@ pub(crate) struct Part {
 pub(crate) async fn search(caller: Caller, Params(query): Params<Query>) -> Result<Json<Part>, ApiError> {
     let count = extract::count(query.count, 25, MATCHES_MAX)?;
     let wanted = vec![query.find.parse().map_err(ApiError::invalid)?];
-    let bound = |name: &str, id: &Option<String>| id.as_deref().map(|id| entry_id(name, id)).transpose();
-    let range = (bound("min", &query.min)?, bound("max", &query.max)?);
+    let range = (optional_id("min", &query.min)?, optional_id("max", &query.max)?);
     if matches!(range, (Some(min), Some(max)) if min > max) {
         return Err(ApiError::invalid("the start of the range is after its end; swap them"));
     }

@@ -3,6 +3,7 @@
 mod access;
 mod actions;
 mod delivery;
+mod jobs;
 mod reading;
 mod repairs;
 mod system;

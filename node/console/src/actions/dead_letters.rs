@@ -3,7 +3,7 @@
 use super::{Reply, done_with_warnings, grouped, preview, preview_without_effect};
 use crate::auth::Caller;
 use crate::error::ApiError;
-use crate::extract::{Body, entry_id};
+use crate::extract::{Body, entry_id, optional_id};
 use crate::link::{Argument, Link, command};
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
@@ -29,6 +29,8 @@ pub(crate) struct Selection {
     group: Option<Name>,
     ordering_key: Option<Name>,
     error: Option<Name>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error_line: Option<Name>,
     min_id: Option<String>,
     max_id: Option<String>,
     /// Lets a replay append to a stream that has other groups.
@@ -53,18 +55,18 @@ impl Pass {
                 "`ids` lists at most {LISTED_MAX} IDs; select by `max_id`"
             )));
         }
-        let bound = |name, id: &Option<String>| id.as_deref().map(|id| entry_id(name, id)).transpose();
         let filter = Filter {
             ids: of.ids.as_ref().map(|ids| ids.iter().map(|id| entry_id("ids", id)).collect()).transpose()?,
-            first: bound("min_id", &of.min_id)?,
-            last: bound("max_id", &of.max_id)?,
+            first: optional_id("min_id", &of.min_id)?,
+            last: optional_id("max_id", &of.max_id)?,
             stream: of.stream.as_ref().map(Argument::to_bytes),
             group: of.group.as_ref().map(Argument::to_bytes),
         };
         let contents = ContentFilter::new(
             of.ordering_key.as_ref().map(Argument::to_bytes),
             of.error.as_ref().map(Argument::to_bytes),
-        );
+        )
+        .with_error_line(of.error_line.as_ref().map(Argument::to_bytes));
         Ok(Pass {
             scan: Scan::start(link, of.key.to_bytes(), filter).await?.matching(contents),
             last: None,

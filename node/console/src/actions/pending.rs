@@ -5,7 +5,7 @@ use crate::auth::Caller;
 use crate::delivery::replayed;
 use crate::error::ApiError;
 use crate::extract::{Body, entry_id};
-use crate::groups::all_consumers;
+use crate::groups::{UNOWNED_IDLE_MS, all_consumers};
 use crate::link::{Link, array, command, number};
 use crate::listing::split;
 use crate::state::Console;
@@ -31,6 +31,8 @@ pub(crate) struct Selection {
     group: Name,
     ids: Option<Vec<String>>,
     consumer: Option<Name>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    state: Option<PendingState>,
     #[serde(default)]
     min_idle_ms: u64,
     min_id: Option<String>,
@@ -48,6 +50,14 @@ pub(crate) struct Selection {
     confirm: bool,
 }
 
+/// A running entry has an owner. A retrying one has none, and may have no attempts left.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum PendingState {
+    Running,
+    Retrying,
+}
+
 impl Selection {
     /// Entries without an owner match any `min_idle_ms`, unless `owned_only` is set.
     async fn resolve(
@@ -57,8 +67,11 @@ impl Selection {
         owned_only: bool,
     ) -> Result<Vec<Pending>, ApiError> {
         let Self { key, group, .. } = self;
-        let min_idle_ms =
-            self.min_idle_ms.saturating_add(now_ms.saturating_sub(self.as_of_ms.unwrap_or(now_ms)));
+        let owned_only = owned_only || self.state == Some(PendingState::Running);
+        let min_idle_ms = match self.state {
+            Some(PendingState::Retrying) => UNOWNED_IDLE_MS,
+            _ => self.min_idle_ms.saturating_add(now_ms.saturating_sub(self.as_of_ms.unwrap_or(now_ms))),
+        };
         let first = self.min_id.as_deref().map_or(Ok(EntryId::MIN), |id| entry_id("min_id", id))?;
         let filter = PendingFilter { key, group, consumer: self.consumer.as_ref(), min_idle_ms };
         let last = self.max_id.as_deref().map_or(Ok(EntryId::MAX), |id| entry_id("max_id", id))?;

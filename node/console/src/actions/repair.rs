@@ -94,6 +94,12 @@ pub(crate) async fn run(action: &str, caller: Caller, request: Request) -> Reply
     caller.require(&command)?;
     let affected = u64::from(matches!(repair, Repair::Publish { .. }));
     if !request.confirm {
+        // Finding a token would read all timers of the stream.
+        if !matches!(repair, Repair::CancelTimer { .. })
+            && let Some(obstacle) = repair.obstacle(&mut link, &request.key, request.db).await?
+        {
+            return Err(ApiError::invalid(obstacle.to_string()));
+        }
         return preview(affected, change.summary, change.warnings, Request { confirm: true, ..request });
     }
     let summary = change.result(&link.call(&command).await?).map_err(ApiError::not_found)?;

@@ -7,12 +7,15 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use weir_harness::testing::{PLAIN, ask, column, plain, start, wait_until};
 
-const READS: [&str; 10] = [
+const READS: [&str; 13] = [
     "stream?key=b",
     "consumers?key=b&group=g",
     "pending?key=b&group=g",
     "policy?key=b&group=g",
     "timers?key=b",
+    "jobs?key=b&group=g&state=waiting",
+    "job?key=b&group=g&id=1",
+    "dead-letter-summary?key=b",
     "dead-letters?key=b",
     "entries?key=b",
     "value?key=b&id=1-1&field=0",
@@ -60,7 +63,7 @@ async fn every_route_needs_a_login_and_follows_the_users_rules() {
     }
     assert_eq!(column(&eve.get("streams").await.ok()["streams"], "key"), json!(["a"]));
     assert_eq!(eve.get(READS[0]).await.refusal(), "404 not-found");
-    for route in READS[1..9].iter().chain(&["entries?key=a&db=2"]) {
+    for route in READS[1..12].iter().chain(&["entries?key=a&db=2"]) {
         assert_eq!(eve.get(route).await.refusal(), "403 no-permission", "{route}");
     }
     for (route, mut body) in actions() {

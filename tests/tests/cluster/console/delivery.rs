@@ -20,6 +20,8 @@ async fn policies_and_timers_are_shown() {
             "consumer_ttl_ms": 0, "waiting": 0, "exhausted": 0, "redelivered": 0, "dead_lettered": 2, "dropped": 0})
     );
     assert_eq!(http.get("policy?key=s&group=missing").await.refusal(), "404 not-found");
+    let other_slot = json!({"key": "s", "group": "g", "settings": {"dead-letter": "dead"}});
+    assert_eq!(http.post("actions/policy", &other_slot).await.refusal(), "400 invalid");
     let delete =
         http.post("actions/delete-consumer", &json!({"key": "s", "group": "g", "consumer": "c"})).await.ok();
     assert!(
@@ -27,7 +29,7 @@ async fn policies_and_timers_are_shown() {
         "{delete}"
     );
 
-    assert_eq!(http.get("timers?key=s").await.ok(), json!({"timers": [], "total": 0}));
+    assert_eq!(http.get("timers?key=s").await.ok(), json!({"timers": [], "total": 0, "more": false}));
     for n in 0..15 {
         write(c, &format!("XSCHEDULE ADD s t{n} AT {} n {}", 9_000_000_000_000u64 - n, "x".repeat(600)))
             .await;

@@ -1,0 +1,101 @@
+//! The commands that read the jobs of one group.
+
+use super::Job;
+use crate::auth::Caller;
+use crate::entries::{Detail, Fields, error_text, parts};
+use crate::error::ApiError;
+use crate::link::{Link, array, command, field, id, number};
+use weir_admin::repair::{Pending, PendingFilter};
+use weir_admin::{Name, printable};
+use weir_resp::Value;
+use weir_stream::EntryId;
+
+/// A pipeline must fit into the link's buffer, because no reply is read while it is sent.
+const PIPELINE_BYTES: usize = 64 * 1024;
+/// An upper bound on the size of XINFO ENTRY without its key and group.
+const COMMAND_BYTES: usize = 128;
+
+pub(super) struct Group<'a> {
+    pub(super) link: Link,
+    key: &'a Name,
+    name: &'a Name,
+    /// The `last-delivered-id`, which the server keeps below all waiting entries. In an indexed group, later entries
+    /// may be in any state.
+    pub(super) position: EntryId,
+    /// Whether XINFO ENTRY is available. Otherwise states are estimated from the pending list and the position.
+    pub(super) has_states: bool,
+}
+
+impl<'a> Group<'a> {
+    pub(super) async fn open(
+        caller: &Caller,
+        db: u8,
+        key: &'a Name,
+        name: &'a Name,
+    ) -> Result<Self, ApiError> {
+        let mut link = caller.connect(db).await?;
+        let groups = link.call(&command!["XINFO", "GROUPS", key]).await?;
+        let is_named =
+            |row: &&Value| field(row, "name").and_then(Value::bytes).is_some_and(|it| *it == name.0);
+        let Some(row) = array(&groups)?.iter().find(is_named) else {
+            return Err(ApiError::not_found(format!(
+                "the stream has no group {name}; its page lists the groups"
+            )));
+        };
+        let position = id(field(row, "last-delivered-id").ok_or_else(ApiError::unexpected_reply)?)?;
+        let has_states = caller.may(&command!["XINFO", "ENTRY", key, name, position]);
+        Ok(Group { link, key, name, position, has_states })
+    }
+
+    pub(super) async fn pending(
+        &mut self,
+        first: EntryId,
+        last: EntryId,
+        min_idle_ms: u64,
+        count: usize,
+    ) -> Result<Vec<Pending>, ApiError> {
+        let filter = PendingFilter { key: self.key, group: self.name, consumer: None, min_idle_ms };
+        Ok(Pending::list(&self.link.call(&filter.command(first, last, count).into_words()).await?)?)
+    }
+
+    pub(super) async fn fields(&mut self, id: EntryId, detail: Detail) -> Result<Option<Fields>, ApiError> {
+        let reply = self.link.call(&command!["XRANGE", self.key, id, id]).await?;
+        array(&reply)?.first().map(|row| Fields::of_reply(parts(row)?.1, detail)).transpose()
+    }
+
+    /// Replaces the estimated states of `jobs` with those of XINFO ENTRY, if that is available.
+    pub(super) async fn add_states(&mut self, jobs: &mut [Job]) -> Result<(), ApiError> {
+        let depth = PIPELINE_BYTES.div_ceil(COMMAND_BYTES + self.key.0.len() + self.name.0.len());
+        for pipeline in jobs.chunks_mut(depth) {
+            if !self.has_states {
+                break;
+            }
+            for job in &*pipeline {
+                self.link.send(&command!["XINFO", "ENTRY", self.key, self.name, job.id]).await?;
+            }
+            for job in pipeline {
+                match self.link.receive().await {
+                    Err(error) if error.kind.is_unsupported() => self.has_states = false,
+                    reply => set_state(job, &reply?)?,
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn set_state(job: &mut Job, reply: &Value) -> Result<(), ApiError> {
+    let text = |name: &str| field(reply, name).and_then(Value::bytes).map(|bytes| &bytes[..]);
+    let integer = |name: &str| number(field(reply, name)?).ok();
+    job.state = printable(text("state").ok_or_else(ApiError::unexpected_reply)?);
+    job.attempt = integer("attempt").unwrap_or(0);
+    job.consumer = text("owner").map(Name::from);
+    job.until_ms = integer("until");
+    job.priority = integer("priority");
+    job.error_text = text("error").map(error_text);
+    // The group knows the ordering key only while the entry is in its index.
+    if let Some(key) = text("key") {
+        job.ordering_key = Some(key.into());
+    }
+    Ok(())
+}

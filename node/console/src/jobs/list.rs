@@ -1,0 +1,239 @@
+//! Lists the jobs in one state. No command does that, so each request searches a part of the stream or of the pending
+//! list, and says where the next part starts.
+
+use super::Job;
+use super::group::Group;
+use crate::auth::Caller;
+use crate::entries::{Fields, IN_PAGE, PAGE_BYTES, PAGE_MAX};
+use crate::error::ApiError;
+use crate::extract::{self, Params, optional_id};
+use crate::groups::UNOWNED_IDLE_MS;
+use crate::link::{Argument, Link, command, field};
+use axum::Json;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use weir_admin::Name;
+use weir_admin::dlq::{Entry, Filter, Scan};
+use weir_admin::repair::KeyQuery;
+use weir_env::time::{Duration, Instant};
+use weir_resp::Value;
+use weir_stream::EntryId;
+
+/// A request starts no further read after this time, or this many entries.
+const PART_TIME: Duration = Duration::from_secs(1);
+const PART_ENTRIES: usize = 10_000;
+const READ_ENTRIES_MAX: usize = 500;
+/// The server shortens a long ordering key to this many of its bytes and a hash.
+const KEY_PREFIX_BYTES: usize = 95;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Query {
+    key: Name,
+    #[serde(default)]
+    db: u8,
+    group: Name,
+    state: State,
+    ordering_key: Option<Name>,
+    /// Applies to running jobs.
+    #[serde(default)]
+    min_idle_ms: u64,
+    min_id: Option<String>,
+    count: Option<usize>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    Waiting,
+    Running,
+    Retrying,
+}
+
+impl Query {
+    fn matches_state(&self, job: &Job) -> bool {
+        match self.state {
+            State::Waiting => job.state == "waiting",
+            State::Running => job.state == "running" && job.idle_ms >= Some(self.min_idle_ms),
+            State::Retrying => job.state == "retrying" || job.state == "exhausted",
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(crate) struct Page {
+    jobs: Vec<Job>,
+    /// The `min_id` of the next page.
+    next: Option<String>,
+    examined: usize,
+    examined_bytes: usize,
+    /// False if the states are estimates.
+    exact: bool,
+}
+
+pub(crate) async fn jobs(caller: Caller, Params(query): Params<Query>) -> Result<Json<Page>, ApiError> {
+    let count = extract::count(query.count, 25, PAGE_MAX)?;
+    let first = optional_id("min_id", &query.min_id)?.unwrap_or(EntryId::MIN);
+    let mut group = Group::open(&caller, query.db, &query.key, &query.group).await?;
+    let key = KeyFilter::load(&mut group.link, &query).await?;
+    let mut search = Search {
+        group,
+        query: &query,
+        key,
+        count,
+        started: Instant::now(),
+        found: Vec::new(),
+        examined: 0,
+        bytes: 0,
+    };
+    let unread = match query.state {
+        State::Waiting => search.read_stream(first).await?,
+        State::Running => search.read_pending_list(first, query.min_idle_ms).await?,
+        State::Retrying => search.read_pending_list(first, UNOWNED_IDLE_MS).await?,
+    };
+    search.into_page(unread).await.map(Json)
+}
+
+struct Search<'a> {
+    group: Group<'a>,
+    query: &'a Query,
+    key: Option<KeyFilter>,
+    count: usize,
+    started: Instant,
+    found: Vec<Job>,
+    examined: usize,
+    bytes: usize,
+}
+
+impl Search<'_> {
+    /// The size of the next read, or `None` if this request has done its part. Reads grow while few entries match.
+    fn next_step(&self) -> Option<usize> {
+        let is_late = self.examined > 0 && self.started.elapsed() >= PART_TIME;
+        if is_late
+            || self.found.len() > self.count
+            || self.examined >= PART_ENTRIES
+            || self.bytes >= PAGE_BYTES
+        {
+            return None;
+        }
+        Some(self.examined.clamp(self.count + 1, READ_ENTRIES_MAX).min(PART_ENTRIES - self.examined))
+    }
+
+    /// Returns the ID at which the unread part starts.
+    async fn read_stream(&mut self, first: EntryId) -> Result<Option<EntryId>, ApiError> {
+        let Some(undelivered) = self.group.position.next() else { return Ok(None) };
+        let range = Filter { first: Some(first.max(undelivered)), ..Filter::default() };
+        let mut scan = Scan::start(&mut self.group.link, self.query.key.to_bytes(), range).await?;
+        while let Some(step) = self.next_step() {
+            let Some(entries) = scan.next_entries(&mut self.group.link, step as u64).await? else { break };
+            self.examined += entries.len();
+            self.bytes = scan.examined_bytes as usize;
+            let candidates = entries.iter().filter_map(|entry| self.candidate(entry)).collect();
+            self.keep_matches(candidates).await?;
+        }
+        Ok(scan.position())
+    }
+
+    /// `None` if the entry's fields rule it out, which saves asking for its state.
+    fn candidate(&self, entry: &Entry) -> Option<Job> {
+        let ordering_key = match &self.key {
+            Some(key) => Some(key.possible_match(entry)?),
+            None => None,
+        };
+        Some(Job {
+            ordering_key,
+            fields: Some(Fields::new(&entry.fields, IN_PAGE)),
+            ..Job::new(entry.id, "waiting")
+        })
+    }
+
+    /// Returns the ID at which the unread part starts.
+    async fn read_pending_list(
+        &mut self,
+        first: EntryId,
+        min_idle_ms: u64,
+    ) -> Result<Option<EntryId>, ApiError> {
+        let mut unread = Some(first);
+        while let Some((first, step)) = unread.zip(self.next_step()) {
+            let rows = self.group.pending(first, EntryId::MAX, min_idle_ms, step).await?;
+            unread = rows.get(step - 1).and_then(|last| last.id.next());
+            self.examined += rows.len();
+            let candidates =
+                rows.into_iter().map(Job::from).filter(|job| self.query.matches_state(job)).collect();
+            self.keep_matches(candidates).await?;
+        }
+        if self.key.is_some() && !self.group.has_states {
+            return Err(ApiError::invalid(
+                "selecting pending jobs by key needs format level 8 and `+xinfo|entry`; remove the filter",
+            ));
+        }
+        Ok(unread)
+    }
+
+    async fn keep_matches(&mut self, mut jobs: Vec<Job>) -> Result<(), ApiError> {
+        self.group.add_states(&mut jobs).await?;
+        jobs.retain(|job| {
+            self.query.matches_state(job) && self.key.as_ref().is_none_or(|key| key.matches(job))
+        });
+        self.found.extend(jobs);
+        Ok(())
+    }
+
+    /// Reads the fields of pending jobs. Large ones end the page early.
+    async fn into_page(mut self, mut next: Option<EntryId>) -> Result<Page, ApiError> {
+        let mut jobs = Vec::new();
+        for mut job in self.found {
+            if jobs.len() == self.count || job.fields.is_none() && self.bytes >= PAGE_BYTES {
+                next = Some(job.id);
+                break;
+            }
+            if job.fields.is_none() {
+                job.fields = self.group.fields(job.id, IN_PAGE).await?;
+                self.bytes += job.fields.as_ref().map_or(0, |fields| fields.bytes);
+            }
+            jobs.push(job);
+        }
+        let next = next.map(|id| id.to_string());
+        Ok(Page {
+            jobs,
+            next,
+            examined: self.examined,
+            examined_bytes: self.bytes,
+            exact: self.group.has_states,
+        })
+    }
+}
+
+/// Selects the jobs of one ordering key, which may be given in full or as the server has shortened it.
+struct KeyFilter {
+    field: Bytes,
+    given: Name,
+    /// The form in the group's index.
+    indexed: Option<Name>,
+}
+
+impl KeyFilter {
+    async fn load(link: &mut Link, query: &Query) -> Result<Option<KeyFilter>, ApiError> {
+        let Some(given) = &query.ordering_key else { return Ok(None) };
+        let policy = link.call(&command!["XINFO", "POLICY", query.key, query.group]).await?;
+        let Some(field) = field(&policy, "keyfield").and_then(Value::bytes).cloned() else {
+            return Err(ApiError::invalid(
+                "the group has no ordering keys; leave out `ordering_key`, or set a key field in its policy",
+            ));
+        };
+        let lookup = KeyQuery { stream: &query.key, group: &query.group, value: Some(given), count: 1 };
+        let indexed = lookup.run(link).await?.keys.pop().and_then(|row| row.key);
+        Ok(Some(KeyFilter { field, given: given.clone(), indexed }))
+    }
+
+    /// The entry's ordering key, if it starts like the given one.
+    fn possible_match(&self, entry: &Entry) -> Option<Name> {
+        let (_, value) = entry.fields.iter().find(|(name, _)| *name == self.field)?;
+        let is_alike = value.iter().take(KEY_PREFIX_BYTES).eq(self.given.0.iter().take(KEY_PREFIX_BYTES));
+        is_alike.then(|| Name::from(&value[..]))
+    }
+
+    fn matches(&self, job: &Job) -> bool {
+        job.ordering_key.as_ref().is_some_and(|key| *key == self.given || Some(key) == self.indexed.as_ref())
+    }
+}

@@ -1,0 +1,87 @@
+//! Counts dead letters by the first line of their error, and by their ordering key.
+
+use super::{Query, ordering_key};
+use crate::auth::Caller;
+use crate::entries::PAGE_MAX;
+use crate::error::ApiError;
+use crate::extract::{self, Params};
+use axum::Json;
+use serde::Serialize;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use weir_admin::Name;
+use weir_admin::dlq::KeyFields;
+use weir_stream::EntryId;
+
+/// Like the limit on entries, this is half of what an action reads, so that one replay reaches every counted letter.
+const EXAMINED_BYTES_MAX: u64 = 32 << 20;
+
+#[derive(Serialize)]
+pub(crate) struct Summary {
+    /// The matching letters among the examined entries.
+    total: u64,
+    examined: u64,
+    examined_bytes: u64,
+    /// The `min_id` of the entries that were not examined.
+    next: Option<String>,
+    /// The numbers of different errors and keys, including those that are not listed.
+    error_count: usize,
+    key_count: usize,
+    errors: Vec<Bucket>,
+    keys: Vec<Bucket>,
+}
+
+/// The letters with one error or ordering key. Its IDs keep an action from affecting letters that arrive later.
+#[derive(Serialize)]
+struct Bucket {
+    value: Name,
+    count: usize,
+    min_id: String,
+    max_id: String,
+}
+
+pub(crate) async fn summary(caller: Caller, Params(query): Params<Query>) -> Result<Json<Summary>, ApiError> {
+    let count = extract::count(query.count, 25, PAGE_MAX)?;
+    let examined_max = query.examined_max()?;
+    let mut link = caller.connect(query.db).await?;
+    let mut scan = query.scan(&mut link).await?;
+    let mut key_fields = KeyFields::ignoring_denials();
+    let (mut total, mut errors, mut keys) = (0, IdsByValue::new(), IdsByValue::new());
+    while scan.examined < examined_max && scan.examined_bytes < EXAMINED_BYTES_MAX {
+        let step = examined_max - scan.examined;
+        let Some(page) = scan.next_page(&mut link, step).await? else { break };
+        for letter in &page {
+            total += 1;
+            errors.entry(letter.error_line().into()).or_default().push(letter.id);
+            if let Some(key) = ordering_key(&mut link, &mut key_fields, letter).await? {
+                keys.entry(key).or_default().push(letter.id);
+            }
+        }
+    }
+    Ok(Json(Summary {
+        total,
+        examined: scan.examined,
+        examined_bytes: scan.examined_bytes,
+        next: scan.position().map(|id| id.to_string()),
+        error_count: errors.len(),
+        key_count: keys.len(),
+        errors: largest(errors, count),
+        keys: largest(keys, count),
+    }))
+}
+
+type IdsByValue = BTreeMap<Name, Vec<EntryId>>;
+
+fn largest(all: IdsByValue, count: usize) -> Vec<Bucket> {
+    let mut all = Vec::from_iter(all);
+    all.sort_by_key(|(_, ids)| Reverse(ids.len()));
+    let bucket = |(value, ids): (Name, Vec<EntryId>)| {
+        Some(Bucket {
+            value,
+            count: ids.len(),
+            min_id: ids.first()?.to_string(),
+            max_id: ids.last()?.to_string(),
+        })
+    };
+    all.into_iter().take(count).filter_map(bucket).collect()
+}
