@@ -2,9 +2,9 @@
 
 import { inspect, isDeepStrictEqual } from "node:util";
 import { asMap } from "./connection.js";
-import { BYTES_MAX, encodeJob, type JobOptions, sizeOf } from "./entry.js";
+import { BYTES_MAX, encodeJob, type JobOptions } from "./entry.js";
 import { Fatal, type Handler, type Job, RetryAfter, STREAM } from "./job.js";
-import type { Argument, Command } from "./socket.js";
+import { type Argument, type Command, sizeOf } from "./socket.js";
 import type { Stream } from "./stream.js";
 import { inHandlerSpan } from "./tracing.js";
 
@@ -35,7 +35,7 @@ export class Attempt {
   readonly controller = new AbortController();
   readonly fields: Record<string, string>;
   readonly writes: Command[] = [];
-  readonly #destinations: Stream[] = [];
+  readonly #destinations = new Set<Stream>();
   writtenBytes = 0;
   leaseMs: number;
   timeoutAt = Infinity;
@@ -101,7 +101,7 @@ export class Attempt {
       throw new RangeError("job.add needs a queue with the same URL; otherwise use queue.add with an id");
     }
     this.#attach(encodeJob(destination.name, data, options, true).command);
-    if (!destination.isPrepared) this.#destinations.push(destination);
+    if (!destination.isPrepared) this.#destinations.add(destination);
   }
 
   #attach(command: Command): void {

@@ -22,6 +22,7 @@ examples:
   weir-queue mail.mjs billing.mjs --grace 2m
   weir-queue hooks.ts --drain --json`;
 
+const EXIT_MS = 2000;
 const FLAGS = {
   drain: { type: "boolean" },
   grace: { type: "string", default: "25s" },
@@ -64,8 +65,9 @@ async function main(): Promise<string> {
 }
 
 try {
-  // A cancelled handler or the program's own connections would keep the process alive.
-  process.stdout.write(`${await main()}\n`, () => process.exit());
+  console.log(await main());
+  // A cancelled handler or the program's own connections can keep the process alive.
+  setTimeout(() => process.exit(), EXIT_MS).unref();
 } catch (error) {
   if (!(error instanceof QueueError)) throw error;
   fail(1, error.message);

@@ -53,22 +53,24 @@ export class Connection {
     const turn = this.#turn;
     let address = this.#candidates[turn % this.#candidates.length]!;
     try {
-      address = this.#target ?? (await this.#locate(address));
+      address = this.#target ?? (await this.#locate(address, silenceMs));
       for (let redirects = 0; redirects < REDIRECTS_MAX; redirects++) {
-        const replies = await this.#exchange(address, commands, { silenceMs });
+        const replies = await this.#exchange(address, commands, silenceMs);
         const moved = this.#redirect(replies);
         if (!moved) {
           this.#target = address;
           return replies;
         }
         address = { host: moved.host || address.host, port: moved.port };
-        await this.#discover(address);
+        await this.#discover(address, silenceMs);
       }
       throw new UnavailableError("the leader keeps changing");
     } catch (error) {
       if (!(error instanceof UnavailableError)) throw error;
       if (this.#turn === turn) {
-        this.#turn++;
+        const { length } = this.#candidates;
+        const isNext = show(this.#candidates[(turn + 1) % length]!) === show(address);
+        this.#turn += isNext && length > 2 ? 2 : 1;
         this.#target = undefined;
         this.close();
       }
@@ -92,31 +94,27 @@ export class Connection {
     return undefined;
   }
 
-  async #locate(seed: Address): Promise<Address> {
+  async #locate(seed: Address, silenceMs: number): Promise<Address> {
     const name = this.url.master;
     if (name === undefined) {
-      await this.#discover(seed);
+      await this.#discover(seed, silenceMs);
       return seed;
     }
-    const [master] = await this.#exchange(seed, [["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]], { isSentinel: true });
+    const [master] = await this.#exchange(seed, [["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]], silenceMs, true);
     if (Array.isArray(master)) return { host: String(master[0]), port: Number(master[1]) };
     throw new UnavailableError(`the sentinel reports no master named '${name}': ${String(master)}`);
   }
 
   /** Learns the other nodes, so that one seed is enough. A plain port does not list them. */
-  async #discover(address: Address): Promise<void> {
-    const [ranges] = await this.#exchange(address, [["CLUSTER", "SLOTS"]]);
+  async #discover(address: Address, silenceMs: number): Promise<void> {
+    const [ranges] = await this.#exchange(address, [["CLUSTER", "SLOTS"]], silenceMs);
     if (!Array.isArray(ranges)) return;
     const rows = (ranges as [string, number][][]).flatMap((range) => range.slice(2));
     const nodes = rows.sort().map(([host, port]) => ({ host: host || address.host, port }));
     this.#candidates = [...new Map([...this.url.seeds, ...nodes].map((node) => [show(node), node])).values()];
   }
 
-  async #exchange(
-    address: Address,
-    commands: Command[],
-    { isSentinel = false, silenceMs = SILENCE_MS } = {},
-  ): Promise<unknown[]> {
+  async #exchange(address: Address, commands: Command[], silenceMs: number, isSentinel = false): Promise<unknown[]> {
     let socket = this.#idle.pop();
     if (!socket?.isReady || show(socket.address) !== show(address)) {
       socket?.close();

@@ -6,7 +6,7 @@ import { currentContext } from "./tracing.js";
 import { checkNames, type Duration, integer, label, milliseconds } from "./units.js";
 
 export const BYTES_MAX = 8 << 20;
-const OPAQUE = [Map, Set, Promise, Error, RegExp, ArrayBuffer, Blob, Headers, URLSearchParams];
+const OPAQUE = [Map, Set, Promise, Error, RegExp, ArrayBuffer, Uint8Array, Blob, FormData, Headers, URLSearchParams];
 
 interface FieldOptions {
   /** The kind of job, by which a group can select jobs. */
@@ -89,8 +89,4 @@ function refuseLoss(_name: string, value: unknown): unknown {
     throw new TypeError(`a job's data must be JSON, which has no ${isOpaque ? value.constructor.name : value}`);
   }
   return value;
-}
-
-export function sizeOf(command: Command): number {
-  return command.reduce<number>((size, word) => size + (typeof word === "number" ? 0 : Buffer.byteLength(word)), 0);
 }

@@ -1,7 +1,8 @@
 /** Adds jobs in the order of the calls. Concurrent calls share a transaction, and only one is in flight. */
 
-import { type Addition, BYTES_MAX, sizeOf } from "./entry.js";
+import { type Addition, BYTES_MAX } from "./entry.js";
 import { ServerError, UnavailableError } from "./errors.js";
+import { sizeOf } from "./socket.js";
 import type { Stream } from "./stream.js";
 
 const BATCH_JOBS_MAX = 1000;

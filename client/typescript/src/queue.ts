@@ -88,12 +88,12 @@ export class Queue<T = unknown> {
     return run({ ...options, queues: [this] });
   }
 
-  /** Starts a graceful shutdown of `run`, and returns at once. A handler may call it. */
+  /** Starts a graceful shutdown of `run`, with all queues in it, and returns at once. A handler may call it. */
   stop(): void {
     for (const definition of definitionsOf(this[STREAM])) definition.stopRequested = true;
   }
 
-  /** Stops and removes the queue's workers, waits for them and for all adds, and closes its connections. */
+  /** Calls `stop`, removes the queue's workers, waits for them and for all adds, and closes its connections. */
   async close(): Promise<void> {
     this.stop();
     for (const definition of definitionsOf(this[STREAM])) {

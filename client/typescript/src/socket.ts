@@ -11,13 +11,15 @@ export type Command = [name: string, ...Argument[]];
 
 export const SILENCE_MS = 5000;
 const TICKS = 10;
+/** A large request gets extra time, for a link of at least this speed. */
+const UPLOAD_BYTES_PER_MS = 100;
 
 export class Socket {
   readonly #redis: Redis;
   #failure: Error | undefined;
 
   constructor(url: Url, readonly address: Address, isSentinel: boolean) {
-    const files = url.tls && Object.fromEntries(url.tls.map(([option, file]) => [option, readFileSync(file)]));
+    const files = url.tls && Object.fromEntries(url.tls.map(([option, file]) => [option, readTlsFile(file)]));
     const tls = files && { key: files.cert, ...files, servername: isIP(address.host) ? undefined : address.host };
     const options = { protocol: 2, lazyConnect: true, enableReadyCheck: false, retryStrategy: null } as const;
     this.#redis = new Redis({ ...address, ...options, ...(isSentinel ? {} : url.login), tls, disconnectTimeout: 0 });
@@ -33,12 +35,13 @@ export class Socket {
     // Ticks are counted instead of time, so that a blocked event loop does not look like a silent server.
     let ticks = 0;
     let bytes = 0;
+    const uploadMs = commands.reduce((size, command) => size + sizeOf(command), 0) / UPLOAD_BYTES_PER_MS;
     const watchdog = setInterval(() => {
       const stream = this.#redis.stream;
       ticks = stream.bytesRead > bytes ? 1 : ticks + 1;
       bytes = stream.bytesRead;
       if (ticks >= TICKS) stream.destroy(new Error("no reply in time"));
-    }, silenceMs / TICKS);
+    }, Math.round((silenceMs + uploadMs) / TICKS));
     try {
       if (!this.isReady) await this.#connect();
       this.#redis.stream.cork();
@@ -69,7 +72,20 @@ export class Socket {
   }
 }
 
+/** A file can be missing for a moment while certificates are rotated. */
+function readTlsFile(file: string): Buffer {
+  try {
+    return readFileSync(file);
+  } catch (error) {
+    throw new UnavailableError((error as Error).message);
+  }
+}
+
 function errorReply(error: Error): ServerError {
   if (error.name === "ReplyError") return new ServerError(error.message);
   throw error;
+}
+
+export function sizeOf(command: Command): number {
+  return command.reduce<number>((size, word) => size + (typeof word === "number" ? 0 : Buffer.byteLength(word)), 0);
 }

@@ -3,12 +3,16 @@
 import { createRequire } from "node:module";
 import type * as OpenTelemetry from "@opentelemetry/api";
 
+/** The application's copy comes first, because a newer one would ignore its configuration. */
 function load(): typeof OpenTelemetry | undefined {
-  try {
-    return createRequire(import.meta.url)("@opentelemetry/api") as typeof OpenTelemetry;
-  } catch {
-    return undefined;
+  for (const from of [`${process.cwd()}/`, import.meta.url]) {
+    try {
+      return createRequire(from)("@opentelemetry/api") as typeof OpenTelemetry;
+    } catch {
+      continue;
+    }
   }
+  return undefined;
 }
 
 const api = load();

@@ -42,6 +42,9 @@ export class Worker {
   #isInDoubt = false;
   isTaking = true;
   #countMax = Infinity;
+  #slots: number;
+  #adaptedAt = 0;
+  #blockedAt = 0;
   #isClosed = false;
   failure: Error | undefined;
   readonly #group: string[];
@@ -50,6 +53,7 @@ export class Worker {
 
   constructor(readonly definition: Definition, private leaseMs: number, readonly summary: Summary) {
     this.#group = [definition.stream.name, definition.group];
+    this.#slots = definition.concurrency;
   }
 
   start(): void {
@@ -106,7 +110,7 @@ export class Worker {
   /** Cancelled handlers and unconfirmed results use no slot, until there are as many of them as slots. */
   #freeSlots(): number {
     const slots = this.definition.concurrency;
-    return Math.min(slots - this.active.size, 2 * slots - this.#running.size, 2 * slots - this.held.size);
+    return Math.min(this.#slots - this.active.size, 2 * slots - this.#running.size, 2 * slots - this.held.size);
   }
 
   async #take(): Promise<void> {
@@ -196,17 +200,32 @@ export class Worker {
   }
 
   async #watch(): Promise<void> {
+    const before = performance.now();
     await sleep(TICK_MS);
     this.#notify();
     const now = performance.now();
+    this.#adaptSlots(now, now - before);
     for (const attempt of this.held) {
       if (now >= attempt.timeoutAt) {
         // Later jobs of a key should not overtake a handler that is still running.
         const keepMs = attempt.fields.key ? attempt.leaseMs : 0;
         this.#cancel(attempt, failure(`Timeout: the handler took over ${this.definition.timeoutMs / 1000}s`), keepMs);
-      } else if (now >= attempt.renewedAt + attempt.leaseMs) {
+      } else if (now >= attempt.renewedAt + attempt.leaseMs && now >= this.#blockedAt + RENEW_MS) {
+        // After a blocked event loop, a renewal has had its chance to revive the lease.
         this.#cancel(attempt, failure("LeaseLost: the worker could not renew the lease in time"));
       }
+    }
+  }
+
+  /** The times for which concurrent handlers block the event loop add up, so fewer of them keep their leases. */
+  #adaptSlots(now: number, tickMs: number): void {
+    if (tickMs > this.leaseMs / 3 && this.held.size > 0) {
+      this.#slots = Math.ceil((this.#slots * this.leaseMs) / 4 / tickMs);
+      this.#blockedAt = this.#adaptedAt = now;
+      this.definition.warn(`the event loop was blocked for ${Math.round(tickMs)}ms; concurrency is ${this.#slots} for now`);
+    } else if (now > this.#adaptedAt + this.leaseMs) {
+      this.#slots = Math.min(2 * this.#slots, this.definition.concurrency);
+      this.#adaptedAt = now;
     }
   }
 

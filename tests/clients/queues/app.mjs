@@ -29,7 +29,10 @@ async function handle(job) {
     await sleep(data.sleep * 1000, null, data.deaf ? {} : { signal: job.signal }).catch(() => emit({ event: "cancelled" }));
   }
   if (data.deaf) emit({ event: "end" });
-  if (await data.block) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, data.block * 1000);
+  if (await data.block) {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, data.block * 1000);
+    await sleep(10);
+  }
   conclude(job);
 }
 

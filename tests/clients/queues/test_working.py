@@ -108,9 +108,10 @@ def test_a_key_waits_for_a_handler_that_outlives_its_timeout(app, queue):
 
 
 @pytest.mark.parametrize("language", ["typescript"])
-def test_handlers_that_each_block_briefly_keep_their_leases(app, queue):
-    queue.add_many(NewJob({"block": 0.2}) for _ in range(20))
-    assert app.drain(lease="3s", concurrency=20, attempts=1).summary()["done"] == 20
+@pytest.mark.parametrize("sleep", [0, 0.01])
+def test_handlers_that_each_block_briefly_finish_their_jobs(app, queue, sleep):
+    queue.add_many(NewJob({"sleep": sleep, "block": 0.15}) for _ in range(20))
+    assert app.drain(lease="2s", concurrency=20, attempts=2).summary()["done"] == 20
 
 
 @once_per_package

@@ -25,6 +25,8 @@ Command: TypeAlias = Sequence[Argument]
 log = logging.getLogger("weir_queue")
 
 SOCKET_SECONDS = 5
+# A large request gets extra time, for a link of at least this speed.
+UPLOAD_BYTES_PER_SECOND = 100_000
 WARN_EVERY_SECONDS = 10
 REDIRECTS_MAX = 3
 TRANSIENT = {"UNKNOWN", "TRYAGAIN", "CLUSTERDOWN", "BUSY", "READONLY", "LOADING", "UNBLOCKED"}
@@ -61,20 +63,21 @@ class Connection:
         turn, candidates = self.turn, [*self.url.seeds, *self.discovered]
         address = candidates[turn % len(candidates)]
         try:
-            address = self.target or self._locate(address)
+            address = self.target or self._locate(address, seconds)
             for _ in range(REDIRECTS_MAX):
                 replies = self._exchange(address, commands, seconds)
                 if not (moved := self._redirect(replies)):
                     self.target = address
                     return replies
                 address = (moved[0] or address[0], moved[1])
-                self._discover(address)
+                self._discover(address, seconds)
             raise UnavailableError("the leader keeps changing")
         except (redis.AuthenticationError, redis.ResponseError) as error:
             raise server_error(error) from None
         except (redis.RedisError, OSError, UnavailableError) as error:
             if self.turn == turn:
-                self.turn, self.target = turn + 1, None
+                is_next = candidates[(turn + 1) % len(candidates)] == address
+                self.turn, self.target = turn + (2 if is_next and len(candidates) > 2 else 1), None
                 self.close()
             hint = " Check the URL's ssl_ parameters." if isinstance(error.__context__, ssl.SSLError) else ""
             raise UnavailableError(f"Weir is unavailable at {address[0]}:{address[1]}: {error}{hint}") from None
@@ -98,34 +101,39 @@ class Connection:
                 replies[index] = ServerError("CROSSSLOT a key is not in the queue's slot; use a common hash tag")
         return None
 
-    def _locate(self, seed: Address) -> Address:
+    def _locate(self, seed: Address, seconds: float) -> Address:
         if self.url.master is None:
-            self._discover(seed)
+            self._discover(seed, seconds)
             return seed
-        [master] = self._exchange(seed, [["SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.url.master]], is_sentinel=True)
+        question = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.url.master]
+        [master] = self._exchange(seed, [question], seconds, is_sentinel=True)
         if not isinstance(master, list):
             raise UnavailableError(f"the sentinel reports no master named {self.url.master!r}: {master}")
         return text(master[0]), int(master[1])
 
-    def _discover(self, address: Address) -> None:
+    def _discover(self, address: Address, seconds: float) -> None:
         """Learns the other nodes, so that one seed is enough. A plain port does not list them."""
-        [ranges] = self._exchange(address, [["CLUSTER", "SLOTS"]])
+        [ranges] = self._exchange(address, [["CLUSTER", "SLOTS"]], seconds)
         if isinstance(ranges, list):
             nodes = {(text(node[0] or b"") or address[0], node[1]) for each in ranges for node in each[2:]}
             self.discovered = sorted(nodes - set(self.url.seeds))
 
     def _exchange(
-        self, address: Address, commands: Sequence[Command], seconds: float = SOCKET_SECONDS, is_sentinel: bool = False
+        self, address: Address, commands: Sequence[Command], seconds: float, is_sentinel: bool = False
     ) -> list[Any]:
         with self.lock:
             socket = self.idle.pop() if self.idle else None
         if socket is None or (socket.host, socket.port) != address:
             socket = self._open(address, is_sentinel)
-        socket.send_packed_command(socket.pack_commands(commands))
-        replies, limit = [], {} if seconds == SOCKET_SECONDS else {"timeout": seconds}
+        packed, replies = socket.pack_commands(commands), []
+        seconds += sum(map(len, packed)) // UPLOAD_BYTES_PER_SECOND
+        if socket.socket_timeout != seconds:
+            socket.socket_timeout = socket.socket_connect_timeout = seconds
+            socket.update_current_socket_timeout(-1)
+        socket.send_packed_command(packed)
         for _ in commands:
             try:
-                replies.append(socket.read_response(**limit))
+                replies.append(socket.read_response())
             except redis.ResponseError as error:
                 replies.append(server_error(error))
         with self.lock:

@@ -49,6 +49,7 @@ class Job(Generic[T]):
     def __init__(self, stream: Stream, reply: dict[str, Any]) -> None:
         self._stream, self._raw = stream, as_map(reply["fields"])
         self._writes: list[Command] = []
+        self._destinations: set[Stream] = set()
         self._written_bytes = 0
         self._is_over = False
         self.id = text(reply["id"])
@@ -79,9 +80,11 @@ class Job(Generic[T]):
         target = queue._stream
         if target.connection.url != self._stream.connection.url:
             raise ValueError("job.add needs a queue with the same URL; otherwise use queue.add with an id")
-        # The commit reports such an error, and does not blame the job for an outage or a full server.
-        with contextlib.suppress(QueueError):
-            target.prepare()
+        if target not in self._destinations:
+            self._destinations.add(target)
+            # The commit reports such an error, and does not blame the job for an outage or a full server.
+            with contextlib.suppress(QueueError):
+                target.prepare()
         self._attach(encode_job(target.name, data, options, in_commit=True).command)
 
     def _attach(self, command: Command) -> None:

@@ -49,12 +49,12 @@ class BaseQueue(Destination[T]):
         return handler
 
     def stop(self) -> None:
-        """Starts a graceful shutdown of `run`, and returns at once. Any thread or handler may call it."""
+        """Starts a graceful shutdown of `run`, with all queues in it. Any thread or handler may call this."""
         for definition in self._definitions:
             definition.stop_requested = True
 
     def close(self) -> None:
-        """Stops and removes the queue's workers, and closes its idle connections."""
+        """Calls `stop`, removes the queue's workers, and closes its idle connections."""
         self.stop()
         while self._definitions:
             defined.remove(self._definitions.pop())

@@ -1,10 +1,10 @@
 """Carries trace context from a producer to the handler, if OpenTelemetry is installed."""
 
-from collections.abc import Mapping
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
 try:
-    from opentelemetry import propagate, trace
+    from opentelemetry import context, propagate, trace
 
     tracer: trace.Tracer | None = trace.get_tracer("weir-queue")
 except ImportError:
@@ -19,9 +19,15 @@ def current_context() -> dict[str, str]:
     return fields
 
 
-def handler_span(queue: str, job_id: str, fields: Mapping[str, str]) -> AbstractContextManager[object]:
+@contextmanager
+def handler_span(queue: str, job_id: str, fields: Mapping[str, str]) -> Iterator[None]:
     if not tracer:
-        return nullcontext()
+        yield
+        return
     attributes = {"messaging.system": "weir", "messaging.destination.name": queue, "messaging.message.id": job_id}
-    parent = propagate.extract(fields)
-    return tracer.start_as_current_span(f"process {queue}", parent, trace.SpanKind.CONSUMER, attributes)
+    previous = context.attach(propagate.extract(fields))
+    try:
+        with tracer.start_as_current_span(f"process {queue}", kind=trace.SpanKind.CONSUMER, attributes=attributes):
+            yield
+    finally:
+        context.detach(previous)
