@@ -84,7 +84,9 @@ export class Connection {
 
   /** Returns the address in a MOVED reply, and throws for other transient errors. */
   #redirect(replies: unknown[]): Address | undefined {
-    for (const [index, reply] of replies.entries()) {
+    for (const [index, whole] of replies.entries()) {
+      // A standby refuses a script only when it writes, so that error is inside the reply to EXEC.
+      const reply = Array.isArray(whole) && whole[0] instanceof Error ? new ServerError(whole[0].message) : whole;
       if (!(reply instanceof ServerError)) continue;
       if (TRANSIENT.has(reply.code)) throw new UnavailableError(reply.message);
       const [, slot, host = "", port] = /^MOVED (\d+) \[?(.*?)\]?:(\d+)$/.exec(reply.message) ?? [];

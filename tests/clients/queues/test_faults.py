@@ -24,7 +24,7 @@ class Workload:
 
     def __init__(self, programs, language, urls, drill):
         self.name, self.drill, self.added = programs.name, drill, 0
-        programs.worker("--drain", options=OPTIONS, language="python", url=urls[0]).finish()
+        programs.worker("--drain", options=OPTIONS, language=PRODUCERS[language], url=urls[0]).finish()
         self.producer = programs.producer(language=PRODUCERS[language], url=urls[0])
         if language == "rust":
             urls = [url for url in urls * 2 if "sentinel" not in url][:3]

@@ -91,6 +91,9 @@ class Connection:
     def _redirect(self, replies: list[Any]) -> Address | None:
         """Returns the address in a MOVED reply, and raises for other transient errors."""
         for index, reply in enumerate(replies):
+            # A standby refuses a script only when it writes, so that error is inside the reply to EXEC.
+            if isinstance(reply, list) and reply and isinstance(reply[0], redis.RedisError):
+                reply = server_error(reply[0])
             if isinstance(reply, ServerError) and reply.code in TRANSIENT:
                 raise UnavailableError(str(reply))
             if isinstance(reply, ServerError) and reply.code == "MOVED":
