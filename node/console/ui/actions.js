@@ -2,13 +2,15 @@
 
 import { post, usePoll } from "./api.js";
 import { html, useEffect, useRef, useState } from "./libraries.js";
-import { Dialog, Loading, Name, Notice } from "./widgets.js";
+import { Dialog, Loading, Name, Notice, withCode } from "./widgets.js";
 
 // An action has a `path` in the API, the fixed `target` of its request, and optionally `inputs` with a function that
 // turns their values into the `rest` of the request. If those two depend on the server, `load` returns them.
+// The first preview waits for the inputs, unless they are `optional`.
 
-export const claim = (target, candidates) => {
-  const others = candidates.filter((name) => name !== target.consumer);
+export const claim = (target, consumers = []) => {
+  const active = consumers.filter(({ name, stuck }) => !stuck && name !== target.consumer);
+  const others = active.toSorted((a, b) => a.idle_ms - b.idle_ms).map(({ name }) => name);
   return {
     path: "claim",
     title: "Claim pending entries",
@@ -34,6 +36,7 @@ export const replay = (target) => ({
   path: "replay",
   title: "Replay dead letters",
   verb: "Replay",
+  optional: true,
   harmless: true,
   target,
   inputs: html`
@@ -105,18 +108,30 @@ function ActionForm({ action, onChange, onClose }) {
     event.preventDefault();
     preview();
   }
-  useEffect(() => void (action.inputs || preview()), []);
+  useEffect(() => void ((action.inputs && !action.optional) || preview()), []);
   useEffect(() => void ((outcome || error) && form.current.lastElementChild.scrollIntoView({ block: "nearest" })), [outcome, error]);
-  const subjects = [["Database", String(target.db)], ["Stream", target.key], ["Source", target.stream], ["Group", target.group], ["Consumer", target.consumer], ["Key", target.value]];
+  // A button that is replaced loses the keyboard focus.
+  useEffect(() => void (form.current.contains(document.activeElement) || form.current.querySelector("footer button").focus({ preventScroll: true })), [outcome, error]);
+  const subjects = [
+    ["Database", String(target.db)],
+    ["Stream", target.key],
+    ["Source", target.stream],
+    ["Group", target.group],
+    ["State", target.state],
+    ["Consumer", target.consumer],
+    ["Key", target.value ?? target.ordering_key],
+    ["Error", target.error_line],
+    ["Error contains", target.error],
+  ];
   return html`
     <form ref=${form} onSubmit=${submit} onInput=${() => setState({})}>
       <dl class="subjects">
         ${subjects.map(([label, name]) => name !== undefined && html`<dt>${label}</dt><dd><${Name} text=${name} /></dd>`)}
       </dl>
       <fieldset disabled=${busy || outcome?.done}>${action.inputs}</fieldset>
-      ${error && html`<${Notice} tone="bad">${error.message}<//>`}
+      ${error && html`<${Notice} tone="bad">${withCode(error.message)}<//>`}
       ${outcome && html`<${Notice} tone=${outcome.done ? "good" : "plain"}>${outcome.summary}<//>`}
-      ${outcome?.warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}
+      ${outcome?.warnings.map((warning) => html`<${Notice} tone="warn">${withCode(warning)}<//>`)}
       <footer>
         <button type="button" onClick=${onClose}>${outcome?.done ? "Close" : "Cancel"}</button>
         ${outcome?.request

@@ -8,6 +8,9 @@ const TIMEOUT_MS = 35_000;
 /** Polling pauses for this multiple of the server's work, which keeps it under 1% of a core. */
 const PAUSE_PER_COST = 100;
 
+/** An estimate of the server's work to read entries, in microseconds. It slows the polling of long searches and large entries. */
+export const readCost = (entries, bytes) => 10 * entries + (3 * bytes) / 1024;
+
 /** Dispatches "logout" when the server rejects the token. */
 export const events = new EventTarget();
 
@@ -57,9 +60,10 @@ export async function download(params, fileName) {
 
 /**
  * Calls `load(previous)` now and then every `everyMs` (never again for 0), while the tab is visible.
- * Starts over when `key` changes, and does nothing for a null key. After an error, the last data stays.
+ * Starts over when `key` changes, and does nothing for a null key. Reloads at once when `version` changes.
+ * During a reload and after an error, the last data stays.
  */
-export function usePoll(key, everyMs, load) {
+export function usePoll(key, everyMs, load, version) {
   const [state, setState] = useState({});
   const [round, setRound] = useState(0);
   const latest = useRef();
@@ -84,6 +88,6 @@ export function usePoll(key, everyMs, load) {
       stopped = true;
       clearTimeout(timer);
     };
-  }, [key, everyMs, round]);
+  }, [key, everyMs, round, version]);
   return { ...(state.key === key && state), refresh: () => setRound((count) => count + 1) };
 }

@@ -3,7 +3,8 @@
 import { events, get, hasToken, logOut, usePoll } from "./api.js";
 import { forgetHistories } from "./chart.js";
 import { ClusterPage, Health, loadCluster } from "./cluster.js";
-import { html, render, useEffect, useState } from "./libraries.js";
+import { GroupPage } from "./group.js";
+import { html, render, useEffect, useLayoutEffect, useState } from "./libraries.js";
 import { Login } from "./login.js";
 import { StreamPage } from "./stream.js";
 import { StreamsPage } from "./streams.js";
@@ -25,7 +26,7 @@ function useListener(target, name, listener) {
 function useRoute() {
   const [hash, setHash] = useState(location.hash);
   useListener(window, "hashchange", () => setHash(location.hash));
-  const [page, query] = hash.slice(2).split("?");
+  const [page, query] = hash.slice(2).split(/\?(.*)/);
   return { page, params: Object.fromEntries(new URLSearchParams(query)) };
 }
 
@@ -35,6 +36,15 @@ function otherConsoles({ nodes }, own) {
   if (!nodes.some((node) => node.name === own && adminPort(node) === Number(location.port))) return null;
   return nodes.filter(({ name, up }) => up && name !== own).slice(0, 3).map((node) => html`
     <a href="${location.protocol}//${node.address.replace(/\d+$/, adminPort(node))}/console/${location.hash}">Open ${node.name}</a>${". "}`);
+}
+
+/** The title and the content of a page. Released links name a group as a parameter of its stream's page. */
+function resolve(page, params, cluster) {
+  const { db = "0", key, group } = params;
+  if (page === "cluster" && cluster) return ["Cluster", html`<${ClusterPage} poll=${cluster} />`];
+  if (key === undefined || (page !== "stream" && page !== "group")) return ["Streams", html`<${StreamsPage} params=${params} />`];
+  const [name, Page] = group === undefined ? [key, StreamPage] : [`${key} / ${group}`, GroupPage];
+  return [db === "0" ? name : `${name} (database ${db})`, html`<${Page} key=${JSON.stringify([db, key, group])} params=${params} />`];
 }
 
 function Console({ session, onLogout }) {
@@ -47,6 +57,12 @@ function Console({ session, onLogout }) {
   const status = cluster.data?.status;
   useEffect(() => setNodeCount(status?.nodes.length ?? 0), [status]);
   const unreachable = cluster.error?.code === "unreachable";
+  const [heading, content] = resolve(page, route.params, session.may_see_cluster && cluster);
+  useLayoutEffect(() => {
+    document.title = `${heading} · Weir`;
+    scrollTo(0, 0);
+    return () => (document.title = "Weir");
+  }, [heading]);
   const tab = (name, title, current) => html`<a href=${link(name)} aria-current=${current ? "page" : null}>${title}</a>`;
   return html`
     <header class="bar">
@@ -65,11 +81,7 @@ function Console({ session, onLogout }) {
           Node ${session.node} does not respond, so this page is out of date. It keeps trying. Every node serves the console
           on its admin port. ${status && otherConsoles(status, session.node)}
         <//>`}
-      ${page === "cluster" && session.may_see_cluster
-        ? html`<${ClusterPage} poll=${cluster} />`
-        : page === "stream" && route.params.key !== undefined
-          ? html`<${StreamPage} key=${`${route.params.db}/${route.params.key}`} params=${route.params} />`
-          : html`<${StreamsPage} params=${route.params} />`}
+      ${content}
     </main>`;
 }
 

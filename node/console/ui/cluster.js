@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { Findings } from "./findings.js";
 import { bytes, clock, number, plural } from "./format.js";
 import { html } from "./libraries.js";
-import { Badge, Card, Failure, Loading, Meter, Name, Notice, Table, Tiles } from "./widgets.js";
+import { Badge, Card, Failure, Loading, Meter, Name, Notice, Table, Tiles, withCode } from "./widgets.js";
 
 const EVENTS_MAX = 100;
 /** A shard stays highlighted for this long after its leader changed. */
@@ -144,7 +144,7 @@ export function ClusterPage({ poll }) {
       ["Operations", number(status.operations.length)],
       ...(status.standby ? standbyTiles(status.standby) : []),
     ]} />
-    ${status.warnings.map((warning) => html`<${Notice} tone="warn">${warning.message}<//>`)}
+    ${status.warnings.map((warning) => html`<${Notice} tone="warn">${withCode(warning.message)}<//>`)}
     ${status.operations.length > 0 && html`
       <${Card} title="Running operations"><${Table} columns=${OPERATION_COLUMNS} rows=${status.operations} rowKey=${() => null} /><//>`}
     <${Card} title="Nodes"><${Table} columns=${NODE_COLUMNS} rows=${status.nodes} rowKey=${(node) => node.name} /><//>

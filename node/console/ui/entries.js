@@ -1,41 +1,25 @@
 // The entry browser with its live tail, and the dialog for one entry.
 
-import { download, get, usePoll } from "./api.js";
-import { bytes, idTime, nextId, number, plural, previousId } from "./format.js";
+import { get, readCost, usePoll } from "./api.js";
+import { bytes, idTime, nextId, plural, previousId } from "./format.js";
 import { html, useState } from "./libraries.js";
-import { Badge, Card, Dialog, Failure, Id, Loading, Name, Table } from "./widgets.js";
+import { Fields, Payload } from "./payload.js";
+import { Badge, Card, Dialog, Failure, Id, Loading, NameLink, Table, link } from "./widgets.js";
 
 const PAGE = 25;
 const TAIL_MS = 1000;
 const TAIL_ROWS = 100;
-/** The server's work per KiB that it reads, which slows the tail of very large entries. */
-const COST_US_PER_KIB = 3;
+/** The most groups that an entry links to. */
+const GROUPS_MAX = 10;
 
-const spaced = (hex) => hex.replace(/..(?!$)/g, "$& ");
-
-const Value = ({ field }) => html`
-  <bdi class="value">${field.encoding === "hex" ? spaced(field.value) : field.value}${field.truncated && "…"}</bdi>`;
-
-const Size = ({ field }) => html`<${Badge} tone="plain">${field.encoding === "hex" ? "binary, " : ""}${bytes(field.bytes)}<//>`;
-
-export const fields = (entry) => html`
-  <div class="fields">
-    ${entry.fields.map((field) => html`
-      <span class="field">
-        <${Name} text=${field.name} />
-        ${(field.truncated || field.encoding === "hex") && html`<${Size} field=${field} />`}
-        <${Value} field=${field} />
-      </span>`)}
-    ${entry.field_count > entry.fields.length && html`<i>and ${number(entry.field_count - entry.fields.length)} more</i>`}
-    ${entry.gap && html`<${Badge} tone="warn">entries before this one were skipped<//>`}
-  </div>`;
+const fields = (entry) => html`<${Fields} entry=${entry} />${entry.gap && html`<${Badge} tone="warn">entries before this one were skipped<//>`}`;
 
 /** Puts new entries on top. A stream that is faster than one page per poll is sampled, and the gaps are marked. */
 async function loadTail(at, previous) {
   const known = previous?.entries ?? [];
   const { entries, next } = await get("entries", { ...at, min: known[0] && nextId(known[0].id), count: PAGE });
   if (next && known.length > 0) entries.at(-1).gap = true;
-  const cost_us = (entries.reduce((sum, entry) => sum + entry.bytes, 0) / 1024) * COST_US_PER_KIB;
+  const cost_us = readCost(entries.length, entries.reduce((sum, entry) => sum + entry.bytes, 0));
   return { entries: [...entries, ...known].slice(0, TAIL_ROWS), cost_us };
 }
 
@@ -104,24 +88,19 @@ export function Entries({ at, changes, open }) {
     <//>`;
 }
 
-export function EntryDialog({ at, id, onClose }) {
+export function EntryDialog({ at, id, groups, onClose }) {
   const poll = usePoll(id, 0, () => get("entries", { ...at, id }));
-  const [error, setError] = useState();
   const entry = poll.data?.entries[0];
-  const save = (field) => download({ ...at, id, field }, `${id}-${field}.bin`).catch(setError);
+  const jobs = groups.slice(0, GROUPS_MAX).map(({ name, name_bytes }) => html`
+    <${NameLink} text=${name} cut=${name_bytes} href=${link("group", { ...at, group: name, job: id })} />`);
   return html`
-    <${Dialog} title="Entry ${id}" onClose=${onClose}>
+    <${Dialog} title="Entry ${id}" kind="job" onClose=${onClose}>
       ${!poll.data ? html`<${Loading} poll=${poll} />` : !entry ? html`<p>This entry was deleted or trimmed from the stream. If it was replayed, its group holds a copy until it is finished.</p>` : html`
         <p class="hint">
           ${idTime(id) && `${idTime(id)}, `}${plural(entry.field_count, "field")}, ${bytes(entry.bytes)}
-          ${entry.field_count > entry.fields.length && `; the first ${entry.fields.length} are shown`}
         </p>
-        ${entry.fields.map((field, position) => html`
-          <div class="detail">
-            <div class="tools"><${Name} text=${field.name} /><${Size} field=${field} /><button onClick=${() => save(position)}>Download</button></div>
-            <${Value} field=${field} />
-          </div>`)}`}
-      <${Failure} error=${error} />
+        ${jobs.length > 0 && html`<p class="tools">See its state in group ${jobs}</p>`}
+        <${Payload} entry=${entry} source=${{ ...at, id }} />`}
       <footer><button onClick=${onClose}>Close</button></footer>
     <//>`;
 }

@@ -32,10 +32,33 @@ export function setting(ms) {
 
 export const clock = (ms) => new Date(ms).toLocaleTimeString("en-GB");
 
+export const dateTime = (ms) => (ms < 1e13 ? new Date(ms).toLocaleString("sv-SE") : "");
+
+export const due = (ms, nowMs) => (ms > nowMs ? `in ${duration(ms - nowMs)}` : "due now");
+
+/** Without a policy, XNACK FATAL sets the count to the largest integer. */
+export function attempts(count, policy) {
+  if (!Number.isSafeInteger(count)) return "given up";
+  return policy?.max_deliver ? `${number(count)} of ${number(policy.max_deliver)}` : number(count);
+}
+
+const DEATH_REASONS = new Map([
+  ["ack-timeout", "Timed out"],
+  ["nack", "No attempts left"],
+  ["fatal", "Fatal error"],
+  ["consumer-removed", "Consumer removed"],
+]);
+
+/** A `dead-reason` of the server in words. */
+export const deathReason = (reason) => DEATH_REASONS.get(reason);
+
+/** For prose that the API has escaped as a name. */
+export const unescapeBackslashes = (text) => text.replaceAll("\\\\", "\\");
+
 /** The local time in an entry ID, or nothing for IDs that are not timestamps. */
 export function idTime(id) {
   const ms = Number(id.split("-")[0]);
-  return ms > 1e12 && ms < 1e13 ? new Date(ms).toLocaleString("sv-SE") : "";
+  return ms > 1e12 ? dateTime(ms) : "";
 }
 
 function stepId(id, step) {

@@ -1,121 +1,153 @@
-// A consumer group: its consumers, and its pending entries by age.
+// The page of a consumer group: its jobs by state, and its keys, consumers, policy and charts.
 
-import { acknowledge, claim, deleteConsumer } from "./actions.js";
 import { get, usePoll } from "./api.js";
-import { Policy } from "./delivery.js";
+import { Chart, rates } from "./chart.js";
+import { Consumers, useConsumers } from "./consumers.js";
+import { Findings } from "./findings.js";
 import { duration, number } from "./format.js";
-import { html, useEffect, useState } from "./libraries.js";
-import { giveBack } from "./repairs.js";
-import { REFRESH_MS, age } from "./streams.js";
-import { Badge, Card, Failure, Id, Loading, Name, Table } from "./widgets.js";
+import { JobDialog, LetterDialog } from "./job.js";
+import { Jobs } from "./jobs.js";
+import { Keys } from "./keys.js";
+import { Letters, letterCount, useSummary } from "./letters.js";
+import { html, useRef } from "./libraries.js";
+import { usePage } from "./page.js";
+import { Policy } from "./policy.js";
+import { pause, publish, resume } from "./repairs.js";
+import { recordSample } from "./stream.js";
+import { REFRESH_MS } from "./streams.js";
+import { Timers, useTimerCount } from "./timers.js";
+import { Chip, Failure, Loading, Name, NameLink, Notice, SearchForm, Tabs, link } from "./widgets.js";
 
-const PAGE = 10;
-const CONSUMERS_PAGE = 10;
-const CONSUMERS_MAX = 1000;
-/** The server's work per consumer, which slows the polling of very large groups. */
-const COST_US_PER_CONSUMER = 5;
-/** The bounds are those of `pending_older`. */
-const AGES = [["under 1 min", 0], ["1–5 min", 60_000], ["5–15 min", 300_000], ["15–60 min", 900_000], ["over 1 h", 3_600_000]];
+const STATES = ["waiting", "running", "retrying"];
 
-function Ages({ group }) {
-  const atLeast = [group.pending, ...group.pending_older, 0];
-  const counts = AGES.map((_, at) => Math.max(0, atLeast[at] - atLeast[at + 1]));
-  return html`
-    <div class="ages">
-      <div class="stack">${counts.map((count, at) => count > 0 && html`<div class="age-${at}" style=${{ flexGrow: count }} />`)}</div>
-      <div class="legend">${AGES.map(([label], at) => html`<span class="age-${at}">${label} <b>${number(counts[at])}</b></span>`)}</div>
-    </div>`;
-}
-
-function Consumers({ of, poll, candidates, act, showMore }) {
-  const columns = [
-    { title: "Consumer", kind: "key", cell: ({ name, stuck }) => html`<${Name} text=${name} /> ${stuck && html`<${Badge} tone="bad">stuck<//>`}` },
-    { title: "Pending", kind: "num", cell: (consumer) => number(consumer.pending) },
-    { title: "Last seen", kind: "num wide", cell: (consumer) => `${duration(consumer.idle_ms)} ago` },
-    {
-      title: "",
-      kind: "num buttons",
-      cell: ({ name: consumer, pending, stuck }) => html`
-        <button class=${stuck ? "primary" : ""} disabled=${pending === 0} onClick=${() => act(giveBack({ ...of, consumer }))}>Give back…</button>
-        <button disabled=${pending === 0} onClick=${() => act(claim({ ...of, consumer }, candidates))}>Claim…</button>
-        <button onClick=${() => act(deleteConsumer({ ...of, consumer }))}>Delete…</button>`,
-    },
-  ];
-  const { consumers, total } = poll.data ?? {};
-  return html`
-    <${Card} title="Consumers" tools=${html`<span class="hint">of group <${Name} text=${of.group} /></span>`}>
-      ${!consumers ? html`<${Loading} poll=${poll} />` : html`
-        <${Failure} error=${poll.error} />
-        <${Table} columns=${columns} rows=${consumers} rowKey=${({ name }) => name} empty="No consumer has read from this group." />
-        <footer>
-          <span class="hint">A stuck consumer has held an entry for over a minute.</span>
-          ${total > consumers.length && html`
-            <span>${number(consumers.length)} of ${number(total)}</span>
-            <button disabled=${consumers.length >= CONSUMERS_MAX} onClick=${showMore}>More</button>`}
-        </footer>`}
-    <//>`;
-}
-
-function PendingEntries({ of, group, changes, candidates, act, open }) {
-  // The last ID of each page before this one.
-  const [pages, setPages] = useState([]);
-  const [minIdleMs, setMinIdleMs] = useState(0);
-  // A selection outlives its rows: otherwise a refresh could turn "Acknowledge 1" into "Acknowledge all".
-  const [ids, setIds] = useState([]);
-  const request = { ...of, after: pages.at(-1), min_idle_ms: minIdleMs, count: PAGE };
-  const poll = usePoll(JSON.stringify(request), REFRESH_MS, () => get("pending", request));
-  useEffect(() => void (changes && poll.refresh()), [changes]);
-  const { pending, more } = poll.data ?? {};
-  useEffect(() => setIds([]), [changes, pages]);
-  const selection = ids.length > 0 ? { ...of, ids } : { ...of, min_idle_ms: minIdleMs };
-  const toggle = (id) => setIds(ids.includes(id) ? ids.filter((other) => other !== id) : [...ids, id]);
-  const columns = [
-    { title: "", cell: ({ id }) => html`<input type="checkbox" aria-label="Select ${id}" checked=${ids.includes(id)} onChange=${() => toggle(id)} />` },
-    { title: "ID", kind: "id", cell: ({ id }) => html`<${Id} id=${id} open=${open} />` },
-    { title: "Consumer", kind: "key wide", cell: (row) => row.idle_ms != null && html`<${Name} text=${row.consumer} />` },
-    { title: "Age", kind: "num", cell: (row) => (row.idle_ms == null ? "released" : age(row.idle_ms)) },
-    { title: "Deliveries", kind: "num", cell: (row) => number(row.deliveries) },
-  ];
-  function filter({ target }) {
-    setMinIdleMs(Number(target.value));
-    setPages([]);
+async function loadRules(of) {
+  try {
+    // Looking up one key returns the flow without visiting all keys.
+    const [{ policy }, { flow }] = await Promise.all([get("policy", of), get("keys", { ...of, value: "" })]);
+    const { settings } = policy ? await get("settings", of) : { settings: [] };
+    return { policy, flow, limits: Object.fromEntries(settings.map(({ name, value }) => [name, value])) };
+  } catch (error) {
+    if (error.code !== "no-permission") throw error;
+    return { policy: null, flow: {}, limits: {}, denial: error };
   }
-  const tools = html`
-    <select aria-label="Minimum age" value=${minIdleMs} onChange=${filter}>
-      ${AGES.map(([, ms]) => html`<option value=${ms}>${ms === 0 ? "Any age" : `Over ${ms / 60_000} min`}</option>`)}
-    </select>`;
-  const scope = ids.length > 0 ? ids.length : "all";
-  return html`
-    <${Card} title="Pending entries" tools=${tools}>
-      ${group.pending > 0 && group.pending_older && html`<${Ages} group=${group} />`}
-      ${!pending ? html`<${Loading} poll=${poll} />` : html`
-        <${Failure} error=${poll.error} />
-        <${Table} columns=${columns} rows=${pending} rowKey=${({ id }) => id} empty="No pending entries." />
-        <footer>
-          <button disabled=${pending.length === 0} onClick=${() => act(giveBack(selection))}>Give back ${scope}…</button>
-          <button disabled=${pending.length === 0} onClick=${() => act(claim(selection, candidates))}>Claim ${scope}…</button>
-          <button disabled=${pending.length === 0} onClick=${() => act(acknowledge(selection))}>Acknowledge ${scope}…</button>
-          <span class="hint" />
-          <button disabled=${pages.length === 0} onClick=${() => setPages(pages.slice(0, -1))}>Previous</button>
-          <button disabled=${!more} onClick=${() => setPages([...pages, pending.at(-1).id])}>Next</button>
-        </footer>`}
-    <//>`;
 }
 
-export function Group({ at, group, nowMs, changes, act, open }) {
-  const of = { ...at, group: group.name };
-  const [count, setCount] = useState(CONSUMERS_PAGE);
-  const poll = usePoll(count, REFRESH_MS, async () => {
-    const list = await get("consumers", { ...of, count });
-    return { ...list, cost_us: list.total * COST_US_PER_CONSUMER };
-  });
-  useEffect(() => void (changes && poll.refresh()), [changes]);
-  const active = (poll.data?.consumers ?? []).filter(({ stuck }) => !stuck).toSorted((a, b) => a.idle_ms - b.idle_ms);
-  const candidates = active.map(({ name }) => name);
+async function load(at, name) {
+  const stream = await get("stream", at);
+  const row = stream.groups.find((group) => group.name === name && !group.name_bytes);
+  if (!row) {
+    const among = stream.group_count > stream.groups.length ? ` among the ${number(stream.groups.length)} with the largest backlogs` : "";
+    throw new Error(`The stream has no such group${among}. The stream's page lists its groups.`);
+  }
+  const rules = await loadRules({ ...at, group: name });
+  // Without a DEADLETTER, the Rust worker writes the letters itself, to one of these keys.
+  const byWorker = stream.dead_letters?.find(({ key }) => key === `{${at.key}}:dead` || key === `${at.key}:dead`);
+  const deadKey = rules.policy?.dead_letter ?? byWorker?.key;
+  return { ...row, ...rules, deadKey, now_ms: stream.now_ms, cost_us: stream.cost_us, samples: await recordSample(at, stream, row) };
+}
+
+/** Only a policy counts its retries. Without one, they are the pending entries that no consumer has. */
+function countJobs({ lag, pending, policy }, workers) {
+  const retrying = policy ? policy.waiting + policy.exhausted : (workers?.released ?? 0);
+  return { waiting: lag, running: Math.max(0, pending - retrying), retrying };
+}
+
+function Charts({ samples }) {
+  const values = (field) => samples.map((sample) => sample[field]);
+  const perSecond = {
+    Added: rates(samples, ({ entries_added: added }) => added),
+    Delivered: rates(samples, ({ entries_added: added, lag }) => added - lag),
+    Acknowledged: rates(samples, ({ entries_added: added, lag, pending }) => added - lag - pending),
+  };
   return html`
-    <${Policy} of=${of} nowMs=${nowMs} changes=${changes} act=${act} open=${open} />
     <div class="columns">
-      <${Consumers} of=${of} poll=${poll} candidates=${candidates} act=${act} showMore=${() => setCount(count * 10)} />
-      <${PendingEntries} of=${of} group=${group} changes=${changes} candidates=${candidates} act=${act} open=${open} />
+      <${Chart} title="Jobs per second" samples=${samples} series=${perSecond} />
+      <${Chart} title="Backlog of the group" samples=${samples} series=${{ Waiting: values("lag"), "Running or retrying": values("pending") }} />
     </div>`;
+}
+
+function Navigation({ of, tab, group, scheduled, dead, page }) {
+  const { counts, flow, policy, limits, workers } = group;
+  const href = (tab) => link("group", { ...of, tab, ordering_key: page.params.ordering_key });
+  const hasStuck = workers?.consumers.some(({ stuck }) => stuck);
+  return html`
+    <div class="navigation">
+      <${Tabs} label="Jobs" kind="states" current=${tab} href=${href} tabs=${[
+        ["waiting", "Waiting", `${group.lag_exact ? "" : "≤ "}${number(counts.waiting)}`],
+        ["running", "Running", number(counts.running)],
+        ["retrying", "Retrying", number(counts.retrying), policy?.exhausted > 0 ? "bad" : counts.retrying > 0 && "warn"],
+        ["scheduled", "Scheduled", number(scheduled)],
+        ["dead", "Dead", group.deadKey === undefined ? "0" : letterCount(dead), dead?.total > 0 && "bad"],
+      ]} />
+      <${Tabs} label="Group" current=${tab} href=${href} tabs=${[
+        limits["key-field"] && ["keys", "Keys", number(flow.keys), flow.paused_keys > 0 && "warn"],
+        ["consumers", "Consumers", number(group.consumers), hasStuck && "bad"],
+        ["policy", "Policy"],
+        ["charts", "Charts"],
+      ]} />
+    </div>`;
+}
+
+function Title({ at, of, group, page: { act, go, params } }) {
+  const findKey = (search) => location.assign(link("group", { ...of, tab: "keys", search }));
+  return html`
+    <div class="title">
+      <h1><${NameLink} text=${of.key} href=${link("stream", at)} /> <span class="hint">/</span> <${Name} text=${of.group} /></h1>
+      <span class="hint">database ${of.db}</span>
+      ${group && html`
+        <div class="tools">
+          ${group.limits["key-field"] && html`<${SearchForm} label="Find a key" value=${params.search} onSearch=${findKey} />`}
+          <${SearchForm} label="Find a job by ID" onSearch=${(id) => go({ job: id?.trim() })} />
+          <button onClick=${() => act(publish(at))}>Publish…</button>
+          ${group.flow.paused
+            ? html`<button class="primary" onClick=${() => act(resume(of))}>Resume…</button>`
+            : html`<button onClick=${() => act(pause(of))}>Pause…</button>`}
+        </div>`}
+    </div>`;
+}
+
+export function GroupPage({ params }) {
+  const at = { db: Number(params.db ?? 0), key: params.key };
+  const of = { ...at, group: params.group };
+  const shared = usePage("group", params);
+  const poll = usePoll("group", REFRESH_MS, () => load(at, of.group), shared.changes);
+  const page = { ...shared, nowMs: poll.data?.now_ms };
+  const deadAt = poll.data?.deadKey === undefined ? null : { db: at.db, key: poll.data.deadKey };
+  const letters = deadAt && { ...deadAt, stream: of.key, group: of.group };
+  const summary = useSummary(letters, page.changes);
+  const consumers = useConsumers(of, page.changes);
+  const scheduled = useTimerCount(at, page.changes);
+  const firstTab = useRef();
+  const title = html`<${Title} at=${at} of=${of} group=${poll.data} page=${page} />`;
+  if (!poll.data) return html`${title}<${Loading} poll=${poll} />`;
+
+  const group = { ...poll.data, workers: consumers.data, counts: countJobs(poll.data, consumers.data) };
+  const jobs = (state) => html`
+    ${params.ordering_key !== undefined && html`<div class="tools"><${Chip} label="Key" text=${params.ordering_key} href=${page.href({ ordering_key: null })} /></div>`}
+    <${Jobs} key=${state} of=${of} state=${state} group=${group} page=${page} />`;
+  const views = {
+    ...Object.fromEntries(STATES.map((state) => [state, jobs(state)])),
+    scheduled: html`<${Timers} at=${at} page=${page} />`,
+    dead: letters
+      ? html`<${Letters} scope=${letters} summary=${summary} page=${page} />`
+      : html`<div class="card"><p class="empty">This group has no dead-letter stream. <a href=${page.href({ tab: "policy" })}>Set one in its policy.</a></p></div>`,
+    keys: html`<${Keys} of=${of} group=${group} page=${page} />`,
+    consumers: html`<${Consumers} of=${of} poll=${consumers} page=${page} />`,
+    policy: html`<${Policy} of=${of} group=${group} page=${page} />`,
+    charts: html`<${Charts} samples=${group.samples} />`,
+  };
+  // The default is chosen once, so that the page does not change under the cursor.
+  firstTab.current ??= STATES.find((state) => group.counts[state] > 0) ?? "waiting";
+  const tab = Object.hasOwn(views, params.tab) ? params.tab : firstTab.current;
+  const { paused, paused_until_ms: untilMs } = group.flow;
+  return html`
+    ${title}
+    <${Failure} error=${poll.error} />
+    ${paused && html`<${Notice} tone="warn">This group is paused ${untilMs ? `for another ${duration(untilMs - page.nowMs)}` : "until it is resumed"}.<//>`}
+    <${Findings} at=${at} group=${of.group} changes=${page.changes} />
+    <${Navigation} of=${of} tab=${tab} group=${group} scheduled=${scheduled} dead=${summary.data} page=${page} />
+    ${views[tab]}
+    ${params.job && html`<${JobDialog} key=${params.job} of=${of} id=${params.job} group=${group} page=${page} />`}
+    ${params.letter && deadAt && html`<${LetterDialog} key=${params.letter} at=${deadAt} id=${params.letter} page=${page} />`}
+    ${page.dialog}`;
 }

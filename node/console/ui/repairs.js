@@ -26,6 +26,8 @@ export const giveBack = (target) => ({
   },
 });
 
+export const retryNow = (target) => ({ ...giveBack(target), title: "Retry jobs now", verb: "Retry now" });
+
 function settingInput({ name, value, form, help }) {
   const [other, usual] = form.split("|");
   return html`
@@ -94,9 +96,18 @@ export const publish = (target) => ({
   inputs: html`
     <label>Fields
       <textarea name="fields" required rows="5" spellcheck=${false} />
-      <span class="hint">One field=value per line. \\xNN is a byte, and \\\\ a backslash.</span>
+      <span class="hint">One field=value per line, such as data={"order": 4711}</span>
+    </label>
+    <label>Backslashes
+      <select name="backslashes">
+        <option value="raw">are stored as typed</option>
+        <option value="escapes">start escapes: \\xNN is a byte, and \\\\ a backslash</option>
+      </select>
     </label>`,
-  rest: ({ fields }) => ({ fields: fields.split(/\r?\n/).filter((line) => line.trim()) }),
+  rest({ fields, backslashes }) {
+    const escaped = backslashes === "raw" ? fields.replaceAll("\\", "\\\\") : fields;
+    return { fields: escaped.split(/\r?\n/).filter((line) => line.trim()) };
+  },
 });
 
 export const cancelTimer = (target) => ({

@@ -1,65 +1,73 @@
-// One stream: its rates and backlog, its groups, and its entries.
+// The page of a stream: its groups and charts, its entries, its timers, and its letters if it is a dead-letter stream.
 
-import { ActionDialog, setPosition, trim } from "./actions.js";
+import { setPosition, trim } from "./actions.js";
 import { get, usePoll } from "./api.js";
 import { Chart, rates, record } from "./chart.js";
-import { DeadLetters, Timers } from "./delivery.js";
 import { Entries, EntryDialog } from "./entries.js";
 import { Findings } from "./findings.js";
-import { bytes, number, rate } from "./format.js";
-import { Group } from "./group.js";
-import { html, useState } from "./libraries.js";
+import { bytes, duration, number, rate } from "./format.js";
+import { LetterDialog } from "./job.js";
+import { Letters, letterCount, useSummary } from "./letters.js";
+import { html, useRef, useState } from "./libraries.js";
+import { usePage } from "./page.js";
 import { editRetention, publish } from "./repairs.js";
 import { Search } from "./search.js";
-import { OLD_MS, REFRESH_MS, age, deadLetters } from "./streams.js";
-import { Card, Failure, Id, Loading, Name, NameLink, Table, Tiles, link } from "./widgets.js";
+import { REFRESH_MS, deadLetters } from "./streams.js";
+import { Timers, useTimerCount } from "./timers.js";
+import { Card, Failure, Id, Loading, Name, NameLink, Table, Tabs, Tiles, link } from "./widgets.js";
 
-async function load(at, groupName) {
-  const stream = await get("stream", at);
-  const named = stream.groups.filter(({ name_bytes }) => !name_bytes);
-  const group = named.find(({ name }) => name === groupName) ?? named.find(({ oldest_pending_ms }) => oldest_pending_ms >= OLD_MS) ?? named[0];
-  const sample = { ms: stream.now_ms, entries_added: stream.entries_added, length: stream.length, lag: group?.lag, pending: group?.pending };
-  return { ...stream, group, samples: await record(JSON.stringify([at.db, at.key, group?.name]), sample, { ...at, group: group?.name }) };
+/** A stream counts as a dead-letter stream if there is a letter among this many of its first entries. */
+const PROBED = 10;
+
+/** Adds the present figures to the history of a group, or of a stream without groups, and returns that history. */
+export function recordSample(at, { now_ms: ms, entries_added, length }, group) {
+  const sample = { ms, entries_added, length, lag: group?.lag, pending: group?.pending };
+  return record(JSON.stringify([at.db, at.key, group?.name]), sample, { ...at, group: group?.name });
 }
 
-function Charts({ samples, group }) {
-  const values = (field) => samples.map((sample) => sample[field]);
-  const perSecond = { Added: rates(samples, ({ entries_added: added }) => added) };
-  if (group) {
-    perSecond.Delivered = rates(samples, ({ entries_added: added, lag }) => added - lag);
-    perSecond.Acknowledged = rates(samples, ({ entries_added: added, lag, pending }) => added - lag - pending);
-  }
+const probe = (at) => get("dead-letters", { ...at, examine: PROBED, count: 1 }).then(({ letters }) => letters.length > 0, () => false);
+
+async function load(at, previous) {
+  const stream = await get("stream", at);
+  // The node records a stream with groups only as part of their histories.
+  const charted = stream.groups.find(({ name }) => name === previous?.charted?.name) ?? stream.groups.find(({ name_bytes }) => !name_bytes);
+  const hasLetters = previous?.hasLetters ?? (stream.length > 0 ? await probe(at) : null);
+  return { ...stream, charted, hasLetters, samples: await recordSample(at, stream, charted) };
+}
+
+function Overview({ at, stream: { groups, group_count: total, samples }, added, act }) {
+  const columns = [
+    { title: "Group", kind: "lead", cell: ({ name, name_bytes }) => html`<${NameLink} text=${name} cut=${name_bytes} href=${link("group", { ...at, group: name })} />` },
+    { title: "Consumers", kind: "num wide", cell: (group) => number(group.consumers) },
+    { title: "Lag", kind: "num fact", cell: (group) => `${group.lag_exact ? "" : "≤ "}${number(group.lag)}` },
+    { title: "Pending", kind: "num fact", cell: (group) => number(group.pending) },
+    { title: "Oldest pending", kind: "num wide", cell: (group) => duration(group.oldest_pending_ms) },
+    { title: "Position", kind: "num wide id", cell: (group) => html`<${Id} id=${group.last_delivered_id} />` },
+    { title: "", kind: "num buttons", cell: (group) => !group.name_bytes && html`<button onClick=${() => act(setPosition({ ...at, group: group.name }))}>Move…</button>` },
+  ];
+  const hint = total > groups.length ? `${number(total - groups.length)} with a smaller backlog are not shown` : total > 0 && "Open a group to see its jobs";
   return html`
+    <${Card} title="Groups" tools=${html`<span class="hint">${hint}</span>`}>
+      <${Table} stacks columns=${columns} rows=${groups.toSorted((a, b) => a.name.localeCompare(b.name))} rowKey=${({ name }) => name} empty="This stream has no consumer groups." />
+    <//>
     <div class="columns">
-      <${Chart} title="Entries per second" samples=${samples} series=${perSecond} />
-      ${group
-        ? html`<${Chart} title="Backlog of the group" samples=${samples} series=${{ Lag: values("lag"), Pending: values("pending") }} />`
-        : html`<${Chart} title="Length" samples=${samples} series=${{ Entries: values("length") }} />`}
+      <${Chart} title="Entries per second" samples=${samples} series=${{ Added: added }} />
+      <${Chart} title="Length" samples=${samples} series=${{ Entries: samples.map(({ length }) => length) }} />
     </div>`;
 }
 
-const groupColumns = (at, act) => [
-  { title: "Group", kind: "key", cell: ({ name, name_bytes }) => html`<${NameLink} text=${name} cut=${name_bytes} href=${link("stream", { ...at, group: name })} />` },
-  { title: "Consumers", kind: "num wide", cell: (group) => number(group.consumers) },
-  { title: "Lag", kind: "num", cell: (group) => `${group.lag_exact ? "" : "≤ "}${number(group.lag)}` },
-  { title: "Pending", kind: "num", cell: (group) => number(group.pending) },
-  { title: "Oldest pending", kind: "num wide", cell: (group) => age(group.oldest_pending_ms) },
-  { title: "Position", kind: "num wide id", cell: (group) => html`<${Id} id=${group.last_delivered_id} />` },
-  { title: "", kind: "num", cell: (group) => !group.name_bytes && html`<button onClick=${() => act(setPosition({ ...at, group: group.name }))}>Move…</button>` },
-];
-
 export function StreamPage({ params }) {
   const at = { db: Number(params.db ?? 0), key: params.key };
-  // A group is chosen once (one with old pending entries, or else the largest backlog), so that the page does not change under the cursor.
-  const poll = usePoll(JSON.stringify([params.group]), REFRESH_MS, (previous) => load(at, params.group ?? previous?.group?.name));
-  const [action, act] = useState();
-  const [openedId, open] = useState();
-  const [changes, setChanges] = useState(0);
+  const shared = usePage("stream", params);
+  const { act, changes } = shared;
+  const poll = usePoll("stream", REFRESH_MS, (previous) => load(at, previous), changes);
   const stream = poll.data;
-  function changed() {
-    poll.refresh();
-    setChanges(changes + 1);
-  }
+  const page = { ...shared, nowMs: stream?.now_ms };
+  const hasLetters = params.letters !== undefined || stream?.hasLetters;
+  const summary = useSummary(hasLetters ? at : null, changes);
+  const scheduled = useTimerCount(at, changes);
+  const [openedId, open] = useState();
+  const firstTab = useRef();
   const title = html`
     <div class="title">
       <h1><${Name} text=${at.key} /></h1>
@@ -72,32 +80,40 @@ export function StreamPage({ params }) {
         </div>`}
     </div>`;
   if (!stream) return html`${title}<${Loading} poll=${poll} />`;
-  const { group, groups, samples } = stream;
-  const hidden = stream.group_count - groups.length;
+
+  const added = rates(stream.samples, (sample) => sample.entries_added);
+  const hasGroups = stream.group_count > 0;
+  const views = {
+    dead: html`<${Letters} scope=${at} summary=${summary} page=${page} />`,
+    overview: html`<${Overview} at=${at} stream=${stream} added=${added} act=${act} />`,
+    entries: html`<${Search} at=${at} open=${open} /><${Entries} at=${at} changes=${changes} open=${open} />`,
+    scheduled: html`<${Timers} at=${at} page=${page} />`,
+  };
+  // The default is chosen once, so that the page does not change under the cursor.
+  firstTab.current ??= hasLetters ? "dead" : hasGroups ? "overview" : "entries";
+  const tab = Object.hasOwn(views, params.tab) ? params.tab : firstTab.current;
   return html`
     ${title}
     <${Failure} error=${poll.error} />
     <${Tiles} tiles=${[
       ["Length", number(stream.length)],
-      ["Added/s", rate(rates(samples, ({ entries_added: added }) => added).at(-1))],
-      ["Lag", number(stream.lag)],
-      ["Pending", number(stream.pending)],
-      ["Dead letters", deadLetters(stream)],
-      ["Consumers", number(stream.consumers)],
+      ["Added/s", rate(added.at(-1))],
+      ...(hasGroups ? [["Lag", number(stream.lag)], ["Pending", number(stream.pending)], ["Consumers", number(stream.consumers)]] : []),
+      ...(!hasLetters && (hasGroups || stream.dead_letters) ? [["Dead letters", deadLetters(stream)]] : []),
       ["Memory", bytes(stream.memory_bytes)],
       ["On disk", bytes(stream.disk_bytes)],
     ]} />
     <${Findings} at=${at} changes=${changes} />
-    <${DeadLetters} at=${at} isKnown=${params.letters !== undefined} isEmpty=${stream.length === 0} changes=${changes} act=${act} open=${open} />
-    <${Charts} samples=${samples} group=${group} />
-    <${Card} title="Groups" tools=${hidden > 0 && html`<span class="hint">${number(hidden)} with a smaller backlog are not shown</span>`}>
-      <${Table} columns=${groupColumns(at, act)} rows=${groups.toSorted((a, b) => a.name.localeCompare(b.name))} rowKey=${({ name }) => name}
-        rowClass=${(row) => (row === group && groups.length > 1 ? "selected" : "")} empty="This stream has no consumer groups." />
-    <//>
-    ${group && html`<${Group} key=${group.name} at=${at} group=${group} nowMs=${stream.now_ms} changes=${changes} act=${act} open=${open} />`}
-    <${Timers} at=${at} nowMs=${stream.now_ms} changes=${changes} act=${act} />
-    <${Search} at=${at} open=${open} />
-    <${Entries} at=${at} changes=${changes} open=${open} />
-    ${action && html`<${ActionDialog} action=${action} onChange=${changed} onClose=${() => act(null)} />`}
-    ${openedId && html`<${EntryDialog} at=${at} id=${openedId} onClose=${() => open(null)} />`}`;
+    <div class="navigation">
+      <${Tabs} label="Stream" current=${tab} href=${(tab) => link("stream", { ...at, letters: params.letters, tab })} tabs=${[
+        hasLetters && ["dead", "Dead letters", letterCount(summary.data), summary.data?.total > 0 && "bad"],
+        ["overview", "Overview"],
+        ["entries", "Entries"],
+        (scheduled > 0 || tab === "scheduled") && ["scheduled", "Scheduled", number(scheduled)],
+      ]} />
+    </div>
+    ${views[tab]}
+    ${params.letter && html`<${LetterDialog} key=${params.letter} at=${at} id=${params.letter} page=${page} />`}
+    ${openedId && html`<${EntryDialog} at=${at} id=${openedId} groups=${stream.groups} onClose=${() => open(null)} />`}
+    ${page.dialog}`;
 }

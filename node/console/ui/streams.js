@@ -5,11 +5,9 @@ import { Chart, rates, record } from "./chart.js";
 import { Findings } from "./findings.js";
 import { bytes, duration, number, rate } from "./format.js";
 import { html, useEffect, useRef, useState } from "./libraries.js";
-import { Badge, Card, Failure, Loading, NameLink, Notice, Table, Tiles, link } from "./widgets.js";
+import { Card, Failure, Loading, NameLink, Notice, Table, Tiles, link } from "./widgets.js";
 
 export const REFRESH_MS = 2000;
-/** An entry that has been pending for this long is highlighted. */
-export const OLD_MS = 60_000;
 const PAGE = 50;
 /** The server lists no further; a search finds the rest. */
 const LISTED_MAX = 10_000;
@@ -18,11 +16,14 @@ const DATABASES = [...Array(16).keys()];
 
 const streamId = (stream) => `${stream.db}/${stream.key}`;
 
-export const age = (ms) => (ms >= OLD_MS ? html`<${Badge} tone="warn">${duration(ms)}<//>` : duration(ms));
+/** A stream's dead letters, as a link to each stream that holds some. A stream without groups produces none. */
+export const deadLetters = ({ db, group_count: groups, dead_letters: targets }) =>
+  targets?.map(({ key, length }, at) => html`${at > 0 && " + "}<a class="dead" title="In ${key}" href=${link("stream", { db, key, letters: 1 })}>${number(length)}</a>`) ?? (groups > 0 ? "0" : "–");
 
-/** A stream's dead letters, as a link to each stream that holds some. */
-export const deadLetters = ({ db, dead_letters: targets }) =>
-  targets?.map(({ key, length }, at) => html`${at > 0 && " + "}<a class="dead" title="In ${key}" href=${link("stream", { db, key, letters: 1 })}>${number(length)}</a>`) ?? "0";
+/** Links to the group with the largest backlog. */
+const groups = ({ db, key, key_bytes, groups: [first], group_count: count }) => first && html`
+  <${NameLink} text=${first.name} cut=${key_bytes || first.name_bytes} href=${link("group", { db, key, group: first.name })} />
+  ${count > 1 && ` +${number(count - 1)}`}`;
 
 /** Text without wildcards matches anywhere in a key. */
 const pattern = (search) => (!search ? null : /[*?]/.test(search) ? search : `*${search.replace(/\\\\|[[\]\\]/g, (c) => `\\${c[0]}`)}*`);
@@ -68,11 +69,11 @@ function columns(sort, go) {
     sortable("Backlog", "backlog", "num", (stream) => html`<b>${number(stream.backlog)}</b>`),
     sortable("Lag", "lag", "num wide", (stream) => number(stream.lag)),
     sortable("Pending", "pending", "num wide", (stream) => number(stream.pending)),
-    sortable("Oldest pending", "oldest", "num", (stream) => age(stream.oldest_pending_ms)),
-    { title: "Dead letters", kind: "num wide", cell: deadLetters },
+    sortable("Oldest pending", "oldest", "num wide", (stream) => duration(stream.oldest_pending_ms)),
+    { title: "Dead letters", kind: "num", cell: deadLetters },
     { title: "Added/s", kind: "num wide", cell: (stream) => rate(stream.rate) },
     sortable("Length", "length", "num wide", (stream) => number(stream.length)),
-    { title: "Groups", kind: "num wide", cell: (stream) => number(stream.group_count) },
+    { title: "Groups", kind: "groups wide", cell: groups },
     { title: "Consumers", kind: "num wide", cell: (stream) => number(stream.consumers) },
     sortable("Size", "bytes", "num wide", (stream) => bytes(stream.memory_bytes + stream.disk_bytes)),
     { title: "On disk", kind: "num wide", cell: (stream) => bytes(stream.disk_bytes) },
@@ -106,12 +107,12 @@ export function StreamsPage({ params }) {
       ["Memory", bytes(totals.memory_bytes)],
       ["On disk", bytes(totals.disk_bytes)],
     ]} />
+    <${Findings} />
     <div class="columns">
       <${Chart} title="Entries per second" samples=${samples} series=${{ Added: added }} />
       <${Chart} title="Backlog" samples=${samples}
         series=${{ Lag: samples.map(({ lag }) => lag ?? null), Pending: samples.map(({ pending }) => pending ?? null) }} />
     </div>
-    <${Findings} />
     <${Card} title="Streams" tools=${tools}>
       ${!streams ? html`<${Loading} poll=${poll} />` : html`
         <${Failure} error=${poll.error} />

@@ -21,7 +21,7 @@ const { values: options } = parseArgs({
   },
 });
 const port = Number(process.env.WEIR_PORT);
-const PAGES = { cluster: "cluster", streams: "streams", "stream with live tail": "stream?key=busy" };
+const PAGES = { cluster: "cluster", streams: "streams", "stream with live tail": "stream?key=busy&tab=entries", group: "group?key=busy&group=g&tab=running" };
 const RECORDED_MS = 15_000;
 
 const redis = new Redis({ port: Number(process.env.WEIR_PLAIN_PORT) });
@@ -45,7 +45,7 @@ async function record(browser, route) {
   const [page, urls] = [await browser.newPage(), []];
   await page.goto(`http://localhost:${port + 20_000}/console/#/${route}`);
   await page.locator("table").first().waitFor();
-  if (route.includes("key=")) await page.getByLabel("Live tail").check();
+  if (route.includes("tab=entries")) await page.getByLabel("Live tail").check();
   page.on("request", (request) => urls.push(request.url()));
   await sleep(RECORDED_MS);
   await page.close();

@@ -1,49 +1,10 @@
-// Uses the console as an operator would. tests/tests/cluster/console/system.rs starts the cluster and passes the admin
-// and plain ports of n1, and the process ID of n3. With WEIR_SCREENSHOTS=DIR, it also saves each view, wide and narrow.
+// Uses the console as an operator would. operator.mjs describes the arguments.
 
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
-import Redis from "ioredis";
-import { launch } from "./browser.mjs";
-
-const [adminPort, plainPort, victim] = process.argv.slice(2).map(Number);
-const origin = `http://localhost:${adminPort}`;
-const screenshots = process.env.WEIR_SCREENSHOTS;
-const WIDE = { width: 1360, height: 900 };
-const NARROW = { width: 390, height: 800 };
-const HOSTILE = `<img src=x onerror="alert(1)">'&?#/%`;
-const BINARY = Buffer.from([0, 255, 254, 1]);
-
-const redis = new Redis({ port: plainPort, password: "secret" });
-const browser = await launch();
-const page = await browser.newPage({ viewport: WIDE });
-page.setDefaultTimeout(60_000);
-const problems = [];
-page.on("dialog", (dialog) => problems.push(`a script opened a dialog: ${dialog.message()}`));
-page.on("pageerror", (error) => problems.push(error.stack));
-page.on("console", (message) => message.text().includes("Content Security Policy") && problems.push(message.text()));
-page.on("request", (request) => new URL(request.url()).origin === origin || problems.push(`loaded ${request.url()}`));
-
-const card = (name) => page.getByRole("region", { name, exact: true });
-const row = (name, hasText) => card(name).locator("tbody tr", { hasText });
-const click = (within, name) => within.getByRole("button", { name, exact: true }).click();
-const sees = (within, text) => within.getByText(text).first().waitFor();
-const dialog = page.getByRole("dialog");
-
-/** Checks that the view fits both widths. */
-async function look(name) {
-  for (const [size, viewport] of Object.entries({ narrow: NARROW, wide: WIDE })) {
-    await page.setViewportSize(viewport);
-    await page.waitForFunction(() => globalThis.document.documentElement.scrollWidth <= globalThis.innerWidth);
-    if (screenshots) await page.screenshot({ path: `${screenshots}/${name}-${size}.png`, fullPage: !(await dialog.isVisible()) });
-  }
-}
-
-async function logIn(user, password) {
-  await page.getByLabel("User").fill(user);
-  await page.getByLabel("Password").fill(password);
-  await click(page, "Log in");
-}
+import {
+  BINARY, HOSTILE, adminPort, card, click, dialog, find, logIn, look, origin, page, perform, redis, row, run, screenshots, sees, tab, victim,
+} from "./operator.mjs";
 
 const addOrders = (count) =>
   redis.pipeline(Array.from({ length: count }, (_, n) => ["xadd", "orders", "*", "order", JSON.stringify({ item: "tea", quantity: 1 + (n % 5) })])).exec();
@@ -75,23 +36,8 @@ async function openStream(search, name) {
   await page.getByRole("link", { name: "Streams" }).click();
   await page.getByLabel("Search streams").fill(search);
   await card("Streams").getByText("1–1 of 1", { exact: true }).waitFor();
-  await card("Streams").getByRole("link", { name, exact: true }).click();
+  await card("Streams").getByRole("link", { name, exact: true }).first().click();
   assert.equal(await page.getByRole("heading", { level: 1 }).textContent(), name);
-}
-
-/** Carries out the action behind `button`, with `inputs` by name, and saves the preview as `view`. */
-async function perform(within, button, verb, result, inputs, view) {
-  await click(within, button);
-  for (const [name, value] of Object.entries(inputs ?? {})) {
-    const input = dialog.locator(`[name=${name}]`);
-    await ((await input.evaluate(({ tagName }) => tagName)) === "SELECT" ? input.selectOption(value) : input.fill(value));
-  }
-  if (inputs) await click(dialog, "Preview");
-  await dialog.getByRole("button", { name: verb, exact: true }).waitFor();
-  if (view) await look(view);
-  await click(dialog, verb);
-  await dialog.locator(".notice.good", { hasText: result }).waitFor();
-  await click(dialog, "Close");
 }
 
 /** What a worker that reads only `>` receives from the stream `parcels`, as IDs by the value of `job`. */
@@ -132,10 +78,12 @@ const steps = {
 
   async "finds the stuck consumer and claims its entries"() {
     await openStream("order", "orders");
-    await sees(row("Consumers", "worker-3"), "stuck");
-    await runTraffic(65);
-    await redis.xreadgroup("GROUP", "billing", "worker-1", "COUNT", 5, "STREAMS", "orders", ">");
     await look("stream");
+    await card("Groups").getByRole("link").click();
+    await tab("Consumers").click();
+    await sees(row("Consumers", "worker-3"), "stuck");
+    await redis.xreadgroup("GROUP", "billing", "worker-1", "COUNT", 5, "STREAMS", "orders", ">");
+    await look("consumers");
     await click(row("Consumers", "worker-3"), "Delete…");
     await sees(dialog, "Its 42 pending entries will never be delivered again");
     await click(dialog, "Cancel");
@@ -152,6 +100,8 @@ const steps = {
   },
 
   async "pages through the entries from any ID"() {
+    await page.getByRole("heading").getByRole("link").click();
+    await tab("Entries").click();
     const ids = (await redis.xrange("orders", "-", "+", "COUNT", 100)).map(([id]) => id);
     const startsWith = (position) => card("Entries").locator("tbody tr:first-child").getByText(ids[position], { exact: true }).waitFor();
     for (const [text, position] of [["2001-02-03", 24], [ids[60], 60]]) {
@@ -166,8 +116,10 @@ const steps = {
   },
 
   async "acknowledges, moves the group and trims"() {
-    await card("Pending entries").getByRole("checkbox").first().check();
-    await perform(card("Pending entries"), "Acknowledge 1…", "Acknowledge", "Acknowledged 1 entry");
+    await page.goto(`${origin}/console/#/group?key=orders&group=billing&tab=running`);
+    await card("Running jobs").getByRole("checkbox").first().check();
+    await perform(card("Running jobs"), "Acknowledge 1…", "Acknowledge", "Acknowledged 1 entry");
+    await page.getByRole("heading").getByRole("link").click();
     await perform(card("Groups"), "Move…", "Move", "Moved group billing", { id: "$" });
     await perform(page, "Trim…", "Trim", "Deleted", { value: "10" });
     const [group] = await redis.xinfo("GROUPS", "orders");
@@ -175,6 +127,7 @@ const steps = {
   },
 
   async "tails new entries"() {
+    await tab("Entries").click();
     await page.getByLabel("Live tail").check();
     for (const value of ["first arrival", "second arrival"]) {
       await redis.xadd("orders", "*", "note", value);
@@ -185,14 +138,18 @@ const steps = {
 
   async "shows hostile names and values as text"() {
     await openStream("onerror", HOSTILE);
-    await row("Consumers", `\\xe2\\x80\\xae${HOSTILE}`).waitFor();
+    await card("Groups").getByRole("link").click();
+    await row("Running jobs", `\\xe2\\x80\\xae${HOSTILE}`).waitFor();
+    await look("hostile-group");
+    await page.goBack();
+    await tab("Entries").click();
     await sees(card("Entries"), "<script>alert(2)</script>");
     await sees(card("Entries"), "00 ff fe 01");
     await look("hostile");
     await card("Entries").locator("button.link").click();
     await sees(dialog, "1.9 MiB");
     await look("entry");
-    const [download] = await Promise.all([page.waitForEvent("download"), dialog.getByText("Download").nth(1).click()]);
+    const [download] = await Promise.all([page.waitForEvent("download"), dialog.getByLabel("Download binary").click()]);
     assert.deepEqual(Buffer.concat(await (await download.createReadStream()).toArray()), BINARY);
     await click(dialog, "Close");
     assert.equal(await page.locator("main img, main script").count(), 0);
@@ -210,10 +167,11 @@ const steps = {
     await redis.call("XNACK", "mail", "sender", "FATAL", "IDS", ids.length, ...ids);
     await redis.call("XSCHEDULE", "ADD", "mail", HOSTILE, "IN", 10_000_000, "to", "cy@example.com");
     await page.goto(`${origin}/console/#/stream?key=mail&group=sender`);
+    await tab("Scheduled").click();
+    await sees(row("Scheduled jobs", HOSTILE), "in 2 h");
+    await tab("Policy").click();
     await sees(card("Policy"), "500 ms, 5 s, 1 min");
     await card("Policy").locator("div", { hasText: /^Dead-lettered in total3$/ }).waitFor();
-    await sees(row("Timers", HOSTILE), "in 2 h");
-    assert.equal(await card("Dead letters").count(), 0);
     await look("policy");
 
     await redis.xdel("mail", ids[1]);
@@ -221,13 +179,14 @@ const steps = {
     await sees(row("Dead letters", HOSTILE), "fatal");
     await openStream(":dead", "{mail}:dead");
     await row("Dead letters", HOSTILE).getByRole("checkbox").check();
+    await tab("Dead letters 3").waitFor();
+    assert.equal(await page.getByText("ann@example.com").count(), 1);
     await look("letters");
     await click(card("Dead letters"), "Purge 1…");
     await click(dialog, "Purge");
     await sees(dialog, "Deleted 1 dead letter.");
     await click(dialog, "Close");
     await click(card("Dead letters"), "Replay all…");
-    await click(dialog, "Preview");
     await sees(dialog, "2 for group sender of mail: retried by this group only");
     await look("replay");
     await dialog.getByLabel("If the source entry cannot be retried").selectOption("append");
@@ -248,7 +207,9 @@ const steps = {
     await redis.xclaim("parcels", "shipping", "hung", 0, id, "IDLE", 1_200_000, "JUSTID");
     await page.goto(`${origin}/console/#/stream?key=parcels`);
     await sees(card("Findings"), "stuck-pending");
-    await sees(row("Pending entries", id), /^\d{4}-\d\d-\d\d \d\d:/);
+    await card("Findings").locator("li", { hasText: "stuck-pending" }).getByRole("link").click();
+    await sees(row("Running jobs", id), /^\d{4}-\d\d-\d\d \d\d:/);
+    await tab("Consumers").click();
     const blocked = redis.xreadgroup("GROUP", "shipping", "healthy", "BLOCK", 60_000, "STREAMS", "parcels", ">");
     await perform(row("Consumers", "hung"), "Give back…", "Give back", "Gave back 1 entry", { seconds: "3600" }, "give-back");
     assert.equal((await blocked)[0][1][0][0], id);
@@ -257,21 +218,25 @@ const steps = {
   },
 
   async "edits the policy and the retention, pauses, publishes and resumes"() {
+    await tab("Policy").click();
     const policy = { backoff: "1h", "dead-letter": "{parcels}:dead", "key-field": "customer", "on-dead": "pause", "key-rate": "100/1s" };
     await perform(card("Policy"), "Edit…", "Save", "key-field from unset to customer", policy, "edit-policy");
     await sees(card("Policy"), "pauses its key");
+    await page.getByRole("heading").getByRole("link").click();
     await perform(page, "Retention…", "Save", "max-age from unset to 7d", { "max-age": "7d" }, "retention");
     assert.ok((await redis.xinfo("STREAM", "parcels")).includes(7 * 86_400));
-    await perform(card("Policy"), "Pause…", "Pause", "Paused group shipping for 1h", { duration: "1h" });
-    await perform(page, "Publish…", "Publish", "Its ID is", { fields: "customer=dee\njob=a=b\n" }, "publish");
+    await page.goBack();
+    await perform(page, "Pause…", "Pause", "Paused group shipping for 1h", { duration: "1h" });
+    await perform(page, "Publish…", "Publish", "Its ID is", { fields: "customer=dee\njob=a=\\\\b\n" }, "publish");
     await sees(card("Findings"), "paused-group");
     await look("paused");
     await expectParcels();
-    await perform(card("Policy"), "Resume…", "Resume", "Resumed group shipping");
-    await expectParcels("a=b");
+    await perform(page, "Resume…", "Resume", "Resumed group shipping");
+    await expectParcels("a=\\\\b");
   },
 
   async "unblocks keys and cancels a recurring timer"() {
+    await tab("Keys").click();
     await perform(card("Keys"), "Pause a key…", "Pause", "until it is resumed", { value: HOSTILE });
     for (const [customer, job] of [["ann", "a1"], ["ann", "a2"], ["bob", "b1"], ["bob", "b2"], [HOSTILE, "c1"]]) {
       await redis.xadd("parcels", "*", "customer", customer, "job", job);
@@ -283,25 +248,26 @@ const steps = {
     while ((await redis.xlen("{parcels}:dead")) === 0) await sleep(10);
     await page.reload();
     await sees(card("Findings"), "dead-letter-keys");
-    await sees(row("Timers", "leap-day"), "cron 30 2 29 2 * Europe/Berlin");
     await sees(row("Keys", "bob"), "back-off");
-    assert.equal(await page.getByTitle("In {parcels}:dead").textContent(), "1");
+    await tab("Dead 1").waitFor();
     await look("keys");
     assert.equal(await page.locator("main img, main script").count(), 0);
     await redis.call("XSCHEDULE", "ADD", "parcels", "reminder-42", "IN", 3_600_000, "job", "remind");
-    await perform(card("Timers"), "Cancel by token…", "Cancel the timer", "Cancelled timer reminder-42", { token: "reminder-42" });
-    await perform(row("Timers", "leap-day"), "Cancel…", "Cancel the timer", "Cancelled timer leap-day");
+    await tab("Scheduled").click();
+    await sees(row("Scheduled jobs", "leap-day"), "cron 30 2 29 2 * Europe/Berlin");
+    await perform(card("Scheduled jobs"), "Cancel by token…", "Cancel the timer", "Cancelled timer reminder-42", { token: "reminder-42" });
+    await perform(row("Scheduled jobs", "leap-day"), "Cancel…", "Cancel the timer", "Cancelled timer leap-day");
     assert.equal(await redis.call("XSCHEDULE", "LEN", "parcels"), 0);
-    await perform(row("Keys", "bob"), "Retry now…", "Give back", "Gave back 1 entry");
+    await tab("Keys").click();
+    await perform(row("Keys", "bob"), "Retry now…", "Retry now", "Gave back 1 entry");
     await perform(row("Keys", HOSTILE), "Resume…", "Resume", "Resumed key");
     await expectParcels("b1", "c1");
-    await row("Keys", "ann").getByRole("link").click();
-    await perform(card("Dead letters"), "Replay all…", "Replay", "Replayed 1 dead letter", {});
+    await perform(row("Keys", "ann"), "Replay…", "Replay", "Replayed 1 dead letter");
     await expectParcels("a1");
   },
 
   async "sets priorities and a filter, and looks up a key"() {
-    await page.goto(`${origin}/console/#/stream?key=parcels`);
+    await tab("Policy").click();
     const selection = { "priority-field": "urgency", "priority-ratio": "0", filter: "job=ship:*,return" };
     await perform(card("Policy"), "Edit…", "Save", "filter from unset to job=ship:*,return", selection, "edit-selection");
     for (const [customer, job, urgency] of [["eve", "ship:1", 5], ["fay", "return", 1], ["gus", "audit", 1]]) {
@@ -311,9 +277,9 @@ const steps = {
     await sees(card("Policy"), "strict");
     await sees(card("Policy"), /^Skipped by the filter1$/);
     await sees(card("Policy"), /^Queued at priority 11$/);
+    await tab("Keys").click();
     await row("Keys", "eve").waitFor();
-    await card("Keys").getByLabel("Ordering key").fill("fay");
-    await click(card("Keys"), "Look up");
+    await find("Find a key", "fay");
     await row("Keys", "eve").waitFor({ state: "detached" });
     await sees(row("Keys", "fay"), "ready");
     await look("priorities");
@@ -342,7 +308,7 @@ const steps = {
   },
 
   async "opens a chart with the node's history"() {
-    await page.goto(`${origin}/console/#/stream?key=orders`);
+    await page.goto(`${origin}/console/#/group?key=orders&group=billing&tab=charts`);
     const samples = () => page.evaluate(async () => (await (await import("./api.js")).get("history", { key: "orders", group: "billing" })).samples);
     while ((await samples()).length === 0) await sleep(200);
     const [{ ms }] = await samples();
@@ -358,6 +324,8 @@ const steps = {
     await sees(page.getByRole("alert"), "no such stream that this user may read");
     await openStream("", "orders");
     assert.equal(await page.getByRole("link", { name: "Cluster" }).count(), 0);
+    await card("Groups").getByRole("link").click();
+    await tab("Consumers").click();
     await click(row("Consumers", "worker-1"), "Delete…");
     await sees(dialog, "NOPERM");
     await look("restricted");
@@ -380,17 +348,4 @@ const steps = {
   },
 };
 
-try {
-  await seed();
-  for (const [name, step] of Object.entries(steps)) {
-    console.log(name);
-    await step();
-    assert.deepEqual(problems, []);
-  }
-} catch (error) {
-  console.error(problems, await page.locator("body").innerText());
-  throw error;
-} finally {
-  redis.disconnect();
-  await browser.close();
-}
+await run(seed, steps);

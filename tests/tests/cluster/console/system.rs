@@ -20,10 +20,17 @@ async fn an_operator_works_in_chromium() {
     let victim = cluster.process(2).unwrap().pid();
     let arguments =
         [u32::from(admin_port(&cluster, 0)), u32::from(cluster.plain_port(0)), victim].map(|n| n.to_string());
-    let mut browser = Command::new("node");
-    browser.arg("tests/clients/node/console/walkthrough.mjs").args(arguments).current_dir(workspace());
-    let output = browser.output().expect("Node is installed: run ops/setup");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
+    // The walkthrough comes last, because it kills a node.
+    for script in ["jobs.mjs", "walkthrough.mjs"] {
+        let mut browser = Command::new("node");
+        browser.arg(format!("tests/clients/node/console/{script}")).args(&arguments).current_dir(workspace());
+        let output = browser.output().expect("Node is installed: run ops/setup");
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+        );
+    }
 }
 
 #[test]

@@ -1,0 +1,91 @@
+// The waiting, running or retrying jobs of a group.
+
+import { acknowledge, claim } from "./actions.js";
+import { attempts, due, duration, number } from "./format.js";
+import { html, useState } from "./libraries.js";
+import { usePages } from "./paging.js";
+import { Excerpt } from "./payload.js";
+import { giveBack, retryNow } from "./repairs.js";
+import { Badge, Card, Failure, Id, Loading, Name, NameLink, Notice, Table } from "./widgets.js";
+
+/** The bounds are those of `pending_older`. */
+const AGES_MIN = [1, 5, 15, 60];
+const TITLES = { waiting: "Waiting jobs", running: "Running jobs", retrying: "Retrying jobs" };
+
+export const ESTIMATE = "States are estimates and errors are not shown, because the cluster is below format level 8 or this user lacks +xinfo|entry.";
+
+/** The columns that jobs and dead letters share. */
+export const contentsColumn = (errorOf) => ({
+  title: "Contents",
+  kind: "contents",
+  cell: (job) => html`<${Excerpt} entry=${job} />${errorOf(job) && html`<bdi class="line error">${errorOf(job)}</bdi>`}`,
+});
+
+export const keyColumn = (href) => ({
+  title: "Key",
+  kind: "fact",
+  cell: ({ ordering_key }) => ordering_key !== null && html`<${NameLink} text=${ordering_key} href=${href({ ordering_key })} />`,
+});
+
+function columns(state, { policy, limits, workers }, { nowMs, href }) {
+  const attempt = { title: "Attempt", kind: "fact", cell: (job) => attempts(job.attempt, policy) };
+  const held = ({ idle_ms: ms }) => (ms >= workers?.stuck_after_ms ? html`<${Badge} tone="warn">${duration(ms)}<//>` : duration(ms));
+  function retry(job) {
+    if (job.state === "exhausted") return html`<${Badge} tone="bad">no attempts left<//>`;
+    return policy ? due(job.until_ms, nowMs) : "when claimed";
+  }
+  const ofState = {
+    waiting: [],
+    running: [attempt, { title: "Consumer", kind: "fact", cell: (job) => html`<${Name} text=${job.consumer} />` }, { title: "Held for", kind: "fact", cell: held }],
+    retrying: [attempt, { title: "Retry", kind: "fact", cell: retry }],
+  };
+  return [
+    { title: "Job", kind: "id", cell: ({ id }) => html`<${Id} id=${id} href=${href({ job: id })} />` },
+    contentsColumn((job) => job.error_text?.split("\n")[0]),
+    limits["key-field"] && keyColumn(href),
+    limits["priority-field"] && { title: "Priority", kind: "fact", cell: (job) => job.priority },
+    ...ofState[state],
+  ];
+}
+
+function order(state, { policy, limits, flow }) {
+  if (state === "retrying" && !policy) return "Without a policy, a released job waits until a consumer claims it.";
+  if (state !== "waiting") return "Oldest first.";
+  if (flow.indexing) return `Oldest first. The backlog is still being indexed${limits.filter ? ", so the filter may yet skip some of these" : ""}.`;
+  return limits["key-field"] || limits["priority-field"] ? "Oldest first. Keys and priorities decide which job runs next." : "Oldest first.";
+}
+
+export function Jobs({ of, state, group, page }) {
+  const { act, changes, params: { ordering_key } } = page;
+  const [minIdleMs, setMinIdleMs] = useState(0);
+  const request = { ...of, state, ordering_key, min_idle_ms: minIdleMs };
+  const { poll, rows, pager, empty, selection } = usePages("jobs", "jobs", request, changes, group.counts[state]);
+  const isPending = state !== "waiting";
+  // The actions cannot select by ordering key, so they then take the jobs on the page.
+  const ids = selection.ids.length > 0 ? selection.ids : ordering_key !== undefined && rows?.map(({ id }) => id);
+  const target = { ...of, state, ...(ids ? { ids } : { min_idle_ms: minIdleMs }) };
+  const scope = ids ? ids.length : "all";
+  const tools = state === "running" && html`
+    <select aria-label="Minimum time held" value=${minIdleMs} onChange=${({ target }) => setMinIdleMs(Number(target.value))}>
+      <option value="0">Held for any time</option>
+      ${AGES_MIN.map((minutes, at) => html`<option value=${60_000 * minutes}>Over ${minutes} min (${number(group.pending_older?.[at])})</option>`)}
+    </select>`;
+  return html`
+    <${Card} title=${TITLES[state]} tools=${tools}>
+      ${!rows ? html`<${Loading} poll=${poll} />` : html`
+        <${Failure} error=${poll.error} />
+        ${!poll.data.exact && html`<${Notice} tone="plain">${ESTIMATE}<//>`}
+        <${Table} stacks columns=${[isPending && selection.column, ...columns(state, group, page)]} rows=${rows} rowKey=${({ id }) => id}
+          empty=${empty ?? `No ${ordering_key !== undefined || minIdleMs ? "matching " : ""}job is ${state}.`} />`}
+      <footer>
+        ${isPending && rows?.length > 0 && html`
+          ${state === "running"
+            ? html`<button onClick=${() => act(giveBack(target))}>Give back ${scope}…</button>`
+            : html`<button onClick=${() => act(retryNow(target))}>Retry ${scope} now…</button>`}
+          <button onClick=${() => act(claim(target, group.workers?.consumers))}>Claim ${scope}…</button>
+          <button onClick=${() => act(acknowledge(target))}>Acknowledge ${scope}…</button>`}
+        <span class="hint">${order(state, group)}</span>
+        ${pager}
+      </footer>
+    <//>`;
+}

@@ -1,0 +1,72 @@
+// A stream's timers, which are its delayed and recurring jobs.
+
+import { get, readCost, usePoll } from "./api.js";
+import { dateTime, due } from "./format.js";
+import { contentsColumn } from "./jobs.js";
+import { html, useState } from "./libraries.js";
+import { PAGE } from "./paging.js";
+import { Payload } from "./payload.js";
+import { cancelTimer } from "./repairs.js";
+import { REFRESH_MS } from "./streams.js";
+import { Card, Dialog, Facts, Failure, Loading, Name, Notice, Table } from "./widgets.js";
+
+/** The most timers in a reply. */
+const LISTED_MAX = 200;
+
+async function list(request) {
+  const reply = await get("timers", request);
+  return { ...reply, cost_us: readCost(reply.timers.length, reply.timers.reduce((sum, timer) => sum + timer.bytes, 0)) };
+}
+
+export const useTimerCount = (at, changes) => usePoll("timers", REFRESH_MS, () => list({ ...at, count: 1 }), changes).data?.total;
+
+/** A list starts at a time, so a page also has to `skip` the timers of that millisecond that earlier pages showed. */
+function nextPage(timers, hasRoom) {
+  const ms = timers.at(-1).due_ms;
+  const skip = timers.filter((timer) => timer.due_ms === ms).length;
+  return hasRoom && skip + PAGE < LISTED_MAX ? { from_ms: ms, skip } : { from_ms: ms + 1, skip: 0, hasGap: true };
+}
+
+function TimerDialog({ request, timer, nowMs, onClose }) {
+  const poll = usePoll("timer", 0, () => get("timers", { ...request, expand: timer.token }));
+  return html`
+    <${Dialog} title="Scheduled job" kind="job" onClose=${onClose}>
+      <${Facts} facts=${[["Token", html`<${Name} text=${timer.token} />`], ["Runs", due(timer.due_ms, nowMs)], ["Time", dateTime(timer.due_ms)], ["Repeats", timer.repeat]]} />
+      <${Failure} error=${poll.error} />
+      <${Payload} entry=${poll.data?.timers.find(({ token }) => token === timer.token) ?? timer} />
+      <footer><button onClick=${onClose}>Close</button></footer>
+    <//>`;
+}
+
+export function Timers({ at, page: { nowMs, changes, act } }) {
+  const [pages, setPages] = useState([]);
+  const [opened, open] = useState();
+  const { from_ms = 0, skip = 0, hasGap } = pages.at(-1) ?? {};
+  const request = { ...at, from_ms, count: skip + PAGE + 1 };
+  const poll = usePoll(JSON.stringify(request), REFRESH_MS, () => list(request), changes);
+  const { timers, more } = poll.data ?? {};
+  const rows = timers?.slice(skip, skip + PAGE);
+  const hasNext = more || timers?.length === request.count;
+  const columns = [
+    { title: "Token", kind: "id", cell: (timer) => html`<button class="link" onClick=${() => open(timer)}><${Name} text=${timer.token} /></button>` },
+    contentsColumn(() => null),
+    { title: "Runs", kind: "fact", cell: ({ due_ms }) => due(due_ms, nowMs) },
+    { title: "Time", kind: "wide", cell: ({ due_ms }) => dateTime(due_ms) },
+    { title: "Repeats", kind: "fact", cell: ({ repeat }) => repeat },
+    { title: "", kind: "num buttons", cell: ({ token }) => html`<button onClick=${() => act(cancelTimer({ ...at, token }))}>Cancel…</button>` },
+  ];
+  return html`
+    <${Card} title="Scheduled jobs" tools=${html`<button onClick=${() => act(cancelTimer(at))}>Cancel by token…</button>`}>
+      ${hasGap && html`<${Notice} tone="plain">Further jobs that are due at ${dateTime(from_ms - 1)} may have been left out. <code>weir timers</code> lists them.<//>`}
+      ${!rows ? html`<${Loading} poll=${poll} />` : html`
+        <${Failure} error=${poll.error} />
+        <${Table} stacks columns=${columns} rows=${rows} rowKey=${({ token }) => token} empty=${pages.length > 0 ? "There are no more." : "No job is scheduled."} />`}
+      <footer>
+        <span class="hint">Earliest first. These timers belong to the whole stream. Keys and filters apply once a job is due.</span>
+        ${(hasNext || pages.length > 0) && html`
+          <button disabled=${pages.length === 0} onClick=${() => setPages(pages.slice(0, -1))}>Previous</button>
+          <button disabled=${!hasNext} onClick=${() => setPages([...pages, nextPage(timers.slice(0, skip + PAGE), rows.length > 0)])}>Next</button>`}
+      </footer>
+    <//>
+    ${opened && html`<${TimerDialog} request=${request} timer=${opened} nowMs=${nowMs} onClose=${() => open(null)} />`}`;
+}
