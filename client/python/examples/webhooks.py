@@ -17,8 +17,7 @@ def subscribe_to_digest(customer: str, hook: dict[str, object]) -> None:
 def send(job: Job) -> None:
     reply = http.post(job.data["url"], json=job.data["body"])
     if reply.status_code == 429:
-        seconds = reply.headers.get("Retry-After", "")
-        raise RetryAfter(f"{seconds}s" if seconds.isdecimal() else "30s")
+        raise RetryAfter.from_header(reply.headers.get("Retry-After"))
     if reply.is_client_error:
         raise Fatal(f"HTTP {reply.status_code}")
     reply.raise_for_status()

@@ -15,7 +15,7 @@ hooks.worker({ concurrency: 16, keyRate: "10/1s", timeout: "10m" }, async ({ dat
   const headers = { "content-type": "application/json" };
   const reply = await fetch(data.url, { method: "POST", headers, body: JSON.stringify(data.body), signal });
   await reply.body?.cancel();
-  if (reply.status === 429) throw new RetryAfter(`${Number(reply.headers.get("retry-after")) || 30}s`);
+  if (reply.status === 429) throw RetryAfter.fromHeader(reply.headers.get("retry-after"));
   if (!reply.ok) throw new (reply.status < 500 ? Fatal : Error)(`HTTP ${reply.status}`);
 });
 

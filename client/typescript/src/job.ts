@@ -52,4 +52,12 @@ export class RetryAfter extends Error {
     super(reason);
     this.delayMs = milliseconds("the delay of RetryAfter", delay);
   }
+
+  /** Takes an HTTP Retry-After header in seconds or as a date, and waits from one second to one day. */
+  static fromHeader(value: string | null | undefined, fallback: Duration = "30s"): RetryAfter {
+    const header = value?.trim() ?? "";
+    const date = header.includes(":") ? Date.parse(header) : NaN;
+    const seconds = /^\d+$/.test(header) ? Number(header) : Math.ceil((date - Date.now()) / 1000);
+    return new RetryAfter(Number.isNaN(seconds) ? fallback : `${Math.min(Math.max(seconds, 1), 86_400)}s`);
+  }
 }

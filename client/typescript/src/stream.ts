@@ -19,6 +19,11 @@ export interface Counts {
   dead: number;
 }
 
+export interface Policy {
+  ackwait: number;
+  maxdeliver: number;
+}
+
 export class Stream {
   readonly name: string;
   readonly connection: Connection;
@@ -45,8 +50,8 @@ export class Stream {
     if (!this.isPrepared) await this.#setUp(this.name);
   }
 
-  /** Creates or updates a group, and returns its lease in milliseconds. */
-  prepareGroup(group: string, policy: Record<string, string[]>): Promise<number> {
+  /** Creates or updates a group, and returns the policy that is in force. */
+  prepareGroup(group: string, policy: Record<string, string[]>): Promise<Policy> {
     this.#groups.set(group, policy);
     const words = [`${this.name}/${group}`, group, JSON.stringify(policy)] as const;
     return this.#setUp(...words).catch((error: unknown) => {
@@ -60,14 +65,14 @@ export class Stream {
     for (const [group, policy] of this.#groups) await this.prepareGroup(group, policy);
   }
 
-  async #setUp(title: string, ...words: string[]): Promise<number> {
+  async #setUp(title: string, ...words: string[]): Promise<Policy> {
     // The second command makes this a transaction. For a user without MULTI, commits would run unguarded.
     const keys = [this.name, `${this.#prefix}:dead`, `${this.#prefix}:options`];
     const [reply] = await this.call(["EVAL", SETUP, keys.length, ...keys, ...words], ["EXISTS", this.name]);
-    const [leaseMs, warnings] = reply as [number, string[]];
+    const [policy, warnings] = reply as [unknown, string[]];
     for (const warning of warnings) this.log.warn(`${title}: ${warning}`);
     this.isPrepared = true;
-    return leaseMs;
+    return asMap(policy);
   }
 
   async schedule(command: Command): Promise<void> {

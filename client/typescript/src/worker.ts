@@ -9,6 +9,7 @@ import { BYTES_MAX } from "./entry.js";
 import { ServerError, UnavailableError } from "./errors.js";
 import type { Definition } from "./options.js";
 import { type Argument, type Command, SILENCE_MS } from "./socket.js";
+import type { Policy } from "./stream.js";
 
 export const TICK_MS = 50;
 const BLOCK_MS = 1000;
@@ -42,6 +43,7 @@ export class Worker {
   #isInDoubt = false;
   isTaking = true;
   #countMax = Infinity;
+  #leaseMs: number;
   #slots: number;
   #adaptedAt = 0;
   #blockedAt = 0;
@@ -51,8 +53,9 @@ export class Worker {
   readonly #consumer = `${hostname()}-${process.pid}-${randomUUID().slice(0, 8)}`;
   readonly #sleepers: (() => void)[] = [];
 
-  constructor(readonly definition: Definition, private leaseMs: number, readonly summary: Summary) {
+  constructor(readonly definition: Definition, readonly initialPolicy: Policy, readonly summary: Summary) {
     this.#group = [definition.stream.name, definition.group];
+    this.#leaseMs = initialPolicy.ackwait;
     this.#slots = definition.concurrency;
   }
 
@@ -126,7 +129,7 @@ export class Worker {
     const [oldest] = this.held;
     const isBehind = oldest && performance.now() >= oldest.renewedAt + oldest.leaseMs;
     if (count <= 0 || isBehind || !this.isTaking) return this.#changed();
-    const blockMs = stopRequested ? 1 : Math.ceil(Math.min(BLOCK_MS, this.leaseMs / 4));
+    const blockMs = stopRequested ? 1 : Math.ceil(Math.min(BLOCK_MS, this.#leaseMs / 4));
     const options = ["COUNT", count, "BLOCK", blockMs, "TOKEN", this.token];
     const sent = performance.now();
     this.#isInDoubt = true;
@@ -142,9 +145,9 @@ export class Worker {
   }
 
   async #accept(jobs: Taken[], sent: number): Promise<void> {
-    this.leaseMs = jobs[0]?.lease ?? this.leaseMs;
+    this.#leaseMs = jobs[0]?.lease ?? this.#leaseMs;
     const attempts = new Set(jobs.map((job) => new Attempt(this.definition.stream, job, sent)));
-    if (performance.now() - sent > this.leaseMs / 2) {
+    if (performance.now() - sent > this.#leaseMs / 2) {
       // Others may have these jobs by now. A slow link also needs smaller replies.
       this.#countMax = Math.ceil(jobs.length / 2);
       this.#isInDoubt = true;
@@ -219,11 +222,11 @@ export class Worker {
 
   /** The times for which concurrent handlers block the event loop add up, so fewer of them keep their leases. */
   #adaptSlots(now: number, tickMs: number): void {
-    if (tickMs > this.leaseMs / 3 && this.held.size > 0) {
-      this.#slots = Math.ceil((this.#slots * this.leaseMs) / 4 / tickMs);
+    if (tickMs > this.#leaseMs / 3 && this.held.size > 0) {
+      this.#slots = Math.ceil((this.#slots * this.#leaseMs) / 4 / tickMs);
       this.#blockedAt = this.#adaptedAt = now;
       this.definition.warn(`the event loop was blocked for ${Math.round(tickMs)}ms; concurrency is ${this.#slots} for now`);
-    } else if (now > this.#adaptedAt + this.leaseMs) {
+    } else if (now > this.#adaptedAt + this.#leaseMs) {
       this.#slots = Math.min(2 * this.#slots, this.definition.concurrency);
       this.#adaptedAt = now;
     }
@@ -244,14 +247,14 @@ export class Worker {
     const sent = performance.now();
     const commands: Command[] = [this.#xsettle(["RENEW"], attempts), ["XINFO", "POLICY", ...this.#group]];
     // A silent node must leave time to try another.
-    const silenceMs = Math.min(SILENCE_MS, Math.max(1000, this.leaseMs / 3));
+    const silenceMs = Math.min(SILENCE_MS, Math.max(1000, this.#leaseMs / 3));
     const [reply, policy] = await this.definition.stream.connection.send(commands, silenceMs);
     const lost = attempts.filter((_, index) => !isAccepted(reply, index));
     // An operator may have changed the lease.
     const { ackwait, consumerttl } = asMap<Record<string, number>>(policy);
     for (const attempt of attempts) {
       attempt.renewedAt = sent;
-      attempt.leaseMs = Math.min(ackwait || this.leaseMs, consumerttl || Infinity);
+      attempt.leaseMs = Math.min(ackwait || this.#leaseMs, consumerttl || Infinity);
     }
     return lost;
   }
@@ -298,6 +301,10 @@ export class Worker {
   #release(attempt: Attempt, result: Result, wasAccepted: boolean): void {
     if (!wasAccepted && !attempt.controller.signal.aborted) {
       this.definition.warn(`the result of ${attempt.title} came too late, and was discarded`);
+    }
+    const isLast = result.action === "FAIL" && attempt.taken.attempt === this.initialPolicy.maxdeliver;
+    if (wasAccepted && (isLast || result.action === "FATAL")) {
+      this.definition.warn(`giving up on ${attempt.title}; \`weir dlq list\` shows dead jobs`);
     }
     this.summary[wasAccepted ? OUTCOMES[result.action] : "lost"]++;
     this.held.delete(attempt);

@@ -2,8 +2,11 @@
 
 import contextlib
 import json
+import math
 import threading
-from typing import Any, Generic, TypeVar, Unpack, cast
+import time
+from email.utils import parsedate_to_datetime
+from typing import Any, Generic, Self, TypeVar, Unpack, cast
 
 from ._connection import Argument, Command, as_map, text
 from ._entry import BYTES_MAX, JobOptions, T, encode_job, size_of
@@ -28,6 +31,16 @@ class RetryAfter(Exception):
     def __init__(self, delay: Duration, reason: str = "") -> None:
         super().__init__(delay, reason)
         self.delay_ms = milliseconds("the delay of RetryAfter", delay)
+
+    @classmethod
+    def from_header(cls, value: str | None, default: Duration = "30s") -> Self:
+        """Takes an HTTP Retry-After header in seconds or as a date, and waits from one second to one day."""
+        try:
+            header = (value or "").strip()
+            seconds = int(header) if header.isdecimal() else parsedate_to_datetime(header).timestamp() - time.time()
+        except ValueError:
+            return cls(default)
+        return cls(f"{min(max(math.ceil(seconds), 1), 86_400)}s")
 
     def __str__(self) -> str:
         delay, reason = self.args

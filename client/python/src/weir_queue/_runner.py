@@ -6,7 +6,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Sequence
-from typing import TypedDict
+from typing import Any, TypedDict
 
 from ._connection import SOCKET_SECONDS, WARN_EVERY_SECONDS, log
 from ._errors import UnavailableError
@@ -36,7 +36,7 @@ class Runner:
             raise ValueError("there is no worker to run; define one with @queue.worker()")
         self.definitions, self.options = list(definitions), options
         self.grace = milliseconds("grace", options.get("grace", "25s")) / 1000
-        self.leases: list[float] = []
+        self.policies: list[dict[str, Any]] = []
         self.workers: list[Worker] = []
         self.report_at = time.monotonic() + WARN_EVERY_SECONDS
         self.first_signal_at: float | None = None
@@ -48,10 +48,10 @@ class Runner:
 
     def prepare(self) -> None:
         """All groups must exist before one starts, because the stream deletes the jobs that no group needs."""
-        self.leases = [each.stream.prepare_group(each.group, each.policy) for each in self.definitions]
+        self.policies = [each.stream.prepare_group(each.group, each.policy) for each in self.definitions]
 
     async def run(self) -> Summary:
-        self.workers = [Worker(*pair) for pair in zip(self.definitions, self.leases, strict=True)]
+        self.workers = [Worker(*pair) for pair in zip(self.definitions, self.policies, strict=True)]
         has_signals = self.options.get("signals", True) and threading.current_thread() is threading.main_thread()
         with listening(self._on_signal) if has_signals else contextlib.nullcontext():
             try:

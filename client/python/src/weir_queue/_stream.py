@@ -49,8 +49,8 @@ class Stream:
         if not self.is_prepared:
             self._set_up(self.name)
 
-    def prepare_group(self, group: str, policy: Mapping[str, list[str]]) -> float:
-        """Creates or updates a group, and returns its lease in seconds."""
+    def prepare_group(self, group: str, policy: Mapping[str, list[str]]) -> dict[str, Any]:
+        """Creates or updates a group, and returns the policy that is in force."""
         self.groups[group] = policy
         arguments = f"{self.name}/{group}", group, json.dumps(policy)
         try:
@@ -65,14 +65,14 @@ class Stream:
         for group, policy in list(self.groups.items()):
             self.prepare_group(group, policy)
 
-    def _set_up(self, title: str, *arguments: str) -> float:
+    def _set_up(self, title: str, *arguments: str) -> dict[str, Any]:
         # The second command makes this a transaction. For a user without MULTI, commits would run unguarded.
         keys = [self.name, self.dead_letters, self.declared]
-        (lease_ms, warnings), _ = self.call(["EVAL", SETUP, len(keys), *keys, *arguments], ["EXISTS", self.name])
+        (policy, warnings), _ = self.call(["EVAL", SETUP, len(keys), *keys, *arguments], ["EXISTS", self.name])
         for warning in warnings:
             log.warning("%s: %s", title, text(warning))
         self.is_prepared = True
-        return float(lease_ms / 1000)
+        return as_map(policy)
 
     def add(self, additions: Sequence[Addition]) -> list[str]:
         ids: list[str] = []

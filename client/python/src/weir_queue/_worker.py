@@ -42,8 +42,10 @@ class Summary:
 
 
 class Worker:
-    def __init__(self, definition: Definition, lease: float) -> None:
-        self.definition, self.stream, self.lease = definition, definition.stream, lease
+    def __init__(self, definition: Definition, policy: dict[str, Any]) -> None:
+        self.definition, self.stream = definition, definition.stream
+        self.lease: float = policy["ackwait"] / 1000
+        self.attempts_max: int = policy["maxdeliver"]
         self.group: Command = [self.stream.name, definition.group]
         self.consumer = f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}"
         self.executor = Executor(definition, self._handler_ended)
@@ -249,6 +251,9 @@ class Worker:
     def _release(self, attempt: Attempt, result: Result, is_accepted: bool) -> None:
         if not is_accepted and not attempt.job.cancelled.is_set():
             log.warning("%s: the result of %r came too late, and was discarded", self.definition.title, attempt.job)
+        is_last = result.action == "FAIL" and attempt.job.attempt == self.attempts_max
+        if is_accepted and (is_last or result.action == "FATAL"):
+            log.error("%s: giving up on %r; `weir dlq list` shows dead jobs", self.definition.title, attempt.job)
         with self.lock:
             self.outcomes[OUTCOMES[result.action] if is_accepted else "lost"] += 1
             self.held.discard(attempt)

@@ -3,7 +3,7 @@
 -- KEYS: the stream, its dead-letter stream, and a hash of the options that programs last asked for.
 -- ARGV: the group, and a JSON object that maps each option that the program sets to its XGROUP POLICY arguments.
 -- A third argument defers changes to an existing group, so that its workers can start above maxmemory.
--- Returns the group's ACKWAIT and a list of warnings.
+-- Returns the group's policy and a list of warnings.
 --
 -- An option is applied only when the program's value changes, so a restart keeps an operator's edit.
 local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
@@ -120,7 +120,7 @@ local function configure_group(group, given)
   local flow = as_map(redis.call('XINFO', 'FLOW', stream, group))
   if flow.paused == 1 then warn('the group is paused; `weir resume` resumes it') end
   if flow['paused-keys'] > 0 then warn('paused keys: %d; `weir keys` lists them', flow['paused-keys']) end
-  return { as_map(redis.call('XINFO', 'POLICY', stream, group)).ackwait, warnings }
+  return { redis.call('XINFO', 'POLICY', stream, group), warnings }
 end
 
 if not pcall(redis.acl_check_cmd, 'XTAKE', stream, 'group', 'consumer') then
@@ -128,4 +128,4 @@ if not pcall(redis.acl_check_cmd, 'XTAKE', stream, 'group', 'consumer') then
 end
 configure_stream()
 if ARGV[1] then return configure_group(ARGV[1], cjson.decode(ARGV[2])) end
-return { 0, warnings }
+return { {}, warnings }
