@@ -80,8 +80,8 @@ async fn a_load_runs_only_writes_once_and_only_for_administrators() {
         GET n                                     => 2
         WEIR LOAD COUNT 0                         => 1
         WEIR LOAD RUN 0 7 2 * 2 INCR n * 2 GET n  => -ERR 'get' is not a command that writes keys
-        WEIR LOAD RUN 0 7 2 * 3 INCR n            => -ERR syntax error
-        WEIR LOAD RUN 0 7 2 * 0                   => -ERR syntax error
+        WEIR LOAD RUN 0 7 2 * 3 INCR n            => -ERR syntax error. Usage: WEIR LOAD action shard [argument [argument ...]]
+        WEIR LOAD RUN 0 7 2 * 0                   => -ERR syntax error. Usage: WEIR LOAD action shard [argument [argument ...]]
         WEIR LOAD STAGE 0 7 2 x                   => -ERR the fragments have an unknown format version: use a newer version of weir
         WEIR LOAD COUNT 1                         => -ERR there is no shard 1: `weir status` lists the shards
         CONFIG SET maxmemory 1                    => OK

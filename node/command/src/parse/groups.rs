@@ -121,7 +121,7 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "    * ONDEAD PAUSE|RELEASE",
             "      Whether a dead letter pauses its key.",
             "    * RATE count ms, KEYRATE count ms",
-            "      Deliver at most this many entries in any window, for the group or per key.",
+            "      Deliver at most this many entries in any window, for the group or per key. Also written 10/1s.",
             "    * PRIORITYFIELD field",
             "      Deliver urgent entries first. The field holds 1 (urgent) to 5, and defaults to 3.",
             "    * PRIORITYRATIO count",

@@ -71,7 +71,9 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
             }
             "FILTER" => selection.filter = Some(filter(&args[at + 1..])?),
             "JITTER" => {
-                let percent = unsigned(value()?).filter(|percent| *percent <= 100);
+                let given = &value()?[..];
+                let percent =
+                    unsigned(given.strip_suffix(b"%").unwrap_or(given)).filter(|percent| *percent <= 100);
                 jitter_percent = Some(percent.ok_or(OptionError::BadJitter)? as u8);
             }
             "PERKEY" => {
@@ -102,7 +104,9 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
 pub(crate) fn options(args: &[Bytes]) -> impl Iterator<Item = usize> {
     let next = |at: &usize| match args.get(*at)? {
         name if is(name, "RESET") => Some(at + 1),
-        name if is(name, "RATE") || is(name, "KEYRATE") => Some(at + 3),
+        name if is(name, "RATE") || is(name, "KEYRATE") => {
+            Some(if split_rate(args.get(at + 1)?).is_some() { at + 2 } else { at + 3 })
+        }
         name if is(name, "FILTER") => {
             let patterns = args.get(at + 2).and_then(|count| unsigned(count)).unwrap_or(0);
             (at + 3).checked_add(usize::try_from(patterns).ok()?)
@@ -140,8 +144,12 @@ pub(super) enum OptionError {
     NotAnInteger { range: AllowedRange },
     #[error("ERR {name} must be at least 1 millisecond")]
     ZeroPeriod { name: String },
-    #[error("ERR {name} takes a count up to {LIMIT_MAX} and a window, such as 100 1s, or 0 0 for no limit")]
+    #[error(
+        "ERR {name} takes a count up to {LIMIT_MAX} and a window, such as 100 1s or 100/1s, or 0 0 for no limit"
+    )]
     BadRate { name: String },
+    #[error("ERR {name} needs a unit after the slash, such as 100/1s or 100/m")]
+    RateWithoutUnit { name: String },
     #[error("ERR BACKOFF takes at most {BACKOFF_STEPS_MAX} delays: the last one repeats")]
     TooManyDelays,
     #[error("ERR BACKOFF needs commas between its delays, such as 1s,5s or, in milliseconds, 1000,5000")]
@@ -246,9 +254,25 @@ pub(super) fn period(name: &str, arg: &[u8]) -> Result<u64, OptionError> {
         .ok_or_else(|| OptionError::ZeroPeriod { name: name.to_owned() })
 }
 
+/// Splits a rate of the form `count/window`.
+fn split_rate(arg: &[u8]) -> Option<(&[u8], &[u8])> {
+    let slash = arg.iter().take(QUANTITY_BYTES_MAX).position(|byte| *byte == b'/')?;
+    Some((&arg[..slash], &arg[slash + 1..]))
+}
+
+/// Parses `count window`, `count/window` or `count/unit`, which further options may follow.
 fn rate(name: &str, args: &[Bytes]) -> Result<Rate, OptionError> {
+    let first = args.first().map_or(&[][..], |arg| &arg[..]);
+    let (count, length) = match split_rate(first) {
+        None => (first, args.get(1).cloned()),
+        Some((_, length)) if !length.last().is_some_and(u8::is_ascii_alphabetic) => {
+            return Err(OptionError::RateWithoutUnit { name: name.to_owned() });
+        }
+        Some((count, unit)) if unit[0].is_ascii_alphabetic() => (count, Some([b"1", unit].concat().into())),
+        Some((count, length)) => (count, Some(Bytes::copy_from_slice(length))),
+    };
     let window = format!("the window of {name}");
-    match (args.first().and_then(|count| unsigned(count)), args.get(1)) {
+    match (unsigned(count), &length) {
         (Some(0), Some(arg)) => duration(&window, arg).map(|_| Rate::default()),
         (Some(count @ ..=LIMIT_MAX), Some(arg)) => Ok(Rate { count, window_ms: period(&window, arg)? }),
         _ => Err(OptionError::BadRate { name: name.to_owned() }),

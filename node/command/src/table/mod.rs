@@ -18,6 +18,7 @@ mod server;
 mod sets;
 mod sorted_sets;
 mod streams;
+mod usage;
 mod weir;
 
 use crate::errors::{Refused, wrong_arity};
@@ -494,7 +495,7 @@ pub fn resolve_found(found: Option<&'static Row>, args: &[Bytes]) -> Result<&'st
             }
         }
     }
-    if row.arity_fits(args.len()) { Ok(row) } else { Err(wrong_arity(row.name)) }
+    if row.arity_fits(args.len()) { Ok(row) } else { Err(usage::explain(row, args, wrong_arity(row.name))) }
 }
 
 fn unknown_command(args: &[Bytes]) -> Refused {
@@ -549,7 +550,7 @@ pub fn parse(args: &[Bytes]) -> Result<(&'static Row, Request), Refused> {
 /// [`Refused`]: a syntax error, with the text of Redis.
 pub fn parse_as(row: &'static Row, args: &[Bytes]) -> Result<Request, Refused> {
     match row.parse {
-        Some(parse) => parse(args),
+        Some(parse) => parse(args).map_err(|refused| usage::explain(row, args, refused)),
         None => Err(wrong_arity(row.name)),
     }
 }

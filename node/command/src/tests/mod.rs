@@ -5,4 +5,5 @@ mod flags;
 mod page;
 mod parsing;
 mod scheduler;
+mod usage;
 mod weir;

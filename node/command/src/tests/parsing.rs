@@ -109,7 +109,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("XCFGSET k IDMP-DURATION", SYNTAX),
     ("XCFGSET k IDMP-DURATION 0", "ERR IDMP-DURATION must be between 1 and 86400 seconds"),
     ("XCFGSET k IDMP-MAXSIZE 4294967297", "ERR IDMP-MAXSIZE must be between 1 and 10000 entries"),
-    ("XCFGSET k RETAIN-MAXLEN", SYNTAX),
     ("XCFGSET k RETAIN-MAXLEN -1", "ERR RETAIN-MAXLEN must be between 0 and 9223372036854775807 entries"),
     (
         "XCFGSET k RETAIN-DURATION 1.5",
