@@ -2,6 +2,7 @@
 
 mod fields;
 mod keys;
+mod mistakes;
 mod nodes;
 mod policies;
 mod size;

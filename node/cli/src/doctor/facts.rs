@@ -14,7 +14,7 @@ use weir_admin::{GroupRow, Name, Resources, Status, StreamRow, StreamTotals};
 use weir_client::{ConsumerInfo, Entry, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
 use weir_resp::ErrorKind;
-use weir_stream::delivery::Filter;
+use weir_stream::delivery::{Filter, Rate};
 
 /// Why a fact is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,17 +156,26 @@ pub(super) struct Stream {
     pub(super) details: Fact<StreamDetails>,
     /// The entries that RETAIN-UNACKED keeps although no group will deliver them.
     pub(super) skipped: Fact<u64>,
-    /// The CRON series among its earliest timers.
-    pub(super) series: Fact<Vec<Series>>,
+    /// Its earliest timers.
+    pub(super) timers: Fact<Vec<Timer>>,
     /// Whether an inspected group has a FILTER.
     pub(super) has_filters: bool,
     /// Its newest entries. They are read only if the policy of an inspected group names a field.
     pub(super) recent: Fact<Vec<Entry>>,
 }
 
-pub(super) struct Series {
+pub(super) struct Timer {
     pub(super) token: Name,
-    pub(super) expression: String,
+    pub(super) due_ms: u64,
+    pub(super) rule: Rule,
+    /// The fields of its entry whose names and values are short enough for an option, with their positions.
+    pub(super) short_fields: Vec<(usize, String, Name)>,
+}
+
+pub(super) enum Rule {
+    Once,
+    Every { ms: u64 },
+    Cron { expression: String, zone: String },
 }
 
 /// From XINFO STREAM.
@@ -179,6 +188,10 @@ pub(super) struct StreamDetails {
     pub(super) entry_bytes: u64,
     /// Whether it has a bound on its length, age or size.
     pub(super) has_retention: bool,
+    /// RETAIN-DURATION, or 0.
+    pub(super) retain_s: u64,
+    /// RETAIN-BYTES, or 0.
+    pub(super) retain_bytes: u64,
     /// RETAIN-UNACKED.
     pub(super) drops_acknowledged: bool,
 }
@@ -204,8 +217,10 @@ pub(super) struct Group {
     pub(super) policy: Fact<Option<Policy>>,
     /// The number of pending entries whose payload the group holds. They need not be in the stream.
     pub(super) replayed: u64,
-    /// Whether the policy has RATE or KEYRATE.
-    pub(super) has_rate: bool,
+    /// RATE and KEYRATE, as far as the policy has them.
+    pub(super) rates: Vec<(&'static str, Rate)>,
+    /// Whether the policy has an option that is useless without ordering keys.
+    pub(super) expects_keys: bool,
     pub(super) flow: Fact<Flow>,
     /// The blocked keys, and then those with the longest wait. Empty without a KEYFIELD.
     pub(super) keys: Fact<Vec<KeyState>>,
@@ -259,6 +274,7 @@ impl Context {
                 .sum::<Option<u64>>()
                 .filter(|_| !cluster.nodes.is_empty()),
             may_have_timers: cluster.status.is_err()
+                || cluster.nodes.is_empty()
                 || counts("timers_waiting").any(|count| count != Some(0)),
             resources,
             leaders,

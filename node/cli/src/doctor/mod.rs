@@ -27,7 +27,7 @@ use weir_admin::Status;
 use weir_env::time::Instant;
 
 /// The default of `--stale-after`.
-const STALE_AFTER: Duration = Duration::from_secs(300);
+pub(crate) const STALE_AFTER: Duration = Duration::from_secs(300);
 
 const HELP: &str = "Examples:
   weir doctor --url redis://:secret@10.0.0.1:7001
@@ -55,7 +55,7 @@ pub(crate) fn command() -> Command {
             option(
                 "stale-after",
                 "DURATION",
-                "Time after which an entry counts as stuck and a consumer as dead",
+                "Time after which an entry counts as stuck and a consumer as dead, unless ACKWAIT covers it",
             )
             .value_parser(flags::duration)
             .default_value("5m"),

@@ -117,8 +117,11 @@ async fn a_backlog_without_ordering_keys_is_not_mistaken_for_one_busy_key() {
         run_all(c, (1..=240).map(|n| format!("XADD {key} 1700000000{n:03} p {}", 1 + n % 2))).await;
         run_all(c, [format!("XREADGROUP GROUP g c COUNT 2 STREAMS {key} >")]).await;
     }
-    for (flags, code) in [("", "growing-backlog"), ("--stale-after 1ms", "no-consumers")] {
-        let found = found_on(&doctor(&cluster, flags).await, "stream");
+    // A silent consumer counts as working while ACKWAIT covers its entries.
+    for (ack_wait, code) in [("1h", "growing-backlog"), ("0", "no-consumers")] {
+        run_all(c, ["filter", "priorities"].map(|key| format!("XGROUP POLICY {key} g ACKWAIT {ack_wait}")))
+            .await;
+        let found = found_on(&doctor(&cluster, "--stale-after 1ms --ignore dead-consumer").await, "stream");
         assert_eq!(Vec::from_iter(found), [format!("{code} filter"), format!("{code} priorities")]);
     }
 }

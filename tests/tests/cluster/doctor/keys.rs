@@ -36,11 +36,12 @@ async fn a_held_backlog_is_reported_by_its_cause_only() {
         "paused-group paused",
         "paused-group timed",
         "paused-keys key",
+        "growing-backlog slow",
     ];
-    // With the second threshold, all consumers are silent, as if they were blocked.
-    for (flags, slow) in [("", "growing-backlog slow"), ("--stale-after 1ms", "no-consumers slow")] {
+    // With the second threshold, the consumers without a lease are silent, as if they were blocked.
+    for flags in ["", "--stale-after 1ms"] {
         let report = doctor(&cluster, flags).await;
-        assert_eq!(found_on(&report, "stream"), causes.into_iter().chain([slow]).map(String::from).collect());
+        assert_eq!(found_on(&report, "stream"), causes.into_iter().map(String::from).collect());
         let severities = Vec::from_iter(cases(&report, "paused-group").iter().map(|case| &case["severity"]));
         assert_eq!(severities, ["warning", "note"]);
     }

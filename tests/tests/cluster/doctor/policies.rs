@@ -37,7 +37,7 @@ async fn a_policy_silences_what_it_handles_and_has_findings_of_its_own() {
         .await;
 
     let report = doctor(&cluster, "").await;
-    let lasting = ["pending-limit ordered", "dropped-entries dropped"];
+    let lasting = ["pending-limit ordered", "dropped-entries dropped", "short-ack-wait dropped"];
     let resolved = ["skipped-entries skipped", "exhausted-entries exhausted", "exhausted-entries blocked"];
     assert_eq!(found_on(&report, "stream"), set(&[&lasting[..], &resolved].concat()), "{report:#}");
     let impatient = found_on(&doctor(&cluster, "--stale-after 1ms").await, "stream");

@@ -52,6 +52,28 @@ impl Group {
         Ok(last_deliveries.any(|time| time <= context.stale_after))
     }
 
+    /// Whether the group looks like one of the worker libraries, which name both fields even if no job has them.
+    fn has_default_fields(&self) -> Fact<bool> {
+        let PolicyFields { key, priority, .. } = self.fields.as_ref()?;
+        if key.as_deref() != Some(b"key") || priority.as_deref() != Some(b"priority") {
+            return Ok(false);
+        }
+        let entries = self.recent_own()?;
+        Ok(entries.is_empty() || entries.iter().any(|entry| value(entry, b"data").is_some()))
+    }
+
+    /// The KEYFIELD, if entries are expected to have it.
+    fn expected_key_field(&self) -> Fact<Option<&Bytes>> {
+        let is_expected = self.expects_keys || !self.has_default_fields()?;
+        Ok(self.fields.as_ref()?.key.as_ref().filter(|_| is_expected))
+    }
+
+    /// The PRIORITYFIELD, if entries are expected to have it.
+    fn expected_priority_field(&self) -> Fact<Option<&Bytes>> {
+        let is_expected = !self.has_default_fields()?;
+        Ok(self.fields.as_ref()?.priority.as_ref().filter(|_| is_expected))
+    }
+
     /// The command that sets `option` to the `similar` field, or else general advice.
     fn correction(&self, option: &str, similar: Option<&Name>) -> String {
         match similar {
@@ -128,7 +150,7 @@ fn examples<'a>(values: impl Iterator<Item = &'a Bytes>) -> String {
 }
 
 fn missing_key_field(group: &Group, context: &Context) -> Verdict {
-    Ok(missing(group, group.fields.as_ref()?.key.as_ref(), context)?.map(|Missing { evidence, similar }| {
+    Ok(missing(group, group.expected_key_field()?, context)?.map(|Missing { evidence, similar }| {
         let evidence = format!("{evidence}, so no order, limit or rate per key applies");
         group.case(Warning, evidence, group.correction("KEYFIELD", similar.as_ref()))
     }))
@@ -136,13 +158,11 @@ fn missing_key_field(group: &Group, context: &Context) -> Verdict {
 
 /// Only a note unless a similar field exists, because producers may set a priority only on their rare urgent entries.
 fn missing_priority_field(group: &Group, context: &Context) -> Verdict {
-    Ok(missing(group, group.fields.as_ref()?.priority.as_ref(), context)?.map(
-        |Missing { evidence, similar }| {
-            let severity = if similar.is_some() { Warning } else { Note };
-            let evidence = format!("{evidence}, so all have priority 3");
-            group.case(severity, evidence, group.correction("PRIORITYFIELD", similar.as_ref()))
-        },
-    ))
+    Ok(missing(group, group.expected_priority_field()?, context)?.map(|Missing { evidence, similar }| {
+        let severity = if similar.is_some() { Warning } else { Note };
+        let evidence = format!("{evidence}, so all have priority 3");
+        group.case(severity, evidence, group.correction("PRIORITYFIELD", similar.as_ref()))
+    }))
 }
 
 fn missing_filter_field(group: &Group, context: &Context) -> Verdict {
@@ -219,8 +239,8 @@ fn unchecked_fields(group: &Group, context: &Context) -> Verdict {
         || group.keys.as_ref()?.iter().any(|key| key.key.is_some() && key.reason != "paused");
     let has_delivered = group.consumers.as_ref()?.iter().any(|consumer| consumer.inactive.is_some());
     let unchecked = [
-        ("KEYFIELD", fields.key.as_ref().filter(|_| !has_named_keys)),
-        ("PRIORITYFIELD", fields.priority.as_ref()),
+        ("KEYFIELD", group.expected_key_field()?.filter(|_| !has_named_keys)),
+        ("PRIORITYFIELD", group.expected_priority_field()?),
         ("FILTER", fields.filter.as_ref().filter(|_| !has_delivered).map(|filter| &filter.field)),
     ];
     let names = Vec::from_iter(

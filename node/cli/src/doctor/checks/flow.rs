@@ -122,7 +122,7 @@ fn stalled_index(group: &Group, context: &Context) -> Verdict {
             HumanBytes(leader.pinned_bytes()),
             HumanBytes(limit)
         );
-        let advice = match flow.throttled_keys > 0 || group.has_rate && flow.queued == 0 {
+        let advice = match flow.throttled_keys > 0 || !group.rates.is_empty() && flow.queued == 0 {
             false => "unblock the keys that `weir keys` lists".to_owned(),
             true => format!("shorten the window with `XGROUP POLICY {} KEYRATE COUNT MS`", group.arguments()),
         };

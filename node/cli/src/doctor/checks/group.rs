@@ -89,8 +89,13 @@ impl Group {
         Ok(limit > 0 && self.row.pending >= limit && self.row.consumers > 0)
     }
 
+    /// A consumer that holds an entry within ACKWAIT is working, however long ago it last read.
     fn silent_consumers(&self, context: &Context) -> Fact<Vec<&ConsumerInfo>> {
-        Ok(self.consumers.as_ref()?.iter().filter(|consumer| consumer.idle > context.stale_after).collect())
+        let has_leases = self.in_policy(|policy| policy.ack_wait_ms).is_ok_and(|ms| ms > 0);
+        let is_silent = |consumer: &&ConsumerInfo| {
+            consumer.idle > context.stale_after && !(has_leases && consumer.pending > 0)
+        };
+        Ok(self.consumers.as_ref()?.iter().filter(is_silent).collect())
     }
 
     fn has_live_consumer(&self, context: &Context) -> Fact<bool> {
@@ -142,7 +147,7 @@ fn no_consumers(group: &Group, context: &Context) -> Verdict {
 }
 
 fn growing_backlog(group: &Group, context: &Context) -> Verdict {
-    if group.row.lag < LAG_MIN || group.has_rate {
+    if group.row.lag < LAG_MIN || !group.rates.is_empty() {
         return Ok(None);
     }
     // A key is briefly ready between an acknowledgement and the next read. More consumers help only if more keys wait.

@@ -10,6 +10,8 @@ mod health;
 mod status;
 mod stream;
 mod text;
+mod timers;
+mod units;
 
 pub(super) use cluster::KEYSPACE_CODES;
 pub(super) use configuration::CHECKS as CONFIGURATION;
@@ -32,6 +34,8 @@ const fn check<T>(code: &'static str, summary: &'static str, run: fn(&T, &Contex
 }
 
 const NODE_CHECKS: [&[Check<Node>]; 3] = [configuration::CHECKS, health::CHECKS, commands::CHECKS];
+const STREAM_CHECKS: [&[Check<Stream>]; 3] = [stream::CHECKS, timers::CHECKS, units::STREAM_CHECKS];
+const GROUP_CHECKS: [&[Check<Group>]; 4] = [group::CHECKS, flow::CHECKS, fields::CHECKS, units::GROUP_CHECKS];
 
 fn codes_of<T>(checks: &'static [Check<T>]) -> impl Iterator<Item = &'static str> {
     checks.iter().map(|check| check.code)
@@ -42,11 +46,11 @@ fn node_codes() -> impl Iterator<Item = &'static str> {
 }
 
 fn group_codes() -> impl Iterator<Item = &'static str> {
-    codes_of(group::CHECKS).chain(codes_of(flow::CHECKS)).chain(codes_of(fields::CHECKS))
+    GROUP_CHECKS.into_iter().flat_map(codes_of)
 }
 
 pub(super) fn stream_codes() -> impl Iterator<Item = &'static str> {
-    codes_of(stream::CHECKS).chain(group_codes())
+    STREAM_CHECKS.into_iter().flat_map(codes_of).chain(group_codes())
 }
 
 pub(super) fn codes() -> Vec<&'static str> {
@@ -73,15 +77,13 @@ pub(super) fn cluster(facts: &Cluster, context: &Context, report: &mut Report) {
 pub(super) fn stream(facts: &Stream, groups: &[Group], context: &Context, report: &mut Report) {
     let subject =
         Subject { db: Some(facts.row.db), stream: Some(facts.row.key.clone()), ..Subject::default() };
-    run(stream::CHECKS, facts, &subject, context, report);
+    STREAM_CHECKS.iter().for_each(|checks| run(checks, facts, &subject, context, report));
     if holds_topic_leases(&facts.row) {
         return;
     }
     for group in groups {
         let subject = Subject { group: Some(group.row.name.clone()), ..subject.clone() };
-        run(group::CHECKS, group, &subject, context, report);
-        run(flow::CHECKS, group, &subject, context, report);
-        run(fields::CHECKS, group, &subject, context, report);
+        GROUP_CHECKS.iter().for_each(|checks| run(checks, group, &subject, context, report));
     }
     if facts.row.group_count > groups.len() as u64 {
         let why = Gap::new("only the groups with the largest backlog are inspected");

@@ -1,4 +1,4 @@
-//! The size of one stream and of its entries, and its timers.
+//! The size of one stream and of its entries.
 
 use super::text::{argument, in_database};
 use super::{Check, Verdict, check};
@@ -8,7 +8,6 @@ use crate::doctor::report::Severity::{Note, Warning};
 use crate::doctor::usage::Size;
 use indicatif::{HumanBytes, HumanCount};
 use std::time::Duration;
-use weir_command::cron::with_crontab_days;
 
 /// An untrimmed stream is a warning once it takes this share of a node's memory or volume.
 pub(super) const UNBOUNDED_SHARE: f64 = 0.1;
@@ -19,8 +18,6 @@ const GROWING_WITHIN: Duration = Duration::from_secs(86_400);
 const LARGE_ENTRY_BYTES: u64 = 64 << 10;
 /// The default size of a whole log entry.
 const HUGE_ENTRY_BYTES: u64 = 1 << 20;
-/// The most series of a stream that a finding names.
-const SERIES_SHOWN_MAX: usize = 5;
 
 pub(super) const CHECKS: &[Check<Stream>] = &[
     check("unbounded-stream", "A stream grows and is never trimmed", unbounded_stream),
@@ -31,7 +28,6 @@ pub(super) const CHECKS: &[Check<Stream>] = &[
         "No group has finished some entries, and none will deliver them",
         skipped_entries,
     ),
-    check("cron-days", "A CRON rule fires on more days than it would in crontab", cron_days),
 ];
 
 /// Whether at most a hundredth of the entries were ever removed.
@@ -117,24 +113,4 @@ fn skipped_entries(stream: &Stream, _: &Context) -> Verdict {
         let remedy = format!("{deliver}. If nobody needs them, delete them with XDEL or `XTRIM {key} MAXLEN 0 ACKED`");
         Case::new(Warning, evidence, in_database(stream.row.db, remedy))
     }))
-}
-
-fn cron_days(stream: &Stream, _: &Context) -> Verdict {
-    let series = stream.series.as_ref()?.iter();
-    let differing = Vec::from_iter(series.filter_map(|one| Some((one, with_crontab_days(&one.expression)?))));
-    let Some((_, example)) = differing.first() else { return Ok(None) };
-    let shown = differing.iter().take(SERIES_SHOWN_MAX);
-    let mut rules = Vec::from_iter(
-        shown.map(|(one, _)| format!("{} (\"{}\")", argument(&one.token, "TOKEN"), one.expression)),
-    );
-    if differing.len() > rules.len() {
-        rules.push(format!("{} more", differing.len() - rules.len()));
-    }
-    let evidence =
-        format!("either day field is enough, where crontab needs both, in the series {}", rules.join(", "));
-    let remedy = format!(
-        "for the days of crontab, replace the series with a + before the day of the week, as in \"{example}\". To keep \
-         the days, write the step with a range, such as 1-31/2"
-    );
-    Ok(Some(Case::new(Note, evidence, in_database(stream.row.db, remedy))))
 }

@@ -1,7 +1,7 @@
 //! The details of one stream and its groups.
 
 use super::Inspector;
-use crate::doctor::facts::{Fact, Gap, Group, PolicyFields, Series, Stream, StreamDetails, lookup};
+use crate::doctor::facts::{Fact, Gap, Group, PolicyFields, Rule, Stream, StreamDetails, Timer, lookup};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
 use weir_cluster::level::{Feature, Level};
 use weir_env::time::sleep;
 use weir_resp::ErrorKind;
-use weir_stream::delivery::Filter;
+use weir_stream::delivery::{Filter, Rate};
 
 /// The most groups that are inspected per stream.
 const GROUPS_MAX: usize = 50;
@@ -28,6 +28,9 @@ const RECENT_MIN: u64 = 3;
 /// Timers are read in pages of this size, from the earliest.
 const TIMER_PAGE: usize = 1000;
 const TIMER_PAGES_MAX: usize = 50;
+/// The most fields that are kept per timer, and the longest name or value among them.
+const TIMER_FIELDS_MAX: usize = 32;
+const TIMER_FIELD_BYTES_MAX: usize = 64;
 /// A healthy leader moves an exhausted entry to the dead-letter stream within this time.
 const DEAD_LETTER_TIME: Duration = Duration::from_millis(200);
 
@@ -57,8 +60,8 @@ impl Inspector {
             true => self.call_on(&row, "XINFO POLICY", &[]).await.map(skipped),
             false => Ok(0),
         };
-        let series = match may_have_timers && self.has_feature(Feature::Corrections) {
-            true => self.cron_series(&row).await,
+        let timers = match may_have_timers && self.has_feature(Feature::Corrections) {
+            true => self.timers(&row).await,
             false => Ok(Vec::new()),
         };
         let mut policies = Vec::new();
@@ -71,7 +74,7 @@ impl Inspector {
             true => self.recent_entries(&row, details.as_ref().map_or(0, |one| one.entry_bytes)).await,
             false => Ok(Vec::new()),
         };
-        let stream = Arc::new(Stream { row, details, skipped, series, has_filters, recent });
+        let stream = Arc::new(Stream { row, details, skipped, timers, has_filters, recent });
         let mut groups = Vec::new();
         for (row, policy) in rows.into_iter().zip(policies) {
             let info = infos.as_ref().map_err(Gap::from).and_then(|infos| {
@@ -96,7 +99,7 @@ impl Inspector {
         self.call_on(row, "XRANGE", &[start.as_bytes(), b"+", b"COUNT", count.to_string().as_bytes()]).await
     }
 
-    async fn cron_series(&mut self, row: &StreamRow) -> Fact<Vec<Series>> {
+    async fn timers(&mut self, row: &StreamRow) -> Fact<Vec<Timer>> {
         let (mut from, mut found) = (0, BTreeMap::new());
         for _ in 0..TIMER_PAGES_MAX {
             let (start, count) = (from.to_string(), TIMER_PAGE.to_string());
@@ -105,9 +108,7 @@ impl Inspector {
             let is_last = timers.len() < TIMER_PAGE;
             let last_due = timers.last().and_then(|timer| u64::from_value(timer.get(1)?.clone()).ok());
             // Pages overlap at the time where one ends.
-            found.extend(
-                timers.into_iter().filter_map(cron_series).map(|series| (series.token.0.clone(), series)),
-            );
+            found.extend(timers.into_iter().filter_map(timer).map(|timer| (timer.token.0.clone(), timer)));
             match last_due {
                 _ if is_last => return Ok(found.into_values().collect()),
                 Some(due) if due > from => from = due,
@@ -169,7 +170,9 @@ impl Inspector {
         let fields = reply.as_ref().map(|reply| policy_fields(reply.as_ref())).map_err(Gap::from);
         let settings =
             reply.as_ref().ok().and_then(Option::as_ref).map(|reply| Settings::parse(POLICY, reply));
-        let has_rate = settings.is_some_and(|settings| settings.has("rate") || settings.has("key-rate"));
+        let expects_keys = settings
+            .is_some_and(|settings| ["key-rate", "per-key", "on-dead"].iter().any(|name| settings.has(name)));
+        let rates = reply.as_ref().ok().and_then(Option::as_ref).map(rates).unwrap_or_default();
         let replayed = reply.as_ref().ok().and_then(Option::as_ref).map_or(0, Policy::replayed);
         let mut policy = reply.and_then(parse_policy);
         if let Ok(Some(first)) = &policy
@@ -205,7 +208,8 @@ impl Inspector {
             next_id,
             policy,
             replayed,
-            has_rate,
+            rates,
+            expects_keys,
             flow,
             keys,
             fields,
@@ -261,21 +265,49 @@ fn skipped(mut policy: BTreeMap<String, Value>) -> u64 {
     policy.remove("skipped").and_then(|count| u64::from_value(count).ok()).unwrap_or(0)
 }
 
-/// Reads a row of XSCHEDULE LIST WITHREPEAT. `None` for any other kind of timer.
-fn cron_series(timer: Vec<Value>) -> Option<Series> {
-    let [token, _, _, repeat] = <[Value; 4]>::try_from(timer).ok()?;
-    let expression = BTreeMap::<String, Value>::from_value(repeat).ok()?.remove("cron")?;
-    let token = Bytes::from_value(token).ok()?;
-    Some(Series { token: token[..].into(), expression: String::from_value(expression).ok()? })
+/// Reads the reply to XINFO POLICY.
+fn rates(reply: &Value) -> Vec<(&'static str, Rate)> {
+    let mut options = BTreeMap::<String, Value>::from_value(reply.clone()).unwrap_or_default();
+    let rate = |option: &'static str| {
+        let numbers = Vec::<u64>::from_value(options.remove(&option.to_ascii_lowercase())?).ok()?;
+        let [count @ 1..=u64::MAX, window_ms] = numbers[..] else { return None };
+        Some((option, Rate { count, window_ms }))
+    };
+    ["RATE", "KEYRATE"].into_iter().filter_map(rate).collect()
+}
+
+/// Reads a row of XSCHEDULE LIST WITHREPEAT.
+fn timer(row: Vec<Value>) -> Option<Timer> {
+    let [token, due, fields, repeat] = <[Value; 4]>::try_from(row).ok()?;
+    let mut repeat = BTreeMap::<String, Value>::from_value(repeat).unwrap_or_default();
+    let rule = match (repeat.remove("every"), repeat.remove("cron").zip(repeat.remove("tz"))) {
+        (Some(ms), _) => Rule::Every { ms: u64::from_value(ms).ok()? },
+        (_, Some((cron, tz))) => {
+            Rule::Cron { expression: String::from_value(cron).ok()?, zone: String::from_value(tz).ok()? }
+        }
+        _ => Rule::Once,
+    };
+    let fields = Vec::<Bytes>::from_value(fields).ok()?;
+    let short_fields = fields
+        .chunks_exact(2)
+        .enumerate()
+        .filter(|(_, pair)| pair.iter().all(|part| part.len() <= TIMER_FIELD_BYTES_MAX))
+        .take(TIMER_FIELDS_MAX)
+        .map(|(at, pair)| (at, String::from_utf8_lossy(&pair[0]).into_owned(), pair[1][..].into()))
+        .collect();
+    Some(Timer { token: token.bytes()?[..].into(), due_ms: u64::from_value(due).ok()?, rule, short_fields })
 }
 
 fn details(reply: Value) -> Fact<StreamDetails> {
-    let is_set = |wanted: &str| {
-        let matches =
-            |pair: &[Value]| pair[0].bytes().is_some_and(|name| name == wanted) && pair[1] != Value::Int(0);
-        matches!(&reply, Value::Array(fields) if fields.chunks_exact(2).any(matches))
+    let setting = |wanted: &str| {
+        let mut pairs = reply.array().unwrap_or_default().chunks_exact(2);
+        pairs.find(|pair| pair[0].bytes().is_some_and(|name| name == wanted)).map(|pair| &pair[1])
     };
+    let is_set = |name: &str| setting(name).is_some_and(|value| *value != Value::Int(0));
+    let number =
+        |name: &str| setting(name).and_then(|value| u64::from_value(value.clone()).ok()).unwrap_or(0);
     let has_retention = ["retain-maxlen", "retain-duration", "retain-bytes"].into_iter().any(is_set);
+    let (retain_s, retain_bytes) = (number("retain-duration"), number("retain-bytes"));
     let drops_acknowledged = is_set("retain-unacked");
     let info =
         StreamInfo::from_value(reply).map_err(|_| Gap::new("cannot read the reply to XINFO STREAM"))?;
@@ -288,6 +320,8 @@ fn details(reply: Value) -> Fact<StreamDetails> {
         removed: info.entries_added.unwrap_or(0).saturating_sub(info.length),
         entry_bytes: info.first.iter().chain(&info.last).map(size).max().unwrap_or(0),
         has_retention,
+        retain_s,
+        retain_bytes,
         drops_acknowledged,
     })
 }
