@@ -68,14 +68,15 @@ impl Endpoint {
         Endpoint::at(source, &text, matches)
     }
 
-    /// For a command with `--db`, which overrides a `/N` in the URL.
+    /// For a command that accepts a `/N` in the URL. `--db` overrides it.
     pub(crate) fn with_database(matches: &ArgMatches) -> anyhow::Result<(Endpoint, Option<u8>)> {
         let (source, text) = url_text(matches)?;
         let (text, in_url) = split_database(&text);
         let checked = |number| u8::try_from(number).ok().and_then(Database::new).map(Database::number);
         let in_url = in_url
             .map(|n| checked(n).with_context(|| format!("{source}: databases are numbered from 0 to 15")));
-        Ok((Endpoint::at(source, text, matches)?, matches.get_one("db").copied().or(in_url.transpose()?)))
+        let in_flag = matches.try_get_one("db").ok().flatten().copied();
+        Ok((Endpoint::at(source, text, matches)?, in_flag.or(in_url.transpose()?)))
     }
 
     fn at(source: &str, url: &str, matches: &ArgMatches) -> anyhow::Result<Endpoint> {

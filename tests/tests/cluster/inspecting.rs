@@ -47,7 +47,7 @@ async fn streams_and_consumers_cover_all_databases() -> Result<()> {
     let total: Vec<_> = page.lines().last().unwrap().split_whitespace().take(7).collect();
     assert_eq!(total, ["total", "of", "4", "10", "6", "2", "8"]);
     assert_fails(&cluster, &format!("streams --url {client_port}/16"), "0 to 15").await;
-    assert_fails(&cluster, &format!("status --url {client_port}/1"), "only /0").await;
+    assert_fails(&cluster, &format!("verify --url {client_port}/1"), "only /0").await;
 
     c.send(&[&b"XADD"[..], b"App\\\x1b[2J\xff", b"1-1", b"f", b"v"]).await?;
     c.receive().await?;

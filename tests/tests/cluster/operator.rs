@@ -8,7 +8,7 @@ use weir_harness::connection::words;
 use weir_harness::operator::Running;
 use weir_harness::process::{Cluster, weir_binary};
 use weir_harness::testing::{
-    ask, assert_has, column, connect, http_get, plain, prepare, run_weir, script, start, wait_until,
+    ask, assert_has, column, connect, http_get, plain, prepare, run_weir, script, start, wait_for, wait_until,
 };
 
 async fn run_json(cluster: &Cluster, node: usize, command: &str, code: i32) -> Value {
@@ -43,6 +43,11 @@ async fn status_is_healthy_under_writes_and_sees_a_kill_at_once() {
         assert_has(&page, part);
     }
     run_weir(&cluster, 0, "status --wait --timeout 200ms", 1).await;
+    let patient = cluster.spawn_weir(0, "status --wait").unwrap();
+    let progress =
+        wait_for("a line of progress", async || patient.stderr().ok().filter(|text| text.contains('\n')))
+            .await;
+    assert!(progress.contains("waiting for n2 (") && !progress.contains("`weir "), "{progress}");
 
     let waiting = cluster.spawn_weir(2, "status --wait").unwrap();
     cluster.spawn(1).unwrap();

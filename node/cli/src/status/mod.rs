@@ -5,11 +5,11 @@ mod render;
 use crate::connection::Failure;
 use crate::progress::Meter;
 use crate::session::{POLL, Session};
-use crate::terminal::{CheckFailed, print, print_json};
+use crate::terminal::{CheckFailed, note, print, print_json, printable};
 use crate::{endpoint, flags};
 use anyhow::Context;
 use clap::{ArgMatches, Command};
-use weir_admin::Status;
+use weir_admin::{NodeState, Status};
 use weir_env::time::sleep;
 
 const HELP: &str = "Examples:
@@ -30,7 +30,8 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
-    let mut session = Session::new(matches)?;
+    // The database in an application's URL makes no difference here.
+    let mut session = Session::at(endpoint::Endpoint::with_database(matches)?.0)?;
     let mut last = None;
     if matches.get_flag("wait") {
         flags::within_timeout(matches, until_healthy(&mut session, &mut last)).await;
@@ -43,6 +44,9 @@ pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
         true => print_json(&status)?,
         false => print(&render::page(&status))?,
     }
+    if let Some(nodes) = awaited_nodes(&status).filter(|_| matches.get_flag("wait") && !status.healthy) {
+        note(&printable(format!("Timed out waiting for {nodes}. A node that is still starting needs no repair: check its log, and raise --timeout.").as_bytes()));
+    }
     if status.healthy { Ok(()) } else { Err(CheckFailed("the cluster is not healthy").into()) }
 }
 
@@ -52,6 +56,9 @@ async fn until_healthy(session: &mut Session, last: &mut Option<Result<Status, F
     loop {
         match last.insert(session.status().await) {
             Ok(status) if status.healthy => return,
+            Ok(status) if let Some(nodes) = awaited_nodes(status) => {
+                meter.say(&format!("waiting for {nodes} to start"))
+            }
             Ok(status) if !status.operations.is_empty() => meter.show(&status.operations),
             Ok(status) => meter.say(status.warnings.first().map_or("waiting", |warning| &warning.message)),
             Err(failure) if failure.is_transient() => meter.say(&failure.to_string()),
@@ -59,4 +66,14 @@ async fn until_healthy(session: &mut Session, last: &mut Option<Result<Status, F
         }
         sleep(POLL).await;
     }
+}
+
+/// The nodes that are not up, unless an operation is making progress without them. They may just be starting, so the
+/// remedies in their warnings would be premature.
+fn awaited_nodes(status: &Status) -> Option<String> {
+    let down = status.nodes.iter().filter(|node| !node.up && node.state != NodeState::Removing);
+    let names = Vec::from_iter(down.map(|node| format!("{} ({})", node.name, node.address)));
+    let is_held_up =
+        status.operations.is_empty() || status.operations.iter().any(|operation| operation.blocked);
+    (is_held_up && !names.is_empty()).then(|| names.join(", "))
 }
