@@ -148,6 +148,8 @@ mod system {
             assert_refused(port).await;
         }
         assert_eq!(ask(&mut early, "SAVE").await, "OK");
+        let log = std::fs::read_to_string(dir.path().join("log")).expect("the log");
+        assert!(!log.contains("lowered maxclients"), "{log}");
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@ use clap::ArgMatches;
 use std::path::Path;
 use weir_config::Config;
 use weir_config::address::{authority, local_host};
+use weir_config::descriptors::{Budget, warn_if_short};
 use weir_env::Env;
 use weir_env::hooks::Hooks;
 use weir_server::runtime::{RunningNode, start_node};
@@ -83,6 +84,7 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
         configs.push(Config { descriptors_max, ..Config::load(&sources)? });
     }
     start_logging(&configs[0])?;
+    fit_maxclients(&mut configs, sources.sets("maxclients"));
     let threads = worker_threads(&configs[0], configs.len());
     let ran = run_to_end(threads, async {
         if plain_port.is_none() {
@@ -97,6 +99,18 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
         }
     }
     ran
+}
+
+/// Lowers `maxclients` to each node's share of the open files, so that the nodes do not each warn of it. There is one
+/// warning if the user chose the value, or if few connections are left.
+fn fit_maxclients(configs: &mut [Config], is_chosen: bool) {
+    const ENOUGH_CLIENTS: usize = 100;
+    if is_chosen || Budget::of(&configs[0]).clients < ENOUGH_CLIENTS {
+        warn_if_short(&configs[0]);
+    }
+    for config in configs {
+        config.maxclients = config.maxclients.min(Budget::of(config).clients);
+    }
 }
 
 /// Turns the plain port off if its default number is in use. The user did not ask for that port, so this is not an
