@@ -51,7 +51,10 @@ pub(crate) async fn connect(endpoint: Endpoint, database: u8, options: Options) 
     Ok(Client::connect_with(addresses, options.discovery(false).database(database)).await?)
 }
 
-async fn request(connection: &mut Connection, command: &[&str]) -> Result<Value, Failure> {
+pub(crate) async fn request(
+    connection: &mut Connection,
+    command: &[impl AsRef<[u8]>],
+) -> Result<Value, Failure> {
     let mut request = Vec::new();
     encode_command(command, &mut request);
     connection.request(&request, TIMEOUT).await

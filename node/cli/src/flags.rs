@@ -14,6 +14,10 @@ pub(crate) enum InvalidValue {
     BackupCount,
     #[error("expected an entry ID such as 1700000000000-0, or its first part")]
     EntryId,
+    #[error("expected FIELD=VALUE, such as order=4711")]
+    Pair,
+    #[error("expected FIELD=PATH, such as body=order.json, or body=- for standard input")]
+    FieldFile,
     #[error("expected two database numbers, such as 0=1")]
     DatabaseMapping,
     #[error("Weir has only the databases 0 to 15")]

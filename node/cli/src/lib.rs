@@ -21,11 +21,13 @@ mod flags;
 pub mod generate;
 mod import;
 mod init;
+mod json_text;
 mod link;
 mod operations;
 mod progress;
 mod read_only;
 mod recover;
+mod rehearsal;
 mod repair;
 mod resharding;
 mod session;
@@ -46,7 +48,7 @@ use clap::{ArgMatches, Command};
 pub use doctor::{diagnose, startup_warnings};
 pub use endpoint::VARIABLES;
 
-/// The subcommands, in the order of `weir --help`.
+/// The subcommands, which `weir --help` arranges by task.
 pub fn commands() -> Vec<Command> {
     let mut commands = vec![
         init::command(),
@@ -88,6 +90,7 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
         _ if outer == Some("backup") => block_on(backup::run(name, matches)),
         _ if outer == Some("dlq") => block_on(dlq::run(name, matches)),
         _ if outer == Some("standby") => block_on(standby::run(name, matches)),
+        _ if outer == Some("group") => block_on(repair::run("group", matches)),
         "completions" => return generate::completions(matches, root),
         "man" => return generate::man(matches, root),
         "consumers" => return consumers::run(matches),
@@ -102,7 +105,7 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
         "streams" => block_on(streams::run(matches)),
         "tail" => block_on(tail::run(matches)),
         "find" | "publish" | "give-back" | "policy" | "retention" | "pause" | "resume" | "keys"
-        | "timers" => block_on(repair::run(name, matches)),
+        | "timers" | "job" | "pending" | "ack" => block_on(repair::run(name, matches)),
         _ => block_on(change::run(operations::parse(name, matches)?, matches)),
     };
     if let Err(error) = &result

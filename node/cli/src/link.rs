@@ -2,8 +2,11 @@
 
 use crate::endpoint::Endpoint;
 use crate::read_only::ReadOnlyWatch;
+use crate::rehearsal;
 use crate::terminal::{key_name, printable};
+use bytes::Bytes;
 use std::time::Duration;
+use weir_admin::Name;
 use weir_admin::dlq::{Command, Connection};
 use weir_client::{Client, Value};
 use weir_resp::ErrorKind;
@@ -25,6 +28,8 @@ pub(crate) struct CallError {
 
 pub(crate) struct Link {
     pub(crate) client: Client,
+    pub(crate) database: u8,
+    endpoint: Endpoint,
     read_only: ReadOnlyWatch,
     /// Follows a NOPERM error.
     permissions: &'static str,
@@ -41,9 +46,27 @@ impl Link {
         let options = endpoint.client_options().name(name).timeout(TIMEOUT).attempt_timeout(ATTEMPT_TIMEOUT);
         let read_only = ReadOnlyWatch::new(&endpoint)?;
         let client =
-            crate::database::connect(endpoint, database, options.observer(read_only.observer())).await?;
-        Ok(Link { client, read_only, permissions })
+            crate::database::connect(endpoint.clone(), database, options.observer(read_only.observer()))
+                .await?;
+        Ok(Link { client, database, endpoint, read_only, permissions })
     }
+
+    /// Fails if the cluster would reject the write `command` before applying it. Changes nothing.
+    pub(crate) async fn rehearse(&mut self, command: Command) -> anyhow::Result<()> {
+        rehearsal::check_arguments(&command)?;
+        self.read_only.require_primary().await?;
+        rehearsal::queue(&self.endpoint, self.database, command).await
+    }
+}
+
+/// A read whose first argument is its key.
+pub(crate) fn read(name: &'static str, key: &Name, after: impl IntoIterator<Item = Bytes>) -> Command {
+    Command { name, keys: vec![key.into()], after: Vec::from_iter(after), ..Command::default() }
+}
+
+/// A write whose first argument is its key.
+pub(crate) fn write(name: &'static str, key: &Name, after: impl IntoIterator<Item = Bytes>) -> Command {
+    Command { writes: true, ..read(name, key, after) }
 }
 
 impl Connection for Link {

@@ -60,6 +60,24 @@ impl Meter {
     }
 }
 
+/// A [`Meter`] that appears only once the work has taken [`PROGRESS_AFTER`].
+pub(crate) struct LateMeter {
+    started: Instant,
+    meter: Option<Meter>,
+}
+
+impl LateMeter {
+    pub(crate) fn new() -> LateMeter {
+        LateMeter { started: Instant::now(), meter: None }
+    }
+
+    pub(crate) fn say(&mut self, text: &str) {
+        if self.started.elapsed() >= PROGRESS_AFTER {
+            self.meter.get_or_insert_with(|| Meter::new(0)).say(text);
+        }
+    }
+}
+
 pub(crate) fn task_name(task: &Task) -> String {
     match task {
         Task::Move(step) => format!("move {} to {}", group_name(step.shard), step.to.join(", ")),

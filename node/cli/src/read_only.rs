@@ -109,6 +109,11 @@ impl ReadOnlyWatch {
         Refusals(self.refusals.clone())
     }
 
+    /// Fails if the status shows that the cluster refuses writes.
+    pub(crate) async fn require_primary(&mut self) -> Result<(), NotPrimary> {
+        self.session.status().await.ok().as_ref().and_then(NotPrimary::of).map_or(Ok(()), Err)
+    }
+
     /// Runs `call`, and drops it if the cluster has refused it and will go on doing so.
     pub(crate) async fn guard<T>(&mut self, call: impl IntoFuture<Output = T>) -> Result<T, NotPrimary> {
         tokio::select! {

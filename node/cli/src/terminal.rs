@@ -116,6 +116,11 @@ pub(crate) fn key_name_in(database: Database, key: &[u8]) -> String {
     }
 }
 
+/// The first line of an error text that is not blank, for a table.
+pub(crate) fn first_line(text: &[u8]) -> String {
+    printable(text.trim_ascii().split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default())
+}
+
 /// Such as `90 s` or `5 min`, rounded down.
 pub(crate) fn rough_duration(time: Duration) -> String {
     match time.as_secs() {

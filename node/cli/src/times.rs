@@ -1,6 +1,9 @@
 //! Points in time: the parser that `--at`, `--from` and `--to` share, and the dates of IDs.
 
+use crate::terminal::rough_duration;
+use std::time::Duration;
 use weir_backup::time;
+use weir_env::Env;
 use weir_types::EntryId;
 
 /// Why an argument is neither a time nor an entry ID.
@@ -64,6 +67,14 @@ pub(crate) fn describe(id: EntryId) -> String {
 
 pub(crate) fn date(unix_ms: u64) -> String {
     if unix_ms > time::TIME_MS_MAX { "beyond the year 9999".to_owned() } else { time::format(unix_ms) }
+}
+
+/// The time until `unix_ms` by this machine's clock, such as `in 25 s`.
+pub(crate) fn from_now(unix_ms: u64) -> String {
+    match unix_ms.saturating_sub(Env::system().clock.wall_ms()).div_ceil(1000) {
+        0 => "now".to_owned(),
+        seconds => format!("in {}", rough_duration(Duration::from_secs(seconds))),
+    }
 }
 
 /// The date in an ID. `None` outside the years 2001 to 2286, where a producer has probably chosen the ID.

@@ -1,5 +1,8 @@
 //! The subcommands that repair a stream or group, `weir config --check`, and Ctrl-C.
 
+mod jobs;
+mod publish;
+mod rehearsal;
 mod selection;
 
 use crate::dlq::{dead_letter, deny_group_replay, letter};

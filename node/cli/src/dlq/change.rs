@@ -3,6 +3,7 @@
 //! If a first pass has made a plan, the second one covers the same IDs, and spares later letters.
 
 use super::stream::DeadLetters;
+use crate::link;
 use crate::table::Table;
 use crate::terminal::{CheckFailed, confirm, key_name, note, print, print_json};
 use anyhow::anyhow;
@@ -23,6 +24,9 @@ pub(super) async fn replay(mut letters: DeadLetters, matches: &ArgMatches) -> an
         confirm(&format!("Replay {}?", count(planned)), false)?;
         replay.dry_run = false;
         report = replay_pass(&mut letters, &replay, Some(report.count(|_| true))).await?;
+    }
+    if dry_run && report.count(Outcome::is_replayed) > 0 {
+        rehearse_deletion(&mut letters).await?;
     }
     print_report(&report, dry_run, matches.get_flag("json"))?;
     match report.kept() {
@@ -60,6 +64,10 @@ async fn replay_pass(
         Ok(()) => note_paused_keys(letters, &origins).await,
     }
     Ok(report)
+}
+
+async fn rehearse_deletion(letters: &mut DeadLetters) -> anyhow::Result<()> {
+    letters.link.rehearse(link::write("XDEL", &letters.key[..].into(), ["0-0".into()])).await
 }
 
 async fn note_paused_keys(letters: &mut DeadLetters, origins: &Origins) {
@@ -105,7 +113,9 @@ pub(super) async fn purge(mut letters: DeadLetters, matches: &ArgMatches) -> any
     let mut deleted = if dry_run { total } else { 0 };
     if total == 0 {
         letters.explain_none(pass).await?;
-    } else if !dry_run {
+    } else if dry_run {
+        rehearse_deletion(&mut letters).await?;
+    } else {
         confirm(
             &format!("Delete {} from {key}? This cannot be undone.", count(total)),
             matches.get_flag("yes"),

@@ -3,7 +3,7 @@
 use super::stream::DeadLetters;
 use crate::table::Table;
 use crate::tail::format::{Field, Format};
-use crate::terminal::{json_line, note, print, try_print};
+use crate::terminal::{first_line, json_line, note, print, try_print};
 use clap::ArgMatches;
 use console::truncate_str;
 use serde::Serialize;
@@ -111,10 +111,9 @@ impl Output {
         }
         let cut =
             |text: &str, width| truncate_str(text, if full { usize::MAX } else { width }, "...").into_owned();
-        let reason = cut(
-            &error.map_or_else(|| reason.to_string(), |error| format!("{reason}: {error}")),
-            REASON_WIDTH,
-        );
+        let line = |text: &[u8]| if full { name(text).to_string() } else { first_line(text) };
+        let parts = [Some(&letter.reason), letter.error()].into_iter().flatten();
+        let reason = cut(&Vec::from_iter(parts.map(|part| line(part))).join(": "), REASON_WIDTH);
         let fields = cut(self.format.pairs(letter.payload()).trim_start(), FIELDS_WIDTH);
         let row = [
             crate::times::with_time(&id),

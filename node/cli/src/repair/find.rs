@@ -1,6 +1,6 @@
 //! `weir find`.
 
-use super::syntax;
+use super::pairs;
 use super::target::Target;
 use crate::progress::{Meter, PROGRESS_AFTER};
 use crate::tail::format::Format;
@@ -24,7 +24,7 @@ pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()>
     let last = matches.get_one("to").copied();
     ensure!(first.zip(last).is_none_or(|(first, last)| first <= last), "the start is after --to: swap them");
     let mut search =
-        Search::start(&mut target.link, &target.stream, (first, last), syntax::pairs(matches)).await?;
+        Search::start(&mut target.link, &target.stream, (first, last), pairs::given(matches)).await?;
     if search.scan.position().is_none() {
         // Fails for a mistyped key, which would otherwise look like a stream without matches.
         target.link.call(Settings::command(&target.stream, None)).await?;

@@ -1,13 +1,13 @@
 //! `weir give-back`.
 
-use super::change::{report, review};
+use super::change::{entries, report, review};
 use super::target::Target;
-use crate::link::Link;
+use crate::link::{self, Link};
+use crate::rehearsal::check_arguments;
 use crate::terminal::unless_interrupted;
 use crate::times;
 use anyhow::{Result, anyhow, bail};
 use clap::ArgMatches;
-use indicatif::HumanCount;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use weir_admin::repair::{GiveBack, Pending, PendingFilter};
@@ -22,6 +22,7 @@ pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()>
             GiveBack::NEEDS_POLICY
         );
     };
+    give_back.policy_command().as_ref().map_or(Ok(()), check_arguments)?;
     let filter = PendingFilter {
         key,
         group,
@@ -44,6 +45,11 @@ pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()>
         times::with_time(&first.id.to_string())
     );
     if matches.get_flag("dry-run") {
+        let release =
+            [(&*group).into(), "SILENT".into(), "IDS".into(), "1".into(), first.id.to_string().into()];
+        for command in give_back.policy_command().into_iter().chain([link::write("XNACK", key, release)]) {
+            link.rehearse(command).await?;
+        }
         return report(false, &summary, &warnings, affected(count), matches);
     }
     review(&summary, &warnings, matches)?;
@@ -61,7 +67,11 @@ pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()>
 }
 
 /// In ID order.
-async fn select(link: &mut Link, filter: PendingFilter<'_>, matches: &ArgMatches) -> Result<Vec<Pending>> {
+pub(super) async fn select(
+    link: &mut Link,
+    filter: PendingFilter<'_>,
+    matches: &ArgMatches,
+) -> Result<Vec<Pending>> {
     // To XPENDING, an entry in back-off is idle for any time.
     let (mut selected, owned_only) = (Vec::new(), filter.min_idle_ms > 0);
     match matches.get_many::<EntryId>("id") {
@@ -73,8 +83,4 @@ async fn select(link: &mut Link, filter: PendingFilter<'_>, matches: &ArgMatches
         }
     }
     Ok(selected)
-}
-
-fn entries(count: u64) -> String {
-    format!("{} {}", HumanCount(count), if count == 1 { "entry" } else { "entries" })
 }

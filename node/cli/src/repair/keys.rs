@@ -26,7 +26,10 @@ const REMEDIES: [(&str, &str); 5] = [
         "`weir give-back STREAM GROUP --id ID` retries the entry; `weir policy --dead-letter` moves it aside",
     ),
     ("backoff", "`weir give-back STREAM GROUP --id ID` retries the entry now"),
-    ("in-flight", "if the owner is stuck, `weir give-back STREAM GROUP --consumer OWNER`"),
+    (
+        "in-flight",
+        "retried after ack-wait; if the owner is dead, `weir give-back STREAM GROUP --consumer OWNER` is faster",
+    ),
 ];
 
 pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()> {

@@ -1,9 +1,15 @@
 //! The subcommands that inspect and repair one stream or group. `weir_admin::repair` has their logic.
 
+mod ack;
 mod change;
 mod find;
 mod give_back;
+mod group;
+mod job;
 mod keys;
+mod pairs;
+mod pending;
+mod publish;
 mod show;
 mod syntax;
 mod target;
@@ -13,7 +19,7 @@ pub(crate) use syntax::commands;
 use clap::ArgMatches;
 use target::Target;
 use weir_admin::Name;
-use weir_admin::repair::{POLICY, RETENTION, Repair, Setting};
+use weir_admin::repair::{POLICY, RETENTION, Repair};
 
 pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<()> {
     let target = &mut Target::connect(matches).await?;
@@ -22,6 +28,11 @@ pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Resul
     }
     match subcommand {
         "give-back" => give_back::run(target, matches).await,
+        "ack" => ack::run(target, matches).await,
+        "group" => group::create(target, matches).await,
+        "job" => job::run(target, matches).await,
+        "pending" => pending::run(target, matches).await,
+        "publish" => publish::run(target, matches).await,
         "find" => find::run(target, matches).await,
         "keys" => keys::run(target, matches).await,
         "timers" => show::timers(target, matches).await,
@@ -31,12 +42,7 @@ pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Resul
 
 fn requested_change(subcommand: &str, group: Name, matches: &ArgMatches) -> Option<Repair> {
     let name = |flag: &str| matches.get_one::<Name>(flag).cloned();
-    let values = |table: &[Setting]| -> Vec<(String, String)> {
-        let given = |setting: &Setting| {
-            Some((setting.name.to_owned(), matches.get_one::<String>(setting.name)?.clone()))
-        };
-        table.iter().filter_map(given).collect()
-    };
+    let values = |table| syntax::given_settings(table, matches);
     match subcommand {
         "policy" => {
             let (values, reset) = (values(POLICY), matches.get_flag("reset"));
@@ -47,9 +53,6 @@ fn requested_change(subcommand: &str, group: Name, matches: &ArgMatches) -> Opti
             .map(|values| Repair::Retention { values }),
         "pause" => Some(Repair::Pause { group, key: name("key"), duration: matches.get_one("for").cloned() }),
         "resume" => Some(Repair::Resume { group, key: name("key") }),
-        "publish" => {
-            Some(Repair::Publish { fields: syntax::pairs(matches), create: matches.get_flag("create") })
-        }
         "timers" => Some(Repair::CancelTimer { token: name("cancel")? }),
         _ => None,
     }

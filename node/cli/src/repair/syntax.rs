@@ -1,13 +1,15 @@
 //! Their arguments and help texts.
 
-use crate::flags::{self, option, switch};
+use super::{ack, group, job, pairs, pending, publish};
+use crate::flags::{self, InvalidValue, option, switch};
 use crate::{endpoint, times};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use weir_admin::Name;
-use weir_admin::repair::{POLICY, Pair, RETENTION, Setting};
+use weir_admin::repair::{POLICY, RETENTION, Setting};
+use weir_types::EntryId;
 
-/// The most keys or timers in one table.
-const ROWS_MAX: u64 = 10_000;
+/// The most rows in one table.
+pub(super) const ROWS_MAX: u64 = 10_000;
 
 const FIND_HELP: &str = "Examples:
   weir find orders order=4711
@@ -16,10 +18,6 @@ const FIND_HELP: &str = "Examples:
 
 Reads the range in small pages, oldest first, and pauses between them. Groups are not affected.
 Ctrl-C stops the search and says where to continue.";
-
-const PUBLISH_HELP: &str = "Examples:
-  weir publish orders customer=ann order=4711
-  weir publish events 'body={\"type\": \"test\"}' --create --json";
 
 const GIVE_BACK_HELP: &str = "Examples:
   weir give-back orders billing --consumer worker-3
@@ -69,33 +67,11 @@ const TIMERS_HELP: &str = "Examples:
   weir timers jobs --cancel nightly-report";
 
 pub(crate) fn commands() -> Vec<Command> {
-    let name = |flag: &'static str, value: &'static str, help: &'static str| {
-        option(flag, value, help).value_parser(value_parser!(Name))
-    };
-    let duration = |flag: &'static str, help: &'static str| {
-        option(flag, "DURATION", help).value_parser(flags::duration_with_unit)
-    };
-    let count = |most: u64| {
-        option("count", "N", "List at most N")
-            .short('n')
-            .value_parser(value_parser!(u64).range(1..=most))
-            .default_value("50")
-    };
-    let pairs = |help: &'static str| {
-        Arg::new("pairs")
-            .value_name("FIELD=VALUE")
-            .required(true)
-            .num_args(1..)
-            .value_parser(value_parser!(Pair))
-            .help(help)
-    };
-    let settings = |table: &[Setting]| -> Vec<Arg> {
-        table.iter().map(|it| option(it.name, it.placeholder(), it.help).help_heading("Settings")).collect()
-    };
     let key = || name("key", "VALUE", "Only the entries with this value in the policy's key field");
     let full = || switch("full", "Do not cut fields and values after 256 bytes");
     let find = vec![
-        pairs("Fields that an entry must have, with exactly these values"),
+        pairs::argument("Fields that an entry must have, with exactly these values").required(true),
+        pairs::raw_flag(),
         option("from", "ID|TIME", "Start at this ID or time: RFC 3339, Unix milliseconds or @SECONDS")
             .value_parser(times::first_id),
         option("to", "ID|TIME", "End at this ID or time").value_parser(times::last_id),
@@ -114,15 +90,17 @@ pub(crate) fn commands() -> Vec<Command> {
         switch("all", "Every pending entry").conflicts_with_all(filters),
         duration("ack-wait", "If the group has no policy, create one that retries entries after this long"),
     ];
-    let publish =
-        vec![pairs("The entry's fields"), switch("create", "Create the stream if it does not exist")];
     let pause = vec![key(), option("for", "DURATION", "Resume after this long")];
     let timers =
         vec![name("cancel", "TOKEN", "Cancel this timer, or end this series"), count(ROWS_MAX), full()];
     vec![
         on_stream("find", "Find entries by the values of their fields", FIND_HELP, find)
             .mut_arg("json", |json| json.help("Print each entry as one line of JSON")),
-        changing(on_stream("publish", "Append an entry to a stream", PUBLISH_HELP, publish)),
+        publish::command(),
+        job::command(),
+        pending::command(),
+        ack::command(),
+        group::command(),
         changing(on_group(
             "give-back",
             "Give pending entries back to their group",
@@ -159,7 +137,12 @@ fn positional(id: &'static str, value: &'static str, help: &'static str) -> Arg 
     Arg::new(id).value_name(value).required(true).value_parser(value_parser!(Name)).help(help)
 }
 
-fn on_stream(name: &'static str, about: &'static str, help: &'static str, own: Vec<Arg>) -> Command {
+pub(super) fn on_stream(
+    name: &'static str,
+    about: &'static str,
+    help: &'static str,
+    own: Vec<Arg>,
+) -> Command {
     Command::new(name)
         .about(about)
         .arg(positional(
@@ -173,14 +156,48 @@ fn on_stream(name: &'static str, about: &'static str, help: &'static str, own: V
         .after_help(help)
 }
 
-fn on_group(name: &'static str, about: &'static str, help: &'static str, own: Vec<Arg>) -> Command {
+pub(super) fn on_group(
+    name: &'static str,
+    about: &'static str,
+    help: &'static str,
+    own: Vec<Arg>,
+) -> Command {
     on_stream(name, about, help, own).arg(positional("group", "GROUP", "Consumer group name"))
 }
 
-fn changing(command: Command) -> Command {
+pub(super) fn changing(command: Command) -> Command {
     command.args([flags::dry_run(), flags::yes()])
 }
 
-pub(super) fn pairs(matches: &ArgMatches) -> Vec<Pair> {
-    matches.get_many("pairs").unwrap_or_default().cloned().collect()
+pub(super) fn name(flag: &'static str, value: &'static str, help: &'static str) -> Arg {
+    option(flag, value, help).value_parser(value_parser!(Name))
+}
+
+pub(super) fn duration(flag: &'static str, help: &'static str) -> Arg {
+    option(flag, "DURATION", help).value_parser(flags::duration_with_unit)
+}
+
+pub(super) fn count(most: u64) -> Arg {
+    option("count", "N", "List at most N")
+        .short('n')
+        .value_parser(value_parser!(u64).range(1..=most))
+        .default_value("50")
+}
+
+pub(super) fn settings(table: &[Setting]) -> Vec<Arg> {
+    table.iter().map(|it| option(it.name, it.placeholder(), it.help).help_heading("Settings")).collect()
+}
+
+/// The names and values of those flags from [`settings`] that were given.
+pub(super) fn given_settings(table: &[Setting], matches: &ArgMatches) -> Vec<(String, String)> {
+    let given =
+        |setting: &Setting| Some((setting.name.to_owned(), matches.get_one::<String>(setting.name)?.clone()));
+    table.iter().filter_map(given).collect()
+}
+
+/// An entry ID, or the ID in a receipt. Unlike the bound of a range, it cannot be a date.
+pub(super) fn entry_id(text: &str) -> Result<EntryId, InvalidValue> {
+    let text = text.trim();
+    let receipt = text.split_once(':').filter(|(id, fence)| id.contains('-') && fence.parse::<u64>().is_ok());
+    EntryId::parse(receipt.map_or(text, |(id, _)| id).as_bytes(), 0).map_err(|_| InvalidValue::EntryId)
 }

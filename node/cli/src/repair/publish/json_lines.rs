@@ -1,0 +1,138 @@
+//! Turns JSON Lines into entries. A value may also span several lines, as `jq` prints it.
+
+use crate::json_text::compact;
+use serde::Deserializer as _;
+use serde::de::{MapAccess, Visitor};
+use serde_json::Deserializer;
+use serde_json::value::RawValue;
+use std::collections::BTreeSet;
+use std::fmt;
+use weir_admin::Name;
+use weir_admin::repair::Pair;
+
+#[derive(Debug, thiserror::Error)]
+#[error("line {line} {problem}")]
+pub(super) struct LineError {
+    line: usize,
+    problem: Problem,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error("is not valid JSON ({0})")]
+    Syntax(#[from] serde_json::Error),
+    #[error("has more text after its value: put one value on each line, without commas between them")]
+    TrailingText,
+    #[error("is an array: split it into lines with `jq -c '.[]'`, or store it whole with --into FIELD")]
+    Array,
+    #[error("is not a JSON object: store such values with --into FIELD")]
+    NotAnObject,
+    #[error("has a string with half of a surrogate pair, which is not text: correct it, or use --into FIELD")]
+    Surrogate,
+    #[error("has no member with a value, but an entry needs a field: remove it, or use --into FIELD")]
+    NoFields,
+    #[error("would have the field {0} twice: remove one from the line or from the arguments")]
+    Duplicate(Name),
+}
+
+/// The entry that starts on a line.
+pub(super) struct Line {
+    pub(super) number: usize,
+    pub(super) fields: Vec<Pair>,
+    /// The members that were left out.
+    pub(super) nulls: usize,
+}
+
+/// `into` is the field for each whole value. Every entry also gets the `common` fields.
+pub(super) fn parse(
+    text: &str,
+    into: Option<&Name>,
+    common: &[Pair],
+) -> impl Iterator<Item = Result<Line, LineError>> {
+    let mut values = Deserializer::from_str(text).into_iter::<&RawValue>();
+    let (mut number, mut counted) = (1, 0);
+    std::iter::from_fn(move || {
+        let start = text.len() - text[values.byte_offset()..].trim_ascii_start().len();
+        number += text[counted..start].matches('\n').count();
+        counted = start;
+        let line = values.next()?.map_err(Problem::from).and_then(|value| {
+            match text[values.byte_offset()..].trim_start_matches([' ', '\t']).chars().next() {
+                None | Some('\n') => entry(number, value, into, common),
+                Some(_) => Err(Problem::TrailingText),
+            }
+        });
+        Some(line.map_err(|problem| LineError { line: number, problem }))
+    })
+}
+
+fn entry(number: usize, json: &RawValue, into: Option<&Name>, common: &[Pair]) -> Result<Line, Problem> {
+    let (mut fields, mut nulls) = (Vec::new(), 0);
+    match (into, json.get().chars().next()) {
+        (Some(field), _) => fields.push(Pair(field.clone(), Name(compact(json).into_bytes()))),
+        (None, Some('{')) => {
+            // The syntax has been checked, but the escapes in strings have not been decoded.
+            let members = Deserializer::from_str(json.get())
+                .deserialize_map(Members)
+                .map_err(|_| Problem::Surrogate)?;
+            for (name, value) in members {
+                match field_value(value)? {
+                    Some(value) => fields.push(Pair(Name(name.into_bytes()), Name(value.into_bytes()))),
+                    None => nulls += 1,
+                }
+            }
+        }
+        (None, Some('[')) => return Err(Problem::Array),
+        (None, _) => return Err(Problem::NotAnObject),
+    }
+    fields.extend_from_slice(common);
+    let mut names = BTreeSet::new();
+    if let Some(Pair(name, _)) = fields.iter().find(|pair| !names.insert(pair.0.clone())) {
+        return Err(Problem::Duplicate(name.clone()));
+    }
+    if fields.is_empty() { Err(Problem::NoFields) } else { Ok(Line { number, fields, nulls }) }
+}
+
+/// `None` for null. Otherwise `"key": null` would put all such jobs into the ordering key `null`.
+fn field_value(json: &RawValue) -> Result<Option<String>, Problem> {
+    match json.get() {
+        "null" => Ok(None),
+        text if text.starts_with('"') => serde_json::from_str(text).map_err(|_| Problem::Surrogate),
+        _ => Ok(Some(compact(json))),
+    }
+}
+
+/// Reads the members of an object in their order, including repeated ones.
+struct Members;
+
+impl<'de> Visitor<'de> for Members {
+    type Value = Vec<(String, &'de RawValue)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_error_names_the_line_on_which_the_value_starts() {
+        for (bad, problem) in [
+            ("{\"a\": 1\n{\"a\": 2}", "is not valid JSON"),
+            ("é", "is not valid JSON"),
+            (r#"{"a": 1},"#, "has more text"),
+            (r#"[{"a": 1}]"#, "is an array"),
+            ("7", "is not a JSON object"),
+            (r#"{"a": "\ud800"}"#, "has a string with half"),
+            (r#"{"a": null}"#, "has no member"),
+            (r#"{"a": 1, "a": 2}"#, "would have the field a twice"),
+        ] {
+            let text = format!("{{\n\"a\": 1}}\n\n{bad}\n");
+            let error = super::parse(&text, None, &[]).find_map(Result::err).unwrap().to_string();
+            assert!(error.starts_with(&format!("line 4 {problem}")), "{bad}: {error}");
+        }
+    }
+}
