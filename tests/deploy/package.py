@@ -12,8 +12,8 @@ EXPOSURE_MAX = 15
 
 def commands(program: Path, *words: str) -> Iterator[tuple[str, ...]]:
     yield program.name, *words
-    listing = re.search(r"^Commands:\n((?:  .*\n)+)", run(program, *words, "--help"), re.MULTILINE)
-    for name in re.findall(r"^  (\S+)", listing[1], re.MULTILINE) if listing else []:
+    sections = re.findall(r"^(?:C|\w+ c)ommands:\n((?:  .*\n)+)", run(program, *words, "--help"), re.MULTILINE)
+    for name in re.findall(r"^  (\S+)", "".join(sections), re.MULTILINE):
         if name != "help":
             yield from commands(program, *words, name)
 

@@ -142,7 +142,7 @@ fn command_help(program: &Path, command: &[&str], setting_sections: &[&str]) -> 
     for line in help.lines().map(str::trim_end) {
         if !line.is_empty() && !line.starts_with(' ') {
             section = line.trim_end_matches(':');
-        } else if section == "Commands" && !line.starts_with("   ") {
+        } else if (section == "Commands" || section.ends_with(" commands")) && !line.starts_with("   ") {
             subcommands.extend(line.split_whitespace().next().filter(|name| *name != "help"));
         }
         if setting_sections.contains(&section) {

@@ -9,14 +9,14 @@ By default, a write is acknowledged only after a majority of its shard's replica
 const EXAMPLES: &str = "Examples:
   weir dev                              # run a local cluster on ports 7001, 7002 and 7003
   redis-cli -c -p 7001 XADD s '*' a 1   # connect with any Redis Cluster client
+  weir streams                          # list the streams with the largest backlogs
+  weir pending orders                   # list the jobs that run or wait for a retry
+  weir job orders 1772357400000-0       # show what happened to one job
   weir config > weir.toml               # write a commented configuration file
   weir start --config weir.toml --name n1 --dir /var/lib/weir --bind 10.0.0.1 \\
       --cluster n1=10.0.0.1:7001,n2=10.0.0.2:7001,n3=10.0.0.3:7001
   weir status                           # show nodes, shards and warnings
-  weir node remove n2                   # move its replicas elsewhere, then remove it
-  weir streams                          # list the streams with the largest backlogs
-  weir tail orders                      # follow the entries of stream orders
-  weir consumers orders billing         # list the consumers of group billing on stream orders";
+  weir node remove n2                   # move its replicas elsewhere, then remove it";
 
 const START_EXAMPLES: &str = "Examples:
   weir start --name n1 --dir data/n1 --port 7001 \\
@@ -59,7 +59,7 @@ pub(crate) fn command() -> Command {
         .usage(AnsiColor::Yellow.on_default().bold())
         .literal(AnsiColor::Cyan.on_default())
         .placeholder(AnsiColor::Green.on_default());
-    Command::new("weir")
+    let root = Command::new("weir")
         .about(ABOUT)
         .version(env!("CARGO_PKG_VERSION"))
         .styles(styles)
@@ -106,7 +106,8 @@ pub(crate) fn command() -> Command {
                     ),
                 ),
         )
-        .subcommands(weir_cli::commands())
+        .subcommands(weir_cli::commands());
+    super::overview::with_sections(root)
 }
 
 /// Adds one flag per setting. The short help shows the settings that a new user needs, and `--help` shows all.

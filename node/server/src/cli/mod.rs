@@ -6,4 +6,5 @@ pub(crate) mod input;
 mod log_targets;
 pub(crate) mod open_files;
 pub(crate) mod output;
+mod overview;
 pub(crate) mod signals;
