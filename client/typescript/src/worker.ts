@@ -53,9 +53,9 @@ export class Worker {
   readonly #consumer = `${hostname()}-${process.pid}-${randomUUID().slice(0, 8)}`;
   readonly #sleepers: (() => void)[] = [];
 
-  constructor(readonly definition: Definition, readonly initialPolicy: Policy, readonly summary: Summary) {
+  constructor(readonly definition: Definition, private policy: Policy, readonly summary: Summary) {
     this.#group = [definition.stream.name, definition.group];
-    this.#leaseMs = initialPolicy.ackwait;
+    this.#leaseMs = policy.ackwait;
     this.#slots = definition.concurrency;
   }
 
@@ -278,7 +278,11 @@ export class Worker {
     }
     if (plain.size + commits.length === 0) return this.#changed();
     const settlements = [...plain].map(([result, attempts]) => this.#xsettle(argumentsOf(result), attempts));
-    const replies = await this.#send(...settlements, ...transactions);
+    // The log says when a job has had its last attempt, and an operator may have changed that limit.
+    const hasFailure = [...plain.keys()].some(({ action }) => action === "FAIL");
+    const lookup: Command[] = hasFailure ? [["XINFO", "POLICY", ...this.#group]] : [];
+    const replies = await this.#send(...settlements, ...transactions, ...lookup);
+    if (hasFailure) this.policy = asMap(replies.pop());
     for (const [result, attempts] of plain) {
       const reply = replies.shift();
       attempts.forEach((attempt, index) => this.#release(attempt, result, isAccepted(reply, index)));
@@ -302,7 +306,7 @@ export class Worker {
     if (!wasAccepted && !attempt.controller.signal.aborted) {
       this.definition.warn(`the result of ${attempt.title} came too late, and was discarded`);
     }
-    const isLast = result.action === "FAIL" && attempt.taken.attempt === this.initialPolicy.maxdeliver;
+    const isLast = result.action === "FAIL" && attempt.taken.attempt === this.policy.maxdeliver;
     if (wasAccepted && (isLast || result.action === "FATAL")) {
       this.definition.warn(`giving up on ${attempt.title}; \`weir dlq list\` shows dead jobs`);
     }

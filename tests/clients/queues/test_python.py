@@ -95,3 +95,15 @@ def test_retry_after_survives_pickling_and_exception_groups(queue):
 
     queue.add(1)
     assert queue.run(drain=True) == Summary(done=1, returned=1)
+
+
+def test_a_group_that_an_operator_creates_or_recreates_gets_the_defaults(db, queue):
+    queue.worker(print)
+    for _ in range(2):
+        db("XGROUP", "CREATE", queue.name, "workers", 0, "MKSTREAM")
+        db("XGROUP", "POLICY", queue.name, "workers", "ACKWAIT", "1m")
+        queue.add(1)
+        queue.run(drain=True)
+        policy = db("XINFO", "POLICY", queue.name, "workers")
+        assert (policy["ackwait"], policy["keyfield"], db("XLEN", queue.name)) == (60_000, "key", 0)
+        db("XGROUP", "DESTROY", queue.name, "workers")

@@ -230,7 +230,12 @@ class Worker:
             self.has_results.wait(TICK_SECONDS)
             return
         settlements = [self._xsettle(result.arguments(), attempts) for result, attempts in plain.items()]
-        replies = iter(self.stream.connection.send(settlements + transactions))
+        # The log says when a job has had its last attempt, and an operator may have changed that limit.
+        lookup = [["XINFO", "POLICY", *self.group]] if any(result.action == "FAIL" for result in plain) else []
+        received = self.stream.connection.send([*settlements, *transactions, *lookup])
+        if lookup and isinstance(received[-1], list):
+            self.attempts_max = as_map(received[-1])["maxdeliver"]
+        replies = iter(received)
         for result, attempts in plain.items():
             for attempt, is_accepted in zip(attempts, accepted(next(replies), len(attempts)), strict=True):
                 self._release(attempt, result, is_accepted)

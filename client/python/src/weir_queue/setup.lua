@@ -51,7 +51,7 @@ local function configure_stream()
     if is_small then warn('keeping IDMP-MAXSIZE %d, so job ids are forgotten early', info['idmp-maxsize']) end
     return
   end
-  if info.groups == 0 then
+  if info.groups == 0 or info['entries-added'] == 0 then
     redis.call('XCFGSET', stream, 'RETAIN-UNACKED', 'yes')
     if info.length > 0 then warn('configured the existing stream to delete finished jobs and remember ids') end
   elseif info['retain-unacked'] ~= 1 then
@@ -84,6 +84,8 @@ local function configure_group(group, given)
   local policy = as_map(redis.call('XINFO', 'POLICY', stream, group) or {})
   local lacks_lease = (policy.ackwait or 0) == 0
   local changes, records = {}, {}
+  -- The records outlive a group that someone has recreated or reset.
+  local is_foreign = lacks_lease or not (policy.keyfield or policy.priorityfield or policy.consumerttl > 0)
   local notes = {}
   -- A lease cannot outlast its consumer.
   if given.ackwait and tonumber(given.ackwait[1]) > CONSUMER_TTL_MS then given.consumerttl = given.ackwait end
@@ -91,7 +93,7 @@ local function configure_group(group, given)
     local name, default, unset = unpack(option)
     local words, field = given[name] or default, name .. ':' .. group
     local wanted, current = table.concat(words, ' '), current_value(policy, name) or unset
-    local previous = not lacks_lease and redis.call('HGET', declared, field)
+    local previous = not is_foreign and redis.call('HGET', declared, field)
     -- A filter that is removed from the program must go, or the group would go on skipping jobs.
     local is_given = given[name] or (name == 'filter' and previous)
     local is_news = not previous or (is_given and previous ~= wanted)
