@@ -32,6 +32,8 @@ const LastError = ({ text }) => text && html`
 /** Shows the preview of `action` at once, so that one click confirms it. A new `version` of the job gets a new preview. */
 function useRerun(action, version, page) {
   const [{ busy, result, error }, setState] = useState({});
+  // A job that fails again can be retried again.
+  useEffect(() => void (action && setState({})), [version]);
   const send = (request) => post(`actions/${action.path}`, request);
   const preview = usePoll(action && !result ? version : null, 0, () => send(action.target));
   async function confirm({ currentTarget }) {
@@ -86,7 +88,7 @@ function Job({ of, job, exact, may_give_back: mayGiveBack, gap, policy, page }) 
   const [isRunning, isReleased] = [job.state === "running", job.state === "retrying" || job.state === "exhausted"];
   const retry = isReleased && mayGiveBack && retryNow({ ...target, state: "retrying" });
   const isDue = job.state === "retrying" && exact && job.until_ms === null;
-  const rerun = useRerun(policy && !isDue && retry, `${job.state}/${job.attempt}`, page);
+  const rerun = useRerun(policy && !isDue && retry, `${job.state}/${job.attempt}/${job.until_ms}`, page);
   const [tone = "plain", meaning] = STATES[job.state] ?? [];
   return html`
     <${Facts} facts=${[
@@ -122,7 +124,9 @@ async function findLetter(of, id, deadKey, nowMs) {
   const request = { db: of.db, key: deadKey, stream: of.key, group: of.group, source_id: id, min_id: ms <= nowMs ? ms : null, count: 1 };
   try {
     const { letters, next } = await get("dead-letters", request);
-    return { letter: letters[0]?.id, gap: next ? `The dead letters were searched only up to ${next}.` : "It has no dead letter." };
+    const [namesake] = letters.length > 0 ? [] : (await get("dead-letters", { db: of.db, key: deadKey, id })).letters;
+    if (namesake) return { gap: `This is the ID of the dead letter of job ${namesake.source_id}.` };
+    return { letter: letters[0]?.id, gap: next ? `The dead letters were searched only up to ${next}.` : `It has no dead letter in ${deadKey}.` };
   } catch (error) {
     return { gap: `The dead letters could not be searched: ${error.message}` };
   }

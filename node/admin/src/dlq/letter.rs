@@ -61,7 +61,12 @@ impl Letter {
     /// The first line of that text that is not blank. Unlike a traceback, it is the same for failures of one kind.
     #[doc(hidden)]
     pub fn error_line(&self) -> &[u8] {
-        let text = self.error_or_reason().trim_ascii_start();
+        let mut text = self.error_or_reason().trim_ascii_start();
+        // Python's own format names the error after the indented frames.
+        if text.starts_with(b"Traceback (most recent call last):") {
+            let mut lines = text.split(|byte| *byte == b'\n').skip(1);
+            text = lines.find(|line| line.first().is_some_and(u8::is_ascii_graphic)).unwrap_or(text);
+        }
         let length = text.iter().take(ERROR_BYTES_MAX).take_while(|byte| !b"\r\n".contains(byte)).count();
         text[..length].trim_ascii_end()
     }

@@ -182,7 +182,7 @@ fn paused_by_letter(stream: &Name, group: &Name, keys: Vec<KeyState>) -> Option<
     let key = keys.into_iter().find(KeyState::awaits_replay)?.key?;
     Some(format!(
         "Dead letters still pause keys in group {} of {}, such as {key}. A key whose letter is purged or appended \
-         stays paused: resume it on the stream's page, or with `weir resume STREAM GROUP --key VALUE`.",
+         stays paused: resume it on the group's page, or with `weir resume STREAM GROUP --key VALUE`.",
         short_name(&group.0),
         short_name(&stream.0)
     ))

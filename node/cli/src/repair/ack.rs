@@ -21,7 +21,7 @@ instead, use `weir give-back`. Exits with 1 if an ID is not pending.";
 
 const FINAL: &str =
     "An acknowledged entry is never retried or dead-lettered, and drop-finished may delete it for good.";
-const RUNNING: &str = "A consumer that is still working on an entry is not stopped.";
+const RUNNING: &str = "A running job loses its receipt, so its worker may cancel it, and the writes that would commit with it are discarded.";
 
 pub(super) fn command() -> Command {
     let ids = Arg::new("id").value_name("ID").required(true).help("Entry IDs, as `weir pending` lists them");

@@ -6,7 +6,7 @@ use super::target::Target;
 use crate::flags::{option, switch};
 use crate::link::{self, Link};
 use crate::times::{self, TimeError};
-use anyhow::{Error, Result, anyhow, ensure};
+use anyhow::{Error, Result, ensure};
 use clap::{ArgMatches, Command};
 use weir_admin::dlq::Connection;
 use weir_admin::repair::{POLICY, Repair};
@@ -19,7 +19,13 @@ const HELP: &str = "Examples:
   weir group create orders audit --from end --if-missing
 
 Also creates the stream if it does not exist. `weir policy` changes the settings later, and
-`weir streams STREAM` lists the groups.";
+`weir streams STREAM` lists the groups. With any setting, the user also needs +eval.";
+
+/// Creates a group with its policy in one step, so that no worker reads without the filter or the order of keys.
+const CREATE: &str = "redis.call('XGROUP', 'CREATE', KEYS[1], ARGV[2], ARGV[1], 'MKSTREAM')
+local reply = redis.pcall('XGROUP', 'POLICY', KEYS[1], unpack(ARGV, 2))
+if reply.err then redis.call('XGROUP', 'DESTROY', KEYS[1], ARGV[2]) end
+return reply";
 
 /// The first entry that a new group receives.
 #[derive(Clone, Copy)]
@@ -79,7 +85,11 @@ pub(super) async fn create(target: &mut Target, matches: &ArgMatches) -> Result<
     let (after, receives) = match matches.get_one("from") {
         Some(Start::End) => ("$".to_owned(), "only new entries".to_owned()),
         Some(Start::At(id)) if let Some(before) = id.prev() => {
-            (before.to_string(), format!("the entries from {}", times::with_time(&id.to_string())))
+            let first = times::with_time(&id.to_string());
+            (
+                before.to_string(),
+                format!("the entries from {first}, and skips earlier ones, even if they are added later"),
+            )
         }
         _ => ("0".to_owned(), "all entries".to_owned()),
     };
@@ -87,7 +97,15 @@ pub(super) async fn create(target: &mut Target, matches: &ArgMatches) -> Result<
     if !matches.contains_id("ack-wait") {
         object += &format!(" For retries and XTAKE, it needs `{edit} --ack-wait 30s`.");
     }
-    let create = link::write("XGROUP CREATE", stream, [group.into(), after.into(), "MKSTREAM".into()]);
+    let create = match set_policy {
+        None => link::write("XGROUP CREATE", stream, [group.into(), after.into(), "MKSTREAM".into()]),
+        Some(policy) => {
+            let mut script = link::write("EVAL", stream, [after.into()]);
+            script.before = vec![CREATE.into(), "1".into()];
+            script.after.extend(policy.after);
+            script
+        }
+    };
     if matches.get_flag("dry-run") {
         target.link.rehearse(create).await?;
         return report(false, &format!("Creates {object}"), &[], None, matches);
@@ -97,12 +115,6 @@ pub(super) async fn create(target: &mut Target, matches: &ArgMatches) -> Result<
         // The reply to the first attempt was lost, and the retry found the group.
         Err(error) if ErrorKind::GroupExists.is_quoted_in(&error.to_string()) => {}
         reply => drop(reply?),
-    }
-    if let Some(command) = set_policy {
-        let reply = target.link.call(command).await;
-        reply.map_err(|error| {
-            anyhow!("{error} (the group was created, but may lack its policy: set it with `{edit}`)")
-        })?;
     }
     report(true, &format!("Created {object}"), &[], None, matches)
 }

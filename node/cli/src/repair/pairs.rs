@@ -29,6 +29,11 @@ pub(super) fn split(text: &str) -> Option<(String, String)> {
 pub(super) fn given(matches: &ArgMatches) -> Vec<Pair> {
     let mut pairs = Vec::new();
     for (field, typed) in matches.get_many::<(String, String)>("pairs").unwrap_or_default() {
+        if json_text::parse(format!("{field}={typed}").as_bytes()).is_some() {
+            note(
+                "Note: an argument is JSON, and is split at its first `=`. To keep it whole, write FIELD= before it.",
+            );
+        }
         let (field, value) = (decode(field, matches), decode(typed, matches));
         if value.0 != typed.as_bytes() && json_text::parse(typed.as_bytes()).is_some() {
             note(&format!(

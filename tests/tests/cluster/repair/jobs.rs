@@ -28,8 +28,12 @@ async fn a_job_is_traced_through_its_states_at_the_url_of_an_application() {
     write(c, r#"SELECT 1; XCFGSET s RETAIN-UNACKED yes; XADD s 1 data {"z":1,"a":"C:\\t"}; XADD s 2 key b; XADD s 3 key c; XADD s 4 key b"#).await;
     take_and_settle(c, "FATAL").await;
     take_and_settle(c, "FAIL").await;
-    write(c, "XTAKE s g slow; XCLAIM s g slow 0 3-0 IDLE 1200000 JUSTID; XSCHEDULE ADD s later IN 1h a 1")
-        .await;
+    write(
+        c,
+        "XTAKE s g slow; XCLAIM s g slow 0 3-0 IDLE 1200000 JUSTID; XSCHEDULE ADD s job:later IN 1h a 1",
+    )
+    .await;
+    write(c, "XSCHEDULE ADD s 2026-12 IN 1h a 1").await;
     ask_until(c, "XLEN {s}:d", |length| length == "1").await;
 
     let page = run_weir(&cluster, 0, &at("job s 1-0"), 0).await.stdout;
@@ -55,6 +59,13 @@ async fn a_job_is_traced_through_its_states_at_the_url_of_an_application() {
         ("job s 2-0", 0, "1 of 10"),
         ("job s 4-0", 0, "job 2-0 of the same key (backoff)"),
         ("job s later", 0, "scheduled"),
+        ("job s 2026-12", 0, "scheduled"),
+        ("job {s}:d 1-0", 1, "has no entry 1-0"),
+        (
+            &*format!("job s {}", dead["groups"][0]["dead_letter"]["id"].as_str().unwrap()),
+            1,
+            "the dead letter of job 1-0",
+        ),
         ("job s 9-0", 1, "has no job 9-0"),
         ("ack s g 2-0", 1, "pass --yes"),
         ("ack s g 2-0 --dry-run", 0, "Acknowledges 1 entry"),

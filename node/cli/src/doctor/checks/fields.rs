@@ -167,9 +167,12 @@ fn missing_priority_field(group: &Group, context: &Context) -> Verdict {
 
 fn missing_filter_field(group: &Group, context: &Context) -> Verdict {
     let field = group.fields.as_ref()?.filter.as_ref().map(|filter| &filter.field);
+    // The worker libraries filter by a job's name, which is optional.
+    let is_optional = field.is_some_and(|field| field == "name") && group.has_default_fields()?;
+    let severity = if is_optional { Note } else { Warning };
     Ok(missing(group, field, context)?.map(|Missing { evidence, .. }| {
         let remedy = format!("make the producers add the field, or {}", refilter(group));
-        group.case(Warning, format!("{evidence}, so the group skips them all"), remedy)
+        group.case(severity, format!("{evidence}, so the group skips them all"), remedy)
     }))
 }
 

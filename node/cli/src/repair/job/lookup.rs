@@ -18,15 +18,22 @@ use weir_types::EntryId;
 /// The most groups that are shown if none is named.
 const GROUPS_MAX: usize = 50;
 
-/// The job of a waiting timer.
-pub(super) async fn scheduled(target: &mut Target, token: &Name) -> Result<Option<Job>> {
-    Ok(Timer::find(&mut target.link, &target.stream, token).await?.map(|timer| Job {
-        stream: target.stream.clone(),
-        id: timer.token,
-        due_ms: Some(timer.due_ms),
-        groups: Vec::new(),
-        fields: timer.fields,
-    }))
+/// The job of a waiting timer. The worker libraries put a prefix before the IDs that programs choose.
+pub(super) async fn scheduled(target: &mut Target, name: &Name) -> Result<Option<Job>> {
+    for prefix in ["", "job:", "schedule:"] {
+        let token = Name([prefix.as_bytes(), &name.0[..]].concat());
+        if let Some(timer) = Timer::find(&mut target.link, &target.stream, &token).await? {
+            let (stream, due_ms) = (target.stream.clone(), Some(timer.due_ms));
+            return Ok(Some(Job {
+                stream,
+                id: timer.token,
+                due_ms,
+                groups: Vec::new(),
+                fields: timer.fields,
+            }));
+        }
+    }
+    Ok(None)
 }
 
 /// The job that was added as `id`, or whose dead letter has that ID.
@@ -56,6 +63,10 @@ pub(super) async fn added(target: &mut Target, group: Option<&Name>, id: EntryId
         add_group(&mut job, target, group, id).await?;
     }
     if job.fields.is_empty() {
+        ensure!(
+            !job.groups.is_empty(),
+            "{stream} has no entry {id}: it was replayed, deleted or never added"
+        );
         let last = target.query::<StreamInfo>(Settings::command(&stream, None)).await?.last_id;
         ensure!(
             id <= EntryId::new(last.ms, last.seq),
@@ -86,23 +97,48 @@ async fn add_group(job: &mut Job, target: &mut Target, group: Name, id: EntryId)
     match &*found.job.state {
         "waiting" | "retrying" => found.held_by = held_by(target, &found, id).await?,
         "dead" | "finished" | "gone" => {
-            let key = policy.dead_letter.unwrap_or_else(|| Name(default_key(&target.stream.0)));
-            match dead_letter(target, &key, &found.group, id).await {
-                Ok(Some(letter)) => {
-                    job.fields = letter.payload().to_vec();
-                    found.record(key, &letter);
+            // The default stream can hold letters from before the policy named another.
+            let mut keys = Vec::from_iter(policy.dead_letter);
+            keys.push(Name(default_key(&target.stream.0)));
+            keys.dedup();
+            for key in keys {
+                match dead_letter(target, &key, &found.group, id).await {
+                    Ok(Some(letter)) => {
+                        job.fields = letter.payload().to_vec();
+                        found.record(key, &letter);
+                        break;
+                    }
+                    Ok(None) if found.job.state == "gone" => {
+                        note_letter(target, &key, &found.group, id).await?
+                    }
+                    Err(error)
+                        if matches!(
+                            Link::error_kind(&error),
+                            ErrorKind::NoPermission | ErrorKind::WrongType
+                        ) =>
+                    {
+                        note(&format!("Note: could not look for a dead letter in {key}: {error}"));
+                    }
+                    other => drop(other?),
                 }
-                Err(error)
-                    if matches!(Link::error_kind(&error), ErrorKind::NoPermission | ErrorKind::WrongType) =>
-                {
-                    note(&format!("Note: could not look for a dead letter in {key}: {error}"));
-                }
-                other => drop(other?),
             }
         }
         _ => {}
     }
     job.groups.push(found);
+    Ok(())
+}
+
+/// Points out that `id` is the ID of a dead letter, as `weir dlq list` shows it.
+async fn note_letter(target: &mut Target, key: &Name, group: &Name, id: EntryId) -> Result<()> {
+    let only = Filter { ids: Some([id].into()), group: Some(group.into()), ..Filter::default() };
+    if let Some(letter) = first_letter(&mut target.link, key, only, |_| true).await? {
+        let show = target.suggestion("job", &[key], &id.to_string());
+        note(&format!(
+            "Note: {id} is the ID of the dead letter of job {}. To see it, run `{show}`.",
+            letter.source_id
+        ));
+    }
     Ok(())
 }
 

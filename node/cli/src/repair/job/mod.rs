@@ -95,8 +95,8 @@ pub(super) async fn run(target: &mut Target, matches: &ArgMatches) -> Result<()>
         _ => bail!("name one job: `weir job STREAM [GROUP] ID`"),
     };
     let id = entry_id(&name.to_string()).ok();
-    // A bare number can be a token, or the first part of an ID.
-    let may_be_token = id.is_none() || !name.0.contains(&b'-');
+    // A bare number can be a token, or the first part of an ID. So can a pair of small ones, such as 2026-12.
+    let may_be_token = id.is_none_or(|id| u32::try_from(id.ms).is_ok()) || !name.0.contains(&b'-');
     let scheduled = if may_be_token { lookup::scheduled(target, name).await? } else { None };
     let job = match (scheduled, id) {
         (Some(job), _) => job,

@@ -79,8 +79,10 @@ fn meaning(group: &InGroup) -> &'static str {
         }
         "exhausted" => ": no attempts left, and not dead-lettered",
         "dead" if group.blocks_key => ": its key is paused until a replay or `weir resume --key`",
-        "finished" => ": acknowledged or skipped; no dead letter was found",
-        "gone" => ": finished and removed, trimmed, or never added; no dead letter was found",
+        "finished" => ": acknowledged or skipped; no dead letter was found in the current dead-letter stream",
+        "gone" => {
+            ": finished and removed, trimmed, or never added; no dead letter was found in the current dead-letter stream"
+        }
         _ => "",
     }
 }

@@ -10,6 +10,7 @@ use anyhow::{Error, Result, anyhow, bail, ensure};
 use clap::ArgMatches;
 use indicatif::HumanCount;
 use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
 use weir_admin::repair::{Pair, Repair};
 use weir_client::{Add, EntryId, Fate, Producer};
 
@@ -77,16 +78,18 @@ pub(super) async fn run(
     report(true, &summary, &[], listed, matches)
 }
 
-/// Adds to `ids` up to the first failure. Ctrl-C waits for the entries in flight, so that `ids` is exact.
+/// Adds to `ids` up to the first failure. A signal waits for the entries in flight, so that `ids` is exact.
 async fn append(
     producer: &Producer,
     mut lines: impl Iterator<Item = Line>,
     total: u64,
     ids: &mut Vec<EntryId>,
 ) -> Result<()> {
-    let (interrupt, mut meter) = (tokio::spawn(tokio::signal::ctrl_c()), LateMeter::new());
+    let signals = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+    let signals = signals.map(|mut signal| tokio::spawn(async move { signal.recv().await }));
+    let mut meter = LateMeter::new();
     while (ids.len() as u64) < total {
-        ensure!(!interrupt.is_finished(), "interrupted");
+        ensure!(!signals.iter().any(|signal| signal.is_finished()), "interrupted");
         let mut sent = Vec::new();
         for Line { number, fields, .. } in lines.by_ref().take(IN_FLIGHT_MAX) {
             let entry = Add::fields(fields.iter().map(|Pair(field, value)| (&field.0, &value.0)));
