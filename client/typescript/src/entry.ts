@@ -84,9 +84,10 @@ function encodeFields(data: unknown, { name, key, priority }: FieldOptions): Arg
 
 /** JSON.stringify would silently store these values as `null` or `{}`. */
 function refuseLoss(_name: string, value: unknown): unknown {
-  const isOpaque = value instanceof Object && OPAQUE.some((kind) => value instanceof kind);
-  if (isOpaque || (typeof value === "number" && !Number.isFinite(value))) {
-    throw new TypeError(`a job's data must be JSON, which has no ${isOpaque ? value.constructor.name : value}`);
+  const opaque = typeof value === "object" && OPAQUE.find((kind) => value instanceof kind);
+  if (opaque) throw new TypeError(`a job's data must be JSON, which has no ${opaque.name}`);
+  if (typeof value === "number" && !Number.isFinite(value)) {
+    throw new TypeError(`a job's data must be JSON, which has no ${value}`);
   }
   return value;
 }
