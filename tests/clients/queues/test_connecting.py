@@ -54,6 +54,7 @@ def test_lost_replies_cost_no_attempt_and_repeat_no_write(app, cluster, db):
     assert (db("GET", f"{app.name}:count"), db("XSCHEDULE", "LEN", app.name)) == ("1", 1)
 
 
+@pytest.mark.slow
 def test_a_job_that_arrives_late_runs_if_it_is_still_ours(app, cluster, queue):
     queue.add({})
     with lossy_proxy(cluster.port(1) + PLAIN, [], delivery_seconds=1.5) as url:

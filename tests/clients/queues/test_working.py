@@ -36,6 +36,7 @@ def test_failures_are_retried_recorded_and_dead_lettered(app, db, queue):
     assert db("XINFO", "CONSUMERS", app.name, "workers") == []
 
 
+@pytest.mark.slow
 def test_a_blocking_handler_keeps_its_lease(app, queue, language):
     queue.add({"block": 5} if language == "asyncio" else {"sleep": 5, "deaf": True})
     assert app.drain(lease="4s", concurrency=2).summary() == {"done": 1}
@@ -110,6 +111,7 @@ def test_a_key_waits_for_a_handler_that_outlives_its_timeout(app, queue):
 
 @pytest.mark.parametrize("language", ["typescript"])
 @pytest.mark.parametrize("sleep", [0, 0.01])
+@pytest.mark.slow
 def test_handlers_that_each_block_briefly_finish_their_jobs(app, queue, sleep):
     queue.add_many(NewJob({"sleep": sleep, "block": 0.15}) for _ in range(20))
     assert app.drain(lease="2s", concurrency=20, attempts=2).summary()["done"] == 20
