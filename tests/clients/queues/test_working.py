@@ -44,7 +44,7 @@ def test_a_blocking_handler_keeps_its_lease(app, queue, language):
 
 def test_a_handler_learns_that_its_lease_is_lost(app, db, queue):
     job = queue.add({"sleep": HOUR})
-    worker = app.worker(options={"lease": "3s"})
+    worker = app.worker()
     worker.wait_for("start")
     db("XNACK", app.name, "workers", "FATAL", "IDS", 1, job)
     worker.wait_for("cancelled")
@@ -55,11 +55,11 @@ def test_a_handler_learns_that_its_lease_is_lost(app, db, queue):
 def test_a_timeout_fails_the_attempt_whether_the_handler_returns_or_hangs(app, db, queue):
     writes = [["INCR", f"{app.name}:count"]]
     queue.add_many(NewJob({"sleep": HOUR, "deaf": deaf, "writes": writes}) for deaf in (True, False))
-    worker = app.drain(timeout="200ms", attempts=1)
+    worker = app.drain(timeout="1s", attempts=1)
     assert worker.summary() == {"failed": 2}
     assert worker.events("cancelled")
     errors = [letter["dead-error"] for letter in entries(db, f"{{{app.name}}}:dead")]
-    assert errors == ["Timeout: the handler took over 0.2s"] * 2
+    assert errors == ["Timeout: the handler took over 1s"] * 2
     assert db("GET", f"{app.name}:count") is None
 
 
