@@ -42,6 +42,8 @@ export class Attempt {
   result: Result | undefined;
   /** Until then, the result of a cancelled attempt waits for its handler to return. */
   settleAt = 0;
+  /** Whether a request with the result is in flight. */
+  isSettling = false;
 
   /** `renewedAt` is when the last request that started or renewed the lease was sent. */
   constructor(readonly stream: Stream, readonly taken: Taken, public renewedAt: number) {
@@ -51,6 +53,10 @@ export class Attempt {
 
   get hasCommit(): boolean {
     return this.result === DONE && this.writes.length > 0;
+  }
+
+  get mayJoinTake(): boolean {
+    return this.result === DONE && !this.hasCommit && !this.isSettling;
   }
 
   get title(): string {

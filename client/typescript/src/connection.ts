@@ -1,14 +1,13 @@
 /**
  * Sends commands to the node that serves one queue, through redirects, failovers and switchovers.
  *
- * A queue lives in one slot, so it needs no slot map. ioredis' cluster and Sentinel clients are not used, because the
- * first cannot follow a switchover to another cluster, and the second waits for a frozen master.
+ * A queue lives in one slot, so it needs no slot map.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { Command as RedisCommand } from "ioredis";
 import { ServerError, UnavailableError } from "./errors.js";
 import type { Logger } from "./log.js";
+import { slotOf } from "./slot.js";
 import { type Command, SILENCE_MS, Socket } from "./socket.js";
 import type { Address, Url } from "./url.js";
 
@@ -28,7 +27,7 @@ export class Connection {
   #idle: Socket[] = [];
 
   constructor(readonly url: Url, key: string, readonly log: Logger) {
-    this.#slot = new RedisCommand("xlen", [key]).getSlot();
+    this.#slot = slotOf(key);
     this.#candidates = url.seeds;
   }
 
@@ -86,7 +85,7 @@ export class Connection {
   #redirect(replies: unknown[]): Address | undefined {
     for (const [index, whole] of replies.entries()) {
       // A standby refuses a script only when it writes, so that error is inside the reply to EXEC.
-      const reply = Array.isArray(whole) && whole[0] instanceof Error ? new ServerError(whole[0].message) : whole;
+      const reply: unknown = Array.isArray(whole) ? whole[0] : whole;
       if (!(reply instanceof ServerError)) continue;
       if (TRANSIENT.has(reply.code)) throw new UnavailableError(reply.message);
       const [, slot, host = "", port] = /^MOVED (\d+) \[?(.*?)\]?:(\d+)$/.exec(reply.message) ?? [];
@@ -155,7 +154,12 @@ export function checked(replies: unknown[]): unknown[] {
 
 /** Converts a flat array of names and values. Anything else gives an empty object. */
 export function asMap<T>(reply: unknown): T {
-  const pairs: unknown[][] = [];
-  for (let at = 0; Array.isArray(reply) && at < reply.length; at += 2) pairs.push(reply.slice(at, at + 2));
-  return Object.fromEntries(pairs) as T;
+  const map: Record<string, unknown> = {};
+  for (let at = 0; Array.isArray(reply) && at < reply.length; at += 2) {
+    const name = reply[at] as string;
+    // Object.fromEntries is much slower, but an assignment would drop a field with this name.
+    if (name === "__proto__") Object.defineProperty(map, name, { enumerable: true, writable: true, configurable: true });
+    map[name] = reply[at + 1];
+  }
+  return map as T;
 }

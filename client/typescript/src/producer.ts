@@ -19,9 +19,9 @@ export class Producer {
 
   constructor(readonly stream: Stream) {}
 
-  add(addition: Addition): Promise<string> {
+  add({ command, timerId }: Addition): Promise<string> {
     const added = new Promise<string>((resolve, reject) => {
-      if (this.#waiting.push({ ...addition, resolve, reject }) === 1) void this.#flush();
+      if (this.#waiting.push({ command, timerId, resolve, reject }) === 1) void this.#flush();
     });
     this.flushed = added.catch(() => undefined);
     return added;

@@ -4,6 +4,7 @@ import { asMap, Connection } from "./connection.js";
 import { ServerError } from "./errors.js";
 import type { Logger } from "./log.js";
 import { SETUP } from "./setup.js";
+import { hashTag } from "./slot.js";
 import type { Command } from "./socket.js";
 import { label } from "./units.js";
 import { parseUrl } from "./url.js";
@@ -34,7 +35,7 @@ export class Stream {
   constructor(url: string, name: string, readonly timeoutMs: number, readonly log: Logger) {
     const parsed = parseUrl(url);
     this.name = label("the queue's name", name);
-    const hasTag = /^[^{]*\{[^}]+\}/.test(this.name);
+    const hasTag = hashTag(this.name) !== undefined;
     if (!hasTag && this.name.includes("}")) {
       throw new RangeError('braces in the name of a queue must enclose a hash tag, as in "{shop}:orders"');
     }

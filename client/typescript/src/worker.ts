@@ -1,4 +1,8 @@
-/** Takes, renews and settles the jobs of one group. Each has its own loop, so none waits for another's reply. */
+/**
+ * Takes, renews and settles the jobs of one group. Each has its own loop, so none waits for another's reply.
+ *
+ * A take also acknowledges the jobs that have just succeeded without writes, so that both share one log entry.
+ */
 
 import { randomUUID } from "node:crypto";
 import { hostname } from "node:os";
@@ -130,10 +134,12 @@ export class Worker {
     const isBehind = oldest && performance.now() >= oldest.renewedAt + oldest.leaseMs;
     if (count <= 0 || isBehind || !this.isTaking) return this.#changed();
     const blockMs = stopRequested ? 1 : Math.ceil(Math.min(BLOCK_MS, this.#leaseMs / 4));
-    const options = ["COUNT", count, "BLOCK", blockMs, "TOKEN", this.token];
+    const take: Command = ["XTAKE", ...this.#group, this.#consumer, "COUNT", count, "TOKEN", this.token];
+    // After an error, the take and the results are retried separately, so that neither holds up the other.
+    const done = this.#isInDoubt ? [] : [...this.held].filter((attempt) => attempt.mayJoinTake);
     const sent = performance.now();
     this.#isInDoubt = true;
-    const [reply] = await this.#send(["XTAKE", ...this.#group, this.#consumer, ...options]);
+    const [reply] = await (done.length > 0 ? this.#acknowledgeWith(take, done) : this.#send([...take, "BLOCK", blockMs]));
     this.#isInDoubt = false;
     if (reply instanceof ServerError) {
       if (!isRemoval(reply)) throw reply;
@@ -142,6 +148,13 @@ export class Worker {
     } else if (Array.isArray(reply)) {
       await this.#accept(reply.map(asMap<Taken>), sent);
     }
+  }
+
+  /** Settles `done`, and returns the remaining reply. `take` must not block, because both replies are awaited together. */
+  async #acknowledgeWith(take: Command, done: Attempt[]): Promise<unknown[]> {
+    const [reply, ...rest] = await this.#sendResults(done, [this.#xsettle(["DONE"], done), take]);
+    done.forEach((attempt, index) => this.#release(attempt, DONE, isAccepted(reply, index)));
+    return rest;
   }
 
   async #accept(jobs: Taken[], sent: number): Promise<void> {
@@ -260,6 +273,8 @@ export class Worker {
   }
 
   async #settle(): Promise<void> {
+    // A take waits for one turn, and gets the first choice of results.
+    await nextTurn();
     await nextTurn();
     const plain = new Map<Result, Attempt[]>();
     const commits: Attempt[] = [];
@@ -267,6 +282,7 @@ export class Worker {
     let size = 0;
     for (const attempt of this.held) {
       if (plain.size + transactions.length >= PIPELINE_COMMANDS_MAX || size >= BYTES_MAX) break;
+      if (attempt.isSettling) continue;
       if (attempt.hasCommit) {
         commits.push(attempt);
         transactions.push(["MULTI"], this.#xsettle(["GUARD", "DONE"], [attempt]), ...attempt.writes, ["EXEC"]);
@@ -281,7 +297,7 @@ export class Worker {
     // The log says when a job has had its last attempt, and an operator may have changed that limit.
     const hasFailure = [...plain.keys()].some(({ action }) => action === "FAIL");
     const lookup: Command[] = hasFailure ? [["XINFO", "POLICY", ...this.#group]] : [];
-    const replies = await this.#send(...settlements, ...transactions, ...lookup);
+    const replies = await this.#sendResults([...plain.values(), commits].flat(), [...settlements, ...transactions, ...lookup]);
     if (hasFailure) this.policy = asMap(replies.pop());
     for (const [result, attempts] of plain) {
       const reply = replies.shift();
@@ -289,6 +305,16 @@ export class Worker {
     }
     for (const attempt of commits) this.#committed(attempt, replies.splice(0, attempt.writes.length + 3));
     this.#notify();
+  }
+
+  /** Keeps the other loop from sending the same results meanwhile. */
+  async #sendResults(attempts: Attempt[], commands: Command[]): Promise<unknown[]> {
+    for (const attempt of attempts) attempt.isSettling = true;
+    try {
+      return await this.#send(...commands);
+    } finally {
+      for (const attempt of attempts) attempt.isSettling = false;
+    }
   }
 
   #committed(attempt: Attempt, replies: unknown[]): void {

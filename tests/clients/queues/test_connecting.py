@@ -54,6 +54,17 @@ def test_lost_replies_cost_no_attempt_and_repeat_no_write(app, cluster, db):
     assert (db("GET", f"{app.name}:count"), db("XSCHEDULE", "LEN", app.name)) == ("1", 1)
 
 
+def test_a_lost_reply_to_a_result_costs_the_next_job_no_attempt(app, cluster, queue):
+    for number in range(3):
+        queue.add({"number": number})
+    markers = [b"\nDONE\r"]
+    with lossy_proxy(cluster.port(1) + PLAIN, markers) as url:
+        worker = app.worker("--drain", url=url, options={"attempts": 1})
+        assert worker.summary() == {"done": 3}
+    assert not markers
+    assert [event["data"]["number"] for event in worker.events("start")] == [0, 1, 2]
+
+
 @pytest.mark.slow
 def test_a_job_that_arrives_late_runs_if_it_is_still_ours(app, cluster, queue):
     queue.add({})
