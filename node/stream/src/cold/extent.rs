@@ -75,19 +75,12 @@ impl Extent {
         let (mut extent, mut rest) = (Extent::new(first, payload), index);
         let mut previous = None;
         while !rest.is_empty() {
-            let outline = Outline::take(first.ms, &mut rest)?;
-            let (mut live, mut end) = (0, 0);
-            for mark in outline.iter() {
-                if mark.id < first || previous.replace(mark.id) >= Some(mark.id) {
-                    return None;
-                }
-                (live, end) = (live + u32::from(!mark.deleted), mark.at.checked_add(mark.len)?);
-            }
-            if live == 0 || end > outline.stored_len {
+            let block = Outline::take(first.ms, &mut rest)?.summary()?;
+            if block.first < first || previous.replace(block.last) >= Some(block.first) {
                 return None;
             }
-            (extent.live, extent.blocks) = (extent.live.checked_add(live)?, extent.blocks + 1);
-            extent.bytes += end as u64;
+            (extent.live, extent.blocks) = (extent.live.checked_add(block.live)?, extent.blocks + 1);
+            extent.bytes += block.len as u64;
         }
         Some(Extent { last: previous?, index: index.to_vec(), ..extent })
     }

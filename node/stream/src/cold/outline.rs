@@ -60,6 +60,17 @@ pub(crate) struct Mark {
     pub(super) head_at: usize,
 }
 
+/// The totals of a well-formed [`Outline`].
+#[derive(Debug, PartialEq)]
+pub(super) struct Summary {
+    /// The IDs of the first and the last entry, deleted or not.
+    pub(super) first: EntryId,
+    pub(super) last: EntryId,
+    pub(super) live: u32,
+    /// The length that the block would have in memory.
+    pub(super) len: usize,
+}
+
 pub(super) fn hash(bytes: &[u8]) -> u64 {
     XxHash3_64::oneshot(bytes)
 }
@@ -129,35 +140,31 @@ impl<'a> Outline<'a> {
     }
 
     /// All entries, including deleted ones.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Mark> + use<'a> {
-        let (mut rest, marks_len) = (self.marks, self.marks.len());
-        let (mut mark, mut excess) = (Mark { id: self.first, at: self.names_len, ..Mark::default() }, 0);
-        core::iter::from_fn(move || {
-            mark.head_at = marks_len - rest.len();
-            let (&head, tail) = rest.split_first()?;
-            rest = tail;
-            let EntryId { ms, seq } = mark.id;
-            mark.id = match head >> STEP_SHIFT {
-                0 => EntryId { ms, seq: seq.wrapping_add(u64::from(mark.head_at > 0)) },
-                STEP_EXPLICIT => {
-                    EntryId { ms: ms.wrapping_add(take_u64(&mut rest)), seq: take_u64(&mut rest) }
-                }
-                step => EntryId { ms: ms.wrapping_add(step.into()), seq: 0 },
-            };
-            mark.at = mark.at.saturating_add(mark.len);
-            if head & LENGTH != 0 {
-                mark.len = take_u64(&mut rest) as usize;
+    pub(crate) fn iter(&self) -> Marks<'a> {
+        let mark = Mark { id: self.first, at: self.names_len, ..Mark::default() };
+        Marks { rest: self.marks, marks_len: self.marks.len(), mark, excess: 0 }
+    }
+
+    /// Validates the marks and adds them up. Returns `None` unless the IDs increase, the entries fit in the block, and
+    /// one of them is live.
+    ///
+    /// A start calls this for every cold block, so it does not decode the marks that repeat the previous one.
+    pub(super) fn summary(&self) -> Option<Summary> {
+        let mut marks = self.iter();
+        let first = marks.next()?;
+        let mut live = usize::from(!first.deleted);
+        loop {
+            live += marks.skip_repeats()?;
+            let previous = marks.mark.id;
+            let Some(mark) = marks.next() else { break };
+            if mark.id <= previous {
+                return None;
             }
-            if head & EXCESS != 0 {
-                let zigzag = take_u64(&mut rest);
-                excess = (zigzag >> 1) as isize ^ -((zigzag & 1) as isize);
-            }
-            if head & FIELDS != 0 {
-                mark.fields = take_u64(&mut rest) as usize;
-            }
-            (mark.strings_len, mark.deleted) = (mark.len.wrapping_add_signed(excess), head & DELETED != 0);
-            Some(mark)
-        })
+            live += usize::from(!mark.deleted);
+        }
+        let (last, live) = (marks.mark, u32::try_from(live).ok()?);
+        let len = last.at.checked_add(last.len)?;
+        (live > 0 && len <= self.stored_len).then_some(Summary { first: first.id, last: last.id, live, len })
     }
 
     /// The number of entries that are not deleted.
@@ -195,5 +202,98 @@ impl<'a> Outline<'a> {
             block.live += u32::from(!mark.deleted);
         }
         Some(block)
+    }
+}
+
+/// Decodes the marks of an [`Outline`].
+pub(crate) struct Marks<'a> {
+    rest: &'a [u8],
+    marks_len: usize,
+    /// The previous entry, from which the next one takes the values that its mark omits.
+    mark: Mark,
+    excess: isize,
+}
+
+impl Marks<'_> {
+    /// Skips the live entries that have the next sequence number and the same sizes as the previous one. Returns their
+    /// number, or `None` if a sequence number overflows. The first entry must have been read.
+    fn skip_repeats(&mut self) -> Option<usize> {
+        let words = self.rest.chunks_exact(8).take_while(|heads| **heads == [0; 8]).count();
+        let count = 8 * words + self.rest[8 * words..].iter().take_while(|head| **head == 0).count();
+        self.rest = &self.rest[count..];
+        self.mark.id.seq = self.mark.id.seq.checked_add(count as u64)?;
+        self.mark.at = self.mark.at.saturating_add(self.mark.len.saturating_mul(count));
+        Some(count)
+    }
+}
+
+impl Iterator for Marks<'_> {
+    type Item = Mark;
+
+    #[inline]
+    fn next(&mut self) -> Option<Mark> {
+        let Marks { rest, marks_len, mark, excess } = self;
+        mark.head_at = *marks_len - rest.len();
+        let (&head, tail) = rest.split_first()?;
+        *rest = tail;
+        let EntryId { ms, seq } = mark.id;
+        mark.id = match head >> STEP_SHIFT {
+            0 => EntryId { ms, seq: seq.wrapping_add(u64::from(mark.head_at > 0)) },
+            STEP_EXPLICIT => EntryId { ms: ms.wrapping_add(take_u64(rest)), seq: take_u64(rest) },
+            step => EntryId { ms: ms.wrapping_add(step.into()), seq: 0 },
+        };
+        mark.at = mark.at.saturating_add(mark.len);
+        if head & LENGTH != 0 {
+            mark.len = take_u64(rest) as usize;
+        }
+        if head & EXCESS != 0 {
+            let zigzag = take_u64(rest);
+            *excess = (zigzag >> 1) as isize ^ -((zigzag & 1) as isize);
+        }
+        if head & FIELDS != 0 {
+            mark.fields = take_u64(rest) as usize;
+        }
+        (mark.strings_len, mark.deleted) = (mark.len.wrapping_add_signed(*excess), head & DELETED != 0);
+        Some(*mark)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn summary_of_each_mark(outline: &Outline<'_>) -> Option<Summary> {
+        let first = outline.iter().next()?.id;
+        let (last, live, len) = (outline.last(), outline.live(), outline.len());
+        let is_sorted = outline.iter().is_sorted_by(|a, b| a.id < b.id);
+        (is_sorted && live > 0 && len <= outline.stored_len).then_some(Summary { first, last, live, len })
+    }
+
+    #[test]
+    fn a_summary_equals_that_of_decoding_every_mark() {
+        let parts: [&[u8]; 10] = [
+            &[],
+            &[0],
+            &[0; 8],
+            &[0; 21],
+            &[DELETED],
+            &[LENGTH, 100],
+            &[LENGTH | EXCESS | FIELDS, 7, 0, 0],
+            &[LENGTH, 255, 255, 255, 255, 255, 255, 255, 255, 127],
+            &[3 << STEP_SHIFT],
+            &[STEP_EXPLICIT << STEP_SHIFT, 0, 9],
+        ];
+        let mut valid = 0;
+        for digits in 0..10_000 {
+            let marks = [1, 10, 100, 1000].map(|unit| parts[digits / unit % 10]).concat();
+            for seq in [0, u64::MAX - 8] {
+                let first = EntryId { ms: 5, seq };
+                let outline =
+                    Outline { first, offset: 0, stored_len: 2203, hash: 0, names_len: 3, marks: &marks };
+                assert_eq!(outline.summary(), summary_of_each_mark(&outline), "{marks:?} from {first}");
+                valid += usize::from(outline.summary().is_some());
+            }
+        }
+        assert!((1000..19_000).contains(&valid), "{valid} outlines are valid");
     }
 }
