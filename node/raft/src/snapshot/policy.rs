@@ -14,8 +14,9 @@ use crate::snapshot::offload::Offload;
 
 /// A failed snapshot is retried after this long, or after another threshold's worth of log.
 const RETRY: Duration = Duration::from_secs(30);
-/// A snapshot before the threshold is reached needs this many times its size in log.
-const EARLY_LOG_FACTOR: u64 = 16;
+/// A snapshot before the threshold is reached needs this many times its size in log. This bounds the bytes that such
+/// snapshots write.
+const EARLY_LOG_FACTOR: u64 = 3;
 
 /// The snapshots that a group has built since the process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -72,8 +73,12 @@ impl Sizes {
 
     /// Whether the log has mostly been written to block files already. A snapshot is then cheap, and spares a restart
     /// from writing them again.
+    ///
+    /// A restart reads both the snapshot and the log, so they share one allowance: the log gets shorter as the index of
+    /// a backlog grows.
     fn log_is_offloaded(&self) -> bool {
-        let enough = (self.threshold_min / 4).max(self.snapshot.saturating_mul(EARLY_LOG_FACTOR));
+        let allowed = (self.threshold_min / 4).saturating_sub(self.snapshot);
+        let enough = allowed.max(self.snapshot.saturating_mul(EARLY_LOG_FACTOR));
         self.applied - self.covered >= enough && self.offloaded > self.offloaded_covered + enough / 2
     }
 
@@ -254,7 +259,26 @@ mod tests {
         let is_due = |offloaded, snapshot| {
             Sizes { threshold_min: 1000, applied: 250, offloaded, snapshot, ..Sizes::default() }.log_is_long()
         };
-        assert_eq!([is_due(200, 10), is_due(100, 10), is_due(200, 20)], [true, false, false]);
+        assert_eq!([is_due(200, 10), is_due(100, 10), is_due(200, 90)], [true, false, false]);
+    }
+
+    /// The index of small entries takes about a hundredth of their log.
+    #[test]
+    fn a_restart_reads_no_more_as_a_backlog_grows_and_snapshots_stay_cheap() {
+        const MIB: u64 = 1 << 20;
+        let mut sizes = Sizes { threshold_min: 256 * MIB, ..Sizes::default() };
+        while sizes.applied < 8000 * MIB {
+            sizes.applied += MIB;
+            sizes.offloaded += MIB;
+            let log = sizes.applied - sizes.covered;
+            if sizes.log_is_long() {
+                assert!(3 * sizes.snapshot <= log, "a snapshot after only {log} bytes");
+                (sizes.covered, sizes.offloaded_covered) = (sizes.applied, sizes.offloaded);
+                sizes.snapshot = sizes.applied / 100;
+            } else if sizes.applied <= 1600 * MIB {
+                assert!(sizes.snapshot + log <= 64 * MIB, "{log} bytes of log at {}", sizes.applied);
+            }
+        }
     }
 
     #[test]
