@@ -1,13 +1,14 @@
 /**
  * Sends commands to the node that serves one queue, through redirects, failovers and switchovers.
  *
- * A queue lives in one slot, so it needs no slot map.
+ * A queue lives in one slot, so it needs no slot map. ioredis' cluster and Sentinel clients are not used, because the
+ * first cannot follow a switchover to another cluster, and the second waits for a frozen master.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
+import { Command as RedisCommand } from "ioredis";
 import { ServerError, UnavailableError } from "./errors.js";
 import type { Logger } from "./log.js";
-import { slotOf } from "./slot.js";
 import { type Command, SILENCE_MS, Socket } from "./socket.js";
 import type { Address, Url } from "./url.js";
 
@@ -27,7 +28,7 @@ export class Connection {
   #idle: Socket[] = [];
 
   constructor(readonly url: Url, key: string, readonly log: Logger) {
-    this.#slot = slotOf(key);
+    this.#slot = new RedisCommand("xlen", [key]).getSlot();
     this.#candidates = url.seeds;
   }
 
@@ -85,7 +86,7 @@ export class Connection {
   #redirect(replies: unknown[]): Address | undefined {
     for (const [index, whole] of replies.entries()) {
       // A standby refuses a script only when it writes, so that error is inside the reply to EXEC.
-      const reply: unknown = Array.isArray(whole) ? whole[0] : whole;
+      const reply = Array.isArray(whole) && whole[0] instanceof Error ? new ServerError(whole[0].message) : whole;
       if (!(reply instanceof ServerError)) continue;
       if (TRANSIENT.has(reply.code)) throw new UnavailableError(reply.message);
       const [, slot, host = "", port] = /^MOVED (\d+) \[?(.*?)\]?:(\d+)$/.exec(reply.message) ?? [];

@@ -4,7 +4,6 @@ import { asMap, Connection } from "./connection.js";
 import { ServerError } from "./errors.js";
 import type { Logger } from "./log.js";
 import { SETUP } from "./setup.js";
-import { hashTag } from "./slot.js";
 import type { Command } from "./socket.js";
 import { label } from "./units.js";
 import { parseUrl } from "./url.js";
@@ -35,7 +34,7 @@ export class Stream {
   constructor(url: string, name: string, readonly timeoutMs: number, readonly log: Logger) {
     const parsed = parseUrl(url);
     this.name = label("the queue's name", name);
-    const hasTag = hashTag(this.name) !== undefined;
+    const hasTag = /^[^{]*\{[^}]+\}/.test(this.name);
     if (!hasTag && this.name.includes("}")) {
       throw new RangeError('braces in the name of a queue must enclose a hash tag, as in "{shop}:orders"');
     }

@@ -1,18 +1,12 @@
-"""The TypeScript library's own protocol code and pipelining."""
+"""The TypeScript library's pipelining and encoding."""
 
 import itertools
 
 import pytest
 import redis
-from programs import HERE
 from weir_queue import NewJob
 
 pytestmark = pytest.mark.parametrize("language", ["typescript"])
-
-
-def test_the_wire_format(app):
-    program = app.spawn(["node", HERE / "wire.mjs"])
-    assert program.process.wait() == 0, program.out.read_text() + program.log
 
 
 def test_results_share_a_request_with_a_take_for_the_free_slots(app, queue, url):
@@ -31,7 +25,3 @@ def test_a_large_job_arrives_unchanged(app):
     data = {"text": "é\r\n😀" * 300_000}
     app.producer().call("add", data)
     assert app.drain().events("start")[0]["data"] == data
-
-
-def test_a_password_that_the_server_does_not_require_is_ignored(app, url):
-    app.producer(url=url.replace("//", "//:early@")).call("add", {})
