@@ -89,6 +89,8 @@ def steps(first_seed: int) -> list[Step]:
         step("soak", 15, "disk and memory use stay flat", "just drill soak --minutes 9"),
         step("bench", 15, "the benchmarks run", "just bench --quick --json target/bench.json", "just bench console --rounds 1",
              "just bench scrape --streams 10000 --keys 200000 --seconds 5", "just bench listing --streams 100000"),
+        step("queues", 15, "the comparison with RabbitMQ, JetStream and Kafka runs, and no job is lost",
+             "just bench queues --rounds 1 --seconds 2 --rates 500 --jvm-warm-up 10 --chart target/queues.svg"),
         step("coverage", 240, "200 seeds per scenario reach every fault at every point (only with --only)",
              f"just sim-seeds all {first_seed}..{first_seed + 200} --coverage"),
     ]

@@ -42,6 +42,7 @@ DRILLS = [
 ]
 
 BENCHMARKS = [
+    Task("queues", "a job queue, compared with RabbitMQ, JetStream and Kafka", f"ops/bench/queue-bench {WEIR}", "queues"),
     Task("backlog", "streams that are larger than memory", "BIN/weir-bench backlog", "bench"),
     Task("retries", "timers and group policies", "BIN/weir-bench retries", "bench"),
     Task("keys", "ordering keys, fairness and rates", f"BIN/weir-bench keys {WEIR}"),

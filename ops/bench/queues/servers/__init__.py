@@ -1,0 +1,1 @@
+"""Starts three nodes of each system."""
