@@ -163,9 +163,11 @@ impl Calls {
 
     /// Whether the script may touch all keys of the call.
     fn reaches(&self, row: &Row, args: &[Bytes]) -> Result<(), Called> {
+        if self.job.reach == Reach::Shard || self.database != Database::ZERO {
+            return Ok(());
+        }
         let mut slots = row.key_positions(args).map(|at| key_slot(&args[at]).0);
-        let sharded = self.job.reach != Reach::Shard && self.database == Database::ZERO;
-        let Some(first) = slots.next().filter(|_| sharded) else { return Ok(()) };
+        let Some(first) = slots.next() else { return Ok(()) };
         if slots.any(|slot| slot != first) {
             let text = format!(
                 "ERR Command '{}' in script attempted to access keys that don't hash to the same slot",

@@ -9,8 +9,9 @@
 //! | nil | false; nil after `redis.setresp(3)` |
 //! | map, set, double, big number, verbatim string of RESP3 | table with the one field of that name |
 
-use crate::budget;
-use crate::values::{Values, sequence, string};
+use crate::budget::{self, Stopped};
+use crate::tape::{Tape, Token};
+use crate::values::Values;
 use bytes::{Bytes, BytesMut};
 use mlua::{Lua, LuaString, Result, Table, Value as LuaValue};
 use weir_command::{error, reply};
@@ -20,34 +21,38 @@ use weir_stream::Reply;
 /// The maximum nesting depth of the tables in a script's reply.
 const DEPTH_MAX: usize = weir_resp::DEPTH_MAX - 2;
 
-/// Converts a reply to the Lua value that a script with the protocol version `proto` sees.
-pub(crate) fn to_lua(lua: &Lua, answer: &Reply, proto: Proto) -> Result<LuaValue> {
+/// Writes the Lua value that a script with the protocol version `proto` sees for a reply.
+pub(crate) fn to_lua(tape: &mut Tape, answer: &Reply, proto: Proto) -> Result<()> {
     // The most common replies are converted directly.
-    match answer {
-        Reply::Ok => field(lua, "ok", lua.create_string("OK")?),
-        Reply::Int(n) => Ok(LuaValue::Number(*n as f64)),
-        Reply::Bulk(bytes) => string(lua, bytes),
-        Reply::Id(id) => string(lua, id.to_string().as_bytes()),
-        Reply::NilBulk | Reply::NilArray if proto == Proto::Resp2 => Ok(LuaValue::Boolean(false)),
-        Reply::Error(refusal) => failure(lua, &refusal.to_string()),
-        Reply::Array(items) => sequence(lua, items.iter().map(|item| to_lua(lua, item, proto))),
-        Reply::Set(items) if proto == Proto::Resp2 => {
-            sequence(lua, items.iter().map(|item| to_lua(lua, item, proto)))
+    match (answer, proto) {
+        (Reply::Ok, _) => tape.field("ok")?.string(b"OK")?,
+        (Reply::Int(n), _) => tape.push(Token::Number(*n as f64))?,
+        (Reply::Bulk(bytes), _) => tape.string(bytes)?,
+        (Reply::Id(id), _) => tape.string(id.to_string().as_bytes())?,
+        (Reply::NilBulk | Reply::NilArray, Proto::Resp2) => tape.push(Token::Boolean(false))?,
+        (Reply::Error(refusal), _) => value_to_lua(tape, &Value::Error(refusal.to_string().into()))?,
+        (Reply::Array(items), _) | (Reply::Set(items), Proto::Resp2) => {
+            tape.array(items.len())?;
+            items.iter().try_for_each(|item| to_lua(tape, item, proto))?;
         }
-        Reply::Map(pairs) | Reply::Pairs(pairs) if proto == Proto::Resp2 => sequence(
-            lua,
-            pairs.iter().flat_map(|(left, right)| [left, right]).map(|item| to_lua(lua, item, proto)),
-        ),
-        other => {
+        (Reply::Map(pairs) | Reply::Pairs(pairs), Proto::Resp2) => {
+            tape.array(2 * pairs.len())?;
+            pairs
+                .iter()
+                .flat_map(|(left, right)| [left, right])
+                .try_for_each(|item| to_lua(tape, item, proto))?;
+        }
+        (other, _) => {
             let mut bytes = Vec::new();
             reply::encode(other, proto, &mut bytes);
             budget::grow(0, bytes.len())?;
             match decode_value(&mut BytesMut::from(Bytes::from(bytes))) {
-                Ok(Some(value)) => value_to_lua(lua, value),
-                _ => Err(mlua::Error::runtime("a reply of this server is unreadable")),
+                Ok(Some(value)) => value_to_lua(tape, &value)?,
+                _ => return Err(mlua::Error::runtime("a reply of this server is unreadable")),
             }
         }
     }
+    Ok(())
 }
 
 /// The Lua value for an error reply.
@@ -58,56 +63,70 @@ pub(crate) fn failure(lua: &Lua, text: &str) -> Result<LuaValue> {
     Ok(LuaValue::Table(table))
 }
 
-fn value_to_lua(lua: &Lua, value: Value) -> Result<LuaValue> {
-    let all = |items: Vec<Value>| items.into_iter().map(|item| value_to_lua(lua, item));
+fn value_to_lua(tape: &mut Tape, value: &Value) -> std::result::Result<(), Stopped> {
     match value {
-        Value::Simple(text) => field(lua, "ok", lua.create_string(text)?),
-        Value::Error(text) => failure(lua, &String::from_utf8_lossy(&text)),
-        Value::Int(n) => Ok(LuaValue::Number(n as f64)),
-        Value::Bulk(bytes) => string(lua, &bytes),
-        Value::NilBulk | Value::NilArray => Ok(LuaValue::Boolean(false)),
-        Value::Null => Ok(LuaValue::Nil),
-        Value::Bool(yes) => Ok(LuaValue::Boolean(yes)),
-        Value::Double(number) => field(lua, "double", number),
-        Value::BigNumber(digits) => field(lua, "big_number", lua.create_string(digits)?),
-        Value::Verbatim(format, text) => {
-            let table = lua.create_table()?;
-            table.raw_set("string", lua.create_string(text)?)?;
-            table.raw_set("format", lua.create_string(format)?)?;
-            field(lua, "verbatim_string", table)
+        Value::Simple(text) => tape.field("ok")?.string(text),
+        Value::Error(text) => {
+            tape.push(Token::Map { pairs: 2 })?;
+            tape.string(b"err")?;
+            tape.string(String::from_utf8_lossy(text).as_bytes())?;
+            tape.string(b"ignore_error_stats_update")?;
+            tape.push(Token::Boolean(true))
         }
-        Value::Array(items) | Value::Push(items) => sequence(lua, all(items)),
+        Value::Int(n) => tape.push(Token::Number(*n as f64)),
+        Value::Bulk(bytes) => tape.string(bytes),
+        Value::NilBulk | Value::NilArray => tape.push(Token::Boolean(false)),
+        Value::Null => tape.push(Token::Nil),
+        Value::Bool(yes) => tape.push(Token::Boolean(*yes)),
+        Value::Double(number) => tape.field("double")?.push(Token::Number(*number)),
+        Value::BigNumber(digits) => tape.field("big_number")?.string(digits),
+        Value::Verbatim(format, text) => {
+            tape.field("verbatim_string")?.push(Token::Map { pairs: 2 })?;
+            [&b"string"[..], &text[..], b"format", &format[..]]
+                .into_iter()
+                .try_for_each(|string| tape.string(string))
+        }
+        Value::Array(items) | Value::Push(items) => {
+            tape.array(items.len())?;
+            items.iter().try_for_each(|item| value_to_lua(tape, item))
+        }
         Value::Set(items) => {
-            let set = lua.create_table()?;
-            for item in all(items) {
-                set.raw_set(item?, true)?;
-            }
-            field(lua, "set", set)
+            tape.field("set")?.push(Token::Map { pairs: items.len() as u32 })?;
+            items.iter().try_for_each(|item| {
+                value_to_lua(tape, item)?;
+                tape.push(Token::Boolean(true))
+            })
         }
         Value::Map(pairs) => {
-            let map = lua.create_table()?;
-            for (key, value) in pairs {
-                map.raw_set(value_to_lua(lua, key)?, value_to_lua(lua, value)?)?;
-            }
-            field(lua, "map", map)
+            tape.field("map")?.push(Token::Map { pairs: pairs.len() as u32 })?;
+            pairs.iter().flat_map(|(key, value)| [key, value]).try_for_each(|item| value_to_lua(tape, item))
         }
     }
 }
 
-fn field(lua: &Lua, name: &str, value: impl mlua::IntoLua) -> Result<LuaValue> {
-    let table = lua.create_table_with_capacity(0, 1)?;
-    table.raw_set(name, value)?;
-    Ok(LuaValue::Table(table))
+/// The names of the fields that make a table something other than an array. They are created once per VM.
+pub(crate) struct TypeFields(Vec<LuaString>);
+
+impl TypeFields {
+    pub(crate) fn new(lua: &Lua) -> Result<TypeFields> {
+        let names = ["err", "ok", "double", "map", "set", "big_number", "verbatim_string"];
+        names.into_iter().map(|name| lua.create_string(name)).collect::<Result<_>>().map(TypeFields)
+    }
+
+    fn are_absent_from(&self, table: &Table) -> bool {
+        self.0.iter().all(|name| matches!(table.raw_get(name), Ok(LuaValue::Nil)))
+    }
 }
 
 /// Converts a script's result to its reply. The flag is set if tables nested too deeply were replaced by errors.
-pub(crate) fn from_lua(value: LuaValue, proto: Proto) -> Result<(Reply, bool)> {
-    let mut conversion = Conversion { proto, truncated: false };
+pub(crate) fn from_lua(value: LuaValue, proto: Proto, type_fields: &TypeFields) -> Result<(Reply, bool)> {
+    let mut conversion = Conversion { proto, type_fields, truncated: false };
     Ok((reply_of(value, &mut conversion, 0)?, conversion.truncated))
 }
 
-struct Conversion {
+struct Conversion<'a> {
     proto: Proto,
+    type_fields: &'a TypeFields,
     truncated: bool,
 }
 
@@ -122,6 +141,9 @@ fn reply_of(value: LuaValue, conversion: &mut Conversion, depth: usize) -> Resul
         LuaValue::Table(_) if depth > DEPTH_MAX => {
             conversion.truncated = true;
             error("ERR reached lua stack limit")
+        }
+        LuaValue::Table(table) if conversion.type_fields.are_absent_from(&table) => {
+            array_reply(&table, conversion, depth)?
         }
         LuaValue::Table(table) => table_reply(&table, conversion, depth)?,
         _ => Reply::NilBulk,
@@ -170,6 +192,10 @@ fn table_reply(table: &Table, conversion: &mut Conversion, depth: usize) -> Resu
     {
         return Ok(Reply::Verbatim(retained(&format)?, retained(&text)?));
     }
+    array_reply(table, conversion, depth)
+}
+
+fn array_reply(table: &Table, conversion: &mut Conversion, depth: usize) -> Result<Reply> {
     // The length of a table with holes can be far larger than its contents.
     let mut items = Vec::with_capacity(table.raw_len().min(4));
     // The array ends at its first nil.

@@ -26,6 +26,7 @@ pub mod progress;
 mod recording;
 mod services;
 pub mod source;
+mod tape;
 mod values;
 pub mod vm;
 

@@ -93,27 +93,3 @@ impl IntoLuaMulti for Values {
         }
     }
 }
-
-/// Builds a Lua array, holding one element at a time.
-pub(crate) fn sequence(lua: &Lua, items: impl Iterator<Item = Result<Value>>) -> Result<Value> {
-    let len = items.size_hint().0;
-    budget::spend(len.saturating_mul(STEP))?;
-    if len <= 8 && items.size_hint().1 == Some(len) {
-        // One protected call instead of one per element.
-        return lua.create_sequence_from(items.collect::<Result<Vec<_>>>()?).map(Value::Table);
-    }
-    let table = lua.create_table_with_capacity(len, 0)?;
-    for (index, item) in items.enumerate() {
-        table.raw_set(index + 1, item?)?;
-        if index % 64 == 63 {
-            budget::observe_heap(lua.used_memory())?;
-        }
-    }
-    Ok(Value::Table(table))
-}
-
-/// Copies bytes into a Lua string and charges the work.
-pub(crate) fn string(lua: &Lua, bytes: &[u8]) -> Result<Value> {
-    budget::spend(STEP + bytes.len() / 4)?;
-    lua.create_string(bytes).map(Value::String)
-}

@@ -9,12 +9,13 @@ use crate::api::random::Random;
 use crate::api::{libraries, redis};
 use crate::budget::{self, Budget, HEAP_BYTES_MAX, Reason, Resources, STEP, Usage};
 use crate::calls::Calls;
-use crate::convert::from_lua;
+use crate::convert::{TypeFields, from_lua};
 use crate::error::LoadError;
 use crate::job::Invocation;
 use crate::native;
 use crate::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use crate::source::Source;
+use crate::tape;
 use mlua::{Function, Lua, LuaOptions, Result, StdLib, Table, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,6 +41,7 @@ pub struct Vm {
     lua: Lua,
     now: Now,
     prelude: Prelude,
+    type_fields: TypeFields,
     compiled: BTreeMap<String, Function>,
     /// For each library, a table of its functions by lower-case name.
     registered: BTreeMap<String, Table>,
@@ -96,6 +98,7 @@ impl Vm {
         lua.set_memory_limit(HEAP_BYTES_MAX)?;
         let (compiled, registered) = (BTreeMap::new(), BTreeMap::new());
         Ok(Vm {
+            type_fields: TypeFields::new(&lua)?,
             lua,
             now,
             prelude,
@@ -298,6 +301,7 @@ impl Vm {
         trial: &mut Trial,
         progress: &Progress,
     ) -> (Vec<Message>, Option<Reason>, Option<usize>) {
+        tape::clear();
         self.tainted |= self.prelude.clean.call::<()>(()).is_err();
         let Some(running) = self.now.lock().take() else {
             unreachable!("begin put it there, and nobody else takes it")
@@ -330,7 +334,7 @@ impl Vm {
         match (fine, value) {
             (true, value) => {
                 let proto = self.now.lock().as_ref().map_or(Proto::Resp2, |running| running.proto);
-                let (reply, truncated) = from_lua(value, proto)?;
+                let (reply, truncated) = from_lua(value, proto, &self.type_fields)?;
                 if truncated && let Some(running) = self.now.lock().as_mut() {
                     running.calls.refused = Some(Reason::NESTING);
                 }

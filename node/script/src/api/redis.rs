@@ -8,6 +8,7 @@ use crate::calls::{BadCall, row_of};
 use crate::convert::{argument, arguments, failure, to_lua};
 use crate::native;
 use crate::source::{FUNCTION, SCRIPT, sha1_hex};
+use crate::tape;
 use crate::values::Values;
 use bytes::Bytes;
 use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, Result, Table, Value, Variadic};
@@ -85,15 +86,15 @@ fn limit_of(error: &Error) -> Option<Reason> {
 
 fn calls(lua: &Lua, now: &Now, redis: &Table) -> Result<()> {
     let running = now.clone();
-    let raising = move |lua: &Lua, args: Values| match call(&running, &args)? {
+    let raising = move |_: &Lua, args: Values| match call(&running, &args)? {
         (Reply::Error(refusal), _) => refuse(refusal.to_string()),
-        (reply, proto) => to_lua(lua, &reply, proto),
+        (reply, proto) => tape::record(|tape| to_lua(tape, &reply, proto)),
     };
     redis.raw_set("call", native::command(lua, lua.create_function(raising)?)?)?;
     let running = now.clone();
-    let telling = move |lua: &Lua, args: Values| {
+    let telling = move |_: &Lua, args: Values| {
         let (reply, proto) = call(&running, &args)?;
-        to_lua(lua, &reply, proto)
+        tape::record(|tape| to_lua(tape, &reply, proto))
     };
     redis.raw_set("pcall", native::command(lua, lua.create_function(telling)?)?)
 }

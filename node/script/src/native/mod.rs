@@ -14,6 +14,7 @@
 mod calls;
 mod load;
 mod read_only;
+mod results;
 mod strings;
 mod tables;
 
@@ -21,6 +22,7 @@ pub(super) use calls::{command, run, take_arguments};
 pub(super) use load::compile;
 
 use crate::budget::{self, CHECK_INTERVAL, STEP, Stopped};
+use crate::tape::ON_TAPE;
 use crate::values::{INLINE_MAX, PACKED};
 use mlua::{Function, Lua, Result, Table, ffi, lua_CFunction};
 use std::ffi::c_int;
@@ -84,6 +86,10 @@ fn wrap(lua: &Lua, inner: Function, guard: lua_CFunction) -> Result<Function> {
 }
 
 unsafe extern "C-unwind" fn hook(state: State, _: *mut ffi::lua_Debug) {
+    unsafe { check_limits(state) }
+}
+
+unsafe fn check_limits(state: State) {
     unsafe {
         let heap_bytes = (ffi::lua_gc(state, ffi::LUA_GCCOUNT, 0) as usize) << 10;
         enforce(state, budget::observe_heap(heap_bytes));
@@ -143,7 +149,10 @@ unsafe fn call_upvalue(state: State) -> c_int {
         ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
         ffi::lua_insert(state, 1);
         ffi::lua_call(state, ffi::lua_gettop(state) - 1, ffi::LUA_MULTRET);
-        ffi::lua_gettop(state)
+        match ffi::lua_gettop(state) {
+            1 if ffi::lua_touserdata(state, 1) == ON_TAPE => results::push_tape(state),
+            results => results,
+        }
     }
 }
 

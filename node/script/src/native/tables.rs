@@ -6,7 +6,7 @@ use mlua::ffi;
 use std::ffi::c_int;
 
 /// `LUAI_MAXCSTACK`: arguments and results of one C function. Redis has the same limit.
-const STACK_SLOTS_MAX: i64 = 8000;
+pub(super) const STACK_SLOTS_MAX: i64 = 8000;
 /// Work of moving one element.
 const MOVE_WORK: usize = 4;
 

@@ -2,8 +2,9 @@
 
 use super::{add_variadic, bad_argument, number, string, whole};
 use crate::budget::{self, Reason, STEP};
+use crate::tape::{self, Tape, Token};
 use crate::values::Values;
-use mlua::{Error, Lua, Result, Table, Value};
+use mlua::{Error, LightUserData, Lua, Result, Table, Value};
 
 /// Tables that are nested deeper are encoded as nil.
 const DEPTH_MAX: usize = 16;
@@ -23,20 +24,20 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     add_variadic(lua, &cmsgpack, "pack", pack)?;
     let unpack = |lua: &Lua, args: Values| {
         let text = string(lua, &args, 1, "unpack")?;
-        read_some(lua, &text, usize::MAX, 0).map(|(values, _)| values)
+        tape::record(|tape| read_some(tape, &text, usize::MAX).map(drop))
     };
     add_variadic(lua, &cmsgpack, "unpack", unpack)?;
     let unpack_one = |lua: &Lua, args: Values| {
         let text = string(lua, &args, 1, "unpack_one")?;
         let from = if args.len() > 1 { number(lua, &args, 2, "unpack_one")? } else { 0.0 };
-        part(lua, &text, 1.0, from)
+        part(&text, 1.0, from)
     };
     add_variadic(lua, &cmsgpack, "unpack_one", unpack_one)?;
     let unpack_limit = |lua: &Lua, args: Values| {
         let text = string(lua, &args, 1, "unpack_limit")?;
         let limit = number(lua, &args, 2, "unpack_limit")?;
         let from = if args.len() > 2 { number(lua, &args, 3, "unpack_limit")? } else { 0.0 };
-        part(lua, &text, limit, from)
+        part(&text, limit, from)
     };
     add_variadic(lua, &cmsgpack, "unpack_limit", unpack_limit)?;
     for (name, text) in [
@@ -130,7 +131,7 @@ fn write_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
 }
 
 /// Decodes up to `limit` values. They are preceded by the offset to continue from, which is -1 at the end.
-fn part(lua: &Lua, text: &[u8], limit: f64, from: f64) -> Result<Values> {
+fn part(text: &[u8], limit: f64, from: f64) -> Result<LightUserData> {
     let (limit, from) = (limit as i64, from as i64);
     let (Ok(most), Ok(start)) = (usize::try_from(limit), usize::try_from(from)) else {
         let len = text.len();
@@ -142,21 +143,22 @@ fn part(lua: &Lua, text: &[u8], limit: f64, from: f64) -> Result<Values> {
         let len = text.len();
         return Err(Error::runtime(format!("Start offset {from} greater than input length {len}.")));
     }
-    let (values, end) = read_some(lua, text, most, start)?;
-    let next = if end == text.len() { -1 } else { end as i64 };
-    let mut results = Values::new();
-    results.push(lua, Value::Integer(next))?;
-    values.try_for_each(|value| results.push(lua, value.clone()))?;
-    Ok(results)
+    tape::record(|tape| {
+        tape.push(Token::Number(-1.0))?;
+        if let left @ 1.. = read_some(tape, &text[start..], most)? {
+            tape.tokens[0] = Token::Number((text.len() - left) as f64);
+        }
+        Ok(())
+    })
 }
 
-fn read_some(lua: &Lua, text: &[u8], most: usize, from: usize) -> Result<(Values, usize)> {
-    let mut rest = &text[from..];
-    let mut values = Values::new();
-    while !rest.is_empty() && values.len() < most {
-        values.push(lua, read(lua, &mut rest, 0)?)?;
+/// Decodes up to `most` values, and returns the number of bytes after them.
+fn read_some(tape: &mut Tape, mut rest: &[u8], mut most: usize) -> Result<usize> {
+    while !rest.is_empty() && most > 0 {
+        read(tape, &mut rest, 0)?;
+        most -= 1;
     }
-    Ok((values, text.len() - rest.len()))
+    Ok(rest.len())
 }
 
 fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8]> {
@@ -170,59 +172,43 @@ fn unsigned(rest: &mut &[u8], bytes: usize) -> Result<u64> {
     Ok(take(rest, bytes)?.iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
 }
 
-fn read(lua: &Lua, rest: &mut &[u8], depth: usize) -> Result<Value> {
+fn read(tape: &mut Tape, rest: &mut &[u8], depth: usize) -> Result<()> {
     if depth > READ_DEPTH_MAX {
         return Err(budget::stop(Reason::NESTING).into());
     }
-    budget::spend(2 * STEP)?;
+    budget::spend(STEP)?;
+    let token = read_token(rest)?;
+    let nested = match token {
+        Token::String { len } => return Ok(tape.string(take(rest, len)?)?),
+        Token::Array { len, .. } => u64::from(len),
+        Token::Map { pairs } => 2 * u64::from(pairs),
+        Token::Nil | Token::Boolean(_) | Token::Number(_) => 0,
+    };
+    tape.push(token)?;
+    (0..nested).try_for_each(|_| read(tape, rest, depth + 1))
+}
+
+fn read_token(rest: &mut &[u8]) -> Result<Token> {
     let kind = take(rest, 1)?[0];
-    let len = |rest: &mut &[u8], bytes| unsigned(rest, bytes).map(|len| len as usize);
-    let text = |rest: &mut &[u8], len| lua.create_string(take(rest, len)?).map(Value::String);
     Ok(match kind {
-        0..=0x7f => Value::Number(kind.into()),
-        0xe0.. => Value::Number((kind as i8).into()),
-        0xc0 => Value::Nil,
-        0xc2 | 0xc3 => Value::Boolean(kind == 0xc3),
-        0xcc..=0xcf => Value::Number(unsigned(rest, 1 << (kind - 0xcc))? as f64),
+        0..=0x7f => Token::Number(kind.into()),
+        0xe0.. => Token::Number((kind as i8).into()),
+        0xc0 => Token::Nil,
+        0xc2 | 0xc3 => Token::Boolean(kind == 0xc3),
+        0xcc..=0xcf => Token::Number(unsigned(rest, 1 << (kind - 0xcc))? as f64),
         0xd0..=0xd3 => {
             let bytes = 1 << (kind - 0xd0);
             let unused = 64 - 8 * bytes as u32;
-            Value::Number(((unsigned(rest, bytes)? << unused) as i64 >> unused) as f64)
+            Token::Number(((unsigned(rest, bytes)? << unused) as i64 >> unused) as f64)
         }
-        0xca => Value::Number(f32::from_bits(unsigned(rest, 4)? as u32).into()),
-        0xcb => Value::Number(f64::from_bits(unsigned(rest, 8)?)),
-        0xa0..=0xbf => text(rest, usize::from(kind & 31))?,
-        0xd9..=0xdb => {
-            let len = len(rest, 1 << (kind - 0xd9))?;
-            text(rest, len)?
-        }
-        0x90..=0x9f => read_array(lua, rest, usize::from(kind & 15), depth)?,
-        0xdc | 0xdd => {
-            let len = len(rest, 2 << (kind - 0xdc))?;
-            read_array(lua, rest, len, depth)?
-        }
-        0x80..=0x8f => read_map(lua, rest, usize::from(kind & 15), depth)?,
-        0xde | 0xdf => {
-            let len = len(rest, 2 << (kind - 0xde))?;
-            read_map(lua, rest, len, depth)?
-        }
+        0xca => Token::Number(f32::from_bits(unsigned(rest, 4)? as u32).into()),
+        0xcb => Token::Number(f64::from_bits(unsigned(rest, 8)?)),
+        0xa0..=0xbf => Token::String { len: usize::from(kind & 31) },
+        0xd9..=0xdb => Token::String { len: unsigned(rest, 1 << (kind - 0xd9))? as usize },
+        0x90..=0x9f => Token::Array { len: u32::from(kind & 15), capacity: 0 },
+        0xdc | 0xdd => Token::Array { len: unsigned(rest, 2 << (kind - 0xdc))? as u32, capacity: 0 },
+        0x80..=0x8f => Token::Map { pairs: u32::from(kind & 15) },
+        0xde | 0xdf => Token::Map { pairs: unsigned(rest, 2 << (kind - 0xde))? as u32 },
         _ => return Err(Error::runtime("Bad data format in input.")),
     })
-}
-
-fn read_array(lua: &Lua, rest: &mut &[u8], len: usize, depth: usize) -> Result<Value> {
-    let array = lua.create_table()?;
-    for at in 1..=len {
-        array.raw_set(at, read(lua, rest, depth + 1)?)?;
-    }
-    Ok(Value::Table(array))
-}
-
-fn read_map(lua: &Lua, rest: &mut &[u8], len: usize, depth: usize) -> Result<Value> {
-    let map = lua.create_table()?;
-    for _ in 0..len {
-        let key = read(lua, rest, depth + 1)?;
-        map.raw_set(key, read(lua, rest, depth + 1)?)?;
-    }
-    Ok(Value::Table(map))
 }
