@@ -105,6 +105,10 @@ impl Machine {
         unit: &mut Unit,
         touches: impl FnOnce(Visitor<'a, '_>) -> ControlFlow<Slot>,
     ) {
+        // A script touches many keys, and usually no deadline has passed.
+        if self.next_due_ms().is_none_or(|next_ms| next_ms > unit.now_ms) {
+            return;
+        }
         let _ = touches(&mut |touch| {
             if let Touch::Key(database, key) = touch
                 && self.is_due_in(database, key, unit.now_ms)

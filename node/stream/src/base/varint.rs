@@ -32,6 +32,7 @@ pub(crate) fn take_u64(rest: &mut &[u8]) -> u64 {
     try_take_u64(rest).unwrap_or(0)
 }
 
+#[inline]
 pub(crate) fn take_str<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
     try_take_str(rest).unwrap_or(&[])
 }
@@ -70,6 +71,7 @@ fn try_take_long(rest: &mut &[u8]) -> Option<u64> {
 }
 
 /// Reads a string. Returns `None` if the input is truncated.
+#[inline]
 pub(crate) fn try_take_str<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = usize::try_from(try_take_u64(rest)?).ok()?;
     let (s, tail) = rest.split_at_checked(len)?;

@@ -90,7 +90,7 @@ impl Keyspace {
     pub(crate) fn due_on(&self, agenda: Agenda, now_ms: u64) -> impl Iterator<Item = &Bytes> {
         let slots =
             self.agendas.0[agenda as usize].iter().take_while(move |((at_ms, _), ())| *at_ms <= now_ms);
-        slots.filter_map(|((_, slot), ())| self.slots.get(slot)).flat_map(move |data| {
+        slots.filter_map(|((_, slot), ())| self.slots.get(*slot)).flat_map(move |data| {
             let keys = data.agendas[agenda as usize].iter();
             keys.take_while(move |((at_ms, _), ())| *at_ms <= now_ms).map(|((_, key), ())| key)
         })
@@ -103,7 +103,7 @@ impl Keyspace {
     pub(crate) fn expire_records(&mut self, now_ms: u64, limit: usize) -> Option<usize> {
         let key = self.due_on(Agenda::Records, now_ms).next()?.clone();
         let slot = key_slot(&key).0;
-        let data = self.slots.get_mut(&slot)?;
+        let data = self.slots.get_mut(slot)?;
         let (item, ()) = data.keys.get_pair_mut(&key[..])?;
         let before = Indexed::of(item);
         self.version += 1;

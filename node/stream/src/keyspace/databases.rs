@@ -2,10 +2,12 @@
 
 use super::{Garbage, Keyspace};
 use crate::base::SlotSet;
+use crate::containers::unshared;
 use crate::values::Stats;
-use alloc::{sync::Arc, vec::Vec};
+use alloc::vec::Vec;
 use core::mem::{replace, take};
 use core::ops::{Deref, DerefMut};
+use triomphe::Arc;
 use weir_types::{Database, Slot};
 
 /// Dereferences to the keyspace of the selected database, so commands need not know about databases.
@@ -14,10 +16,11 @@ use weir_types::{Database, Slot};
 /// which the selected keyspace holds.
 #[derive(Clone, Default)]
 pub(crate) struct Databases {
-    current: Keyspace,
+    /// The keyspace of `inline_database`, which is database 0 except in the result of [`Databases::only`].
+    inline: Keyspace,
+    inline_database: Database,
     selected: Database,
-    /// The databases that are not selected, indexed by number. The vector is only as long as needed, and the element
-    /// of the selected database is empty.
+    /// The other databases, indexed by number. The vector is only as long as needed.
     others: Arc<Vec<Keyspace>>,
 }
 
@@ -25,13 +28,19 @@ impl Deref for Databases {
     type Target = Keyspace;
 
     fn deref(&self) -> &Keyspace {
-        &self.current
+        match self.selected == self.inline_database {
+            true => &self.inline,
+            false => &self.others[usize::from(self.selected.number())],
+        }
     }
 }
 
 impl DerefMut for Databases {
     fn deref_mut(&mut self) -> &mut Keyspace {
-        &mut self.current
+        match self.selected == self.inline_database {
+            true => &mut self.inline,
+            false => &mut unshared(&mut self.others)[usize::from(self.selected.number())],
+        }
     }
 }
 
@@ -42,27 +51,29 @@ impl Databases {
 
     /// Selects a database, and returns the one that was selected.
     pub(crate) fn select(&mut self, database: Database) -> Database {
-        if database != self.selected {
-            let (version, others) = (self.current.version(), Arc::make_mut(&mut self.others));
-            let (from, to) = (usize::from(self.selected.number()), usize::from(database.number()));
-            others.resize_with(others.len().max(from.max(to) + 1), Keyspace::default);
-            others[from] = replace(&mut self.current, take(&mut others[to]));
-            self.current.set_version(version);
+        let before = self.selected;
+        if database != before {
+            let version = self.version();
+            if self.database(database).is_none() {
+                unshared(&mut self.others).resize_with(usize::from(database.number()) + 1, Keyspace::default);
+            }
+            self.selected = database;
+            self.set_version(version);
         }
-        replace(&mut self.selected, database)
+        before
     }
 
     /// A copy with `database` selected and all others empty. Cheaper than selecting in a clone.
     pub(crate) fn only(&self, database: Database) -> Databases {
-        let mut current = self.database(database).cloned().unwrap_or_default();
-        current.set_version(self.current.version());
-        Databases { current, selected: database, others: Arc::default() }
+        let mut inline = self.database(database).cloned().unwrap_or_default();
+        inline.set_version(self.version());
+        Databases { inline, inline_database: database, selected: database, others: Arc::default() }
     }
 
     /// Returns the keyspace of a database. If the database has no keys, the result is `None` or an empty keyspace.
     pub(crate) fn database(&self, database: Database) -> Option<&Keyspace> {
-        match database == self.selected {
-            true => Some(&self.current),
+        match database == self.inline_database {
+            true => Some(&self.inline),
             false => self.others.get(usize::from(database.number())),
         }
     }
@@ -70,14 +81,14 @@ impl Databases {
     /// Changes a database that need not be selected.
     pub(crate) fn change<R>(&mut self, database: Database, change: impl FnOnce(&mut Keyspace) -> R) -> R {
         let selected = self.select(database);
-        let result = change(&mut self.current);
+        let result = change(self);
         self.select(selected);
         result
     }
 
     /// The databases that have keys, in ascending order.
     pub(crate) fn in_use(&self) -> impl Iterator<Item = (Database, &Keyspace)> + Send {
-        let count = self.others.len().max(usize::from(self.selected.number()) + 1);
+        let count = self.others.len().max(usize::from(self.inline_database.number()) + 1);
         let all = Database::all().take(count).filter_map(|one| Some((one, self.database(one)?)));
         all.filter(|(_, keyspace)| !keyspace.is_empty())
     }
@@ -96,26 +107,25 @@ impl Databases {
 
     /// Exchanges the keys of two different databases.
     pub(crate) fn swap(&mut self, first: Database, second: Database) {
-        let version = self.current.version();
+        let version = self.version();
         let keys = self.change(first, Keyspace::take_all);
         let keys = self.change(second, |keyspace| replace(keyspace, keys));
         self.change(first, |keyspace| *keyspace = keys);
-        self.current.set_version(version);
+        self.set_version(version);
     }
 
     /// Removes the keys of all databases and returns them.
     pub(crate) fn take_everything(&mut self) -> Databases {
-        Databases {
-            current: self.current.take_all(),
-            selected: self.selected,
-            others: take(&mut self.others),
-        }
+        let taken = take(self);
+        self.select(taken.selected);
+        self.set_version(taken.version());
+        taken
     }
 
     /// Turns all keys into garbage, to be freed in the background.
     pub(crate) fn discard(self) -> Garbage {
         let others = Arc::unwrap_or_clone(self.others).into_iter().map(Garbage::of_keyspace);
-        others.fold(Garbage::of_keyspace(self.current), Garbage::and)
+        others.fold(Garbage::of_keyspace(self.inline), Garbage::and)
     }
 }
 
@@ -125,12 +135,12 @@ impl Databases {
     /// The slots that hold keys, and their totals. A home slot may appear twice.
     pub(crate) fn slot_totals(&self) -> impl Iterator<Item = (Slot, Stats)> {
         let whole = |(database, keys): (Database, &Keyspace)| Some((database.home_slot()?, keys.stats()));
-        self.current.slot_stats().chain(self.in_use().filter_map(whole))
+        self.slot_stats().chain(self.in_use().filter_map(whole))
     }
 
     /// A copy with only these slots.
     pub(crate) fn copy_slots(&self, slots: &SlotSet) -> Databases {
-        let mut copy = Databases { current: self.current.copy_of_slots(slots), ..Databases::default() };
+        let mut copy = Databases { inline: self.copy_of_slots(slots), ..Databases::default() };
         for (database, keys) in self.in_use() {
             if database.home_slot().is_some_and(|slot| slots.contains(slot)) {
                 copy.put_database(database, keys);
@@ -142,7 +152,7 @@ impl Databases {
     /// Removes these slots and returns them.
     pub(crate) fn cut(&mut self, slots: &SlotSet) -> Databases {
         let cut = self.copy_slots(slots);
-        self.current.remove_slots_of(&cut.current);
+        self.remove_slots_of(&cut);
         for (database, _) in cut.in_use().filter(|(database, _)| *database != Database::ZERO) {
             self.change(database, Keyspace::take_all);
         }
@@ -151,7 +161,7 @@ impl Databases {
 
     /// Replaces slots with those that `other` has.
     pub(crate) fn adopt(&mut self, other: &Databases) {
-        self.current.put_slots_of(&other.current);
+        self.put_slots_of(other);
         for (database, keys) in other.in_use().filter(|(database, _)| *database != Database::ZERO) {
             self.put_database(database, keys);
         }
@@ -160,7 +170,7 @@ impl Databases {
     /// Makes a slot of database 0, or a whole numbered database, the same as in `other`.
     pub(crate) fn copy_section(&mut self, other: &Databases, database: Database, slot: Slot) {
         match database {
-            Database::ZERO => self.current.copy_slot(&other.current, slot),
+            Database::ZERO => self.copy_slot(other, slot),
             _ => self.put_database(database, other.database(database).unwrap_or_else(|| Keyspace::empty())),
         }
     }
@@ -175,8 +185,8 @@ impl Databases {
     }
 
     fn put_database(&mut self, database: Database, keys: &Keyspace) {
-        let version = self.current.version();
+        let version = self.version();
         self.change(database, |keyspace| *keyspace = keys.clone());
-        self.current.set_version(version);
+        self.set_version(version);
     }
 }

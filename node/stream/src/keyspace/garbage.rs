@@ -2,7 +2,7 @@
 
 use super::{Keyspace, SlotData};
 use crate::cold::Piece;
-use crate::containers::{CowMap, Debris, Order, Run, Runs};
+use crate::containers::{CowMap, Debris, Order, Run, Runs, SlotDebris};
 use crate::stream::{
     Blocks, Consumer, FlowDebris, Group, Jobs, PendingDebris, Producer, Producers, Record, Stream,
     TimerDebris,
@@ -20,7 +20,7 @@ pub struct Garbage {
 }
 
 enum Heap {
-    Slots(Debris<u16, SlotData>),
+    Slots(SlotDebris<SlotData>),
     Keys(Debris<Item, ()>),
     Deadlines(Debris<(u64, Bytes), ()>),
     Blocks(Debris<EntryId, Piece>),
@@ -121,7 +121,7 @@ impl Garbage {
 impl Heap {
     fn drop_slice(&mut self, budget: &mut usize, found: &mut Vec<Heap>) -> bool {
         match self {
-            Heap::Slots(slots) => slots.drop_slice(budget, |(_, slot)| {
+            Heap::Slots(slots) => slots.drop_slice(budget, |slot| {
                 push_map(slot.keys, Heap::Keys, found);
                 push_map(slot.deadlines, Heap::Deadlines, found);
                 slot.agendas.into_iter().for_each(|keys| push_map(keys, Heap::Deadlines, found));

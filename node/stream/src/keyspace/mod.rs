@@ -14,7 +14,7 @@ pub(crate) use databases::Databases;
 
 use crate::base::{Draw, SlotSet};
 use crate::command::Key;
-use crate::containers::{CowMap, Pair, Start};
+use crate::containers::{CowMap, Pair, SlotMap, Start};
 use crate::reply::Refusal;
 use crate::stream::{EntryStore, Stream};
 use crate::values::{Head, Item, Stats, Typed, Value};
@@ -50,7 +50,7 @@ pub(crate) struct SlotData {
 /// sum over all slots.
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
-    slots: CowMap<u16, SlotData>,
+    slots: SlotMap<SlotData>,
     /// The slots that have expiring keys, ordered by their next expiry time.
     deadlines: CowMap<(u64, u16), ()>,
     agendas: Agendas,
@@ -142,7 +142,7 @@ impl SlotData {
 impl Keyspace {
     pub(crate) fn empty() -> &'static Keyspace {
         static EMPTY: Keyspace = Keyspace {
-            slots: CowMap::EMPTY,
+            slots: SlotMap::EMPTY,
             deadlines: CowMap::EMPTY,
             agendas: Agendas::EMPTY,
             totals: Totals { stats: Stats::ZERO, fingerprint: 0, flow_bytes: 0 },
@@ -162,7 +162,7 @@ impl Keyspace {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Item> {
-        self.slots.get(&key_slot(key).0)?.keys.get_pair(key).map(|(item, ())| item)
+        self.slots.get(key_slot(key).0)?.keys.get_pair(key).map(|(item, ())| item)
     }
 
     /// The stream at `key`, if there is one.
@@ -269,7 +269,7 @@ impl Keyspace {
         change: impl FnOnce(&mut Item, u64) -> Option<(bool, R)>,
     ) -> Option<R> {
         let slot = key_slot(key).0;
-        let data = self.slots.get_mut(&slot)?;
+        let data = self.slots.get_mut(slot)?;
         let (item, ()) = data.keys.get_pair_mut(key)?;
         let before = Indexed::of(item);
         let (changed, answer) = change(item, self.version + 1)?;
@@ -296,11 +296,11 @@ impl Keyspace {
     /// Stores an item without changing its version, and returns the item that it replaces.
     pub(crate) fn put_item(&mut self, item: Item) -> Option<Item> {
         let (after, slot) = (Indexed::of(&item), key_slot(item.key()).0);
-        let data = match self.slots.get_mut(&slot) {
+        let data = match self.slots.get_mut(slot) {
             Some(data) => data,
             None => {
                 self.slots.insert(slot, SlotData::default());
-                self.slots.get_mut(&slot)?
+                self.slots.get_mut(slot)?
             }
         };
         let old = data.keys.insert_pair(item.clone(), ()).map(|(old, ())| old);
@@ -313,15 +313,15 @@ impl Keyspace {
     /// Removes a key and returns its item.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let slot = key_slot(key).0;
-        if !self.slots.get(&slot)?.keys.contains_key(key) {
+        if !self.slots.get(slot)?.keys.contains_key(key) {
             return None;
         }
-        let data = self.slots.get_mut(&slot)?;
+        let data = self.slots.get_mut(slot)?;
         let (item, ()) = data.keys.remove_pair(key)?;
         let before = Indexed::of(&item);
         data.reindex((slot, key), &before, &Indexed::default(), &mut self.deadlines, &mut self.agendas);
         if data.keys.is_empty() {
-            self.slots.remove(&slot);
+            self.slots.remove(slot);
         }
         before.replace_in(&mut self.totals, &Indexed::default());
         Some(item)
@@ -343,7 +343,7 @@ impl Keyspace {
         core::iter::from_fn(move || {
             let until = open.first_key_value().map_or(now_ms, |((at, _), _)| now_ms.min(*at));
             if let Some((at, slot)) = slots.next_if(|(at, _)| *at <= until) {
-                open.insert((at, slot), self.slots.get(&slot)?.deadlines.iter().peekable());
+                open.insert((at, slot), self.slots.get(slot)?.deadlines.iter().peekable());
             }
             let ((_, slot), mut keys) = open.pop_first().filter(|((at, _), _)| *at <= now_ms)?;
             let ((_, key), ()) = keys.next()?;
@@ -360,12 +360,12 @@ impl Keyspace {
     }
 
     pub(crate) fn slot(&self, slot: Slot) -> Option<&SlotKeys> {
-        self.slots.get(&slot.0).map(|data| &data.keys)
+        self.slots.get(slot.0).map(|data| &data.keys)
     }
 
     /// All slots that hold keys from `first` on.
     pub(crate) fn slots_from(&self, first: u16) -> impl Iterator<Item = (u16, &SlotKeys)> {
-        self.slots.iter_from(Start::At(&first)).map(|(slot, data)| (*slot, &data.keys))
+        self.slots.iter_from(first).map(|(slot, data)| (slot, &data.keys))
     }
 
     /// Iterates over the items after the key `after`, ordered by slot and key.
@@ -430,7 +430,7 @@ impl Keyspace {
     }
 
     /// Returns the slots, so that they can be freed incrementally.
-    pub(crate) fn into_slots(self) -> CowMap<u16, SlotData> {
+    pub(crate) fn into_slots(self) -> SlotMap<SlotData> {
         self.slots
     }
 
@@ -443,21 +443,21 @@ impl Keyspace {
 impl Keyspace {
     /// The statistics of each slot that has keys.
     pub(crate) fn slot_stats(&self) -> impl Iterator<Item = (Slot, Stats)> {
-        self.slots.iter().map(|(slot, data)| (Slot(*slot), data.totals.stats))
+        self.slots.iter().map(|(slot, data)| (Slot(slot), data.totals.stats))
     }
 
     pub(crate) fn stats_of_slot(&self, Slot(slot): Slot) -> Option<Stats> {
-        self.slots.get(&slot).map(|data| data.totals.stats)
+        self.slots.get(slot).map(|data| data.totals.stats)
     }
 
     /// As [`Keyspace::fingerprint`], for each slot with keys.
     pub(crate) fn slot_fingerprints(&self) -> impl Iterator<Item = (Slot, u64)> {
-        self.slots.iter().map(|(slot, data)| (Slot(*slot), data.totals.fingerprint))
+        self.slots.iter().map(|(slot, data)| (Slot(slot), data.totals.fingerprint))
     }
 
     /// Makes one slot the same as in `other`.
     pub(crate) fn copy_slot(&mut self, other: &Keyspace, Slot(slot): Slot) {
-        match other.slots.get(&slot) {
+        match other.slots.get(slot) {
             Some(data) => self.put_slot(slot, data.clone()),
             None => self.remove_slot(slot),
         }
@@ -467,23 +467,20 @@ impl Keyspace {
     pub(crate) fn copy_of_slots(&self, slots: &SlotSet) -> Keyspace {
         let mut selected = Keyspace::default();
         for range in slots.ranges() {
-            let within = self
-                .slots
-                .iter_from(Start::At(&range.first.0))
-                .take_while(|(slot, _)| **slot <= range.last.0);
-            within.for_each(|(slot, data)| selected.put_slot(*slot, data.clone()));
+            let within = self.slots.iter_from(range.first.0).take_while(|(slot, _)| *slot <= range.last.0);
+            within.for_each(|(slot, data)| selected.put_slot(slot, data.clone()));
         }
         selected
     }
 
     /// Removes the slots that `other` has.
     pub(crate) fn remove_slots_of(&mut self, other: &Keyspace) {
-        other.slots.iter().for_each(|(slot, _)| self.remove_slot(*slot));
+        other.slots.iter().for_each(|(slot, _)| self.remove_slot(slot));
     }
 
     /// Replaces slots with those that `other` has.
     pub(crate) fn put_slots_of(&mut self, other: &Keyspace) {
-        other.slots.iter().for_each(|(slot, data)| self.put_slot(*slot, data.clone()));
+        other.slots.iter().for_each(|(slot, data)| self.put_slot(slot, data.clone()));
     }
 
     /// The items of `old` and of this keyspace in order of slot and key, without the tree nodes that they share.
@@ -492,7 +489,7 @@ impl Keyspace {
         old: Option<&'a Keyspace>,
     ) -> impl Iterator<Item = Pair<&'a Item>> + Send {
         static EMPTY: SlotKeys = SlotKeys::EMPTY;
-        let keys = |slot: &'a (u16, SlotData)| &slot.1.keys;
+        let keys = |slot: &'a SlotData| &slot.keys;
         let slots = self.slots.diff(old.map(|old| &old.slots));
         let items = slots.flat_map(move |(old, new)| new.map_or(&EMPTY, keys).diff(old.map(keys)));
         items.map(|(old, new)| (old.map(|(item, ())| item), new.map(|(item, ())| item)))
@@ -507,7 +504,7 @@ impl Keyspace {
     }
 
     fn remove_slot(&mut self, slot: u16) {
-        let Some(data) = self.slots.remove(&slot) else { return };
+        let Some(data) = self.slots.remove(slot) else { return };
         data.indexed().replace_in(&mut self.totals, &Indexed::default());
         data.next_end_ms().map(|at| self.deadlines.remove(&(at, slot)));
         self.agendas.remove_slot(slot, &data);

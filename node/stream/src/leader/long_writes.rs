@@ -8,6 +8,7 @@ use crate::command::{
 use crate::machine::Machine;
 use crate::read::STEP_BYTES;
 use crate::values::hyperloglog;
+use alloc::borrow::Cow;
 
 /// Changing more elements than this takes several milliseconds.
 const MANY: u64 = 8192;
@@ -30,7 +31,15 @@ impl Machine {
         let at_most = |count: u64| if count > MANY { count.min(whole()) } else { count };
         match command {
             Command::Exec(ops) | Command::ExecWatched { ops, .. } | Command::Script { ops, .. } => {
+                // The elements usually have the same database, and share one view of it.
+                let mut view = Cow::Borrowed(self);
                 let steps = |op: &Op| match op {
+                    Op::Command(Command::InDatabase { database, command }) => {
+                        if view.keyspace.selected() != *database {
+                            view = self.in_database(*database);
+                        }
+                        view.write_steps(command)
+                    }
                     Op::Command(command) => self.write_steps(command),
                     Op::Query(query) => self.steps(query),
                     Op::Answer(_) => 1,

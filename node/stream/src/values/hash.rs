@@ -36,7 +36,7 @@ impl<'a> Field<'a> {
     /// Packs the field for storage. Nearly always that is just the value, because text does not start with [`PLAIN`]
     /// or [`ENDS`].
     fn pack(self) -> Cow<'a, [u8]> {
-        let mut packed = Vec::with_capacity(self.value.len() + 9);
+        let mut packed = Vec::new();
         match (self.end_ms, self.value) {
             (None, [PLAIN | ENDS, ..]) => packed.push(PLAIN),
             (None, value) => return value.into(),

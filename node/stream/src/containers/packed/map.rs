@@ -46,8 +46,26 @@ struct Place {
     found: bool,
 }
 
+/// Skips pairs at the start of `pairs` whose keys are below `key`. It compares only the first eight bytes, as one
+/// number, and handles only lengths of one byte, so it may stop early.
+fn skip_lower<'a>(mut pairs: &'a [u8], key: &[u8]) -> &'a [u8] {
+    let wanted = u64::from_be_bytes(core::array::from_fn(|at| key.get(at).copied().unwrap_or(0)));
+    while let [key_len @ ..0x80, rest @ ..] = pairs
+        && let Some(start) = rest.first_chunk()
+        && let Some([value_len @ ..0x80, rest @ ..]) = rest.get(usize::from(*key_len)..)
+        && let Some(rest) = rest.get(usize::from(*value_len)..)
+    {
+        let beyond_key = u64::MAX.unbounded_shr(8 * u32::from(*key_len));
+        if u64::from_be_bytes(*start) & !beyond_key >= wanted {
+            break;
+        }
+        pairs = rest;
+    }
+    pairs
+}
+
 fn place(run: &Run, key: &[u8]) -> Place {
-    let mut pairs = run.pairs();
+    let mut pairs = Pairs { rest: skip_lower(run.bytes(), key) };
     loop {
         let start = run.bytes().len() - pairs.rest.len();
         let nothing = Place { pair: start..start, value: start..start, found: false };
@@ -89,13 +107,17 @@ impl PackedMap {
         Filling { most: RUN_BYTES as u64, run_bytes: 1390, overhead: 90 }.memory_of(self.len, self.bytes)
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&[u8]> {
+    fn find(&self, key: &[u8]) -> Option<(&Run, Place)> {
         let run = match &self.form {
             Form::One(run) => run,
             Form::Many(runs) => runs.floor(key)?.1,
         };
         let place = place(run, key);
-        place.found.then(|| &run.bytes()[place.value])
+        place.found.then_some((run, place))
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&[u8]> {
+        self.find(key).map(|(run, place)| &run.bytes()[place.value])
     }
 
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
@@ -148,9 +170,7 @@ impl PackedMap {
     /// Removes a pair, and returns whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
         // A miss must not copy the run.
-        if !self.contains(key) {
-            return false;
-        }
+        let Some((_, at)) = self.find(key) else { return false };
         let (bound, run) = match &mut self.form {
             Form::One(run) => (None, run),
             Form::Many(runs) => {
@@ -158,7 +178,6 @@ impl PackedMap {
                 (Some(bound), run)
             }
         };
-        let at = place(run, key);
         self.edits += 1;
         self.len -= 1;
         self.bytes -= at.pair.len() as u64;
