@@ -129,6 +129,7 @@ bugs! {
     StaleReceiptAccepted, "stale-receipt-accepted", "A guarded transaction commits although its receipt is stale";
     GuardAppliedTwice, "guard-applied-twice", "A guarded transaction that has committed runs again when it is repeated";
     HalfAGuardedTransaction, "half-a-guarded-transaction", "A guarded transaction that fails keeps its first write";
+    AdoptStaleState, "adopt-stale-state", "The leader adopts the state after a script that ran without the writes ahead of it";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 use weir_metrics::{Counter, Gauge, Histogram};
-use weir_stream::Lookups;
+use weir_stream::{Command, Lookups};
 
 /// The metrics of one replica.
 #[derive(Debug)]
@@ -38,6 +38,8 @@ pub struct ShardMetrics {
     pub hits: Counter,
     /// Lookups for a client of this replica that did not find the key.
     pub misses: Counter,
+    /// Executions of the writes of scripts and mixed pipelines, whether speculative or in apply.
+    pub script_writes: Counter,
     /// Snapshots taken.
     pub snapshots: Counter,
     /// Snapshots received from a leader.
@@ -87,6 +89,14 @@ impl Progress {
 }
 
 impl ShardMetrics {
+    /// Counts the writes of `command` if it is a script.
+    pub(crate) fn count_script_writes(&self, command: &Command) {
+        let unchecked = if let Command::Checked { command, .. } = command { command } else { command };
+        if let Command::Script { ops, .. } = unchecked {
+            self.script_writes.add(ops.len() as u64);
+        }
+    }
+
     pub(crate) fn count(&self, lookups: Lookups) {
         // Most writes look up no key, and need not touch the shared counters.
         if lookups.hits > 0 {
@@ -116,6 +126,7 @@ impl Default for ShardMetrics {
             dead_letter_failures: Counter::default(),
             hits: Counter::default(),
             misses: Counter::default(),
+            script_writes: Counter::default(),
             snapshots: Counter::default(),
             installs: Counter::default(),
             disk_wait_us: Counter::default(),

@@ -80,7 +80,7 @@ pub use inspect::{
     StreamSummary, Touched,
 };
 pub use keyspace::Garbage;
-pub use leader::{DeliveryLimits, Forecast, MemoryLimit, Ready, Trial, Tried};
+pub use leader::{DeliveryLimits, Forecast, MemoryLimit, Prediction, Ready, Trial, Tried};
 pub use machine::{Effect, Effects, Event, EventClass, Lookups, Machine, Outcome};
 pub use rdb::{Dump, DumpError, dump_functions, load_functions};
 pub use read::{Answer, cursor_position, scan_position, short_cursor};

@@ -47,6 +47,7 @@ impl Bug {
             ServerBug::SplitScript
             | ServerBug::DrawForItself
             | ServerBug::PopTwice
+            | ServerBug::AdoptStaleState
             | ServerBug::IgnoreProposals => Scenario::Collections,
             ServerBug::LoseInvalidation => Scenario::PlainPort,
             ServerBug::KeepTheEnded => Scenario::Leases,
@@ -191,7 +192,7 @@ impl Bug {
             ServerBug::ForgetSharedSettings => &["settings_converge"],
             ServerBug::SplitScript => &["collections", "mixed_pipelines_keep_order"],
             ServerBug::PopTwice => &["collections"],
-            ServerBug::DrawForItself => &["equal_state_at_equal_index"],
+            ServerBug::DrawForItself | ServerBug::AdoptStaleState => &["equal_state_at_equal_index"],
             ServerBug::KeepTheEnded => &["one_lease_holder"],
             ServerBug::IgnoreFreeSpace => &["space_is_reclaimed"],
             ServerBug::FixedTimeouts => &["requests_make_progress", "leaders_are_stable"],

@@ -3,6 +3,7 @@
 
 use crate::request::{Answer, Submission, Waiting};
 use crate::state::in_flight::Proposal;
+use crate::state::lineage::Predictions;
 use crate::state::{Core, planted_replies};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub(crate) struct Draft {
     /// The number of replies that are sent once the entry is applied. It can exceed the number of commands,
     /// because a group of scripts is logged as one command.
     pub(crate) clients: usize,
+    pub(crate) predictions: Predictions,
     started: Instant,
     commands: Vec<Command>,
     /// The client of each command, in the order of `commands`.
@@ -60,6 +62,7 @@ impl Draft {
             term,
             stamp: Stamp { now_ms: core.clock.stamp_ms() },
             clients: 0,
+            predictions: Predictions::default(),
             started: Instant::now(),
             commands: Vec::new(),
             waiting: Vec::new(),
@@ -96,6 +99,11 @@ impl Draft {
     pub(crate) fn push_internal(&mut self, command: Command) {
         self.commands.push(command);
         self.waiting.push(Waiting::default());
+    }
+
+    /// The position that the next command gets in the entry.
+    pub(crate) fn next_position(&self) -> usize {
+        self.commands.len()
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -158,7 +166,10 @@ impl Draft {
         let (bytes, deadline) = (payload.len(), started + write_timeout);
         let newest = core.lock().waiters.newest_unconfirmed();
         let confirms = waiting.iter().map(|client| client.ticket).fold(newest, u64::max);
-        Some((Proposal { batch, term, bytes, clients, waiting, confirms, started, deadline }, payload.into()))
+        let predictions = self.predictions;
+        let proposal =
+            Proposal { batch, predictions, term, bytes, clients, waiting, confirms, started, deadline };
+        Some((proposal, payload.into()))
     }
 }
 

@@ -58,7 +58,19 @@ pub(crate) fn ignores_receipts() -> bool {
 /// Whether scripts and pipelined commands run on a state that lacks the writes ahead of them.
 #[inline]
 pub(crate) fn ignores_proposals_in_flight() -> bool {
-    planted(Bug::IgnoreProposals)
+    planted(Bug::IgnoreProposals) || planted(Bug::AdoptStaleState)
+}
+
+/// Whether the leader may adopt the results of scripts. Those know nothing of the bugs that are planted in apply.
+#[inline]
+pub(crate) fn allows_predictions() -> bool {
+    !cfg!(debug_assertions) || trusts_predictions() || !Bug::ALL.iter().any(|(_, bug)| planted(*bug))
+}
+
+/// Whether the leader adopts a wrong result unchecked, so that the simulator's own invariants have to notice.
+#[inline]
+pub(crate) fn trusts_predictions() -> bool {
+    planted(Bug::AdoptStaleState)
 }
 
 /// Whether an idle stream keeps its expired deduplication records.

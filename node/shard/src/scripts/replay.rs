@@ -1,7 +1,9 @@
 //! Applies proposals ahead of their commit to a clone of the state.
 
+use crate::batch::draft::Draft;
 use crate::planted;
-use crate::state::Core;
+use crate::state::in_flight::InFlight;
+use crate::state::{Core, State};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use weir_stream::{Batch, Effect, Machine};
@@ -11,14 +13,37 @@ pub(crate) struct Replay {
     ahead: VecDeque<Arc<Batch>>,
     /// The commands of the first batch that have been applied.
     done: usize,
+    /// The epoch in which the result is exactly the state that apply will reach.
+    pub(crate) epoch: Option<u64>,
 }
 
 impl Replay {
-    pub(crate) fn new(machine: Machine, mut ahead: Vec<Arc<Batch>>) -> Replay {
-        if planted::ignores_proposals_in_flight() {
-            ahead.clear();
+    /// A replay that has nothing to apply.
+    pub(crate) fn of(machine: Machine) -> Replay {
+        Replay { machine, ahead: VecDeque::new(), done: 0, epoch: None }
+    }
+
+    /// Plans the replay up to the start of `draft`. It begins after the last script whose result is still known.
+    pub(crate) fn up_to(draft: &Draft, state: &State, proposals: &InFlight) -> Replay {
+        let nonces = proposals.unapplied(draft.term).map(|(nonce, _)| nonce);
+        let epoch = state.lineage.epoch_after(nonces.chain([draft.nonce]));
+        let (mut machine, mut ahead, mut done) = (&state.machine, VecDeque::new(), 0);
+        for (_, proposal) in proposals.unapplied(draft.term) {
+            if let Some((prediction, end)) = proposal.predictions.last(epoch) {
+                (machine, done) = (prediction.machine(), end);
+                ahead.clear();
+            }
+            ahead.push_back(proposal.batch.clone());
         }
-        Replay { machine, ahead: ahead.into(), done: 0 }
+        Replay { machine: machine.clone(), ahead, done, epoch }
+    }
+
+    /// Adds the commands that `draft` has so far.
+    pub(crate) fn include(&mut self, draft: &Draft) {
+        self.ahead.push_back(Arc::new(draft.so_far()));
+        if planted::ignores_proposals_in_flight() {
+            self.ahead.clear();
+        }
     }
 
     /// Applies the remaining commands. With `only_short`, stops before one that may take long and returns `false`.
@@ -28,6 +53,7 @@ impl Replay {
                 if only_short && self.machine.is_long_write(command) {
                     return false;
                 }
+                core.metrics.count_script_writes(command);
                 for effect in self.machine.apply(batch.stamp, command, false).effects {
                     // The clone may be the last owner of the value by now, so free it in the background.
                     if let Effect::Garbage(garbage) = effect {

@@ -2,7 +2,8 @@
 //!
 //! The leader knows the order of its log. By replaying the proposals in flight and the current batch on a
 //! clone of the applied state, it gets the state at the end of the log. Scripts that run on that state cannot
-//! conflict with other writes, and need not wait for a commit before they run.
+//! conflict with other writes, and need not wait for a commit before they run. The state after them stays with
+//! the proposal, so that neither later rounds nor apply execute their writes again.
 
 use crate::batch::arrange::{Arranger, Entry};
 use crate::batch::draft::Draft;
@@ -14,6 +15,7 @@ use crate::scripts::replay::Replay;
 use crate::scripts::settlement::{Outcome, Placed, Settlement};
 use crate::scripts::speculation::{Group, Trials};
 use crate::state::holds::Held;
+use crate::state::lineage::Predictions;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -74,19 +76,20 @@ impl ScriptRounds {
         if !round.is_empty() {
             // Apply removes a proposal and changes the state under the state lock, so the clone and the
             // proposals are consistent.
-            let (machine, mut ahead, bytes) = {
+            let (mut replay, bytes) = {
                 let (state, mut proposals) = (core.lock(), core.proposals.in_flight());
                 in_flight = proposals.observe_last(term);
-                (state.machine.clone(), proposals.batches(term), proposals.bytes())
+                (Replay::up_to(placing.draft, &state, &proposals), proposals.bytes())
             };
-            ahead.push(Arc::new(placing.draft.so_far()));
+            replay.include(placing.draft);
+            placing.draft.predictions = Predictions::new(replay.epoch, placing.draft.next_position());
             let is_light = bytes + placing.draft.bytes() <= REPLAY_INLINE_BYTES_MAX;
             let mut disturbed = false;
-            for mut group in
-                self.run(round, Replay::new(machine, ahead), placing.draft.stamp.now_ms, is_light).await
-            {
+            for mut group in self.run(round, replay, placing.draft.stamp.now_ms, is_light).await {
                 all_placed &= !group.has_outgrown;
+                let (position, prediction) = (placing.draft.next_position(), group.tried.take_prediction());
                 if let Some(refusal) = group.not_owned() {
+                    placing.draft.predictions.push(position, None);
                     self.queue.put_back(std::mem::take(&mut group.left));
                     // The slot that has left the shard may belong to another request of the group, so return
                     // the pipelined requests instead of failing them.
@@ -100,6 +103,10 @@ impl ScriptRounds {
                 } else {
                     None
                 };
+                if logs || prediction.is_some() {
+                    let is_placed = outcome.is_some() && placing.draft.next_position() > position;
+                    placing.draft.predictions.push(position, prediction.filter(|_| is_placed));
+                }
                 if logs && outcome.is_none() {
                     all_placed = false;
                     self.queue.put_back(group.discard());
@@ -161,7 +168,7 @@ impl ScriptRounds {
         if !round.is_empty()
             && let Some((machine, now_ms)) = self.freshness.copy().await
         {
-            for mut group in self.run(round, Replay::new(machine, Vec::new()), now_ms, false).await {
+            for mut group in self.run(round, Replay::of(machine), now_ms, false).await {
                 if !caught_up && group.may_have_lagged() {
                     failed.insert(group.reach, group.discard());
                     continue;
@@ -184,10 +191,9 @@ impl ScriptRounds {
         round.sort_by_key(|(_, requests)| requests.front().map(|first| first.ticket));
         let may_block = !is_light || self.met_long_command.is_some_and(|at| at.elapsed() < OFF_THREAD_FOR);
         if !may_block && replay.advance(&trials.core, true) {
-            let groups = trials.run_round(
-                round,
-                trials.trial(replay.machine, now_ms, Access::Cached).declining_long_commands(),
-            );
+            // Only a round without long commands keeps its results, because such a command may copy a large value.
+            let trial = trials.trial(replay.machine, now_ms, Access::Cached).declining_long_commands();
+            let groups = trials.run_round(round, trial.predicting(trials.core.node.event_sink().is_some()));
             if groups.iter().any(|group| group.declined) {
                 self.met_long_command = Some(Instant::now());
             }

@@ -215,7 +215,9 @@ impl Trials {
             0 if room_before > 0 => u64::MAX,
             room => room_before.saturating_sub(room),
         };
-        Group { tried: trial.take(), has_large_output, has_outgrown, room_taken, ..group }
+        let tried = trial.take();
+        self.core.metrics.script_writes.add(tried.executed_writes());
+        Group { tried, has_large_output, has_outgrown, room_taken, ..group }
     }
 
     fn run_one(

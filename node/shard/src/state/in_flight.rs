@@ -10,6 +10,7 @@
 //! Proposals are keyed by their nonce. Nonces increase, so the oldest proposal comes first.
 
 use crate::request::{Answer, Waiting};
+use crate::state::lineage::Predictions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -21,6 +22,8 @@ use weir_stream::Batch;
 pub(crate) struct Proposal {
     /// The batch itself. Keeping it saves the leader from decoding its own log entry.
     pub(crate) batch: Arc<Batch>,
+    /// The results of the batch's scripts. Keeping them saves the leader from executing their writes again.
+    pub(crate) predictions: Predictions,
     /// The only Raft term in which the entry can be appended.
     pub(crate) term: u64,
     /// The size of the encoded batch.
@@ -63,10 +66,11 @@ impl InFlight {
         self.expired.values().chain(self.proposals.values()).map(|proposal| proposal.bytes).sum()
     }
 
-    /// Returns the batches of `term` that are not applied yet, in log order.
-    pub(crate) fn batches(&self, term: u64) -> Vec<Arc<Batch>> {
-        let all = self.expired.values().chain(self.proposals.values());
-        all.filter(|proposal| proposal.term == term).map(|proposal| proposal.batch.clone()).collect()
+    /// Returns the proposals of `term` that are not applied yet, in log order.
+    pub(crate) fn unapplied(&self, term: u64) -> impl Iterator<Item = (Nonce, &Proposal)> {
+        let all = self.expired.iter().chain(&self.proposals);
+        all.filter(move |(_, proposal)| proposal.term == term)
+            .map(|(nonce, proposal)| (Nonce(*nonce), proposal))
     }
 
     /// Returns a receiver for the outcome of the last batch of `term`, or `None` if there is no such batch.
@@ -138,6 +142,7 @@ impl InFlight {
             std::mem::take(&mut proposal.waiting)
                 .into_iter()
                 .for_each(|waiting| waiting.answer(Answer::Unknown));
+            proposal.predictions = Predictions::default();
             self.expired.insert(nonce, proposal);
         }
         clients

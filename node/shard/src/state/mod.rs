@@ -8,6 +8,7 @@ mod applied;
 pub(crate) mod capture;
 pub(crate) mod holds;
 pub(crate) mod in_flight;
+pub(crate) mod lineage;
 mod node;
 pub(crate) mod planted_replies;
 mod proposals;
@@ -25,6 +26,7 @@ use crate::request::gate::Gate;
 use crate::state::alarm::Alarms;
 use crate::state::applied::Applied;
 use crate::state::holds::Holds;
+use crate::state::lineage::Lineage;
 use crate::state::node::NodeContext;
 use crate::state::proposals::Proposals;
 use crate::state::receipts::Receipts;
@@ -107,6 +109,7 @@ impl GarbageQueue {
 /// of consumers that are not logged yet.
 pub(crate) struct State {
     pub(crate) machine: Machine,
+    pub(crate) lineage: Lineage,
     pub(crate) waiters: Waiters,
     pub(crate) seen: SeenTimes,
 }
@@ -150,6 +153,7 @@ impl Core {
         Core {
             state: Mutex::new(State {
                 machine: Machine::new(),
+                lineage: Lineage::default(),
                 waiters: Waiters::new(waiters_max),
                 seen: SeenTimes::default(),
             }),

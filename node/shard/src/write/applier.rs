@@ -6,10 +6,11 @@
 
 use super::changes::Changes;
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, awaited};
-use crate::planted::ApplyBugs;
+use crate::planted::{self, ApplyBugs};
 use crate::request::{Answer, Waiting};
 use crate::services::EventSink;
 use crate::state::capture::MARKER;
+use crate::state::lineage::Predictions;
 use crate::state::{Core, State, planted_replies};
 use crate::storage::snapshots;
 use crate::storage::tiering::Tiering;
@@ -115,6 +116,7 @@ impl StateMachine for Applier {
         let mut state = self.core.lock();
         self.core.status.update_initialized(&machine);
         self.core.note_time(&machine, machine.clock_floor_ms());
+        state.lineage.end_epoch();
         let replaced = std::mem::replace(&mut state.machine, machine);
         self.core.applied.capture.advance(at.index);
         // The snapshot may have changed any key, so invalidate the clients' caches and wake all blocked
@@ -154,16 +156,17 @@ impl Applier {
         // most once.
         let events = proposal.as_ref().and_then(|_| self.core.node.event_sink());
         let confirms = proposal.as_ref().map_or(0, |proposal| proposal.confirms);
-        let (batch, waiting) = match proposal {
+        let own_nonce = nonce.filter(|_| proposal.is_some());
+        let (batch, waiting, mut predictions) = match proposal {
             Some(proposal) => {
                 self.core.metrics.commit_time.time(proposal.started.elapsed());
                 self.core.proposals.count_replies(proposal.clients);
-                (proposal.batch, proposal.waiting)
+                (proposal.batch, proposal.waiting, proposal.predictions)
             }
             None => {
                 let batch = Batch::decode_shared(&payload)?;
                 drop(payload);
-                (Arc::new(batch), Vec::new())
+                (Arc::new(batch), Vec::new(), Predictions::default())
             }
         };
         let bugs = ApplyBugs { proposed_here: !waiting.is_empty() };
@@ -171,6 +174,7 @@ impl Applier {
         let mut waiting = waiting.into_iter();
         let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
+        state.lineage.enter(own_nonce);
         self.core.note_time(&state.machine, batch.stamp.now_ms);
         // Advance the index before sending any reply, so that `ShardHandle::reflected_index` covers every
         // acknowledged write.
@@ -192,18 +196,26 @@ impl Applier {
             let has_client = client.as_ref().is_some_and(Waiting::needs_reply);
             let needs_reply = has_client || receipts.peek().is_some_and(is_here);
             overdue |= place % 16 == 0 && started.elapsed() > APPLY_SLICE;
-            let long = overdue || state.machine.is_long_write(command);
             let tracked =
                 changes.as_mut().map(|changes| (changes, state.machine.baseline(stamp.now_ms, command)));
-            let mut apply = || {
-                state.machine.apply_within(
-                    stamp,
-                    command,
-                    needs_reply.then_some(reply_limit),
-                    events.is_some(),
-                )
+            let prediction = predictions.take(place, state.lineage);
+            let machine = &mut state.machine;
+            let outcome = match prediction.filter(|known| known.has_events() || events.is_none()) {
+                Some(prediction) => {
+                    debug_assert!(
+                        planted::trusts_predictions() || prediction.matches_apply(machine, stamp, command),
+                        "the predicted result of a script differs from applying it: {command:?}"
+                    );
+                    prediction.adopt(machine)
+                }
+                None => {
+                    self.core.metrics.count_script_writes(command);
+                    let (long, limit) =
+                        (overdue || machine.is_long_write(command), needs_reply.then_some(reply_limit));
+                    let mut apply = || machine.apply_within(stamp, command, limit, events.is_some());
+                    if long { in_place(apply) } else { apply() }
+                }
             };
-            let outcome = if long { in_place(apply) } else { apply() };
             if let Some((changes, baseline)) = tracked {
                 changes.add(place, command, state.machine.touched_since(baseline, &outcome));
             }

@@ -9,10 +9,12 @@ mod index_limit;
 mod index_work;
 mod long_writes;
 mod memory_limit;
+mod prediction;
 mod trial;
 
 pub use blocked::Ready;
 pub use consumption::DeliveryLimits;
 pub use index_limit::{IndexAllowance, IndexForecast, IndexLimit, IndexShortage};
 pub use memory_limit::{Forecast, MemoryLimit};
+pub use prediction::Prediction;
 pub use trial::{Trial, Tried};

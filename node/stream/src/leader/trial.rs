@@ -3,6 +3,7 @@
 //! A trial records the versions of the keys that it touches. [`Command::Script`] repeats its writes with the same
 //! timestamp only if those keys are unchanged, so every reply that the script saw is still valid.
 
+use super::prediction::{Prediction, Signals};
 use super::{DeliveryLimits, IndexLimit, MemoryLimit};
 use crate::cold::Access;
 use crate::command::{
@@ -17,7 +18,7 @@ use weir_types::{Database, Slot};
 
 /// A speculative execution in progress: a clone of the state, with a record of the keys read and the writes made.
 pub struct Trial {
-    /// The state at the start, for rolling back.
+    /// The state before the writes in `tried`, for rolling back.
     before: Machine,
     machine: Machine,
     now_ms: u64,
@@ -37,6 +38,12 @@ pub struct Trial {
     indexes: Option<IndexLimit>,
     out_of_memory: bool,
     guard: GuardState,
+    /// The effects of the writes in `tried`. `None` if no prediction is wanted, or once `machine` may differ from the
+    /// state that apply will produce.
+    signals: Option<Signals>,
+    wants_events: bool,
+    /// No other write can come between the state on which the trial runs and its commands.
+    is_at_end_of_log: bool,
 }
 
 /// How far the current script or transaction has come with `XSETTLE ... GUARD`.
@@ -54,6 +61,8 @@ pub struct Tried {
     seen: BTreeMap<(Database, Key), u64>,
     /// The fingerprints, before the trial, of the databases in which unnamed keys were touched.
     fingerprints: BTreeMap<Database, u64>,
+    /// The same for the databases whose keys are left out of `seen`, unless they had expired.
+    summarized: BTreeMap<Database, u64>,
     writes: Vec<Op>,
     /// The touched keys of database 0 that have expired, but whose deletion is not in the log yet.
     due: Vec<Key>,
@@ -62,6 +71,9 @@ pub struct Tried {
     /// The slot of a touched key that the shard did not serve.
     foreign: Option<Slot>,
     lookups: Lookups,
+    prediction: Option<Prediction>,
+    /// The number of writes that were executed, including repeats after a rollback.
+    executed: u64,
 }
 
 impl Trial {
@@ -87,6 +99,9 @@ impl Trial {
             indexes: None,
             out_of_memory: false,
             guard: GuardState::NotReached,
+            signals: None,
+            wants_events: false,
+            is_at_end_of_log: false,
         }
     }
 
@@ -103,6 +118,14 @@ impl Trial {
     /// Skips commands that may take milliseconds, for a caller that must not block. See [`Trial::take_declined`].
     pub fn declining_long_commands(self) -> Trial {
         Trial { declines_long: true, ..self }
+    }
+
+    /// Enables [`Tried::take_prediction`]. The trial must have the state at the end of the log, and the timestamp of
+    /// the batch that gets its commands.
+    #[doc(hidden)]
+    pub fn predicting(self, wants_events: bool) -> Trial {
+        let is_standby = self.machine.is_read_only() || self.machine.has_primary_time();
+        Trial { signals: (!is_standby).then(Signals::default), wants_events, is_at_end_of_log: true, ..self }
     }
 
     /// Whether a command was skipped since the last call. If so, the results since then are invalid.
@@ -212,7 +235,7 @@ impl Trial {
 
     /// Applies a command to the trial's state, and returns its reply.
     pub fn write(&mut self, mut command: Command) -> Reply {
-        if self.declines_long && self.machine.is_long_write(&command) {
+        if self.declines_long && self.inspect(command.database(), |machine| machine.is_long_write(&command)) {
             return self.decline();
         }
         if self.machine.refuses_as_read_only(&command) {
@@ -231,11 +254,15 @@ impl Trial {
         self.see(|visit| command.visit(Database::ZERO, visit));
         self.tried.lookups += self.machine.source_lookups(command.database(), command.inner());
         let reply = self.apply(&command);
+        self.tried.executed += 1;
         if command.guard().is_some() {
             self.reach_guard();
             self.note_reply(&reply);
         }
-        self.tried.writes.push(Op::Command(without_luck(command, &reply)));
+        if let Some(replacement) = without_luck(&command, &reply) {
+            (command, self.signals) = (replacement, None);
+        }
+        self.tried.writes.push(Op::Command(command));
         self.filled(reply, bytes_max)
     }
 
@@ -275,11 +302,12 @@ impl Trial {
 
     /// Runs a query on the trial's state, and returns its reply.
     pub fn read(&mut self, query: &Query) -> Reply {
-        if self.declines_long && self.machine.is_long(query) {
+        let (database, now_ms) = (query.database(), self.now_ms);
+        if self.declines_long && self.inspect(database, |machine| machine.is_long(query)) {
             return self.decline();
         }
         self.see(|visit| query.visit(Database::ZERO, visit));
-        let reply = self.machine.query_as_logged(self.now_ms, query);
+        let reply = self.inspect(database, |machine| machine.query_as_logged(now_ms, query));
         self.tried.lookups += self.machine.lookups(query, &reply);
         self.filled(reply, self.cold_bytes_max)
     }
@@ -319,6 +347,8 @@ impl Trial {
     pub fn undo(&mut self, mark: usize) {
         self.machine = self.before.clone();
         self.tried.writes.truncate(mark);
+        self.tried.executed += self.tried.writes.len() as u64;
+        self.signals = self.signals.take().map(|_| Signals::default());
         self.apply(&Command::ExpireDue { keys: self.tried.due.clone() });
         for (database, key) in self.tried.due_elsewhere.clone() {
             self.expire(database, key);
@@ -339,7 +369,22 @@ impl Trial {
     /// Returns the result for the keys touched so far. The trial may continue with other keys, but must not touch
     /// these again.
     pub fn take(&mut self) -> Tried {
+        if self.tried.has_written()
+            && let Some(signals) = self.signals.as_mut().map(core::mem::take)
+        {
+            self.before = self.machine.clone();
+            let (machine, has_events) = (self.machine.clone(), self.wants_events);
+            self.tried.prediction = Some(Prediction { machine, signals, has_events });
+        }
         core::mem::take(&mut self.tried)
+    }
+
+    /// Calls `read` with `database` selected, which is cheaper than a view of that database.
+    fn inspect<R>(&mut self, database: Database, read: impl FnOnce(&Machine) -> R) -> R {
+        let before = self.machine.keyspace.select(database);
+        let result = read(&self.machine);
+        self.machine.keyspace.select(before);
+        result
     }
 
     fn see<'a>(&mut self, touches: impl Fn(Visitor<'a, '_>) -> ControlFlow<Slot>) {
@@ -361,10 +406,15 @@ impl Trial {
     }
 
     fn see_key(&mut self, database: Database, key: &Key) {
+        let is_due = self.machine.is_due_in(database, key, self.now_ms);
+        if is_due {
+            // Apply expires all keys before the first write, and so assigns versions in another order.
+            self.signals = None;
+        }
         if self.tried.fingerprints.contains_key(&database) {
             // The database's fingerprint already covers the key. Do not record its version, which a flush or
             // a swap in this trial may have changed.
-            if self.machine.is_due_in(database, key, self.now_ms) {
+            if is_due {
                 let expire = Command::ExpireDue { keys: vec![key.clone()] }.in_whole_database(database);
                 self.apply(&expire);
                 self.key_bytes += key.len();
@@ -372,11 +422,20 @@ impl Trial {
             }
             return;
         }
+        // A numbered database belongs to one group of scripts, so one condition can replace those on all of its keys.
+        if self.is_at_end_of_log
+            && database != Database::ZERO
+            && !(is_due && self.before.is_due_in(database, key, self.now_ms))
+        {
+            let fingerprint = || self.before.keyspace.database(database).map_or(0, |keys| keys.fingerprint());
+            self.tried.summarized.entry(database).or_insert_with(fingerprint);
+            return;
+        }
         let name = (database, key.clone());
         if self.tried.seen.contains_key(&name) {
             return;
         }
-        if self.machine.is_due_in(database, key, self.now_ms) {
+        if is_due {
             match database {
                 Database::ZERO => self.tried.due.push(key.clone()),
                 _ => self.tried.due_elsewhere.push(name.clone()),
@@ -393,24 +452,41 @@ impl Trial {
     }
 
     fn apply(&mut self, command: &Command) -> Reply {
-        self.machine.apply(Stamp { now_ms: self.now_ms }, command, true).reply
+        let outcome =
+            self.machine.apply_telling(Stamp { now_ms: self.now_ms }, command, true, self.wants_events);
+        let is_plain = self.tried.foreign.is_none() && !matches!(command.bare(), Command::Transfer(_));
+        self.signals.take_if(|signals| !(is_plain && signals.record(outcome.effects)));
+        outcome.reply
     }
 }
 
 /// Replaces a random command with one that names the members it chose. Otherwise a change to any other key would
 /// alter the seed, and so the choice.
-fn without_luck(command: Command, reply: &Reply) -> Command {
-    let Command::EditSet { keys, edit: SetEdit::Pop { .. } } = command.inner() else { return command };
+fn without_luck(command: &Command, reply: &Reply) -> Option<Command> {
+    let Command::EditSet { keys, edit: SetEdit::Pop { .. } } = command.inner() else { return None };
     let replies = if let Reply::Set(members) = reply { &members[..] } else { core::slice::from_ref(reply) };
     let member = |reply: &Reply| if let Reply::Bulk(member) = reply { Some(member.clone()) } else { None };
     let edit = SetEdit::Take { members: replies.iter().filter_map(member).collect() };
-    Command::EditSet { keys: keys.clone(), edit }.in_database(command.database())
+    Some(Command::EditSet { keys: keys.clone(), edit }.in_database(command.database()))
 }
 
 impl Tried {
     /// Whether something was written.
     pub fn has_written(&self) -> bool {
         !self.writes.is_empty()
+    }
+
+    /// Takes the result that applying [`Tried::into_command`] will have, if the trial could predict it. It assumes that
+    /// the commands of the trial's earlier results are applied directly before.
+    #[doc(hidden)]
+    pub fn take_prediction(&mut self) -> Option<Prediction> {
+        self.prediction.take()
+    }
+
+    /// How many writes the trial has executed.
+    #[doc(hidden)]
+    pub fn executed_writes(&self) -> u64 {
+        self.executed
     }
 
     /// Whether the result must be committed through [`Tried::into_command`]. Otherwise, expiring [`Tried::due_keys`]
@@ -437,8 +513,11 @@ impl Tried {
 
     /// Returns the command that applies the writes as of `at_ms`, provided that the touched keys are unchanged.
     pub fn into_command(self, at_ms: u64) -> Command {
-        let whole =
-            self.fingerprints.into_iter().map(|(database, was)| Condition::Fingerprint(database, was));
+        let whole = self
+            .fingerprints
+            .into_iter()
+            .chain(self.summarized)
+            .map(|(database, was)| Condition::Fingerprint(database, was));
         let (mut seen, mut conditions) = (Vec::new(), Vec::from_iter(whole));
         for ((database, key), state) in self.seen {
             match database {

@@ -42,6 +42,12 @@ pub enum Effect {
     WakeIn(Database, Bytes),
 }
 
+impl Effect {
+    pub(crate) fn wake(database: Database, key: Key) -> Effect {
+        if database == Database::ZERO { Effect::Wake(key) } else { Effect::WakeIn(database, key) }
+    }
+}
+
 /// A keyspace notification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {

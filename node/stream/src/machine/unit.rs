@@ -114,10 +114,7 @@ impl Unit {
             self.wakes.sort_unstable();
             self.wakes.dedup();
         }
-        let wake = |(database, key)| match database {
-            Database::ZERO => Effect::Wake(key),
-            database => Effect::WakeIn(database, key),
-        };
+        let wake = |(database, key)| Effect::wake(database, key);
         let mut effects: Effects = self.wakes.into_iter().map(wake).collect();
         effects.append(&mut self.effects);
         effects

@@ -38,6 +38,8 @@ pub(super) fn metrics(node: &Node, page: &mut Page, shard: &ShardHandle) {
         m.busy.get(),
     );
     page.counter("weir_follower_reads_total", "Reads served as a follower.", labels, m.follower_reads.get());
+    let help = "Writes of scripts and mixed pipelines that this replica executed, counting every repeat.";
+    page.counter("weir_script_write_executions_total", help, labels, m.script_writes.get());
     let help = "Timers that this node fired as the leader.";
     page.counter("weir_timers_fired_total", help, labels, m.timers_fired.get());
     let help = "Entries that this node moved to dead-letter streams as the leader.";

@@ -75,6 +75,7 @@ pub(super) async fn adopt_split_copies(core: &Core) {
         let run = state.machine.next_run(stretch, 0)?;
         let replacement = run.extents().next().and_then(|extent| Some(extent.with_payload(copy_of(extent)?)));
         if let Some(extent) = replacement {
+            state.lineage.end_epoch();
             state.machine.adopt(&run, extent);
         }
         Some(run)
@@ -108,6 +109,7 @@ fn adopt(core: &Core, written: Vec<(Run, Written)>) {
     let (mut state, mut adopted) = (core.lock(), Vec::new());
     for (run, Written { extent, stored, bytes }) in written {
         if state.machine.adopt(&run, extent) {
+            state.lineage.end_epoch();
             adopted.push((run, stored, bytes));
         }
     }
