@@ -34,7 +34,7 @@ const COMMIT_HOLD: Duration = Duration::from_millis(5);
 const LONG_COMMIT_HOLD: Duration = Duration::from_millis(200);
 /// A follower that may lag is sent the commit index only once per this many bytes of entries, so that it applies small
 /// entries in batches.
-const APPLY_BATCH_BYTES: usize = 4 << 10;
+const APPLY_BATCH_BYTES: usize = 32 << 10;
 
 /// Builds both halves of an append stream: the encoded requests to send, and a function that turns the follower's raw
 /// replies into the stream that openraft expects.
