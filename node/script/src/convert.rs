@@ -241,7 +241,7 @@ pub(crate) fn argument(value: &LuaValue) -> Option<Bytes> {
 
 /// A number as an argument of a command.
 pub(crate) fn text_of(number: f64) -> Vec<u8> {
-    if number.trunc() == number && number.abs() < 1e17 {
+    if number as i64 as f64 == number && number.abs() < 1e17 {
         return (number as i64).to_string().into_bytes();
     }
     // Encode the number as a bulk string reply, and drop the header.

@@ -3,7 +3,7 @@
 //! Through mlua, each string, table and assignment takes a protected call, which costs more than most commands.
 //! [`crate::native`] instead builds all values of a tape after the function has returned.
 
-use crate::budget::{self, STEP, Stopped};
+use crate::budget::{self, HEAP_BYTES_MAX, Reason, STEP, Stopped};
 use mlua::LightUserData;
 use std::cell::RefCell;
 use std::ffi::c_void;
@@ -62,16 +62,19 @@ pub(crate) fn clear() {
 }
 
 impl Tape {
-    /// Adds a token, and charges the budget for it.
+    /// Adds a token, and charges the work. A tape may be as large as the heap that its values must fit into.
     pub(crate) fn push(&mut self, token: Token) -> Result<(), Stopped> {
         let more = if let Token::String { len } = token { len } else { 0 };
-        budget::grow(self.tokens.len() * size_of::<Token>() + self.bytes.len() + more, 0)?;
+        if self.tokens.len() * size_of::<Token>() + self.bytes.len() + more > HEAP_BYTES_MAX {
+            return Err(budget::stop(Reason::HEAP));
+        }
+        budget::spend(STEP)?;
         self.tokens.push(token);
         Ok(())
     }
 
     pub(crate) fn string(&mut self, bytes: &[u8]) -> Result<(), Stopped> {
-        budget::spend(STEP + bytes.len() / 4)?;
+        budget::spend(bytes.len() / 4)?;
         self.push(Token::String { len: bytes.len() })?;
         self.bytes.extend_from_slice(bytes);
         Ok(())

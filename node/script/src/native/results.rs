@@ -28,6 +28,8 @@ pub(super) unsafe fn push_tape(state: State) -> c_int {
         ffi::lua_settop(state, 0);
         while !cursor.tokens.is_empty() {
             if i64::from(ffi::lua_gettop(state)) + RESERVED_SLOTS >= STACK_SLOTS_MAX {
+                // The error needs free slots.
+                ffi::lua_settop(state, 0);
                 raise(state, "too many results to unpack");
             }
             cursor.push_value(state);

@@ -76,3 +76,15 @@ async fn libraries_can_be_listed_and_stay_read_only() {
     )
     .await;
 }
+
+#[tokio::test]
+async fn an_error_while_results_are_built_leaves_later_calls_intact() {
+    check(
+        "
+        cmsgpack.unpack(string.char(129, 192, 1)) => -table index is nil
+        pcall(cmsgpack.unpack, string.char(129, 192, 1)) return redis.call('ECHO', 'x') => x
+        cmsgpack.unpack(string.rep('a', 9000)) => -too many results to unpack
+        ",
+    )
+    .await;
+}

@@ -129,3 +129,12 @@ async fn scripts_leave_no_state_for_later_scripts() {
     );
     assert_eq!(eval(&mut c, "return cjson.encode({{}})", "a").await, "[{}]");
 }
+
+#[tokio::test]
+async fn a_reply_that_a_script_only_reads_does_not_count_as_its_output() {
+    let server = Server::start().await;
+    let script = "local k = KEYS[1] redis.call('SETRANGE', k, 8000000, 'x')
+        for n = 1, 29 do redis.call('COPY', k, k .. n) end
+        return #redis.call('MGET', k, k, k, k)";
+    assert_eq!(eval(&mut server.connect().await, script, "{k}").await, "4");
+}
