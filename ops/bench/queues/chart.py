@@ -39,7 +39,8 @@ def draw(report: Report, path: Path) -> None:
     label_axes(axes)
     axes.set_title("Delivery latency against load", loc="left", weight="bold", pad=34)
     conditions = f"Three nodes on {report.cores} shared cores, 100-byte jobs, {first.describe_queues()}."
-    axes.text(0, 1.02, f"{conditions}\nDashed lines confirm a job before it is on disk.", transform=axes.transAxes, size=9)
+    remarks = "Dashed lines confirm a job before it is on disk. Kafka includes its producer's linger of up to 5 ms."
+    axes.text(0, 1.02, f"{conditions}\n{remarks}", transform=axes.transAxes, size=9)
     # The same results give the same file.
     with matplotlib.rc_context({"svg.hashsalt": "weir"}):
         figure.savefig(path, metadata={"Date": None})

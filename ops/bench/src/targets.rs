@@ -88,7 +88,7 @@ use Kind::{
 
 /// The append targets of `--only headline`. Its other targets are in the modules that measure them.
 const HEADLINE: [Target; 15] = [
-    append(clients(1), Ideal, P50, 1.4),
+    append(clients(1), Ideal, P50, 1.3),
     append(clients(50), ValkeyReplicas, PerSecond, 1.0),
     append(clients(50), Ideal, PerSecond, 0.75),
     append(clients(50), NatsAlways, PerSecond, 3.0),

@@ -10,43 +10,79 @@ use crate::compare::take_turns;
 use crate::kind::Kind;
 use crate::plan::Plan;
 use crate::report::verdict::{Bound, Verdict};
-use crate::report::{Report, Table, median};
+use crate::report::{Report, Table, median, rounds::Rounds};
 use crate::servers::{fleet::Fleet, peers::repository};
+use crate::system::usage::Usage;
 
 /// Jobs in a round for each second of `--seconds`, and in the warm-up.
-const JOBS: u64 = 3000;
-const WORK: &str = "BullMQ jobs, end to end";
+const JOBS: u64 = 4000;
+
+/// The plain port that BullMQ connects to, and the targets for it.
+struct Route {
+    name: &'static str,
+    at_leader: bool,
+    rate_min: f64,
+    cpu_max: Option<f64>,
+}
+
+const ROUTES: [Route; 2] = [
+    Route { name: "BullMQ jobs, end to end", at_leader: true, rate_min: 0.75, cpu_max: Some(2.2) },
+    Route { name: "BullMQ jobs through a follower", at_leader: false, rate_min: 0.6, cpu_max: None },
+];
+
+struct Round {
+    per_second: f64,
+    cpu_us_each: f64,
+}
 
 /// Compares Weir with one Redis.
 pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>, report: &mut Report) -> Result<()> {
     let kinds = fleet.lineup(&[Kind::RedisAlways, Kind::Before], report);
     fleet.run(&kinds).await?;
+    for route in ROUTES {
+        let rounds = run(&route, &kinds, plan, fleet).await?;
+        let mut judge = |figure, bound, of: fn(&Round) -> f64| {
+            let verdict =
+                |ratios| Verdict::of_ratios(route.name, Kind::RedisAlways.name(), figure, bound, ratios);
+            report.verdicts.extend(rounds.over(Kind::RedisAlways, of).map(verdict));
+        };
+        judge("per second", Bound::AtLeast(route.rate_min), |round| round.per_second);
+        if let Some(cpu_max) = route.cpu_max {
+            judge("CPU each", Bound::AtMost(cpu_max), |round| round.cpu_us_each);
+        }
+        let medians = |of: fn(&Round) -> f64| -> Vec<f64> {
+            rounds.0.iter().map(|(_, rounds)| median(rounds.iter().map(of).collect())).collect()
+        };
+        report.tables.push(Table {
+            title: route.name.to_owned(),
+            columns: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
+            rows: vec![
+                ("jobs per second".to_owned(), medians(|round| round.per_second)),
+                ("server CPU per job, µs".to_owned(), medians(|round| round.cpu_us_each)),
+            ],
+        });
+    }
+    Ok(())
+}
+
+async fn run(route: &Route, kinds: &[Kind], plan: &Plan, fleet: &mut Fleet<'_>) -> Result<Rounds<Round>> {
     let mut applications = Vec::new();
-    for &kind in &kinds {
-        let url = fleet.get(kind).database_url().await?;
+    for &kind in kinds {
+        let url = fleet.get(kind).database_url(route.at_leader).await?;
         let mut processes = [Node::start("work", &url)?, Node::start("produce", &url)?];
         jobs_per_second(&mut processes, JOBS).with_context(|| kind.name())?;
         applications.push((kind, processes));
     }
-    let rounds = take_turns(&kinds, plan, WORK, async |kind, _| {
+    take_turns(kinds, plan, route.name, async |kind, _| {
         let (_, processes) =
             applications.iter_mut().find(|(other, _)| *other == kind).context("not started")?;
-        jobs_per_second(processes, JOBS * plan.round.as_secs())
+        let (pids, jobs) = (fleet.get(kind).pids()?, JOBS * plan.round.as_secs());
+        let before = Usage::of(&pids, &plan.dir)?;
+        let per_second = jobs_per_second(processes, jobs)?;
+        let cpu_seconds = Usage::of(&pids, &plan.dir)?.since(&before).cpu_seconds;
+        Ok(Round { per_second, cpu_us_each: cpu_seconds * 1e6 / jobs as f64 })
     })
-    .await?;
-    if let Some(ratios) = rounds.over(Kind::RedisAlways, |rate| *rate) {
-        let peer = Kind::RedisAlways.name();
-        report.verdicts.push(Verdict::of_ratios(WORK, peer, "per second", Bound::AtLeast(0.7), ratios));
-    }
-    report.tables.push(Table {
-        title: WORK.to_owned(),
-        columns: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
-        rows: vec![(
-            "jobs per second".to_owned(),
-            rounds.0.into_iter().map(|(_, rates)| median(rates)).collect(),
-        )],
-    });
-    Ok(())
+    .await
 }
 
 fn jobs_per_second(processes: &mut [Node; 2], jobs: u64) -> Result<f64> {

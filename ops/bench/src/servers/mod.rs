@@ -137,8 +137,8 @@ impl Server {
     }
 
     /// The URL of database 1 for a client that knows no cluster. For Weir it names the plain port of that database's
-    /// leader, as the sentinels do.
-    pub(crate) async fn database_url(&self) -> Result<String> {
+    /// leader, as the sentinels do, or that of a follower.
+    pub(crate) async fn database_url(&self, at_leader: bool) -> Result<String> {
         /// The home slot of database 1.
         const HOME: u16 = 10_125;
         let Some(cluster) = &self.cluster else {
@@ -149,7 +149,9 @@ impl Server {
             .find(|key| slot_of(key.as_bytes()) == HOME)
             .context("no key")?;
         let leader = self.target().await?.address_of(&key);
-        let node = (0..cluster.len()).find(|node| cluster.address(*node) == leader).context("no leader")?;
+        let node = (0..cluster.len())
+            .find(|node| (cluster.address(*node) == leader) == at_leader)
+            .context("no such node")?;
         Ok(format!("redis://127.0.0.1:{}/1", cluster.plain_port(node)))
     }
 

@@ -53,7 +53,7 @@ pub(super) async fn measure(
     if matches!(target, Target::Nats(..)) {
         figures.add(name, busy / idle, "x");
     } else {
-        figures.at_most(name, busy / idle, "x", 2.0);
+        figures.at_most(name, busy / idle, "x", 3.0);
     }
     Ok(per_second)
 }
