@@ -313,16 +313,18 @@ impl Keyspace {
     /// Removes a key and returns its item.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let slot = key_slot(key).0;
-        if !self.slots.get(slot)?.keys.contains_key(key) {
-            return None;
+        let data = self.slots.get(slot)?;
+        let (item, ()) = data.keys.get_pair(key)?;
+        if data.keys.len() == 1 {
+            // Do not copy a shared slot only to empty it.
+            let item = item.clone();
+            self.remove_slot(slot);
+            return Some(item);
         }
         let data = self.slots.get_mut(slot)?;
         let (item, ()) = data.keys.remove_pair(key)?;
         let before = Indexed::of(&item);
         data.reindex((slot, key), &before, &Indexed::default(), &mut self.deadlines, &mut self.agendas);
-        if data.keys.is_empty() {
-            self.slots.remove(slot);
-        }
         before.replace_in(&mut self.totals, &Indexed::default());
         Some(item)
     }

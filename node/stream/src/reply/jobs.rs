@@ -2,8 +2,9 @@
 
 use super::{Entries, Reply, int};
 use crate::command::JobReceipt;
-use alloc::{string::ToString, vec::Vec};
+use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
+use core::fmt::Write;
 
 /// What XTAKE reports about a job, apart from its fields.
 #[derive(Clone)]
@@ -20,11 +21,14 @@ pub(super) fn job_maps(mut list: Entries, heads: Vec<Option<JobHead>>) -> Reply 
     let bulk = |string: &[u8]| {
         Reply::Bulk(list.shared().map_or_else(|| Bytes::copy_from_slice(string), |all| all.slice_ref(string)))
     };
+    let mut text = String::new();
     let jobs = list.iter().zip(heads).filter_map(|(entry, head)| {
         let JobHead { receipt, attempt, lease_ms, error } = head?;
+        text.clear();
+        write!(text, "{receipt}").ok()?;
         let pairs = [
             ("id", Reply::Id(entry.id)),
-            ("receipt", Reply::Bulk(receipt.to_string().into())),
+            ("receipt", Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()))),
             ("attempt", int(attempt)),
             ("lease", int(lease_ms)),
             ("error", error.map_or(Reply::NilBulk, Reply::Bulk)),

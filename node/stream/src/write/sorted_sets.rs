@@ -39,7 +39,7 @@ impl Machine {
                     let old = set.score(member);
                     let may = only.allows(old, score);
                     if may {
-                        set.insert(member, score);
+                        set.replace_score(member, old, score);
                     }
                     may && (old.is_none() || (*tells_changed && old != Some(score)))
                 };

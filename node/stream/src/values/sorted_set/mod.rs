@@ -115,7 +115,11 @@ impl SortedSet {
 
     /// Sets a member's score, which must not be NaN. Returns whether the member is new.
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> bool {
-        let old = self.score(member);
+        self.replace_score(member, self.score(member), score)
+    }
+
+    /// As [`SortedSet::insert`], for a caller that has looked up the member's `old` score.
+    pub(crate) fn replace_score(&mut self, member: &[u8], old: Option<f64>, score: f64) -> bool {
         if old == Some(score) {
             return false;
         }
