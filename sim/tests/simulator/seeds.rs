@@ -209,6 +209,12 @@ fn a_pipelined_command_that_misses_the_writes_ahead_of_it_is_detected() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+fn a_leader_that_adopts_a_stale_state_is_detected() {
+    catches("adopt-stale-state");
+}
+
+#[test]
 fn replicas_that_overlook_a_power_loss_are_detected() {
     catches("boot");
 }

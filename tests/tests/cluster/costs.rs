@@ -59,3 +59,26 @@ async fn a_lone_write_takes_one_sync_per_node() {
     }
     assert!(total >= 2 * WRITES, "{total} syncs cannot put {WRITES} writes on a majority");
 }
+
+#[tokio::test]
+async fn each_replica_executes_the_write_of_a_script_once() {
+    // Enough for several rounds, some of which start before the earlier ones have committed.
+    const SCRIPTS: u64 = 1000;
+    // A script runs again if the machine pauses in the middle of it.
+    const REPEATS_MAX: u64 = SCRIPTS / 2;
+    let cluster = settled_cluster().await;
+    let executed = async |node| count(&cluster, node, "weir_script_write_executions_total", &[SHARD]).await;
+    let mut c = connect(&cluster, LEADER).await;
+    assert_eq!(ask(&mut c, "SET {q}n 0").await, "OK");
+    let mut pipeline = Pipeline::default();
+    for n in 1..=SCRIPTS {
+        pipeline.script("return redis.call('INCR', KEYS[1])", "1 {q}n", n);
+    }
+    pipeline.check(&mut c).await;
+    for node in 0..3 {
+        wait_until("the node applies them", async || executed(node).await >= SCRIPTS).await;
+        let repeats = executed(node).await - SCRIPTS;
+        println!("node {node}: {repeats} repeated writes");
+        assert!(repeats <= if node == LEADER { REPEATS_MAX } else { 0 }, "node {node}: {repeats} repeats");
+    }
+}

@@ -7,7 +7,7 @@
 use crate::planted;
 use std::collections::VecDeque;
 use weir_raft::Nonce;
-use weir_stream::Prediction;
+use weir_stream::{Machine, Prediction};
 
 /// Identifies the applied state.
 #[derive(Debug, Clone, Copy, Default)]
@@ -69,14 +69,22 @@ impl Predictions {
     }
 
     /// Takes the result of the command at `position` if it is valid. Call it for each command in order.
-    pub(crate) fn take(&mut self, position: usize, lineage: Lineage) -> Option<Prediction> {
+    pub(crate) fn take(
+        &mut self,
+        position: usize,
+        lineage: Lineage,
+        applied: &Machine,
+    ) -> Option<Prediction> {
         if position != self.first {
             return None;
         }
         self.first += 1;
-        self.results
-            .pop_front()
-            .filter(|_| self.epoch == Some(lineage.epoch) && planted::allows_predictions())
+        let is_current = self.epoch == Some(lineage.epoch) && planted::allows_predictions();
+        let result = self.results.pop_front().filter(|_| is_current)?;
+        // The epoch guarantees this. It is checked anyway, because followers reject a script with other versions.
+        let fits = result.starts_from(applied) || planted::trusts_predictions();
+        debug_assert!(fits, "the state has changed outside apply, but its epoch has not ended");
+        fits.then_some(result)
     }
 }
 

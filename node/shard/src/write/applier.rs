@@ -198,7 +198,8 @@ impl Applier {
             overdue |= place % 16 == 0 && started.elapsed() > APPLY_SLICE;
             let tracked =
                 changes.as_mut().map(|changes| (changes, state.machine.baseline(stamp.now_ms, command)));
-            let prediction = predictions.take(place, state.lineage);
+            let prediction =
+                predictions.take(place, state.lineage, &state.machine).filter(|_| command.is_script());
             let machine = &mut state.machine;
             let outcome = match prediction.filter(|known| known.has_events() || events.is_none()) {
                 Some(prediction) => {

@@ -8,8 +8,21 @@ use weir_types::Database;
 
 /// [`Prediction::adopt`] frees this many items of the replaced state itself, and leaves the rest to the server.
 const FREED_AT_ONCE: usize = 8192;
+/// It frees nothing itself if the state has shrunk by more than this, because one item can be large.
+const SHRINKAGE_BYTES_MAX: u64 = 256 << 10;
 /// [`Prediction::matches_apply`] compares all contents of a state up to this size, and only the versions beyond it.
 const COMPARED_BYTES_MAX: u64 = 256 << 10;
+
+/// The version counter of a state, and the sum of its databases' fingerprints.
+#[derive(PartialEq)]
+pub(super) struct Versions(u64, u64);
+
+impl Versions {
+    pub(super) fn of(machine: &Machine) -> Versions {
+        let fingerprints = machine.keyspace.in_use().map(|(_, keys)| keys.fingerprint());
+        Versions(machine.keyspace.version(), fingerprints.fold(0, u64::wrapping_add))
+    }
+}
 
 /// The effects that a sequence of writes has on clients.
 #[derive(Default)]
@@ -38,6 +51,8 @@ impl Signals {
 /// The result of applying [`Tried::into_command`](super::Tried::into_command) to the state on which its trial ran.
 #[doc(hidden)]
 pub struct Prediction {
+    /// The versions of the state on which the trial ran.
+    pub(super) before: Versions,
     pub(super) machine: Machine,
     pub(super) signals: Signals,
     pub(super) has_events: bool,
@@ -54,12 +69,18 @@ impl Prediction {
         self.has_events
     }
 
+    /// Whether the keys of `machine` have the versions that the trial started with.
+    pub fn starts_from(&self, machine: &Machine) -> bool {
+        self.before == Versions::of(machine)
+    }
+
     /// Does what applying the command would do. `machine` must equal the state on which the trial ran.
     pub fn adopt(self, machine: &mut Machine) -> Outcome {
+        let is_large = machine.stats().memory_bytes > self.machine.stats().memory_bytes + SHRINKAGE_BYTES_MAX;
         let mut replaced = core::mem::replace(machine, self.machine).keyspace.discard();
         let Signals { wakes, events } = self.signals;
         let wakes = wakes.into_iter().map(|(database, key)| Effect::wake(database, key));
-        let garbage = replaced.drop_slice(FREED_AT_ONCE).then_some(Effect::Garbage(replaced));
+        let garbage = (is_large || replaced.drop_slice(FREED_AT_ONCE)).then_some(Effect::Garbage(replaced));
         let effects = wakes.chain(events.into_iter().map(Effect::Event)).chain(garbage).collect();
         Outcome { reply: Reply::Ok, effects, lookups: Lookups::default() }
     }
@@ -69,16 +90,12 @@ impl Prediction {
     pub fn matches_apply(&self, before: &Machine, stamp: Stamp, command: &Command) -> bool {
         let (mut applied, mut signals) = (before.clone(), Signals::default());
         let outcome = applied.apply_telling(stamp, command, true, self.has_events);
-        let versions = |machine: &Machine| {
-            let databases = machine.keyspace.in_use().map(|(database, keys)| (database, keys.fingerprint()));
-            (machine.last_stamp_ms, machine.keyspace.version(), Vec::from_iter(databases))
-        };
         let contents = |machine: &Machine| machine.snapshot().fingerprint().hash();
         outcome.reply == Reply::Ok
             && signals.record(outcome.effects)
             && signals.events == self.signals.events
             && signals.wakes.is_subset(&self.signals.wakes)
-            && versions(&applied) == versions(&self.machine)
+            && Versions::of(&applied) == Versions::of(&self.machine)
             && (applied.stats().memory_bytes > COMPARED_BYTES_MAX
                 || contents(&applied) == contents(&self.machine))
     }

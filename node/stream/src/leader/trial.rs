@@ -3,7 +3,7 @@
 //! A trial records the versions of the keys that it touches. [`Command::Script`] repeats its writes with the same
 //! timestamp only if those keys are unchanged, so every reply that the script saw is still valid.
 
-use super::prediction::{Prediction, Signals};
+use super::prediction::{Prediction, Signals, Versions};
 use super::{DeliveryLimits, IndexLimit, MemoryLimit};
 use crate::cold::Access;
 use crate::command::{
@@ -372,9 +372,9 @@ impl Trial {
         if self.tried.has_written()
             && let Some(signals) = self.signals.as_mut().map(core::mem::take)
         {
-            self.before = self.machine.clone();
+            let before = Versions::of(&core::mem::replace(&mut self.before, self.machine.clone()));
             let (machine, has_events) = (self.machine.clone(), self.wants_events);
-            self.tried.prediction = Some(Prediction { machine, signals, has_events });
+            self.tried.prediction = Some(Prediction { before, machine, signals, has_events });
         }
         core::mem::take(&mut self.tried)
     }

@@ -100,6 +100,45 @@ fn apply_removes_the_members_that_a_script_popped() {
     assert_eq!(shard.ask(Query::Sets { keys: vec![key("u")], query: has }), "[0 0 0 0 0]");
 }
 
+#[test]
+fn a_trial_executes_each_write_once_and_predicts_its_result_unless_a_key_has_expired() {
+    let mut shard = Shard::new();
+    shard.run(set("old", "x"));
+    shard.run(pexpire("old", 3));
+    shard.wait_ms(3);
+    for (name, is_predicted) in [("new", true), ("old", false)] {
+        let mut trial = Trial::new(shard.machine.clone(), shard.now_ms).predicting(false);
+        trial.write(append(name));
+        trial.write(append(name));
+        let mut tried = trial.take();
+        assert_eq!((tried.executed_writes(), tried.take_prediction().is_some()), (2, is_predicted));
+    }
+}
+
+#[test]
+fn a_prediction_and_its_command_both_reject_another_state() {
+    let (database, mut shard) = (Database::new(1).unwrap(), Shard::new());
+    let mut trial = Trial::new(shard.machine.clone(), shard.now_ms).predicting(false);
+    trial.write(append("t").in_database(database));
+    let mut tried = trial.take();
+    shard.run(set("t", "x").in_database(database));
+    assert!(!tried.take_prediction().unwrap().starts_from(&shard.machine));
+    assert_ne!(shard.run(tried.into_command(trial.now_ms())), "OK");
+}
+
+#[test]
+fn adopting_a_state_leaves_a_large_deleted_value_to_the_server() {
+    let mut shard = Shard::new();
+    shard.run(set("large", &"x".repeat(1 << 20)));
+    shard.run(set("small", "x"));
+    for (name, is_left) in [("small", false), ("large", true)] {
+        let mut trial = Trial::new(shard.machine.clone(), shard.now_ms).predicting(false);
+        trial.write(del(name));
+        let effects = trial.take().take_prediction().unwrap().adopt(&mut shard.machine).effects;
+        assert_eq!(effects.iter().any(|effect| matches!(effect, Effect::Garbage(_))), is_left);
+    }
+}
+
 /// Commands that name keys and are allowed in a transaction. Random commands have their own test, because they would
 /// choose differently when repeated.
 fn is_for_scripts(command: &Command) -> bool {
@@ -111,6 +150,44 @@ fn is_for_scripts(command: &Command) -> bool {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
+
+    /// A script at the end of the log always commits, and a prediction of its result is exact.
+    #[test]
+    fn a_predicted_state_is_the_one_that_apply_gives(
+        (before, tried) in any_workload(|command| (
+            prop::collection::vec(command.clone(), 0..30),
+            prop::collection::vec((command, prop::bool::weighted(0.2)), 1..8),
+        )),
+        database in 0..2u8,
+        later_ms in 0..2000u64,
+    ) {
+        let (database, mut shard) = (Database::new(database).unwrap(), Shard::new());
+        let localized = |command, machine: &Machine| with_receipts(command, &machine.in_database(database)).in_database(database);
+        shard.now_ms = 100;
+        for command in before {
+            shard.run(if is_for_scripts(&command) { localized(command, &shard.machine) } else { command });
+        }
+        shard.wait_ms(later_ms);
+        let mut trial = Trial::new(shard.machine.clone(), shard.now_ms).predicting(true);
+        for (command, is_undone) in tried.into_iter().filter(|(command, _)| is_for_scripts(command)) {
+            let mark = trial.mark();
+            trial.write(localized(command, &shard.machine));
+            if is_undone {
+                trial.undo(mark);
+            }
+        }
+        let (mut tried, mut adopted) = (trial.take(), shard.machine.clone());
+        let prediction = tried.take_prediction();
+        let script = tried.into_command(trial.now_ms());
+        prop_assert_eq!(shard.run(script.clone()), "OK");
+        if let Some(prediction) = prediction {
+            prop_assert!(prediction.starts_from(&adopted));
+            let stamp = Stamp { now_ms: shard.now_ms };
+            prop_assert!(prediction.matches_apply(&adopted, stamp, &script));
+            prediction.adopt(&mut adopted);
+            prop_assert_eq!(adopted.state_hash(), shard.machine.state_hash());
+        }
+    }
 
     /// Whatever other clients have changed, a script that commits would get the same replies if it ran now, and
     /// leaves the same state as a transaction of its commands.
