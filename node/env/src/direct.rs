@@ -45,9 +45,10 @@ impl DirectLog {
         DirectLog::wrap(disk.open(path, OpenMode::ReadWrite)?, disk.open(path, OpenMode::ReadWrite)?)
     }
 
-    fn write_direct(&mut self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
+    /// `bytes` and `zeros` must fit into one chunk unless `zeros` is 0.
+    fn write_direct(&mut self, mut bytes: &[u8], mut offset: u64, zeros: usize) -> io::Result<()> {
         let direct = self.direct.as_mut().ok_or(io::ErrorKind::InvalidInput)?;
-        let wanted = (bytes.len() + BLOCK).next_power_of_two().min(CHUNK) + BLOCK;
+        let wanted = (bytes.len() + zeros + BLOCK).next_power_of_two().min(CHUNK) + BLOCK;
         if self.memory.len() < wanted {
             (self.memory, self.end) = (vec![0; wanted], None);
         }
@@ -60,7 +61,7 @@ impl DirectLog {
         while !bytes.is_empty() {
             let chunk;
             (chunk, bytes) = bytes.split_at(bytes.len().min(size - kept));
-            let (filled, padded) = (kept + chunk.len(), (kept + chunk.len()).next_multiple_of(BLOCK));
+            let (filled, padded) = (kept + chunk.len(), (kept + chunk.len() + zeros).next_multiple_of(BLOCK));
             blocks[kept..filled].copy_from_slice(chunk);
             blocks[filled..padded].fill(0);
             direct.write_at(&blocks[..padded], offset - kept as u64)?;
@@ -78,15 +79,22 @@ impl File for DirectLog {
     }
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        if (offset + bytes.len() as u64).next_multiple_of(BLOCK as u64) <= self.len {
-            match self.write_direct(bytes, offset) {
+        self.write_padded(bytes, offset, 0)
+    }
+
+    /// Keeps the last block of `bytes` cached, so that the next append need not read it from the disk.
+    fn write_padded(&mut self, bytes: &[u8], offset: u64, zeros: usize) -> io::Result<()> {
+        let len = bytes.len() + zeros;
+        let is_supported = zeros == 0 || !bytes.is_empty() && len + BLOCK <= CHUNK;
+        if is_supported && (offset + len as u64).next_multiple_of(BLOCK as u64) <= self.len {
+            match self.write_direct(bytes, offset, zeros) {
                 // EINVAL means that this file system needs a different alignment. Use buffered writes from now on.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.direct = None,
                 written => return written,
             }
         }
         self.end = None;
-        self.buffered.write_at(bytes, offset)
+        self.buffered.write_padded(bytes, offset, zeros)
     }
 
     fn sync_data(&mut self) -> io::Result<()> {
@@ -167,6 +175,19 @@ mod tests {
         fn allocate(&mut self, _: u64) -> io::Result<()> {
             Err(self.0.into())
         }
+    }
+
+    #[test]
+    fn an_append_after_a_padded_write_reads_nothing() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), Env::system().disk);
+        let path = dir.path().join("log");
+        std::fs::write(&path, [0xff; 4 * BLOCK]).unwrap();
+        let (buffered, direct) =
+            (Box::new(Refusing(io::ErrorKind::Other)), disk.open(&path, OpenMode::ReadWrite).ok());
+        let mut log = DirectLog { buffered, direct, len: 4 * BLOCK as u64, memory: Vec::new(), end: None };
+        log.write_padded(b"one", 0, 2 * BLOCK).unwrap();
+        log.write_at(b"two", 3).unwrap();
+        assert!(disk.read(&path).unwrap() == [&b"onetwo"[..], &[0; 3 * BLOCK - 6], &[0xff; BLOCK]].concat());
     }
 
     #[test]

@@ -158,6 +158,14 @@ pub trait File: Send + Sync {
     /// Writes all of `bytes` at `offset`; the file grows as needed. On an error any part may have been written.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
+    /// As [`File::write_at`], and also writes `zeros` zero bytes after `bytes`, which later appends will overwrite.
+    fn write_padded(&mut self, bytes: &[u8], offset: u64, zeros: usize) -> io::Result<()> {
+        match zeros {
+            0 => self.write_at(bytes, offset),
+            _ => self.write_at(&[bytes, &vec![0; zeros]].concat(), offset),
+        }
+    }
+
     /// Makes the contents and the length survive a power loss. After an error the file must not be trusted again: the
     /// system may have dropped the unwritten pages.
     fn sync_data(&mut self) -> io::Result<()>;

@@ -51,7 +51,7 @@ pub struct WalOptions {
     /// [`crate::Wal::space_low`] turns true when less than this many bytes would remain for the log after compaction.
     /// Without any [`crate::GroupSpace`], it is compared with the free space.
     pub reserve_bytes: u64,
-    /// Whether new segment files are filled with zeros before use. A sync is much cheaper in space that has been
+    /// Whether the writer fills the space ahead of it with zeros. A sync is much cheaper in space that has been
     /// written before than in space that was only allocated. This applies only in durability mode `always`.
     pub prefill: bool,
     /// Whether the directory must hold a log already ([`crate::Error::Missing`] otherwise).

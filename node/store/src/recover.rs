@@ -30,7 +30,7 @@ use crate::record::{
 };
 use crate::replay::{self, Replay};
 use crate::segment::{self, SEAL_BYTES, Tail};
-use crate::spares::{self, Spares};
+use crate::spares::Spares;
 use crate::writer::SegmentInfo;
 
 /// Recovery rewrites the unsynced end of the log if it is at most this large. After a failed sync in an earlier
@@ -453,13 +453,10 @@ fn new_tail(
     number: u64,
     previous: FilePosition,
 ) -> Result<Tail, Error> {
-    let (spare, capacity) = spares
+    let spare = spares
         .take(disk, dir, spares.segment_bytes(), spares.segment_bytes() / 16)
         .map_err(|e| Error::io("allocate a segment in", dir, e))?;
-    if options.prefill {
-        spares::fill_start(disk, &spare, capacity).map_err(|e| Error::io("fill", &spare, e))?;
-    }
-    let mut tail = Tail::create(disk, dir, &spare, number, previous, capacity, options.durability)?;
+    let mut tail = Tail::create(disk, dir, &spare, number, previous, options)?;
     tail.file.sync_data().map_err(|e| Error::io("sync", &tail.path, e))?;
     Ok(tail)
 }

@@ -5,15 +5,22 @@ use std::path::{Path, PathBuf};
 use weir_env::{Disk, File, OpenMode};
 
 use crate::error::Error;
-use crate::options::Durability;
+use crate::options::{Durability, WalOptions};
 use crate::record::{
     BATCH_HEADER_BYTES, FilePosition, RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader,
 };
+use crate::spares::Spare;
 
 /// The space that is reserved at the end of a segment for its seal record.
 pub(crate) const SEAL_BYTES: u64 = (BATCH_HEADER_BYTES + RECORD_HEADER_BYTES) as u64;
 
 const PREFIX: &str = "wal-";
+
+/// How many zeros follow a batch that reaches unwritten space. Its clients wait for them, so more would raise the p99
+/// latency of writes.
+pub(crate) const FILL_BYTES: u64 = 96 << 10;
+/// No zeros follow a batch of this size. For larger batches, filling costs more than it saves in sync time.
+const LARGE_BATCH_BYTES: u64 = 24 << 10;
 
 /// The name of a segment's file.
 pub(crate) fn name(number: u64) -> String {
@@ -36,8 +43,8 @@ pub(crate) struct Tail {
     pub(crate) path: PathBuf,
     /// Whether it holds no batch yet, so that the next one begins with the groups' states.
     pub(crate) fresh: bool,
-    /// The bytes of its small batches. The next segment is zero-filled for as many.
-    pub(crate) small_batch_bytes: u64,
+    /// The space before this offset needs no filling. See [`Tail::claim_fill`].
+    filled: u64,
 }
 
 impl Tail {
@@ -46,15 +53,14 @@ impl Tail {
     pub(crate) fn create(
         disk: &dyn Disk,
         dir: &Path,
-        spare: &Path,
+        spare: &Spare,
         number: u64,
         previous: FilePosition,
-        capacity: u64,
-        durability: Durability,
+        options: &WalOptions,
     ) -> Result<Self, Error> {
-        let path = dir.join(name(number));
-        disk.rename(spare, &path).map_err(|e| Error::io("rename", spare, e))?;
-        let file = match durability {
+        let (path, capacity) = (dir.join(name(number)), spare.len);
+        disk.rename(&spare.path, &path).map_err(|e| Error::io("rename", &spare.path, e))?;
+        let file = match options.durability {
             Durability::Always => disk.open_log(&path),
             Durability::EverySec | Durability::Os => disk.open(&path, OpenMode::ReadWrite),
         };
@@ -62,6 +68,8 @@ impl Tail {
         let header = SegmentHeader { number, previous, capacity };
         file.write_at(&header.encode(), 0).map_err(|e| Error::io("write", &path, e))?;
         disk.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+        // The other durability modes rarely sync.
+        let fills = options.prefill && options.durability == Durability::Always && !spare.is_recycled;
         Ok(Self {
             number,
             capacity,
@@ -69,8 +77,21 @@ impl Tail {
             file,
             path,
             fresh: true,
-            small_batch_bytes: 0,
+            filled: if fills { 0 } else { capacity },
         })
+    }
+
+    /// Returns how many zeros to write after the next batch, which has `bytes` and fits.
+    ///
+    /// The first write to allocated space changes the file's metadata, which makes its sync much slower. The zeros let
+    /// one sync pay that cost for the following batches too.
+    pub(crate) fn claim_fill(&mut self, bytes: u64) -> u64 {
+        let end = self.offset + bytes;
+        if end <= self.filled || bytes >= LARGE_BATCH_BYTES {
+            return 0;
+        }
+        self.filled = self.capacity.min(end + FILL_BYTES);
+        self.filled.saturating_sub(end)
     }
 
     pub(crate) fn end(&self) -> FilePosition {

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,24 +13,19 @@ use crate::error::{Error, is_no_space};
 use crate::options::WalOptions;
 
 const PREFIX: &str = "spare-";
-/// Each job fills this many bytes with zeros and syncs them. The amount is small because the WAL's own syncs wait for
-/// it: four times as much is visible in the p99 latency of writes.
-pub(crate) const FILL_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Spare {
-    path: PathBuf,
-    len: u64,
-    /// How many bytes at the start of the file have been written before.
-    filled: u64,
+    pub(crate) path: PathBuf,
+    pub(crate) len: u64,
+    /// Whether the file was a segment before. Otherwise its space is allocated, but has never been written.
+    pub(crate) is_recycled: bool,
 }
 
 #[derive(Debug, Default)]
 struct State {
     ready: VecDeque<Spare>,
-    /// The size of the file that a job is filling, or 0.
-    filling: u64,
-    /// Whether a job that allocates or fills spare files is running.
+    /// Whether a job that allocates spare files is running.
     busy: bool,
     /// Bytes of the segments that a job is dropping, or 0.
     dropping: u64,
@@ -74,9 +68,7 @@ impl Drop for DropTurn {
 
 impl Drop for JobTurn {
     fn drop(&mut self) {
-        let mut state = self.0.state.lock();
-        state.busy = false;
-        state.filling = 0;
+        self.0.state.lock().busy = false;
         self.0.idle.notify_all();
     }
 }
@@ -109,7 +101,7 @@ impl Spares {
             }
             drop(file);
             if fits {
-                state.ready.push_back(Spare { path, len: options.segment_bytes, filled: 0 });
+                state.ready.push_back(Spare { path, len: options.segment_bytes, is_recycled: false });
             } else {
                 disk.remove_file(&path).map_err(|e| Error::io("remove", &path, e))?;
                 disk.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
@@ -141,7 +133,7 @@ impl Spares {
     /// the reserve. Returns `false`, deleting nothing, if the others are too small.
     pub(crate) fn lend(&self, disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<bool, Error> {
         let mut state = self.lock();
-        let kept = usize::from(state.filling == 0);
+        let kept = state.ready.len().min(1);
         if state.ready.iter().skip(kept).map(|spare| spare.len).sum::<u64>() < bytes {
             return Ok(false);
         }
@@ -169,14 +161,12 @@ impl Spares {
 
     /// The total size of the files.
     pub(crate) fn bytes(&self) -> u64 {
-        let state = self.lock();
-        state.ready.iter().map(|spare| spare.len).sum::<u64>() + state.filling
+        self.lock().ready.iter().map(|spare| spare.len).sum()
     }
 
     /// The number of spare files that are already allocated.
     pub(crate) fn count(&self) -> u64 {
-        let state = self.lock();
-        state.ready.len() as u64 + u64::from(state.filling > 0)
+        self.lock().ready.len() as u64
     }
 
     /// Whether the last attempt to allocate a missing spare file failed for lack of space.
@@ -189,11 +179,11 @@ impl Spares {
         self.lock().paused = false;
     }
 
-    /// Returns the permit to run [`Self::run_job`], if there is work to do and no job is running.
-    pub(crate) fn claim_job(&self, wanted: usize, fill_upto: u64) -> Option<JobTurn> {
+    /// Returns the permit to run [`Self::make_missing`], if there is work to do and no job is running.
+    pub(crate) fn claim_job(&self, wanted: usize) -> Option<JobTurn> {
         let mut state = self.lock();
         let missing = state.ready.len() < wanted && !state.paused && !state.lent;
-        if state.busy || !(missing || state.to_fill(fill_upto).is_some()) {
+        if state.busy || !missing {
             return None;
         }
         state.busy = true;
@@ -219,20 +209,13 @@ impl Spares {
         self.inner.idle.wait_while(&mut state, |state| state.busy || state.dropping > 0);
     }
 
-    /// Allocates files until there are enough spares. Then fills another piece of the next one with zeros, unless
-    /// `fill_upto` bytes of it are already filled.
-    pub(crate) fn run_job(
+    /// Allocates files until there are enough spares.
+    pub(crate) fn make_missing(
         &self,
         disk: &dyn Disk,
         dir: &Path,
         options: &WalOptions,
-        fill_upto: u64,
     ) -> Result<(), Error> {
-        self.make_missing(disk, dir, options)?;
-        self.fill_piece(disk, options, fill_upto)
-    }
-
-    fn make_missing(&self, disk: &dyn Disk, dir: &Path, options: &WalOptions) -> Result<(), Error> {
         loop {
             let path = {
                 let mut state = self.lock();
@@ -247,7 +230,7 @@ impl Spares {
             };
             let len = self.segment_bytes();
             match make(disk, &path, len) {
-                Ok(()) => self.lock().ready.push_back(Spare { path, len, filled: 0 }),
+                Ok(()) => self.lock().ready.push_back(Spare { path, len, is_recycled: false }),
                 Err(e) if is_no_space(&e) => {
                     let mut state = self.lock();
                     state.no_space = true;
@@ -259,35 +242,8 @@ impl Spares {
         }
     }
 
-    fn fill_piece(&self, disk: &dyn Disk, options: &WalOptions, upto: u64) -> Result<(), Error> {
-        let Some(mut spare) = self.begin_filling(upto) else { return Ok(()) };
-        let filled = fill(disk, &spare.path, spare.filled..spare.filled + FILL_BYTES);
-        let filled = filled.map_err(|e| Error::io("fill", &spare.path, e));
-        if filled.is_ok() {
-            spare.filled += FILL_BYTES;
-        }
-        self.end_filling(spare, options.spare_segments);
-        filled
-    }
-
-    /// Takes the next spare file out of the list for filling, if fewer than `upto` of its bytes are filled.
-    pub(crate) fn begin_filling(&self, upto: u64) -> Option<Spare> {
-        let mut state = self.lock();
-        let at = state.to_fill(upto)?;
-        state.filling = state.ready[at].len;
-        state.ready.remove(at)
-    }
-
-    /// Returns the file from [`Self::begin_filling`] to the list.
-    pub(crate) fn end_filling(&self, spare: Spare, wanted: usize) {
-        let mut state = self.lock();
-        state.filling = 0;
-        state.ready.push_front(spare);
-        state.clear_no_space_if_complete(wanted);
-    }
-
-    /// Returns the path and size of a file for the next segment: a spare if there is one, or else a new file of
-    /// `capacity` bytes. If a job is working on the only spare, waits for it. On a full disk the file may be smaller,
+    /// Returns a file for the next segment: a spare if there is one, or else a new file of
+    /// `capacity` bytes. If a job is allocating the only spare, waits for it. On a full disk the file may be smaller,
     /// but not below `least`.
     pub(crate) fn take(
         &self,
@@ -295,7 +251,7 @@ impl Spares {
         dir: &Path,
         mut capacity: u64,
         least: u64,
-    ) -> io::Result<(PathBuf, u64)> {
+    ) -> io::Result<Spare> {
         let mut state = self.lock();
         if state.ready.is_empty() {
             self.inner.idle.wait_while(&mut state, |state| state.busy);
@@ -304,14 +260,15 @@ impl Spares {
         // Files of an outdated size are used up first.
         let mut fitting = (0..state.ready.len()).filter(fits);
         let outdated = fitting.clone().find(|at| state.ready[*at].len != self.segment_bytes());
-        let next = outdated.or_else(|| state.next().filter(fits)).or_else(|| fitting.next());
+        let recycled = fitting.clone().find(|at| state.ready[*at].is_recycled);
+        let next = outdated.or(recycled).or_else(|| fitting.next());
         if let Some(spare) = next.and_then(|next| state.ready.remove(next)) {
-            return Ok((spare.path, spare.len));
+            return Ok(spare);
         }
         loop {
             let path = state.fresh_path(dir);
             match make(disk, &path, capacity) {
-                Ok(()) => return Ok((path, capacity)),
+                Ok(()) => return Ok(Spare { path, len: capacity, is_recycled: false }),
                 Err(e) if is_no_space(&e) && capacity > least => capacity = (capacity / 2).max(least),
                 Err(e) => return Err(e),
             }
@@ -340,8 +297,9 @@ impl Spares {
         disk.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
         let mut state = self.lock();
         if let Some(path) = spare {
-            state.ready.push_back(Spare { path, len: capacity, filled: capacity });
-            state.clear_no_space_if_complete(options.spare_segments);
+            state.ready.push_back(Spare { path, len: capacity, is_recycled: true });
+            // No allocation is attempted while there are enough spares, so nothing else would clear the flag.
+            state.no_space &= state.ready.len() < options.spare_segments;
         }
         // Either way there is more space now.
         state.paused = false;
@@ -350,22 +308,6 @@ impl Spares {
 }
 
 impl State {
-    /// The spare file that becomes the next segment: the one with the most bytes filled.
-    fn next(&self) -> Option<usize> {
-        (0..self.ready.len()).rev().max_by_key(|&at| self.ready[at].filled)
-    }
-
-    /// Returns [`State::next`] if another piece of it can be filled without exceeding `upto`.
-    fn to_fill(&self, upto: u64) -> Option<usize> {
-        self.next().filter(|&at| self.ready[at].filled + FILL_BYTES <= upto.min(self.ready[at].len))
-    }
-
-    /// Clears `no_space` if no spare file is missing. Call this whenever a file is added. No allocation is attempted
-    /// while there are enough spares, so nothing else would clear the flag.
-    fn clear_no_space_if_complete(&mut self, wanted: usize) {
-        self.no_space &= self.ready.len() + usize::from(self.filling > 0) < wanted;
-    }
-
     fn fresh_path(&mut self, dir: &Path) -> PathBuf {
         let id = self.next_id;
         self.next_id += 1;
@@ -382,19 +324,4 @@ fn make(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<()> {
         let _ = disk.remove_file(path);
     }
     made
-}
-
-fn fill(disk: &dyn Disk, path: &Path, range: Range<u64>) -> io::Result<()> {
-    let mut file = disk.open_log(path)?;
-    let zeros = vec![0; FILL_BYTES as usize];
-    for offset in range.clone().step_by(zeros.len()) {
-        let len = FILL_BYTES.min(range.end - offset);
-        file.write_at(&zeros[..len as usize], offset)?;
-    }
-    file.sync_data()
-}
-
-/// Fills the first bytes of a file that is about to become the tail, so that its first syncs are cheap too.
-pub(crate) fn fill_start(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<()> {
-    fill(disk, path, 0..capacity.min(8 << 20))
 }

@@ -10,7 +10,7 @@ mod reclaim;
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,6 +30,7 @@ use crate::record::{
     encode_last, record_bytes,
 };
 use crate::segment::{SEAL_BYTES, Tail, capacity_for};
+use crate::spares::Spare;
 
 /// How long after its last sync an idle writer appends a *marker*: an empty batch that records how far the log is
 /// synced. With the marker, recovery can distinguish later corruption of the last batch from a write that a crash
@@ -37,9 +38,6 @@ use crate::segment::{SEAL_BYTES, Tail, capacity_for};
 pub(crate) const MARKER_DELAY: Duration = Duration::from_millis(30);
 /// The interval between syncs in durability mode `everysec`.
 const EVERY_SEC: Duration = Duration::from_secs(1);
-/// Only batches below this size count towards how much of the next segment is filled with zeros in advance. For larger
-/// batches, that filling costs more than it saves in sync time.
-const SMALL_BATCH_BYTES: usize = 16 << 10;
 const NO_POSITION: LogPosition = LogPosition { term: 0, index: 0 };
 /// The group ID in records that describe the WAL itself and belong to no group.
 const NO_GROUP: GroupId = GroupId(0);
@@ -305,9 +303,9 @@ impl Writer {
         }
     }
 
-    /// Returns the path and capacity of a spare file if `payload` bytes of records do not fit into the tail, and
+    /// Returns a spare file if `payload` bytes of records do not fit into the tail, and
     /// otherwise `None`. An error leaves the log intact.
-    fn claim_space(&self, payload: u64) -> Result<Option<(PathBuf, u64)>, Error> {
+    fn claim_space(&self, payload: u64) -> Result<Option<Spare>, Error> {
         let head = self.head_bytes();
         let bytes = BATCH_HEADER_BYTES as u64 + payload + 8;
         let needed = if self.tail.fresh { bytes + head } else { bytes };
@@ -322,9 +320,9 @@ impl Writer {
 
     /// Begins a batch, first switching to the spare file if [`Self::claim_space`] returned one. The first batch of a
     /// segment starts with the state of every group.
-    fn start_batch(&mut self, spare: Option<(PathBuf, u64)>) -> Result<(), Error> {
-        if let Some((path, capacity)) = spare {
-            self.roll(&path, capacity)?;
+    fn start_batch(&mut self, spare: Option<Spare>) -> Result<(), Error> {
+        if let Some(spare) = spare {
+            self.roll(&spare)?;
         }
         self.buffer.begin(self.tail.end());
         if self.tail.fresh {
@@ -374,15 +372,13 @@ impl Writer {
     /// Appends the batch in the buffer to the tail segment.
     fn write_batch(&mut self) -> Result<(), Error> {
         let (bytes, start) = (self.buffer.finish(self.synced), self.shared.env.clock.mono());
+        let zeros = self.tail.claim_fill(bytes.len() as u64);
         self.tail
             .file
-            .write_at(bytes, self.tail.offset)
+            .write_padded(bytes, self.tail.offset, zeros as usize)
             .map_err(|e| Error::io("write", &self.tail.path, e))?;
         self.last_write = self.shared.env.clock.mono() - start;
         self.tail.offset += bytes.len() as u64;
-        if bytes.len() < SMALL_BATCH_BYTES {
-            self.tail.small_batch_bytes += bytes.len() as u64;
-        }
         self.tail.fresh = false;
         self.dirty = true;
         assert!(self.tail.offset + SEAL_BYTES <= self.tail.capacity, "a batch fits in its segment");
@@ -400,12 +396,11 @@ impl Writer {
     }
 
     /// Turns the file `spare` into the new tail segment, and ends the old tail with a seal record.
-    fn roll(&mut self, spare: &Path, capacity: u64) -> Result<(), Error> {
+    fn roll(&mut self, spare: &Spare) -> Result<(), Error> {
         let Shared { env, dir, options, .. } = &*self.shared;
         let number = self.tail.number + 1;
-        let next =
-            Tail::create(&*env.disk, dir, spare, number, self.tail.end(), capacity, options.durability)?;
-        self.segments.insert(number, SegmentInfo { capacity, live: 0 });
+        let next = Tail::create(&*env.disk, dir, spare, number, self.tail.end(), options)?;
+        self.segments.insert(number, SegmentInfo { capacity: spare.len, live: 0 });
         let mut old = std::mem::replace(&mut self.tail, next);
         // The seal names the next segment. That segment's directory entry is synced by now, so recovery can treat a
         // sealed segment without a successor as data loss.

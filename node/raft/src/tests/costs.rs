@@ -160,7 +160,7 @@ fn an_entry_stays_within_its_budget_on_all_three_nodes() {
     let allocations = allocation_counter::measure(|| cost = Some(runtime.block_on(trio.cost_of(WRITES))));
     let Cost { to_needed, to_spare, syncs } = cost.unwrap();
     let counts = [
-        ("task wake-ups", runtime.metrics().worker_poll_count(0) - polls_before, 28.0),
+        ("task wake-ups", runtime.metrics().worker_poll_count(0) - polls_before, 28.5),
         ("allocations", allocations.count_total, 80.0),
         ("messages", (to_needed.len() + to_spare.len()) as u64, 1.03),
         ("syncs", syncs.iter().sum::<usize>() as u64, 2.03),

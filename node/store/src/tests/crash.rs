@@ -21,7 +21,6 @@ pub(super) fn options(durability: Durability) -> WalOptions {
         batch_bytes_max: 1500,
         spare_segments: 2,
         reserve_bytes: 0,
-        prefill: false,
         ..WalOptions::default()
     }
 }

@@ -7,7 +7,9 @@ use weir_env::{Disk, OpenMode};
 
 use super::crash::{DIR, options};
 use super::fault_disk::FaultDisk;
-use crate::spares::{FILL_BYTES, Spares};
+use crate::record::FilePosition;
+use crate::segment::{FILL_BYTES, Tail};
+use crate::spares::Spares;
 use crate::suite::{append, entries};
 use crate::{Durability, Error, GroupId, LogPosition, SnapshotStore, Wal};
 
@@ -90,7 +92,6 @@ fn segment(disk: &dyn Disk, name: &str, bytes: u64) -> PathBuf {
     path
 }
 
-/// A recycled segment frees space while the only spare file is being filled.
 #[test]
 fn the_disk_full_flag_is_cleared_once_no_spare_file_is_missing() {
     let fault = FaultDisk::default();
@@ -101,45 +102,40 @@ fn the_disk_full_flag_is_cleared_once_no_spare_file_is_missing() {
     segment(&*disk, "spare-1", options.segment_bytes);
     let spares = Spares::adopt(&*disk, dir, &["spare-1".to_owned()], &options).unwrap();
     fault.limit(Some(fault.used()));
-    spares.run_job(&*disk, dir, &options, 0).unwrap();
+    spares.make_missing(&*disk, dir, &options).unwrap();
     assert!(spares.no_space(), "the second file found no room");
 
-    let filling = spares.begin_filling(FILL_BYTES).unwrap();
     spares.recycle(&*disk, dir, &old, options.segment_bytes, &options).unwrap();
-    spares.end_filling(filling, options.spare_segments);
     assert_eq!(spares.count(), 2);
-    assert!(spares.claim_job(options.spare_segments, 0).is_none(), "nothing is missing, so nobody asks");
+    assert!(spares.claim_job(options.spare_segments).is_none(), "nothing is missing, so nobody asks");
     assert!(!spares.no_space());
 }
 
-/// A spare is filled in pieces, up to the given limit. The fullest file is used next, and a recycled segment counts as
-/// full.
 #[test]
-fn the_next_segment_is_zero_filled_up_to_the_given_limit() {
+fn zeros_follow_only_a_small_batch_that_reaches_unwritten_space() {
     let fault = FaultDisk::default();
-    let (disk, dir) = (fault.env().disk, Path::new(DIR));
-    let segment_bytes = 4 * FILL_BYTES;
+    let (disk, dir, segment_bytes) = (fault.env().disk, Path::new(DIR), 2 * FILL_BYTES);
     let old = segment(&*disk, "wal-1", segment_bytes);
-    let options = crate::WalOptions { spare_segments: 2, segment_bytes, ..options(Durability::Always) };
-    let spares = Spares::adopt(&*disk, dir, &[], &options).unwrap();
-    let mut pieces = 0;
-    let mut fill = |upto| {
-        while let Some(turn) = spares.claim_job(options.spare_segments, upto) {
-            spares.run_job(&*disk, dir, &options, upto).unwrap();
-            drop(turn);
-            pieces += 1;
-        }
-        pieces
+    let with = |durability| crate::WalOptions { segment_bytes, ..options(durability) };
+    let always = with(Durability::Always);
+    let spares = Spares::adopt(&*disk, dir, &[], &always).unwrap();
+    spares.make_missing(&*disk, dir, &always).unwrap();
+    spares.recycle(&*disk, dir, &old, segment_bytes, &always).unwrap();
+    let zeros = |number, options| {
+        let spare = spares.take(&*disk, dir, segment_bytes, segment_bytes).unwrap();
+        let previous = FilePosition { segment: 0, offset: 0 };
+        let mut tail = Tail::create(&*disk, dir, &spare, number, previous, options).unwrap();
+        tail.offset = 0;
+        [100, 100, FILL_BYTES, 100, 100].map(|bytes| {
+            let zeros = tail.claim_fill(bytes);
+            tail.offset += bytes;
+            zeros
+        })
     };
-    assert_eq!(fill(0), 1, "makes the files");
-    assert_eq!(fill(FILL_BYTES - 1), 1);
-    assert_eq!(fill(2 * FILL_BYTES), 3);
-    spares.recycle(&*disk, dir, &old, segment_bytes, &options).unwrap();
-    assert_eq!(fill(segment_bytes), 3, "the next one is full");
-    let take = || spares.take(&*disk, dir, segment_bytes, segment_bytes).unwrap().0;
-    assert!(take().ends_with("spare-0000000000000002"));
-    assert_eq!(fill(segment_bytes), 5);
-    assert!(take().ends_with("spare-0000000000000000"));
+    let every_second = with(Durability::EverySec);
+    assert_eq!(zeros(2, &always), [0; 5], "the recycled segment is used first");
+    assert_eq!(zeros(3, &always), [FILL_BYTES, 0, 0, FILL_BYTES - 300, 0]);
+    assert_eq!(zeros(4, &every_second), [0; 5]);
 }
 
 /// The log fills files ahead of itself, and never beyond their end.
@@ -147,7 +143,7 @@ fn the_next_segment_is_zero_filled_up_to_the_given_limit() {
 async fn a_log_with_filled_segments_has_files_of_the_right_size() {
     let disk = FaultDisk::default();
     let segment_bytes = 8 * FILL_BYTES;
-    let options = crate::WalOptions { prefill: true, segment_bytes, ..options(Durability::Always) };
+    let options = crate::WalOptions { segment_bytes, ..options(Durability::Always) };
     let wal = Wal::open(&disk.env(), Path::new(DIR), options).await.unwrap();
     let log = wal.group(GroupId(1));
     for at in 0..400 {

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use crate::error::Error;
 use crate::group::{Group, Location, Planned};
-use crate::options::Durability;
 use crate::queue::Shared;
 use crate::read;
 use crate::record::{Kind, record_bytes};
@@ -224,22 +223,14 @@ impl Writer {
         true
     }
 
-    /// Starts a background job if spare files are missing, or if more of the next one must be filled with zeros.
+    /// Starts a background job if spare files are missing.
     pub(super) fn prepare_spares(&mut self) {
-        let options = &self.shared.options;
-        // Zero-filling stays a quarter ahead of the writes to the tail. The next segment is then ready in time, and the
-        // work is spread out, which matters because it delays the WAL's syncs. The other durability modes rarely sync,
-        // so they do not need it.
-        let fill = options.prefill && options.durability == Durability::Always;
-        let ahead = self.tail.small_batch_bytes / 4 * 5;
-        let fill_upto = if fill { ahead } else { 0 };
-        let Some(turn) = self.shared.spares.claim_job(options.spare_segments, fill_upto) else { return };
+        let Some(turn) = self.shared.spares.claim_job(self.shared.options.spare_segments) else { return };
         let shared = self.shared.clone();
         self.shared.env.spawn.blocking(
             "wal-spares",
             Box::new(move || {
-                let result =
-                    shared.spares.run_job(&*shared.env.disk, &shared.dir, &shared.options, fill_upto);
+                let result = shared.spares.make_missing(&*shared.env.disk, &shared.dir, &shared.options);
                 drop(turn);
                 match result {
                     Ok(()) => shared.wake.wake(),
