@@ -2,9 +2,12 @@
 
 use super::{Entries, Reply, int};
 use crate::command::JobReceipt;
-use alloc::{string::String, vec::Vec};
-use bytes::Bytes;
+use alloc::vec::Vec;
+use bytes::{Bytes, BytesMut};
 use core::fmt::Write;
+
+/// The usual length of a receipt's text.
+const RECEIPT_BYTES: usize = 34;
 
 /// What XTAKE reports about a job, apart from its fields.
 #[derive(Clone)]
@@ -21,20 +24,20 @@ pub(super) fn job_maps(mut list: Entries, heads: Vec<Option<JobHead>>) -> Reply 
     let bulk = |string: &[u8]| {
         Reply::Bulk(list.shared().map_or_else(|| Bytes::copy_from_slice(string), |all| all.slice_ref(string)))
     };
-    let mut text = String::new();
-    let jobs = list.iter().zip(heads).filter_map(|(entry, head)| {
+    let mut text = BytesMut::with_capacity(heads.len() * RECEIPT_BYTES);
+    let mut jobs = Vec::with_capacity(heads.len());
+    jobs.extend(list.iter().zip(heads).filter_map(|(entry, head)| {
         let JobHead { receipt, attempt, lease_ms, error } = head?;
-        text.clear();
         write!(text, "{receipt}").ok()?;
         let pairs = [
             ("id", Reply::Id(entry.id)),
-            ("receipt", Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()))),
+            ("receipt", Reply::Bulk(text.split().freeze())),
             ("attempt", int(attempt)),
             ("lease", int(lease_ms)),
             ("error", error.map_or(Reply::NilBulk, Reply::Bulk)),
             ("fields", Reply::Array(entry.fields?.map(bulk).collect())),
         ];
         Some(Reply::Map(pairs.map(|(name, value)| (Reply::Bulk(name.into()), value)).into()))
-    });
-    Reply::Array(jobs.collect())
+    }));
+    Reply::Array(jobs)
 }

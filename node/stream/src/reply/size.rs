@@ -178,7 +178,8 @@ impl Reply {
         let mut size = ReplySize::default();
         self.visit(&mut |element| {
             size.elements += 1;
-            size.payload_bytes += element.payload_bytes();
+            size.payload_bytes +=
+                if let Reply::Bulk(bytes) = element { bytes.len() } else { element.payload_bytes() };
             size.computes |= matches!(element, Reply::Lcs(_));
         });
         size
@@ -216,8 +217,21 @@ impl Reply {
         }
     }
 
+    #[inline(always)]
     fn visit(&self, visitor: &mut impl FnMut(&Reply)) {
         visitor(self);
+        if let Reply::Array(_)
+        | Reply::Set(_)
+        | Reply::Push(_)
+        | Reply::Many(_)
+        | Reply::Map(_)
+        | Reply::Pairs(_) = self
+        {
+            self.visit_nested(visitor);
+        }
+    }
+
+    fn visit_nested(&self, visitor: &mut impl FnMut(&Reply)) {
         match self {
             Reply::Array(items) | Reply::Set(items) | Reply::Push(items) | Reply::Many(items) => {
                 items.iter().for_each(|item| item.visit(visitor));

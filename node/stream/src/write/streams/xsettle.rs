@@ -26,12 +26,7 @@ impl Machine {
         }
         let verdicts = self.change_group(&settle.key, &settle.group, |entries, group| {
             group.expire_receipts(now_ms, EXPIRED_MAX + settle.receipts.len());
-            Vec::from_iter(
-                settle
-                    .receipts
-                    .iter()
-                    .map(|receipt| group.settle(entries, settle, *receipt, now_ms, until_ms)),
-            )
+            group.settle(entries, settle, now_ms, until_ms)
         });
         let verdicts = verdicts.unwrap_or_default();
         match settle.action {

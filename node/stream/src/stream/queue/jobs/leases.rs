@@ -7,7 +7,7 @@ use super::Jobs;
 use crate::command::{JobReceipt, LastTake, Lease, SettleAction, Xsettle};
 use crate::stream::queue::flow::Flow;
 use crate::stream::{EXHAUSTED, EntryStore, Group, Nack};
-use alloc::vec::Vec;
+use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
@@ -114,8 +114,40 @@ impl Group {
         }
     }
 
-    /// Applies `settle` to one of its receipts, and remembers that until `until_ms`.
+    /// Applies `settle` to each of its receipts, and remembers that until `until_ms`.
     pub(crate) fn settle(
+        &mut self,
+        entries: &EntryStore,
+        settle: &Xsettle,
+        now_ms: u64,
+        until_ms: u64,
+    ) -> Vec<Verdict> {
+        let receipts = &settle.receipts;
+        let holder = (settle.action == SettleAction::Done).then(|| self.sole_holder(receipts)).flatten();
+        let (Some(holder), Some(jobs)) = (holder, &mut self.jobs) else {
+            return receipts
+                .iter()
+                .map(|one| self.settle_one(entries, settle, *one, now_ms, until_ms))
+                .collect();
+        };
+        jobs.settled.insert(receipts, settle, until_ms);
+        self.remove_all_pending(&mut receipts.iter().map(|receipt| receipt.id).collect());
+        self.see_number(holder, now_ms);
+        self.drop_finished_take(holder);
+        vec![Verdict::Ok; receipts.len()]
+    }
+
+    /// If the receipts are live, in ID order and of one consumer, as after a take, returns that consumer.
+    fn sole_holder(&self, receipts: &[JobReceipt]) -> Option<u32> {
+        let (first, rest) = receipts.split_first()?;
+        let (consumer, leases) = (self.live(*first)?.0.consumer, &self.jobs.as_ref()?.leases);
+        let is_held = |one: &JobReceipt| {
+            leases.get(&one.id).is_some_and(|lease| lease.fence == one.fence && lease.consumer == consumer)
+        };
+        (receipts.is_sorted_by(|a, b| a.id < b.id) && rest.iter().all(is_held)).then_some(consumer)
+    }
+
+    fn settle_one(
         &mut self,
         entries: &EntryStore,
         settle: &Xsettle,
@@ -130,7 +162,7 @@ impl Group {
             return if self.was_settled(receipt, settle.action) { Verdict::Repeat } else { Verdict::Stale };
         };
         jobs.end_lease(receipt.id);
-        jobs.settled.insert(receipt, settle.action, until_ms, settle.lacks_memory);
+        jobs.settled.insert(&[receipt], settle, until_ms);
         if let Some(text) = settle.error.as_deref() {
             jobs.set_error(receipt.id, Some(text).filter(|text| !text.is_empty() && !settle.lacks_memory));
         }

@@ -2,9 +2,10 @@
 //!
 //! Safety does not depend on this table: a receipt that it has forgotten is stale.
 
-use crate::command::{JobReceipt, SettleAction};
+use crate::command::{JobReceipt, SettleAction, Xsettle};
 use crate::containers::{Tuple, TupleSet};
 use crate::stream::Group;
+use alloc::vec::Vec;
 
 /// The most settled receipts that a group remembers, normally and above `maxmemory`.
 const REMEMBERED_MAX: u64 = 250_000;
@@ -36,28 +37,29 @@ impl Settled {
         row_of(receipt, action).is_some_and(|row| self.by_fence.ceiling(row) == Some(row))
     }
 
-    pub(super) fn insert(
-        &mut self,
-        receipt: JobReceipt,
-        action: SettleAction,
-        until_ms: u64,
-        lacks_memory: bool,
-    ) {
-        let Some(row) = row_of(receipt, action) else { return };
-        let most = if lacks_memory { REMEMBERED_WITHOUT_MEMORY_MAX } else { REMEMBERED_MAX };
-        // Removing two rows for each new one shrinks a table that is above its limit.
-        let surplus = (self.by_expiry.len() + 1).saturating_sub(most);
-        self.expire(u64::MAX, surplus.min(2) as usize);
-        self.by_fence.insert(row);
-        self.by_expiry.insert([until_ms, row[0], 0]);
+    /// Remembers distinct receipts until `until_ms`.
+    pub(super) fn insert(&mut self, receipts: &[JobReceipt], settle: &Xsettle, until_ms: u64) {
+        let mut rows = Vec::from_iter(receipts.iter().filter_map(|receipt| row_of(*receipt, settle.action)));
+        rows.sort_unstable();
+        let most = if settle.lacks_memory { REMEMBERED_WITHOUT_MEMORY_MAX } else { REMEMBERED_MAX };
+        for rows in rows.chunks_mut(most as usize) {
+            // Removing two rows for each new one shrinks a table that is above its limit.
+            let surplus = (self.by_expiry.len() + rows.len() as u64).saturating_sub(most);
+            self.expire(u64::MAX, (surplus as usize).min(2 * rows.len()));
+            self.by_fence.insert_sorted(rows);
+            rows.iter_mut().for_each(|row| *row = [until_ms, row[0], 0]);
+            self.by_expiry.insert_sorted(rows);
+        }
     }
 
     fn expire(&mut self, now_ms: u64, limit: usize) {
-        for _ in 0..limit {
-            let Some(oldest) = self.by_expiry.first().filter(|row| row[0] <= now_ms) else { return };
-            self.by_expiry.remove(oldest);
-            self.by_fence.take_ceiling([oldest[1], 0, 0], |row| row[0] == oldest[1]);
+        if limit == 0 || self.by_expiry.first().is_none_or(|row| row[0] > now_ms) {
+            return;
         }
+        let mut oldest = Vec::from_iter(self.by_expiry.iter().take(limit).take_while(|row| row[0] <= now_ms));
+        self.by_expiry.remove_sorted(&oldest);
+        oldest.sort_unstable_by_key(|row| row[1]);
+        self.by_fence.take_sorted(&oldest, |old| [old[1], 0, 0], |old, row| row[0] == old[1]);
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {

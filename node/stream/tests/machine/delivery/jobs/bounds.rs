@@ -60,6 +60,29 @@ fn above_maxmemory_the_settled_receipts_shrink_to_1024() {
 }
 
 #[test]
+fn finishing_jobs_together_has_the_same_result_as_one_at_a_time() {
+    for (lacks_memory, remembered) in [(false, 3000), (true, 1024)] {
+        let [single, batches @ ..] = [1, 7, 1500, 3000].map(|batch| {
+            let mut shard = Shard::with_queue(3001);
+            let jobs = ["a", "b"].map(|consumer| shard.jobs(xtake("g", consumer, 1500, Some("token"))));
+            let receipts = Vec::from_iter(jobs.iter().flatten().map(receipt_of));
+            shard.wait_ms(5);
+            for some in receipts.chunks(batch) {
+                let reply = shard.run(xsettle(Xsettle { lacks_memory, ..settling(Done, some) }));
+                assert_eq!(reply.matches("ok").count(), some.len());
+            }
+            let again = shard.settle(Done, &receipts);
+            assert_eq!(again.matches("repeat").count(), remembered);
+            assert_eq!(shard.machine.stats().pending, 0);
+            let [last] = shard.receipts("a");
+            assert_eq!(shard.settle(Done, &[last, last]), "[ok repeat]");
+            (again, shard.memory())
+        });
+        assert!(batches.iter().all(|batch| *batch == single));
+    }
+}
+
+#[test]
 fn a_failure_succeeds_without_its_error_text_if_maxmemory_leaves_no_room_for_it() {
     for (room, error) in [(None, "why"), (Some(0), "nil"), (Some(2), "nil"), (Some(1 << 20), "why")] {
         let mut shard = Shard::with_queue(1);
