@@ -316,7 +316,12 @@ pub fn named_keys_were_checked<'a>(
     args: &[Bytes],
     mut named: impl Iterator<Item = &'a Bytes>,
 ) -> bool {
-    named.all(|key| row.key_positions(args).any(|at| args[at] == key))
+    // The keys usually come in the order of their positions.
+    let mut positions = row.key_positions(args);
+    named.all(|key| {
+        let is_key = |at: usize| args[at] == key;
+        positions.any(is_key) || row.key_positions(args).any(is_key)
+    })
 }
 
 /// Returns the text of a permission error, without the `NOPERM` prefix. With `names_argument`, the text includes the

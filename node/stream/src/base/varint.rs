@@ -15,6 +15,7 @@ pub(crate) fn str_len(s: &[u8]) -> usize {
     len(s.len() as u64) + s.len()
 }
 
+#[inline]
 pub(crate) fn put_u64(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -28,6 +29,7 @@ pub(crate) fn put_str(out: &mut Vec<u8>, s: &[u8]) {
     out.extend_from_slice(s);
 }
 
+#[inline]
 pub(crate) fn take_u64(rest: &mut &[u8]) -> u64 {
     try_take_u64(rest).unwrap_or(0)
 }

@@ -302,6 +302,7 @@ impl<'a> BlockIter<'a> {
 impl<'a> Iterator for BlockIter<'a> {
     type Item = EntryView<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<EntryView<'a>> {
         let flags_at = self.whole_len - self.rest.len();
         let (&flags, rest) = self.rest.split_first()?;

@@ -246,6 +246,7 @@ impl Trial {
         command.note_memory(&|| self.memory_room());
         let mut bytes_max = self.cold_bytes_max;
         if let Some(limits) = self.deliveries
+            && (command.bare().group_read().is_some() || command.bare().is_wrapper())
             && let Cost { deliveries: 1.., mixes_history: false, .. } = command.cost()
         {
             limits.impose(&mut command, &self.machine.stats());

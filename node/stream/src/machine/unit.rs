@@ -56,7 +56,11 @@ impl Unit {
 
     /// Wakes the clients that are blocked on `key`, once the unit is done.
     pub(crate) fn wake(&mut self, key: &Key) {
-        self.wakes.push((self.database, key.clone()));
+        // Scripts and transactions tend to repeat a few keys.
+        let mut recent = self.wakes.iter().rev().take(4);
+        if !recent.any(|(database, known)| *database == self.database && known == key) {
+            self.wakes.push((self.database, key.clone()));
+        }
     }
 
     /// Records an append. `may_be_gone` means that the same command may have trimmed the entry.
@@ -103,6 +107,9 @@ impl Unit {
 
     /// Returns the effects, wake-ups first.
     pub(crate) fn finish(mut self, machine: &Machine) -> Effects {
+        if self.wakes.is_empty() && self.added.is_empty() {
+            return self.effects;
+        }
         for (database, key, id) in core::mem::take(&mut self.added) {
             let stream =
                 machine.keyspace.database(database).and_then(|keys| keys.stream(&key).ok().flatten());

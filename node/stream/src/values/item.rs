@@ -485,6 +485,8 @@ impl Item {
             }
             Item::Small(_) => None,
             Item::Large(large) => {
+                // A value of another type must stay shared with the clones of the state.
+                T::of(&large.value)?;
                 let large = Arc::make_mut(large);
                 let value = Arc::make_mut(T::of_mut(&mut large.value)?);
                 let mut head = Head { key, deadline_ms: large.deadline_ms, version: large.version };

@@ -17,22 +17,23 @@ impl Machine {
         key: &Key,
         change: impl FnOnce(&mut T) -> R,
     ) -> Result<R, Refusal> {
-        let Some(before) = self.keyspace.len_of::<T>(key)? else {
+        // Try the change first. The collection usually exists, and then its key is looked up only once.
+        let mut change = Some(change);
+        let mut run = |value: &mut T| {
+            let (before, change) = (value.len(), change.take().expect("only one value is changed"));
+            (change(value), before, value.len())
+        };
+        let Some((answer, before, after)) = self.keyspace.change_collection(key, &mut run) else {
+            if self.keyspace.get(key).is_some() {
+                return Err(Refusal::wrong_type());
+            }
             let mut value = T::default();
-            let answer = change(&mut value);
-            if value.len() > 0 {
-                self.keyspace.put(key, value.into_value(), None);
-                if T::AWAITED {
-                    unit.wake(key);
-                }
+            let (answer, _, len) = run(&mut value);
+            if len > 0 {
+                self.store(unit, key, value);
             }
             return Ok(answer);
         };
-        let changed = self.keyspace.change_collection(key, |value: &mut T| {
-            let answer = change(value);
-            (answer, value.len())
-        });
-        let Some((answer, after)) = changed else { return Err(Refusal::wrong_type()) };
         if after == 0 {
             self.remove_key(unit, key);
         } else if T::AWAITED && after > before {

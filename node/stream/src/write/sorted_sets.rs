@@ -123,8 +123,8 @@ impl Machine {
             let members = set.span(span, reverse, rules).take(usize::try_from(limit).unwrap_or(usize::MAX));
             let taken: Taken =
                 members.map(|(member, score)| (Bytes::copy_from_slice(member), score)).collect();
-            for (member, _) in &taken {
-                set.remove(member);
+            for (member, score) in &taken {
+                set.remove_with_score(member, *score);
             }
             taken
         })

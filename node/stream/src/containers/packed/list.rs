@@ -183,6 +183,14 @@ impl PackedList {
 
     /// Removes up to `most` strings that equal `string`, starting at the front or the back, and returns their number.
     pub(crate) fn remove(&mut self, string: &[u8], most: u64, from_back: bool) -> u64 {
+        // This is how a job leaves a short list of active jobs.
+        if let (Form::One(run), 1) = (&self.form, most) {
+            let mut equal = (0..).zip(run.strings()).filter(|(_, here)| *here == string);
+            let Some((index, _)) = (if from_back { equal.last() } else { equal.next() }) else { return 0 };
+            self.replace(0, place(run, index, 1), 1, &[]);
+            self.tidy(0);
+            return 1;
+        }
         let mut left = most;
         let mut found: Vec<(i64, u64, u64)> = Vec::new();
         let mut look = |number: i64, run: &Run| {

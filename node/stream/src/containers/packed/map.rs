@@ -126,10 +126,18 @@ impl PackedMap {
 
     /// Inserts or replaces a pair, and returns whether the key is new.
     pub(crate) fn insert(&mut self, key: &[u8], value: &[u8]) -> bool {
+        self.put(key, value, true)
+    }
+
+    /// Inserts a pair unless its key exists, and returns whether it did.
+    pub(crate) fn insert_new(&mut self, key: &[u8], value: &[u8]) -> bool {
+        self.put(key, value, false)
+    }
+
+    fn put(&mut self, key: &[u8], value: &[u8], replaces: bool) -> bool {
         let mut pair = Vec::with_capacity(varint::str_len(key) + varint::str_len(value));
         varint::put_str(&mut pair, key);
         varint::put_str(&mut pair, value);
-        self.edits += 1;
         let run = match &mut self.form {
             Form::One(run) => run,
             Form::Many(runs) => {
@@ -138,6 +146,10 @@ impl PackedMap {
             }
         };
         let at = place(run, key);
+        if at.found && !replaces {
+            return false;
+        }
+        self.edits += 1;
         let at_end = at.pair.end == run.bytes().len();
         self.bytes = self.bytes + pair.len() as u64 - at.pair.len() as u64;
         run.splice(at.pair.clone(), &pair);
@@ -169,8 +181,14 @@ impl PackedMap {
 
     /// Removes a pair, and returns whether it existed.
     pub(crate) fn remove(&mut self, key: &[u8]) -> bool {
+        self.remove_if(key, |_| true)
+    }
+
+    /// Removes a pair if `goes` accepts its value, and returns whether it did.
+    pub(crate) fn remove_if(&mut self, key: &[u8], goes: fn(&[u8]) -> bool) -> bool {
         // A miss must not copy the run.
-        let Some((_, at)) = self.find(key) else { return false };
+        let found = self.find(key).filter(|(run, at)| goes(&run.bytes()[at.value.clone()]));
+        let Some((_, at)) = found else { return false };
         let (bound, run) = match &mut self.form {
             Form::One(run) => (None, run),
             Form::Many(runs) => {
@@ -232,25 +250,22 @@ impl PackedMap {
 
     /// Iterates in descending order, starting at `from`.
     pub(crate) fn iter_back_from(&self, from: Start<'_, [u8]>) -> PackedIterBack<'_> {
-        let mut iter = match &self.form {
-            Form::One(run) => PackedIterBack { runs: None, here: run.pairs().collect() },
+        let (run, runs) = match &self.form {
+            Form::One(run) => (Some(run), None),
             Form::Many(runs) => {
-                let bound = match from {
-                    Start::Edge => None,
-                    Start::At(key) | Start::Beyond(key) => runs.floor(key).map(|(bound, _)| bound),
-                };
-                let runs = runs.iter_back_from(bound.map_or(Start::Edge, Start::At));
-                PackedIterBack { runs: Some(runs), here: Vec::new() }
+                let mut runs = runs.iter_back_from(match from {
+                    Start::Edge => Start::Edge,
+                    Start::At(key) | Start::Beyond(key) => Start::At(key),
+                });
+                (runs.next().map(|(_, run)| run), Some(runs))
             }
         };
-        if let Start::At(key) | Start::Beyond(key) = from {
-            let beyond = matches!(from, Start::Beyond(_));
-            iter.fill();
-            while iter.here.last().is_some_and(|(here, _)| *here > key || (beyond && *here == key)) {
-                iter.here.pop();
-            }
-        }
-        iter
+        let rest = run.map_or(&[][..], |run| match from {
+            Start::Edge => run.bytes(),
+            Start::At(key) => &run.bytes()[..place(run, key).pair.end],
+            Start::Beyond(key) => &run.bytes()[..place(run, key).pair.start],
+        });
+        PackedIterBack { runs, here: Pairs { rest }.collect() }
     }
 
     /// Iterates over the pairs, starting at `index`. Finding it takes one step per run between it and the nearer end.

@@ -26,8 +26,13 @@ fn name_of(member: &[u8]) -> [u8; 5] {
     name
 }
 
+/// Whether only one member has the hash that these scores belong to.
+fn is_single(scores: &[u8]) -> bool {
+    scores.len() <= 8
+}
+
 fn read(scores: &[u8]) -> impl Iterator<Item = f64> {
-    let (one, all) = if scores.len() <= 8 { (Some(scores), &[][..]) } else { (None, scores) };
+    let (one, all) = if is_single(scores) { (Some(scores), &[][..]) } else { (None, scores) };
     one.into_iter().chain(all.chunks(8)).map(ShortScore::read)
 }
 
@@ -43,6 +48,9 @@ impl Many {
             self.order.remove(&place_of(old, member));
         }
         self.order.insert(&place_of(score, member), &[]);
+        if old.is_none() && self.scores.insert_new(&name_of(member), ShortScore::of(score).as_ref()) {
+            return;
+        }
         self.change_scores(member, |scores| match scores.iter_mut().find(|here| Some(**here) == old) {
             Some(here) => *here = score,
             None => scores.push(score),
@@ -52,6 +60,9 @@ impl Many {
     /// Removes a member with the score that it has.
     pub(super) fn remove(&mut self, member: &[u8], score: f64) {
         self.order.remove(&place_of(score, member));
+        if self.scores.remove_if(&name_of(member), is_single) {
+            return;
+        }
         self.change_scores(member, |scores| {
             if let Some(at) = scores.iter().position(|here| *here == score) {
                 scores.swap_remove(at);

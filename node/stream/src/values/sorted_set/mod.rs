@@ -136,7 +136,11 @@ impl SortedSet {
 
     /// Removes a member, and returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
-        let Some(score) = self.score(member) else { return false };
+        self.score(member).map(|score| self.remove_with_score(member, score)).is_some()
+    }
+
+    /// Removes a member that is known to have this score.
+    pub(crate) fn remove_with_score(&mut self, member: &[u8], score: f64) {
         match &mut self.form {
             Form::Few(members) => {
                 members.remove(member);
@@ -145,7 +149,6 @@ impl SortedSet {
         }
         self.edits += 1;
         self.settle();
-        true
     }
 
     /// Switches to the other form if the set has grown or shrunk enough.
