@@ -28,7 +28,9 @@ pub(crate) fn to_lua(tape: &mut Tape, answer: &Reply, proto: Proto) -> Result<()
         (Reply::Ok, _) => tape.field("ok")?.string(b"OK")?,
         (Reply::Int(n), _) => tape.push(Token::Number(*n as f64))?,
         (Reply::Bulk(bytes), _) => tape.string(bytes)?,
-        (Reply::Id(id), _) => tape.string(id.to_string().as_bytes())?,
+        (Reply::Id(id), _) => tape.string(
+            [itoa::Buffer::new().format(id.ms), itoa::Buffer::new().format(id.seq)].join("-").as_bytes(),
+        )?,
         (Reply::NilBulk | Reply::NilArray, Proto::Resp2) => tape.push(Token::Boolean(false))?,
         (Reply::Error(refusal), _) => value_to_lua(tape, &Value::Error(refusal.to_string().into()))?,
         (Reply::Array(items), _) | (Reply::Set(items), Proto::Resp2) => {
@@ -239,14 +241,20 @@ pub(crate) fn argument(value: &LuaValue) -> Option<Bytes> {
     }
 }
 
-/// A number as an argument of a command.
-pub(crate) fn text_of(number: f64) -> Vec<u8> {
+fn text_of(number: f64) -> Vec<u8> {
+    let mut text = Vec::new();
+    write_number(number, &mut text);
+    text
+}
+
+/// Appends a number as an argument of a command.
+pub(crate) fn write_number(number: f64, out: &mut Vec<u8>) {
     if number as i64 as f64 == number && number.abs() < 1e17 {
-        return (number as i64).to_string().into_bytes();
+        return out.extend_from_slice(itoa::Buffer::new().format(number as i64).as_bytes());
     }
     // Encode the number as a bulk string reply, and drop the header.
     let mut bulk = Vec::new();
     Encoder::new(Proto::Resp2, &mut bulk).double(number);
     let start = bulk.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-    bulk[start..].trim_ascii_end().to_vec()
+    out.extend_from_slice(bulk[start..].trim_ascii_end());
 }

@@ -284,6 +284,12 @@ impl Host {
         })
     }
 
+    /// Whether any long script is running on this node.
+    #[doc(hidden)]
+    pub fn has_long_script(&self) -> bool {
+        self.long.lock().iter().any(|progress| progress.strong_count() > 0)
+    }
+
     /// Lets SCRIPT KILL reach a script until `progress` is dropped.
     pub fn show(&self, progress: &Arc<Progress>) {
         let mut long = self.long.lock();

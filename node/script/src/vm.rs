@@ -12,7 +12,7 @@ use crate::calls::Calls;
 use crate::convert::{TypeFields, from_lua};
 use crate::error::LoadError;
 use crate::job::Invocation;
-use crate::native;
+use crate::native::{self, Ending};
 use crate::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use crate::source::Source;
 use crate::tape;
@@ -329,10 +329,9 @@ impl Vm {
         budget::spend(strings().map(|string| 2 * STEP + string.len() / 4).sum())?;
         budget::observe_heap(strings().map(|string| string.len() + STRING_BYTES).sum())?;
         let entry = if function.is_some() { &self.prelude.call } else { &self.prelude.run };
-        let (fine, value) =
-            native::run(&self.lua, entry, function.as_ref().unwrap_or(&script), [&job.keys, &job.args])?;
-        match (fine, value) {
-            (true, value) => {
+        match native::run(&self.lua, entry, function.as_ref().unwrap_or(&script), [&job.keys, &job.args])? {
+            Ending::Replied(reply) => Ok(reply),
+            Ending::Returned(value) => {
                 let proto = self.now.lock().as_ref().map_or(Proto::Resp2, |running| running.proto);
                 let (reply, truncated) = from_lua(value, proto, &self.type_fields)?;
                 if truncated && let Some(running) = self.now.lock().as_mut() {
@@ -340,14 +339,14 @@ impl Vm {
                 }
                 Ok(reply)
             }
-            (false, Value::Table(failure)) => {
+            Ending::Raised(Value::Table(failure)) => {
                 let text = failure.raw_get::<mlua::LuaString>("err")?.to_string_lossy();
                 budget::retain(text.len())?;
                 let line: usize = failure.raw_get("line")?;
                 Ok(self.placed(&text, job, line))
             }
             // Only Lua's own out-of-memory error gets here.
-            (false, _) => Err(mlua::Error::runtime("ended")),
+            Ending::Raised(_) => Err(mlua::Error::runtime("ended")),
         }
     }
 }

@@ -1,11 +1,14 @@
 //! The steps that every script takes, without mlua's reference stack. See the parent module for the safety rules.
 
-use super::{State, call_packed, call_upvalue, push_bytes};
-use crate::convert::text_of;
+use super::replies::small_reply;
+use super::{State, call_packed, call_upvalue, push_bytes, string_at};
+use crate::budget;
+use crate::convert::write_number;
 use bytes::Bytes;
 use mlua::{Function, Lua, Result, Value, ffi};
 use std::cell::RefCell;
 use std::ffi::c_int;
+use weir_stream::Reply;
 
 /// Longer argument lists take the general path, which charges for them as it copies.
 const ARGUMENTS_MAX: c_int = 64;
@@ -42,27 +45,21 @@ unsafe extern "C-unwind" fn copy_arguments(state: State) -> c_int {
         let count = ffi::lua_gettop(state);
         bytes.clear();
         ends.clear();
-        let copied = (1..=count).all(|index| {
-            let (mut len, number);
-            let argument = match ffi::lua_type(state, index) {
-                ffi::LUA_TSTRING => {
-                    len = 0;
-                    let start = ffi::lua_tolstring(state, index, &mut len);
-                    std::slice::from_raw_parts(start.cast(), len)
+        let copied = count <= ARGUMENTS_MAX
+            && (1..=count).all(|index| {
+                match ffi::lua_type(state, index) {
+                    ffi::LUA_TSTRING => match string_at(state, index) {
+                        string if bytes.len() + string.len() <= ARGUMENT_BYTES_MAX => {
+                            bytes.extend_from_slice(string)
+                        }
+                        _ => return false,
+                    },
+                    ffi::LUA_TNUMBER => write_number(ffi::lua_tonumber(state, index), bytes),
+                    _ => return false,
                 }
-                ffi::LUA_TNUMBER => {
-                    number = text_of(ffi::lua_tonumber(state, index));
-                    &number[..]
-                }
-                _ => return false,
-            };
-            let fits = index <= ARGUMENTS_MAX && bytes.len() + argument.len() <= ARGUMENT_BYTES_MAX;
-            if fits {
-                bytes.extend_from_slice(argument);
                 ends.push(bytes.len());
-            }
-            fits
-        });
+                true
+            });
         if !copied {
             ends.clear();
         }
@@ -77,15 +74,19 @@ unsafe extern "C-unwind" fn copy_arguments(state: State) -> c_int {
     }
 }
 
+/// How a script has ended.
+pub(crate) enum Ending {
+    /// It has returned a small value, which is already converted.
+    Replied(Reply),
+    Returned(Value),
+    Raised(Value),
+}
+
 /// Calls `entry(script, keys, args)`, with the two lists as tables. The caller has charged for them.
-pub(crate) fn run(
-    lua: &Lua,
-    entry: &Function,
-    script: &Function,
-    lists: [&[Bytes]; 2],
-) -> Result<(bool, Value)> {
+pub(crate) fn run(lua: &Lua, entry: &Function, script: &Function, lists: [&[Bytes]; 2]) -> Result<Ending> {
+    let mut small = None;
     // SAFETY: `exec_raw` has pushed both functions, protects the call, and returns what is left on the stack.
-    unsafe {
+    let (fine, value) = unsafe {
         lua.exec_raw((entry, script), |state| {
             for list in lists {
                 ffi::lua_createtable(state, list.len() as c_int, 0);
@@ -95,8 +96,19 @@ pub(crate) fn run(
                 }
             }
             ffi::lua_call(state, 3, 2);
+            if ffi::lua_toboolean(state, -2) != 0 {
+                small = small_reply(state);
+            }
         })
-    }
+    }?;
+    Ok(match small {
+        Some((reply, bytes)) => {
+            budget::retain(bytes)?;
+            Ending::Replied(reply)
+        }
+        None if fine => Ending::Returned(value),
+        None => Ending::Raised(value),
+    })
 }
 
 /// Whether every table in the list that is the first argument is empty.

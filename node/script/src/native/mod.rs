@@ -14,11 +14,12 @@
 mod calls;
 mod load;
 mod read_only;
+mod replies;
 mod results;
 mod strings;
 mod tables;
 
-pub(super) use calls::{command, run, take_arguments};
+pub(super) use calls::{Ending, command, run, take_arguments};
 pub(super) use load::compile;
 
 use crate::budget::{self, CHECK_INTERVAL, STEP, Stopped};
@@ -204,6 +205,15 @@ unsafe fn bytes_at<'a>(state: State, index: c_int) -> &'a [u8] {
     unsafe {
         let mut len = 0;
         let start = ffi::luaL_checklstring(state, index, &mut len);
+        std::slice::from_raw_parts(start.cast(), len)
+    }
+}
+
+/// The value at `index`, which must be a string. Raises no error.
+unsafe fn string_at<'a>(state: State, index: c_int) -> &'a [u8] {
+    unsafe {
+        let mut len = 0;
+        let start = ffi::lua_tolstring(state, index, &mut len);
         std::slice::from_raw_parts(start.cast(), len)
     }
 }

@@ -37,6 +37,25 @@ async fn scripts_and_plain_writes_of_one_key_are_isolated_and_none_starves() {
 }
 
 #[tokio::test]
+async fn a_returned_table_is_an_array_up_to_its_first_hole_unless_it_has_a_type_field() {
+    let server = Server::start().await;
+    let mut c = server.connect().await;
+    for (value, reply) in [
+        ("{1.9, 'a', {}, {'b', -2}}", "[1 a [] [b -2]]"),
+        ("{1, nil, 3}", "[1]"),
+        ("{[3] = 'c', [2] = 'b', [1] = 'a'}", "[a b c]"),
+        ("{['1'] = 'a'}", "[]"),
+        ("{'a', name = 'b'}", "[a]"),
+        ("{'a', {'b', ok = 'fine'}}", "[a fine]"),
+        ("{'a', false, true}", "[a nil 1]"),
+        ("{{{{{{'deep'}}}}}}", "[[[[[[deep]]]]]]"),
+        ("{1, string.rep('x', 9000)}", &format!("[1 {}]", "x".repeat(9000))),
+    ] {
+        assert_eq!(eval(&mut c, &format!("return {value}"), "k").await, reply, "{value}");
+    }
+}
+
+#[tokio::test]
 async fn a_failed_script_keeps_its_earlier_writes_and_a_killed_script_keeps_none() {
     let server = Server::start().await;
     let mut c = server.connect().await;

@@ -19,7 +19,7 @@ pub(super) fn library(lua: &Lua, instance: Instance) -> Result<Table> {
     let encoder = instance.clone();
     let encode = move |lua: &Lua, args: Variadic<Value>| {
         let [value] = &args[..] else { return Err(bad_argument(1, "encode", "expected 1 argument")) };
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(128);
         write(lua, value.clone(), &encoder.config(), &mut out)?;
         lua.create_string(out)
     };
@@ -161,6 +161,13 @@ fn write_number(number: f64, config: &Config, out: &mut Vec<u8>) -> Result<()> {
 
 /// A number as `%.*g` of C writes it.
 fn general(number: f64, digits: usize) -> String {
+    let whole = number as i64;
+    // Comparing the bits excludes -0.
+    if (whole as f64).to_bits() == number.to_bits()
+        && whole.unsigned_abs().checked_ilog10() < Some(digits as u32)
+    {
+        return whole.to_string();
+    }
     let scientific = format!("{number:.*e}", digits - 1);
     let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
     let exponent: i32 = exponent.parse().unwrap_or(0);
@@ -245,6 +252,9 @@ mod tests {
             (0.0001, 14, "0.0001"),
             (-0.0, 14, "-0"),
             (1.23456, 3, "1.23"),
+            (0.0, 1, "0"),
+            (-999.0, 3, "-999"),
+            (-1000.0, 3, "-1e+03"),
             (1e300, 14, "1e+300"),
         ] {
             assert_eq!(general(number, digits), text);
