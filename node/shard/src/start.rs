@@ -10,6 +10,7 @@ use crate::payloads::Payloads;
 use crate::read::follower::Freshness;
 use crate::read::reader::Reader;
 use crate::request::limits::{Limits, Load};
+use crate::scripts::cost::ScriptCost;
 use crate::scripts::long::LongScripts;
 use crate::scripts::queue::ScriptQueue;
 use crate::scripts::round::ScriptRounds;
@@ -157,6 +158,7 @@ pub async fn start_above(
             settlement,
             placed,
             freshness: freshness.clone(),
+            cost: ScriptCost::default(),
             met_long_command: None,
         },
         carried: Default::default(),

@@ -106,13 +106,11 @@ impl LongScripts {
         };
         let (trials, rules) = (self.trials.clone(), machine.rules());
         let run = move || {
-            trials.run_group(
-                reach,
-                [request].into(),
-                &mut trials.trial(machine, now_ms, Access::Load),
-                &progress,
-                None,
-            )
+            let mut trial = trials.trial(machine, now_ms, Access::Load);
+            let group = trials.run_group(reach, [request].into(), &mut trial, &progress, None);
+            // The keys are released only after the reply, and the client's next script must not get BUSY meanwhile.
+            progress.steps.store(0, Ordering::Relaxed);
+            group
         };
         let mut group = self.trials.off_thread(run).await.ok()?;
         // A script that is overtaken despite a hold uses different keys on each run, so do not record its

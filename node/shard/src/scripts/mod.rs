@@ -3,6 +3,7 @@
 //! `queue` orders them. `round` runs short ones at the end of a batch, on the state that `replay` predicts, and `long`
 //! runs the others in their own tasks. Both use `speculation`. `settlement` replies after the commit.
 
+pub(crate) mod cost;
 pub(crate) mod long;
 pub(crate) mod queue;
 pub(crate) mod replay;

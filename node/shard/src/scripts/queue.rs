@@ -95,9 +95,14 @@ impl ScriptQueue {
         }
     }
 
-    /// Takes the next round: the first ready requests whose ticket is below `horizon`.
-    pub(crate) fn take_round(&mut self, horizon: u64) -> ByReach {
-        let count = self.ready.iter().take(ROUND_MAX).take_while(|request| request.ticket < horizon).count();
+    /// Takes the next round: up to `most` of the first ready requests whose ticket is below `horizon`.
+    pub(crate) fn take_round(&mut self, horizon: u64, most: usize) -> ByReach {
+        let count = self
+            .ready
+            .iter()
+            .take(most.min(ROUND_MAX))
+            .take_while(|request| request.ticket < horizon)
+            .count();
         let together = self.ready.iter().take(count).any(|request| request.reach == Reach::Shard);
         let mut round = ByReach::new();
         for request in self.ready.drain(..count) {

@@ -10,6 +10,7 @@ use crate::batch::draft::Draft;
 use crate::planted;
 use crate::read::follower::Freshness;
 use crate::request::{Answer, ReadMode, ScriptRequest, Submission};
+use crate::scripts::cost::ScriptCost;
 use crate::scripts::queue::{ByReach, ScriptQueue};
 use crate::scripts::replay::Replay;
 use crate::scripts::settlement::{Outcome, Placed, Settlement};
@@ -41,6 +42,7 @@ pub(crate) struct ScriptRounds {
     pub(crate) settlement: Settlement,
     pub(crate) placed: mpsc::UnboundedSender<Placed>,
     pub(crate) freshness: Freshness,
+    pub(crate) cost: ScriptCost,
     /// When a script last called a command that may take long.
     pub(crate) met_long_command: Option<Instant>,
 }
@@ -55,11 +57,22 @@ pub(crate) struct Placing<'a> {
 }
 
 impl ScriptRounds {
+    /// Whether the ready requests have so much work that they should wait neither for more nor for a commit.
+    pub(crate) fn are_costly(&self) -> bool {
+        self.cost.is_costly(self.queue.ready())
+    }
+
     /// Runs the requests whose ticket is below `horizon`, and adds their writes to the draft. Returns `false` if some
-    /// have to wait for all proposals in flight.
-    pub(crate) async fn on_leader(&mut self, horizon: u64, mut placing: Placing<'_>) -> bool {
+    /// have to wait for all proposals in flight. With `may_split`, another round can follow before the next commit.
+    pub(crate) async fn on_leader(
+        &mut self,
+        horizon: u64,
+        may_split: bool,
+        mut placing: Placing<'_>,
+    ) -> bool {
         let (core, term) = (self.trials.core.clone(), placing.draft.term);
-        let mut round = self.queue.take_round(horizon);
+        let most = if may_split { self.cost.first_part(self.queue.ready()) } else { usize::MAX };
+        let mut round = self.queue.take_round(horizon, most);
         for requests in round.values_mut() {
             redirect(requests, |request| request.tag.is_some_and(|tag| tag.term != term));
         }
@@ -86,6 +99,7 @@ impl ScriptRounds {
             let is_light = bytes + placing.draft.bytes() <= REPLAY_INLINE_BYTES_MAX;
             let mut disturbed = false;
             for mut group in self.run(round, replay, placing.draft.stamp.now_ms, is_light).await {
+                self.cost.record(group.len(), group.steps);
                 all_placed &= !group.has_outgrown;
                 let (position, prediction) = (placing.draft.next_position(), group.tried.take_prediction());
                 if let Some(refusal) = group.not_owned() {
@@ -142,7 +156,7 @@ impl ScriptRounds {
 
     /// Serves the scripts that a follower may run, and redirects the others.
     pub(crate) async fn on_follower(&mut self) {
-        let mut round = self.queue.take_round(u64::MAX);
+        let mut round = self.queue.take_round(u64::MAX, usize::MAX);
         round
             .values_mut()
             .for_each(|requests| redirect(requests, |request| request.mode == ReadMode::Leader));

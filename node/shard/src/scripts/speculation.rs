@@ -79,6 +79,8 @@ pub(crate) struct Group {
     pub(crate) has_outgrown: bool,
     /// How much of the free memory below `maxmemory` the group used, or `u64::MAX` if it used all of it.
     pub(crate) room_taken: u64,
+    /// The work of the scripts that ran.
+    pub(crate) steps: u64,
 }
 
 /// The bytes that a group has produced.
@@ -192,6 +194,9 @@ impl Trials {
                     {
                         request.sender.allow_reserve(&self.core.payloads.cache);
                     }
+                    if request.is_script() {
+                        group.steps += progress.steps.load(Ordering::Relaxed);
+                    }
                     group.ran.push((request, reply));
                     group.messages.extend(published);
                     group.lookups += looked_up;
@@ -297,6 +302,7 @@ impl Group {
             has_large_output: false,
             has_outgrown: false,
             room_taken: 0,
+            steps: 0,
         }
     }
 

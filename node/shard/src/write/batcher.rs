@@ -28,6 +28,9 @@ const LARGE_BATCH_COMMANDS: usize = 256;
 const LARGE_BATCH_BYTES: usize = 64 << 10;
 /// The most batches in flight on a fast network. Allowing more would only make each batch smaller.
 const DEPTH_MAX: usize = 4;
+/// How often the batcher yields before a costly round. That lets this thread send the previous entry, and receive a commit
+/// and send its replies.
+const TURNS_BEFORE_SCRIPTS: usize = 2;
 /// If the round trip to a quorum takes at least this long, batches are proposed at regular intervals instead
 /// of waiting for the previous commit.
 const SLOW_LINK: Duration = Duration::from_millis(2);
@@ -140,6 +143,12 @@ impl Batcher {
         })
         .await;
         self.wait_for_stragglers(expected).await;
+        if self.scripts.are_costly() {
+            for _ in 0..TURNS_BEFORE_SCRIPTS {
+                tokio::task::yield_now().await;
+            }
+            self.take_waiting();
+        }
         self.core.proposals.workers.reset();
         true
     }
@@ -188,11 +197,11 @@ impl Batcher {
         }
     }
 
-    /// Calls [`Batcher::take_waiting`], but returns `usize::MAX` if the batch is full, so that callers stop
-    /// waiting for more commands.
+    /// Calls [`Batcher::take_waiting`], but returns `usize::MAX` if the batch is full or has costly scripts,
+    /// so that callers stop waiting for more commands.
     fn fill(&mut self) -> usize {
         let count = self.take_waiting();
-        if self.has_room() { count } else { usize::MAX }
+        if self.has_room() && !self.scripts.are_costly() { count } else { usize::MAX }
     }
 
     /// Takes the queued commands, and returns whether there is no reason to wait for more.
@@ -288,7 +297,8 @@ impl Batcher {
         // flight while scripts are ready.
         let bytes_max = limits.batch_bytes_max.saturating_mul(if scripts > 0 { 1 } else { DEPTH_MAX });
         let is_large = gathered.len() + scripts >= LARGE_BATCH_COMMANDS.min(limits.batch_commands_max)
-            || *bytes >= LARGE_BATCH_BYTES;
+            || *bytes >= LARGE_BATCH_BYTES
+            || self.scripts.are_costly();
         match *next_due {
             _ if *must_drain || in_flight >= limits.batches_in_flight_max => ProposeWhen::AfterCommit,
             _ if is_large && in_flight < DEPTH_MAX && (scripts == 0 || bytes_in_flight < bytes_max) => {
@@ -331,9 +341,11 @@ impl Batcher {
             let unplaced =
                 gathered.iter().chain(held.freed()).filter(|one| one.ticket > 0 && one.park.is_none());
             let horizon = unplaced.map(|one| one.ticket).fold(*horizon, u64::min);
+            let may_split =
+                core.proposals.in_flight().len() + 1 < DEPTH_MAX.min(self.limits.batches_in_flight_max);
             *must_drain = !self
                 .scripts
-                .on_leader(horizon, Placing { draft: &mut draft, arranger, held, gathered })
+                .on_leader(horizon, may_split, Placing { draft: &mut draft, arranger, held, gathered })
                 .await;
         }
         *must_drain |= !gathered.is_empty();
