@@ -44,6 +44,7 @@ mod membership;
 mod metrics;
 mod one_server;
 mod operator;
+mod overlapping_scripts;
 mod peer_auth;
 mod persistence;
 mod pipelines;

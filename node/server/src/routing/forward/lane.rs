@@ -1,7 +1,9 @@
 //! A *lane* is the forwarding queue of one client of the plain port, served by its own task.
 //!
 //! Commands are forwarded in the order in which they arrived. Those that queue up while a call is in flight form the next
-//! batch, which is sent as one call per shard.
+//! batch, which is sent as one call per shard. Scripts for a leader on this node need not wait for that; see [`scripts`].
+
+mod scripts;
 
 use super::{Attempt, Forwarded, Forwarder, RETRY_PAUSE, Tried};
 use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
@@ -150,7 +152,8 @@ impl Lane {
 }
 
 async fn run(forwarder: Arc<Forwarder>, mut queue: mpsc::UnboundedReceiver<Item>) {
-    while let Some(first) = queue.recv().await {
+    let mut taken = None;
+    while let Some(first) = if taken.is_some() { taken.take() } else { queue.recv().await } {
         let mut bytes = first.bytes;
         let mut batch = vec![first];
         await_reader(&batch).await;
@@ -159,6 +162,10 @@ async fn run(forwarder: Arc<Forwarder>, mut queue: mpsc::UnboundedReceiver<Item>
             let Ok(next) = queue.try_recv() else { break };
             bytes += next.bytes;
             batch.push(next);
+        }
+        if let Some(leader) = scripts::local_leader(&forwarder, &batch) {
+            (batch, taken) = scripts::run(&forwarder, &leader, batch, &mut queue).await;
+            await_reader(&batch).await;
         }
         settle(&forwarder, batch).await;
     }
@@ -260,7 +267,7 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
     let work = items.iter().map(|item| item.work.clone()).collect();
     let attempt = forwarder.call(shard, work);
     // A blocking command runs alone. If its client disconnects, dropping the call cancels it at the leader.
-    let Attempt { tried, reflected } = match &mut items[..] {
+    let attempt = match &mut items[..] {
         [alone] if alone.work.blocks_until().is_some() => {
             tokio::select! {
                 biased;
@@ -270,13 +277,21 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
         }
         _ => attempt.await,
     };
+    let mut round = conclude(forwarder, shard, items, attempt);
+    round.left.extend(later);
+    round
+}
+
+/// Passes the results of `items` to their client, except for the commands that must be sent again.
+fn conclude(forwarder: &Forwarder, shard: ShardId, items: Vec<Item>, attempt: Attempt) -> Round {
+    let Attempt { tried, reflected } = attempt;
     let is_final = |tried: &Tried| matches!(tried, Tried::Answered(answer) if !End::is_redirect(answer));
     if tried.iter().all(is_final) {
         for (item, tried) in items.into_iter().zip(tried) {
             let Tried::Answered(answer) = tried else { continue };
             item.end(shard, answer, reflected);
         }
-        return Round { left: later, answered: true, begun: false };
+        return Round { left: Vec::new(), answered: true, begun: false };
     }
     let ends = tried.into_iter().map(End::of).collect::<Vec<_>>();
     let writes = items.first().is_some_and(|item| !item.work.is_read());
@@ -319,7 +334,6 @@ async fn at_shard(forwarder: &Arc<Forwarder>, shard: ShardId, mut items: Vec<Ite
             _ => round.left.push(item),
         }
     }
-    round.left.extend(later);
     round
 }
 

@@ -158,6 +158,15 @@ pub(crate) enum Tried {
     NotReached,
 }
 
+impl From<Answer> for Tried {
+    fn from(answer: Answer) -> Tried {
+        match answer {
+            Answer::Moved | Answer::Later(_) | Answer::Returned(_) => Tried::Moved,
+            answer => Tried::Answered(answer),
+        }
+    }
+}
+
 /// The result of one call to a shard.
 struct Attempt {
     /// The result of each command, in order.
@@ -285,10 +294,7 @@ impl Forwarder {
         let mut all = Vec::with_capacity(started.len());
         for started in started {
             all.push(match started {
-                Started::Pending(pending) => match pending.await {
-                    Answer::Moved | Answer::Later(_) | Answer::Returned(_) => Tried::Moved,
-                    answer => Tried::Answered(answer),
-                },
+                Started::Pending(pending) => pending.await.into(),
                 Started::Replicas(count) => number(count.await),
                 Started::Ended(count) => number(count),
                 Started::Left => Tried::Moved,
@@ -297,15 +303,20 @@ impl Forwarder {
         all
     }
 
-    /// Limits the memory for the replies to a call with `count` commands.
+    /// Returns a [`Self::call_backlog`] if a call with `count` commands needs one.
+    fn backlog(&self, count: usize) -> Option<Arc<Backlog>> {
+        (count > 1).then(|| self.call_backlog())
+    }
+
+    /// Limits the memory for the replies to a call.
     ///
     /// Reads past the backlog's threshold are left for the next call. That is not possible for writes, so past the limit their
     /// replies become UNKNOWN, except those of destructive reads. The limit is twice that of a connection, because the client
     /// cannot read any reply until the whole call has finished.
-    fn backlog(&self, count: usize) -> Option<Arc<Backlog>> {
+    fn call_backlog(&self) -> Arc<Backlog> {
         let bytes_max =
             self.settings.client_output_buffer_limit.size().max(REPLY_BYTES_MIN).saturating_mul(2);
-        (count > 1).then(|| Arc::new(Backlog::batched(bytes_max)))
+        Arc::new(Backlog::batched(bytes_max))
     }
 
     /// Sends `work` to the `leader` on another node, and recovers the outcome of writes if the reply is lost.
