@@ -16,6 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Outlasts the few steps that a test takes while a commit is stalled.
 const STALL_MS: u64 = 4000;
 const PREFERRED: usize = 0;
+const INCR: &str = "return redis.call('INCR', KEYS[1])";
 const COSTLY_INCR: &str = "for i = 1, 30000 do end return redis.call('INCR', KEYS[1])";
 
 /// Starts three nodes with one shard, which [`PREFERRED`] leads.
@@ -54,7 +55,8 @@ async fn a_costly_script_runs_while_the_previous_one_waits_for_its_commit() {
     let executed = async || metric(&cluster, PREFERRED, "weir_script_write_executions_total", &["0"]).await;
     for _ in 0..2 {
         let before = executed().await;
-        send_increment(&mut c).await;
+        // The estimate still comes from the warm-up. A longer script would run alone if the machine paused during it.
+        send_script(&mut c, INCR).await;
         wait_until("the script has run", async || executed().await > before).await;
     }
     let early = timeout(Duration::from_millis(20), c.receive()).await;
@@ -118,7 +120,6 @@ async fn a_script_waits_for_a_long_one_of_its_own_connection_instead_of_getting_
 
 #[tokio::test]
 async fn scripts_that_have_joined_do_not_run_once_their_connection_is_closed() {
-    const INCR: &str = "return redis.call('INCR', KEYS[1])";
     // A busy machine looks like a slow link, on which the scripts would not wait for the first commit.
     let (cluster, conditions) = start_cluster("--batches-in-flight-max 1").await;
     let (mut c, mut other) = (plain(&cluster, PREFERRED).await, plain(&cluster, PREFERRED).await);
