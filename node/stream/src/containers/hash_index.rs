@@ -4,6 +4,7 @@
 
 use super::{CowMap, Debris, unshared};
 use alloc::{boxed::Box, vec, vec::Vec};
+use siphasher::sip::SipHasher13;
 use triomphe::Arc;
 
 /// A table with more rows is split instead of enlarged.
@@ -92,6 +93,11 @@ pub(crate) struct HashIndex(CowMap<u32, Arc<Table>>);
 pub(crate) type HashDebris = Debris<u32, Arc<Table>>;
 
 impl HashIndex {
+    /// The hash by which `bytes` are found. It is never persisted, and affects no outcome.
+    pub(crate) fn hash(bytes: &[u8]) -> u32 {
+        SipHasher13::new().hash(bytes) as u32
+    }
+
     /// Returns a number with `hash` that `is_wanted` accepts.
     #[inline]
     pub(crate) fn find(&self, hash: u32, is_wanted: impl Fn(u64) -> bool) -> Option<u64> {

@@ -2,7 +2,7 @@
 
 use super::{Keyspace, SlotData};
 use crate::cold::Piece;
-use crate::containers::{CowMap, Debris, Order, Run, Runs, SlotDebris};
+use crate::containers::{CowMap, Debris, HashDebris, Order, Run, Runs, SlotDebris};
 use crate::stream::{
     Blocks, Consumer, FlowDebris, Group, Jobs, PendingDebris, Producer, Producers, Record, Stream,
     TimerDebris,
@@ -30,7 +30,7 @@ enum Heap {
     Pending(PendingDebris),
     Producers(Debris<Bytes, Arc<Producer>>),
     Records(Debris<u64, Record>),
-    Numbers(Debris<Bytes, u64>),
+    Numbers(HashDebris),
     Runs(Debris<Box<[u8]>, Run>),
     ListRuns(Debris<i64, Run>),
     Timers(TimerDebris),
@@ -141,7 +141,7 @@ impl Heap {
                 if let Some(producer) = Arc::into_inner(producer) {
                     let (records, numbers) = producer.into_maps();
                     push_map(records, Heap::Records, found);
-                    push_map(numbers, Heap::Numbers, found);
+                    found.push(Heap::Numbers(numbers.into_debris()));
                 }
             }),
             Heap::Records(records) => records.drop_slice(budget, drop),

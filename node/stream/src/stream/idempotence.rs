@@ -7,7 +7,7 @@
 
 use super::Stream;
 use crate::command::{IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT, Idempotent};
-use crate::containers::{CowMap, Start};
+use crate::containers::{CowMap, HashIndex, Start};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
@@ -48,9 +48,11 @@ pub(crate) type Producers = CowMap<Bytes, Arc<Producer>>;
 #[derive(Clone, Default)]
 pub(crate) struct Producer {
     pub(crate) records: CowMap<u64, Record>,
-    /// The key in `records` of each idempotent id.
-    numbers: CowMap<Bytes, u64>,
-    next: u64,
+    /// The keys in `records`, by the hash of their idempotent ID. IDs are usually random, so each comparison in an
+    /// ordered map would miss the CPU cache.
+    numbers: HashIndex,
+    /// The key of the last record that was added. Keys start at 1.
+    last_number: u64,
 }
 
 /// The record of one idempotent add: the producer's ID for it, and the ID of the resulting entry.
@@ -101,7 +103,7 @@ impl Idempotence {
     /// expired.
     pub(crate) fn find(&self, add: &Idempotent, now_ms: u64) -> Option<EntryId> {
         let producer = self.producers.get(&add.producer[..])?;
-        let record = producer.records.get(producer.numbers.get(&add.iid[..])?)?;
+        let record = producer.records.get(&producer.number_of(&add.iid)?)?;
         (!self.is_old(record.at_ms, now_ms)).then_some(record.id)
     }
 
@@ -151,7 +153,7 @@ impl Idempotence {
         let Some(producer) = self.producers.get_mut(name).map(Arc::make_mut) else { return };
         let oldest_before = producer.oldest_ms();
         let Some(record) = producer.records.remove(&number) else { return };
-        producer.numbers.remove(&record.iid[..]);
+        producer.numbers.remove(HashIndex::hash(&record.iid), number);
         let oldest_now = producer.oldest_ms();
         self.records -= 1;
         self.bytes -= cost(&record.iid);
@@ -213,7 +215,7 @@ impl Idempotence {
 
     /// Removes one record, if it exists.
     pub(crate) fn remove(&mut self, producer: &[u8], iid: &[u8]) {
-        if let Some(number) = self.producers.get(producer).and_then(|known| known.numbers.get(iid)).copied() {
+        if let Some(number) = self.producers.get(producer).and_then(|known| known.number_of(iid)) {
             self.forget(producer, number);
         }
     }
@@ -227,7 +229,7 @@ impl Idempotence {
         }
         let Some(producer) = self.producers.get_mut(name).map(Arc::make_mut) else { return false };
         let last = producer.records.last();
-        if producer.numbers.contains_key(&record.iid[..])
+        if producer.number_of(&record.iid).is_some()
             || last.is_some_and(|(_, last)| last.at_ms > record.at_ms)
         {
             return false;
@@ -235,9 +237,9 @@ impl Idempotence {
         let oldest_before = producer.oldest_ms();
         self.records += 1;
         self.bytes += cost(&record.iid);
-        producer.numbers.insert(record.iid.clone(), producer.next);
-        producer.records.insert(producer.next, record);
-        producer.next += 1;
+        producer.last_number += 1;
+        producer.numbers.insert(HashIndex::hash(&record.iid), producer.last_number);
+        producer.records.insert(producer.last_number, record);
         let oldest_now = producer.oldest_ms();
         self.move_age(name, oldest_before, oldest_now);
         true
@@ -270,12 +272,17 @@ impl Stream {
 }
 
 impl Producer {
+    fn number_of(&self, iid: &[u8]) -> Option<u64> {
+        let has_iid = |number| self.records.get(&number).is_some_and(|record| record.iid == iid);
+        self.numbers.find(HashIndex::hash(iid), has_iid)
+    }
+
     fn oldest_ms(&self) -> Option<u64> {
         self.records.first().map(|(_, record)| record.at_ms)
     }
 
     /// Returns the producer's maps, so that they can be freed incrementally.
-    pub(crate) fn into_maps(self) -> (CowMap<u64, Record>, CowMap<Bytes, u64>) {
+    pub(crate) fn into_maps(self) -> (CowMap<u64, Record>, HashIndex) {
         (self.records, self.numbers)
     }
 }
@@ -286,4 +293,51 @@ fn cost(iid: &[u8]) -> u64 {
 
 fn cost_of_producer(name: &[u8]) -> u64 {
     PRODUCER + 2 * name.len() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::{collections::BTreeMap, string::ToString};
+
+    fn colliding_ids() -> [Bytes; 2] {
+        let mut seen = BTreeMap::new();
+        let mut ids = (0..u32::MAX).map(|n| Bytes::from(n.to_string()));
+        ids.find_map(|iid| Some([seen.insert(HashIndex::hash(&iid), iid.clone())?, iid])).unwrap()
+    }
+
+    #[test]
+    fn ids_with_the_same_hash_are_different_adds() {
+        let adds = colliding_ids().map(|iid| Idempotent { producer: "p".into(), iid });
+        let (first, second) = (EntryId::new(1, 0), EntryId::new(2, 0));
+        let found = |known: &Idempotence| adds.each_ref().map(|add| known.find(add, 0));
+        let mut known = Idempotence::default();
+        known.remember(&adds[0], first, 0, None);
+        assert_eq!(found(&known), [Some(first), None]);
+        known.remember(&adds[1], second, 0, None);
+        assert_eq!(found(&known), [Some(first), Some(second)]);
+
+        let mut clone = known.clone();
+        known.remove(b"p", &adds[0].iid);
+        clone.remove(b"p", &adds[1].iid);
+        assert_eq!([found(&known), found(&clone)], [[None, Some(second)], [Some(first), None]]);
+    }
+
+    #[test]
+    fn an_evicted_record_leaves_the_index() {
+        let mut known = Idempotence::new(100, 2);
+        for iid in ["a", "b", "c"] {
+            known.remember(
+                &Idempotent { producer: "p".into(), iid: iid.into() },
+                EntryId::new(1, 0),
+                0,
+                None,
+            );
+        }
+        let index = &known.producers.get(&b"p"[..]).unwrap().numbers;
+        assert_eq!(
+            [b"a", b"b", b"c"].map(|iid| index.find(HashIndex::hash(iid), |_| true)),
+            [None, Some(2), Some(3)]
+        );
+    }
 }

@@ -239,7 +239,7 @@ fn producer(name: Bytes, old: Option<&Producer>, new: Option<&Producer>) -> Vec<
     let none = Producer::default();
     let (old, new) = (&old.unwrap_or(&none).records, &new.unwrap_or(&none).records);
     let changed: Vec<_> = new.diff(Some(old)).filter(|(old, new)| old != new).collect();
-    // Records can only be appended. A producer that expired and came back numbers them from 0 again.
+    // Records can only be appended. A producer that expired and came back numbers them from 1 again.
     let last = old.last().map(|(number, _)| *number);
     let (forget, remember): (Vec<&Record>, Vec<&Record>) =
         if changed.iter().all(|(_, new)| new.is_none_or(|(number, _)| Some(*number) > last)) {

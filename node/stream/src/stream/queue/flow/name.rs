@@ -1,6 +1,6 @@
 //! The name of an ordering key.
 
-use siphasher::sip::SipHasher13;
+use crate::containers::HashIndex;
 use triomphe::Arc;
 
 /// A name of up to this many bytes needs no allocation.
@@ -50,7 +50,7 @@ impl Name {
     }
 }
 
-/// The hash by which a name is found. It is not stored, and affects no outcome.
+/// The hash by which a name is found.
 pub(super) fn hash(name: Option<&[u8]>) -> u32 {
-    name.map_or(0, |name| SipHasher13::new().hash(name) as u32)
+    name.map_or(0, HashIndex::hash)
 }
