@@ -15,6 +15,9 @@ use crate::report::figures::Figures;
 /// The producers run in slices, because the duration of the replay is not known in advance.
 const SLICE: Duration = Duration::from_secs(1);
 const IDLE_SLICES: usize = 5;
+/// A virtual machine can pause a few seconds after it has freed gigabytes of page cache. That would raise the idle p99,
+/// and so hide the cost of the replay.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
 
 /// Returns entries per second. `replay` consumes `length` entries of each stream.
 pub(super) async fn measure(
@@ -27,6 +30,7 @@ pub(super) async fn measure(
     figures: &mut Figures,
 ) -> Result<f64> {
     drop_page_cache(dir)?;
+    tokio::time::sleep(SETTLING_TIME).await;
     let idle = produce(target.clone(), options.rate, |slices| slices < IDLE_SLICES).await??;
     // The servers may have read their files again in the meantime.
     drop_page_cache(dir)?;
