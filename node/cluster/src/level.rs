@@ -28,7 +28,7 @@ impl Level {
     /// The formats of release 0.1.0.
     pub const FIRST: Level = Level(1);
     /// The highest level that this binary supports. New clusters start here.
-    pub const NEWEST: Level = Level(8);
+    pub const NEWEST: Level = Level(9);
 
     /// Whether a cluster at this level may use `feature`.
     pub fn has(self, feature: Feature) -> bool {
@@ -68,6 +68,7 @@ impl Level {
             Format::Delivery => Feature::Delivery,
             Format::Corrections => Feature::Corrections,
             Format::Level8 => Feature::Level8,
+            Format::Level9 => Feature::Level9,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })
@@ -123,6 +124,8 @@ pub enum Feature {
     Standby,
     /// The rules of level 8, which [`weir_stream::Rule`] lists, and the commands of that level.
     Level8,
+    /// The rules and commands of level 9.
+    Level9,
 }
 
 impl Feature {
@@ -139,6 +142,7 @@ impl Feature {
             Feature::Delivery => Level(6),
             Feature::Corrections | Feature::Standby => Level(7),
             Feature::Level8 => Level(8),
+            Feature::Level9 => Level(9),
         }
     }
 
@@ -157,7 +161,7 @@ impl Feature {
             Feature::Databases => "a database other than 0",
             Feature::ColdStreams => "RETAIN-BYTES or MEMORY USAGE with DISK",
             Feature::Delivery => "a group policy, a timer or RETAIN-UNACKED",
-            Feature::Corrections | Feature::Level8 => "this command or option",
+            Feature::Corrections | Feature::Level8 | Feature::Level9 => "this command or option",
             Feature::Standby => "standby replication",
             Feature::OneServer => "a command for all nodes",
         }

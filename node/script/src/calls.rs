@@ -18,7 +18,7 @@ use weir_command::request::import::Fieldsets;
 use weir_command::request::pubsub::{Message, PubSubCall};
 use weir_command::table::{self, DENYOOM, NOSCRIPT, Row, WRITE};
 use weir_command::{Control, Refused, Request, Standalone, error, parse_as};
-use weir_stream::{Database, Reply, Trial, key_slot};
+use weir_stream::{Command, Database, Reply, Shortage, Trial, key_slot};
 
 /// Executes the commands of a running script, and holds their effects until the script commits or is rolled back.
 pub(crate) struct Calls {
@@ -128,6 +128,23 @@ impl Calls {
         error(text)
     }
 
+    /// Whether the script may add data although memory is short: it has the flag `allow-oom`, or may be a commit.
+    fn is_exempt_from_oom(&mut self) -> bool {
+        self.job.source.has_flag(ALLOW_OOM) || self.trial.use_reserve(|| self.job.source.may_guard())
+    }
+
+    fn write(&mut self, command: Command) -> Reply {
+        match self.trial.exceeded_share(&command) {
+            // The script keeps the replays that did fit.
+            Some(Shortage::Replays) => Shortage::Replays.into(),
+            Some(shortage) if !self.is_exempt_from_oom() => self.refuse(shortage.text()),
+            _ if self.trial.is_overdrawn_by(&command) && !self.job.source.has_flag(ALLOW_OOM) => {
+                self.refuse(OUT_OF_MEMORY)
+            }
+            _ => self.trial.write(command),
+        }
+    }
+
     /// Makes all checks in the same order as Redis, and then runs the command.
     fn dispatch(&mut self, args: &[Bytes]) -> Called {
         let row = match row_of(args) {
@@ -148,7 +165,7 @@ impl Calls {
             return error("ERR Write commands are not allowed from read-only scripts.").into();
         }
         let out_of_memory = self.job.out_of_memory || self.trial.is_out_of_memory();
-        if row.is(DENYOOM) && out_of_memory && !self.job.source.has_flag(ALLOW_OOM) {
+        if row.is(DENYOOM) && out_of_memory && !self.is_exempt_from_oom() {
             return self.refuse(OUT_OF_MEMORY).into();
         }
         if let Err(called) = self.reaches(row, args) {
@@ -234,13 +251,17 @@ impl Calls {
         };
         match request {
             // Commands never block inside a script, so their BLOCK argument is ignored.
-            Request::Write(command, _) if self.disk_full && command_grows(&command) => self.refuse(DISK_FULL),
+            Request::Write(command, _)
+                if self.disk_full
+                    && command_grows(&command)
+                    && !command.finishes_work()
+                    && !self.trial.use_reserve(|| self.job.source.may_guard()) =>
+            {
+                self.refuse(DISK_FULL)
+            }
             Request::Write(command, _) => {
                 let command = self.trial.stream_settings().attach(command).in_database(self.database);
-                match self.trial.is_overdrawn_by(&command) && !self.job.source.has_flag(ALLOW_OOM) {
-                    true => self.refuse(OUT_OF_MEMORY),
-                    false => self.trial.write(command),
-                }
+                self.write(command)
             }
             Request::Read(query, _) => {
                 self.reads += 1;

@@ -19,9 +19,10 @@ use std::sync::{Arc, Weak};
 use weir_cluster::functions::Functions;
 use weir_cluster::scripts::Library;
 use weir_command::error;
+use weir_command::errors::DISK_FULL;
 use weir_command::request::pubsub::Message;
 use weir_env::in_place;
-use weir_stream::{Cause, Op, Query, Reply, Trial};
+use weir_stream::{Cause, Op, Query, Refusal, Reply, Trial};
 
 /// The maximum number of idle VMs that are kept for reuse.
 const IDLE_MAX: usize = 4;
@@ -126,6 +127,11 @@ impl Host {
             Err(_) => {}
         }
         match trial.end_guarded(before, is_transaction) {
+            Some(Refusal::Known(Cause::OutOfMemory))
+                if ran.0.is_ok() && disk_full && !trial.is_out_of_memory() =>
+            {
+                (Ok(error(DISK_FULL)), Vec::new())
+            }
             Some(refusal) if ran.0.is_ok() => (Ok(Reply::Error(refusal)), Vec::new()),
             _ => ran,
         }
@@ -143,7 +149,15 @@ impl Host {
         let (before, mut messages) = (trial.mark(), Vec::new());
         let needs_memory =
             |step: &Step| matches!(step, Step::Op(Op::Command(command)) if command.cost().needs_memory);
-        if trial.is_out_of_memory() && exec.steps.iter().any(needs_memory) {
+        let may_guard = |step: &Step| match step {
+            Step::Op(op) => op.is_guard(),
+            Step::Script(job) => job.source.may_guard(),
+            Step::Check(_) => false,
+        };
+        if trial.is_out_of_memory()
+            && !trial.use_reserve(|| exec.steps.iter().any(may_guard))
+            && exec.steps.iter().any(needs_memory)
+        {
             return (Ok(Cause::OutOfMemory.into()), messages);
         }
         let keys = exec.watched.iter().map(|(key, _)| key.clone()).collect();
@@ -158,6 +172,12 @@ impl Host {
                 Step::Check(_) => return (Ok(Reply::NilArray), messages),
                 Step::Op(Op::Command(command)) if trial.is_overdrawn_by(command) => {
                     Err((End::Memory, Cause::OutOfMemory.into()))
+                }
+                Step::Op(Op::Command(command))
+                    if let Some(shortage) = trial.exceeded_share(command)
+                        && !exec.steps.iter().any(may_guard) =>
+                {
+                    Err((End::Memory, shortage.into()))
                 }
                 Step::Op(op) => within_limit(trial.op(op), usage),
                 Step::Script(job) => {
@@ -200,7 +220,7 @@ impl Host {
         progress: &Arc<Progress>,
         usage: &mut Usage,
     ) -> Ran {
-        if trial.is_out_of_memory() && job.source.needs_memory() {
+        if trial.is_out_of_memory() && job.source.needs_memory() && !trial.use_reserve(|| false) {
             return (Ok(Cause::OutOfMemory.into()), Vec::new());
         }
         let ran = self.lend_vm(|vm| vm.run_metered(job, trial, disk_full, progress, usage));

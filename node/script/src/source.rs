@@ -54,7 +54,14 @@ impl Source {
 
     /// Whether it is refused as a whole while `maxmemory` is exceeded.
     pub fn needs_memory(&self) -> bool {
-        self.declares_writes() && !self.has_flag(ALLOW_OOM)
+        self.declares_writes() && !self.has_flag(ALLOW_OOM) && !self.may_guard()
+    }
+
+    /// Whether its text names XSETTLE and GUARD. On a full node, only running it then shows whether it commits a job.
+    #[doc(hidden)]
+    pub fn may_guard(&self) -> bool {
+        let names = |word: &[u8]| self.text.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
+        names(b"xsettle") && names(b"guard")
     }
 
     /// The name that error messages use: the function's name, or the script's SHA-1.

@@ -34,6 +34,9 @@ pub struct ShardMetrics {
     pub dead_letters: Counter,
     /// Failed attempts to move entries to a dead-letter stream.
     pub dead_letter_failures: Counter,
+    /// Guarded transactions and scripts that were refused for lack of memory or disk space.
+    #[doc(hidden)]
+    pub commits_refused: Counter,
     /// Lookups for a client of this replica that found the key.
     pub hits: Counter,
     /// Lookups for a client of this replica that did not find the key.
@@ -124,6 +127,7 @@ impl Default for ShardMetrics {
             timers_fired: Counter::default(),
             dead_letters: Counter::default(),
             dead_letter_failures: Counter::default(),
+            commits_refused: Counter::default(),
             hits: Counter::default(),
             misses: Counter::default(),
             script_writes: Counter::default(),

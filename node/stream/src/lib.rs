@@ -80,6 +80,8 @@ pub use inspect::{
     StreamSummary, Touched,
 };
 pub use keyspace::Garbage;
+#[doc(hidden)]
+pub use leader::{Budget, QuotaReview, Shortage};
 pub use leader::{DeliveryLimits, Forecast, MemoryLimit, Prediction, Ready, Trial, Tried};
 pub use machine::{Effect, Effects, Event, EventClass, Lookups, Machine, Outcome};
 pub use rdb::{Dump, DumpError, dump_functions, load_functions};
@@ -89,5 +91,7 @@ pub use reply::{
     ReplySize,
 };
 pub use snapshot::{Resolve, Restore, RestoreError, Snapshot};
+#[doc(hidden)]
+pub use stream::Bookkeeping;
 pub use values::Stats;
 pub use weir_types::{Database, EntryId, IdParseError, SLOT_COUNT, Slot, SlotRange, key_slot, parse_u64};

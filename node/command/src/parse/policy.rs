@@ -3,8 +3,8 @@
 use super::*;
 use core::time::Duration;
 use weir_stream::delivery::{
-    BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, FILTER_PATTERNS_MAX, Filter, LIMIT_MAX, LimitsChange,
-    PolicyChange, Rate, SelectionChange,
+    BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, FILTER_PATTERNS_MAX, Filter, LIMIT_MAX, PolicyOption,
+    Rate,
 };
 use weir_stream::{Command, Query};
 use weir_types::units::{UnitError, parse_duration_in, parse_size};
@@ -38,8 +38,7 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
     if args.len() == 4 {
         return show(args, false);
     }
-    let (mut change, mut limits, mut seen) = (PolicyChange::default(), LimitsChange::default(), Vec::new());
-    let (mut selection, mut jitter_percent) = (SelectionChange::default(), None);
+    let (mut parsed, mut seen) = (Vec::new(), Vec::new());
     for at in options(args) {
         let name = OPTIONS.into_iter().find(|name| is(&args[at], name)).ok_or_else(|| {
             let shown = text(&args[at][..args[at].len().min(64)]).escape_debug().to_string();
@@ -56,47 +55,41 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
         }
         seen.push(name);
         let value = || args.get(at + 1).ok_or_else(|| format!("ERR {name} needs a value"));
-        match name {
-            "RESET" => change.reset = true,
-            "ACKWAIT" => change.ack_wait_ms = Some(duration(name, value()?)?),
-            "BACKOFF" => change.backoff_ms = Some(backoff(value()?)?),
-            "MAXDELIVER" => change.max_deliver = Some(count(name, value()?)?),
-            "DEADLETTER" => change.dead_letter = Some(value()?.clone()),
-            "MAXPENDING" => change.max_pending = Some(count(name, value()?)?),
-            "KEYFIELD" => limits.key_field = Some(field(name, value()?)?),
-            "PRIORITYFIELD" => selection.priority_field = Some(field(name, value()?)?),
+        parsed.push(match name {
+            "RESET" => PolicyOption::Reset,
+            "ACKWAIT" => PolicyOption::AckWait(duration(name, value()?)?),
+            "BACKOFF" => PolicyOption::Backoff(backoff(value()?)?),
+            "MAXDELIVER" => PolicyOption::MaxDeliver(count(name, value()?)?),
+            "DEADLETTER" => PolicyOption::DeadLetter(value()?.clone()),
+            "MAXPENDING" => PolicyOption::MaxPending(count(name, value()?)?),
+            "KEYFIELD" => PolicyOption::KeyField(field(name, value()?)?),
+            "PRIORITYFIELD" => PolicyOption::PriorityField(field(name, value()?)?),
             "PRIORITYRATIO" => {
                 let ratio = unsigned(value()?).filter(|ratio| *ratio <= LIMIT_MAX);
-                selection.priority_ratio = Some(ratio.ok_or(OptionError::BadRatio)?);
+                PolicyOption::PriorityRatio(ratio.ok_or(OptionError::BadRatio)?)
             }
-            "FILTER" => selection.filter = Some(filter(&args[at + 1..])?),
+            "FILTER" => PolicyOption::Filter(filter(&args[at + 1..])?),
             "JITTER" => {
                 let given = &value()?[..];
                 let percent =
                     unsigned(given.strip_suffix(b"%").unwrap_or(given)).filter(|percent| *percent <= 100);
-                jitter_percent = Some(percent.ok_or(OptionError::BadJitter)? as u8);
+                PolicyOption::JitterPercent(percent.ok_or(OptionError::BadJitter)? as u8)
             }
             "PERKEY" => {
                 let count = unsigned(value()?).filter(|count| (1..=LIMIT_MAX).contains(count));
-                limits.per_key =
-                    Some(count.ok_or_else(|| format!("ERR PERKEY must be between 1 and {LIMIT_MAX}"))?);
+                PolicyOption::PerKey(
+                    count.ok_or_else(|| format!("ERR PERKEY must be between 1 and {LIMIT_MAX}"))?,
+                )
             }
-            "ONDEAD" if is(value()?, "PAUSE") => limits.pause_on_dead = Some(true),
-            "ONDEAD" if is(value()?, "RELEASE") => limits.pause_on_dead = Some(false),
+            "ONDEAD" if is(value()?, "PAUSE") => PolicyOption::PauseOnDead(true),
+            "ONDEAD" if is(value()?, "RELEASE") => PolicyOption::PauseOnDead(false),
             "ONDEAD" => return Err("ERR ONDEAD takes PAUSE or RELEASE".into()),
-            "RATE" => limits.rate = Some(rate(name, &args[at + 1..])?),
-            "KEYRATE" => limits.key_rate = Some(rate(name, &args[at + 1..])?),
-            _ => change.consumer_ttl_ms = Some(duration(name, value()?)?),
-        }
+            "RATE" => PolicyOption::Rate(rate(name, &args[at + 1..])?),
+            "KEYRATE" => PolicyOption::KeyRate(rate(name, &args[at + 1..])?),
+            _ => PolicyOption::ConsumerTtl(duration(name, value()?)?),
+        });
     }
-    let (key, group) = (args[2].clone(), args[3].clone());
-    let command = match limits == LimitsChange::default() {
-        _ if selection != SelectionChange::default() || jitter_percent.is_some() => {
-            DeliveryCommand::SetSelection { key, group, change, limits, selection, jitter_percent }
-        }
-        true => DeliveryCommand::SetPolicy { key, group, change },
-        false => DeliveryCommand::SetLimits { key, group, change, limits },
-    };
+    let command = DeliveryCommand::set_options(args[2].clone(), args[3].clone(), parsed);
     Ok(Request::write(Command::Delivery(Box::new(command))))
 }
 

@@ -245,7 +245,7 @@ const XGROUP: &[Row] = &[
          [RATE count milliseconds] [KEYRATE count milliseconds] [PRIORITYFIELD field] [PRIORITYRATIO count] \
          [FILTER field count pattern [pattern ...]] [JITTER percent]",
     ),
-row("xgroup|replay", -7, WRITE | DENYOOM, SECOND, Insert, jobs::replay).doc(STREAM, REDIS_VERSION, "O(1)",
+row("xgroup|replay", -7, WRITE, SECOND, Insert, jobs::replay).doc(STREAM, REDIS_VERSION, "O(1)",
 "Delivers a finished entry to one group again, whether or not the stream still has it.",
 "key group id field value [field value ...]"),
     row("xgroup|pause", -4, WRITE, SECOND, Update, flow::pause).doc(

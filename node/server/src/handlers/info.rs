@@ -180,6 +180,7 @@ fn memory(node: &Node, out: &mut Fields) {
     out.put("used_memory_dataset", data);
     out.put("used_memory_dataset_perc", format_args!("{:.2}%", 100.0 * data as f64 / resident.max(1) as f64));
     sized(out, "used_memory_pinned", node.shards.pinned_bytes());
+    sized(out, "used_memory_charged", node.shards.charged_bytes());
     sized(out, "used_memory_standby", standby);
     sized(out, "used_memory_stream_cache", cached);
     sized(out, "stream_cache_limit", node.shards.cache().budget_bytes());

@@ -55,13 +55,15 @@ pub(crate) async fn run_timeouts(
                 core.wake_locked(&mut state, &due);
             }
             let next_retry_ms = state.waiters.next_retry_ms().map(|at_ms| at_ms.saturating_sub(now_ms));
-            if state.seen.is_due(now) && core.may_propose() {
+            if (state.seen.is_due(now) || state.machine.uses_quotas(core.budget().as_ref()))
+                && core.may_propose()
+            {
                 core.signals.woken.notify_one();
             }
             let is_tracked = core.node.services().is_some_and(|services| services.changes.is_active());
             // This node keeps replying with OOM errors until it has applied a deletion itself, so it must not
             // lag while it is full.
-            let is_full = core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
+            let is_full = core.is_out_of_memory(&state.machine);
             if is_tracked || is_full || state.waiters.len() > 0 && !core.may_propose() {
                 group.expect_readers();
             }

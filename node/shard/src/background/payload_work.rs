@@ -3,7 +3,7 @@
 //! They are separate from the sweeper, and from each other, so that a slow read delays no other work.
 
 use crate::batch::growth::unapplied_bytes_max;
-use crate::memory::indexes::GROUPS_MAX;
+use crate::memory::budget::GROUPS_MAX;
 use crate::payloads;
 use crate::request::{Answer, Submission, submit};
 use crate::state::{Core, alarm::Alarm};
@@ -230,10 +230,12 @@ impl PayloadWork {
         // A large round of admission must not hold the lock.
         let shard = core.lock().machine.clone();
         // The leader's own proposals bypass the memory and disk checks for client writes, so check both here.
-        let (limit, lacks_space) = (core.index_limit(), core.node.space_low());
+        let (budget, lacks_space) = (core.budget(), core.node.space_low());
         match self {
             Self::DeadLetters if lacks_space => Err(WorkError::DiskFull),
-            Self::DeadLetters if limit.is_some_and(|limit| !limit.allows_dead_letters(&shard)) => {
+            Self::DeadLetters
+                if budget.is_some_and(|budget| !budget.allows_dead_letters(&shard, *database, key)) =>
+            {
                 Err(WorkError::OutOfMemory)
             }
             Self::DeadLetters => {
@@ -241,17 +243,14 @@ impl PayloadWork {
                 let Some((mut due, reply)) = letters.map_err(WorkError::PlanDeadLetters)? else {
                     return Ok(None);
                 };
-                if let Some(limit) = limit {
-                    due.limit_index_growth(
-                        &shard,
-                        unapplied_bytes_max(limit.memory.room(&shard).unwrap_or(0)),
-                    );
+                if let Some(budget) = budget {
+                    due.limit_index_growth(&shard, unapplied_bytes_max(budget.room(&shard).unwrap_or(0)));
                 }
                 Ok(Some((Box::new(|entries| vec![due.into_command(entries)]), reply)))
             }
             Self::Admission => {
-                let allowance = match limit {
-                    Some(limit) => limit.allowance(&shard, (*database, &key[..], &group[..]))?,
+                let allowance = match budget {
+                    Some(budget) => budget.allowance(&shard, (*database, &key[..], &group[..]))?,
                     None => IndexAllowance::UNLIMITED,
                 };
                 let admission = shard.in_database(*database).due_admission_within(

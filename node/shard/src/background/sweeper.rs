@@ -63,10 +63,10 @@ fn due_commands(core: &Core) -> Option<Vec<Command>> {
     };
     let (blocked, machine) = (Vec::from_iter(due.iter().map(readers)), machine.clone());
     drop(state);
-    let is_full = core.node.space_low() || core.payloads.cache.exceeds_maxmemory(core.payloads.can_evict());
+    let is_full = core.node.space_low() || core.is_out_of_memory(&machine);
     let is_full = is_full && machine.rules().has(Rule::FullNodeHoldsSeries);
     // A timer that fires adds an entry to every index of its stream, unless the node is full.
-    let room = core.payloads.memory_limit().and_then(|limit| limit.room(&machine)).filter(|_| !is_full);
+    let room = core.budget().and_then(|budget| budget.room(&machine)).filter(|_| !is_full);
     let index_bytes = room.map_or(u64::MAX, |room| unapplied_bytes_max(room) / due.len().max(1) as u64);
     // Timers that are due together mostly have the same rule.
     let mut last: Option<(Cron, Option<u64>)> = None;

@@ -7,8 +7,8 @@
 //! *marked* until the entry is applied, and a later command that conflicts with the mark ends the batch. See
 //! ADR 0034.
 
+use crate::batch::budget_check::BudgetCheck;
 use crate::batch::growth::GrowthInFlight;
-use crate::batch::index_growth::IndexGrowthInFlight;
 use crate::blocking::{AwaitedKey, Waiters, awaited};
 use crate::planted;
 use crate::request::{Pipelined, ScriptRequest, Submission};
@@ -52,7 +52,7 @@ pub(crate) struct Arranger {
     /// How many batches in a row were ended by a mark since a client was last woken.
     futile_ends: u32,
     growth: GrowthInFlight,
-    index_growth: IndexGrowthInFlight,
+    budget_check: BudgetCheck,
 }
 
 /// The entry that is being filled.
@@ -76,7 +76,7 @@ impl Arranger {
         entry: Entry<'_>,
     ) -> Vec<Submission> {
         let last = self.growth.admit(core, gathered, entry.nonce);
-        let later = self.index_growth.admit(core, gathered, entry.nonce);
+        let later = self.budget_check.admit(core, gathered, entry.nonce);
         let arranged = self.order(core, gathered, entry);
         gathered.extend(later.into_iter().chain(last));
         arranged

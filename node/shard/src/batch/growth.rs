@@ -8,7 +8,7 @@ use crate::request::{Answer, Submission};
 use crate::state::Core;
 use weir_env::in_place;
 use weir_raft::Nonce;
-use weir_stream::{Cause, Command, Forecast};
+use weir_stream::{Command, Forecast, Shortage};
 
 /// This much estimated growth may always be in flight, however little memory is left.
 const UNAPPLIED_BYTES_MIN: u64 = 1 << 20;
@@ -46,19 +46,20 @@ impl GrowthInFlight {
             // Proposals that have timed out cannot be waited for.
             if proposals.len() > 0 { proposals.bytes() as u64 } else { 0 }
         };
-        let Some(limit) = core.payloads.memory_limit() else { return Vec::new() };
+        let Some(limit) = core.budget().map(|budget| budget.limit(&state.machine)) else { return Vec::new() };
         let room = limit.room(&state.machine);
         let mut unapplied = self.0.iter().map(|(_, one)| one.bytes).fold(0, u64::saturating_add);
         let mut waiting = std::mem::take(batch).into_iter();
         while let Some(one) = waiting.next() {
             if is_checked(&one) {
-                let Some(room) = room else {
+                // A commit may use the reserve, which `budget_check` accounts for.
+                let Some(room) = room.or_else(|| one.command.is_guarded().then_some(0)) else {
                     // No memory is left, but the earlier writes may free some, so wait for them before
                     // rejecting this one.
                     if bytes_ahead > 0 {
                         return std::iter::once(one).chain(waiting).collect();
                     }
-                    refuse(one);
+                    refuse(core, one, Shortage::Memory);
                     continue;
                 };
                 let largest = self.0.last().map_or(0, |(_, last)| last.value_bytes_max);
@@ -73,7 +74,7 @@ impl GrowthInFlight {
                     let overdraws = in_place(|| limit.is_overdrawn_by(&one.command, &clone));
                     state = core.lock();
                     if overdraws {
-                        refuse(one);
+                        refuse(core, one, Shortage::Memory);
                         continue;
                     }
                 }
@@ -93,8 +94,9 @@ fn is_checked(one: &Submission) -> bool {
     one.command.cost().amplifies() && !one.command.is_script() && !matches!(one.command, Command::Transfer(_))
 }
 
-pub(super) fn refuse(one: Submission) {
+pub(super) fn refuse(core: &Core, one: Submission, shortage: Shortage) {
+    core.metrics.commits_refused.add(one.command.is_guarded().into());
     if let Some(sender) = one.sender {
-        sender.send(Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 });
+        sender.send(Answer::Reply { reply: shortage.into(), index: 0 });
     }
 }

@@ -370,8 +370,9 @@ impl ShardHandle {
     /// Whether `command` would exceed this node's `maxmemory` by more than is tolerated, based on the applied
     /// state. The check can be slow.
     pub fn is_overdrawn_by(&self, command: &Command) -> bool {
-        let limit = self.0.core.payloads.memory_limit();
-        limit.is_some_and(|limit| limit.is_overdrawn_by(command, &self.machine(Machine::clone)))
+        let Some(budget) = self.0.core.budget() else { return false };
+        let machine = self.machine(Machine::clone);
+        budget.limit(&machine).is_overdrawn_by(command, &machine)
     }
 
     /// Returns the number of blocked clients.

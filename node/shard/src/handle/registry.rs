@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_cluster::ShardId;
 use weir_config::settings::Settings;
-use weir_stream::Machine;
+use weir_stream::{Budget, Machine};
 
 /// The replicas on this node. Clones share the same set. Reads are cheap, because the map is copied on write.
 #[derive(Clone, Default)]
@@ -48,13 +48,26 @@ impl Shards {
 
     /// The part of [`Shards::data_bytes`] that cannot be evicted.
     pub fn pinned_bytes(&self) -> u64 {
-        let pinned = |shard: &ShardHandle| {
-            let stats = shard.machine(Machine::stats);
+        self.pinned_and_bookkeeping().0
+    }
+
+    /// The part of [`Shards::pinned_bytes`] that counts toward `maxmemory`. The reserve covers the rest.
+    #[doc(hidden)]
+    pub fn charged_bytes(&self) -> u64 {
+        let (pinned, bookkeeping) = self.pinned_and_bookkeeping();
+        let uncharged = |maxmemory| Budget::uncharged_bytes(maxmemory, self.1.reserve_bytes(), bookkeeping);
+        pinned.saturating_sub(self.1.maxmemory().map_or(0, uncharged))
+    }
+
+    fn pinned_and_bookkeeping(&self) -> (u64, u64) {
+        let (shards, mut pinned, mut bookkeeping) = (self.0.read().clone(), 0, 0);
+        for shard in shards.values() {
+            let (stats, own) = shard.machine(|machine| (machine.stats(), machine.bookkeeping()));
             let evictable = stats.sealed_bytes > 0 && shard.0.core.payloads.can_evict();
-            stats.memory_bytes - if evictable { stats.sealed_bytes } else { 0 }
-        };
-        let shards = self.0.read().clone();
-        shards.values().map(pinned).sum()
+            pinned += stats.memory_bytes - if evictable { stats.sealed_bytes } else { 0 };
+            bookkeeping += own.bytes;
+        }
+        (pinned, bookkeeping)
     }
 
     /// The uncompressed size of the stream entries that are on disk.
@@ -62,10 +75,10 @@ impl Shards {
         self.all().iter().map(|s| s.machine(|m| m.stats().cold_bytes)).sum()
     }
 
-    /// Whether the data that cannot be evicted exceeds `maxmemory`.
+    /// Whether the data that counts toward `maxmemory` exceeds it.
     pub fn out_of_memory(&self, settings: &Settings) -> bool {
         let max = settings.maxmemory.get() as u64;
-        max > 0 && self.pinned_bytes() > max
+        max > 0 && self.charged_bytes() > max
     }
 
     /// Serves [`Rpc::Blocks`](weir_cluster::rpc::Rpc::Blocks) to a verified member.

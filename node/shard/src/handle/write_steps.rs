@@ -55,11 +55,11 @@ impl ShardHandle {
         command.plan_series(&|cron| weir_command::cron::next_ms(cron, self.0.core.clock.now_ms()));
     }
 
-    /// Tells each XSETTLE in `command` whether the node is above `maxmemory`, which apply must not check itself.
+    /// Fits the error texts in `command` into the node's memory, which apply must not check itself.
     pub(super) fn note_memory(&self, command: &mut Command) {
         command.note_memory(&|| {
-            let limit = self.0.core.payloads.memory_limit();
-            limit.map(|limit| self.machine(|machine| limit.room(machine).unwrap_or(0)))
+            let budget = self.0.core.budget()?;
+            self.machine(|machine| budget.error_room(machine))
         });
     }
 

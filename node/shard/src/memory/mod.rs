@@ -4,7 +4,7 @@
 //! `stream_cache` holds the budget for stream entries.
 
 pub mod backlog;
-pub(crate) mod indexes;
+pub(crate) mod budget;
 pub(crate) mod stream_cache;
 
 use bytes::Bytes;

@@ -19,7 +19,7 @@ use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
 
 use crate::memory::REPLY_BYTES_MIN;
 use crate::memory::backlog::Reserve;
-use crate::memory::indexes::NodeIndexes;
+use crate::memory::budget::NodeBookkeeping;
 
 /// The amount of memory to assume if the system does not report it.
 const MACHINE_BYTES_DEFAULT: u64 = 2 << 30;
@@ -54,7 +54,7 @@ pub(crate) struct Shared {
     /// Notified after each attempt to evict blocks, whether it succeeded or not.
     pub(crate) evicted: Notify,
     pub(crate) reply_reserve: Arc<Reserve>,
-    pub(crate) indexes: Arc<NodeIndexes>,
+    pub(crate) bookkeeping: Arc<NodeBookkeeping>,
     pub(crate) reads: Semaphore,
     pub(crate) prefetches: Arc<Semaphore>,
     /// Locked during a scrub, so that only one replica scrubs at a time.
@@ -76,7 +76,7 @@ impl Default for Shared {
             over_budget: Notify::new(),
             evicted: Notify::new(),
             reply_reserve: Arc::default(),
-            indexes: Arc::default(),
+            bookkeeping: Arc::default(),
             reads: Semaphore::new(READ_MIB as usize),
             prefetches: Arc::new(Semaphore::new(PREFETCHES_MAX)),
             scrub_turn: tokio::sync::Mutex::default(),
@@ -203,9 +203,9 @@ impl StreamCache {
         self.0.node.as_ref().map(|(settings, _)| settings.maxmemory.get() as u64).filter(|bytes| *bytes > 0)
     }
 
-    /// Whether the data that cannot be evicted exceeds `maxmemory`, as of each replica's last change.
-    pub(crate) fn exceeds_maxmemory(&self, can_evict: bool) -> bool {
-        self.maxmemory().is_some_and(|maxmemory| self.pinned_bytes(can_evict) > maxmemory)
+    /// How far pinned memory may exceed `maxmemory`.
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        weir_stream::Budget::reserve_for(self.maxmemory().unwrap_or(0))
     }
 
     /// The data of all replicas that cannot be evicted.

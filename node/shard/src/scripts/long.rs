@@ -122,10 +122,7 @@ impl LongScripts {
             // the limit again, one script at a time.
             Some(term) if group.room_taken > UNCHECKED_GROWTH_BYTES_MAX => {
                 let _turn = self.trials.growing.lock().await;
-                let is_full = {
-                    let state = core.lock();
-                    core.payloads.memory_limit().is_some_and(|limit| limit.room(&state.machine).is_none())
-                };
+                let is_full = core.is_out_of_memory(&core.lock().machine);
                 if is_full {
                     group.discard().pop_front()
                 } else {

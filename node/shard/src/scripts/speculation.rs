@@ -116,8 +116,8 @@ impl Trials {
         trial
             .with_calendar(weir_command::cron::next_ms)
             .with_cold_reads(access, payloads.cache.delivery_bytes_max())
-            .with_limits(payloads.cache.delivery_limits(self.part_max), payloads.memory_limit())
-            .with_index_limit(self.core.index_limit())
+            .with_limits(payloads.cache.delivery_limits(self.part_max), None)
+            .with_budget(self.core.budget())
     }
 
     /// Runs slow work on a thread where it delays no task. The receiver returns an error if the work panics.
@@ -220,6 +220,7 @@ impl Trials {
             0 if room_before > 0 => u64::MAX,
             room => room_before.saturating_sub(room),
         };
+        self.core.metrics.commits_refused.add(trial.take_refused_commits());
         let tried = trial.take();
         self.core.metrics.script_writes.add(tried.executed_writes());
         Group { tried, has_large_output, has_outgrown, room_taken, ..group }
@@ -247,6 +248,9 @@ impl Trials {
                 };
             }
             Pipelined::Read(query) if !trial.machine().is_long(query) => trial.read(query),
+            Pipelined::Write(command) if trial.is_out_of_memory() && command.is_guarded() => {
+                return Err(Unfinished::Unsuitable);
+            }
             Pipelined::Write(command) if trial.is_out_of_memory() && command.cost().needs_memory => {
                 Cause::OutOfMemory.into()
             }
@@ -267,6 +271,7 @@ impl Trials {
     fn is_suitable(&self, command: &Command, trial: &Trial) -> bool {
         !(trial.machine().is_long_write(command)
             || self.core.node.space_low() && command_grows(command)
+            || trial.exceeded_share(command).is_some()
             || trial.exceeds_index_limit(command))
     }
 

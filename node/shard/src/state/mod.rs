@@ -17,7 +17,7 @@ pub(crate) mod seen;
 mod status;
 
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
-use crate::memory::indexes::ReplicaIndexes;
+use crate::memory::budget::ReplicaBookkeeping;
 use crate::metrics::ShardMetrics;
 use crate::payloads::Payloads;
 use crate::planted;
@@ -41,8 +41,7 @@ use weir_cluster::clock::StampClock;
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_raft::GroupStatus;
-use weir_stream::delivery::IndexLimit;
-use weir_stream::{Garbage, Machine};
+use weir_stream::{Budget, Garbage, Machine};
 
 /// How long a task waits for the state lock before it lets the runtime move its thread's other tasks to
 /// another thread.
@@ -66,8 +65,8 @@ pub(crate) struct Core {
     pub(crate) applied: Applied,
     /// The stream entries on disk, and this replica's share of the node's memory.
     pub(crate) payloads: Arc<Payloads>,
-    /// This replica's share of the node's indexes.
-    pub(crate) indexes: ReplicaIndexes,
+    /// This replica's part of the node's bookkeeping.
+    pub(crate) bookkeeping: ReplicaBookkeeping,
     /// The replica's Raft role, and whether it is initialized or stopped.
     pub(crate) status: Status,
     /// The cluster clock, which provides the timestamps of batches.
@@ -162,7 +161,7 @@ impl Core {
             holds: Holds::default(),
             gate: Gate::default(),
             applied: Applied::new(),
-            indexes: ReplicaIndexes::new(payloads.cache.0.indexes.clone()),
+            bookkeeping: ReplicaBookkeeping::new(payloads.cache.0.bookkeeping.clone()),
             payloads,
             status: Status::default(),
             clock,
@@ -188,16 +187,21 @@ impl Core {
         self.status.attach(status);
     }
 
-    /// Returns the bound on the node's indexes, or `None` if `maxmemory` is not set.
-    pub(crate) fn index_limit(&self) -> Option<IndexLimit> {
-        self.payloads.memory_limit().map(|memory| self.indexes.limit(memory))
+    /// Returns the node's memory budget, or `None` if `maxmemory` is not set.
+    pub(crate) fn budget(&self) -> Option<Budget> {
+        Some(self.bookkeeping.budget(self.payloads.memory_limit()?, self.payloads.cache.reserve_bytes()))
+    }
+
+    /// Whether writes that add data get OOM if the shard has this state.
+    pub(crate) fn is_out_of_memory(&self, machine: &Machine) -> bool {
+        self.budget().is_some_and(|budget| budget.room(machine).is_none())
     }
 
     /// Updates this replica's share of the node's memory totals, and returns the statistics of `machine`.
     pub(crate) fn observe_memory(&self, machine: &Machine) -> weir_stream::Stats {
         let stats = machine.stats();
         self.payloads.observe(stats);
-        self.indexes.observe(machine.flow_bytes(), stats.groups);
+        self.bookkeeping.observe(machine.bookkeeping(), stats.groups);
         stats
     }
 

@@ -7,6 +7,7 @@
 
 use crate::batch::arrange::{Arranger, Entry};
 use crate::batch::draft::Draft;
+use crate::batch::quotas::QuotaSchedule;
 use crate::planted;
 use crate::request::coalesce::{Stragglers, wait_for_next_commands};
 use crate::request::limits::Limits;
@@ -63,9 +64,10 @@ pub(crate) struct Carried {
     /// The commands that were set aside because a long script is using their keys.
     held: Held,
     arranger: Arranger,
+    quotas: QuotaSchedule,
     stragglers: Stragglers,
-    /// Whether a batch is needed even without new commands, because blocked clients were woken or the seen
-    /// times of empty polls are due to be logged.
+    /// Whether a batch is needed even without new commands, because blocked clients were woken, or quotas or the
+    /// seen times of empty polls may be due to be logged.
     woken: bool,
     /// Whether some commands could not join the previous batch, and must wait until all batches in flight are
     /// applied.
@@ -317,7 +319,7 @@ impl Batcher {
     /// stay in `gathered`.
     async fn propose(&mut self) {
         let (core, term) = (&self.core, self.core.status.term());
-        let Carried { gathered, held, arranger, must_drain, horizon, .. } = &mut self.carried;
+        let Carried { gathered, held, arranger, quotas, must_drain, horizon, .. } = &mut self.carried;
         *must_drain = false;
         if !core.may_propose() {
             let woken = core.lock().waiters.take_ready();
@@ -332,6 +334,11 @@ impl Batcher {
         let seen =
             core.lock().seen.propose(nonce, |bytes| has_commands || self.group.try_reserve(bytes as u64));
         seen.into_iter().for_each(|command| draft.push_internal(command));
+        for command in quotas.due_commands(core, nonce) {
+            if has_commands || self.group.try_reserve(command.cost().weight as u64) {
+                draft.push_internal(command);
+            }
+        }
         let entry = Entry { nonce, room: bytes_max, is_start: true, held };
         draft.extend(core, arranger.arrange(core, gathered, entry));
         if self.scripts.queue.ready() > 0 && !core.serving() {

@@ -67,7 +67,7 @@ async fn run_command(
 
 /// Whether the indexes lack the memory for all chunks of `command`. Only the first chunk can be refused cleanly.
 fn exceeds_index_limit(command: &Command, core: &Core) -> bool {
-    let Some(limit) = core.index_limit() else { return false };
+    let Some(budget) = core.budget() else { return false };
     let machine = {
         let state = core.lock();
         if state.machine.index_forecast(command, 0).bytes == 0 {
@@ -75,7 +75,7 @@ fn exceeds_index_limit(command: &Command, core: &Core) -> bool {
         }
         state.machine.clone()
     };
-    in_place(|| limit.is_exceeded_by_parts(command, &machine))
+    in_place(|| budget.refuses_index_growth_in_parts(command, &machine))
 }
 
 /// Lets the runtime poll its sockets between two chunks. The next chunk needs no input from the network, so

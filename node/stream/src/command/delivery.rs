@@ -1,8 +1,8 @@
-//! The commands, queries and stored records of format levels 6 to 8. The order of variants and fields is permanent.
+//! The commands, queries and stored records of format levels 6 to 9. The order of variants and fields is permanent.
 
 use super::{
-    Command, Cron, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Placement, Repeat, Rules,
-    SelectionChange,
+    Command, Cron, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Placement, PolicyOption,
+    PolicyUpdate, Quota, Repeat, Rules, SelectionChange,
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -94,7 +94,22 @@ pub enum DeliveryCommand {
     Index { key: Key, group: Bytes, epoch: u64, entries: Vec<(EntryId, Placement)>, catches_up: bool },
     /// XGROUP REPLAY. Replies 1, or 0 if the group has yet to finish the entry. Needs format level 8.
     Replay { key: Key, group: Bytes, id: EntryId, fields: Vec<Bytes> },
+    /// XGROUP POLICY with any options. This and all later variants need at least format level 9.
+    SetOptions { key: Key, group: Bytes, options: Vec<PolicyOption> },
+    /// Proposed by the leader: sets or removes a group's quota, and frees a bounded part of what exceeds it.
+    SetQuota { key: Key, group: Bytes, quota: Option<Quota> },
 }
+
+/// Matches every variant of XGROUP POLICY, and binds the fields `key` and `group` if they are named.
+macro_rules! sets_policy {
+    ($($field:ident),*) => {
+        DeliveryCommand::SetPolicy { $($field,)* .. }
+            | DeliveryCommand::SetLimits { $($field,)* .. }
+            | DeliveryCommand::SetSelection { $($field,)* .. }
+            | DeliveryCommand::SetOptions { $($field,)* .. }
+    };
+}
+pub(crate) use sets_policy;
 
 /// The options of XGROUP POLICY. `None` keeps a value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,6 +169,32 @@ pub enum DeliveryQuery {
 }
 
 impl DeliveryCommand {
+    /// XGROUP POLICY in the oldest format that can express it, so that it works before an upgrade is finalized.
+    #[doc(hidden)]
+    pub fn set_options(key: Key, group: Bytes, options: Vec<PolicyOption>) -> DeliveryCommand {
+        let PolicyUpdate { change, limits, selection, jitter_percent, format } = PolicyUpdate::of(&options);
+        match format.level() {
+            ..=6 => Self::SetPolicy { key, group, change },
+            7 => Self::SetLimits { key, group, change, limits },
+            8 => Self::SetSelection { key, group, change, limits, selection, jitter_percent },
+            9.. => Self::SetOptions { key, group, options },
+        }
+    }
+
+    /// What the command changes in a policy. That is nothing unless it is an XGROUP POLICY.
+    pub(crate) fn policy_update(&self) -> PolicyUpdate {
+        let empty = PolicyUpdate { format: self.format(), ..PolicyUpdate::default() };
+        match self.clone() {
+            Self::SetOptions { options, .. } => PolicyUpdate::of(&options),
+            Self::SetPolicy { change, .. } => PolicyUpdate { change, ..empty },
+            Self::SetLimits { change, limits, .. } => PolicyUpdate { change, limits, ..empty },
+            Self::SetSelection { change, limits, selection, jitter_percent, .. } => {
+                PolicyUpdate { change, limits, selection, jitter_percent, ..empty }
+            }
+            _ => empty,
+        }
+    }
+
     pub(crate) fn format(&self) -> Format {
         match self {
             Self::SetPolicy { .. }
@@ -174,6 +215,10 @@ impl DeliveryCommand {
             | Self::ClockStepped { .. } => Format::Corrections,
             Self::SwitchRules(rules) => rules.format(),
             Self::SetSelection { .. } | Self::Index { .. } | Self::Replay { .. } => Format::Level8,
+            Self::SetOptions { options, .. } => {
+                options.iter().map(PolicyOption::format).fold(Format::Level9, Format::max)
+            }
+            Self::SetQuota { .. } => Format::Level9,
         }
     }
 
@@ -183,6 +228,10 @@ impl DeliveryCommand {
             | Self::SetLimits { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
             | Self::SetSelection { key, change: PolicyChange { dead_letter: Some(target), .. }, .. }
             | Self::DeadLetter { key, target, .. } => Keys::two(key, target),
+            Self::SetOptions { key, options, .. } => match options.iter().rev().find_map(PolicyOption::key) {
+                Some(target) => Keys::two(key, target),
+                None => Keys::many(core::slice::from_ref(key)),
+            },
             Self::SetPolicy { key, .. }
             | Self::Schedule { key, .. }
             | Self::Reschedule { key, .. }
@@ -196,6 +245,7 @@ impl DeliveryCommand {
             | Self::SetSelection { key, .. }
             | Self::Index { key, .. }
             | Self::Replay { key, .. }
+            | Self::SetQuota { key, .. }
             | Self::ScheduleSeries { key, .. }
             | Self::SweepSeries { key, .. }
             | Self::Sweep { key, .. } => Keys::many(core::slice::from_ref(key)),
@@ -215,6 +265,11 @@ impl DeliveryCommand {
         )
     }
 
+    /// Whether it only moves jobs between a group and its dead letters, and so may run on a full node.
+    pub(crate) fn moves_jobs(&self) -> bool {
+        matches!(self, Self::DeadLetter { .. } | Self::Replay { .. })
+    }
+
     /// Whether one of the leader's background tasks proposes it.
     pub fn is_background_work(&self) -> bool {
         matches!(
@@ -231,18 +286,12 @@ impl DeliveryCommand {
     pub fn weight(&self) -> usize {
         let all = |fields: &[Bytes]| fields.iter().map(|field| field.len() + 8).sum::<usize>();
         let optional = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let steps = |change: &PolicyChange| change.backoff_ms.as_ref().map_or(0, |steps| steps.len() * 8);
         let readers = |blocked: &Option<Vec<(Bytes, Bytes)>>| -> usize {
             blocked.iter().flatten().map(|(group, consumer)| group.len() + consumer.len() + 8).sum()
         };
         match self {
-            Self::SetPolicy { group, change, .. } => group.len() + steps(change),
-            Self::SetLimits { group, change, limits, .. } => {
-                group.len() + steps(change) + optional(&limits.key_field)
-            }
-            Self::SetSelection { group, change, limits, selection, .. } => {
-                group.len() + steps(change) + optional(&limits.key_field) + selection.bytes()
-            }
+            sets_policy!(group) => group.len() + self.policy_update().bytes(),
+            Self::SetQuota { group, .. } => group.len(),
             Self::Index { group, entries, .. } => {
                 group.len() + entries.iter().map(|(_, placed)| 18 + optional(&placed.key)).sum::<usize>()
             }

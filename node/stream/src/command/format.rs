@@ -26,6 +26,8 @@ pub enum Format {
     Corrections,
     /// The switch to the rules of level 8, and the commands of that level.
     Level8,
+    /// The switch to the rules of level 9, and the commands of that level.
+    Level9,
 }
 
 impl Format {
@@ -43,6 +45,7 @@ impl Format {
             Format::Delivery => 6,
             Format::Corrections => 7,
             Format::Level8 => 8,
+            Format::Level9 => 9,
         }
     }
 }

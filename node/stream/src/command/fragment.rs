@@ -299,7 +299,9 @@ pub struct PendingEntry {
 impl Fragment {
     /// The newest addition to the log format that it uses.
     pub fn format(&self) -> Format {
-        if self.has_level8_state() {
+        if self.has_level9_state() {
+            Format::Level9
+        } else if self.has_level8_state() {
             Format::Level8
         } else if self.has_corrected_state() {
             Format::Corrections
@@ -355,6 +357,15 @@ impl Fragment {
         self.changes.iter().any(|change| {
             matches!(change, Ledger(_) | Finished(_) | Skipped(_) | TimedOut { .. } | Flow { .. } | Series(_))
                 || matches!(change, Pages { .. } | ExtendBlock(_) | KeepBlocks(_))
+        })
+    }
+
+    /// Whether it needs format level 9.
+    fn has_level9_state(&self) -> bool {
+        self.changes.iter().any(|change| match change {
+            Change::Flow { record, .. } => record.format() == Format::Level9,
+            Change::Jobs { rows, .. } => rows.iter().any(|row| matches!(row, JobRow::Quota(_))),
+            _ => false,
         })
     }
 

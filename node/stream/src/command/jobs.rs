@@ -1,6 +1,6 @@
 //! XTAKE, XSETTLE and their stored records. The order of variants and fields is part of format level 8.
 
-use super::{Command, Key, Op, Xreadgroup};
+use super::{Command, Element, Key, Op, Quota, Xreadgroup};
 use crate::containers::Tuple;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -12,6 +12,18 @@ use weir_types::EntryId;
 pub const JOBS_MAX: usize = 10_000;
 /// A longer error text is truncated.
 pub const ERROR_BYTES_MAX: usize = 1024;
+
+/// The most bytes of an error text's first line that are kept while memory is short.
+const FIRST_LINE_BYTES_MAX: usize = 160;
+
+/// The part of an error text that is kept while memory is short. It does not end inside a UTF-8 character.
+pub(crate) fn first_line(text: &[u8]) -> &[u8] {
+    let blank = text.len() - text.trim_ascii_start().len();
+    let line_end = (blank..text.len()).find(|at| text[*at] == b'\n').unwrap_or(text.len());
+    let end = line_end.min(FIRST_LINE_BYTES_MAX);
+    let starts_character = |at: &usize| text.get(*at).is_none_or(|byte| byte & 0xC0 != 0x80);
+    &text[..(1..=end).rev().take(4).find(starts_character).unwrap_or(end)]
+}
 
 /// Names one attempt at a job. Clients see it as `id:fence`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -79,7 +91,7 @@ pub struct Xsettle {
     pub error: Option<Bytes>,
     /// The attempts.
     pub receipts: Vec<JobReceipt>,
-    /// Set by a leader that has no room below `maxmemory`. The group then drops the error text, and remembers fewer receipts.
+    /// Set by a leader that lacks memory. A group without a quota then drops the error text, and remembers fewer receipts.
     pub lacks_memory: bool,
 }
 
@@ -93,18 +105,53 @@ impl Command {
         }
     }
 
-    /// Sets [`Xsettle::lacks_memory`] in each XSETTLE within the command. `room` returns the bytes left of
-    /// `maxmemory`, if that is set.
+    /// Whether the command is a *commit*: a transaction or script with a guard.
+    #[doc(hidden)]
+    pub fn is_guarded(&self) -> bool {
+        let mut is_guarded = false;
+        self.walk(&mut |element, _| {
+            is_guarded |= matches!(element, Element::Command(Command::Xsettle(settle)) if settle.guard)
+        });
+        is_guarded
+    }
+
+    /// Whether the command may add data on a full node, because a queue needs it to drain. It is then a commit, or adds
+    /// nothing but dead letters and replayed entries.
+    #[doc(hidden)]
+    pub fn finishes_work(&self) -> bool {
+        let (mut moves_jobs, mut adds_other_data) = (false, false);
+        self.walk(&mut |element, _| match element {
+            Element::Command(Command::Delivery(command)) if command.moves_jobs() => moves_jobs = true,
+            Element::Command(other) => adds_other_data |= other.own_cost().grows(),
+            Element::Query(_) | Element::Answer(_) => {}
+        });
+        moves_jobs && !adds_other_data || self.is_guarded()
+    }
+
+    /// Fits the error text of each XSETTLE within the command into the bytes that `room` returns, if any. It keeps the
+    /// first line if only that fits, and otherwise sets [`Xsettle::lacks_memory`].
     #[doc(hidden)]
     pub fn note_memory(&mut self, room: &dyn Fn() -> Option<u64>) {
         let mut text_bytes = 0;
         self.edit_leaves(&mut |leaf| {
             if let Command::Xsettle(settle) = leaf {
-                text_bytes +=
-                    settle.error.as_ref().map_or(0, |text| text.len() * settle.receipts.len()) as u64;
-                settle.lacks_memory = room().is_some_and(|room| room <= text_bytes);
+                let room = room().unwrap_or(u64::MAX);
+                if room <= text_bytes + settle.error_bytes()
+                    && let Some(text) = &mut settle.error
+                {
+                    text.truncate(first_line(text).len());
+                }
+                text_bytes += settle.error_bytes();
+                settle.lacks_memory = room <= text_bytes;
             }
         });
+    }
+}
+
+impl Xsettle {
+    /// The size of the error texts that it stores.
+    pub(crate) fn error_bytes(&self) -> u64 {
+        self.error.as_ref().map_or(0, |text| text.len() * self.receipts.len()) as u64
     }
 }
 
@@ -162,6 +209,8 @@ pub enum JobRow {
     Settled(Tuple, bool),
     /// When a settled receipt is forgotten, as (time, 4 * fence + action, 0), and whether that row is present.
     Expiry(Tuple, bool),
+    /// The group's quota. Needs format level 9.
+    Quota(Option<Quota>),
 }
 
 impl JobRow {

@@ -31,7 +31,9 @@ mod hyperloglog;
 mod jobs;
 mod keys;
 mod lists;
+mod policy;
 mod query;
+mod quota;
 pub mod receipt;
 mod rules;
 mod scheduler;
@@ -67,7 +69,9 @@ pub use jobs::{
 };
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};
+pub use policy::PolicyOption;
 pub use query::Query;
+pub use quota::Quota;
 pub use rules::{Rule, Rules};
 pub use scheduler::{
     FILTER_PATTERNS_MAX, Filter, KeyLanes, LaneRecord, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT,
@@ -88,8 +92,11 @@ pub use streams::{
 pub use strings::{Bounded, CommonPart, Increment, IncrementWithin, Set, SetCondition, SetMany, StringEdit};
 pub use transfer::{Attempt, Following, Handover, LoadStep, Transfer};
 
+pub(crate) use delivery::sets_policy;
 pub(crate) use facts::{database_wide, divisible, simple};
 pub(crate) use hyperloglog::HYPERLOGLOG_BYTES;
+pub(crate) use jobs::first_line;
+pub(crate) use policy::PolicyUpdate;
 pub(crate) use query::is_point_read;
 pub(crate) use scope::{Touch, Visitor};
 pub(crate) use settings::{IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT};

@@ -19,6 +19,8 @@ pub enum Rules {
     Corrected,
     /// Format level 8, which corrects ranges by member, and adds the fair scheduler and the history of a standby pair.
     Level8,
+    /// Format level 9, which bounds the bookkeeping of queues.
+    Level9,
 }
 
 /// One change to the behavior of a shard. [`Rule::since`] gives the format level that introduced it.
@@ -96,6 +98,22 @@ pub enum Rule {
     /// Receipts, JITTER and replays to one group are available, and `dead-error` is one of the fields that the server
     /// adds to a dead letter. Before, their commands fail with `TRYAGAIN`.
     JobReceipts,
+
+    // Format level 9.
+    /// The leader may give each group a quota for its bookkeeping. Before, it logged none.
+    Quotas,
+    /// A lane with entries in flight keeps its share of turns. Before, every idle lane went first.
+    BusyLanesKeepTurns,
+    /// The backlog of an ordering key can stay outside the index. Before, a blocked key could fill the index.
+    DeferredKeys,
+    /// Under RETAIN-UNACKED, RETAIN-BYTES counts only live entries. Before, it counted whole blocks.
+    RetentionCountsLiveBytes,
+    /// A trim with ACKED continues past the entries that groups hold. Before, it stopped at the first queued one.
+    AckedTrimPassesHeld,
+    /// A finished entry never counts as skipped. Before, it could in a stream with filters.
+    ExactSkipped,
+    /// A group counts the jobs that were deleted before it finished them.
+    CountsLostJobs,
 }
 
 impl Rule {
@@ -125,20 +143,28 @@ impl Rule {
             | Rule::FullNodeDefersIndexing
             | Rule::JobReceipts
             | Rule::ReplacePauseAtLimit => Rules::Level8,
+            Rule::Quotas
+            | Rule::BusyLanesKeepTurns
+            | Rule::DeferredKeys
+            | Rule::RetentionCountsLiveBytes
+            | Rule::AckedTrimPassesHeld
+            | Rule::ExactSkipped
+            | Rule::CountsLostJobs => Rules::Level9,
         }
     }
 }
 
 impl Rules {
     /// The rules of the newest format level.
-    pub const NEWEST: Rules = Rules::Level8;
+    pub const NEWEST: Rules = Rules::Level9;
 
     /// The rules of a cluster at format level `level`.
     pub const fn at_level(level: u32) -> Rules {
         match level {
             ..=6 => Rules::Original,
             7 => Rules::Corrected,
-            8.. => Rules::Level8,
+            8 => Rules::Level8,
+            9.. => Rules::Level9,
         }
     }
 
@@ -157,6 +183,7 @@ impl Rules {
     pub(crate) fn format(self) -> Format {
         match self {
             Rules::Original | Rules::Corrected | Rules::Level8 => Format::Level8,
+            Rules::Level9 => Format::Level9,
         }
     }
 }

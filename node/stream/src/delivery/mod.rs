@@ -1,4 +1,4 @@
-//! Work that the server does for a stream's consumers: group policies, timers and `RETAIN-UNACKED`. Format levels 6 to 8.
+//! Work that the server does for a stream's consumers: group policies, timers and `RETAIN-UNACKED`. Format levels 6 to 9.
 //!
 //! Apply never acts on time alone. Each stream reports when it next has work, the keyspace indexes those times, and the
 //! leader proposes a [`DeliveryCommand::Sweep`] or [`DeliveryCommand::DeadLetter`]. See ADR 0040.
@@ -21,24 +21,20 @@ pub use crate::command::{
 pub use crate::command::{
     ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX, JobReceipt, JobRow, JobsHeader, KeyLanes,
     LaneRecord, LastTake, Lease, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement,
-    SchedulerState, Selection, SelectionChange, SettleAction, Xsettle, Xtake,
+    PolicyOption, Quota, SchedulerState, Selection, SelectionChange, SettleAction, Xsettle, Xtake,
 };
 #[doc(hidden)]
-pub use crate::leader::{IndexAllowance, IndexForecast, IndexLimit, IndexShortage};
+pub use crate::leader::{IndexAllowance, IndexForecast, IndexShortage};
 pub use crate::stream::{FlowStats, PolicyStats, SelectionStats};
 pub use admission::{AdmissionPace, DueAdmission};
 pub use dead_letter::DueLetters;
 pub use policy::DEAD_LETTER_CROSS_SLOT;
 pub use sweep::DueSweep;
 
+use crate::command::{Rule, sets_policy};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use alloc::vec::Vec;
-
-/// Sets an option of `change` explicitly, because RESET without other options would remove the policy.
-fn keeping_policy(change: &PolicyChange) -> PolicyChange {
-    PolicyChange { max_pending: change.max_pending.or_else(|| change.reset.then_some(0)), ..change.clone() }
-}
 
 impl Machine {
     pub(crate) fn apply_delivery(
@@ -47,35 +43,13 @@ impl Machine {
         command: &DeliveryCommand,
     ) -> Result<Reply, Refusal> {
         match command {
-            DeliveryCommand::SetPolicy { key, group, change } => self.set_policy(
-                unit,
-                (key, group),
-                change,
-                &LimitsChange::default(),
-                &SelectionChange::default(),
-                None,
-            ),
-            DeliveryCommand::SetLimits { key, group, change, limits } => {
-                self.require_flow_control()?;
-                self.set_policy(
-                    unit,
-                    (key, group),
-                    &keeping_policy(change),
-                    limits,
-                    &SelectionChange::default(),
-                    None,
-                )
-            }
-            DeliveryCommand::SetSelection { key, group, change, limits, selection, jitter_percent } => {
-                self.require_scheduler()?;
-                self.set_policy(
-                    unit,
-                    (key, group),
-                    &keeping_policy(change),
-                    limits,
-                    selection,
-                    *jitter_percent,
-                )
+            sets_policy!(key, group) => self.set_policy(unit, (key, group), command.policy_update()),
+            DeliveryCommand::SetQuota { key, group, quota } => {
+                if self.rules.has(Rule::Quotas) {
+                    self.change_group(key, group, |_, group| group.set_quota(*quota));
+                    unit.wake(key);
+                }
+                Ok(Reply::Ok)
             }
             DeliveryCommand::Pause { key, group, value, for_ms } => {
                 let until_ms = for_ms.map_or(u64::MAX, |ms| unit.now_ms.saturating_add(ms).saturating_add(1));

@@ -1,7 +1,7 @@
 //! Sets or removes the policy of a group.
 
 use super::flow::{changed_limits, changed_selection};
-use crate::command::{Key, LimitsChange, Policy, PolicyChange, Rule, SelectionChange};
+use crate::command::{Format, Key, Policy, PolicyUpdate, Rule};
 use crate::keyspace::Garbage;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
@@ -25,11 +25,19 @@ impl Machine {
         &mut self,
         unit: &mut Unit,
         (key, group): (&Key, &Bytes),
-        change: &PolicyChange,
-        limits: &LimitsChange,
-        selection: &SelectionChange,
-        jitter_percent: Option<u8>,
+        mut update: PolicyUpdate,
     ) -> Result<Reply, Refusal> {
+        if update.format >= Format::Level8 {
+            self.require_scheduler()?;
+        }
+        if update.format >= Format::Corrections {
+            self.require_flow_control()?;
+            // Set an option of `change` explicitly, because RESET without others would remove the policy.
+            if update.change.reset {
+                update.change.max_pending.get_or_insert(0);
+            }
+        }
+        let PolicyUpdate { change, limits, selection, jitter_percent, .. } = &update;
         let (_, before) = self.group(key, group)?;
         let (is_new, limits) = (before.policy.is_none(), changed_limits(before, change, limits)?);
         let selection = changed_selection(before, change, selection)?;

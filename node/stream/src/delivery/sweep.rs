@@ -100,7 +100,7 @@ impl Machine {
 
     /// Returns all served streams that have work of the kind `agenda` scheduled, whether or not it is due
     /// yet.
-    pub(super) fn streams_on(&self, agenda: Agenda) -> impl Iterator<Item = (Database, &Key, &Stream)> {
+    pub(crate) fn streams_on(&self, agenda: Agenda) -> impl Iterator<Item = (Database, &Key, &Stream)> {
         self.keyspace.in_use().flat_map(move |(database, keys)| {
             let served = keys.due_on(agenda, u64::MAX).filter(move |key| self.owns(database.slot_of(key)));
             served.filter_map(move |key| Some((database, key, keys.get(key)?.stream()?)))

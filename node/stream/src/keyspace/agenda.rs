@@ -21,9 +21,11 @@ pub(crate) enum Agenda {
     Letters,
     /// Entries wait for the leader to read their keys. Always due.
     Admissions,
+    /// Groups have a policy, and so need a quota while memory is short. Always due.
+    Policies,
 }
 
-pub(crate) const AGENDAS: usize = 4;
+pub(crate) const AGENDAS: usize = 5;
 
 /// When a stream is due on each agenda.
 pub(super) fn times_of(stream: &Stream) -> [Option<u64>; AGENDAS] {
@@ -33,6 +35,7 @@ pub(super) fn times_of(stream: &Stream) -> [Option<u64>; AGENDAS] {
         stream.next_sweep_ms(),
         stream.has_letters().then_some(0),
         stream.needs_admission().then_some(0),
+        stream.delivery.as_ref().is_some_and(|delivery| delivery.groups.policies > 0).then_some(0),
     ]
 }
 

@@ -16,7 +16,7 @@ use crate::base::{Draw, SlotSet};
 use crate::command::Key;
 use crate::containers::{CowMap, Pair, SlotMap, Start};
 use crate::reply::Refusal;
-use crate::stream::{EntryStore, Stream};
+use crate::stream::{Bookkeeping, EntryStore, Stream};
 use crate::values::{Head, Item, Stats, Typed, Value};
 use agenda::{AGENDAS, Agendas};
 use alloc::{borrow::Cow, collections::BTreeMap, vec::Vec};
@@ -65,8 +65,7 @@ struct Totals {
     stats: Stats,
     /// A hash of the item's version.
     fingerprint: u64,
-    /// The part of the item's memory that belongs to the flow control of its groups.
-    flow_bytes: u64,
+    bookkeeping: Bookkeeping,
 }
 
 /// What the indexes hold about an item.
@@ -84,7 +83,7 @@ impl Indexed {
         let totals = Totals {
             stats: item.stats(),
             fingerprint,
-            flow_bytes: item.stream().map_or(0, Stream::flow_bytes),
+            bookkeeping: item.stream().map_or(Bookkeeping::ZERO, Stream::bookkeeping),
         };
         Indexed { totals, next_end_ms: item.next_end_ms(), due_ms }
     }
@@ -94,7 +93,7 @@ impl Indexed {
         let (before, after) = (&self.totals, &after.totals);
         sum.stats.replace(&before.stats, &after.stats);
         sum.fingerprint = sum.fingerprint.wrapping_sub(before.fingerprint).wrapping_add(after.fingerprint);
-        sum.flow_bytes = sum.flow_bytes.wrapping_sub(before.flow_bytes).wrapping_add(after.flow_bytes);
+        sum.bookkeeping.replace(&before.bookkeeping, &after.bookkeeping);
     }
 }
 
@@ -145,15 +144,14 @@ impl Keyspace {
             slots: SlotMap::EMPTY,
             deadlines: CowMap::EMPTY,
             agendas: Agendas::EMPTY,
-            totals: Totals { stats: Stats::ZERO, fingerprint: 0, flow_bytes: 0 },
+            totals: Totals { stats: Stats::ZERO, fingerprint: 0, bookkeeping: Bookkeeping::ZERO },
             version: 0,
         };
         &EMPTY
     }
 
-    /// The memory of the flow control of all groups.
-    pub(crate) fn flow_bytes(&self) -> u64 {
-        self.totals.flow_bytes
+    pub(crate) fn bookkeeping(&self) -> &Bookkeeping {
+        &self.totals.bookkeeping
     }
 
     pub(crate) fn stats(&self) -> Stats {

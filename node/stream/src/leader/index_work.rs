@@ -1,7 +1,7 @@
 //! Estimates how long a command works on the indexes of a stream's groups.
 
 use crate::cold::PieceRef;
-use crate::command::{Command, DeliveryCommand, Element, GroupChange, Trim, TrimTo};
+use crate::command::{Command, DeliveryCommand, Element, GroupChange, Trim, TrimTo, sets_policy};
 use crate::machine::Machine;
 use crate::stream::Stream;
 use weir_types::EntryId;
@@ -52,10 +52,7 @@ fn entries_affected(command: &Command, stream: &Stream) -> u64 {
             ..
         } => u64::MAX,
         Command::Delivery(command) => match &**command {
-            DeliveryCommand::SetPolicy { .. }
-            | DeliveryCommand::SetLimits { .. }
-            | DeliveryCommand::SetSelection { .. }
-            | DeliveryCommand::RetainUnacked { .. } => u64::MAX,
+            sets_policy!() | DeliveryCommand::RetainUnacked { .. } => u64::MAX,
             _ => 0,
         },
         _ => 0,

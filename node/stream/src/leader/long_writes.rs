@@ -3,7 +3,7 @@
 use crate::command::fragment::Change;
 use crate::command::{
     Command, DeliveryCommand, GroupChange, HyperLogLogEdit, ListEdit, Op, SetEdit, SortedSetEdit,
-    StandbyStep, StringEdit, Transfer, database_wide, divisible, simple,
+    StandbyStep, StringEdit, Transfer, database_wide, divisible, sets_policy, simple,
 };
 use crate::machine::Machine;
 use crate::read::STEP_BYTES;
@@ -76,10 +76,7 @@ impl Machine {
                 self.write_steps(command).saturating_add(conditions.len() as u64)
             }
             Command::Delivery(command) => match &**command {
-                DeliveryCommand::SetPolicy { .. }
-                | DeliveryCommand::SetLimits { .. }
-                | DeliveryCommand::SetSelection { .. }
-                | DeliveryCommand::RetainUnacked { .. } => whole(),
+                sets_policy!() | DeliveryCommand::RetainUnacked { .. } => whole(),
                 DeliveryCommand::CorrectRules | DeliveryCommand::SwitchRules(_) => {
                     self.stats().keys + self.stats().pending
                 }
@@ -90,6 +87,7 @@ impl Machine {
                 | DeliveryCommand::Admit { .. }
                 | DeliveryCommand::Index { .. }
                 | DeliveryCommand::Replay { .. }
+                | DeliveryCommand::SetQuota { .. }
                 | DeliveryCommand::Pause { .. }
                 | DeliveryCommand::Resume { .. }
                 | DeliveryCommand::Reschedule { .. }

@@ -4,13 +4,13 @@
 //! timestamp only if those keys are unchanged, so every reply that the script saw is still valid.
 
 use super::prediction::{Prediction, Signals, Versions};
-use super::{DeliveryLimits, IndexLimit, MemoryLimit};
+use super::{Budget, DeliveryLimits, MemoryLimit, Shortage};
 use crate::cold::Access;
 use crate::command::{
     Command, Condition, Cost, Cron, Key, Op, Query, SetEdit, Stamp, StreamSettings, Touch, Visitor,
 };
 use crate::machine::{Lookups, Machine};
-use crate::reply::{Refusal, Reply, ready};
+use crate::reply::{Cause, Refusal, Reply, ready};
 use crate::stream::Verdict;
 use alloc::{boxed::Box, collections::BTreeMap, vec, vec::Vec};
 use core::ops::ControlFlow;
@@ -35,8 +35,13 @@ pub struct Trial {
     deliveries: Option<DeliveryLimits>,
     calendar: fn(&Cron, u64) -> Option<u64>,
     memory: Option<MemoryLimit>,
-    indexes: Option<IndexLimit>,
+    budget: Option<Budget>,
     out_of_memory: bool,
+    /// The node's data when the request began, if it was out of memory then.
+    data_bytes: u64,
+    /// Whether the request adds data on a full node, which only a commit may.
+    uses_reserve: bool,
+    refused_commits: u64,
     guard: GuardState,
     /// The effects of the writes in `tried`. `None` if no prediction is wanted, or once `machine` may differ from the
     /// state that apply will produce.
@@ -96,7 +101,10 @@ impl Trial {
             deliveries: None,
             calendar: |_, _| None,
             memory: None,
-            indexes: None,
+            budget: None,
+            data_bytes: 0,
+            uses_reserve: false,
+            refused_commits: 0,
             out_of_memory: false,
             guard: GuardState::NotReached,
             signals: None,
@@ -149,10 +157,10 @@ impl Trial {
         Trial { deliveries: Some(deliveries), memory, ..self }
     }
 
-    /// Sets the bound on the node's indexes. By default there is none.
+    /// Sets the node's memory budget, in place of a plain limit. By default there is none.
     #[doc(hidden)]
-    pub fn with_index_limit(self, indexes: Option<IndexLimit>) -> Trial {
-        Trial { indexes, ..self }
+    pub fn with_budget(self, budget: Option<Budget>) -> Trial {
+        Trial { budget, memory: budget.map(|budget| budget.limit(&self.machine)), ..self }
     }
 
     /// `calendar` returns the first occurrence of a CRON rule after a time.
@@ -168,7 +176,32 @@ impl Trial {
     /// Starts the next script, transaction or command. As in Redis, `maxmemory` is checked once for all of it.
     pub fn begin_request(&mut self) {
         self.guard = GuardState::NotReached;
-        self.out_of_memory = self.memory.is_some_and(|limit| limit.room(&self.machine).is_none());
+        self.uses_reserve = false;
+        let limit = self.budget.map(|budget| budget.limit(&self.machine)).or(self.memory);
+        self.out_of_memory = limit.is_some_and(|limit| limit.room(&self.machine).is_none());
+        if let Some(budget) = self.budget.filter(|_| self.out_of_memory) {
+            self.data_bytes = budget.data_bytes(&self.machine);
+        }
+    }
+
+    /// Returns whether the request may add data on a full node, because it has reached a guard or `may_guard` later.
+    /// [`Trial::end_guarded`] rolls it back unless it turns out to be a commit that fits the reserve.
+    #[doc(hidden)]
+    pub fn use_reserve(&mut self, may_guard: impl FnOnce() -> bool) -> bool {
+        self.uses_reserve = self.uses_reserve || !matches!(self.guard, GuardState::NotReached) || may_guard();
+        self.uses_reserve
+    }
+
+    /// The number of commits since the last call that did not fit the reserve.
+    #[doc(hidden)]
+    pub fn take_refused_commits(&mut self) -> u64 {
+        core::mem::take(&mut self.refused_commits)
+    }
+
+    /// As [`Budget::exceeded_share`], for the next write of the request.
+    #[doc(hidden)]
+    pub fn exceeded_share(&self, command: &Command) -> Option<Shortage> {
+        self.budget?.exceeded_share(command, &self.machine, 0)
     }
 
     /// Whether `maxmemory` was exceeded when the request began.
@@ -186,10 +219,10 @@ impl Trial {
         })
     }
 
-    /// As [`IndexLimit::is_exceeded_by`], for the next write of the request.
+    /// As [`Budget::refuses_index_growth`], for the next write of the request.
     #[doc(hidden)]
     pub fn exceeds_index_limit(&self, command: &Command) -> bool {
-        self.indexes.is_some_and(|limit| limit.is_exceeded_by(command, &self.machine))
+        self.budget.is_some_and(|budget| budget.refuses_index_growth(command, &self.machine))
     }
 
     fn filled(&mut self, mut reply: Reply, bytes_max: usize) -> Reply {
@@ -243,7 +276,7 @@ impl Trial {
             return Reply::Error(Refusal::read_only());
         }
         command.plan_series(&|cron| (self.calendar)(cron, self.now_ms));
-        command.note_memory(&|| self.memory_room());
+        command.note_memory(&|| self.budget?.error_room(&self.machine));
         let mut bytes_max = self.cold_bytes_max;
         if let Some(limits) = self.deliveries
             && (command.bare().group_read().is_some() || command.bare().is_wrapper())
@@ -283,11 +316,16 @@ impl Trial {
         }
     }
 
-    /// Ends a script or transaction that began at `mark`. If it has failed after reaching a guard, rolls back all its
-    /// writes and returns its error.
+    /// Ends a script or transaction that began at `mark`. If it has failed after reaching a guard, or may not keep
+    /// what it took from the reserve, rolls back all its writes and returns its error.
     #[doc(hidden)]
     pub fn end_guarded(&mut self, mark: usize, is_transaction: bool) -> Option<Refusal> {
         let refusal = match core::mem::replace(&mut self.guard, GuardState::NotReached) {
+            GuardState::NotReached if self.uses_reserve => Refusal::Known(Cause::OutOfMemory),
+            GuardState::Reached if self.uses_reserve && !self.commit_fits(mark) => {
+                self.refused_commits += 1;
+                Refusal::Known(Cause::OutOfMemory)
+            }
             GuardState::NotReached | GuardState::Reached => return None,
             GuardState::Failed(refusal) if refusal.is_guard_verdict() => Refusal::stale(),
             GuardState::Failed(refusal) if is_transaction => refusal.aborting_exec(),
@@ -299,6 +337,12 @@ impl Trial {
         }
         let is_repeat = self.machine.check_guards(self.now_ms, guards.iter()) == Verdict::Repeat;
         Some(if is_repeat { Refusal::settled() } else { refusal })
+    }
+
+    fn commit_fits(&self, mark: usize) -> bool {
+        let writes = self.writes_since(mark).map(|write| (write.database(), write));
+        !self.out_of_memory
+            || self.budget.is_some_and(|budget| budget.allows_commit(self.data_bytes, &self.machine, writes))
     }
 
     /// Runs a query on the trial's state, and returns its reply.

@@ -17,6 +17,7 @@ use crate::command::{Key, Query, Rules, Settings, Visitor};
 use crate::containers::Start;
 use crate::keyspace::{Databases, Garbage, Keyspace, owned_keys};
 use crate::reply::Refusal;
+use crate::stream::Bookkeeping;
 use crate::stream::{Group, Stream};
 use crate::values::{Item, Stats};
 use alloc::{borrow::Cow, sync::Arc, vec::Vec};
@@ -107,7 +108,15 @@ impl Machine {
     /// The part of [`Stats::memory_bytes`] in the indexes, rates and pauses of the served groups. O(1).
     #[doc(hidden)]
     pub fn flow_bytes(&self) -> u64 {
-        self.keyspace.in_use().map(|(_, keys)| keys.flow_bytes()).sum()
+        self.bookkeeping().index_bytes
+    }
+
+    /// The bookkeeping of the served groups. O(1).
+    #[doc(hidden)]
+    pub fn bookkeeping(&self) -> Bookkeeping {
+        let mut sum = Bookkeeping::ZERO;
+        self.keyspace.in_use().for_each(|(_, keys)| sum.replace(&Bookkeeping::ZERO, keys.bookkeeping()));
+        sum
     }
 
     /// The statistics of all databases. The sizes include keys that are staged or frozen. O(1).

@@ -56,6 +56,7 @@
 //! - Version 11 adds records 20 to 25. It is written whenever the shard follows the rules of format level 7.
 //! - Version 12 adds records 26 and 27, and stores only the staged keys that have changed (`transfer/staging.rs`). It is
 //!   written whenever the shard follows the rules of format level 8.
+//! - Version 13 is written whenever the shard follows the rules of format level 9.
 
 mod restore;
 
@@ -85,6 +86,7 @@ const VERSION_COLD: u8 = 9;
 const VERSION_DELIVERY: u8 = 10;
 const VERSION_CORRECTIONS: u8 = 11;
 const VERSION_LEVEL_8: u8 = 12;
+const VERSION_LEVEL_9: u8 = 13;
 const VERSION_MIN: u8 = 1;
 /// The maximum number of pending entries, ID ranges or recurring timers in one record.
 const ROWS_MAX: usize = 256;
@@ -608,6 +610,7 @@ impl Snapshot {
 /// The oldest version that can hold the state.
 fn version_of(machine: &Machine, form: Form) -> u8 {
     match machine.rules {
+        Rules::Level9 => return VERSION_LEVEL_9,
         Rules::Level8 => return VERSION_LEVEL_8,
         Rules::Corrected => return VERSION_CORRECTIONS,
         Rules::Original => {}

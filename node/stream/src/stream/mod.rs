@@ -12,7 +12,7 @@ mod queue;
 mod retention;
 mod trim;
 
-pub use queue::{FlowStats, PolicyStats, SelectionStats};
+pub use queue::{Bookkeeping, FlowStats, PolicyStats, SelectionStats};
 
 pub(crate) use entry_store::{Blocks, EntryStore, is_within};
 pub(crate) use group::{Consumer, Group};
@@ -30,6 +30,8 @@ use alloc::sync::Arc;
 use bytes::Bytes;
 use queue::{Delivery, GroupFacts};
 use weir_types::EntryId;
+
+const PENDING_ROW_BYTES: u64 = 24;
 
 /// A value of type stream.
 #[derive(Clone, Default)]
@@ -115,8 +117,7 @@ impl Stream {
 
     /// An estimate of the memory that the pending lists use.
     pub(crate) fn pending_bytes(&self) -> u64 {
-        const ROW: u64 = 24;
-        self.pending * ROW
+        self.pending * PENDING_ROW_BYTES
     }
 
     /// Whether any group has the entry pending or has not read it.

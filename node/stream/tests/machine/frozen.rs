@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use weir_stream::delivery::{
-    DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobRow, Repeat, SettleAction,
+    DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobRow, PolicyOption, Repeat, SettleAction,
 };
 use weir_stream::receipt::ReplySource;
 use weir_stream::transfer::{Change, HistoryStep, Initial, LoadStep, Mode, StandbyStep, Transfer};
@@ -31,11 +31,14 @@ frozen! {
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
         Xtake Xsettle;
     SettleAction: Done Fail Fatal Silent Renew;
-    JobRow: Header Lease Error Payload LastTake Settled Expiry;
+    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota;
+    PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate
+        KeyRate PriorityField PriorityRatio Filter JitterPercent;
     HyperLogLogEdit: Add Merge CacheCount;
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
-        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index Replay;
-    Rules: Original Corrected Level8;
+        SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index Replay
+        SetOptions SetQuota;
+    Rules: Original Corrected Level8 Level9;
     DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry;
     Repeat: Every Cron;
     FlowRecord: State Keys Rows RemoveKeys Remove Scheduler Lanes;

@@ -189,7 +189,7 @@ fn subscribe(node: &Node, session: &mut Session, kind: SubscriptionKind, names: 
         return error("ERR too many subscriptions (subscriptions-max)");
     }
     let maxmemory = node.settings.maxmemory.size();
-    if maxmemory > 0 && node.shards.pinned_bytes() as usize + node.pubsub.bytes_with(&names) > maxmemory {
+    if maxmemory > 0 && node.shards.charged_bytes() as usize + node.pubsub.bytes_with(&names) > maxmemory {
         return error(OUT_OF_MEMORY);
     }
     let mut replies = Vec::with_capacity(names.len());

@@ -573,5 +573,5 @@ fn is_writing_script(work: &Forwarded) -> bool {
 }
 
 fn needs_memory(work: &Forwarded) -> bool {
-    matches!(work, Forwarded::Write(command, _) if command.cost().needs_memory)
+    matches!(work, Forwarded::Write(command, _) if command.cost().needs_memory && !command.is_guarded())
 }

@@ -9,6 +9,7 @@ use crate::command::keys::Inner;
 use crate::command::{
     AddId, BitEdit, Command, Condition, DeliveryCommand, ExpireWhen, Format, GroupChange, HYPERLOGLOG_BYTES,
     HyperLogLogEdit, Key, Keys, ListEdit, SetEdit, SetMany, SettleAction, SortedSetEdit, Trim, TrimTo,
+    sets_policy,
 };
 use alloc::boxed::Box;
 use bytes::Bytes;
@@ -285,7 +286,8 @@ impl Command {
             }
             Command::Xsetid { .. } => Cost::plain(0).needing_memory(true),
             Command::Xgroup { group, change, .. } => match change {
-                GroupChange::Create { .. } => Cost::storing(group.len()),
+                // A queue's first worker must be able to start on a full disk.
+                GroupChange::Create { .. } => Cost::plain(group.len()).needing_memory(true),
                 GroupChange::CreateConsumer { consumer } => Cost::storing(group.len() + consumer.len()),
                 GroupChange::DelConsumer { consumer } => Cost::plain(group.len() + consumer.len()),
                 GroupChange::SetId { .. } | GroupChange::Destroy => Cost::plain(group.len()),
@@ -315,7 +317,8 @@ impl Command {
             Command::EditSet { edit, .. } => edit.cost(),
             Command::EditSortedSet { edit, .. } => edit.cost(),
             Command::EditList { edit, .. } => edit.cost(),
-            Command::Delivery(command) => Cost::new(command.weight(), command.grows()),
+            Command::Delivery(command) => Cost::new(command.weight(), command.grows())
+                .needing_memory(command.grows() && !command.moves_jobs()),
             Command::Transfer(transfer) => transfer.cost(),
             Command::Xtrim { .. }
             | Command::Del { .. }
@@ -425,13 +428,12 @@ impl Command {
                 | DeliveryCommand::Admit { .. }
                 | DeliveryCommand::Index { .. }
                 | DeliveryCommand::Replay { .. }
+                | DeliveryCommand::SetQuota { .. }
                 | DeliveryCommand::Resume { .. }
                 | DeliveryCommand::Cancel { .. } => {}
-                DeliveryCommand::SetPolicy { .. }
-                | DeliveryCommand::SetLimits { .. }
-                | DeliveryCommand::SetSelection { .. }
-                | DeliveryCommand::Pause { .. }
-                | DeliveryCommand::RetainUnacked { .. } => on_all(Impact::Takes),
+                sets_policy!() | DeliveryCommand::Pause { .. } | DeliveryCommand::RetainUnacked { .. } => {
+                    on_all(Impact::Takes)
+                }
             },
             Command::EditSet { edit, .. } if !matches!(edit, SetEdit::Store { .. }) => {}
             Command::Xtrim { trim: Trim { to: TrimTo::MaxLen(HARMLESS_MAXLEN_MIN..), .. }, .. }

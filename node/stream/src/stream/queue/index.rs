@@ -12,6 +12,8 @@ use weir_types::EntryId;
 pub(crate) struct GroupFacts {
     has_policy: bool,
     is_bounded: bool,
+    has_quota: bool,
+    pending: u64,
     has_letters: bool,
     waiting: u64,
     exhausted: u64,
@@ -40,8 +42,12 @@ type Names = CowMap<Bytes, ()>;
 pub(crate) struct GroupIndex {
     /// The number of groups with a policy.
     pub(crate) policies: u64,
-    /// The number of groups with MAXPENDING.
+    /// The number of groups with MAXPENDING or a quota.
     pub(crate) bounded: u64,
+    /// The number of groups with a quota.
+    pub(super) quotas: u64,
+    /// The pending entries of the groups with a policy.
+    pub(super) pending: u64,
     pub(crate) waiting: u64,
     pub(crate) exhausted: u64,
     /// The name of each group that will need a sweep, ordered by the time of that sweep.
@@ -83,7 +89,9 @@ impl Group {
         };
         GroupFacts {
             has_policy: true,
-            is_bounded: policy.max_pending > 0,
+            is_bounded: policy.max_pending > 0 || self.quota().is_some(),
+            has_quota: self.quota().is_some(),
+            pending: self.pending.len(),
             has_letters: stats.exhausted > 0 && policy.dead_letter.is_some(),
             waiting: stats.waiting,
             exhausted: stats.exhausted,
@@ -106,6 +114,8 @@ impl Stream {
         let index = &mut self.delivery_mut().groups;
         index.policies = index.policies + u64::from(after.has_policy) - u64::from(before.has_policy);
         index.bounded = index.bounded + u64::from(after.is_bounded) - u64::from(before.is_bounded);
+        index.quotas = index.quotas + u64::from(after.has_quota) - u64::from(before.has_quota);
+        index.pending = index.pending + after.pending - before.pending;
         index.waiting = index.waiting + after.waiting - before.waiting;
         index.exhausted = index.exhausted + after.exhausted - before.exhausted;
         index.job_bytes = index.job_bytes + after.job_bytes - before.job_bytes;

@@ -2,6 +2,7 @@
 //!
 //! The commands that change it are in [`crate::delivery`].
 
+mod bookkeeping;
 mod dangling;
 mod flow;
 mod held;
@@ -15,6 +16,7 @@ mod retry;
 mod sweep;
 mod timers;
 
+pub use bookkeeping::Bookkeeping;
 pub use flow::{FlowStats, SelectionStats};
 pub use policy::PolicyStats;
 
@@ -30,7 +32,7 @@ pub(crate) use ranges::{IdRange, NO_IDS, ids_after};
 pub(crate) use retry::{Cause, Claim, EXHAUSTED, due_ms, is_parked};
 pub(crate) use timers::{TimerDebris, Timers};
 
-use super::Stream;
+use super::{PENDING_ROW_BYTES, Stream};
 use crate::command::UnackedScan;
 use alloc::sync::Arc;
 use index::GroupIndex;
@@ -54,21 +56,36 @@ impl Delivery {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         const POLICY: u64 = 256;
+        self.timers.memory_bytes() + self.groups.policies * POLICY + self.table_bytes()
+    }
+
+    /// The memory of the bookkeeping, apart from the pending lists.
+    fn table_bytes(&self) -> u64 {
         /// The extra memory of a released row, compared with a row in flight.
         const RELEASED_ROW: u64 = 48;
         const RANGE: u64 = 40;
         let ranges = self.ledger.as_ref().map_or(0, |one| one.finished.0.len() + one.skipped.0.len()) as u64;
         let released = self.groups.waiting + self.groups.exhausted;
-        self.timers.memory_bytes()
-            + self.groups.policies * POLICY
-            + released * RELEASED_ROW
-            + ranges * RANGE
-            + self.groups.flow_bytes
-            + self.groups.job_bytes
+        released * RELEASED_ROW + ranges * RANGE + self.groups.flow_bytes + self.groups.job_bytes
     }
 }
 
 impl Stream {
+    pub(crate) fn bookkeeping(&self) -> Bookkeeping {
+        self.delivery.as_ref().map_or(Bookkeeping::ZERO, |delivery| Bookkeeping {
+            bytes: delivery.table_bytes() + delivery.groups.pending * PENDING_ROW_BYTES,
+            index_bytes: delivery.groups.flow_bytes,
+            policies: delivery.groups.policies as u32,
+            quotas: delivery.groups.quotas as u32,
+        })
+    }
+
+    /// The memory of the deduplication records and of the tokens of fired timers.
+    pub(crate) fn promised_bytes(&self) -> u64 {
+        self.idempotence.as_ref().map_or(0, |records| records.memory_bytes())
+            + self.timers().map_or(0, Timers::fired_bytes)
+    }
+
     pub(crate) fn delivery_mut(&mut self) -> &mut Delivery {
         Arc::make_mut(self.delivery.get_or_insert_default())
     }

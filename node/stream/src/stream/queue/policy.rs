@@ -65,9 +65,9 @@ impl Group {
         }
     }
 
-    /// How many new entries MAXPENDING, RATE and a pause allow.
+    /// How many new entries MAXPENDING, RATE, a pause and the quota allow.
     pub(crate) fn room(&self) -> u64 {
-        self.room_beside(self.pending.len())
+        self.room_beside(self.pending.len()).min(self.room_in_quota())
     }
 
     /// How many retries MAXPENDING, RATE and a pause allow. Retries need this limit too: after replays, or after

@@ -293,6 +293,7 @@ impl Group {
     /// Turns exhausted rows into ordinary released rows, once the policy is gone.
     pub(super) fn leave_policy(&mut self) {
         self.timed_out = Default::default();
+        self.set_quota(None);
         for (id, deliveries, cause) in self.take_released(|place, _| place >= EXHAUSTED) {
             self.release_without_policy(id, deliveries, cause);
         }

@@ -78,6 +78,11 @@ impl Timers {
         self.by_token.len() as u64 * TIMER_BYTES + self.bytes
     }
 
+    /// The part of the memory that belongs to fired timers.
+    pub(super) fn fired_bytes(&self) -> u64 {
+        self.fired.len() as u64 * TIMER_BYTES
+    }
+
     /// Whether the timer has fired. `None` if the token is unknown.
     pub(crate) fn has_fired(&self, token: &[u8]) -> Option<bool> {
         self.by_token.get(token).map(|timer| timer.fields.is_none())

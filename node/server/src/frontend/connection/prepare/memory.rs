@@ -5,6 +5,8 @@
 //!
 //! A script is as likely to drain a queue as to add data, so scripts spend only a small share of the time on that wait.
 //! They always wait if they follow a write command of their connection, or if their flags would have them refused.
+//!
+//! A guarded transaction is not checked here. It may use the reserve, which only its leader accounts for.
 
 use super::Prepared;
 use crate::frontend::connection::pipeline::Pipeline;
@@ -44,6 +46,8 @@ pub(crate) struct MemoryCheck {
     caught_up_at: Option<u64>,
     /// The connection has started a write command since the followers were last asked to catch up.
     has_written: bool,
+    /// The connection has taken or settled jobs, so any of its transactions may still get a guard.
+    is_worker: bool,
     /// Completes when the followers have caught up.
     catching_up: Option<oneshot::Receiver<()>>,
     /// When the script that is currently held began to wait.
@@ -77,7 +81,10 @@ impl MemoryCheck {
         command: &Prepared,
     ) -> bool {
         let need = need_of(session, command);
-        self.is_exceeded = need != Need::No && node.shards.out_of_memory(&node.settings);
+        self.is_worker |= matches!(command.row.name, "xtake" | "xsettle");
+        self.is_exceeded = need != Need::No
+            && node.shards.out_of_memory(&node.settings)
+            && !self.may_be_commit(node, session, command);
         if need != Need::Unknown {
             return self.awaits_earlier_writes(node, session, pipeline, command);
         }
@@ -87,6 +94,17 @@ impl MemoryCheck {
         let is_held = self.awaits_earlier_writes(node, session, pipeline, command);
         self.note_script(is_held);
         is_held
+    }
+
+    /// Whether `command` belongs to a transaction that has a guard, or may get one before EXEC.
+    fn may_be_commit(&self, node: &Node, session: &Session, command: &Prepared) -> bool {
+        let may_guard = |queued: &Queued| match queued {
+            Queued::Op(op) => op.is_guard(),
+            Queued::Script(call) => call.text.source(node).is_ok_and(|source| source.may_guard()),
+            _ => false,
+        };
+        let is_queued = session.transaction.is_some() && command.row.name != "exec";
+        self.is_worker && is_queued || session.queued().any(|(queued, _)| may_guard(queued))
     }
 
     /// Records a request that is about to start, if it has a write command.

@@ -130,7 +130,7 @@ impl Group {
                 .map(|one| self.settle_one(entries, settle, *one, now_ms, until_ms))
                 .collect();
         };
-        jobs.settled.insert(receipts, settle, until_ms);
+        jobs.settled.insert(receipts, settle, until_ms, jobs.quota.as_ref());
         self.remove_all_pending(&mut receipts.iter().map(|receipt| receipt.id).collect());
         self.see_number(holder, now_ms);
         self.drop_finished_take(holder);
@@ -162,9 +162,14 @@ impl Group {
             return if self.was_settled(receipt, settle.action) { Verdict::Repeat } else { Verdict::Stale };
         };
         jobs.end_lease(receipt.id);
-        jobs.settled.insert(&[receipt], settle, until_ms);
+        jobs.settled.insert(&[receipt], settle, until_ms, jobs.quota.as_ref());
         if let Some(text) = settle.error.as_deref() {
-            jobs.set_error(receipt.id, Some(text).filter(|text| !text.is_empty() && !settle.lacks_memory));
+            match &jobs.quota {
+                Some(quota) => jobs.errors.set_within(receipt.id, text, quota),
+                None => jobs
+                    .errors
+                    .set(receipt.id, Some(text).filter(|text| !text.is_empty() && !settle.lacks_memory)),
+            }
         }
         match settle.action {
             SettleAction::Done => _ = self.remove_pending(receipt.id),

@@ -5,10 +5,14 @@
 //! | `leases` | issues receipts, and applies XSETTLE to them |
 //! | `settled` | remembers the settled receipts for a while |
 //! | `payloads` | holds the contents of replayed entries |
+//! | `errors` | holds error texts |
+//! | `quota` | the group's bounds while memory is short |
 //! | `rows` | serialization |
 
+mod errors;
 mod leases;
 mod payloads;
+mod quota;
 mod rows;
 mod settled;
 
@@ -16,38 +20,46 @@ pub(crate) use leases::Verdict;
 pub(crate) use payloads::Payloads;
 pub(crate) use rows::{RowPosition, job_changes};
 
-use crate::command::{JobsHeader, LastTake, Lease};
+use crate::command::{JobsHeader, LastTake, Lease, Quota};
 use crate::containers::CowMap;
 use crate::stream::Group;
 use alloc::sync::Arc;
 use bytes::Bytes;
+use errors::Errors;
 use settled::Settled;
 use twox_hash::XxHash3_64;
 use weir_types::EntryId;
 
-/// The job state of a group. It is created by the first XTAKE, JITTER or replay.
+/// The job state of a group. It is created by the first XTAKE, JITTER, replay or quota.
 ///
 /// Invariant: an entry with a lease, an error text or a payload is pending.
 #[derive(Clone, Default)]
 pub(crate) struct Jobs {
     header: JobsHeader,
     leases: CowMap<EntryId, Lease>,
-    errors: CowMap<EntryId, Bytes>,
+    errors: Errors,
+    quota: Option<Quota>,
     payloads: Payloads,
     /// By the number of the consumer.
     last_takes: CowMap<u32, Arc<LastTake>>,
     settled: Settled,
-    /// The size of the values in `errors`, `payloads` and `last_takes`.
-    value_bytes: u64,
+    /// The size of the values in `last_takes`.
+    take_bytes: u64,
+    /// The size of the values in `payloads`.
+    payload_bytes: u64,
 }
 
 impl Jobs {
     pub(crate) fn memory_bytes(&self) -> u64 {
         const LEASE: usize = 40;
         const VALUE: usize = 80;
-        let values = self.errors.len() + self.payloads.0.len() + self.last_takes.len();
+        let values = self.payloads.0.len() + self.last_takes.len();
         let tables = size_of::<Jobs>() + self.leases.len() * LEASE + values * VALUE;
-        tables as u64 + self.value_bytes + self.settled.memory_bytes()
+        tables as u64
+            + self.take_bytes
+            + self.payload_bytes
+            + self.errors.memory_bytes()
+            + self.settled.memory_bytes()
     }
 
     /// Makes the entry's receipt stale.
@@ -58,33 +70,27 @@ impl Jobs {
     /// Removes everything about an entry that has left the pending list.
     pub(crate) fn forget_entry(&mut self, id: EntryId) {
         self.end_lease(id);
-        self.set_error(id, None);
+        self.errors.set(id, None);
         self.set_payload(id, None);
     }
 
     /// Removes all receipts, live and settled. Later fences are still higher than theirs.
     pub(crate) fn forget_receipts(&mut self) {
-        self.value_bytes -= self.last_takes.iter().map(|(_, take)| take.bytes() as u64).sum::<u64>();
+        self.take_bytes -= self.last_takes.iter().map(|(_, take)| take.bytes() as u64).sum::<u64>();
         (self.leases, self.last_takes, self.settled) = Default::default();
     }
 
     pub(crate) fn set_last_take(&mut self, consumer: u32, take: Option<LastTake>) {
-        self.value_bytes += take.as_ref().map_or(0, LastTake::bytes) as u64;
+        self.take_bytes += take.as_ref().map_or(0, LastTake::bytes) as u64;
         let old = self.last_takes.set(consumer, take.map(Arc::new));
-        self.value_bytes -= old.map_or(0, |old| old.bytes()) as u64;
-    }
-
-    fn set_error(&mut self, id: EntryId, text: Option<&[u8]>) {
-        self.value_bytes += text.map_or(0, <[u8]>::len) as u64;
-        let old = self.errors.set(id, text.map(Bytes::copy_from_slice));
-        self.value_bytes -= old.map_or(0, |old| old.len()) as u64;
+        self.take_bytes -= old.map_or(0, |old| old.bytes()) as u64;
     }
 }
 
 impl Group {
     /// The last error text of a pending entry.
     pub(crate) fn error_of(&self, id: EntryId) -> Option<&Bytes> {
-        self.jobs.as_ref()?.errors.get(&id)
+        self.jobs.as_ref()?.errors.texts.get(&id)
     }
 
     pub(crate) fn jitter_percent(&self) -> u8 {

@@ -47,8 +47,8 @@ impl Jobs {
 
     pub(super) fn set_payload(&mut self, id: EntryId, fields: Option<&[Bytes]>) {
         let block = fields.map(|fields| Arc::new(Block::new(id, fields, 0)));
-        self.value_bytes += block.as_ref().map_or(0, |block| block.memory_bytes());
-        self.value_bytes -= self.payloads.0.set(id, block).map_or(0, |old| old.memory_bytes());
+        self.payload_bytes += block.as_ref().map_or(0, |block| block.memory_bytes());
+        self.payload_bytes -= self.payloads.0.set(id, block).map_or(0, |old| old.memory_bytes());
     }
 }
 
@@ -56,6 +56,11 @@ impl Group {
     pub(crate) fn payloads(&self) -> &Payloads {
         static NONE: Payloads = Payloads(CowMap::EMPTY);
         self.jobs.as_ref().map_or(&NONE, |jobs| &jobs.payloads)
+    }
+
+    /// The size of the replayed entries that the group holds.
+    pub(crate) fn payload_bytes(&self) -> u64 {
+        self.jobs.as_ref().map_or(0, |jobs| jobs.payload_bytes)
     }
 
     /// See [`Payloads::entry`].

@@ -20,7 +20,7 @@ pub(crate) struct RowPosition(usize, Tuple);
 
 fn key_of(row: &JobRow) -> Tuple {
     match row {
-        JobRow::Header(_) => [0; 3],
+        JobRow::Header(_) | JobRow::Quota(_) => [0; 3],
         JobRow::Lease(id, _) | JobRow::Error(id, _) | JobRow::Payload(id, _) => [id.ms, id.seq, 0],
         JobRow::LastTake(consumer, _) => [u64::from(*consumer), 0, 0],
         JobRow::Settled(row, _) | JobRow::Expiry(row, _) => *row,
@@ -39,9 +39,9 @@ impl Jobs {
         Some(match table {
             0 => Box::new(core::iter::once(JobRow::Header(Some(self.header)))),
             1 => Box::new(self.leases.iter_from(from).map(|(id, lease)| JobRow::Lease(*id, Some(*lease)))),
-            2 => {
-                Box::new(self.errors.iter_from(from).map(|(id, text)| JobRow::Error(*id, Some(text.clone()))))
-            }
+            2 => Box::new(
+                self.errors.texts.iter_from(from).map(|(id, text)| JobRow::Error(*id, Some(text.clone()))),
+            ),
             3 => Box::new(
                 self.payloads
                     .0
@@ -56,6 +56,7 @@ impl Jobs {
             }
             5 => Box::new(self.settled.by_fence.iter_from(key).map(|row| JobRow::Settled(row, true))),
             6 => Box::new(self.settled.by_expiry.iter_from(key).map(|row| JobRow::Expiry(row, true))),
+            7 => Box::new(self.quota.into_iter().map(|quota| JobRow::Quota(Some(quota)))),
             _ => return None,
         })
     }
@@ -63,7 +64,7 @@ impl Jobs {
     /// The rows that turn `old` into this state, apart from the header.
     fn changes<'a>(&'a self, old: Option<&'a Jobs>) -> impl Iterator<Item = JobRow> + Send + 'a {
         let leases = self.leases.edits(old.map(|old| &old.leases));
-        let errors = self.errors.edits(old.map(|old| &old.errors));
+        let errors = self.errors.texts.edits(old.map(|old| &old.errors.texts));
         let payloads = self.payloads.0.edits(old.map(|old| &old.payloads.0));
         let takes = self.last_takes.edits(old.map(|old| &old.last_takes));
         let settled = self.settled.by_fence.differences(old.map(|old| &old.settled.by_fence));
@@ -78,6 +79,7 @@ impl Jobs {
             )
             .chain(settled.map(|(row, present)| JobRow::Settled(row, present)))
             .chain(expiry.map(|(row, present)| JobRow::Expiry(row, present)))
+            .chain((old.and_then(|old| old.quota) != self.quota).then_some(JobRow::Quota(self.quota)))
     }
 }
 
@@ -119,9 +121,10 @@ impl Group {
                     return None;
                 }
                 JobRow::Header(Some(header)) => jobs.header = *header,
+                JobRow::Quota(quota) => jobs.quota = *quota,
                 JobRow::Header(None) => self.jobs = None,
                 JobRow::Lease(id, lease) => _ = jobs.leases.set(*id, *lease),
-                JobRow::Error(id, text) => jobs.set_error(*id, text.as_deref()),
+                JobRow::Error(id, text) => jobs.errors.set(*id, text.as_deref()),
                 JobRow::Payload(id, fields) => jobs.set_payload(*id, fields.as_deref()),
                 JobRow::LastTake(consumer, take) => jobs.set_last_take(*consumer, take.clone()),
                 JobRow::Settled(row, present) => _ = jobs.settled.by_fence.set(*row, *present),

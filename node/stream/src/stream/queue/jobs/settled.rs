@@ -2,7 +2,7 @@
 //!
 //! Safety does not depend on this table: a receipt that it has forgotten is stale.
 
-use crate::command::{JobReceipt, SettleAction, Xsettle};
+use crate::command::{JobReceipt, Quota, SettleAction, Xsettle};
 use crate::containers::{Tuple, TupleSet};
 use crate::stream::Group;
 use alloc::vec::Vec;
@@ -10,6 +10,8 @@ use alloc::vec::Vec;
 /// The most settled receipts that a group remembers, normally and above `maxmemory`.
 const REMEMBERED_MAX: u64 = 250_000;
 const REMEMBERED_WITHOUT_MEMORY_MAX: u64 = 1024;
+/// The most receipts that a new quota makes a group forget at once.
+const SHRUNK_MAX: u64 = 32_768;
 /// Each XSETTLE removes the expired receipts. A sweep does so this much later, so that a busy group needs none.
 const SWEEP_DELAY_MS: u64 = 10_000;
 
@@ -38,10 +40,20 @@ impl Settled {
     }
 
     /// Remembers distinct receipts until `until_ms`.
-    pub(super) fn insert(&mut self, receipts: &[JobReceipt], settle: &Xsettle, until_ms: u64) {
+    pub(super) fn insert(
+        &mut self,
+        receipts: &[JobReceipt],
+        settle: &Xsettle,
+        until_ms: u64,
+        quota: Option<&Quota>,
+    ) {
         let mut rows = Vec::from_iter(receipts.iter().filter_map(|receipt| row_of(*receipt, settle.action)));
         rows.sort_unstable();
-        let most = if settle.lacks_memory { REMEMBERED_WITHOUT_MEMORY_MAX } else { REMEMBERED_MAX };
+        let most = match quota {
+            Some(quota) => quota.settled_max.clamp(1, REMEMBERED_MAX),
+            None if settle.lacks_memory => REMEMBERED_WITHOUT_MEMORY_MAX,
+            None => REMEMBERED_MAX,
+        };
         for rows in rows.chunks_mut(most as usize) {
             // Removing two rows for each new one shrinks a table that is above its limit.
             let surplus = (self.by_expiry.len() + rows.len() as u64).saturating_sub(most);
@@ -50,6 +62,11 @@ impl Settled {
             rows.iter_mut().for_each(|row| *row = [until_ms, row[0], 0]);
             self.by_expiry.insert_sorted(rows);
         }
+    }
+
+    /// Forgets the oldest receipts beyond `most`, or a part of them if there are many.
+    pub(super) fn shrink(&mut self, most: u64) {
+        self.expire(u64::MAX, self.by_expiry.len().saturating_sub(most).min(SHRUNK_MAX) as usize);
     }
 
     fn expire(&mut self, now_ms: u64, limit: usize) {

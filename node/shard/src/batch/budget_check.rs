@@ -1,0 +1,167 @@
+//! Checks commits, and the writes that add bookkeeping, against the node's [`Budget`].
+//!
+//! As in [`super::growth`], the leader checks them in log order, and ends a batch once their estimated growth could
+//! change a decision. That also lets [`super::quotas`] act before a pipeline has filled the node.
+
+use crate::batch::growth::refuse;
+use crate::request::Submission;
+use crate::state::Core;
+use weir_env::in_place;
+use weir_raft::Nonce;
+use weir_stream::delivery::IndexForecast;
+use weir_stream::{Budget, Command, Machine, Shortage};
+
+/// A commit stores at most about this many times its size in the log, apart from amplifying writes.
+const STORED_PER_LOGGED_BYTE: u64 = 4;
+
+/// The estimated growth of each entry in flight.
+#[derive(Default)]
+pub(crate) struct BudgetCheck(Vec<(Nonce, Growth)>);
+
+#[derive(Clone, Copy, Default)]
+struct Growth {
+    index: IndexForecast,
+    /// The other bookkeeping.
+    job_bytes: u64,
+    /// The data of commits.
+    commit_bytes: u64,
+}
+
+/// The budget's amounts for the applied state.
+struct Amounts {
+    is_full: bool,
+    has_quotas: bool,
+    free_bytes: u64,
+    index_room: u64,
+    commit_room: u64,
+    /// The most bookkeeping that may be in flight. Shards cannot see each other's, so it is a small part of the pool.
+    unapplied_max: u64,
+}
+
+impl BudgetCheck {
+    /// Keeps in `batch` the commands that may join the entry `nonce`, and rejects those for which there is no memory.
+    /// Returns the remaining commands, which must wait for all entries in flight.
+    pub(crate) fn admit(
+        &mut self,
+        core: &Core,
+        batch: &mut Vec<Submission>,
+        nonce: Nonce,
+    ) -> Vec<Submission> {
+        let Some(budget) = core.budget() else { return Vec::new() };
+        let mut state = core.lock();
+        let mut has_writes_ahead = {
+            let proposals = core.proposals.in_flight();
+            self.0.retain(|(nonce, _)| proposals.contains(*nonce));
+            proposals.len() > 0
+        };
+        let amounts = Amounts::of(&budget, &state.machine);
+        if amounts.free_bytes > 0
+            && self.0.is_empty()
+            && state.machine.bookkeeping().policies == 0
+            && !batch.iter().any(|one| one.command.may_create_index())
+        {
+            return Vec::new();
+        }
+        let (mut unapplied, mut added) = (Growth::default(), Growth::default());
+        self.0.iter().for_each(|(_, earlier)| unapplied.add(*earlier));
+        let (mut at, mut waiting) = (0, Vec::new());
+        while let Some(one) = batch.get(at) {
+            if is_checked(&one.command) {
+                let growth = amounts.growth_of(one, &state.machine, &unapplied);
+                let risks_index = growth.index.bytes > 0
+                    && unapplied.index.bytes.saturating_add(growth.index.bytes) >= amounts.index_room;
+                let risks_reserve = growth.commit_bytes > 0
+                    && unapplied.commit_bytes.saturating_add(growth.commit_bytes) >= amounts.commit_room;
+                let is_far_ahead =
+                    growth.bookkeeping() > 0 && unapplied.bookkeeping() > amounts.unapplied_max;
+                let must_wait = has_writes_ahead
+                    && (risks_index || is_far_ahead || risks_reserve && amounts.commit_room > 0);
+                let mut shortage = None;
+                if amounts.is_full
+                    && growth.index.bytes > 0
+                    && growth.commit_bytes == 0
+                    && one.command.cost().needs_memory
+                {
+                    shortage = Some(Shortage::Memory);
+                } else if unapplied.job_bytes + growth.job_bytes >= amounts.free_bytes {
+                    shortage = budget.exceeded_share(&one.command, &state.machine, unapplied.job_bytes);
+                }
+                let checks_commit = risks_reserve && amounts.is_full;
+                if shortage.is_none() && !must_wait && (risks_index || checks_commit) {
+                    let clone = state.machine.clone();
+                    drop(state);
+                    let is_refused = in_place(|| {
+                        risks_index && budget.refuses_index_growth(&one.command, &clone)
+                            || checks_commit && budget.refuses_commit(&one.command, &clone)
+                    });
+                    shortage = is_refused.then_some(Shortage::Memory);
+                    state = core.lock();
+                }
+                // The earlier writes may free memory, or need less than estimated.
+                if must_wait
+                    || has_writes_ahead && shortage.is_some_and(|shortage| shortage != Shortage::Promises)
+                {
+                    waiting = batch.split_off(at);
+                    break;
+                }
+                if let Some(shortage) = shortage {
+                    refuse(core, batch.remove(at), shortage);
+                    continue;
+                }
+                unapplied.add(growth);
+                added.add(growth);
+            }
+            (at, has_writes_ahead) = (at + 1, true);
+        }
+        if added.bookkeeping() > 0 || added.commit_bytes > 0 || added.index.indexes > 0 {
+            self.0.push((nonce, added));
+        }
+        waiting
+    }
+}
+
+impl Amounts {
+    fn of(budget: &Budget, machine: &Machine) -> Amounts {
+        Amounts {
+            is_full: budget.room(machine).is_none(),
+            has_quotas: machine.bookkeeping().quotas > 0,
+            free_bytes: budget.free_bytes(machine),
+            index_room: budget.index_room(machine),
+            commit_room: budget.commit_room(machine),
+            unapplied_max: (budget.pool_bytes(machine) / 16).max(budget.reserve_bytes / 48),
+        }
+    }
+
+    fn growth_of(&self, one: &Submission, machine: &Machine, unapplied: &Growth) -> Growth {
+        let command = &one.command;
+        let commit_bytes = match command.is_guarded().then(|| command.cost()) {
+            Some(cost) if cost.needs_memory => {
+                let amplified = if cost.amplifies() { machine.forecast(command, 0).bytes } else { 0 };
+                amplified.saturating_add(cost.weight as u64 * STORED_PER_LOGGED_BYTE)
+            }
+            _ => 0,
+        };
+        Growth {
+            index: machine.index_forecast(command, unapplied.index.indexes),
+            job_bytes: command.job_forecast(self.has_quotas),
+            commit_bytes,
+        }
+    }
+}
+
+impl Growth {
+    fn add(&mut self, later: Growth) {
+        self.index.add(later.index);
+        self.job_bytes += later.job_bytes;
+        self.commit_bytes = self.commit_bytes.saturating_add(later.commit_bytes);
+    }
+
+    fn bookkeeping(&self) -> u64 {
+        self.index.bytes.saturating_add(self.job_bytes)
+    }
+}
+
+/// Scripts were checked while they ran. A load repeats writes that its source has accepted.
+fn is_checked(command: &Command) -> bool {
+    !command.is_script() && !matches!(command, Command::Transfer(_))
+}

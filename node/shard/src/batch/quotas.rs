@@ -1,0 +1,68 @@
+//! Decides when the leader reviews the quotas of a shard's groups.
+//!
+//! The batcher puts the resulting commands at the start of an entry. In the write queue, they would wait behind the very
+//! commands that they have to bound.
+
+use crate::state::{Core, TICK};
+use weir_env::in_place;
+use weir_env::time::{Duration, Instant};
+use weir_raft::Nonce;
+use weir_stream::Command;
+
+/// The time between two reviews grows by this much with each group, so that they take little of the batcher's time.
+const PAUSE_PER_GROUP: Duration = Duration::from_micros(20);
+/// With more groups, a review may take milliseconds.
+const REVIEWED_INLINE_MAX: u32 = 4096;
+/// The time before a probe doubles from the first of these to the second while groups stay stalled.
+const PROBE_PAUSE_MIN: Duration = Duration::from_millis(250);
+const PROBE_PAUSE_MAX: Duration = Duration::from_secs(16);
+
+#[derive(Default)]
+pub(crate) struct QuotaSchedule {
+    /// The entry with the commands of the last review, if it had any.
+    logged_in: Option<Nonce>,
+    /// When the last review ran, and how many groups had no quota then.
+    reviewed: Option<(Instant, u32)>,
+    /// When the last probes were logged, and the pause that follows them.
+    probed: Option<(Instant, Duration)>,
+}
+
+impl QuotaSchedule {
+    /// Returns the commands for the entry `nonce`.
+    pub(crate) fn due_commands(&mut self, core: &Core, nonce: Nonce) -> Vec<Command> {
+        let (budget, state) = (core.budget(), core.lock());
+        if !state.machine.uses_quotas(budget.as_ref()) {
+            *self = QuotaSchedule::default();
+            return Vec::new();
+        }
+        let (all, now) = (state.machine.bookkeeping(), Instant::now());
+        let (unbounded, pause) =
+            (all.policies.saturating_sub(all.quotas), TICK / 2 + PAUSE_PER_GROUP * all.policies);
+        let is_due = self.reviewed.is_none_or(|(at, before)| now >= at + pause || unbounded != before);
+        if !is_due || self.logged_in.is_some_and(|earlier| core.proposals.in_flight().contains(earlier)) {
+            return Vec::new();
+        }
+        let machine = state.machine.clone();
+        drop(state);
+        let review = move || machine.review_quotas(budget.as_ref());
+        let mut review = if all.policies > REVIEWED_INLINE_MAX { in_place(review) } else { review() };
+        if !review.probes.is_empty() && self.try_probe(now) {
+            review.commands.append(&mut review.probes);
+        }
+        review.commands.retain(|command| !core.holds.stops(command));
+        self.reviewed = Some((now, unbounded));
+        self.logged_in = (!review.commands.is_empty()).then_some(nonce);
+        review.commands
+    }
+
+    /// Returns whether probes are due, and if so starts the next pause.
+    fn try_probe(&mut self, now: Instant) -> bool {
+        let pause = match self.probed {
+            Some((at, pause)) if now < at + pause => return false,
+            Some((at, pause)) if now < at + PROBE_PAUSE_MAX * 4 => PROBE_PAUSE_MAX.min(pause * 2),
+            _ => PROBE_PAUSE_MIN,
+        };
+        self.probed = Some((now, pause));
+        true
+    }
+}

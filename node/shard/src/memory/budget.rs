@@ -1,0 +1,75 @@
+//! Adds up the bookkeeping of all replicas of a node, for its [`Budget`].
+
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use weir_stream::{Bookkeeping, Budget, MemoryLimit};
+
+/// The most groups of one shard whose entries the leader reads and proposes at once.
+pub(crate) const GROUPS_MAX: usize = 32;
+
+/// The sums over all replicas of a node.
+#[derive(Default)]
+pub(crate) struct NodeBookkeeping {
+    bytes: AtomicU64,
+    index_bytes: AtomicU64,
+    groups: AtomicU64,
+    /// See [`Budget::concurrent_groups`].
+    concurrent_groups: AtomicU64,
+}
+
+/// One replica's part of [`NodeBookkeeping`].
+pub(crate) struct ReplicaBookkeeping {
+    node: Arc<NodeBookkeeping>,
+    own: Mutex<Usage>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Usage {
+    bytes: u64,
+    index_bytes: u64,
+    groups: u64,
+}
+
+impl ReplicaBookkeeping {
+    pub(crate) fn new(node: Arc<NodeBookkeeping>) -> ReplicaBookkeeping {
+        ReplicaBookkeeping { node, own: Mutex::default() }
+    }
+
+    /// Records the replica's bookkeeping, and the number of its groups.
+    pub(crate) fn observe(&self, Bookkeeping { bytes, index_bytes, .. }: Bookkeeping, groups: u64) {
+        let (mut own, after) = (self.own.lock(), Usage { bytes, index_bytes, groups });
+        if *own == after {
+            return;
+        }
+        let replace = |sum: &AtomicU64, old: u64, new: u64| sum.fetch_add(new.wrapping_sub(old), Relaxed);
+        let concurrent =
+            |usage: Usage| if usage.index_bytes > 0 { usage.groups.min(GROUPS_MAX as u64) } else { 0 };
+        replace(&self.node.bytes, own.bytes, bytes);
+        replace(&self.node.index_bytes, own.index_bytes, index_bytes);
+        replace(&self.node.groups, own.groups, groups);
+        replace(&self.node.concurrent_groups, concurrent(*own), concurrent(after));
+        *own = after;
+    }
+
+    /// The node's budget under the limit `memory`.
+    pub(crate) fn budget(&self, memory: MemoryLimit, reserve_bytes: u64) -> Budget {
+        let (node, own) = (&self.node, self.own.lock());
+        Budget {
+            memory,
+            reserve_bytes,
+            bookkeeping_on_disk_max: u64::MAX,
+            index_bytes_elsewhere: node.index_bytes.load(Relaxed).saturating_sub(own.index_bytes),
+            bookkeeping_elsewhere: node.bytes.load(Relaxed).saturating_sub(own.bytes),
+            groups: node.groups.load(Relaxed),
+            concurrent_groups: node.concurrent_groups.load(Relaxed),
+        }
+    }
+}
+
+impl Drop for ReplicaBookkeeping {
+    fn drop(&mut self) {
+        self.observe(Bookkeeping::default(), 0);
+    }
+}

@@ -1,0 +1,346 @@
+//! The one budget by which a leader decides what may use a node's memory. Apply knows nothing of it. See ADR 0050.
+//!
+//! Pinned memory is users' data plus [bookkeeping](crate::Bookkeeping). It stays within `maxmemory` plus a *reserve*
+//! of six equal parts:
+//!
+//! | Parts | Use |
+//! |---|---|
+//! | 1 | The *pool*, for any group's bookkeeping once seven eighths of `maxmemory` are in use. |
+//! | 1 | The *shares*, one per group, for further bookkeeping once the pool is low. |
+//! | 2 | Commits that store more than they free. |
+//! | 1 | Dead letters. |
+//! | 1 | A margin for writes in flight, and for shares that are used after the node has filled up. |
+//!
+//! The pool and the shares are not *charged* to `maxmemory`, so they cause no OOM error.
+
+use super::memory_limit::MemoryLimit;
+use crate::command::{AddId, Command, DeliveryCommand, Element, Idempotent, JOBS_MAX, Stamp, Xadd};
+use crate::machine::Machine;
+use crate::reply::{Cause, Refusal, Reply};
+use crate::stream::Stream;
+use weir_types::Database;
+
+const RESERVE_BYTES_MIN: u64 = 12 << 20;
+const RESERVE_PARTS: u64 = 6;
+/// The bookkeeping of a typical pending job that has an ordering key of its own, without its error text.
+pub(super) const JOB_BYTES: u64 = 256;
+/// A stream gets no new deduplication records or timers once it holds this many times the memory that is left. The
+/// stream that holds most is therefore refused first.
+const PROMISED_PER_BYTE_LEFT: u64 = 8;
+
+/// A node's memory budget, as one of its shards sees it.
+#[derive(Debug, Clone, Copy)]
+pub struct Budget {
+    /// `maxmemory`, and the pinned memory of the node's other shards.
+    pub memory: MemoryLimit,
+    /// See [`Budget::reserve_for`].
+    pub reserve_bytes: u64,
+    /// The most bookkeeping, apart from the reserve, for which snapshots have room on the disk.
+    pub bookkeeping_on_disk_max: u64,
+    /// The bookkeeping of the other shards.
+    pub bookkeeping_elsewhere: u64,
+    /// The part of that in indexes.
+    pub index_bytes_elsewhere: u64,
+    /// The number of groups in all shards of the node. It includes those without a policy, because it must not grow
+    /// while the node is full.
+    pub groups: u64,
+    /// The most groups of the node that their leaders may be indexing at the same time.
+    pub concurrent_groups: u64,
+}
+
+/// Why the budget refuses a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    /// The node is full.
+    Memory,
+    /// The group holds its share of replayed entries.
+    Replays,
+    /// The stream holds too many deduplication records and fired tokens.
+    Promises,
+}
+
+impl Shortage {
+    /// The error reply.
+    pub fn text(self) -> &'static str {
+        match self {
+            Shortage::Memory => Cause::OutOfMemory.text(),
+            Shortage::Replays => {
+                "OOM the group's replayed entries fill its share of maxmemory: repeat this when its workers have finished some"
+            }
+            Shortage::Promises => {
+                "OOM this stream's deduplication ids and timer tokens fill its share of maxmemory: lower IDMP-DURATION with XCFGSET, or raise maxmemory"
+            }
+        }
+    }
+}
+
+impl From<Shortage> for Reply {
+    fn from(shortage: Shortage) -> Reply {
+        match shortage {
+            Shortage::Memory => Cause::OutOfMemory.into(),
+            other => Reply::Error(Refusal::Text(other.text().into())),
+        }
+    }
+}
+
+/// The memory up to which bookkeeping grows without using the reserve. The rest of `maxmemory` is for users' data.
+fn shared_bytes(maxmemory: u64) -> u64 {
+    maxmemory - maxmemory / 8
+}
+
+/// The amounts.
+impl Budget {
+    /// How far pinned memory may exceed `maxmemory`.
+    pub fn reserve_for(maxmemory: u64) -> u64 {
+        RESERVE_BYTES_MIN.max(maxmemory / 10)
+    }
+
+    /// The part of a node's bookkeeping that does not count toward `maxmemory`. It exceeds the pool and the shares only
+    /// if the bookkeeping grew without quotas, or under a higher limit.
+    pub fn uncharged_bytes(maxmemory: u64, reserve_bytes: u64, bookkeeping: u64) -> u64 {
+        bookkeeping
+            - bookkeeping.saturating_sub(reserve_bytes / RESERVE_PARTS * 2).min(shared_bytes(maxmemory))
+    }
+
+    /// The limit on pinned memory above which writes that add data get OOM, if the shard has this state.
+    pub fn limit(&self, machine: &Machine) -> MemoryLimit {
+        let uncharged =
+            Budget::uncharged_bytes(self.memory.bytes_max, self.reserve_bytes, self.bookkeeping(machine));
+        MemoryLimit { bytes_max: self.memory.bytes_max.saturating_add(uncharged), ..self.memory }
+    }
+
+    /// The bytes left for users' data, or `None` if the node is full.
+    pub fn room(&self, machine: &Machine) -> Option<u64> {
+        self.limit(machine).room(machine)
+    }
+
+    /// The bytes that commits may still store.
+    pub fn commit_room(&self, machine: &Machine) -> u64 {
+        self.room_with_parts(2, machine)
+    }
+
+    /// The bytes that bookkeeping may still take before the pool is empty.
+    pub fn pool_bytes(&self, machine: &Machine) -> u64 {
+        (self.bookkeeping_max(machine) + self.part()).saturating_sub(self.bookkeeping(machine))
+    }
+
+    /// The bytes that the error texts of one command may take, or `None` if quotas bound them.
+    pub fn error_room(&self, machine: &Machine) -> Option<u64> {
+        (machine.bookkeeping().quotas == 0).then(|| self.pool_bytes(machine))
+    }
+
+    /// The bytes that clients' commands, such as XGROUP PAUSE, may still add to indexes. Some are available however far
+    /// the other data exceeds `maxmemory`.
+    pub fn index_room(&self, machine: &Machine) -> u64 {
+        let index_bytes = self.index_bytes_elsewhere + machine.flow_bytes();
+        let other_bytes = self.memory.used_bytes(machine).saturating_sub(index_bytes);
+        (self.memory.bytes_max.saturating_sub(other_bytes) + 2 * self.part()).saturating_sub(index_bytes)
+    }
+
+    /// The bytes that bookkeeping may still take without using the reserve.
+    pub fn free_bytes(&self, machine: &Machine) -> u64 {
+        self.bookkeeping_max(machine).saturating_sub(self.bookkeeping(machine))
+    }
+
+    /// The most bookkeeping that needs no reserve.
+    fn bookkeeping_max(&self, machine: &Machine) -> u64 {
+        shared_bytes(self.memory.bytes_max)
+            .saturating_sub(self.data_bytes(machine))
+            .min(self.bookkeeping_on_disk_max)
+    }
+
+    /// Whether the groups need quotas. They get them once half of the pool is used, and keep them a little longer.
+    pub fn needs_quotas(&self, machine: &Machine) -> bool {
+        let quarters = if machine.bookkeeping().quotas > 0 { 3 } else { 2 };
+        self.pool_bytes(machine) < self.part() / 4 * quarters
+    }
+
+    /// The memory that is kept for each group.
+    pub(super) fn share(&self) -> u64 {
+        self.part() / self.groups.max(1)
+    }
+
+    /// The part of a group's share that is for its index.
+    pub(super) fn index_share(&self) -> u64 {
+        (self.share() / 2).max(1)
+    }
+
+    fn part(&self) -> u64 {
+        self.reserve_bytes / RESERVE_PARTS
+    }
+
+    fn room_with_parts(&self, parts: u64, machine: &Machine) -> u64 {
+        (self.limit(machine).bytes_max + parts * self.part()).saturating_sub(self.memory.used_bytes(machine))
+    }
+
+    fn bookkeeping(&self, machine: &Machine) -> u64 {
+        self.bookkeeping_elsewhere + machine.bookkeeping().bytes
+    }
+
+    /// The node's pinned memory without its bookkeeping.
+    pub(super) fn data_bytes(&self, machine: &Machine) -> u64 {
+        self.memory.used_bytes(machine).saturating_sub(self.bookkeeping(machine))
+    }
+}
+
+/// The decisions.
+impl Budget {
+    /// Whether a commit on a full node must be refused. The check runs it on a clone, and so may take long.
+    pub fn refuses_commit(&self, command: &Command, machine: &Machine) -> bool {
+        let mut after = machine.clone();
+        after.apply(Stamp { now_ms: machine.last_stamp_ms() }, command, false);
+        !self.allows_commit(self.data_bytes(machine), &after, command.writes().into_iter())
+    }
+
+    /// Whether a commit with these `writes` may lead to the state `after`, from one with `data_before` bytes of data.
+    pub(super) fn allows_commit<'a>(
+        &self,
+        data_before: u64,
+        after: &Machine,
+        writes: impl Iterator<Item = (Database, &'a Command)>,
+    ) -> bool {
+        if self.commit_room(after) > 0 {
+            return true;
+        }
+        // If only bookkeeping is in the way, the queues that hold it may exchange it for data. They could not drain otherwise.
+        let (data_after, mut exchanged) = (self.data_bytes(after), 0);
+        if data_after <= self.memory.bytes_max + 2 * self.part() {
+            for (database, guard) in writes.filter_map(|(database, write)| Some((database, write.guard()?))) {
+                if stream_at(after, database, &guard.key)
+                    .is_some_and(|stream| stream.bookkeeping().bytes > self.share())
+                {
+                    exchanged += guard.receipts.len() as u64 * JOB_BYTES;
+                }
+            }
+        }
+        data_after <= data_before + exchanged
+    }
+
+    /// Whether the exhausted entries of a stream may become dead letters. A letter that goes to disk pins less than the
+    /// pending entry that it frees, and under RETAIN-UNACKED it only replaces its original.
+    pub fn allows_dead_letters(&self, machine: &Machine, database: Database, key: &[u8]) -> bool {
+        let data_fits = self.data_bytes(machine) <= self.memory.bytes_max + 3 * self.part();
+        let replaces = stream_at(machine, database, key).is_some_and(|stream| stream.unacked().is_some());
+        self.room_with_parts(3, machine) > 0 || self.memory.evicts && (data_fits || replaces)
+    }
+
+    /// Returns the share that `command` would exceed, if any. Earlier writes may still add `unapplied_bytes`.
+    pub fn exceeded_share(
+        &self,
+        command: &Command,
+        machine: &Machine,
+        unapplied_bytes: u64,
+    ) -> Option<Shortage> {
+        let (mut shortage, mut ahead) = (None, unapplied_bytes);
+        command.walk(&mut |element, context| {
+            let Element::Command(write) = element else { return };
+            if self.refuses_promise(context.database, write, machine) && !command.is_guarded() {
+                shortage = Some(Shortage::Promises);
+            } else if let Command::Delivery(replay) = write
+                && let DeliveryCommand::Replay { key, group, .. } = &**replay
+                && let Some(group) =
+                    stream_at(machine, context.database, key).and_then(|stream| stream.groups.get(group))
+            {
+                let held = group.payload_bytes() + group.payloads().len() * JOB_BYTES;
+                let is_first = held + ahead == 0;
+                ahead += replay.weight() as u64 + JOB_BYTES;
+                if !is_first && ahead > self.free_bytes(machine) && held + ahead > self.share() / 4 {
+                    shortage = Some(Shortage::Replays);
+                }
+            }
+        });
+        shortage
+    }
+
+    /// Whether `write` would add a deduplication record or a timer to a stream that holds too many.
+    fn refuses_promise(&self, database: Database, write: &Command, machine: &Machine) -> bool {
+        let if_over_share = |key: &[u8]| {
+            stream_at(machine, database, key).filter(|stream| {
+                let held = stream.promised_bytes();
+                held > self.memory.bytes_max / 16
+                    && self.room(machine).is_some_and(|room| held / PROMISED_PER_BYTE_LEFT > room)
+            })
+        };
+        let refuses_record = |key: &[u8], add: &Idempotent| {
+            if_over_share(key).is_some_and(|stream| {
+                stream
+                    .idempotence
+                    .as_ref()
+                    .is_none_or(|known| known.find(add, machine.last_stamp_ms()).is_none())
+            })
+        };
+        match write {
+            Command::Xadd(Xadd { key, id: AddId::Once(add), .. }) => refuses_record(key, add),
+            Command::Xidmprecord { key, add, .. } => refuses_record(key, add),
+            Command::Delivery(command) => match &**command {
+                DeliveryCommand::Schedule { key, token, .. }
+                | DeliveryCommand::Reschedule { key, token, .. } => {
+                    if_over_share(key).is_some_and(|stream| {
+                        stream.timers().is_none_or(|timers| timers.has_fired(token).is_none())
+                    })
+                }
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+
+    /// Whether `command` must be refused, because one of its writes would grow the indexes and leave no
+    /// [room](Budget::index_room), or would leave too little for the ordering keys of a group's pending entries.
+    ///
+    /// Near the limit, the check runs the writes on a clone, and so may take long.
+    pub fn refuses_index_growth(&self, command: &Command, machine: &Machine) -> bool {
+        let bytes = machine.index_forecast(command, 0).bytes;
+        if bytes == 0 || bytes < self.index_room(machine) {
+            return false;
+        }
+        let mut machine = machine.clone();
+        command.writes().into_iter().any(|(database, write)| {
+            let write = write.clone().in_database(database);
+            let (may_grow, before) = (machine.index_forecast(&write, 0).bytes > 0, machine.flow_bytes());
+            let owed_before = write.may_create_index().then(|| machine.owed_key_bytes());
+            machine.apply(Stamp { now_ms: machine.last_stamp_ms() }, &write, false);
+            let room = self.index_room(&machine);
+            may_grow && machine.flow_bytes() > before && room == 0
+                || owed_before.is_some_and(|owed| machine.owed_key_bytes() > owed.max(room))
+        })
+    }
+
+    /// As [`Budget::refuses_index_growth`], for a command that takes several log entries. It leaves a margin for what
+    /// the indexes gain between them, so that no later part has to be refused.
+    pub fn refuses_index_growth_in_parts(&self, command: &Command, machine: &Machine) -> bool {
+        let mut limit = *self;
+        limit.index_bytes_elsewhere += self.part() / 2;
+        limit.memory.bytes_elsewhere += self.part() / 2;
+        limit.refuses_index_growth(command, machine)
+    }
+}
+
+fn stream_at<'a>(machine: &'a Machine, database: Database, key: &[u8]) -> Option<&'a Stream> {
+    machine.keyspace.database(database)?.get(key)?.stream()
+}
+
+impl Command {
+    /// Estimates the bookkeeping that the command adds outside indexes, and that no quota bounds.
+    #[doc(hidden)]
+    pub fn job_forecast(&self, has_quotas: bool) -> u64 {
+        /// The memory of a pending entry with its receipt, and what a failure adds to it.
+        const ATTEMPT_BYTES: u64 = 64;
+        let mut bytes = 0;
+        self.walk(&mut |element, _| {
+            let Element::Command(write) = element else { return };
+            bytes += match write {
+                Command::Delivery(replay) if matches!(**replay, DeliveryCommand::Replay { .. }) => {
+                    replay.weight() as u64 + JOB_BYTES
+                }
+                _ if has_quotas || write.is_wrapper() => 0,
+                Command::Xsettle(settle) => {
+                    settle.error_bytes() + settle.receipts.len() as u64 * ATTEMPT_BYTES
+                }
+                _ if write.group_read().is_some() => write.demand().min(JOBS_MAX as u64) * ATTEMPT_BYTES,
+                _ => 0,
+            };
+        });
+        bytes
+    }
+}

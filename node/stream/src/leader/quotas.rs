@@ -1,0 +1,152 @@
+//! Turns each group's share of the [`Budget`] into a [`Quota`] that apply can enforce.
+//!
+//! A group keeps the pending entries that it had when memory became short, and may add its share to them. The quota
+//! follows them down as they finish. Error texts and settled receipts shrink to the share at once.
+
+use super::budget::{Budget, JOB_BYTES};
+use crate::command::{Command, DeliveryCommand, ERROR_BYTES_MAX, Key, Quota, Rule};
+use crate::keyspace::Agenda;
+use crate::machine::Machine;
+use crate::stream::Group;
+use alloc::{boxed::Box, vec::Vec};
+use bytes::Bytes;
+use weir_types::Database;
+
+/// The most commands of one review, apart from probes.
+const COMMANDS_MAX: usize = 1024;
+/// The most groups that shrink in one review. Each may take a few milliseconds to apply.
+const SHRINKING_MAX: usize = 4;
+/// The most groups that get a probe in one review.
+const PROBES_MAX: usize = 8;
+/// If its share allows, a group remembers this many settled receipts, so that workers can learn their last outcomes.
+const SETTLED_MIN: u64 = 1024;
+/// The memory of the longest error text.
+const LONG_ERROR_BYTES: u64 = ERROR_BYTES_MAX as u64 + 128;
+
+/// The changes that a shard's quotas need.
+#[derive(Default)]
+pub struct QuotaReview {
+    /// The commands to log now.
+    pub commands: Vec<Command>,
+    /// Commands that each let a stalled group start one more job, in case its new jobs succeed. Every such *probe* that
+    /// fails takes memory beyond the group's share, so the caller must space them out.
+    pub probes: Vec<Command>,
+}
+
+impl Machine {
+    /// Whether any group has or needs a quota. `budget` is `None` without `maxmemory`.
+    #[doc(hidden)]
+    pub fn uses_quotas(&self, budget: Option<&Budget>) -> bool {
+        let all = self.bookkeeping();
+        (all.quotas > 0 || all.policies > 0 && budget.is_some_and(|budget| budget.needs_quotas(self)))
+            && self.rules.has(Rule::Quotas)
+            && !self.is_read_only()
+    }
+
+    /// Compares the quota of each group with the one that it should have.
+    #[doc(hidden)]
+    pub fn review_quotas(&self, budget: Option<&Budget>) -> QuotaReview {
+        let mut sizer =
+            budget.filter(|budget| budget.needs_quotas(self)).map(|budget| Sizer::new(budget, self));
+        let (mut commands, mut stalled, mut shrinking) = (Vec::new(), Vec::new(), 0);
+        for (database, key, stream) in
+            self.streams_on(Agenda::Policies).filter(|(.., stream)| !self.awaits_restore(stream))
+        {
+            for (name, group) in stream.groups.iter().filter(|(_, group)| group.policy.is_some()) {
+                let quota = sizer.as_mut().map(|sizer| sizer.quota_for(group));
+                let shrinks =
+                    shrinking < SHRINKING_MAX && quota.is_some_and(|quota| must_shrink(group, &quota));
+                if (shrinks || quota.as_ref() != group.quota()) && commands.len() < COMMANDS_MAX {
+                    shrinking += usize::from(shrinks);
+                    commands.push(set_quota((database, key, name), quota));
+                }
+                if let Some(quota) = quota.filter(|_| group.waits_for_memory() && running(group) == 0) {
+                    stalled.push(((database, key, name), with_probe(quota, group)));
+                }
+            }
+        }
+        stalled.sort_by_key(|(_, quota)| quota.pending_max);
+        let probes = stalled.into_iter().take(PROBES_MAX).map(|(group, quota)| set_quota(group, Some(quota)));
+        QuotaReview { commands, probes: probes.collect() }
+    }
+}
+
+/// Sizes the quotas of one review.
+struct Sizer {
+    /// The quota of a group that holds nothing.
+    base: Quota,
+    /// What is left of the pool, for groups that run more jobs at once than their share allows.
+    pool_bytes: u64,
+    /// Whether users' data is about to get OOM, so that even the first lines of errors must go.
+    is_nearly_full: bool,
+}
+
+impl Sizer {
+    fn new(budget: &Budget, machine: &Machine) -> Sizer {
+        // Rounding keeps the quotas from changing with each new group.
+        let rounded = |bytes: u64| 1 << bytes.max(1).ilog2();
+        let share: u64 = rounded(budget.share());
+        let (pending_max, error_bytes_max) = ((share / 2 / JOB_BYTES).max(2), (share / 4).max(JOB_BYTES));
+        let base = Quota {
+            pending_max,
+            failing_keys_pending_max: pending_max / 2,
+            indexed_max: rounded(budget.index_share()) / JOB_BYTES,
+            long_errors_max: error_bytes_max / 2 / LONG_ERROR_BYTES,
+            error_bytes_max,
+            settled_max: (share / JOB_BYTES).max(SETTLED_MIN.min(share / 16)).max(1),
+        };
+        let is_nearly_full = budget.room(machine).is_none_or(|room| room < budget.memory.bytes_max / 16);
+        Sizer { base, pool_bytes: budget.pool_bytes(machine), is_nearly_full }
+    }
+
+    fn quota_for(&mut self, group: &Group) -> Quota {
+        let (base, old, optional) = (self.base, group.quota(), group.optional());
+        let mut pending_max =
+            follow(old.map(|old| old.pending_max), group.pending_under_quota(), base.pending_max);
+        let running = running(group);
+        if group.waits_for_memory()
+            && running > group.pending.released()
+            && running * JOB_BYTES <= self.pool_bytes / 4
+        {
+            self.pool_bytes -= running * JOB_BYTES;
+            pending_max += running;
+        }
+        let failing_keys_pending_max = match old {
+            Some(old) if old.pending_max == pending_max => old.failing_keys_pending_max,
+            _ => pending_max - (base.pending_max - base.failing_keys_pending_max),
+        };
+        let error_bytes_max = match old {
+            // What the long texts give up is available for first lines.
+            Some(old) if optional.long_errors > base.long_errors_max => old.error_bytes_max,
+            Some(_) if self.is_nearly_full => base.error_bytes_max,
+            _ => follow(old.map(|old| old.error_bytes_max), optional.error_bytes, base.error_bytes_max),
+        };
+        Quota { pending_max, failing_keys_pending_max, error_bytes_max, ..base }
+    }
+}
+
+/// The bound for an amount that is now `held`. It starts at `share` above that, and falls with it in steps.
+fn follow(bound: Option<u64>, held: u64, share: u64) -> u64 {
+    bound.filter(|bound| *bound <= held + share + share / 2).unwrap_or(held + share).max(share)
+}
+
+fn running(group: &Group) -> u64 {
+    group.pending.len() - group.pending.released()
+}
+
+fn must_shrink(group: &Group, quota: &Quota) -> bool {
+    let optional = group.optional();
+    optional.long_errors > quota.long_errors_max
+        || optional.error_bytes > quota.error_bytes_max
+        || optional.settled > quota.settled_max
+}
+
+fn with_probe(quota: Quota, group: &Group) -> Quota {
+    let held = group.pending_under_quota();
+    Quota { pending_max: quota.pending_max.max(held) + 1, failing_keys_pending_max: held + 1, ..quota }
+}
+
+fn set_quota((database, key, group): (Database, &Key, &Bytes), quota: Option<Quota>) -> Command {
+    let command = DeliveryCommand::SetQuota { key: key.clone(), group: group.clone(), quota };
+    Command::Delivery(Box::new(command)).in_database(database)
+}

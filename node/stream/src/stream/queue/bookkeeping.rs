@@ -1,0 +1,27 @@
+//! The totals by which the leader budgets the memory of queues.
+
+/// What the server keeps in order to run the groups of a stream, or of all streams in a slot, database or shard.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Bookkeeping {
+    /// The memory of indexes, receipts, error texts, replayed entries, and pending entries under a policy.
+    pub bytes: u64,
+    /// The part of `bytes` in indexes, rates and pauses.
+    pub index_bytes: u64,
+    /// The number of groups with a policy.
+    pub policies: u32,
+    /// The number of those that have a quota.
+    pub quotas: u32,
+}
+
+impl Bookkeeping {
+    pub(crate) const ZERO: Bookkeeping = Bookkeeping { bytes: 0, index_bytes: 0, policies: 0, quotas: 0 };
+
+    /// Updates a sum after one of its terms has changed.
+    pub(crate) fn replace(&mut self, before: &Bookkeeping, after: &Bookkeeping) {
+        self.bytes = self.bytes.wrapping_sub(before.bytes).wrapping_add(after.bytes);
+        self.index_bytes = self.index_bytes.wrapping_sub(before.index_bytes).wrapping_add(after.index_bytes);
+        self.policies = self.policies.wrapping_sub(before.policies).wrapping_add(after.policies);
+        self.quotas = self.quotas.wrapping_sub(before.quotas).wrapping_add(after.quotas);
+    }
+}

@@ -1,0 +1,61 @@
+//! Stores a group's quota, and reports how much of it is in use. `leader/quotas.rs` sizes it.
+
+use crate::command::{JobsHeader, Quota};
+use crate::stream::Group;
+
+/// The most error texts that one command shortens or removes.
+const SHRUNK_ERRORS_MAX: usize = 4096;
+
+/// The bookkeeping of a group that can be freed without losing work.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Optional {
+    pub(crate) long_errors: u64,
+    pub(crate) error_bytes: u64,
+    pub(crate) settled: u64,
+}
+
+impl Group {
+    /// The quota in force. Only a group with a policy has one.
+    pub(crate) fn quota(&self) -> Option<&Quota> {
+        self.jobs.as_ref()?.quota.as_ref()
+    }
+
+    /// Sets or removes the quota, and frees a bounded part of what exceeds it.
+    pub(crate) fn set_quota(&mut self, quota: Option<Quota>) {
+        if let Some(quota) = quota.filter(|_| self.policy.is_some()) {
+            let jobs = self.jobs.get_or_insert_default();
+            jobs.quota = Some(quota);
+            jobs.errors.shrink(&quota, SHRUNK_ERRORS_MAX);
+            jobs.settled.shrink(quota.settled_max);
+        } else if self.jobs.as_mut().and_then(|jobs| jobs.quota.take()).is_some() {
+            self.jobs.take_if(|jobs| jobs.header == JobsHeader::default() && jobs.payloads.len() == 0);
+        }
+    }
+
+    /// The pending entries that count toward the quota. Replayed entries have a share of their own.
+    pub(crate) fn pending_under_quota(&self) -> u64 {
+        self.pending.len().saturating_sub(self.payloads().len())
+    }
+
+    /// How many first deliveries the quota allows.
+    pub(crate) fn room_in_quota(&self) -> u64 {
+        self.quota().map_or(u64::MAX, |quota| quota.pending_max.saturating_sub(self.pending_under_quota()))
+    }
+
+    /// Whether the quota holds back first deliveries, at least those of the ordering keys that have failed entries.
+    pub(crate) fn waits_for_memory(&self) -> bool {
+        let has_failing_keys = self.index().is_some() && self.pending.released() > 0;
+        self.quota().is_some_and(|quota| {
+            self.pending_under_quota()
+                >= if has_failing_keys { quota.failing_keys_pending_max } else { quota.pending_max }
+        })
+    }
+
+    pub(crate) fn optional(&self) -> Optional {
+        self.jobs.as_ref().map_or_else(Optional::default, |jobs| Optional {
+            long_errors: jobs.errors.long_count(),
+            error_bytes: jobs.errors.memory_bytes(),
+            settled: jobs.settled.by_fence.len(),
+        })
+    }
+}
