@@ -223,6 +223,10 @@ pub struct Config {
     /// The memory for stream entries, for tests. `None` = derived from `maxmemory` or from the machine.
     #[serde(skip)]
     pub stream_cache_bytes: Option<u64>,
+    /// The memory that queues may use beyond `maxmemory`, for simulations. `None` = derived from `maxmemory`.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub memory_reserve_bytes: Option<u64>,
 }
 
 /// Why settings were refused: one line that says what, where and what to do.

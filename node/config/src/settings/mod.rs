@@ -95,6 +95,7 @@ macro_rules! settings {
             $($(#[$doc])* pub $field: Setting,)*
             /// The highest `maxclients` that the open file limit allows.
             clients_max: i64,
+            memory_reserve_bytes: Option<u64>,
         }
 
         impl Settings {
@@ -104,9 +105,19 @@ macro_rules! settings {
             /// As they were given at start.
             pub fn new(config: &Config) -> Settings {
                 let clients_max = Budget::of(config).clients.as_setting();
-                let settings = Settings { $($field: Setting::new(config.$field.as_setting()),)* clients_max };
+                let settings = Settings {
+                    $($field: Setting::new(config.$field.as_setting()),)*
+                    clients_max,
+                    memory_reserve_bytes: config.memory_reserve_bytes,
+                };
                 settings.maxclients.value.fetch_min(clients_max, Relaxed);
                 settings
+            }
+
+            /// The reserve beyond `maxmemory`, if a simulation has replaced the usual one.
+            #[doc(hidden)]
+            pub fn memory_reserve_bytes(&self) -> Option<u64> {
+                self.memory_reserve_bytes
             }
 
             /// What CONFIG SET changed since the node was started, as TOML spells it.
