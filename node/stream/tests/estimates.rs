@@ -79,6 +79,35 @@ fn replay(receipt: JobReceipt) -> Vec<Command> {
     ]
 }
 
+/// 32 random hexadecimal digits, as the libraries generate them.
+fn job_id(n: u64) -> String {
+    let hash = |seed| twox_hash::XxHash3_64::oneshot_with_seed(seed, &n.to_le_bytes());
+    format!("{:016x}{:016x}", hash(0), hash(1))
+}
+
+/// Runs `commands` on a stream with the largest IDMP-MAXSIZE, and deletes its entries.
+fn promise(commands: impl IntoIterator<Item = Command>) -> Command {
+    let configure = Command::Xcfgset { key: "s".into(), duration_s: None, maxsize: Some(10_000) };
+    let trim = Command::Xtrim {
+        key: "s".into(),
+        trim: Trim { to: TrimTo::MaxLen(0), approximate: false, limit: None },
+    };
+    Command::Exec(commands.into_iter().chain([configure, trim]).map(Op::Command).collect())
+}
+
+fn deduplicated(producer: String, iid: String) -> Command {
+    let Command::Xadd(add) = add("s".into(), 1) else { panic!("no XADD") };
+    let id = AddId::Once(Box::new(Idempotent { producer: text(producer), iid: text(iid) }));
+    promise([Command::Xadd(Xadd { id, ..add })])
+}
+
+fn fired(token: String) -> Command {
+    let (when, fields) = (ExpireWhen::At(1), vec!["f".into(), "v".into()]);
+    let schedule = DeliveryCommand::Schedule { key: "s".into(), token: text(token), when, fields };
+    let sweep = DeliveryCommand::Sweep { key: "s".into(), limit: 1, blocked: Some(Vec::new()) };
+    promise([schedule, sweep].map(|command| Command::Delivery(Box::new(command))))
+}
+
 fn set(key: String, value_len: usize) -> Command {
     Command::SetMany { pairs: vec![(text(key), text("x".repeat(value_len)))], only_if_absent: false }
 }
@@ -163,11 +192,20 @@ fn memory_estimates_are_close_to_measured_allocations() {
         ("failed jobs", Box::new(|n| job(n, |receipt| vec![settle(SettleAction::Fail, receipt)]))),
         ("replayed jobs", Box::new(|n| job(n, replay))),
     ];
+    let promises: Vec<(&str, Make)> = vec![
+        ("library IDs", Box::new(|n| deduplicated(format!("auto-{}", n % 4), job_id(n)[..24].into()))),
+        ("counted IDs", Box::new(|n| deduplicated(format!("p{}", n % 4), n.to_string()))),
+        ("long IDs", Box::new(|n| deduplicated(format!("p{}", n % 4), format!("{n:x<100}")))),
+        ("producers of one ID", Box::new(|n| deduplicated(job_id(n), "1".into()))),
+        ("library tokens", Box::new(|n| fired(format!("job:{}", job_id(n))))),
+        ("counted tokens", Box::new(|n| fired(format!("reminder-{n}")))),
+    ];
+    let promises = promises.into_iter().map(|shape| (shape, MANY / 5, 1.1));
     let shapes = shapes.into_iter().map(|shape| (shape, MANY, 1.1));
     // Consecutive receipts pack better than those of many workers, so their estimate may be higher.
     let jobs = jobs.into_iter().map(|shape| (shape, MANY / 10, 1.25));
     let mut wrong = Vec::new();
-    for ((name, make), count, ratio_max) in shapes.chain(jobs) {
+    for ((name, make), count, ratio_max) in promises.chain(shapes).chain(jobs) {
         let before = live();
         let mut machine = Machine::new();
         let all = Command::SetOwnedSlots { ranges: vec![SlotRange { first: Slot(0), last: Slot(16383) }] };
@@ -179,7 +217,8 @@ fn memory_estimates_are_close_to_measured_allocations() {
         let counted = live() - before;
         let line = format!("{name}: {:.1} B each, told {:.1} B", counted / count as f64, told / count as f64);
         println!("{line}");
-        if !(0.9..ratio_max).contains(&(told / counted)) {
+        let is_too_large = name.starts_with("library") && !(20.0..40.0).contains(&(counted / count as f64));
+        if is_too_large || !(0.9..ratio_max).contains(&(told / counted)) {
             wrong.push(line);
         }
     }

@@ -2,6 +2,7 @@
 
 mod draw;
 pub mod glob;
+pub(crate) mod hex_tail;
 mod memory;
 mod number;
 mod slot_set;

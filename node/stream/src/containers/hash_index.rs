@@ -10,35 +10,41 @@ use triomphe::Arc;
 /// A table with more rows is split instead of enlarged.
 const ROWS_MAX: usize = if cfg!(test) { 16 } else { 256 };
 
-/// A hash and a number in twelve bytes. The number 0 marks a free slot.
+/// The type of an index's numbers.
+pub(crate) trait Number: Copy + Default + PartialEq {}
+
+impl Number for u16 {}
+impl Number for u64 {}
+
+/// A hash and a number, without padding. The number 0 marks a free slot.
 #[derive(Clone, Copy, Default, PartialEq)]
-#[repr(Rust, packed(4))]
-struct Row {
+#[repr(Rust, packed(2))]
+struct Row<N: Number> {
     hash: u32,
-    number: u64,
+    number: N,
 }
 
-impl Row {
+impl<N: Number> Row<N> {
     fn is_used(&self) -> bool {
-        self.number != 0
+        N::default() != { self.number }
     }
 }
 
 /// At least one slot is always free.
 #[derive(Clone)]
-pub(crate) struct Table {
+pub(crate) struct Table<N: Number> {
     len: usize,
-    slots: Box<[Row]>,
+    slots: Box<[Row<N>]>,
 }
 
-impl Table {
-    fn of(rows: &[Row]) -> Table {
+impl<N: Number> Table<N> {
+    fn of(rows: &[Row<N>]) -> Self {
         let mut table = Table { len: 0, slots: vec![Row::default(); rows.len() * 7 / 4 + 8].into() };
         rows.iter().for_each(|row| table.insert(*row));
         table
     }
 
-    fn rows(&self) -> impl Iterator<Item = Row> {
+    fn rows(&self) -> impl Iterator<Item = Row<N>> {
         self.slots.iter().copied().filter(Row::is_used)
     }
 
@@ -53,7 +59,7 @@ impl Table {
 
     /// The first slot from the home of `hash` on that is free, or whose row `is_wanted` accepts.
     #[inline]
-    fn probe(&self, hash: u32, is_wanted: impl Fn(Row) -> bool) -> usize {
+    fn probe(&self, hash: u32, is_wanted: impl Fn(Row<N>) -> bool) -> usize {
         let mut at = self.home(hash);
         while self.slots[at].is_used() && !is_wanted(self.slots[at]) {
             at = self.next(at);
@@ -61,13 +67,13 @@ impl Table {
         at
     }
 
-    fn insert(&mut self, row: Row) {
+    fn insert(&mut self, row: Row<N>) {
         let at = self.probe(row.hash, |_| false);
         self.slots[at] = row;
         self.len += 1;
     }
 
-    fn remove(&mut self, row: Row) {
+    fn remove(&mut self, row: Row<N>) {
         let mut gap = self.probe(row.hash, |other| other == row);
         if !self.slots[gap].is_used() {
             return;
@@ -87,27 +93,29 @@ impl Table {
 
 /// Tables by a lower bound of their hashes.
 #[derive(Clone, Default)]
-pub(crate) struct HashIndex(CowMap<u32, Arc<Table>>);
+pub(crate) struct HashIndex<N: Number = u64>(CowMap<u32, Arc<Table<N>>>);
 
 /// A removed [`HashIndex`] that is being freed incrementally.
-pub(crate) type HashDebris = Debris<u32, Arc<Table>>;
+pub(crate) type HashDebris<N = u64> = Debris<u32, Arc<Table<N>>>;
 
 impl HashIndex {
     /// The hash by which `bytes` are found. It is never persisted, and affects no outcome.
     pub(crate) fn hash(bytes: &[u8]) -> u32 {
         SipHasher13::new().hash(bytes) as u32
     }
+}
 
+impl<N: Number> HashIndex<N> {
     /// Returns a number with `hash` that `is_wanted` accepts.
     #[inline]
-    pub(crate) fn find(&self, hash: u32, is_wanted: impl Fn(u64) -> bool) -> Option<u64> {
+    pub(crate) fn find(&self, hash: u32, is_wanted: impl Fn(N) -> bool) -> Option<N> {
         let (_, table) = self.0.floor(&hash)?;
         let row = table.slots[table.probe(hash, |row| row.hash == hash && is_wanted(row.number))];
         row.is_used().then_some(row.number)
     }
 
     /// Adds a number, which must not be 0.
-    pub(crate) fn insert(&mut self, hash: u32, number: u64) {
+    pub(crate) fn insert(&mut self, hash: u32, number: N) {
         let row = Row { hash, number };
         let Some((&bound, table)) = self.0.floor_mut(&hash) else { return self.store(0, &[row]) };
         if table.len < table.slots.len() * 3 / 4 {
@@ -126,7 +134,7 @@ impl HashIndex {
         self.store(bound, &rows);
     }
 
-    pub(crate) fn remove(&mut self, hash: u32, number: u64) {
+    pub(crate) fn remove(&mut self, hash: u32, number: N) {
         let Some((&bound, table)) = self.0.floor_mut(&hash) else { return };
         unshared(table).remove(Row { hash, number });
         if table.len == 0 {
@@ -137,7 +145,7 @@ impl HashIndex {
     }
 
     /// Returns a copy with the numbers that `keeps` accepts.
-    pub(crate) fn filtered(&self, keeps: impl Fn(u64) -> bool) -> HashIndex {
+    pub(crate) fn filtered(&self, keeps: impl Fn(N) -> bool) -> Self {
         let mut rows = Vec::new();
         HashIndex(CowMap::from_sorted(self.0.iter().filter_map(|(bound, table)| {
             // Copying every slot is faster than an unpredictable branch for each.
@@ -151,11 +159,11 @@ impl HashIndex {
         })))
     }
 
-    pub(crate) fn into_debris(self) -> HashDebris {
+    pub(crate) fn into_debris(self) -> HashDebris<N> {
         self.0.into_debris()
     }
 
-    fn store(&mut self, bound: u32, rows: &[Row]) {
+    fn store(&mut self, bound: u32, rows: &[Row<N>]) {
         self.0.insert(bound, Arc::new(Table::of(rows)));
     }
 }
@@ -174,7 +182,7 @@ mod tests {
             hashes in prop::collection::vec(prop_oneof![4 => any::<u32>(), 1 => Just(255), 1 => Just(u32::MAX)], 150),
             steps in prop::collection::vec((0..100, 1..150u64), 900),
         ) {
-            let (mut index, mut model) = (HashIndex::default(), BTreeSet::new());
+            let (mut index, mut model) = (HashIndex::<u64>::default(), BTreeSet::new());
             let found = |index: &HashIndex| {
                 BTreeSet::from_iter((1..150).filter_map(|n| index.find(hashes[n as usize], |other| other == n)))
             };

@@ -2,9 +2,9 @@
 
 use super::{Keyspace, SlotData};
 use crate::cold::Piece;
-use crate::containers::{CowMap, Debris, HashDebris, Order, Run, Runs, SlotDebris};
+use crate::containers::{CowMap, Debris, Order, Run, Runs, SlotDebris};
 use crate::stream::{
-    Blocks, Consumer, FlowDebris, Group, Jobs, PendingDebris, Producer, Producers, Record, Stream,
+    Blocks, Consumer, FlowDebris, Group, Jobs, PendingDebris, Producer, ProducerDebris, Producers, Stream,
     TimerDebris,
 };
 use crate::values::{Item, Typed, Value};
@@ -29,8 +29,7 @@ enum Heap {
     Names(Debris<u32, Bytes>),
     Pending(PendingDebris),
     Producers(Debris<Bytes, Arc<Producer>>),
-    Records(Debris<u64, Record>),
-    Numbers(HashDebris),
+    Records(ProducerDebris),
     Runs(Debris<Box<[u8]>, Run>),
     ListRuns(Debris<i64, Run>),
     Timers(TimerDebris),
@@ -101,7 +100,7 @@ impl Garbage {
 
     /// Wraps removed deduplication records if there are many, and frees them immediately otherwise.
     pub(crate) fn of_producers(producers: Producers) -> Option<Garbage> {
-        let records: usize = producers.iter().map(|(_, producer)| producer.records.len()).sum();
+        let records: usize = producers.iter().map(|(_, producer)| producer.len()).sum();
         let many = records as u64 * 128 > SMALL_BYTES;
         many.then(|| Garbage { heaps: alloc::vec![Heap::Producers(producers.into_debris())] })
     }
@@ -139,13 +138,10 @@ impl Heap {
             Heap::Pending(pending) => pending.drop_slice(budget),
             Heap::Producers(producers) => producers.drop_slice(budget, |(_, producer)| {
                 if let Some(producer) = Arc::into_inner(producer) {
-                    let (records, numbers) = producer.into_maps();
-                    push_map(records, Heap::Records, found);
-                    found.push(Heap::Numbers(numbers.into_debris()));
+                    found.push(Heap::Records(producer.into_debris()));
                 }
             }),
-            Heap::Records(records) => records.drop_slice(budget, drop),
-            Heap::Numbers(numbers) => numbers.drop_slice(budget, drop),
+            Heap::Records(records) => records.drop_slice(budget),
             Heap::Runs(runs) => runs.drop_slice(budget, drop),
             Heap::ListRuns(runs) => runs.drop_slice(budget, drop),
             Heap::Flow(flow) => flow.drop_slice(budget),

@@ -196,9 +196,9 @@ fn put_idempotence(out: &mut Vec<u8>, known: &Idempotence) {
     put_number(out, known.producers.len() as u64);
     for (name, producer) in known.producers.iter() {
         put_string(out, name);
-        put_number(out, producer.records.len() as u64);
-        for (_, record) in producer.records.iter() {
-            put_string(out, &record.iid);
+        put_number(out, producer.len() as u64);
+        for record in producer.rows_from(0) {
+            put_string(out, &record.iid());
             put_id(out, record.id);
         }
     }

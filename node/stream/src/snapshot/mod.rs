@@ -732,19 +732,19 @@ fn put_idempotence(out: &mut Vec<u8>, idempotence: &Idempotence) {
 /// if some did not fit.
 fn put_iids(out: &mut Vec<u8>, name: &[u8], producer: &Producer, from: u64) -> Option<u64> {
     put_str(out, name);
-    let mut records = producer.records.iter_from(Start::At(&from)).peekable();
+    let mut records = producer.rows_from(from).peekable();
     let (mut rows, mut count) = (Vec::new(), 0);
     while rows.len() < IIDS_BYTES
-        && let Some((_, record)) = records.next()
+        && let Some(record) = records.next()
     {
-        put_str(&mut rows, &record.iid);
+        put_str(&mut rows, &record.iid());
         put_id(&mut rows, record.id);
         put_u64(&mut rows, record.at_ms);
         count += 1;
     }
     put_u64(out, count);
     out.extend_from_slice(&rows);
-    records.peek().map(|(number, _)| **number)
+    records.peek().map(|record| record.number)
 }
 
 fn put_extent(out: &mut Vec<u8>, extent: &Extent) {

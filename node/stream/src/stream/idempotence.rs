@@ -5,28 +5,35 @@
 //! when those settings change. Lookups ignore expired records. Each add frees a few of them, and the leader frees the
 //! rest with [`Command::ExpireRecords`](crate::Command::ExpireRecords).
 
+mod producer;
+
+pub(crate) use producer::{Producer, ProducerDebris, Record};
+
 use super::Stream;
 use crate::command::{IDMP_DURATION_S_DEFAULT, IDMP_MAXSIZE_DEFAULT, Idempotent};
-use crate::containers::{CowMap, HashIndex, Start};
+use crate::containers::CowMap;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
 /// The maximum number of records in one stream, over all producers.
 const RECORDS_MAX: u64 = 1_000_000;
-/// The maximum memory for the records of one stream, in bytes.
-const BYTES_MAX: u64 = 64 << 20;
+/// The maximum cost of the records of one stream.
+const COST_MAX: u64 = 64 << 20;
 /// The maximum number of expired records that each add frees. It is above one, so that they are freed faster than new
 /// ones are added.
 const FREED_PER_ADD: usize = 16;
-/// The estimated memory of a record and of a producer, in bytes, without their IDs and names.
+/// The cost of a record and of a producer, without their IDs and names. These decide which adds are refused, so they
+/// are part of the log's format, and do not follow the memory that is used.
 const RECORD: u64 = 160;
 const PRODUCER: u64 = 224;
+/// The memory of a producer besides its name and records, as measured by tests/estimates.rs.
+const PRODUCER_BYTES: u64 = 456;
 
 /// The deduplication settings, counters and records of one stream.
 ///
 /// Invariants: every producer has at least one record. `by_age` holds each producer once, with the time of its oldest
-/// record. `records` and `bytes` are totals over all producers.
+/// record. `records`, `cost` and `memory_bytes` are totals over all producers.
 #[derive(Clone)]
 pub(crate) struct Idempotence {
     pub(crate) duration_s: u32,
@@ -34,7 +41,8 @@ pub(crate) struct Idempotence {
     pub(crate) producers: Producers,
     by_age: CowMap<(u64, Bytes), ()>,
     pub(crate) records: u64,
-    bytes: u64,
+    cost: u64,
+    memory_bytes: u64,
     /// The number of records ever created.
     pub(crate) added: u64,
     /// The number of adds that were duplicates of an earlier one.
@@ -43,26 +51,6 @@ pub(crate) struct Idempotence {
 
 /// The producers of a stream, by name.
 pub(crate) type Producers = CowMap<Bytes, Arc<Producer>>;
-
-/// The records of one producer, oldest first.
-#[derive(Clone, Default)]
-pub(crate) struct Producer {
-    pub(crate) records: CowMap<u64, Record>,
-    /// The keys in `records`, by the hash of their idempotent ID. IDs are usually random, so each comparison in an
-    /// ordered map would miss the CPU cache.
-    numbers: HashIndex,
-    /// The key of the last record that was added. Keys start at 1.
-    last_number: u64,
-}
-
-/// The record of one idempotent add: the producer's ID for it, and the ID of the resulting entry.
-#[derive(Clone, PartialEq)]
-pub(crate) struct Record {
-    pub(crate) iid: Bytes,
-    pub(crate) id: EntryId,
-    /// The time of the add, in Unix milliseconds.
-    pub(crate) at_ms: u64,
-}
 
 impl Default for Idempotence {
     fn default() -> Self {
@@ -81,7 +69,8 @@ impl Idempotence {
             producers: CowMap::new(),
             by_age: CowMap::new(),
             records: 0,
-            bytes: 0,
+            cost: 0,
+            memory_bytes: 0,
             added: 0,
             duplicates: 0,
         }
@@ -96,14 +85,14 @@ impl Idempotence {
 
     /// An estimate of the memory that the records use.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.bytes
+        self.memory_bytes
     }
 
     /// Returns the entry ID of an earlier add with the same producer and idempotent ID, unless its record has
     /// expired.
     pub(crate) fn find(&self, add: &Idempotent, now_ms: u64) -> Option<EntryId> {
         let producer = self.producers.get(&add.producer[..])?;
-        let record = producer.records.get(&producer.number_of(&add.iid)?)?;
+        let record = producer.find(&add.iid)?;
         (!self.is_old(record.at_ms, now_ms)).then_some(record.id)
     }
 
@@ -116,9 +105,9 @@ impl Idempotence {
     pub(crate) fn make_room(&mut self, add: &Idempotent, now_ms: u64) -> bool {
         self.forget_old(now_ms, FREED_PER_ADD);
         let producer = self.producers.get(&add.producer[..]);
-        let replaces = producer.is_some_and(|known| known.records.len() >= self.maxsize as usize);
-        let new = cost(&add.iid) + if producer.is_none() { cost_of_producer(&add.producer) } else { 0 };
-        self.bytes + new <= BYTES_MAX && (self.records < RECORDS_MAX || replaces)
+        let replaces = producer.is_some_and(|known| known.len() >= self.maxsize as usize);
+        let new = cost(add.iid.len()) + if producer.is_none() { cost_of_producer(&add.producer) } else { 0 };
+        self.cost + new <= COST_MAX && (self.records < RECORDS_MAX || replaces)
     }
 
     /// The time at which the oldest record can be freed. It is rounded up to a whole second, so that a busy stream
@@ -143,23 +132,24 @@ impl Idempotence {
     }
 
     fn forget_oldest(&mut self, producer: &[u8]) {
-        let oldest = self.producers.get(producer).and_then(|known| known.records.first());
-        if let Some(number) = oldest.map(|(number, _)| *number) {
+        let oldest = self.producers.get(producer).and_then(|known| known.oldest());
+        if let Some(number) = oldest.map(|row| row.number) {
             self.forget(producer, number);
         }
     }
 
     fn forget(&mut self, name: &[u8], number: u64) {
         let Some(producer) = self.producers.get_mut(name).map(Arc::make_mut) else { return };
-        let oldest_before = producer.oldest_ms();
-        let Some(record) = producer.records.remove(&number) else { return };
-        producer.numbers.remove(HashIndex::hash(&record.iid), number);
-        let oldest_now = producer.oldest_ms();
+        let (oldest_before, memory_before) = (oldest_ms(producer), producer.memory_bytes());
+        let Some(iid_len) = producer.remove(number) else { return };
+        let oldest_now = oldest_ms(producer);
         self.records -= 1;
-        self.bytes -= cost(&record.iid);
+        self.cost -= cost(iid_len);
+        self.memory_bytes -= memory_before - producer.memory_bytes();
         if oldest_now.is_none() {
             self.producers.remove(name);
-            self.bytes -= cost_of_producer(name);
+            self.cost -= cost_of_producer(name);
+            self.memory_bytes -= memory_of_producer(name);
         }
         self.move_age(name, oldest_before, oldest_now);
     }
@@ -187,35 +177,31 @@ impl Idempotence {
         let at_ms = ceiling_ms.map_or(0, |ceiling_ms| self.clamp(&add.producer, ceiling_ms)).max(now_ms);
         // An expired record with the same idempotent ID may not have been freed yet.
         self.remove(&add.producer, &add.iid);
-        let full = |known: &Arc<Producer>| known.records.len() >= self.maxsize as usize;
+        let full = |known: &Arc<Producer>| known.len() >= self.maxsize as usize;
         if self.producers.get(&add.producer[..]).is_some_and(full) {
             self.forget_oldest(&add.producer);
         }
-        self.insert(&add.producer, Record { iid: Bytes::copy_from_slice(&add.iid), id, at_ms });
+        self.push(&add.producer, &add.iid, id, at_ms);
         self.added = self.added.saturating_add(1);
     }
 
     /// Lowers the times of a producer's records to at most `ceiling_ms`. Returns the time of its newest record, or 0
     /// if it has none.
     fn clamp(&mut self, name: &[u8], ceiling_ms: u64) -> u64 {
-        let Some(records) = self.producers.get(name).map(|producer| &producer.records) else { return 0 };
-        let newest_ms = records.last().map_or(0, |(_, record)| record.at_ms);
+        let Some(producer) = self.producers.get(name) else { return 0 };
+        let newest_ms = producer.newest_ms();
         if newest_ms > ceiling_ms {
-            let newest_first = records.iter_back_from::<u64>(Start::Edge).map(|(_, record)| record);
-            let ahead: Vec<_> =
-                newest_first.take_while(|record| record.at_ms > ceiling_ms).cloned().collect();
-            ahead.iter().for_each(|record| self.remove(name, &record.iid));
-            ahead
-                .into_iter()
-                .rev()
-                .for_each(|record| _ = self.insert(name, Record { at_ms: ceiling_ms, ..record }));
+            let ahead = producer.rows_from(0).filter(|row| row.at_ms > ceiling_ms);
+            let ahead = Vec::from_iter(ahead.map(|row| (row.number, row.to_record())));
+            ahead.iter().for_each(|(number, _)| self.forget(name, *number));
+            ahead.iter().for_each(|(_, record)| _ = self.push(name, &record.iid, record.id, ceiling_ms));
         }
         newest_ms.min(ceiling_ms)
     }
 
     /// Removes one record, if it exists.
     pub(crate) fn remove(&mut self, producer: &[u8], iid: &[u8]) {
-        if let Some(number) = self.producers.get(producer).and_then(|known| known.number_of(iid)) {
+        if let Some(number) = self.producers.get(producer).and_then(|known| Some(known.find(iid)?.number)) {
             self.forget(producer, number);
         }
     }
@@ -223,25 +209,24 @@ impl Idempotence {
     /// Appends a record to those of a producer. Returns false if its idempotent ID is already recorded, or if it is
     /// older than the producer's last record.
     pub(crate) fn insert(&mut self, name: &[u8], record: Record) -> bool {
+        self.push(name, &record.iid, record.id, record.at_ms)
+    }
+
+    fn push(&mut self, name: &[u8], iid: &[u8], id: EntryId, at_ms: u64) -> bool {
         if !self.producers.contains_key(name) {
             self.producers.insert(Bytes::copy_from_slice(name), Arc::default());
-            self.bytes += cost_of_producer(name);
+            self.cost += cost_of_producer(name);
+            self.memory_bytes += memory_of_producer(name);
+            self.move_age(name, None, Some(at_ms));
         }
         let Some(producer) = self.producers.get_mut(name).map(Arc::make_mut) else { return false };
-        let last = producer.records.last();
-        if producer.number_of(&record.iid).is_some()
-            || last.is_some_and(|(_, last)| last.at_ms > record.at_ms)
-        {
+        let memory_before = producer.memory_bytes();
+        if !producer.push(iid, id, at_ms) {
             return false;
         }
-        let oldest_before = producer.oldest_ms();
         self.records += 1;
-        self.bytes += cost(&record.iid);
-        producer.last_number += 1;
-        producer.numbers.insert(HashIndex::hash(&record.iid), producer.last_number);
-        producer.records.insert(producer.last_number, record);
-        let oldest_now = producer.oldest_ms();
-        self.move_age(name, oldest_before, oldest_now);
+        self.cost += cost(iid.len());
+        self.memory_bytes += producer.memory_bytes() - memory_before;
         true
     }
 
@@ -271,24 +256,16 @@ impl Stream {
     }
 }
 
-impl Producer {
-    fn number_of(&self, iid: &[u8]) -> Option<u64> {
-        let has_iid = |number| self.records.get(&number).is_some_and(|record| record.iid == iid);
-        self.numbers.find(HashIndex::hash(iid), has_iid)
-    }
-
-    fn oldest_ms(&self) -> Option<u64> {
-        self.records.first().map(|(_, record)| record.at_ms)
-    }
-
-    /// Returns the producer's maps, so that they can be freed incrementally.
-    pub(crate) fn into_maps(self) -> (CowMap<u64, Record>, HashIndex) {
-        (self.records, self.numbers)
-    }
+fn oldest_ms(producer: &Producer) -> Option<u64> {
+    producer.oldest().map(|row| row.at_ms)
 }
 
-fn cost(iid: &[u8]) -> u64 {
-    RECORD + iid.len() as u64
+fn memory_of_producer(name: &[u8]) -> u64 {
+    PRODUCER_BYTES + 2 * name.len() as u64
+}
+
+fn cost(iid_len: usize) -> u64 {
+    RECORD + iid_len as u64
 }
 
 fn cost_of_producer(name: &[u8]) -> u64 {
@@ -298,6 +275,7 @@ fn cost_of_producer(name: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::containers::HashIndex;
     use alloc::{collections::BTreeMap, string::ToString};
 
     fn colliding_ids() -> [Bytes; 2] {
@@ -321,23 +299,5 @@ mod tests {
         known.remove(b"p", &adds[0].iid);
         clone.remove(b"p", &adds[1].iid);
         assert_eq!([found(&known), found(&clone)], [[None, Some(second)], [Some(first), None]]);
-    }
-
-    #[test]
-    fn an_evicted_record_leaves_the_index() {
-        let mut known = Idempotence::new(100, 2);
-        for iid in ["a", "b", "c"] {
-            known.remember(
-                &Idempotent { producer: "p".into(), iid: iid.into() },
-                EntryId::new(1, 0),
-                0,
-                None,
-            );
-        }
-        let index = &known.producers.get(&b"p"[..]).unwrap().numbers;
-        assert_eq!(
-            [b"a", b"b", b"c"].map(|iid| index.find(HashIndex::hash(iid), |_| true)),
-            [None, Some(2), Some(3)]
-        );
     }
 }

@@ -16,7 +16,7 @@ pub use queue::{Bookkeeping, FlowStats, PolicyStats, SelectionStats};
 
 pub(crate) use entry_store::{Blocks, EntryStore, is_within};
 pub(crate) use group::{Consumer, Group};
-pub(crate) use idempotence::{Idempotence, Producer, Producers, Record};
+pub(crate) use idempotence::{Idempotence, Producer, ProducerDebris, Producers, Record};
 pub(crate) use pending::{DELIVERIES_MAX, NOBODY, Nack, PendingDebris, one_more};
 pub(crate) use queue::{
     Cause, Claim, EXHAUSTED, Fields, Flow, FlowDebris, FlowPosition, IdRange, Jobs, KEY_BYTES, KeyOrder,

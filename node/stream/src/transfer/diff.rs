@@ -237,20 +237,10 @@ fn deduplication<'a>(old: Option<&'a Idempotence>, new: Option<&'a Idempotence>)
 
 fn producer(name: Bytes, old: Option<&Producer>, new: Option<&Producer>) -> Vec<Change> {
     let none = Producer::default();
-    let (old, new) = (&old.unwrap_or(&none).records, &new.unwrap_or(&none).records);
-    let changed: Vec<_> = new.diff(Some(old)).filter(|(old, new)| old != new).collect();
-    // Records can only be appended. A producer that expired and came back numbers them from 1 again.
-    let last = old.last().map(|(number, _)| *number);
-    let (forget, remember): (Vec<&Record>, Vec<&Record>) =
-        if changed.iter().all(|(_, new)| new.is_none_or(|(number, _)| Some(*number) > last)) {
-            let old = changed.iter().filter_map(|(old, _)| old.map(|(_, record)| record));
-            (old.collect(), changed.iter().filter_map(|(_, new)| new.map(|(_, record)| record)).collect())
-        } else {
-            (old.iter().map(|(_, record)| record).collect(), new.iter().map(|(_, record)| record).collect())
-        };
-    let iids = forget.into_iter().map(|record| record.iid.clone());
-    let records =
-        remember.into_iter().cloned().map(|Record { iid, id, at_ms }| AppendRecord { iid, id, at_ms });
+    let (forget, remember) = new.unwrap_or(&none).changes_since(old.unwrap_or(&none));
+    let iids = forget.into_iter().map(|row| row.to_record().iid);
+    let records = remember.into_iter().map(|row| row.to_record());
+    let records = records.map(|Record { iid, id, at_ms }| AppendRecord { iid, id, at_ms });
     grouped(iids, Bytes::len, |iids| Change::Forget { producer: name.clone(), iids })
         .chain(grouped(
             records,

@@ -1,49 +1,50 @@
 //! The timers of XSCHEDULE. A timer is an entry that is stored with its stream, and is appended, with a new ID, when
 //! it is due. A *series* is a timer that repeats.
 
+mod fired;
+
 use crate::base::varint::{put_str, take_str};
 use crate::command::{Cron, Occurrence, Repeat, Settings, TimerRecord};
-use crate::containers::{CowMap, Debris, Start};
+use crate::containers::{CowMap, Debris, Run, Start, differences};
 use crate::stream::{Idempotence, Stream};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::slice::Iter;
+use fired::{Fired, Time, Token};
 use weir_types::EntryId;
 
-/// The memory of a timer besides its token and fields.
+/// The memory of a waiting timer besides its token and fields.
 const TIMER_BYTES: u64 = 176;
 /// One sweep stops firing timers after this many bytes.
 const FIRED_BYTES_MAX: usize = 1 << 20;
 /// How long a series waits for memory or disk space before it tries again.
 const POSTPONED_MS: u64 = 1000;
 
-type Token = Arc<[u8]>;
-/// Orders timers by ((time, sequence within that millisecond), token).
-type QueueKey = ((u64, u64), Token);
+type QueueKey = (Time, Token);
 type Queue = CowMap<QueueKey, ()>;
 
 #[derive(Clone, PartialEq)]
 struct Timer {
-    at: (u64, u64),
+    at: Time,
     /// The packed fields and values, each preceded by its length. `None` once the timer has fired: its token is then
     /// kept only to detect a repeated ADD.
     fields: Option<Arc<[u8]>>,
 }
 
-/// The timers of one stream. Invariant: each timer is in either `waiting` or `fired`.
+/// The timers of one stream. Invariant: each timer is either in `by_token` and `waiting`, or in `fired`.
 #[derive(Clone, Default)]
 pub(crate) struct Timers {
     by_token: CowMap<Token, Timer>,
     waiting: Queue,
-    fired: Queue,
+    fired: Fired,
     /// The rule of each waiting timer that repeats.
     series: CowMap<Token, Arc<Repeat>>,
-    /// The total size of all tokens, fields and rules.
+    /// The total size of the waiting timers' tokens, fields and rules.
     bytes: u64,
 }
 
 impl Timer {
-    fn new(at: (u64, u64), fields: &[Bytes]) -> Timer {
+    fn new(at: Time, fields: &[Bytes]) -> Timer {
         let mut packed = Vec::new();
         fields.iter().for_each(|field| put_str(&mut packed, field));
         Timer { at, fields: (!fields.is_empty()).then(|| packed.into()) }
@@ -66,7 +67,7 @@ impl Timer {
 
 impl Timers {
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_token.is_empty()
+        self.by_token.is_empty() && self.fired.is_empty()
     }
 
     /// The number of timers that have not fired.
@@ -75,17 +76,17 @@ impl Timers {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.by_token.len() as u64 * TIMER_BYTES + self.bytes
+        self.by_token.len() as u64 * TIMER_BYTES + self.bytes + self.fired_bytes()
     }
 
-    /// The part of the memory that belongs to fired timers.
-    pub(super) fn fired_bytes(&self) -> u64 {
-        self.fired.len() as u64 * TIMER_BYTES
+    /// The part of the memory that the tokens of fired timers use.
+    pub(crate) fn fired_bytes(&self) -> u64 {
+        self.fired.memory_bytes()
     }
 
     /// Whether the timer has fired. `None` if the token is unknown.
     pub(crate) fn has_fired(&self, token: &[u8]) -> Option<bool> {
-        self.by_token.get(token).map(|timer| timer.fields.is_none())
+        if self.by_token.contains_key(token) { Some(false) } else { self.fired.get(token).map(|_| true) }
     }
 
     /// Adds or replaces a timer. It fires after the others of its millisecond.
@@ -106,7 +107,7 @@ impl Timers {
     /// All timers after the token `after`, by token.
     pub(crate) fn records<'a>(&'a self, after: Option<&[u8]>) -> impl Iterator<Item = TimerRecord> + use<'a> {
         let timers = self.by_token.iter_from(after.map_or(Start::Edge, Start::Beyond));
-        timers.map(|(token, timer)| timer.record(token))
+        merged(timers, self.fired.iter_after(after)).map(|(token, timer)| timer.record(&token))
     }
 
     /// Iterates over the timers that differ from those in `old`. A removed timer appears as `Err` with its token.
@@ -114,19 +115,25 @@ impl Timers {
         old: Option<&'a Timers>,
         new: Option<&'a Timers>,
     ) -> impl Iterator<Item = Result<TimerRecord, Bytes>> + Send + 'a {
-        static NONE: CowMap<Token, Timer> = CowMap::EMPTY;
-        let pairs = new.map_or(&NONE, |new| &new.by_token).diff(old.map(|old| &old.by_token));
-        pairs.filter(|(old, new)| old != new).filter_map(|pair| match pair {
-            (_, Some((token, timer))) => Some(Ok(timer.record(token))),
-            (old, None) => Some(Err(Bytes::copy_from_slice(&old?.0))),
+        let side = |own: Option<&'a Timers>, other| own.into_iter().flat_map(move |own| own.unshared(other));
+        differences(side(old, new), side(new, old)).map(|(token, timer)| {
+            timer.map(|timer| timer.record(&token)).ok_or_else(|| Bytes::copy_from_slice(&token))
         })
+    }
+
+    /// The timers that may differ from those in `other`, by token.
+    fn unshared<'a>(&'a self, other: Option<&'a Timers>) -> impl Iterator<Item = (Token, Timer)> {
+        let pairs =
+            self.by_token.diff(other.map(|other| &other.by_token)).filter(|(other, own)| other != own);
+        let waiting = pairs.filter_map(|(_, own)| own.map(|(token, timer)| (token, timer)));
+        merged(waiting, self.fired.unshared(other.map(|other| &other.fired)))
     }
 
     /// Adds or replaces a timer. Returns `false` if the record is malformed.
     pub(crate) fn restore(&mut self, record: &TimerRecord) -> bool {
         let is_sound = record.fields.len().is_multiple_of(2);
         if is_sound {
-            self.take(&record.token);
+            self.discard(&record.token);
             self.insert(record.token[..].into(), Timer::new((record.at_ms, record.sequence), &record.fields));
         }
         is_sound
@@ -134,7 +141,7 @@ impl Timers {
 
     pub(crate) fn remove(&mut self, token: &[u8]) {
         self.set_repeat(token, None);
-        self.take(token);
+        self.discard(token);
     }
 
     pub(crate) fn due_ms(&self, token: &[u8]) -> Option<u64> {
@@ -145,7 +152,7 @@ impl Timers {
         self.series.get(token).map(|repeat| &**repeat)
     }
 
-    /// Sets or removes the rule by which a timer repeats. Does nothing if the token is unknown.
+    /// Sets or removes the rule by which a timer repeats. Only a waiting timer can get a rule.
     pub(crate) fn set_repeat(&mut self, token: &[u8], repeat: Option<&Repeat>) {
         self.bytes -= self.series.remove(token).map_or(0, |old| old.bytes()) as u64;
         if let Some(repeat) = repeat
@@ -214,24 +221,32 @@ impl Timers {
     }
 
     pub(crate) fn into_debris(self) -> TimerDebris {
-        TimerDebris(self.by_token.into_debris(), [self.waiting, self.fired].map(CowMap::into_debris))
+        let (runs, by_age) = self.fired.into_debris();
+        TimerDebris(self.by_token.into_debris(), [self.waiting.into_debris(), by_age], runs)
     }
 
     fn insert(&mut self, token: Token, timer: Timer) {
+        if timer.fields.is_none() {
+            return self.fired.insert(&token, timer.at);
+        }
         self.bytes += (token.len() + timer.bytes()) as u64;
-        self.queue_of(&timer).insert((timer.at, token.clone()), ());
+        self.waiting.insert((timer.at, token.clone()), ());
         self.by_token.insert(token, timer);
     }
 
+    /// Removes a waiting timer, but not its rule.
     fn take(&mut self, token: &[u8]) -> Option<Timer> {
         let (token, timer) = self.by_token.remove_pair(token)?;
         self.bytes -= (token.len() + timer.bytes()) as u64;
-        self.queue_of(&timer).remove(&(timer.at, token));
+        self.waiting.remove(&(timer.at, token));
         Some(timer)
     }
 
-    fn queue_of(&mut self, timer: &Timer) -> &mut Queue {
-        if timer.fields.is_some() { &mut self.waiting } else { &mut self.fired }
+    /// The same for a timer that may have fired.
+    fn discard(&mut self, token: &[u8]) {
+        if self.take(token).is_none() {
+            self.fired.remove(token);
+        }
     }
 
     fn next_sequence(&self, due_ms: u64) -> u64 {
@@ -241,13 +256,29 @@ impl Timers {
 }
 
 /// Timers that are being freed.
-pub(crate) struct TimerDebris(Debris<Token, Timer>, [Debris<QueueKey, ()>; 2]);
+pub(crate) struct TimerDebris(Debris<Token, Timer>, [Debris<QueueKey, ()>; 2], Debris<Token, Run>);
 
 impl TimerDebris {
     /// As [`Debris::drop_slice`].
     pub(crate) fn drop_slice(&mut self, budget: &mut usize) -> bool {
-        self.0.drop_slice(budget, drop) || self.1.iter_mut().any(|queue| queue.drop_slice(budget, drop))
+        self.0.drop_slice(budget, drop)
+            || self.1.iter_mut().any(|queue| queue.drop_slice(budget, drop))
+            || self.2.drop_slice(budget, drop)
     }
+}
+
+/// Merges waiting and fired timers, both of which are sorted by token.
+fn merged<'a>(
+    waiting: impl Iterator<Item = (&'a Token, &'a Timer)>,
+    fired: impl Iterator<Item = (Token, Time)>,
+) -> impl Iterator<Item = (Token, Timer)> {
+    let (mut waiting, mut fired) = (waiting.peekable(), fired.peekable());
+    core::iter::from_fn(move || {
+        match fired.next_if(|(token, _)| waiting.peek().is_none_or(|(next, _)| token < *next)) {
+            Some((token, at)) => Some((token, Timer { at, fields: None })),
+            None => waiting.next().map(|(token, timer)| (token.clone(), timer.clone())),
+        }
+    })
 }
 
 /// The first token of `queue`, if its time is before `now_ms`.
@@ -266,11 +297,11 @@ impl Stream {
     /// their lifetime, so that one sweep removes many.
     pub(super) fn next_timer_work_ms(&self) -> Option<u64> {
         let timers = self.timers()?;
-        let first_ms = |queue: &Queue| queue.first().map(|(((at_ms, _), _), ())| at_ms.saturating_add(1));
-        let fires = first_ms(&timers.waiting).filter(|_| self.entries.last_id < EntryId::MAX);
+        let due_ms = timers.waiting.first().map(|((at, _), ())| at.0);
+        let fires = due_ms.filter(|_| self.entries.last_id < EntryId::MAX);
         let forgets =
-            first_ms(&timers.fired).map(|ms| ms.saturating_add(self.token_lifetime_ms() / 16 * 17 + 16));
-        fires.into_iter().chain(forgets).min()
+            timers.fired.oldest_ms().map(|ms| ms.saturating_add(self.token_lifetime_ms() / 16 * 17 + 16));
+        fires.into_iter().chain(forgets).min().map(|ms| ms.saturating_add(1))
     }
 
     /// Appends the entries of up to `limit` timers that are due, and returns their number.
@@ -328,7 +359,7 @@ impl Stream {
     pub(crate) fn forget_tokens(&mut self, now_ms: u64, limit: usize) {
         let oldest_ms = now_ms.saturating_sub(self.token_lifetime_ms());
         for _ in 0..limit {
-            let Some(token) = self.timers().and_then(|timers| first_before(&timers.fired, oldest_ms)) else {
+            let Some(token) = self.timers().and_then(|timers| timers.fired.first_before(oldest_ms)) else {
                 return;
             };
             self.delivery_mut().timers.remove(&token);
