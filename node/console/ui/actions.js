@@ -91,6 +91,8 @@ export function ActionDialog({ action, onChange, onClose }) {
     <//>`;
 }
 
+const CONTINUE_AFTER_MS = 1000;
+
 function ActionForm({ action, onChange, onClose }) {
   const { target } = action;
   const [{ busy, error, outcome }, setState] = useState({});
@@ -103,6 +105,20 @@ function ActionForm({ action, onChange, onClose }) {
       setState({ error });
     }
   }
+  // A replay that has run out of room continues for as long as its dialog is open.
+  async function proceed() {
+    try {
+      const step = await post(`actions/${action.path}`, outcome.next);
+      const affected = outcome.affected + step.affected;
+      setState({ outcome: { ...step, affected, summary: `Dead letters replayed: ${affected.toLocaleString("en-US")}.` } });
+    } catch (error) {
+      setState({ error });
+    }
+  }
+  useEffect(() => {
+    const timer = outcome?.next && setTimeout(() => proceed().then(onChange), CONTINUE_AFTER_MS);
+    return () => clearTimeout(timer);
+  }, [outcome]);
   const preview = () => send(() => ({ ...target, ...action.rest?.(Object.fromEntries(new FormData(form.current))) }));
   function submit(event) {
     event.preventDefault();
@@ -130,10 +146,10 @@ function ActionForm({ action, onChange, onClose }) {
       </dl>
       <fieldset disabled=${busy || outcome?.done}>${action.inputs}</fieldset>
       ${error && html`<${Notice} tone="bad">${withCode(error.message)}<//>`}
-      ${outcome && html`<${Notice} tone=${outcome.done ? "good" : "plain"}>${outcome.summary}<//>`}
+      ${outcome && html`<${Notice} tone=${outcome.done && !outcome.next ? "good" : "plain"}>${outcome.summary}<//>`}
       ${outcome?.warnings.map((warning) => html`<${Notice} tone="warn">${withCode(warning)}<//>`)}
       <footer>
-        <button type="button" onClick=${onClose}>${outcome?.done ? "Close" : "Cancel"}</button>
+        <button type="button" onClick=${onClose}>${outcome?.next ? "Stop" : outcome?.done ? "Close" : "Cancel"}</button>
         ${outcome?.request
           ? html`
             <button key="confirm" type="button" class=${action.harmless ? "primary" : "danger"} onClick=${() => send(() => outcome.request).then(onChange)}>

@@ -19,12 +19,12 @@ fn admin_port(cluster: &Cluster, node: usize) -> u16 {
 
 /// An HTTP client for one admin port.
 #[derive(Clone)]
-struct Http {
+pub(crate) struct Http {
     port: u16,
     headers: Vec<(&'static str, String)>,
 }
 
-struct Response {
+pub(crate) struct Response {
     status: u16,
     head: String,
     body: Vec<u8>,
@@ -37,7 +37,7 @@ impl Response {
     }
 
     #[track_caller]
-    fn ok(&self) -> Value {
+    pub(crate) fn ok(&self) -> Value {
         assert_eq!(self.status, 200, "{}", String::from_utf8_lossy(&self.body));
         self.json()
     }
@@ -49,7 +49,7 @@ impl Response {
 }
 
 impl Http {
-    fn new(cluster: &Cluster, node: usize) -> Self {
+    pub(crate) fn new(cluster: &Cluster, node: usize) -> Self {
         let port = admin_port(cluster, node);
         let headers =
             vec![("Host", format!("localhost:{port}")), ("Content-Type", "application/json".to_owned())];
@@ -71,7 +71,7 @@ impl Http {
         self.request("GET", &format!("/api/v1/{route}"), "").await
     }
 
-    async fn post(&self, route: &str, body: &Value) -> Response {
+    pub(crate) async fn post(&self, route: &str, body: &Value) -> Response {
         self.request("POST", &format!("/api/v1/{route}"), &body.to_string()).await
     }
 

@@ -1,6 +1,7 @@
 //! `weir dlq`, on letters from the server and from the Rust worker.
 
 mod one_group;
+mod pacing;
 mod retention;
 
 use crate::listing::write;

@@ -77,6 +77,11 @@ impl Letter {
         self.payload().iter().find(|(name, _)| name == field).map(|(_, value)| value)
     }
 
+    /// The source stream and the group.
+    pub(crate) fn origin(&self) -> (&Bytes, &Bytes) {
+        (&self.stream, &self.group)
+    }
+
     /// `None` unless the entry ends with the five fields. Earlier fields of the same names belong to the payload.
     pub(crate) fn parse(Entry { id, mut fields }: Entry) -> Option<Letter> {
         let trailer = fields.split_off(fields.len().checked_sub(TRAILER.len()).filter(|at| *at > 0)?);

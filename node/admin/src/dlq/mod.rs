@@ -7,6 +7,7 @@ pub(crate) mod connection;
 mod contents;
 mod key_fields;
 mod letter;
+mod pacing;
 mod policy;
 mod replay;
 mod report;
@@ -18,6 +19,8 @@ pub use contents::ContentFilter;
 #[doc(hidden)]
 pub use key_fields::KeyFields;
 pub use letter::{Entry, Letter, default_key, short_name};
+#[doc(hidden)]
+pub use pacing::{Lane, Pacing, Wait};
 pub use policy::Policy;
 pub use replay::{Replay, purge};
 pub use report::{Outcome, Report, Row};

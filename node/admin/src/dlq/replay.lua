@@ -1,7 +1,9 @@
--- Replays the letters of one group. Returns the saved plan (see retention.lua), then the name of each letter's `Outcome`.
--- KEYS: the dead-letter stream, the source stream. ARGV: group, dry run (0 or 1), all groups (0 or 1), saved plan, letter IDs.
+-- Replays the letters of one group. Returns the saved plan (see retention.lua), the name of each letter's `Outcome`, and ''.
+-- If it stops at a letter that lacks room, it returns only the outcomes before that, and the name of the `Shortage`.
+-- KEYS: the dead-letter stream, the source stream.
+-- ARGV: group, dry run (0 or 1), all groups (0 or 1), may stop (0 or 1), saved plan, letter IDs.
 local dead, source, group = KEYS[1], KEYS[2], ARGV[1]
-local dry_run, all_groups = ARGV[2] == '1', ARGV[3] == '1'
+local dry_run, all_groups, may_stop, saved_plan = ARGV[2] == '1', ARGV[3] == '1', ARGV[4] == '1', ARGV[5]
 -- The names and values of the five dead-* fields.
 local TRAILER = 10
 -- unpack() returns fewer than 8,000 values.
@@ -59,12 +61,19 @@ local function has_error_text(entry, letter, length)
     return not (entry and #entry == length and is_original(entry, letter, length))
 end
 
+-- The `Shortage` that an error reports, or nil.
+local function shortage_of(text)
+    if text:find("^OOM the group's replayed entries of this ordering key") then return 'key' end
+    if text:find("^OOM the group's replayed entries") then return 'group' end
+    return text:find('^OOM') and 'node'
+end
+
 -- Returns whether the cluster and the user's permissions allow XGROUP REPLAY, and whether memory is too full for it.
 local function probe_replay()
     -- The ID is invalid, so this command changes nothing.
     local probe = { 'XGROUP', 'REPLAY', source, group, '0-0', '', '' }
     if redis.pcall('XINFO', 'ENTRY', source, group, '0-1').err or not redis.acl_check_cmd(unpack(probe)) then return false end
-    return true, redis.pcall(unpack(probe)).err:find('^OOM') ~= nil
+    return true, shortage_of(redis.pcall(unpack(probe)).err) == 'node'
 end
 
 -- For a user who may not call TIME, the newest dead letter gives a lower bound.
@@ -86,7 +95,7 @@ end
 local policy, retention, skips_appends, last_id, has_replay, lacks_memory
 if info then
     local stream, now_ms, cursor = as_map(redis.call('XINFO', 'STREAM', source)), read_now_ms(), info['last-delivered-id']
-    policy, retention = read_policy(group), open_retention(source, stream, groups, now_ms, ARGV[4])
+    policy, retention = read_policy(group), open_retention(source, stream, groups, now_ms, saved_plan)
     last_id = stream['last-generated-id']
     skips_appends = is_before(last_id, cursor) and ms_of(cursor) >= now_ms
     if policy and not all_groups then has_replay, lacks_memory = probe_replay() end
@@ -162,11 +171,17 @@ end
 if not redis.acl_check_cmd('XDEL', dead, '0-0') then redis.call('XDEL', dead, '0-0') end
 -- All decisions come first, because `retention` reads the stream as it was before the appends.
 local ids, outcomes, deliveries = {}, {}, {}
-for i = 5, #ARGV do ids[i - 4] = ARGV[i] end
+for i = 6, #ARGV do ids[i - 5] = ARGV[i] end
 for i, id in ipairs(ids) do outcomes[i], deliveries[i] = decide(id) end
 for i, id in ipairs(ids) do
     if deliveries[i] and not dry_run then
-        if redis.call(unpack(deliveries[i])) == 0 then outcomes[i] = 'entry-gone' else redis.call('XDEL', dead, id) end
+        local reply = redis.pcall(unpack(deliveries[i]))
+        if type(reply) == 'table' and reply.err then
+            local shortage = may_stop and shortage_of(reply.err)
+            if not shortage then error(reply) end
+            return { saved_plan, { unpack(outcomes, 1, i - 1) }, shortage }
+        end
+        if reply == 0 then outcomes[i] = 'entry-gone' else redis.call('XDEL', dead, id) end
     end
 end
-return { retention and retention.save(dry_run) or '', outcomes }
+return { retention and retention.save(dry_run) or '', outcomes, '' }

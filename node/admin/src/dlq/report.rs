@@ -46,6 +46,10 @@ impl Outcome {
         matches!(self, Outcome::Retried | Outcome::Appended | Outcome::AllGroups)
     }
 
+    fn is_kept(self) -> bool {
+        !self.is_replayed() && self != Outcome::Gone
+    }
+
     /// Whether the letter stays only because other groups would receive it too.
     pub fn needs_all_groups(self) -> bool {
         matches!(self, Outcome::NoPolicy | Outcome::EntryGone | Outcome::EntryExpiring)
@@ -114,6 +118,13 @@ impl Report {
         }
     }
 
+    /// Forgets the letters that were kept, before another scan counts them again.
+    #[doc(hidden)]
+    pub fn forget_kept(&mut self) {
+        self.totals.retain(|outcome, _| !outcome.is_kept());
+        self.rows.retain(|(_, _, outcome), _| !outcome.is_kept());
+    }
+
     pub(crate) fn plan(&self, stream: &[u8]) -> Bytes {
         self.plans.get(stream).cloned().unwrap_or_default().into()
     }
@@ -136,7 +147,7 @@ impl Report {
 
     /// The number of letters that stay in the dead-letter stream.
     pub fn kept(&self) -> u64 {
-        self.count(|outcome| !outcome.is_replayed() && outcome != Outcome::Gone)
+        self.count(Outcome::is_kept)
     }
 
     /// The first 100 rows that occurred, sorted.

@@ -3,6 +3,7 @@
 mod all;
 mod change;
 mod list;
+mod patience;
 mod stream;
 
 use crate::flags::{self, InvalidValue, option, switch};
@@ -35,6 +36,7 @@ its original ID. Any other letter is appended to the source stream, which needs 
 has other groups. A letter whose source entry is gone is also appended if you pass --all-groups, if
 the user may not run XGROUP REPLAY, or below format level 8.
 
+If the letters do not fit in memory, the command waits for the workers to finish replayed jobs.
 Each letter is delivered and deleted in one step, so the command is safe to interrupt and repeat.
 It exits with 1 if any selected letter could not be replayed.";
 
@@ -63,6 +65,9 @@ pub(crate) fn command() -> Command {
                 "all-groups",
                 "If a letter cannot go to its group alone, append it, so that all groups receive it",
             ),
+            flags::timeout()
+                .help("Exit with 1 once there has been no room for any letter for this long")
+                .default_value("5m"),
             flags::dry_run(),
             flags::yes(),
             flags::json(),

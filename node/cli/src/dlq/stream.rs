@@ -8,8 +8,9 @@ use anyhow::bail;
 use bytes::Bytes;
 use clap::ArgMatches;
 use indicatif::HumanCount;
+use std::time::Duration;
 use weir_admin::Name;
-use weir_admin::dlq::{ContentFilter, Filter, Letter, Policy, Scan, default_key};
+use weir_admin::dlq::{ContentFilter, Filter, Letter, Policy, Scan, Wait, default_key};
 use weir_env::time::Instant;
 
 const PERMISSIONS: &str = "listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd \
@@ -51,9 +52,29 @@ impl DeadLetters {
 
     /// `activity` names the pass in its progress.
     pub(super) async fn start(&mut self, activity: &'static str) -> anyhow::Result<Pass> {
+        let scan = self.scan().await?;
+        Ok(Pass {
+            scan,
+            activity,
+            letters: 0,
+            total: None,
+            wait: None,
+            reading: Duration::ZERO,
+            started: Instant::now(),
+            meter: None,
+        })
+    }
+
+    /// Reads the letters of `pass` again, but none that were written since it started.
+    pub(super) async fn rewind(&mut self, pass: &mut Pass) -> anyhow::Result<()> {
+        self.filter.last = Some(pass.scan.end());
+        (pass.scan, pass.reading) = (self.scan().await?, Duration::ZERO);
+        Ok(())
+    }
+
+    async fn scan(&mut self) -> anyhow::Result<Scan> {
         let scan = Scan::start(&mut self.link, self.key.clone(), self.filter.clone()).await?;
-        let scan = scan.matching(self.contents.clone());
-        Ok(Pass { scan, activity, letters: 0, total: None, started: Instant::now(), meter: None })
+        Ok(scan.matching(self.contents.clone()))
     }
 
     /// Says why a pass found nothing. A missing key is no error, because the first letter creates it.
@@ -127,6 +148,10 @@ pub(super) struct Pass {
     pub(super) letters: u64,
     /// The number that an earlier pass found.
     pub(super) total: Option<u64>,
+    /// Why a replay has letters left over.
+    pub(super) wait: Option<Wait>,
+    /// The time spent reading pages.
+    pub(super) reading: Duration,
     started: Instant,
     meter: Option<Meter>,
 }
@@ -134,27 +159,39 @@ pub(super) struct Pass {
 impl Pass {
     /// The next page that has a matching letter.
     pub(super) async fn next(&mut self, link: &mut Link) -> anyhow::Result<Option<Vec<Letter>>> {
+        let page = self.read(link).await?;
+        match &page {
+            Some(letters) => self.letters += letters.len() as u64,
+            None => self.hide_progress(),
+        }
+        Ok(page)
+    }
+
+    /// The same, but the caller counts the letters and hides the progress.
+    pub(super) async fn read(&mut self, link: &mut Link) -> anyhow::Result<Option<Vec<Letter>>> {
         loop {
-            if self.started.elapsed() >= PROGRESS_AFTER {
-                let (activity, letters) = (self.activity, HumanCount(self.letters));
-                self.meter.get_or_insert_with(|| Meter::new(0)).say(&match self.total {
-                    Some(total) => format!("{activity}: {letters} of {} letters", HumanCount(total)),
-                    None => {
-                        format!("{activity}: {letters} letters in {} entries", HumanCount(self.scan.examined))
-                    }
-                });
-            }
-            match self.scan.next_page(link, u64::MAX).await? {
+            self.show_progress();
+            let began = Instant::now();
+            let page = self.scan.next_page(link, u64::MAX).await?;
+            self.reading += began.elapsed();
+            match page {
                 Some(letters) if letters.is_empty() => {}
-                Some(letters) => {
-                    self.letters += letters.len() as u64;
-                    return Ok(Some(letters));
-                }
-                None => {
-                    self.hide_progress();
-                    return Ok(None);
-                }
+                page => return Ok(page),
             }
+        }
+    }
+
+    pub(super) fn show_progress(&mut self) {
+        if self.started.elapsed() >= PROGRESS_AFTER {
+            let (activity, letters) = (self.activity, HumanCount(self.letters));
+            let suffix = self.wait.as_ref().map(|wait| format!("; waiting for {wait}")).unwrap_or_default();
+            self.meter.get_or_insert_with(|| Meter::new(0)).say(&match self.total {
+                Some(total) => format!("{activity}: {letters} of {} letters{suffix}", HumanCount(total)),
+                None => format!(
+                    "{activity}: {letters} letters in {} entries{suffix}",
+                    HumanCount(self.scan.examined)
+                ),
+            });
         }
     }
 

@@ -7,7 +7,7 @@ use crate::extract::{Body, entry_id, optional_id};
 use crate::link::{Argument, Link, command};
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
-use weir_admin::dlq::{ContentFilter, Filter, Letter, Outcome, Replay, Report, Scan};
+use weir_admin::dlq::{ContentFilter, Filter, Letter, Outcome, Pacing, Replay, Report, Scan};
 use weir_admin::repair::Origins;
 use weir_stream::EntryId;
 
@@ -108,9 +108,14 @@ pub(crate) async fn replay(caller: Caller, Body(request): Body<Selection>) -> Re
     let (key, all_groups) = (request.key.to_bytes(), request.all_groups);
     let replay = Replay { key, database: request.db, all_groups, dry_run: !request.confirm };
     let (mut pass, mut report) = (Pass::start(&mut link, &request).await?, Report::default());
+    let (mut pacing, mut last_wait) = (Pacing::default(), None);
     let run = async {
-        while let Some(page) = pass.next(&mut link).await? {
-            replay.run(&mut link, &page, &mut report).await?;
+        while let Some(mut page) = pass.next(&mut link).await? {
+            // A request is short, so it is the browser that waits for the workers.
+            while let Some(wait) = pacing.offer(&replay, &mut link, &mut page, &mut report).await? {
+                pacing.skipped.insert(wait.lane.clone());
+                last_wait = Some(wait);
+            }
         }
         Ok::<_, ApiError>(())
     };
@@ -134,7 +139,15 @@ pub(crate) async fn replay(caller: Caller, Body(request): Body<Selection>) -> Re
     if request.confirm {
         warnings.extend(pass.origins.paused_keys(&mut link).await);
         let summary = format!("Replayed {}.{routes}", letters(replayed));
-        return done_with_warnings(&caller, (&request.key, request.db), replayed, summary, warnings);
+        let mut outcome =
+            done_with_warnings(&caller, (&request.key, request.db), replayed, summary, warnings)?;
+        if let Some(wait) = last_wait {
+            let (left, remedy) = (letters(pacing.postponed), wait.remedy());
+            outcome.warnings.push(format!("{left} left, waiting for {wait}. If this lasts, {remedy}."));
+            outcome.next =
+                Some(serde_json::to_value(pass.pin(request)).map_err(|_| ApiError::unexpected_reply())?);
+        }
+        return Ok(outcome);
     }
     match (pass.last, replayed) {
         (None, _) => preview_without_effect("No dead letter matches.", warnings),

@@ -29,11 +29,14 @@ pub(crate) struct Outcome {
     warnings: Vec<String>,
     /// In a preview of an action that would do something: the body that carries it out.
     request: Option<serde_json::Value>,
+    /// After a replay that ran out of room: the body that replays the rest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<serde_json::Value>,
 }
 
 fn preview(affected: u64, summary: String, warnings: Vec<String>, confirmed: impl Serialize) -> Reply {
     let request = Some(serde_json::to_value(confirmed).map_err(|_| ApiError::unexpected_reply())?);
-    Ok(Json(Outcome { done: false, affected, summary, warnings, request }))
+    Ok(Json(Outcome { done: false, affected, summary, warnings, request, next: None }))
 }
 
 fn nothing_to_do(summary: &str) -> Reply {
@@ -41,7 +44,14 @@ fn nothing_to_do(summary: &str) -> Reply {
 }
 
 fn preview_without_effect(summary: &str, warnings: Vec<String>) -> Reply {
-    Ok(Json(Outcome { done: false, affected: 0, summary: summary.to_owned(), warnings, request: None }))
+    Ok(Json(Outcome {
+        done: false,
+        affected: 0,
+        summary: summary.to_owned(),
+        warnings,
+        request: None,
+        next: None,
+    }))
 }
 
 fn done(caller: &Caller, stream: (&Name, u8), affected: u64, summary: String) -> Reply {
@@ -58,7 +68,7 @@ fn done_with_warnings(
 ) -> Reply {
     let user = Name::from(&caller.user.name[..]);
     tracing::info!(%user, from = %caller.peer.addr, %key, db, result = %summary, "console action");
-    Ok(Json(Outcome { done: true, affected, summary, warnings, request: None }))
+    Ok(Json(Outcome { done: true, affected, summary, warnings, request: None, next: None }))
 }
 
 /// "1 entry", or "12,000 pending entries" for the adjective `"pending "`.

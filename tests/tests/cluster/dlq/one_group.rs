@@ -66,7 +66,7 @@ async fn a_replay_outlasts_a_trim_but_never_takes_a_reused_id() {
 }
 
 #[tokio::test]
-async fn above_maxmemory_only_a_source_entry_is_retried() {
+async fn above_maxmemory_letters_are_retried_but_an_append_waits() {
     let cluster = start(1, PLAIN).await;
     let c = &mut plain(&cluster, 0).await;
     write(c, GROUP).await;
@@ -75,8 +75,10 @@ async fn above_maxmemory_only_a_source_entry_is_retried() {
     write(c, "XDEL s 2-0; CONFIG SET maxmemory 1").await;
     ask_until(c, "SET probe 1", |reply| reply.starts_with("-OOM")).await;
     assert_eq!(replay(&cluster, "{s}:dead --error kept").await, json!({"retried": 1}));
-    assert_has(&dlq(&cluster, "replay {s}:dead --yes", 1).await, "maxmemory");
-    script(c, "XLEN {s}:dead => 1\nXPENDING s g - + 9 => [[1-0, , -1, 0]]").await;
+    let append = "replay {s}:dead --all-groups --timeout 0 --yes";
+    assert_has(&dlq(&cluster, append, 1).await, "waiting for room under maxmemory");
+    assert_eq!(replay(&cluster, "{s}:dead").await, json!({"retried": 1}));
+    script(c, "XLEN {s}:dead => 0\nXPENDING s g - + 9 => [[1-0, , -1, 0], [2-0, , -1, 0]]").await;
 }
 
 #[tokio::test]

@@ -63,6 +63,14 @@ impl Group {
         self.jobs.as_ref().map_or(0, |jobs| jobs.payload_bytes)
     }
 
+    /// An upper bound on the replayed entries that have the same ordering key as `fields`, or 0 if those have none.
+    pub(crate) fn replayed_of_key(&self, fields: &[Bytes], now_ms: u64) -> u64 {
+        let strings = fields.iter().map(|field| &field[..]);
+        let name = self.flow.as_ref().and_then(|flow| flow.fields().place(strings).key);
+        let key = name.and_then(|name| self.look_up_key(&name, now_ms));
+        key.map_or(0, |key| key.pending.min(self.payloads().len()))
+    }
+
     /// See [`Payloads::entry`].
     pub(crate) fn entry<'a>(&'a self, entries: &'a EntryStore, id: EntryId) -> Option<Found<'a>> {
         self.payloads().entry(entries, id)
