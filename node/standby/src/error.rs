@@ -109,6 +109,11 @@ pub enum Error {
          lacks below format level 8: upgrade the standby, and run `weir upgrade finalize` there"
     )]
     StandbyLacksScheduler,
+    #[error(
+        "a consumer group of the primary keeps a backlog outside its index, which the standby cannot store below format \
+         level 9: upgrade the standby, and run `weir upgrade finalize` there"
+    )]
+    StandbyLacksLevel9,
     #[error("shard {} of the standby has reached maxmemory: raise it", .0.0)]
     StandbyMemory(ShardId),
     #[error("shard {} of the standby has a full disk: enlarge its volumes, or delete data on the primary", .0.0)]

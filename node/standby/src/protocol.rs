@@ -21,7 +21,7 @@ pub(crate) type Digests = Vec<(Section, u64)>;
 /// The versions of the users and of the functions.
 pub(crate) type CatalogVersions = (u64, u64);
 
-/// The last field of a message. It is `None` if the sender, or a node that forwarded the message, is of an earlier
+/// A field at the end of a message. It is `None` if the sender, or a node that forwarded the message, is of an earlier
 /// release.
 #[derive(Clone)]
 pub(crate) struct Added<T>(pub(crate) Option<T>);
@@ -175,6 +175,8 @@ pub(crate) struct Open {
     pub(crate) trusts_versions: bool,
     pub(crate) chunk_weight: usize,
     pub(crate) terms: Added<OpenTerms>,
+    /// Whether the standby's shard can store the state of format level 9.
+    pub(crate) has_level9: Added<bool>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

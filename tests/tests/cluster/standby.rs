@@ -6,6 +6,7 @@ mod following;
 mod health;
 mod late;
 mod operators;
+mod quotas;
 mod receipts;
 mod resources;
 mod takeover;

@@ -95,9 +95,14 @@ impl Feed {
         let log = Log::open(context, &self.shard, pairing.shard_role.epoch, &self.slots).await?;
         let verifier = Verifier::new(context, &self.shard, &self.key);
         let mut session = Session { feed: self, puller, log, verifier, confirmed: self.oldest_arrival() };
+        let rules = self.shard.machine(Machine::rules);
         let mut round = session.first_round(&pairing).await?;
         loop {
             self.wait_for_round(&round, &session.verifier).await;
+            // The primary learns this shard's format level only when a feed opens.
+            if self.shard.machine(Machine::rules) != rules {
+                return Err(Error::Ended);
+            }
             let audit = if round.can_verify { session.verifier.next_audit() } else { None };
             round = session.round(self.ask(), audit, None).await?;
             session.verifier.after_round(&session.log).await?;
@@ -170,6 +175,7 @@ impl Feed {
             trusts_versions: !differs && (!may_have_more || is_copied.covers(&self.slots)),
             chunk_weight: self.chunk_weight(),
             terms: Added(Some(terms)),
+            has_level9: Added(Some(machine.rules().has(Rule::Quotas))),
         }
     }
 

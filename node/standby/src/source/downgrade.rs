@@ -1,22 +1,37 @@
-//! Rewrites consumer groups for a standby at format level 7.
+//! Rewrites consumer groups for a standby at format level 7 or 8.
 //!
-//! Receipts and error texts are left out, because the Rust worker creates them unasked once the primary is finalized.
-//! The pending entries are still sent, so no job is lost. Any other state of level 8 stops the feed.
+//! Quotas and counters of level 9 are left out. For level 7, so are receipts and error texts, because the Rust worker creates
+//! them unasked. The pending entries are still sent, so no job is lost. Any other state of a higher level stops the feed.
 
 use crate::error::Error;
+use crate::protocol::Open;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use weir_stream::Format;
 use weir_stream::delivery::JobRow;
 use weir_stream::transfer::{Change, Fragment};
 
 /// Rewrites the fragments of one feed.
-#[derive(Default)]
 pub(super) struct Downgrade {
+    has_level8: bool,
     has_warned: AtomicBool,
 }
 
 impl Downgrade {
+    /// `None` if the standby can store everything.
+    pub(super) fn for_standby(open: &Open) -> Option<Downgrade> {
+        let has_level8 = open.terms.get().is_some_and(|terms| terms.has_scheduler);
+        (open.has_level9.0 != Some(true)).then(|| Downgrade { has_level8, has_warned: false.into() })
+    }
+
     pub(super) fn rewrite(&self, fragment: &mut Fragment) -> Result<(), Error> {
+        fragment.changes.retain_mut(Change::drop_advisory_rows);
+        if fragment.format() == Format::Level9 {
+            return Err(Error::StandbyLacksLevel9);
+        }
+        if self.has_level8 { Ok(()) } else { self.rewrite_for_level7(fragment) }
+    }
+
+    fn rewrite_for_level7(&self, fragment: &mut Fragment) -> Result<(), Error> {
         let before = fragment.changes.len();
         fragment
             .changes
@@ -47,6 +62,7 @@ fn is_dispensable(row: &JobRow) -> bool {
         | JobRow::Error(..)
         | JobRow::LastTake(..)
         | JobRow::Settled(..)
-        | JobRow::Expiry(..) => true,
+        | JobRow::Expiry(..)
+        | JobRow::Quota(_) => true,
     }
 }

@@ -55,7 +55,7 @@ struct Source {
     shard: SourceShard,
     clones: Arc<Clones>,
     chunk_weight: usize,
-    /// Set if the standby is below format level 8.
+    /// Set if the standby is below format level 9.
     downgrade: Option<Arc<Downgrade>>,
     calls: mpsc::Receiver<Asked>,
     /// The number of parts that were made, and the last of them.
@@ -104,6 +104,7 @@ impl Sources {
             feeds.insert(number, (shard.slots.clone(), sender));
         }
         let clones = Arc::new(Clones::new(context.clone(), shard.shard.clone(), shard.slots.clone()));
+        let downgrade = Downgrade::for_standby(&open).map(Arc::new);
         let first = FirstRound {
             state: clones.begin_round(&machine),
             description,
@@ -115,7 +116,7 @@ impl Sources {
             shard,
             clones,
             chunk_weight: open.chunk_weight.min(CHUNK_WEIGHT_MAX),
-            downgrade: open.terms.get().is_none_or(|terms| !terms.has_scheduler).then(Arc::default),
+            downgrade,
             calls,
             sent: (0, None),
             waiting: None,

@@ -364,7 +364,7 @@ impl Fragment {
     fn has_level9_state(&self) -> bool {
         self.changes.iter().any(|change| match change {
             Change::Flow { record, .. } => record.format() == Format::Level9,
-            Change::Jobs { rows, .. } => rows.iter().any(|row| matches!(row, JobRow::Quota(_))),
+            Change::Jobs { rows, .. } => rows.iter().any(JobRow::is_advisory),
             _ => false,
         })
     }
@@ -404,7 +404,24 @@ impl Fragment {
 pub(crate) const ELEMENT_WEIGHT: usize = 128;
 const ELEMENT_BYTES: usize = 24;
 
+impl JobRow {
+    /// Whether this is a row of level 9 that a copy can lack without any effect on its jobs. Such rows come last in their
+    /// group, so that leaving them out does not regroup the others.
+    fn is_advisory(&self) -> bool {
+        matches!(self, JobRow::Quota(_))
+    }
+}
+
 impl Change {
+    /// Removes the rows that digests ignore, and that a standby below format level 9 does not get. Returns whether
+    /// anything is left.
+    #[doc(hidden)]
+    pub fn drop_advisory_rows(&mut self) -> bool {
+        let Change::Jobs { rows, .. } = self else { return true };
+        rows.retain(|row| !row.is_advisory());
+        !rows.is_empty()
+    }
+
     /// See [`Fragment::weight`].
     pub fn weight(&self) -> usize {
         self.measure(ELEMENT_WEIGHT)

@@ -94,7 +94,10 @@ fn stream_parts(seed: u64, stream: &Stream) -> Parts<'_> {
     });
     let encode =
         |change| postcard::to_allocvec(&change).expect("changes have no value that postcard rejects");
-    Box::new(blocks.chain(in_order(seed, diff::after_blocks(None, stream).map(encode))))
+    // The other cluster may be at a level without advisory rows, or have been when it got the stream.
+    let rest = diff::after_blocks(None, stream)
+        .filter_map(|mut change| change.drop_advisory_rows().then_some(change));
+    Box::new(blocks.chain(in_order(seed, rest.map(encode))))
 }
 
 fn in_order<'a>(seed: u64, pieces: impl Iterator<Item = impl AsRef<[u8]>> + Send + 'a) -> Parts<'a> {
