@@ -6,6 +6,9 @@
 //! When the log has used half of its space, a *compaction round* starts: groups with a significant share of the log
 //! take a snapshot and purge, then the writer copies the remaining entries out of the old segments. A round is
 //! *urgent* when writes are waiting for it.
+//!
+//! The disk is *full* when compaction would leave less slack than the *reserve*. Only writes that lead to freeing space
+//! may then add data.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use tokio::sync::Notify;
 
 use crate::planted;
 use crate::position::GroupId;
+use crate::space::DiskReserve;
 
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// By this age a reserved entry has been written and measured, or was never appended.
@@ -112,6 +116,8 @@ pub(crate) struct Budget {
     pub(crate) full: bool,
     /// Log bytes applied since the last round started.
     pub(crate) applied: u64,
+    /// [`Self::potential`] when it could last be measured exactly.
+    settled_potential: i64,
     round: Option<Round>,
     /// The slack after an urgent round that gained nothing.
     exhausted_at: Option<i64>,
@@ -229,14 +235,33 @@ impl Budget {
         }
     }
 
+    fn reserve_bytes(&self, reserve_max: u64) -> u64 {
+        reserve_max.min(self.capacity() / 10)
+    }
+
+    /// Whether [`Self::potential`] is exact. Otherwise it may be too low.
+    fn knows_potential(&self) -> bool {
+        // Until the purge ends a transfer, its replaced snapshot takes space that no account shows.
+        self.is_settled() && !self.accounts.values().any(|a| a.pressure == Some(Pressure::Urgent))
+    }
+
+    pub(crate) fn reserve(&self, reserve_max: u64) -> DiskReserve {
+        let potential = self.potential();
+        let potential =
+            if self.knows_potential() { potential } else { potential.max(self.settled_potential) };
+        let left_bytes = (potential.max(0) as u64).saturating_sub(2 * self.reserved());
+        DiskReserve { bytes: self.reserve_bytes(reserve_max), left_bytes }
+    }
+
     /// Updates [`Self::full`], with hysteresis.
     pub(crate) fn update_full(&mut self, reserve_max: u64) {
-        let reserve = reserve_max.min(self.capacity() / 10) as i64;
-        // Until the purge ends a transfer, its replaced snapshot takes space that no account shows.
-        let purging = self.accounts.values().any(|a| a.pressure == Some(Pressure::Urgent));
+        let (reserve, knows_potential) = (self.reserve_bytes(reserve_max) as i64, self.knows_potential());
+        if knows_potential {
+            self.settled_potential = self.potential();
+        }
         if self.full {
             self.full = self.potential() < reserve + reserve / 4 || self.slack() < 0;
-        } else if self.is_settled() && !purging {
+        } else if knows_potential {
             self.full = self.potential() < reserve || (self.is_exhausted() && self.slack() < 0);
         }
     }
@@ -319,6 +344,17 @@ mod tests {
         let mut much_data = budget(0, &[(430, 430)]);
         much_data.update_full(u64::MAX);
         assert!(much_data.full && much_data.affords(1), "deletes still have room");
+    }
+
+    #[test]
+    fn a_snapshot_that_is_being_replaced_does_not_use_up_the_reserve() {
+        let mut budget = budget(0, &[(440, 440)]);
+        budget.update_full(u64::MAX);
+        assert_eq!(budget.reserve(u64::MAX), DiskReserve { bytes: 100, left_bytes: 70 });
+        budget.free -= 440;
+        budget.accounts.values_mut().for_each(|account| account.publishing = true);
+        budget.update_full(u64::MAX);
+        assert_eq!(budget.reserve(u64::MAX).left_bytes, 70);
     }
 
     #[test]

@@ -58,5 +58,5 @@ pub use queue::Done;
 pub use record_reader::RecordReader;
 pub use recover::Recovery;
 pub use snapshot_store::{SnapshotInfo, SnapshotReader, SnapshotStore, SnapshotWriter};
-pub use space::{DiskUsage, GroupSpace, SnapshotPermit};
+pub use space::{DiskReserve, DiskUsage, GroupSpace, SnapshotPermit, SpaceNeed};
 pub use stats::{Histogram, WalStats};

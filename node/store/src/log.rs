@@ -22,7 +22,7 @@ use crate::queue::{Done, Gate, Op, Shared, append_bytes};
 use crate::read;
 use crate::record::FilePosition;
 use crate::recover::{self, Recovery};
-use crate::space::{DiskUsage, GroupSpace};
+use crate::space::{DiskReserve, DiskUsage, GroupSpace};
 use crate::stats::WalStats;
 use crate::writer::Writer;
 
@@ -187,6 +187,12 @@ impl Wal {
         }
     }
 
+    /// The state of the node's disk reserve.
+    #[doc(hidden)]
+    pub fn disk_reserve(&self) -> DiskReserve {
+        self.handle.shared.disk_reserve()
+    }
+
     /// Whether writes currently bypass the page cache.
     #[doc(hidden)]
     pub fn uses_direct_io(&self) -> bool {
@@ -268,6 +274,18 @@ impl GroupLog {
     /// The free disk space that can be used while still leaving room for snapshots.
     pub fn spare_bytes(&self) -> u64 {
         self.handle.shared.budget.lock().slack().max(0) as u64
+    }
+
+    /// The state of the node's disk reserve.
+    #[doc(hidden)]
+    pub fn disk_reserve(&self) -> DiskReserve {
+        self.handle.shared.disk_reserve()
+    }
+
+    /// The positions of those entries of `range` that are in the log. It reads nothing from disk.
+    #[doc(hidden)]
+    pub fn positions(&self, range: Range<u64>) -> Vec<LogPosition> {
+        self.group.state.lock().positions(range)
     }
 
     /// The bytes that the group's entries occupy on disk.

@@ -38,6 +38,53 @@ pub struct DiskUsage {
     pub compacting: bool,
 }
 
+/// The space that remains on a full disk, apart from the headroom for snapshots.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskReserve {
+    /// The size of the reserve.
+    pub bytes: u64,
+    /// The part that neither data nor admitted entries take. It exceeds `bytes` on a disk that is not full.
+    pub left_bytes: u64,
+}
+
+impl DiskReserve {
+    /// The use of the reserve is measured in this many parts. Nodes announce it in this unit, so it is permanent.
+    pub const PARTS: u8 = 16;
+
+    /// How many parts are used up.
+    pub fn parts_used(self) -> u8 {
+        let used = self.bytes.saturating_sub(self.left_bytes) * u64::from(Self::PARTS);
+        used.checked_div(self.bytes).map_or(Self::PARTS, |parts| parts as u8)
+    }
+
+    /// By how much the state can grow until `parts` are used up. A byte counts twice, because a snapshot is written
+    /// before its predecessor is deleted.
+    pub fn room_bytes(self, parts: u8) -> u64 {
+        let kept = self.bytes * u64::from(Self::PARTS - parts) / u64::from(Self::PARTS);
+        self.left_bytes.saturating_sub(kept) / 2
+    }
+}
+
+/// The space that an entry needs. A later variant is refused earlier.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SpaceNeed {
+    /// It adds no data, and may use the headroom for snapshots.
+    Log,
+    /// It adds data, and may use the [`DiskReserve`].
+    Reserve,
+    /// It adds data, and is refused on a full disk.
+    Data,
+}
+
+impl SpaceNeed {
+    /// The need of an entry that has no right to the reserve.
+    pub fn ordinary(grows: bool) -> SpaceNeed {
+        if grows { SpaceNeed::Data } else { SpaceNeed::Log }
+    }
+}
+
 /// A group's account in the disk budget. Its owner must serve [`GroupSpace::pressure`] until [`GroupSpace::close`].
 pub struct GroupSpace {
     shared: Arc<Shared>,
@@ -177,6 +224,12 @@ impl GroupSpace {
     /// # Errors
     /// [`Error::Full`]: compaction cannot make enough room.
     pub async fn admit(&self, index: u64, bytes: u64, grows: bool) -> Result<(), Error> {
+        self.admit_for(index, bytes, SpaceNeed::ordinary(grows)).await
+    }
+
+    /// As [`Self::admit`], for any need.
+    #[doc(hidden)]
+    pub async fn admit_for(&self, index: u64, bytes: u64, need: SpaceNeed) -> Result<(), Error> {
         if self.try_admit(index, bytes) {
             return Ok(());
         }
@@ -190,7 +243,7 @@ impl GroupSpace {
             self.shared.queue.lock().check_open()?;
             {
                 let mut budget = self.shared.budget.lock();
-                match decide(&budget, bytes, grows, Instant::now() >= deadline) {
+                match decide(&budget, bytes, need, Instant::now() >= deadline) {
                     Verdict::Admit => {
                         self.reserve(&mut budget, index, bytes);
                         return Ok(());
@@ -271,11 +324,13 @@ enum Verdict {
     Compact,
 }
 
-fn decide(budget: &Budget, bytes: u64, grows: bool, overdue: bool) -> Verdict {
-    let needed = 2 * bytes as i64;
+fn decide(budget: &Budget, bytes: u64, need: SpaceNeed, overdue: bool) -> Verdict {
+    let (needed, grows) = (2 * bytes as i64, need != SpaceNeed::Log);
     if budget.stale && !overdue {
         Verdict::Wait
-    } else if grows && (budget.full || (budget.is_settled() && budget.potential() < needed)) {
+    } else if (need == SpaceNeed::Data && budget.full)
+        || (grows && budget.is_settled() && budget.potential() < needed)
+    {
         Verdict::Refuse
     } else if budget.affords(bytes) && budget.fits(bytes) {
         Verdict::Admit

@@ -6,6 +6,7 @@ use parking_lot::MutexGuard;
 
 use crate::budget::{self, Budget, FREE_BYTES_MAX, Files};
 use crate::queue::Shared;
+use crate::space::DiskReserve;
 use crate::writer::Writer;
 
 /// How often the volume is measured to notice other programs' files.
@@ -72,6 +73,10 @@ impl Writer {
 }
 
 impl Shared {
+    pub(crate) fn disk_reserve(&self) -> DiskReserve {
+        self.budget.lock().reserve(self.options.reserve_bytes)
+    }
+
     /// Updates and returns [`crate::Wal::space_low`].
     pub(crate) fn publish_space_low(&self, budget: &mut Budget) -> bool {
         let full = if budget.is_active() {

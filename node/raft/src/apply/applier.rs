@@ -1,20 +1,20 @@
 //! Implements openraft's state machine on top of [`StateMachine`](crate::StateMachine).
 //!
-//! Committed entries that can be read without waiting are applied together as one batch, so the state machine is locked
-//! once per batch.
+//! Committed entries are applied in batches, so the state machine is locked once per batch.
 
 use std::io;
 use std::sync::Arc;
 
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use weir_env::Env;
 use weir_env::time::Instant;
-use weir_store::SnapshotStore;
+use weir_store::{GroupLog, SnapshotStore};
 
 use crate::apply::machine::{Committed, SharedMachine};
+use crate::log::buffers::ApplyReader;
 use crate::planted;
 use crate::proposal::{Fate, Nonce, Waiting};
 use crate::protocol::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, position};
@@ -35,6 +35,7 @@ pub(crate) struct Applier {
     peers: Peers,
     env: Env,
     machine: SharedMachine,
+    reader: ApplyReader,
     snapshots: SnapshotStore,
     waiting: Arc<Waiting>,
     compaction: Arc<Compaction>,
@@ -50,7 +51,7 @@ impl Applier {
         peers: Peers,
         env: Env,
         machine: SharedMachine,
-        snapshots: SnapshotStore,
+        (log, snapshots): (GroupLog, SnapshotStore),
         waiting: Arc<Waiting>,
         compaction: Arc<Compaction>,
         applied: Watermark,
@@ -65,6 +66,7 @@ impl Applier {
             peers,
             env,
             machine,
+            reader: ApplyReader::new(log, compaction.buffers.clone()),
             snapshots,
             waiting,
             compaction,
@@ -134,22 +136,16 @@ impl RaftStateMachine<TypeConfig> for Applier {
         Ok((self.last_applied, self.membership.clone()))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        // openraft has collected the entries already, mostly as placeholders.
+        let entries: Vec<_> = entries.try_collect().await?;
+        let end = entries.last().map_or(0, |(last, _)| last.log_id.index + 1);
         let mut batch = Batch::default();
-        loop {
-            // Apply the batch as soon as reading the next entry would wait.
-            let next = match entries.next().now_or_never() {
-                Some(next) => next,
-                None => {
-                    self.apply_batch(std::mem::take(&mut batch))?;
-                    entries.next().await
-                }
-            };
-            let Some(next) = next else { break };
-            let (entry, responder) = next?;
+        for (entry, responder) in entries {
+            let entry = self.reader.resolve(entry, end).await?;
             let at = position(&entry.log_id);
             batch.bytes += wire::entry_bytes(&entry);
             let nonce = self.waiting.applied(at, &mut batch.rejected);
@@ -171,6 +167,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             }
         }
         self.apply_batch(batch)?;
+        self.reader.release();
         self.compaction.wait_for_memory().await;
         Ok(())
     }

@@ -1,12 +1,14 @@
-//! A group's use of the disk: back-pressure on new entries, and snapshots on request.
+//! A group's use of disk and memory: back-pressure on new entries, and snapshots on request.
 
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use weir_env::time::sleep;
+use weir_store::SpaceNeed;
 
 use super::Group;
 use crate::SnapshotStats;
+use crate::log::buffers::ReceiveWindow;
 use crate::protocol::types::AppendRequest;
 use crate::protocol::wire;
 
@@ -27,9 +29,25 @@ impl Group {
     /// Reserves disk space for the next proposal, waiting while compaction can provide it. Returns `false` if the disk
     /// is full. A proposal that `grows` the state is refused earlier than one that does not. Cancel safe.
     pub async fn reserve(&self, bytes: u64, grows: bool) -> bool {
-        let admitted = self.0.compaction.space.admit(self.next_proposal_index(), bytes, grows).await;
+        self.reserve_for(bytes, SpaceNeed::ordinary(grows)).await
+    }
+
+    /// As [`Group::reserve`], for any need.
+    #[doc(hidden)]
+    pub async fn reserve_for(&self, bytes: u64, need: SpaceNeed) -> bool {
+        let admitted = self.0.compaction.space.admit_for(self.next_proposal_index(), bytes, need).await;
         // Any other error has stopped the log, which the proposal will find out.
         !admitted.is_err_and(|error| error.is_full())
+    }
+
+    /// The size of the entries that this replica has received but not yet written, or read but not yet applied.
+    #[doc(hidden)]
+    pub fn buffered_bytes(&self) -> u64 {
+        self.0.compaction.buffers.bytes()
+    }
+
+    pub(crate) fn receive_window(&self) -> ReceiveWindow {
+        ReceiveWindow::new(self.0.compaction.buffers.clone())
     }
 
     /// Holds back a leader's entries until the disk has room for them.

@@ -135,7 +135,7 @@ impl Group {
             peers.clone(),
             env.clone(),
             machine.clone(),
-            snapshots.clone(),
+            (log.clone(), snapshots.clone()),
             waiting.clone(),
             compaction.clone(),
             applied.clone(),

@@ -3,7 +3,6 @@
 //! An append queues its entries and returns at once. The WAL writer runs its callback when the batch is durable. An
 //! entry is readable as soon as it is queued, so replication runs concurrently with the local sync.
 
-use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -16,15 +15,15 @@ use weir_env::time::Instant;
 use weir_store::{GroupId, GroupLog};
 
 use crate::election::lease::Lease;
+use crate::log::buffers::{READ_BYTES, missing, placeholder};
 use crate::planted;
 use crate::proposal::Waiting;
 use crate::protocol::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
 use crate::protocol::wire;
 use crate::replication::pacing::Pacing;
 
-/// The most bytes that one read of the log returns, for one message to a follower or one step of apply. A larger entry
-/// is read on its own.
-const READ_BYTES: usize = 1 << 20;
+/// The most bytes of proposals that openraft holds while it replays the log at the start. The rest is read twice.
+const REPLAY_BYTES_MAX: u64 = 8 << 20;
 
 /// The most bytes that are passed to the WAL in one append. A larger entry is appended on its own.
 const APPEND_BYTES: usize = 64 << 20;
@@ -82,29 +81,8 @@ impl LogStore {
     }
 }
 
-/// The state of a stream that reads a range of entries for apply, [`READ_BYTES`] at a time.
-struct Reading {
-    store: LogStore,
-    next: u64,
-    end: u64,
-    ready: VecDeque<Entry>,
-}
-
-impl Reading {
-    async fn next(mut self) -> io::Result<Option<(Entry, Self)>> {
-        if self.ready.is_empty() && self.next < self.end {
-            self.ready = self.store.read(self.next, self.end).await?.into();
-            if self.ready.is_empty() {
-                let missing = format!("log entry {} is missing", self.next);
-                return Err(io::Error::new(io::ErrorKind::InvalidData, missing));
-            }
-            self.next += self.ready.len() as u64;
-        }
-        Ok(self.ready.pop_front().map(|entry| (entry, self)))
-    }
-}
-
 impl RaftLogReader<TypeConfig> for LogStore {
+    /// Returns placeholders. Only apply calls this.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -120,23 +98,32 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => after_last,
         };
-        let reading = Reading { store: self.clone(), next, end, ready: VecDeque::new() };
-        Box::pin(stream::try_unfold(reading, Reading::next))
+        let positions = self.log.positions(next..end);
+        let found_end = next + positions.len() as u64;
+        let gap = (found_end < end).then(|| Err(missing(found_end)));
+        stream::iter(positions.into_iter().map(placeholder).map(Ok).chain(gap))
     }
 
+    /// Returns placeholders for the proposals beyond [`REPLAY_BYTES_MAX`]. openraft calls this only to find log IDs and
+    /// memberships, and to replay the log at the start.
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (mut start, end) = self.clip(&range);
-        let mut all = Vec::new();
+        let (mut all, mut bytes) = (Vec::new(), 0);
         while start < end {
             let some = self.read(start, end).await?;
             if some.is_empty() {
                 break;
             }
             start += some.len() as u64;
-            all.extend(some);
+            for entry in some {
+                bytes += wire::entry_bytes(&entry);
+                let is_deferred =
+                    bytes > REPLAY_BYTES_MAX && matches!(entry.payload, EntryPayload::Normal(_));
+                all.push(if is_deferred { placeholder(position(&entry.log_id)) } else { entry });
+            }
         }
         Ok(all)
     }
@@ -274,15 +261,48 @@ mod tests {
     use weir_store::{LogPosition, Wal, WalOptions};
 
     use super::*;
+    use crate::log::buffers::{ApplyReader, Buffers};
+
+    async fn open(dir: &std::path::Path) -> (Wal, LogStore) {
+        let wal = Wal::open(&Env::system(), dir, WalOptions::default()).await.unwrap();
+        let peers = crate::Peers::new(Env::system(), 1, crate::PeerIdentity::default());
+        let lease = Arc::new(Lease::new(crate::RaftTimings::default(), peers));
+        let pacing = Pacing::new(GroupId(1), false, lease.clone());
+        let store = LogStore::new(wal.group(GroupId(1)), Waiting::new().0, lease, pacing, |_| false);
+        (wal, store)
+    }
+
+    #[tokio::test]
+    async fn apply_and_replay_hold_a_bounded_part_of_a_long_log_and_get_all_of_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (wal, mut store) = open(dir.path()).await;
+        let entry = |index| Entry {
+            log_id: log_id(LogPosition::new(1, index)),
+            payload: EntryPayload::Normal(wire::proposal(vec![index as u8; 300_000].into(), None)),
+        };
+        store.append((0..64).map(entry), IOFlushed::noop()).await.unwrap();
+
+        let for_apply: Vec<_> = store.entries_stream(0..64).await.map(Result::unwrap).collect().await;
+        for held in [for_apply, store.try_get_log_entries(0..64).await.unwrap()] {
+            assert!(held.len() == 64 && held.iter().map(wire::entry_bytes).sum::<u64>() <= REPLAY_BYTES_MAX);
+            let buffers = Buffers::default();
+            let mut reader = ApplyReader::new(store.log.clone(), buffers.clone());
+            for (index, held) in (0..).zip(held) {
+                let resolved = reader.resolve(held, 64).await.unwrap();
+                assert!(wire::encode_entry(&resolved) == wire::encode_entry(&entry(index)), "entry {index}");
+                assert!(buffers.bytes() <= READ_BYTES as u64);
+            }
+            assert!(buffers.bytes() > 0);
+            reader.release();
+            assert_eq!(buffers.bytes(), 0);
+        }
+        wal.close().await.unwrap();
+    }
 
     #[tokio::test]
     async fn reads_are_bounded_by_the_log_and_a_probe_gets_one_entry() {
         let dir = tempfile::tempdir().unwrap();
-        let wal = Wal::open(&Env::system(), dir.path(), WalOptions::default()).await.unwrap();
-        let peers = crate::Peers::new(Env::system(), 1, crate::PeerIdentity::default());
-        let lease = Arc::new(Lease::new(crate::RaftTimings::default(), peers));
-        let pacing = Pacing::new(GroupId(1), false, lease.clone());
-        let mut store = LogStore::new(wal.group(GroupId(1)), Waiting::new().0, lease, pacing, |_| false);
+        let (wal, mut store) = open(dir.path()).await;
         let entries = (0..10)
             .map(|index| Entry { log_id: log_id(LogPosition::new(1, index)), payload: EntryPayload::Blank });
         store.append(entries, IOFlushed::noop()).await.unwrap();

@@ -85,16 +85,22 @@ pub(super) async fn append(group: Group, request: Request<Body>) -> Response<Bod
             // in order.
             let claims = Arc::new(Mutex::new(VecDeque::new()));
             let claimed = claims.clone();
-            let stream = EntryStream(group.clone());
+            let (stream, window) = (EntryStream(group.clone()), group.receive_window());
             let requests =
-                futures_util::stream::unfold(request.into_inner(), next_request).inspect(move |request| {
-                    claimed.lock().push_back(stream.arrived(request));
+                futures_util::stream::unfold(request.into_inner(), next_request).then(move |request| {
+                    let (claim, claimed, window) =
+                        (stream.arrived(&request), claimed.clone(), window.clone());
+                    async move {
+                        let charge = window.admit(&request).await;
+                        claimed.lock().push_back((claim, charge));
+                        request
+                    }
                 });
             let raft = group.raft().clone();
             let answers = raft.stream_append(group.throttle(requests)).map(move |answer| match answer {
                 Ok(answer) => {
                     let claim = claims.lock().pop_front();
-                    if let (Ok(_), Some(claim)) = (&answer, claim) {
+                    if let (Ok(_), Some((claim, _charge))) = (&answer, claim) {
                         group.contact().accepted(claim);
                     }
                     Ok(wire::encode_append_answer(&answer))

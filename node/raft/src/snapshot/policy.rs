@@ -9,6 +9,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use weir_env::time::Instant;
 use weir_store::{FileSet, GroupLog, GroupSpace};
 
+use crate::log::buffers::Buffers;
 use crate::planted;
 use crate::snapshot::offload::Offload;
 
@@ -111,6 +112,7 @@ impl Sizes {
 /// State shared by the applier, the snapshot builder and the compactor.
 pub(crate) struct Compaction {
     pub(crate) space: GroupSpace,
+    pub(crate) buffers: Buffers,
     /// Bytes of snapshots decoded so far; shows that an installation makes progress.
     pub(crate) restored_bytes: AtomicU64,
     /// The archive needs the entries after this index.
@@ -129,6 +131,7 @@ impl Compaction {
     pub(crate) fn new(log: &GroupLog, snapshot_log_bytes: u64, offload: Option<Arc<dyn Offload>>) -> Self {
         Self {
             space: log.register_space(),
+            buffers: Buffers::default(),
             restored_bytes: AtomicU64::new(0),
             retained: Mutex::default(),
             offload,

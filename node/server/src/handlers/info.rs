@@ -182,6 +182,12 @@ fn memory(node: &Node, out: &mut Fields) {
     sized(out, "used_memory_pinned", node.shards.pinned_bytes());
     sized(out, "used_memory_charged", node.shards.charged_bytes());
     sized(out, "used_memory_standby", standby);
+    sized(out, "used_memory_wal_cache", node.wal.stats().cached_bytes);
+    sized(
+        out,
+        "used_memory_catch_up",
+        node.shards.all().iter().map(|shard| shard.group().buffered_bytes()).sum(),
+    );
     sized(out, "used_memory_stream_cache", cached);
     sized(out, "stream_cache_limit", node.shards.cache().budget_bytes());
     sized(out, "used_disk_streams", stats.iter().map(|shard| shard.cold_bytes).sum());
