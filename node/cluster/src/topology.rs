@@ -82,7 +82,8 @@ pub struct View {
     slots: Arc<Vec<u16>>,
     leaders: BTreeMap<ShardId, Leadership>,
     unreachable: Vec<NodeId>,
-    space_low: Vec<NodeId>,
+    /// The nodes with a full disk, and how much of its reserve each has used.
+    space_low: BTreeMap<NodeId, u8>,
     reports: BTreeMap<NodeId, Arc<ReplicaReports>>,
     replica_ports: BTreeMap<NodeId, ReplicaPorts>,
     plain_ports: BTreeMap<NodeId, PlainPorts>,
@@ -167,7 +168,13 @@ impl View {
 
     /// Whether the node's disk is full except for its reserve. Such a node should not lead any shard.
     pub fn space_low(&self, node: NodeId) -> bool {
-        self.space_low.contains(&node)
+        self.space_low.contains_key(&node)
+    }
+
+    /// How many parts of its disk reserve the node has used, or `None` if its disk is not full.
+    #[doc(hidden)]
+    pub fn disk_reserve_used(&self, node: NodeId) -> Option<u8> {
+        self.space_low.get(&node).copied()
     }
 
     /// Shards that `node` leads, by number.
@@ -242,7 +249,7 @@ impl Topology {
         soft.heard.retain(|node, _| !map.is_removed(*node));
         self.update(|view| {
             view.unreachable.retain(|node| !map.is_removed(*node));
-            view.space_low.retain(|node| !map.is_removed(*node));
+            view.space_low.retain(|node, _| !map.is_removed(*node));
             view.reports.retain(|node, _| !map.is_removed(*node));
             view.replica_ports.retain(|node, _| !map.is_removed(*node));
             view.plain_ports.retain(|node, _| !map.is_removed(*node));
@@ -285,10 +292,16 @@ impl Topology {
 
     /// Records whether the node's disk is full except for its reserve.
     pub fn set_space_low(&self, node: NodeId, low: bool) {
-        if self.0.view.read().space_low(node) != low {
+        self.set_disk_reserve_used(node, low.then_some(u8::MAX));
+    }
+
+    /// Sets [`View::disk_reserve_used`]. [`Self::set_space_low`] assumes that all of the reserve is used.
+    #[doc(hidden)]
+    pub fn set_disk_reserve_used(&self, node: NodeId, parts: Option<u8>) {
+        if self.0.view.read().disk_reserve_used(node) != parts {
             self.update(|view| {
-                view.space_low.retain(|n| *n != node);
-                view.space_low.extend(low.then_some(node));
+                view.space_low.remove(&node);
+                view.space_low.extend(parts.map(|parts| (node, parts)));
             });
         }
     }

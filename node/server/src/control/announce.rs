@@ -76,12 +76,14 @@ impl Announcement {
 }
 
 /// An announcement followed by the sender's replicas. Release 0.1.0 omits the second part, and ignores it. From format
-/// level 4 on, a node with replica ports appends them. Plain ports come last, and release 0.1.1 ignores them.
+/// level 4 on, a node with replica ports appends them. Plain ports follow, and release 0.1.1 ignores them. A node with
+/// a full disk ends with the use of its reserve, which release 0.1.3 ignores.
 struct Message {
     announcement: Announcement,
     replicas: Option<ReplicaReports>,
     replica_ports: Option<ReplicaPorts>,
     plain_ports: Option<PlainPorts>,
+    disk_reserve_used: Option<u8>,
 }
 
 impl Message {
@@ -90,12 +92,15 @@ impl Message {
         let (announcement, replicas) =
             (Announcement::of(env, topology), view.reports(view.me).unwrap_or(&none));
         let plain_ports = view.plain_ports(view.me);
-        let encoded = match view.replica_ports(view.me) {
-            ports if plain_ports != PlainPorts::default() => {
+        let encoded = match (view.replica_ports(view.me), view.disk_reserve_used(view.me)) {
+            (ports, Some(used)) => {
+                postcard::to_allocvec(&(announcement, replicas, ports.unwrap_or_default(), plain_ports, used))
+            }
+            (ports, None) if plain_ports != PlainPorts::default() => {
                 postcard::to_allocvec(&(announcement, replicas, ports.unwrap_or_default(), plain_ports))
             }
-            Some(ports) => postcard::to_allocvec(&(announcement, replicas, ports)),
-            None => postcard::to_allocvec(&(announcement, replicas)),
+            (Some(ports), None) => postcard::to_allocvec(&(announcement, replicas, ports)),
+            (None, None) => postcard::to_allocvec(&(announcement, replicas)),
         };
         match encoded {
             Ok(bytes) => bytes.into(),
@@ -113,8 +118,9 @@ impl Message {
         let (announcement, rest) = postcard::take_from_bytes(bytes)?;
         let (replicas, rest) = optional(rest)?;
         let (replica_ports, rest) = optional(rest)?;
-        let (plain_ports, _) = optional(rest)?;
-        Ok(Message { announcement, replicas, replica_ports, plain_ports })
+        let (plain_ports, rest) = optional(rest)?;
+        let (disk_reserve_used, _) = optional(rest)?;
+        Ok(Message { announcement, replicas, replica_ports, plain_ports, disk_reserve_used })
     }
 
     fn apply(self, topology: &Topology, sender: NodeId) {
@@ -125,7 +131,10 @@ impl Message {
         topology.set_replica_ports(sender, self.replica_ports.unwrap_or_default());
         topology.set_plain_ports(sender, self.plain_ports.unwrap_or_default());
         topology.heard_from(sender);
-        topology.set_space_low(sender, self.announcement.space_low);
+        match self.disk_reserve_used {
+            Some(parts) => topology.set_disk_reserve_used(sender, Some(parts)),
+            None => topology.set_space_low(sender, self.announcement.space_low),
+        }
         for (shard, heard) in self.announcement.leaders {
             topology.observe(shard, heard, sender);
         }
@@ -302,17 +311,19 @@ mod tests {
         let (env, sender, receiver) = (Env::system(), Topology::new(1), Topology::new(2));
         let reports = ReplicaReports::from([(ShardId(3), ReplicaReport { applied: 900, caught_up: true })]);
         sender.set_reports(1, Some(reports.clone()));
-        sender.set_space_low(1, true);
+        sender.set_disk_reserve_used(1, Some(3));
         let bytes = Message::encode(&env, &sender);
         answer(&env, &receiver, None, 1, &bytes).unwrap();
         assert_eq!(receiver.view().reports(1), Some(&reports));
+        assert_eq!(receiver.view().disk_reserve_used(1), Some(3));
 
         // Decoded and encoded as release 0.1.0 does.
         let released: Announcement = postcard::from_bytes(&bytes).unwrap();
         assert!(released.space_low);
         answer(&env, &receiver, None, 1, &released.encode()).unwrap();
         assert_eq!(receiver.view().reports(1), None);
-        assert!(answer(&env, &receiver, None, 1, &bytes[..bytes.len() - 1]).is_err());
+        assert_eq!(receiver.view().disk_reserve_used(1), Some(u8::MAX));
+        assert!(answer(&env, &receiver, None, 1, &bytes[..bytes.len() - 2]).is_err());
     }
 
     #[test]

@@ -14,6 +14,8 @@ use weir_store::Wal;
 
 /// How often a leader that does not serve yet is checked.
 const NOT_YET_SERVING: Duration = Duration::from_millis(10);
+/// How often a node with a full disk updates the use of its reserve.
+const DISK_RESERVE_CHECK: Duration = Duration::from_millis(50);
 const PLAIN_DATABASE_CHECK: Duration = Duration::from_secs(5);
 
 /// Stops the node when its WAL fails, because nothing that the node acknowledged afterwards would be durable.
@@ -96,9 +98,13 @@ pub(super) async fn space(node: Arc<Node>) {
                 ),
                 false => tracing::info!("disk space recovered; accepting writes again"),
             }
-            node.topology.set_space_low(node.number(), now);
         }
-        if low.changed().await.is_err() {
+        node.topology.set_disk_reserve_used(node.number(), now.then(|| node.wal.disk_reserve().parts_used()));
+        let changed = match now {
+            true => timeout(DISK_RESERVE_CHECK, low.changed()).await.unwrap_or(Ok(())),
+            false => low.changed().await,
+        };
+        if changed.is_err() {
             return;
         }
     }

@@ -229,10 +229,9 @@ impl PayloadWork {
     ) -> Result<Option<(Proposal, Reply)>, WorkError> {
         // A large round of admission must not hold the lock.
         let shard = core.lock().machine.clone();
-        // The leader's own proposals bypass the memory and disk checks for client writes, so check both here.
-        let (budget, lacks_space) = (core.budget(), core.node.space_low());
+        // The leader's own proposals bypass the memory check for client writes.
+        let budget = core.budget();
         match self {
-            Self::DeadLetters if lacks_space => Err(WorkError::DiskFull),
             Self::DeadLetters
                 if budget.is_some_and(|budget| !budget.allows_dead_letters(&shard, *database, key)) =>
             {
@@ -253,12 +252,8 @@ impl PayloadWork {
                     Some(budget) => budget.allowance(&shard, (*database, &key[..], &group[..]))?,
                     None => IndexAllowance::UNLIMITED,
                 };
-                let admission = shard.in_database(*database).due_admission_within(
-                    (key, group),
-                    allowance,
-                    lacks_space,
-                    pace,
-                );
+                let admission =
+                    shard.in_database(*database).due_admission_within((key, group), allowance, false, pace);
                 let Some((due, reply)) = admission.map_err(WorkError::PlanAdmission)? else {
                     return Ok(None);
                 };

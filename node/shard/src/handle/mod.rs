@@ -146,7 +146,7 @@ impl ShardHandle {
             sender.allow_reserve(&self.0.core.payloads.cache);
         }
         let queues = self.0.queues.read();
-        let (queues, charge) = match self.admit_write(queues.as_ref(), cost, tag) {
+        let (queues, charge) = match self.admit_write(queues.as_ref(), &command, cost, tag) {
             Ok(admitted) => admitted,
             Err(rejection) => {
                 sender.send(rejection.into());

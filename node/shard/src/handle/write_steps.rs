@@ -13,7 +13,7 @@ use weir_stream::{Command, Cost, DeliveryLimits, Machine};
 pub(super) enum Rejection {
     /// The replica has stopped or is not the leader, or the write was forwarded for another term.
     NotServing,
-    /// The write adds data, and disk space is low.
+    /// The write adds data without finishing a job, and disk space is low.
     OutOfSpace,
     /// Too many commands or bytes are waiting for their replies.
     QueueFull,
@@ -35,11 +35,12 @@ impl ShardHandle {
     pub(super) fn admit_write<'a>(
         &self,
         queues: Option<&'a Queues>,
+        command: &Command,
         cost: Cost,
         tag: Option<Tag>,
     ) -> Result<(&'a Queues, Charge), Rejection> {
         let Some(queues) = queues.filter(|_| self.serves(tag)) else { return Err(Rejection::NotServing) };
-        if cost.grows() && self.0.core.node.space_low() {
+        if cost.grows() && self.0.core.node.space_low() && !command.finishes_work() {
             return Err(Rejection::OutOfSpace);
         }
         let Some(charge) = self.0.load.charge(cost.weight, &self.0.limits) else {

@@ -53,6 +53,11 @@ impl ReplicaBookkeeping {
         *own = after;
     }
 
+    /// The bookkeeping of all replicas of the node.
+    pub(crate) fn node_bytes(&self) -> u64 {
+        self.node.bytes.load(Relaxed)
+    }
+
     /// The node's budget under the limit `memory`.
     pub(crate) fn budget(&self, memory: MemoryLimit, reserve_bytes: u64) -> Budget {
         let (node, own) = (&self.node, self.own.lock());
@@ -60,6 +65,7 @@ impl ReplicaBookkeeping {
             memory,
             reserve_bytes,
             bookkeeping_on_disk_max: u64::MAX,
+            pool_on_disk_max: u64::MAX,
             index_bytes_elsewhere: node.index_bytes.load(Relaxed).saturating_sub(own.index_bytes),
             bookkeeping_elsewhere: node.bytes.load(Relaxed).saturating_sub(own.bytes),
             groups: node.groups.load(Relaxed),

@@ -233,7 +233,9 @@ impl ScriptRounds {
         let (core, reach, draft) = (&self.trials.core, group.reach, &mut *placing.draft);
         let ((command, marks), (sender, outcome)) = (group.take_command(), oneshot::channel());
         let submission = Submission::marked(command, marks, sender);
-        if !self.freshness.group.try_reserve(submission.weight() as u64) {
+        // The batcher decides who may use the disk reserve, for each script on its own.
+        let needs_reserve = core.node.space_low() && submission.command.cost().grows();
+        if needs_reserve || !self.freshness.group.try_reserve(submission.weight() as u64) {
             return None;
         }
         let mut waiting = vec![submission];

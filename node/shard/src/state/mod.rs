@@ -41,7 +41,7 @@ use weir_cluster::clock::StampClock;
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_raft::GroupStatus;
-use weir_stream::{Budget, Garbage, Machine};
+use weir_stream::{Budget, Garbage, Machine, MemoryLimit};
 
 /// How long a task waits for the state lock before it lets the runtime move its thread's other tasks to
 /// another thread.
@@ -187,9 +187,13 @@ impl Core {
         self.status.attach(status);
     }
 
-    /// Returns the node's memory budget, or `None` if `maxmemory` is not set.
+    /// Returns the node's memory budget, or `None` if `maxmemory` is not set and the disk is not full.
     pub(crate) fn budget(&self) -> Option<Budget> {
-        Some(self.bookkeeping.budget(self.payloads.memory_limit()?, self.payloads.cache.reserve_bytes()))
+        const UNLIMITED: MemoryLimit = MemoryLimit { bytes_max: 1 << 56, bytes_elsewhere: 0, evicts: true };
+        let is_disk_full = self.node.space_low();
+        let memory = self.payloads.memory_limit().or_else(|| is_disk_full.then_some(UNLIMITED))?;
+        let budget = self.bookkeeping.budget(memory, self.payloads.cache.reserve_bytes());
+        Some(if is_disk_full { self.fit_to_full_disk(budget) } else { budget })
     }
 
     /// Whether writes that add data get OOM if the shard has this state.

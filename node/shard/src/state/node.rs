@@ -2,6 +2,7 @@
 
 use crate::memory::reply_limit;
 use crate::services::{EventSink, Services};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use weir_cluster::level::Level;
@@ -12,12 +13,13 @@ use weir_stream::ReplyLimit;
 /// A replica replays its log before the services are attached. Until then, the methods return defaults.
 pub(crate) struct NodeContext {
     space_low: watch::Receiver<bool>,
+    quorum_reserve_used: AtomicU8,
     services: OnceLock<Services>,
 }
 
 impl NodeContext {
     pub(super) fn new(space_low: watch::Receiver<bool>) -> NodeContext {
-        NodeContext { space_low, services: OnceLock::new() }
+        NodeContext { space_low, quorum_reserve_used: AtomicU8::new(0), services: OnceLock::new() }
     }
 
     /// Stores the node's services. Only the first call has an effect.
@@ -33,6 +35,15 @@ impl NodeContext {
     /// a full disk.
     pub(crate) fn space_low(&self) -> bool {
         *self.space_low.borrow()
+    }
+
+    /// Every quorum includes a follower that has used this many parts of its disk reserve.
+    pub(crate) fn quorum_reserve_used(&self) -> u8 {
+        self.quorum_reserve_used.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_quorum_reserve_used(&self, parts: u8) {
+        self.quorum_reserve_used.store(parts, Ordering::Relaxed);
     }
 
     /// Returns the cluster's format level according to this node's copy of the cluster map.

@@ -284,7 +284,7 @@ impl Applier {
     /// Passes the state after a batch to the node's memory accounting, to the leader's background tasks, and
     /// to any checksum comparison that waits for a marker.
     fn finish_batch(&self, machine: &Machine, batch: &Batch) {
-        if self.core.payloads.cache.maxmemory().is_some() {
+        if self.core.payloads.cache.maxmemory().is_some() || self.core.node.space_low() {
             // Update the node's totals while the state lock is held, so that the `maxmemory` check of a
             // client's next write, on any shard, includes this batch.
             self.core.observe_memory(machine);

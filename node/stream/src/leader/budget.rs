@@ -37,6 +37,8 @@ pub struct Budget {
     pub reserve_bytes: u64,
     /// The most bookkeeping, apart from the reserve, for which snapshots have room on the disk.
     pub bookkeeping_on_disk_max: u64,
+    /// The largest pool for which they have room. It also bounds the sum of the shares.
+    pub pool_on_disk_max: u64,
     /// The bookkeeping of the other shards.
     pub bookkeeping_elsewhere: u64,
     /// The part of that in indexes.
@@ -55,6 +57,8 @@ pub enum Shortage {
     Memory,
     /// The group holds its share of replayed entries.
     Replays,
+    /// One ordering key holds as much of that share as is left, so that a blocked key leaves room for the others.
+    KeyReplays,
     /// The stream holds too many deduplication records and fired tokens.
     Promises,
 }
@@ -66,6 +70,9 @@ impl Shortage {
             Shortage::Memory => Cause::OutOfMemory.text(),
             Shortage::Replays => {
                 "OOM the group's replayed entries fill its share of maxmemory: repeat this when its workers have finished some"
+            }
+            Shortage::KeyReplays => {
+                "OOM the group's replayed entries of this ordering key fill their share of maxmemory: repeat this when its workers have finished some"
             }
             Shortage::Promises => {
                 "OOM this stream's deduplication ids and timer tokens fill its share of maxmemory: lower IDMP-DURATION with XCFGSET, or raise maxmemory"
@@ -121,7 +128,7 @@ impl Budget {
 
     /// The bytes that bookkeeping may still take before the pool is empty.
     pub fn pool_bytes(&self, machine: &Machine) -> u64 {
-        (self.bookkeeping_max(machine) + self.part()).saturating_sub(self.bookkeeping(machine))
+        (self.bookkeeping_max(machine) + self.pool_size()).saturating_sub(self.bookkeeping(machine))
     }
 
     /// The bytes that the error texts of one command may take, or `None` if quotas bound them.
@@ -152,17 +159,21 @@ impl Budget {
     /// Whether the groups need quotas. They get them once half of the pool is used, and keep them a little longer.
     pub fn needs_quotas(&self, machine: &Machine) -> bool {
         let quarters = if machine.bookkeeping().quotas > 0 { 3 } else { 2 };
-        self.pool_bytes(machine) < self.part() / 4 * quarters
+        self.pool_bytes(machine) < self.pool_size() / 4 * quarters
     }
 
     /// The memory that is kept for each group.
     pub(super) fn share(&self) -> u64 {
-        self.part() / self.groups.max(1)
+        self.pool_size() / self.groups.max(1)
     }
 
     /// The part of a group's share that is for its index.
     pub(super) fn index_share(&self) -> u64 {
         (self.share() / 2).max(1)
+    }
+
+    fn pool_size(&self) -> u64 {
+        self.part().min(self.pool_on_disk_max)
     }
 
     fn part(&self) -> u64 {
@@ -237,15 +248,21 @@ impl Budget {
             if self.refuses_promise(context.database, write, machine) && !command.is_guarded() {
                 shortage = Some(Shortage::Promises);
             } else if let Command::Delivery(replay) = write
-                && let DeliveryCommand::Replay { key, group, .. } = &**replay
+                && let DeliveryCommand::Replay { key, group, fields, .. } = &**replay
                 && let Some(group) =
                     stream_at(machine, context.database, key).and_then(|stream| stream.groups.get(group))
             {
                 let held = group.payload_bytes() + group.payloads().len() * JOB_BYTES;
                 let is_first = held + ahead == 0;
-                ahead += replay.weight() as u64 + JOB_BYTES;
-                if !is_first && ahead > self.free_bytes(machine) && held + ahead > self.share() / 4 {
+                let bytes = replay.weight() as u64 + JOB_BYTES;
+                let room = self.free_bytes(machine).max((self.share() / 4).saturating_sub(held));
+                ahead += bytes;
+                if !is_first && ahead > room {
                     shortage = Some(Shortage::Replays);
+                } else if bytes * group.replayed_of_key(fields, machine.last_stamp_ms())
+                    > room.saturating_sub(ahead)
+                {
+                    shortage = Some(Shortage::KeyReplays);
                 }
             }
         });
