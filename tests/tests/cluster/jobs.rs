@@ -95,12 +95,13 @@ async fn thousands_of_receipts_are_settled_in_parts_but_guarded_as_one() {
 }
 
 #[tokio::test]
-async fn an_error_text_is_cut_between_characters_and_dropped_above_maxmemory() {
+async fn an_error_text_is_cut_between_characters_and_kept_on_a_full_node() {
     let cluster = start(1, ONE_SHARD).await;
     let mut client = connect(&cluster, 0).await;
     create_queue(&mut client).await;
     let mut receipt = new_job(&mut client).await;
-    for (maxmemory, expected) in [(0, "€".repeat(341)), (1, "nil".into())] {
+    let expected = "€".repeat(341);
+    for maxmemory in [0, 1] {
         script(&mut client, &format!("CONFIG SET maxmemory {maxmemory} => OK")).await;
         script(
             &mut client,

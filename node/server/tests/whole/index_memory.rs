@@ -6,7 +6,7 @@ use crate::memory::used;
 const MAXMEMORY: u64 = 2 << 20;
 /// `maxmemory` and the reserve of the indexes.
 const BOUND: u64 = MAXMEMORY + (8 << 20);
-const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
+pub(crate) const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 const KEYED: &str = "ACKWAIT 600000 KEYFIELD k";
 
 async fn start() -> (Server, Client) {
@@ -17,7 +17,7 @@ async fn start() -> (Server, Client) {
 }
 
 /// Sends `count` commands in pipelines, and returns their replies.
-async fn each(c: &mut Client, count: usize, line: impl Fn(usize) -> String) -> Vec<String> {
+pub(crate) async fn each(c: &mut Client, count: usize, line: impl Fn(usize) -> String) -> Vec<String> {
     let mut replies = Vec::new();
     for first in (0..count).step_by(1000) {
         let lines = Vec::from_iter((first..count.min(first + 1000)).map(&line));
@@ -28,7 +28,7 @@ async fn each(c: &mut Client, count: usize, line: impl Fn(usize) -> String) -> V
 }
 
 /// As [`each`], for commands that must succeed.
-async fn all(c: &mut Client, count: usize, line: impl Fn(usize) -> String) {
+pub(crate) async fn all(c: &mut Client, count: usize, line: impl Fn(usize) -> String) {
     assert_eq!(each(c, count, line).await.iter().find(|reply| reply.starts_with('-')), None);
 }
 
@@ -47,7 +47,7 @@ async fn keyed_groups(c: &mut Client, stream: &str, groups: usize) {
 }
 
 /// Exceeds `maxmemory` with data that is not indexed.
-async fn fill(c: &mut Client, bytes: u64) {
+pub(crate) async fn fill(c: &mut Client, bytes: u64) {
     assert_eq!(c.ask(&format!("SETRANGE ballast {bytes} x")).await, (bytes + 1).to_string());
     assert_eq!(c.ask("SET more data").await, OOM);
 }
@@ -113,13 +113,13 @@ async fn a_group_drains_on_a_full_node_while_another_holds_a_blocked_index() {
 }
 
 #[tokio::test]
-async fn a_pipeline_into_many_indexes_is_refused_at_maxmemory_and_loses_nothing() {
+async fn a_pipeline_into_many_indexes_is_accepted_and_indexed_later() {
     let (_server, mut c) = start().await;
     keyed_groups(&mut c, "s", 200).await;
-    let added = 500 - refusals(&each(&mut c, 500, |n| format!("XADD s * {}", job(n))).await);
-    assert_within(&mut c, MAXMEMORY + (1 << 20)).await;
-    assert!((10..500).contains(&added), "{added}");
-    drain(&mut c, "s", "g7", added).await;
+    all(&mut c, 500, |n| format!("XADD s * {}", job(n))).await;
+    assert_within(&mut c, BOUND).await;
+    assert_eq!(c.ask("SET more data").await, "OK");
+    drain(&mut c, "s", "g7", 500).await;
 }
 
 #[tokio::test]
@@ -158,7 +158,7 @@ async fn dead_letters_move_although_indexes_fill_the_node() {
     assert_eq!(c.ask("MULTI").await, "OK");
     all(&mut c, 250, |n| format!("XADD s {}-0 {}", n + 1, job(n))).await;
     assert!(c.ask("EXEC").await.starts_with("[1-0 "));
-    assert_eq!(c.ask("SET more data").await, OOM);
+    assert!(used(&mut c).await > MAXMEMORY);
     assert!(c.ask("XREADGROUP GROUP g0 c COUNT 1 STREAMS s >").await.contains("1-0"));
     assert_eq!(c.ask("XNACK s g0 FATAL IDS 1 1-0").await, "1");
     c.ask_until("XLEN {s}dead", |len| len == "1").await;
@@ -189,7 +189,7 @@ async fn rewinding_many_groups_stays_within_the_bound() {
     all(&mut c, 100, |n| format!("XADD s * k {n:020}")).await;
     create_groups(&mut c, "s", 1000, "$").await;
     all(&mut c, 1000, |n| format!("XGROUP POLICY s g{n} {KEYED}")).await;
-    assert!(refusals(&each(&mut c, 1000, |n| format!("XGROUP SETID s g{n} 0")).await) > 0);
+    all(&mut c, 1000, |n| format!("XGROUP SETID s g{n} 0")).await;
     assert_within(&mut c, BOUND).await;
     assert_eq!(c.ask("XGROUP SETID s g0 $").await, "OK");
 }

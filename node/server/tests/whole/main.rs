@@ -2,6 +2,7 @@
 //! only once.
 
 mod acl;
+mod budget;
 mod connection;
 mod deliveries;
 mod empty_polls;

@@ -23,7 +23,9 @@ fn a_switch_is_readable_exactly_from_the_level_of_its_rules() {
 #[test]
 fn a_snapshot_records_the_rules_in_its_version() {
     let mut shard = Shard::new();
-    for (rules, version) in [(Rules::Original, 6), (Rules::Corrected, 11), (Rules::Level8, 12)] {
+    for (rules, version) in
+        [(Rules::Original, 6), (Rules::Corrected, 11), (Rules::Level8, 12), (Rules::Level9, 13)]
+    {
         shard.run(Command::switch_rules(rules));
         let mut bytes = Vec::new();
         shard.machine.snapshot().next_chunk(usize::MAX, &mut bytes);

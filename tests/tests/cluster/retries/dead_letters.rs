@@ -66,8 +66,9 @@ async fn an_entry_stays_pending_until_its_dead_letter_can_be_appended() {
     script(client, "GETDEL {type}:dead => text").await;
     wait_moved(&cluster, client, "type").await;
 
+    // The letter would be a second copy of the entry, and the data exceeds even the reserve.
     deliver_one(client, "oom", "DEADLETTER {oom}:dead").await;
-    script(client, "XSCHEDULE ADD oom a IN 3600000 n 1 => 1\nSETRANGE large 2500000 x => 2500001").await;
+    script(client, "XSCHEDULE ADD oom a IN 3600000 n 1 => 1\nSETRANGE large 9000000 x => 9000001").await;
     assert_error(client, "XSCHEDULE ADD oom b IN 1 n 1", "-OOM").await;
     fail_and_stay_pending(&cluster, client, "oom").await;
     script(client, "XSCHEDULE CANCEL oom a => 1\nEXISTS {oom}:dead => 0\nDEL large => 1").await;

@@ -4,6 +4,7 @@ mod bounds;
 mod carriers;
 mod failures;
 mod guards;
+mod quotas;
 pub(crate) mod random;
 mod receipts;
 mod replays;

@@ -67,6 +67,8 @@ pub(super) fn any_queue_command() -> BoxedStrategy<Command> {
         15 => (consumer(), 1..4u64, token).prop_map(|(name, count, token)| xtake("g", name, count, token)),
         15 => any_settle(false),
         4 => (any_id(), fields()).prop_map(|(id, fields)| replay("g", &id.to_string(), fields)),
+        1 => Just(Command::switch_rules(Rules::Level9)),
+        3 => prop::option::of((1..6u64).prop_map(super::quotas::quota)).prop_map(super::quotas::set_quota),
         2 => (0..=100u8).prop_map(set_jitter),
         2 => (1..9u32).prop_map(|limit| sweep(key("s"), limit)),
         1 => (0..4u64).prop_map(|length| xtrim("s", maxlen(length))),
