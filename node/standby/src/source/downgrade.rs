@@ -63,6 +63,7 @@ fn is_dispensable(row: &JobRow) -> bool {
         | JobRow::LastTake(..)
         | JobRow::Settled(..)
         | JobRow::Expiry(..)
-        | JobRow::Quota(_) => true,
+        | JobRow::Quota(_)
+        | JobRow::Losses(_) => true,
     }
 }

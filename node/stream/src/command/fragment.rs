@@ -408,7 +408,7 @@ impl JobRow {
     /// Whether this is a row of level 9 that a copy can lack without any effect on its jobs. Such rows come last in their
     /// group, so that leaving them out does not regroup the others.
     fn is_advisory(&self) -> bool {
-        matches!(self, JobRow::Quota(_))
+        matches!(self, JobRow::Quota(_) | JobRow::Losses(_))
     }
 }
 

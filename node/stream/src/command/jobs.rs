@@ -192,6 +192,16 @@ pub struct JobsHeader {
     pub trim_checked: EntryId,
 }
 
+/// The entries that were trimmed before a group had delivered them. The order of fields is part of format level 9.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Losses {
+    /// Their number.
+    pub count: u64,
+    /// The time of the last such trim, in Unix milliseconds.
+    pub last_ms: u64,
+}
+
 /// Sets or removes one row of a group's job state, in a snapshot or a fragment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobRow {
@@ -211,6 +221,8 @@ pub enum JobRow {
     Expiry(Tuple, bool),
     /// The group's quota. Needs format level 9.
     Quota(Option<Quota>),
+    /// The entries that the group has lost. Needs format level 9.
+    Losses(Losses),
 }
 
 impl JobRow {

@@ -65,7 +65,8 @@ pub use format::Format;
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use hyperloglog::HyperLogLogEdit;
 pub use jobs::{
-    ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobsHeader, LastTake, Lease, SettleAction, Xsettle, Xtake,
+    ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobsHeader, LastTake, Lease, Losses, SettleAction,
+    Xsettle, Xtake,
 };
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};

@@ -20,7 +20,7 @@ pub use crate::command::{
 #[doc(hidden)]
 pub use crate::command::{
     ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX, JobReceipt, JobRow, JobsHeader, KeyLanes,
-    LaneRecord, LastTake, Lease, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement,
+    LaneRecord, LastTake, Lease, Losses, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement,
     PolicyOption, Quota, SchedulerState, Selection, SelectionChange, SettleAction, Xsettle, Xtake,
 };
 #[doc(hidden)]

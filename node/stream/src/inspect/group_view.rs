@@ -9,7 +9,7 @@ use crate::stream::{Consumer, EntryStore, FlowStats, Group, PolicyStats, Selecti
 #[derive(Clone, Copy)]
 pub struct GroupView<'a> {
     name: &'a Key,
-    group: &'a Group,
+    pub(super) group: &'a Group,
     entries: &'a EntryStore,
 }
 
@@ -73,13 +73,15 @@ impl<'a> GroupView<'a> {
     }
 
     /// A lower bound of the pending entries that are no longer in the stream. It is exact if entries were only trimmed,
-    /// not deleted from the middle. Costs one step per 64 of them.
+    /// not deleted from the middle. Replayed entries do not count. Costs one step per 64 of them, and one per replay.
     pub fn pending_trimmed(&self) -> u64 {
+        let in_stream = self.pending().saturating_sub(self.replayed());
         if self.entries.len == 0 {
-            return self.pending();
+            return in_stream;
         }
+        let replayed = self.group.payloads().count_below(self.entries.first_id);
         let before_first = self.group.pending.count_below(self.entries.first_id);
-        before_first.max(self.pending().saturating_sub(self.entries.len))
+        before_first.saturating_sub(replayed).max(in_stream.saturating_sub(self.entries.len))
     }
 
     /// The number of pending entries older than each of [`AGES_MS`]. Costs one step per 64 old entries.

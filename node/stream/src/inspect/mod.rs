@@ -4,6 +4,7 @@ mod changes;
 mod group_view;
 mod stats;
 mod summary;
+mod work;
 
 pub use changes::{Baseline, Touched};
 pub use group_view::{ConsumerView, GroupView};

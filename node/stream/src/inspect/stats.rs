@@ -111,18 +111,13 @@ impl Machine {
         if self.stats().pending < PENDING_FEW {
             return Vec::new();
         }
-        let items = self.keyspace.items_after(None);
-        let streams = items.filter_map(|item| Some((item.key(), item.stream()?)));
-        let groups =
-            streams.flat_map(|(key, stream)| stream.groups.iter().map(move |group| (key, stream, group)));
-        let ghosts = groups.map(|(key, stream, (name, group))| {
-            let (pending, entries) = (group.pending.len(), &stream.entries);
-            let trimmed =
-                if entries.len == 0 { pending } else { group.pending.count_below(entries.first_id) };
-            // Each entry of the stream can be pending only once, so any pending entries beyond its length are
-            // dangling.
-            let gone = trimmed.max(pending.saturating_sub(entries.len));
-            Ghosts { key: Key::copy_from_slice(key), group: name.clone(), pending, gone }
+        let ghosts = self.stream_summaries().flat_map(|stream| {
+            stream.group_views().map(move |group| Ghosts {
+                key: Key::copy_from_slice(stream.key()),
+                group: Key::copy_from_slice(group.name()),
+                pending: group.pending(),
+                gone: group.pending_trimmed(),
+            })
         });
         let mut ghosts: Vec<_> =
             ghosts.filter(|g| g.pending >= PENDING_FEW && g.gone > g.pending / 2).collect();

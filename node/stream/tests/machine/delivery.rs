@@ -12,6 +12,7 @@ mod rules;
 mod selection;
 mod timers;
 mod unacked;
+mod work;
 
 pub(crate) use jobs::random::{any_workload, with_receipts};
 

@@ -31,7 +31,7 @@ frozen! {
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
         Xtake Xsettle;
     SettleAction: Done Fail Fatal Silent Renew;
-    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota;
+    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses;
     PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate
         KeyRate PriorityField PriorityRatio Filter JitterPercent;
     HyperLogLogEdit: Add Merge CacheCount;

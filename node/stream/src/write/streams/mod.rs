@@ -1,9 +1,10 @@
 //! The commands that write to streams, one file per command.
 //!
-//! Three modules are shared. `refs` deletes and trims entries that groups may still need. `settle` updates a stream's
-//! queue state at the end of a command. `unacked` implements RETAIN-UNACKED.
+//! Four modules are shared. `refs` deletes and trims entries that groups may still need. `settle` updates a stream's
+//! queue state at the end of a command. `unacked` implements RETAIN-UNACKED. `losses` counts the jobs that trims delete.
 
 mod expire_records;
+mod losses;
 mod refs;
 mod settle;
 mod unacked;

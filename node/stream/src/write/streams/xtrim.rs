@@ -51,7 +51,8 @@ impl Stream {
         if !is_coarse || refs == Refs::Acked || !rules.has(Rule::SmallApproximateTrimIsExact) {
             return removed;
         }
-        removed + self.trim(unit, &Trim { approximate: false, ..*trim }, refs, settings)
+        removed
+            + self.trim_counting_losses(unit, &Trim { approximate: false, ..*trim }, refs, settings, rules)
     }
 
     /// Trims to the retention limits, and returns the number of entries removed.

@@ -20,7 +20,7 @@ pub(crate) use leases::Verdict;
 pub(crate) use payloads::Payloads;
 pub(crate) use rows::{RowPosition, job_changes};
 
-use crate::command::{JobsHeader, LastTake, Lease, Quota};
+use crate::command::{JobsHeader, LastTake, Lease, Losses, Quota};
 use crate::containers::CowMap;
 use crate::stream::Group;
 use alloc::sync::Arc;
@@ -30,7 +30,7 @@ use settled::Settled;
 use twox_hash::XxHash3_64;
 use weir_types::EntryId;
 
-/// The job state of a group. It is created by the first XTAKE, JITTER, replay or quota.
+/// The job state of a group. It is created by the first XTAKE, JITTER, replay, quota or loss.
 ///
 /// Invariant: an entry with a lease, an error text or a payload is pending.
 #[derive(Clone, Default)]
@@ -39,6 +39,7 @@ pub(crate) struct Jobs {
     leases: CowMap<EntryId, Lease>,
     errors: Errors,
     quota: Option<Quota>,
+    losses: Losses,
     payloads: Payloads,
     /// By the number of the consumer.
     last_takes: CowMap<u32, Arc<LastTake>>,
@@ -91,6 +92,16 @@ impl Group {
     /// The last error text of a pending entry.
     pub(crate) fn error_of(&self, id: EntryId) -> Option<&Bytes> {
         self.jobs.as_ref()?.errors.texts.get(&id)
+    }
+
+    pub(crate) fn losses(&self) -> Losses {
+        self.jobs.as_ref().map_or_else(Losses::default, |jobs| jobs.losses)
+    }
+
+    /// Records that a trim has deleted `count` entries before their first delivery.
+    pub(crate) fn count_lost(&mut self, count: u64, now_ms: u64) {
+        let losses = &mut self.jobs.get_or_insert_default().losses;
+        *losses = Losses { count: losses.count.saturating_add(count), last_ms: now_ms };
     }
 
     pub(crate) fn jitter_percent(&self) -> u8 {

@@ -22,6 +22,10 @@ impl Payloads {
         self.0.get(&id).map(|block| &**block)
     }
 
+    pub(crate) fn count_below(&self, id: EntryId) -> u64 {
+        self.0.iter().take_while(|(held, _)| **held < id).count() as u64
+    }
+
     pub(crate) fn last_id(&self) -> Option<EntryId> {
         self.0.last().map(|(id, _)| *id)
     }

@@ -28,7 +28,9 @@ impl Group {
             jobs.errors.shrink(&quota, SHRUNK_ERRORS_MAX);
             jobs.settled.shrink(quota.settled_max);
         } else if self.jobs.as_mut().and_then(|jobs| jobs.quota.take()).is_some() {
-            self.jobs.take_if(|jobs| jobs.header == JobsHeader::default() && jobs.payloads.len() == 0);
+            self.jobs.take_if(|jobs| {
+                jobs.header == JobsHeader::default() && jobs.payloads.len() == 0 && jobs.losses.count == 0
+            });
         }
     }
 

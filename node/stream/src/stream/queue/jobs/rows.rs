@@ -20,7 +20,7 @@ pub(crate) struct RowPosition(usize, Tuple);
 
 fn key_of(row: &JobRow) -> Tuple {
     match row {
-        JobRow::Header(_) | JobRow::Quota(_) => [0; 3],
+        JobRow::Header(_) | JobRow::Quota(_) | JobRow::Losses(_) => [0; 3],
         JobRow::Lease(id, _) | JobRow::Error(id, _) | JobRow::Payload(id, _) => [id.ms, id.seq, 0],
         JobRow::LastTake(consumer, _) => [u64::from(*consumer), 0, 0],
         JobRow::Settled(row, _) | JobRow::Expiry(row, _) => *row,
@@ -57,6 +57,7 @@ impl Jobs {
             5 => Box::new(self.settled.by_fence.iter_from(key).map(|row| JobRow::Settled(row, true))),
             6 => Box::new(self.settled.by_expiry.iter_from(key).map(|row| JobRow::Expiry(row, true))),
             7 => Box::new(self.quota.into_iter().map(|quota| JobRow::Quota(Some(quota)))),
+            8 => Box::new((self.losses.count > 0).then_some(JobRow::Losses(self.losses)).into_iter()),
             _ => return None,
         })
     }
@@ -80,6 +81,10 @@ impl Jobs {
             .chain(settled.map(|(row, present)| JobRow::Settled(row, present)))
             .chain(expiry.map(|(row, present)| JobRow::Expiry(row, present)))
             .chain((old.and_then(|old| old.quota) != self.quota).then_some(JobRow::Quota(self.quota)))
+            .chain(
+                (old.map(|old| old.losses).unwrap_or_default() != self.losses)
+                    .then_some(JobRow::Losses(self.losses)),
+            )
     }
 }
 
@@ -122,6 +127,7 @@ impl Group {
                 }
                 JobRow::Header(Some(header)) => jobs.header = *header,
                 JobRow::Quota(quota) => jobs.quota = *quota,
+                JobRow::Losses(losses) => jobs.losses = *losses,
                 JobRow::Header(None) => self.jobs = None,
                 JobRow::Lease(id, lease) => _ = jobs.leases.set(*id, *lease),
                 JobRow::Error(id, text) => jobs.errors.set(*id, text.as_deref()),

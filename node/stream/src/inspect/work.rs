@@ -1,0 +1,69 @@
+//! Whether a group's jobs can start, are failing, or were lost.
+
+use super::{GroupView, StreamSummary};
+use crate::stream::{EXHAUSTED, Nack};
+
+/// The most pending entries that one count examines.
+const ROWS_MAX: usize = 10_000;
+
+#[doc(hidden)]
+impl StreamSummary<'_> {
+    /// Whether RETAIN-UNACKED keeps all entries for a first group, as in a queue whose worker has never started.
+    pub fn awaits_group(&self) -> bool {
+        self.stream.groups.is_empty() && self.stream.unacked().is_some()
+    }
+}
+
+#[doc(hidden)]
+impl GroupView<'_> {
+    /// Estimates how many jobs idle workers could start now, given the group's `lag`. Examines a few thousand ordering
+    /// keys and due retries.
+    pub fn ready(&self, lag: u64, now_ms: u64) -> u64 {
+        let group = self.group;
+        let (new, parked) = group.index().map_or((lag, 0), |flow| flow.count_ready(lag));
+        let due = group.offered_retries(now_ms, None).take(ROWS_MAX).filter(|id| group.may_redeliver(*id));
+        new.min(group.room()).saturating_add(parked + due.count() as u64).min(group.room_for_retries())
+    }
+
+    /// The number of pending entries that a consumer has.
+    pub fn running(&self) -> u64 {
+        self.pending() - self.group.pending.released()
+    }
+
+    /// A lower bound of the entries that have failed an attempt, and wait for another or are in it. A replay does not
+    /// count until it has failed again. Examines a few thousand pending entries.
+    pub fn failing(&self) -> u64 {
+        let is_failing = |row: &Nack| match row.is_released() {
+            true => row.deliveries > 0 && row.delivered_ms < EXHAUSTED,
+            false => row.deliveries > 1,
+        };
+        let seen = self.group.pending.iter().take(ROWS_MAX).filter(|(_, row)| is_failing(row)).count() as u64;
+        let stats = self.policy_stats().filter(|_| self.pending() > ROWS_MAX as u64);
+        seen.max(stats.map_or(0, |stats| stats.waiting.saturating_sub(self.replayed())))
+    }
+
+    /// The number of pending entries whose payload the group holds since their replay.
+    pub fn replayed(&self) -> u64 {
+        self.group.payloads().len()
+    }
+
+    /// The number of dead letters that pause their ordering keys.
+    pub fn blocking_letters(&self) -> u64 {
+        self.group.index().map_or(0, |flow| flow.blocking_letters(self.pending()))
+    }
+
+    /// Whether the node's memory budget holds back first deliveries.
+    pub fn waits_for_memory(&self) -> bool {
+        self.group.waits_for_memory()
+    }
+
+    /// The number of entries that were trimmed before their first delivery, while the group had a policy.
+    pub fn lost(&self) -> u64 {
+        self.group.losses().count
+    }
+
+    /// The time of the last such trim in Unix milliseconds, or 0.
+    pub fn last_loss_ms(&self) -> u64 {
+        self.group.losses().last_ms
+    }
+}

@@ -1,0 +1,54 @@
+//! Counts the indexed entries that could start now, for metrics. Apply does not use it.
+
+use super::Flow;
+use super::gate::Gate;
+use super::tag::Stage;
+
+/// The most ordering keys that are examined. Each further key that is ready counts as one entry.
+const KEYS_MAX: usize = 4096;
+
+impl Flow {
+    /// The number of first deliveries and of parked retries that the ordering keys allow now. `lag` includes the entries
+    /// that are not indexed yet, of which the same share is taken to be ready as of the indexed ones.
+    pub(crate) fn count_ready(&self, lag: u64) -> (u64, u64) {
+        let named = self.keys.iter().filter(|(_, key)| key.name.is_some()).take(KEYS_MAX);
+        let nameless = self.find_key(None).and_then(|number| self.gate(number));
+        let gates = named.map(|(number, key)| self.gate_of(number, key)).chain(nameless);
+        let (mut new, mut retries, mut unseen) = (0, 0, self.summary.totals.ready);
+        for gate in gates.filter(|gate| gate.key.lanes.iter().any(|lane| lane.next.is_some())) {
+            let allowed = self.starts_left(&gate);
+            let parked = gate.counts.of(Stage::Parked).min(allowed);
+            new += gate.room().min(allowed - parked);
+            retries += parked;
+            unseen = unseen.saturating_sub(1);
+        }
+        let unseen_retries = share(unseen, retries, new + retries);
+        new += unseen - unseen_retries;
+
+        let indexed = self.queued.len().saturating_sub(self.unknown[Stage::Queued as usize]);
+        let unindexed = lag.saturating_sub(indexed);
+        let ahead = if indexed == 0 { unindexed } else { share(unindexed, new, indexed) };
+        (new.saturating_add(ahead), retries + unseen_retries)
+    }
+
+    /// How many more entries of the key PERKEY and KEYRATE allow in flight.
+    fn starts_left(&self, gate: &Gate<'_>) -> u64 {
+        let limits = &self.state.limits;
+        let running = limits.per_key.saturating_sub(gate.counts.of(Stage::InFlight));
+        match limits.key_rate.count {
+            _ if !gate.key.name.is_some() => u64::MAX,
+            0 => running,
+            count => running.min(count.saturating_sub(gate.key.used.into())),
+        }
+    }
+
+    /// The number of dead letters that pause their ordering keys. They are the started entries that are not `pending`.
+    pub(crate) fn blocking_letters(&self, pending: u64) -> u64 {
+        self.started.len().saturating_sub(pending)
+    }
+}
+
+/// The fraction `part / whole` of `count`, and at most all of it.
+fn share(count: u64, part: u64, whole: u64) -> u64 {
+    (u128::from(count) * u128::from(part.min(whole)) / u128::from(whole.max(1))) as u64
+}
