@@ -17,6 +17,7 @@ mod stream_query;
 mod streams;
 mod table;
 mod verification;
+mod work;
 
 pub use archive::{ArchiveStatus, ShardArchive};
 pub use escape::{is_terminal_control, printable};
@@ -32,6 +33,8 @@ pub use stream_query::{SplitAt, StreamOrder, StreamQuery};
 pub use streams::{DeadLetterStream, GroupRow, Sample, Split, StreamList, StreamRow, StreamTotals};
 pub use table::format_table;
 pub use verification::{Alarm, Verdict};
+#[doc(hidden)]
+pub use work::{ChartPoint, GroupWork, Removals, StreamReport};
 
 /// Whether this is a client name that Weir's tools give in HELLO. They see the real database numbers despite `plain-database`,
 /// and may SELECT one on the client port.

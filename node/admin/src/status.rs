@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 /// The state of a cluster, collected from all nodes at the time of the request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Every group has a leader and all its replicas caught up, no operation is running, and no checksums differ.
+    /// Every group has a leader and all its replicas caught up, no operation is running, no checksums differ, and no
+    /// node is out of memory.
     pub healthy: bool,
     /// The cluster's ID.
     pub cluster_id: String,
@@ -68,6 +69,15 @@ impl Status {
     /// The member with this name.
     pub fn node(&self, name: &str) -> Option<&NodeStatus> {
         self.nodes.iter().find(|node| node.name == name)
+    }
+
+    /// Whether it is healthy, apart from nodes that are out of memory. Those do not make a restart unsafe.
+    #[doc(hidden)]
+    pub fn is_settled(&self) -> bool {
+        let is_unsafe = |warning: &Warning| matches!(&*warning.code, "stale-map" | "checksum-mismatch");
+        self.groups().all(|group| group.healthy)
+            && self.operations.is_empty()
+            && !self.warnings.iter().any(is_unsafe)
     }
 
     /// Whether every group has a leader.
@@ -162,7 +172,7 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// The memory of the data that cannot be evicted. Writes are refused when it exceeds `maxmemory`.
+    /// The memory of the data that cannot be evicted.
     pub fn pinned_bytes(&self) -> u64 {
         self.data_bytes.saturating_sub(self.evictable_bytes)
     }

@@ -85,7 +85,7 @@ pub struct StreamRow {
     pub group_count: u64,
     /// The consumers of all groups.
     pub consumers: u64,
-    /// Entries that were not delivered yet, summed over the groups.
+    /// Entries that were not delivered yet, summed over the groups. With RETAIN-UNACKED and no group, all entries.
     pub lag: u64,
     /// Entries that were delivered but not acknowledged, summed over the groups.
     pub pending: u64,

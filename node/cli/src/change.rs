@@ -32,10 +32,10 @@ pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::R
     let mut session = Session::new(matches)?;
     // This also finds the other nodes, in case this one fails or is the one to be removed.
     let status = session.status().await?;
-    // Only a healthy status is known to list the newest nodes.
+    // Only a settled status is known to list the newest nodes.
     if let Operation::Remove(name) = &operation
         && matches.get_flag("if-exists")
-        && status.healthy
+        && status.is_settled()
         && status.node(name).is_none()
     {
         let summary = format!("the cluster has no node named {name}");

@@ -58,5 +58,5 @@ pub(crate) async fn history(caller: Caller, Params(of): Params<Subject>) -> Resu
         None => caller.require(&command!["WEIR", "STREAMS"])?,
     }
     let series = of.key.map(|key| (of.db, key, of.group));
-    Ok(Json(json!({ "samples": caller.backend.history(&caller.user, series) })))
+    Ok(Json(json!({ "samples": caller.backend.chart(&caller.user, series) })))
 }

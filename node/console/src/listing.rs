@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header;
 use serde::{Deserialize, Serialize};
-use weir_admin::{Name, Split, StreamList, StreamRow};
+use weir_admin::{GroupWork, Name, Split, StreamReport, StreamRow};
 
 async fn document(caller: &Caller, command: &[Bytes]) -> Result<Response, ApiError> {
     let reply = caller.connect(0).await?.call(command).await?;
@@ -51,6 +51,7 @@ pub(crate) struct StreamKey {
 pub(crate) struct Stream {
     #[serde(flatten)]
     pub(crate) row: StreamRow,
+    work: Vec<GroupWork>,
     now_ms: u64,
     cost_us: u64,
 }
@@ -67,10 +68,10 @@ pub(crate) async fn describe(
     options: Vec<Bytes>,
 ) -> Result<Stream, ApiError> {
     let reply = link.call(&[command!["WEIR", "STREAMS", "KEY", key, "DB", db], options].concat()).await?;
-    let mut list: StreamList =
+    let StreamReport { mut list, work } =
         serde_json::from_slice(string(&reply)?).map_err(|_| ApiError::unexpected_reply())?;
     match (list.streams.pop(), list.missing_shards.first()) {
-        (Some(row), _) => Ok(Stream { row, now_ms: list.now_ms, cost_us: list.cost_us }),
+        (Some(row), _) => Ok(Stream { row, work, now_ms: list.now_ms, cost_us: list.cost_us }),
         (None, Some(shard)) => Err(ApiError::unavailable(format!("shard {shard} has no reachable leader"))),
         (None, None) => {
             Err(ApiError::not_found(format!("database {db} has no such stream that this user may read")))

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::io::DuplexStream;
 use tokio::sync::Semaphore;
-use weir_admin::{Name, Sample};
+use weir_admin::{ChartPoint, Name, Removals, Sample};
 use weir_cluster::acl::check::{Checked, Denied};
 use weir_cluster::acl::directory::Directory;
 use weir_command::table::Row;
@@ -49,6 +49,13 @@ pub trait Backend: Send + Sync {
     /// The last hour of a database, stream and group, oldest first. `None` asks for the totals, if `user` may see them.
     fn history(&self, _user: &Checked, _series: Option<(u8, Name, Option<Name>)>) -> Vec<Sample> {
         Vec::new()
+    }
+
+    /// Like [`Backend::history`], with the jobs that ended without an acknowledgement.
+    #[doc(hidden)]
+    fn chart(&self, user: &Checked, series: Option<(u8, Name, Option<Name>)>) -> Vec<ChartPoint> {
+        let point = |sample| ChartPoint { sample, removals: Removals::default() };
+        self.history(user, series).into_iter().map(point).collect()
     }
 }
 

@@ -12,10 +12,10 @@ const STREAM_MS = 30_000;
 
 /** The tab of a group's page that shows the cause of a finding. The other findings of groups concern the policy. */
 const TABS = {
-  waiting: ["no-consumers", "growing-backlog", "trimmed-unread", "paused-group"],
+  waiting: ["no-consumers", "growing-backlog", "trimmed-unread", "lost-jobs", "paused-group"],
   running: ["stuck-pending", "poison-entry", "trimmed-pending", "pending-limit"],
-  retrying: ["exhausted-entries", "exhausted-keys"],
-  dead: ["dead-letter-keys"],
+  retrying: ["exhausted-entries", "exhausted-keys", "failing-jobs", "waiting-for-memory"],
+  dead: ["dead-letter-keys", "dead-letters"],
   keys: ["paused-keys", "stalled-index"],
   consumers: ["dead-consumer", "idle-consumers"],
 };

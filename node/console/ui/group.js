@@ -54,10 +54,12 @@ function countJobs({ lag, pending, policy }, workers) {
 
 function Charts({ samples }) {
   const values = (field) => samples.map((sample) => sample[field]);
+  const delivered = ({ entries_added: added, lag, lost, filtered }) => added - lag - lost - filtered;
   const perSecond = {
     Added: rates(samples, ({ entries_added: added }) => added),
-    Delivered: rates(samples, ({ entries_added: added, lag }) => added - lag),
-    Acknowledged: rates(samples, ({ entries_added: added, lag, pending }) => added - lag - pending),
+    Delivered: rates(samples, delivered),
+    Acknowledged: rates(samples, (sample) => delivered(sample) - sample.pending - sample.dead_lettered - sample.dropped),
+    "Dead or lost": rates(samples, ({ dead_lettered: dead, dropped, lost }) => dead + dropped + lost),
   };
   return html`
     <div class="columns">

@@ -20,8 +20,9 @@ import { Card, Failure, Id, Loading, Name, NameLink, Table, Tabs, Tiles, link } 
 const PROBED = 10;
 
 /** Adds the present figures to the history of a group, or of a stream without groups, and returns that history. */
-export function recordSample(at, { now_ms: ms, entries_added, length }, group) {
-  const sample = { ms, entries_added, length, lag: group?.lag, pending: group?.pending };
+export function recordSample(at, { now_ms: ms, entries_added, length, work }, group) {
+  const { dead_lettered = 0, dropped = 0, lost = 0, filtered = 0 } = work.find((one) => one.group === group?.name) ?? {};
+  const sample = { ms, entries_added, length, lag: group?.lag, pending: group?.pending, dead_lettered, dropped, lost, filtered };
   return record(JSON.stringify([at.db, at.key, group?.name]), sample, { ...at, group: group?.name });
 }
 

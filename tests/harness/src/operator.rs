@@ -164,7 +164,11 @@ impl Cluster {
     pub async fn wait_healthy(&self, node: usize) -> Result<serde_json::Value> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let output = self.weir(node, "status --json").await?;
+            let mut output = self.weir(node, "status --json").await?;
+            // Tests fill nodes on purpose, which only `--wait` accepts.
+            if output.stdout.contains("out-of-memory") {
+                output = self.weir(node, "status --json --wait --timeout 10s").await?;
+            }
             if output.success() {
                 return output.json();
             }

@@ -1,6 +1,7 @@
 //! `weir doctor`, `weir size` and the start-up warnings, against real nodes.
 
 mod fields;
+mod jobs;
 mod keys;
 mod mistakes;
 mod nodes;

@@ -1,6 +1,6 @@
 //! The `/metrics` page, and the alerts, runbooks and dashboard that depend on it.
 
-mod exposition;
+pub(crate) mod exposition;
 mod rules;
 mod system;
 

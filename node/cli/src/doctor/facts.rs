@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use weir_admin::dlq::Policy;
 use weir_admin::repair::{Flow, KeyState};
-use weir_admin::{GroupRow, Name, Resources, Status, StreamRow, StreamTotals};
+use weir_admin::{DeadLetterStream, GroupRow, GroupWork, Name, Resources, Status, StreamRow, StreamTotals};
 use weir_client::{ConsumerInfo, Entry, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
 use weir_resp::ErrorKind;
@@ -112,6 +112,11 @@ impl Node {
         self.field("used_memory_pinned").or_else(|_| self.field("used_memory"))
     }
 
+    /// The memory that counts toward `maxmemory`.
+    pub(super) fn charged_bytes(&self) -> Fact<u64> {
+        self.field("used_memory_charged").or_else(|_| self.pinned_bytes())
+    }
+
     /// The memory of its container or machine.
     pub(super) fn system_memory(&self) -> Fact<u64> {
         let bytes = self.field("system_memory_limit_bytes").or_else(|_| self.field("total_system_memory"))?;
@@ -162,6 +167,22 @@ pub(super) struct Stream {
     pub(super) has_filters: bool,
     /// Its newest entries. They are read only if the policy of an inspected group names a field.
     pub(super) recent: Fact<Vec<Entry>>,
+    /// Its newest dead letters that were not replayed or deleted.
+    pub(super) letters: Fact<Vec<Letter>>,
+}
+
+pub(super) struct Letter {
+    pub(super) id: EntryId,
+    pub(super) group: Name,
+    /// The stream that holds it.
+    pub(super) kept_in: DeadLetterStream,
+}
+
+/// A second reading of a group with a policy.
+pub(super) struct Progress {
+    pub(super) work: GroupWork,
+    /// The jobs that have left its backlog since the listing, which is at least a second ago if any are failing.
+    pub(super) ended: u64,
 }
 
 pub(super) struct Timer {
@@ -225,6 +246,8 @@ pub(super) struct Group {
     /// The blocked keys, and then those with the longest wait. Empty without a KEYFIELD.
     pub(super) keys: Fact<Vec<KeyState>>,
     pub(super) fields: Fact<PolicyFields>,
+    /// `None` without a policy.
+    pub(super) progress: Fact<Option<Progress>>,
 }
 
 /// The options of a policy that name a field of the entries.

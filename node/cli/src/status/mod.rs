@@ -18,7 +18,8 @@ const HELP: &str = "Examples:
   weir status --json | jq -r '.nodes[] | select(.safe_to_stop).name'
 
 Exits with 0 if every shard and the metadata group have a leader and all replicas caught up,
-no operation is running and no checksums differ. Otherwise exits with 1.";
+no operation is running, no checksums differ and no node is out of memory. Otherwise exits with 1.
+With --wait, lack of memory is only a warning, so that a full cluster can be restarted or upgraded.";
 
 pub(crate) fn command() -> Command {
     let wait = flags::switch("wait", "Wait until the cluster is reachable and healthy");
@@ -34,7 +35,7 @@ pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     let mut session = Session::at(endpoint::Endpoint::with_database(matches)?.0)?;
     let mut last = None;
     if matches.get_flag("wait") {
-        flags::within_timeout(matches, until_healthy(&mut session, &mut last)).await;
+        flags::within_timeout(matches, until_settled(&mut session, &mut last)).await;
     } else {
         last = flags::within_timeout(matches, session.status()).await;
     }
@@ -44,18 +45,19 @@ pub(crate) async fn run(matches: &ArgMatches) -> anyhow::Result<()> {
         true => print_json(&status)?,
         false => print(&render::page(&status))?,
     }
-    if let Some(nodes) = awaited_nodes(&status).filter(|_| matches.get_flag("wait") && !status.healthy) {
+    let passes = if matches.get_flag("wait") { status.is_settled() } else { status.healthy };
+    if let Some(nodes) = awaited_nodes(&status).filter(|_| matches.get_flag("wait") && !passes) {
         note(&printable(format!("Timed out waiting for {nodes}. A node that is still starting needs no repair: check its log, and raise --timeout.").as_bytes()));
     }
-    if status.healthy { Ok(()) } else { Err(CheckFailed("the cluster is not healthy").into()) }
+    if passes { Ok(()) } else { Err(CheckFailed("the cluster is not healthy").into()) }
 }
 
 /// Keeps the latest result in `last`, where it outlives a timeout.
-async fn until_healthy(session: &mut Session, last: &mut Option<Result<Status, Failure>>) {
+async fn until_settled(session: &mut Session, last: &mut Option<Result<Status, Failure>>) {
     let mut meter = Meter::new(0);
     loop {
         match last.insert(session.status().await) {
-            Ok(status) if status.healthy => return,
+            Ok(status) if status.is_settled() => return,
             Ok(status) if let Some(nodes) = awaited_nodes(status) => {
                 meter.say(&format!("waiting for {nodes} to start"))
             }

@@ -61,8 +61,21 @@ pub(super) struct Report {
     pub(super) level_max: Level,
     pub(super) epoch: Option<u64>,
     pub(super) membership_version: u64,
+    /// The memory that counts toward `maxmemory`. In release 0.1.3, which lacks this, it is all pinned memory.
+    pub(super) charged_bytes: Option<u64>,
+    /// The guarded commits that it has refused since it started.
+    pub(super) commits_refused: u64,
     /// By group number.
     pub(super) replicas: BTreeMap<u32, Replica>,
+}
+
+impl Report {
+    pub(super) fn is_out_of_memory(&self) -> bool {
+        self.vitals.resources.is_some_and(|resources| {
+            let charged = self.charged_bytes.unwrap_or_else(|| resources.pinned_bytes());
+            resources.memory_limit_bytes.is_some_and(|limit| charged > limit)
+        })
+    }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -130,6 +143,8 @@ impl<'a> Reporter<'a> {
             level_max: Level::NEWEST,
             epoch: Some(map.epoch),
             membership_version: map.membership.version,
+            charged_bytes: Some(self.shards.charged_bytes()),
+            commits_refused: self.shards.commits_refused(),
             replicas,
         }
     }

@@ -1,5 +1,6 @@
 //! Turns a survey into the status document.
 
+use super::report::Report;
 use super::survey::Survey;
 use super::{operations, warnings};
 use std::collections::BTreeSet;
@@ -34,10 +35,8 @@ pub(super) fn summarize(survey: &Survey) -> Status {
         standby: None,
         imports: imports(survey),
     };
-    let replicated = status.groups().all(|group| group.healthy);
-    let alarmed = survey.reports.values().flatten().any(|report| !report.vitals.alarms.is_empty());
-    status.healthy = replicated && status.operations.is_empty() && !alarmed && !survey.is_map_stale();
     status.warnings = warnings::all(survey, &status);
+    status.healthy = status.is_settled() && !survey.reports.values().flatten().any(Report::is_out_of_memory);
     status
 }
 

@@ -126,3 +126,16 @@ fn headroom_counts_the_shards_that_a_node_may_inherit() {
         "cold entries need no memory"
     );
 }
+
+#[test]
+fn a_node_is_out_of_memory_by_its_charged_bytes_and_does_not_hold_up_a_restart() {
+    let mut survey = healthy();
+    let resources = Resources { data_bytes: 600, memory_limit_bytes: Some(500), ..Resources::default() };
+    (report(&mut survey, 1).vitals.resources, report(&mut survey, 1).commits_refused) = (Some(resources), 3);
+    for (charged, is_full) in [(Some(500), false), (Some(501), true), (None, true)] {
+        report(&mut survey, 1).charged_bytes = charged;
+        let status = summarize(&survey);
+        let warned = ["out-of-memory", "commits-refused"].map(|code| verdict(&status).2.contains(&code));
+        assert_eq!((status.healthy, status.is_settled(), warned), (!is_full, true, [is_full; 2]));
+    }
+}

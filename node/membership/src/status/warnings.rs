@@ -16,6 +16,7 @@ pub(super) fn all(survey: &Survey, status: &Status) -> Vec<Warning> {
     list.availability();
     list.checksums();
     status.nodes.iter().for_each(|node| list.liveness(node));
+    list.refusals();
     list.redundancy();
     status.nodes.iter().for_each(|node| list.usage(node));
     list.empty_shards();
@@ -114,6 +115,28 @@ impl List<'_> {
             format!(
                 "start it again. If its data is lost, run `weir upgrade finalize --without {name}`, then {replace}"
             )
+        }
+    }
+
+    fn refusals(&mut self) {
+        let survey = self.survey;
+        for node in &survey.map.nodes {
+            let (name, Some(report)) = (&node.name, survey.report(node.number)) else { continue };
+            if report.is_out_of_memory() {
+                let message = format!(
+                    "{name} is out of memory, and refuses writes that add data: raise maxmemory, delete data, or \
+                     start the workers of its queues"
+                );
+                self.add("out-of-memory", message);
+            }
+            if report.commits_refused > 0 && (report.is_out_of_memory() || survey.is_disk_full(node.number)) {
+                let message = format!(
+                    "{name} is full, and has refused {} guarded commits since it started, so jobs that store data \
+                     cannot finish: make room, and their workers commit without running them again",
+                    report.commits_refused
+                );
+                self.add("commits-refused", message);
+            }
         }
     }
 

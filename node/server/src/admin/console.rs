@@ -6,7 +6,7 @@ use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::io::DuplexStream;
-use weir_admin::{Name, Sample};
+use weir_admin::{ChartPoint, Name};
 use weir_cluster::acl::check::{Checked, Denied};
 use weir_cluster::acl::directory::Directory;
 use weir_command::table::Row;
@@ -72,7 +72,7 @@ impl Backend for NodeBackend {
         Some(Box::pin(weir_cli::diagnose(connect(Kind::Whole), own, only, streams)))
     }
 
-    fn history(&self, user: &Checked, series: Option<(u8, Name, Option<Name>)>) -> Vec<Sample> {
+    fn chart(&self, user: &Checked, series: Option<(u8, Name, Option<Name>)>) -> Vec<ChartPoint> {
         self.0.lister.history(user, &series)
     }
 }

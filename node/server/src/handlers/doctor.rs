@@ -29,7 +29,7 @@ fn of_process(node: &Node, data: u64) -> impl Iterator<Item = &'static str> {
     let resident = info::resident_bytes(node).unwrap_or(data);
     let max = node.settings.maxmemory.get() as u64;
     let total = info::memory_total(node).unwrap_or(u64::MAX);
-    let near_max = (max > 0 && node.shards.pinned_bytes() >= max - max / 10)
+    let near_max = (max > 0 && node.shards.charged_bytes() >= max - max / 10)
         .then_some("Data is within a tenth of maxmemory: writes that add will be answered -OOM.");
     let no_max = (max == 0 && resident >= total / 2).then_some(
         "Half of the machine's memory is used and maxmemory is not set: set it before the system runs out.",

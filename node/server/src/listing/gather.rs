@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use weir_admin::{Name, StreamList, StreamQuery, StreamRow};
+use weir_admin::{Name, StreamList, StreamQuery, StreamReport, StreamRow};
 use weir_cluster::ShardId;
 use weir_cluster::acl::check::Checked;
 use weir_cluster::level::Feature;
@@ -51,7 +51,8 @@ impl Lister {
         }
         let now_ms = self.clock.now_ms();
         let (databases, readable) = (databases(&user, &query), readable(&user));
-        let request = Request { query, databases, readable, now_ms, shards: Vec::new() };
+        let with_work = query.key.is_some();
+        let request = Request { query, databases, readable, now_ms, shards: Vec::new(), with_work };
         let gathered = self.gather(&request).await;
         let reply = gathered
             .and_then(|(parts, missing)| in_place(|| messages::encode(&merge(&request, parts, missing)?)));
@@ -167,10 +168,12 @@ pub(super) fn merge(
     request: &Request,
     parts: Vec<Part>,
     missing_shards: Vec<u32>,
-) -> Result<StreamList, Error> {
+) -> Result<StreamReport, Error> {
     let StreamQuery { sort, offset, count, .. } = request.query;
     let mut list = StreamList { missing_shards, now_ms: request.now_ms, ..StreamList::default() };
+    let mut work = Vec::new();
     for part in parts {
+        work.extend(part.work);
         list.streams.extend(part.rows);
         list.totals.add(&part.totals);
         list.cost_us += part.cost_us;
@@ -185,5 +188,5 @@ pub(super) fn merge(
     if list.streams.iter().map(names).sum::<usize>() > NAMES_BYTES_MAX {
         return Err(Error::NamesTooLarge { mib_max: NAMES_BYTES_MAX >> 20 });
     }
-    Ok(list)
+    Ok(StreamReport { list, work })
 }

@@ -4,7 +4,7 @@ use super::error::Error;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use weir_admin::{Name, StreamQuery, StreamRow, StreamTotals};
+use weir_admin::{GroupWork, Name, StreamQuery, StreamRow, StreamTotals};
 use weir_cluster::ShardId;
 use weir_stream::{Database, SlotRange};
 
@@ -27,6 +27,9 @@ pub(super) struct Request {
     /// All nodes compute ages from this time, so that their rows compare.
     pub(super) now_ms: u64,
     pub(super) shards: Vec<(ShardId, Vec<SlotRange>)>,
+    /// Whether to fill [`Part::work`].
+    #[serde(default)]
+    pub(super) with_work: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -35,6 +38,9 @@ pub(super) struct Part {
     pub(super) slots: Vec<SlotRange>,
     /// The first OFFSET plus COUNT rows, in order.
     pub(super) rows: Vec<StreamRow>,
+    /// The groups of `rows` that have a policy.
+    #[serde(default)]
+    pub(super) work: Vec<GroupWork>,
     pub(super) totals: StreamTotals,
     pub(super) cost_us: u64,
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use weir_admin::{GroupRow, Name, Split, SplitAt, StreamOrder, StreamQuery, StreamRow};
+use weir_admin::{GroupRow, GroupWork, Name, Removals, Split, SplitAt, StreamOrder, StreamQuery, StreamRow};
 use weir_stream::{EntryId, GroupSummary, StreamSummary};
 
 /// Longer keys are cut, and so are the group names of a single stream.
@@ -55,6 +55,7 @@ pub(super) fn measure(stream: StreamSummary<'_>, db: u8, shard: u32, now_ms: u64
         entries_added: stream.entries_added(),
         memory_bytes: stream.memory_bytes(),
         disk_bytes: stream.disk_bytes(),
+        lag: if stream.awaits_group() { stream.length() } else { 0 },
         ..StreamRow::default()
     };
     for group in stream.groups() {
@@ -121,6 +122,37 @@ pub(super) fn complete(
     let (key, key_bytes) = cut(stream.key(), NAME_BYTES_MAX);
     let split = split_id.map(|id| Split { id: id.to_string(), entries_before: stream.entries_before(id) });
     StreamRow { key, key_bytes, last_id: stream.last_id().to_string(), groups, split, ..row }
+}
+
+/// The jobs of the row's groups that have a policy. They are examined only if the query names the key; the history
+/// needs just the counters.
+pub(super) fn work(
+    row: &StreamRow,
+    stream: StreamSummary<'_>,
+    query: &StreamQuery,
+    now_ms: u64,
+) -> Vec<GroupWork> {
+    let detailed = query.key.is_some();
+    let work = |listed: &GroupRow| {
+        let group = stream.group_view(&listed.name.0).filter(|_| listed.name_bytes.is_none())?;
+        let stats = group.policy_stats()?;
+        Some(GroupWork {
+            db: row.db,
+            key: row.key.clone(),
+            group: listed.name.clone(),
+            ready: if detailed { group.ready(listed.lag, now_ms) } else { 0 },
+            failing: if detailed { group.failing() } else { 0 },
+            waits_for_memory: listed.lag > 0 && group.waits_for_memory(),
+            last_loss_ms: group.last_loss_ms(),
+            removals: Removals {
+                dead_lettered: stats.dead_lettered,
+                dropped: stats.dropped,
+                lost: group.lost(),
+                filtered: group.selection_stats().map_or(0, |stats| stats.filtered),
+            },
+        })
+    };
+    row.groups.iter().filter_map(work).collect()
 }
 
 fn oldest_pending_ms(group: &GroupSummary<'_>, now_ms: u64) -> Option<u64> {

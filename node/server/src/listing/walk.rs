@@ -63,7 +63,11 @@ pub(super) fn run(sources: &[Source], request: &Request) -> Result<Part, Error> 
         let mut row = keyspaces[at].measure(stream, request.now_ms);
         row.dead_letters =
             dead_letters::of(stream, &keyspaces[at].machine, keyspaces[at].now_ms, &mut filter);
-        Some(rows::complete(row, stream, query, request.now_ms))
+        let row = rows::complete(row, stream, query, request.now_ms);
+        if request.with_work {
+            part.work.extend(rows::work(&row, stream, query, request.now_ms));
+        }
+        Some(row)
     };
     part.rows = first.into_sorted().into_iter().filter_map(row).collect();
     part.cost_us = began.elapsed().as_micros() as u64;

@@ -25,7 +25,7 @@ pub(crate) enum Measure {
     DistanceMs,
     Length,
     PendingBytes,
-    /// 1 for every group, so that large streams without groups do not displace all healthy groups.
+    /// The [`concern`] of a group. It is never 0, so that large streams without groups do not displace all healthy groups.
     AnyGroup,
 }
 
@@ -119,6 +119,10 @@ impl<'a> Scan<'a> {
         self.rank(Measure::Bytes, stream.memory_bytes() + stream.disk_bytes(), candidate);
         self.rank(Measure::Length, stream.length(), candidate);
         self.rank(Measure::PendingBytes, stream.pending_bytes(), candidate);
+        if stream.awaits_group() {
+            self.lag = self.lag.saturating_add(stream.length());
+            self.rank(Measure::Lag, stream.length(), candidate);
+        }
         for group in stream.group_views() {
             self.add_group(group, Candidate { group: Some(group.name()), ..candidate });
         }
@@ -128,7 +132,7 @@ impl<'a> Scan<'a> {
         let mut blocks_left = LAG_BLOCKS_MAX;
         let lag = group.lag(&mut blocks_left).unwrap_or_else(|| candidate.stream.length());
         self.lag = self.lag.saturating_add(lag);
-        self.rank(Measure::AnyGroup, 1, candidate);
+        self.rank(Measure::AnyGroup, concern(group, self.now_ms), candidate);
         if lag > 0 {
             self.rank(Measure::Lag, lag, candidate);
             self.rank(Measure::DistanceMs, group.distance_ms(), candidate);
@@ -150,6 +154,19 @@ impl<'a> Scan<'a> {
 
     fn rank(&mut self, measure: Measure, value: u64, candidate: Candidate<'a>) {
         self.rankings[measure as usize].offer(value, candidate);
+    }
+}
+
+/// Ranks the groups whose alerts need no large backlog: first those that are blocked or losing jobs, then those with
+/// retries, then those that have had dead letters.
+fn concern(group: GroupView<'_>, now_ms: u64) -> u64 {
+    const RECENT_MS: u64 = 3_600_000;
+    let is_losing = group.lost() > 0 && now_ms.saturating_sub(group.last_loss_ms()) < RECENT_MS;
+    match group.policy_stats() {
+        _ if is_losing || group.blocking_letters() > 0 || group.waits_for_memory() => 4,
+        Some(stats) if stats.waiting > 0 => 3,
+        Some(stats) if stats.dead_lettered > 0 => 2,
+        _ => 1,
     }
 }
 

@@ -81,6 +81,12 @@ impl Shards {
         max > 0 && self.charged_bytes() > max
     }
 
+    /// The number of guarded commits that these replicas have refused.
+    #[doc(hidden)]
+    pub fn commits_refused(&self) -> u64 {
+        self.all().iter().map(|shard| shard.0.core.metrics.commits_refused.get()).sum()
+    }
+
     /// Serves [`Rpc::Blocks`](weir_cluster::rpc::Rpc::Blocks) to a verified member.
     ///
     /// # Errors

@@ -30,6 +30,7 @@ async fn a_held_backlog_is_reported_by_its_cause_only() {
     ask_until(c, "XLEN {dead}:d", |length| length == "1").await;
     let causes = [
         "dead-letter-keys dead",
+        "dead-letters dead",
         "exhausted-entries exhausted",
         "exhausted-keys exhausted",
         "no-consumers unread",

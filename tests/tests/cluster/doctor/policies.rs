@@ -53,7 +53,8 @@ async fn a_policy_silences_what_it_handles_and_has_findings_of_its_own() {
         let length = format!("XLEN {{{}}}:dead", case["stream"].as_str().unwrap());
         ask_until(plain, &length, |length| length == "1").await;
     }
-    assert_eq!(found_on(&doctor(&cluster, "").await, "stream"), set(&lasting));
+    let moved = ["dead-letters exhausted", "dead-letters blocked"];
+    assert_eq!(found_on(&doctor(&cluster, "").await, "stream"), set(&[&lasting[..], &moved].concat()));
 }
 
 #[tokio::test]

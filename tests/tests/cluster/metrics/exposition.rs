@@ -10,13 +10,13 @@ pub(super) struct Sample {
     pub(super) value: f64,
 }
 
-pub(super) struct Page {
+pub(crate) struct Page {
     pub(super) text: String,
     pub(super) samples: Vec<Sample>,
 }
 
 impl Page {
-    pub(super) async fn scrape(cluster: &Cluster, node: usize) -> Page {
+    pub(crate) async fn scrape(cluster: &Cluster, node: usize) -> Page {
         let (_, text) = http_get(cluster.port(node) + 20_000, "/metrics").await;
         Page { samples: parse(&text).unwrap_or_else(|error| panic!("{error}")), text }
     }
@@ -30,7 +30,7 @@ impl Page {
     }
 
     #[track_caller]
-    pub(super) fn value(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
+    pub(crate) fn value(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         match self.select(name, labels)[..] {
             [sample] => sample.value,
             ref all => panic!("{} samples of {name} {labels:?}", all.len()),

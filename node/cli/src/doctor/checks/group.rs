@@ -8,8 +8,8 @@ use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::terminal::key_name;
 use indicatif::HumanCount;
 use std::time::Duration;
-use weir_admin::Name;
 use weir_admin::dlq::{Policy, default_key};
+use weir_admin::{GroupWork, Name};
 use weir_client::{ConsumerInfo, EntryId, PendingEntry};
 use weir_types::key_slot;
 
@@ -102,13 +102,29 @@ impl Group {
         Ok(self.silent_consumers(context)?.len() < self.consumers.as_ref()?.len())
     }
 
+    /// `None` without a policy, or if the server is too old to report it.
+    fn work(&self) -> Option<&GroupWork> {
+        Some(&self.progress.as_ref().ok()?.as_ref()?.work)
+    }
+
     /// The oldest entry that only lacks a reader. Workers that wait for a pause, a rate or a key look silent.
     fn next_deliverable(&self) -> Fact<Option<EntryId>> {
-        let Some(next) = *self.next_id.as_ref()? else { return Ok(None) };
+        let has_ready = self.work().is_some_and(|work| work.ready > 0);
+        let Some(next) = *self.next_id.as_ref()? else {
+            let retry = self.pending.iter().flatten().find(|entry| has_ready && is_released(entry));
+            return Ok(retry.map(|entry| entry.id));
+        };
         let (flow, keys) = (self.flow.as_ref()?, self.keys.as_ref()?);
         Ok(match keys.iter().find(|key| key.reason == "ready") {
             _ if flow.paused || flow.throttled => None,
             Some(key) => key.id.as_ref().and_then(|id| id.parse().ok()),
+            // Entries without a key, or of a key with room under PERKEY, can start beside those that are pending.
+            None if has_ready => {
+                let busy = keys
+                    .iter()
+                    .filter(|key| key.backlog > 0 && (key.key.is_none() || key.reason == "in-flight"));
+                busy.filter_map(|key| key.id.as_ref()?.parse::<EntryId>().ok()).min().max(Some(next))
+            }
             None => Some(next).filter(|_| keys.is_empty() && (!flow.indexing || flow.ready_keys > 0)),
         })
     }
@@ -117,7 +133,10 @@ impl Group {
     fn overdue(&self, context: &Context) -> Fact<Option<String>> {
         let Some(next) = self.next_deliverable()? else { return Ok(None) };
         let bound = if self.row.lag_exact { "" } else { "up to " };
-        let lag = format!("the lag is {bound}{}", HumanCount(self.row.lag));
+        let lag = match self.row.lag {
+            0 => "retries are due".to_owned(),
+            lag => format!("the lag is {bound}{}", HumanCount(lag)),
+        };
         Ok(match context.age(next) {
             None => Some(lag),
             Some(age) => {
@@ -138,7 +157,11 @@ fn waited(entry: &PendingEntry, context: &Context) -> Duration {
 
 fn no_consumers(group: &Group, context: &Context) -> Verdict {
     let Some(overdue) = group.overdue(context)? else { return Ok(None) };
-    Ok((!group.has_live_consumer(context)? && !group.is_at_pending_limit()?).then(|| {
+    let is_held = match group.work() {
+        Some(work) if work.ready > 0 => false,
+        work => work.is_some_and(|work| work.waits_for_memory) || group.is_at_pending_limit()?,
+    };
+    Ok((!group.has_live_consumer(context)? && !is_held).then(|| {
         let evidence = format!("no consumer has read for {}; {overdue}", span(context.stale_after));
         let remedy =
             format!("start its consumers, or run `XGROUP DESTROY {}` if it is unused", group.arguments());
@@ -147,11 +170,15 @@ fn no_consumers(group: &Group, context: &Context) -> Verdict {
 }
 
 fn growing_backlog(group: &Group, context: &Context) -> Verdict {
-    if group.row.lag < LAG_MIN || !group.rates.is_empty() {
+    if group.row.lag < LAG_MIN
+        || !group.rates.is_empty()
+        || group.work().is_some_and(|work| work.waits_for_memory)
+    {
         return Ok(None);
     }
-    // A key is briefly ready between an acknowledgement and the next read. More consumers help only if more keys wait.
-    if !group.keys.as_ref()?.is_empty() && group.flow.as_ref()?.ready_keys <= group.row.consumers {
+    // A key is briefly ready between an acknowledgement and the next read. More consumers help only if more jobs wait.
+    let ready = group.work().map_or(group.flow.as_ref()?.ready_keys, |work| work.ready);
+    if !group.keys.as_ref()?.is_empty() && ready <= group.row.consumers {
         return Ok(None);
     }
     let Some(overdue) = group.overdue(context)? else { return Ok(None) };
@@ -286,6 +313,10 @@ fn trimmed_pending(group: &Group, context: &Context) -> Verdict {
 }
 
 fn trimmed_unread(group: &Group, _: &Context) -> Verdict {
+    // The check lost-jobs has the exact number.
+    if group.work().is_some_and(|work| work.removals.lost > 0) {
+        return Ok(None);
+    }
     // With keys, the position and the read counter do not tell which entries were delivered.
     if group.row.lag == 0 || group.flow.as_ref()?.queued > 0 {
         return Ok(None);

@@ -33,7 +33,7 @@ fn is_nearly_full(used: u64, limit: u64) -> bool {
 fn memory_full(node: &Node, _: &Context) -> Verdict {
     let remedy =
         "find the largest streams with `weir streams --sort bytes` and trim them, or add memory or nodes";
-    let (data, maxmemory) = (node.pinned_bytes()?, node.field("maxmemory")?);
+    let (data, maxmemory) = (node.charged_bytes()?, node.field("maxmemory")?);
     if is_nearly_full(data, maxmemory) {
         let evidence = format!(
             "{} of data cannot be evicted, and writes are refused at {}",

@@ -3,11 +3,13 @@
 use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::doctor::report::{Case, Report};
 
-const KNOWN: [(&str, Severity, &str); 27] = [
+const KNOWN: [(&str, Severity, &str); 29] = [
     ("no-quorum", Critical, "A Raft group has lost its majority"),
     ("no-leader", Critical, "A Raft group has no leader"),
     ("checksum-mismatch", Critical, "Replicas hold different data"),
     ("disk-full", Critical, "A node refuses writes for lack of disk space"),
+    ("out-of-memory", Critical, "A node refuses writes for lack of memory"),
+    ("commits-refused", Critical, "A full node refuses the commits of jobs"),
     ("no-peer-credential", Critical, "Any machine can join the cluster"),
     ("standby-replaced", Critical, "The other cluster has taken over by force"),
     ("standby-ahead", Critical, "The primary has lost writes that its standby has"),

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use weir_admin::{Name, StreamList, StreamRow};
-use weir_env::time::sleep;
+use weir_admin::{Name, StreamList, StreamReport, StreamRow};
+use weir_env::time::{Instant, sleep};
 use weir_resp::ErrorKind;
 use weir_types::hash_tag;
 
-/// The least time between the two readings of a large lag.
-const LAG_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between the two readings of a large lag, or of failing jobs.
+pub(super) const LAG_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(in crate::doctor) struct Listing {
     pub(in crate::doctor) keyspace: Keyspace,
@@ -45,6 +45,7 @@ impl Inspector {
         let in_turns = (0..count).flat_map(|rank| rankings.iter().filter_map(move |rows| rows.get(rank)));
         let worst: Vec<_> =
             in_turns.filter(|row| seen.insert((row.db, &row.key))).take(count).cloned().collect();
+        self.listed = Instant::now();
         if worst.iter().any(|row| row.lag >= LAG_MIN) {
             sleep(LAG_INTERVAL).await;
         }
@@ -54,6 +55,7 @@ impl Inspector {
     pub(in crate::doctor) async fn list_one(&mut self, db: u8, key: &Name) -> Fact<Listing> {
         let StreamList { streams: worst, totals, now_ms, missing_shards, .. } =
             self.streams(&format!("DB {db} KEY"), &[&key.0[..]]).await?;
+        self.listed = Instant::now();
         if totals.lag >= LAG_MIN {
             sleep(LAG_INTERVAL).await;
         }
@@ -62,6 +64,10 @@ impl Inspector {
     }
 
     pub(super) async fn streams(&mut self, options: &str, rest: &[&[u8]]) -> Fact<StreamList> {
+        Ok(self.report(options, rest).await?.list)
+    }
+
+    pub(super) async fn report(&mut self, options: &str, rest: &[&[u8]]) -> Fact<StreamReport> {
         let reply: Bytes =
             self.entry.call(&format!("WEIR STREAMS {options}"), rest).await.map_err(|why| {
                 match why.kind {

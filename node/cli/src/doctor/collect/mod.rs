@@ -1,5 +1,6 @@
 //! Reads the facts from a cluster, with read-only commands of bounded number and size.
 
+mod jobs;
 mod link;
 mod listing;
 mod nodes;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use weir_admin::StreamRow;
 use weir_client::FromValue;
 use weir_env::BoxStream;
+use weir_env::time::Instant;
 use weir_resp::ErrorKind;
 
 /// Connections to the nodes of one cluster.
@@ -36,6 +38,8 @@ pub(super) struct Inspector {
     plain: Link,
     /// The database that is selected on the plain port.
     selected: u8,
+    /// When the streams were listed.
+    listed: Instant,
 }
 
 impl Inspector {
@@ -65,6 +69,7 @@ impl Inspector {
             plain_addresses: Vec::new(),
             plain: Link(Err(Gap::new(no_plain_port))),
             selected: 0,
+            listed: Instant::now(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The details of one stream and its groups.
 
 use super::Inspector;
+use super::jobs::progress;
 use crate::doctor::facts::{Fact, Gap, Group, PolicyFields, Rule, Stream, StreamDetails, Timer, lookup};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use weir_admin::dlq::{Command, Policy, UnexpectedReply};
 use weir_admin::repair::{Flow, KeyQuery, KeyState, POLICY, Settings};
-use weir_admin::{GroupRow, Name, StreamRow};
+use weir_admin::{GroupRow, Name, StreamReport, StreamRow};
 use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
 use weir_cluster::level::{Feature, Level};
 use weir_env::time::sleep;
@@ -74,20 +75,26 @@ impl Inspector {
             true => self.recent_entries(&row, details.as_ref().map_or(0, |one| one.entry_bytes)).await,
             false => Ok(Vec::new()),
         };
-        let stream = Arc::new(Stream { row, details, skipped, timers, has_filters, recent });
+        let has_policy = |reply: &Option<Value>| matches!(parse_policy(reply.clone()), Ok(Some(_)));
+        let later = match policies.iter().flatten().any(has_policy) {
+            true => self.second_reading(&row).await,
+            false => Ok(StreamReport::default()),
+        };
+        let letters = self.letters(&row).await;
+        let stream = Arc::new(Stream { row, details, skipped, timers, has_filters, recent, letters });
         let mut groups = Vec::new();
         for (row, policy) in rows.into_iter().zip(policies) {
             let info = infos.as_ref().map_err(Gap::from).and_then(|infos| {
                 let info = infos.iter().find(|info| info.name == row.name.0).cloned();
                 info.ok_or_else(|| Gap::new("the group was deleted during the check"))
             });
-            groups.push(self.group(&stream, row, info, policy).await);
+            groups.push(self.group(&stream, row, info, policy, &later).await);
         }
         Some((stream, groups))
     }
 
     /// Finds the start through the listing, because the doctor's documented permissions do not include XREVRANGE.
-    async fn recent_entries(&mut self, row: &StreamRow, entry_bytes: u64) -> Fact<Vec<Entry>> {
+    pub(super) async fn recent_entries(&mut self, row: &StreamRow, entry_bytes: u64) -> Fact<Vec<Entry>> {
         let average_bytes = (row.memory_bytes + row.disk_bytes) / row.length.max(1);
         let count = (RECENT_BYTES_MAX / entry_bytes.max(average_bytes).max(1)).clamp(RECENT_MIN, RECENT_MAX);
         let mut start = "-".to_owned();
@@ -147,6 +154,7 @@ impl Inspector {
         row: GroupRow,
         info: Fact<GroupInfo>,
         reply: Fact<Option<Value>>,
+        later: &Fact<StreamReport>,
     ) -> Group {
         let name = &row.name.0[..];
         let consumers = match row.consumers {
@@ -199,6 +207,11 @@ impl Inspector {
             Ok(_) => Ok(Vec::new()),
             Err(why) => Err(why.clone()),
         };
+        let progress = match &policy {
+            Ok(Some(_)) => progress(&stream.row, &row, later).map(Some),
+            Ok(None) => Ok(None),
+            Err(why) => Err(why.clone()),
+        };
         Group {
             stream: stream.clone(),
             row,
@@ -213,6 +226,7 @@ impl Inspector {
             flow,
             keys,
             fields,
+            progress,
         }
     }
 

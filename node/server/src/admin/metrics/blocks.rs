@@ -13,8 +13,10 @@ pub(super) fn metrics(node: &Node, page: &mut Page) {
     );
     let help = "Memory budget for stream entries, cached or not yet in block files.";
     page.gauge("weir_stream_cache_limit_bytes", help, &[], cache.budget_bytes());
-    let help = "Memory of the data that cannot be evicted. Writes are refused when it exceeds maxmemory.";
+    let help = "Memory of the data that cannot be evicted.";
     page.gauge("weir_data_pinned_bytes", help, &[], node.shards.pinned_bytes());
+    let help = "Pinned memory that the reserve does not cover. Writes are refused when it exceeds maxmemory.";
+    page.gauge("weir_data_charged_bytes", help, &[], node.shards.charged_bytes());
     for shard in node.shards.all() {
         let labels: &Labels<'_> = &[("shard", &shard.id().0)];
         let stats = shard.block_stats();

@@ -46,6 +46,8 @@ pub(super) fn metrics(node: &Node, page: &mut Page, shard: &ShardHandle) {
     page.counter("weir_dead_letters_total", help, labels, m.dead_letters.get());
     let help = "Failed attempts to move entries to a dead-letter stream. The log names the cause.";
     page.counter("weir_dead_letter_failures_total", help, labels, m.dead_letter_failures.get());
+    let help = "Guarded commits that this node refused as the leader, because its reserve was used up.";
+    page.counter("weir_commits_refused_total", help, labels, m.commits_refused.get());
     page.counter("weir_snapshots_total", "Snapshots taken.", labels, m.snapshots.get());
     page.counter(
         "weir_snapshot_installs_total",

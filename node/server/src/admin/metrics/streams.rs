@@ -41,15 +41,27 @@ pub(super) fn metrics(
         let labels = name.after(&labels);
         stream_metrics(page, &labels, stream);
         listed.streams += 1;
+        if stream.awaits_group() {
+            let (unnamed, length) = (NameLabel::new("group", b""), stream.length());
+            let backlog = Backlog { lag: Some(length), all: length, ready: length, running: 0 };
+            backlog_metrics(page, &unnamed.after(&labels), backlog);
+        }
 
         for (name, consumers) in &selected.groups {
             let Some(group) = stream.group_view(name) else { continue };
             let name = NameLabel::new("group", name);
             let labels = name.after(&labels);
             blocks_left = blocks_left.max(LAG_BLOCKS_PER_GROUP);
-            lag_metrics(page, &labels, group, group.lag(&mut blocks_left), stream.length());
+            let lag = group.lag(&mut blocks_left);
+            let lag_max = lag.unwrap_or_else(|| stream.length());
+            let (all, ready) = (lag_max.saturating_add(group.pending()), group.ready(lag_max, now_ms));
+            backlog_metrics(page, &labels, Backlog { lag, all, ready, running: group.running() });
+            distance_metrics(page, &labels, group);
             pending_metrics(page, &labels, group, now_ms);
-            group.policy_stats().into_iter().for_each(|stats| policy_metrics(page, &labels, stats));
+            if let Some(stats) = group.policy_stats() {
+                policy_metrics(page, &labels, stats);
+                job_metrics(page, &labels, group, lag_max);
+            }
             group.flow_stats().into_iter().for_each(|stats| flow_metrics(page, &labels, stats));
             group.selection_stats().into_iter().for_each(|stats| selection_metrics(page, &labels, stats));
             listed.groups += 1;
@@ -93,6 +105,25 @@ fn policy_metrics(page: &mut Page, labels: &Labels<'_>, stats: PolicyStats) {
     page.counter("weir_group_dropped_total", help, labels, stats.dropped);
 }
 
+fn job_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, lag: u64) {
+    let help = "Pending entries that have failed an attempt, and wait for another or are in it.";
+    page.gauge("weir_group_failing_entries", help, labels, group.failing());
+    page.gauge(
+        "weir_group_replayed_entries",
+        "Pending entries that were replayed.",
+        labels,
+        group.replayed(),
+    );
+    let help = "Dead letters that pause their ordering keys under ONDEAD PAUSE.";
+    page.gauge("weir_group_blocking_dead_letters", help, labels, group.blocking_letters());
+    let help = "1 while the node's memory budget holds back the group's first deliveries.";
+    page.gauge("weir_group_waiting_for_memory", help, labels, u64::from(lag > 0 && group.waits_for_memory()));
+    let help = "Entries that were trimmed before their first delivery. Counted for groups with a policy, from format level 9.";
+    page.counter("weir_group_lost_total", help, labels, group.lost());
+    let help = "When an entry was last trimmed before its first delivery, or 0.";
+    page.gauge("weir_group_last_loss_timestamp_seconds", help, labels, group.last_loss_ms() / 1000);
+}
+
 fn flow_metrics(page: &mut Page, labels: &Labels<'_>, stats: FlowStats) {
     let help = "1 while XGROUP PAUSE stops the group. Present for groups with keys, priorities, a filter, a rate or a pause.";
     page.gauge("weir_group_paused", help, labels, u64::from(stats.paused_until_ms > 0));
@@ -118,12 +149,27 @@ fn selection_metrics(page: &mut Page, labels: &Labels<'_>, stats: SelectionStats
     page.counter("weir_group_filtered_total", help, labels, stats.filtered);
 }
 
-fn lag_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, lag: Option<u64>, length: u64) {
-    if let Some(lag) = lag {
+/// The unfinished entries of a group, or of a queue that has no group yet.
+#[derive(Clone, Copy)]
+struct Backlog {
+    lag: Option<u64>,
+    all: u64,
+    ready: u64,
+    running: u64,
+}
+
+fn backlog_metrics(page: &mut Page, labels: &Labels<'_>, backlog: Backlog) {
+    if let Some(lag) = backlog.lag {
         page.gauge("weir_group_lag", "Entries not yet delivered to the group.", labels, lag);
     }
     let help = "Lag plus pending entries. If the lag is too expensive to count, the stream's length stands in for it.";
-    page.gauge("weir_group_backlog", help, labels, lag.unwrap_or(length).saturating_add(group.pending()));
+    page.gauge("weir_group_backlog", help, labels, backlog.all);
+    let help = "New entries and due retries that could start now, given pauses, ordering keys and limits.";
+    page.gauge("weir_group_ready_entries", help, labels, backlog.ready);
+    page.gauge("weir_group_running_entries", "Pending entries that a consumer has.", labels, backlog.running);
+}
+
+fn distance_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>) {
     let help = "Time between the group's last delivered ID and the stream's newest ID.";
     page.gauge("weir_group_distance_ms", help, labels, group.distance_ms());
     page.gauge("weir_group_distance_seconds", help, labels, Duration::from_millis(group.distance_ms()));
@@ -132,7 +178,7 @@ fn lag_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, lag: 
 fn pending_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, now_ms: u64) {
     let help = "Entries delivered to the group but not acknowledged.";
     page.gauge("weir_group_pending", help, labels, group.pending());
-    let help = "Pending entries that were trimmed from the stream. May miss entries that XDEL removed.";
+    let help = "Pending entries that were trimmed from the stream and not replayed. May miss entries that XDEL removed.";
     page.gauge("weir_group_pending_trimmed", help, labels, group.pending_trimmed());
     for (age_ms, count) in AGES_MS.iter().zip(group.pending_older(now_ms)) {
         let seconds = age_ms / 1000;

@@ -1,0 +1,56 @@
+//! The progress of a stream's jobs, and its dead letters.
+
+use super::Inspector;
+use super::listing::LAG_INTERVAL;
+use crate::doctor::facts::{Fact, Gap, Letter, Progress};
+use weir_admin::{GroupRow, StreamReport, StreamRow};
+use weir_client::Entry;
+use weir_env::time::sleep;
+
+impl Inspector {
+    /// Lists the stream again. If jobs are failing, it first gives the others time to finish.
+    pub(super) async fn second_reading(&mut self, row: &StreamRow) -> Fact<StreamReport> {
+        let (options, key) = (format!("DB {} KEY", row.db), [&row.key.0[..]]);
+        let report = self.report(&options, &key).await?;
+        let left = LAG_INTERVAL.saturating_sub(self.listed.elapsed());
+        if left.is_zero() || report.work.iter().all(|work| work.failing == 0) {
+            return Ok(report);
+        }
+        sleep(left).await;
+        self.report(&options, &key).await
+    }
+
+    /// The stream's own letters among the recent entries of its dead-letter streams.
+    pub(super) async fn letters(&mut self, row: &StreamRow) -> Fact<Vec<Letter>> {
+        let mut letters = Vec::new();
+        for kept_in in &row.dead_letters {
+            let mut list = self.streams(&format!("DB {} KEY", row.db), &[&kept_in.key.0[..]]).await?;
+            let Some(target) = list.streams.pop() else { continue };
+            let letter = |entry: Entry| {
+                // The origin follows the job's own fields.
+                let field = |wanted: &str| {
+                    entry.fields.iter().rfind(|(name, _)| name == wanted).map(|(_, value)| &value[..])
+                };
+                let group = field("dead-group").filter(|_| field("dead-stream") == Some(&row.key.0[..]))?;
+                Some(Letter { id: entry.id, group: group.into(), kept_in: kept_in.clone() })
+            };
+            letters.extend(self.recent_entries(&target, 0).await?.into_iter().filter_map(letter));
+        }
+        Ok(letters)
+    }
+}
+
+/// Compares a group that has a policy with its `later` reading.
+pub(super) fn progress(stream: &StreamRow, group: &GroupRow, later: &Fact<StreamReport>) -> Fact<Progress> {
+    let ended = |stream: &StreamRow, group: &GroupRow| {
+        stream.entries_added.saturating_sub(group.lag.saturating_add(group.pending))
+    };
+    let later = later.as_ref()?;
+    let progress = later.list.streams.first().and_then(|row| {
+        let now = ended(row, row.groups.iter().find(|one| one.name == group.name)?);
+        let work = later.work.iter().find(|work| work.group == group.name)?.clone();
+        Some(Progress { work, ended: now.saturating_sub(ended(stream, group)) })
+    });
+    progress
+        .ok_or_else(|| Gap::new("a node runs an older release, or the group was deleted during the check"))
+}
