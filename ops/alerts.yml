@@ -24,6 +24,12 @@ groups:
       # Pending entries of a shard that have no attempts left under a policy.
       - record: weir:threshold:exhausted_entries
         expr: 0
+      # Dead letters of a group in five minutes.
+      - record: weir:threshold:dead_letters
+        expr: 0
+      # The time for which a loss of jobs alerts.
+      - record: weir:threshold:recent_loss_seconds
+        expr: 900
       # A lag or a pending list that is far too large.
       - record: weir:threshold:group_backlog_large
         expr: 10000
@@ -203,13 +209,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a block file of shard {{ $labels.shard }} is damaged and has not been repaired; start the other replicas and check the disk"
           runbook_url: docs/runbooks.md#weirblockfiledamaged
+      # Releases up to 0.1.3 charge all pinned memory.
       - alert: WeirMemoryHigh
-        expr: weir_data_pinned_bytes / (weir_memory_limit_bytes > 0) > scalar(weir:threshold:memory_ratio)
+        expr: (weir_data_charged_bytes or weir_data_pinned_bytes) / (weir_memory_limit_bytes > 0) > scalar(weir:threshold:memory_ratio)
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }}: data that cannot be evicted uses {{ $value | humanizePercentage }} of the memory limit; delete data or add memory"
           runbook_url: docs/runbooks.md#weirmemoryhigh
+      - alert: WeirOutOfMemory
+        expr: (weir_data_charged_bytes or weir_data_pinned_bytes) > (weir_memory_limit_bytes > 0)
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes for lack of memory; delete data or raise maxmemory"
+          runbook_url: docs/runbooks.md#weiroutofmemory
+      - alert: WeirCommitsRefused
+        expr: increase(weir_commits_refused_total[2m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Shard {{ $labels.shard }}: jobs cannot commit, because {{ $labels.instance }} is full; free memory or disk space"
+          runbook_url: docs/runbooks.md#weircommitsrefused
 
       # --- Standby
       - alert: WeirStandbyBehind
@@ -278,14 +298,91 @@ groups:
           summary: "The newest backup is {{ $value | humanizeDuration }} old, and the cluster has no archive"
           runbook_url: docs/runbooks.md#weirbackupold
 
+      # --- Job queues
+      # Rises by one for each acknowledged job. A replay lowers it, so only its rise has a meaning.
+      - record: weir:group:progress
+        expr: |
+          weir_stream_entries_added_total - ignoring (group, group_hash) group_right () weir_group_backlog
+            - (weir_group_dead_letters_total + weir_group_dropped_total + weir_group_lost_total or 0 * weir_group_backlog)
+            - (weir_group_filtered_total or 0 * weir_group_backlog)
+      - record: weir:group:recently_finished
+        expr: weir:group:progress - min_over_time(weir:group:progress[5m])
+      # The counter is replicated, so it is compared across a change of leader.
+      - record: weir:group:recent_dead_letters
+        expr: |
+          max without (instance, pod, container, endpoint, node, host, zone, shard) (weir_group_dead_letters_total)
+            - min without (instance, pod, container, endpoint, node, host, zone, shard)
+              (min_over_time(weir_group_dead_letters_total[5m]))
+      - alert: WeirQueueStalled
+        expr: weir_group_ready_entries > 0 and weir_group_running_entries == 0 and weir:group:recently_finished == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}{{ with $labels.group }}, group {{ . }}{{ end }}: {{ $value }} jobs could start, but none runs or finishes; start the workers"
+          runbook_url: docs/runbooks.md#weirqueuestalled
+      - alert: WeirJobsFailing
+        expr: weir_group_failing_entries > weir:group:recently_finished
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} jobs are being retried, and fewer have finished lately; see weir pending"
+          runbook_url: docs/runbooks.md#weirjobsfailing
+      # The shard's counter covers groups that have no series, or had their dead letters before their first scrape.
+      - alert: WeirDeadLetters
+        expr: |
+          weir:group:recent_dead_letters > scalar(weir:threshold:dead_letters)
+          or (
+            weir_dead_letters_total - min_over_time(weir_dead_letters_total[5m]) > scalar(weir:threshold:dead_letters)
+            unless on (job, cluster, namespace) weir:group:recent_dead_letters > 0
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ if $labels.shard }}Shard {{ $labels.shard }}{{ else }}Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}{{ end }}: {{ $value }} jobs have become dead letters; see weir doctor"
+          runbook_url: docs/runbooks.md#weirdeadletters
+      - alert: WeirKeysBlocked
+        expr: weir_group_blocking_dead_letters > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} dead letters pause their ordering keys; see weir keys"
+          runbook_url: docs/runbooks.md#weirkeysblocked
+      - alert: WeirQueuePaused
+        expr: |
+          weir_group_backlog > 0
+          and (weir_group_paused == 1 or weir_group_paused_keys > weir_group_blocking_dead_letters)
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: the group or some of its keys are still paused; see weir doctor"
+          runbook_url: docs/runbooks.md#weirqueuepaused
+      - alert: WeirJobsLost
+        expr: |
+          weir_group_lost_total > 0
+          and time() - weir_group_last_loss_timestamp_seconds < scalar(weir:threshold:recent_loss_seconds)
+        labels: { severity: critical }
+        annotations:
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: jobs were trimmed before their first delivery, {{ $value }} so far. Retain more entries"
+          runbook_url: docs/runbooks.md#weirjobslost
+      # The wait ends for a moment whenever a pending job ends.
+      - alert: WeirGroupWaitsForMemory
+        expr: avg_over_time(weir_group_waiting_for_memory[2m]) > 0.5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: new jobs wait, because pending ones use its share of memory; see weir pending"
+          runbook_url: docs/runbooks.md#weirgroupwaitsformemory
+
       # --- Streams and consumers
+      # Pending entries, apart from replayed ones.
+      - record: weir:group:pending
+        expr: weir_group_pending - weir_group_replayed_entries or weir_group_pending
       # Unlike weir_group_lag, this difference is never missing.
       - alert: WeirLagHigh
         expr: (weir_group_lag or (weir_group_backlog - weir_group_pending)) > scalar(weir:threshold:group_lag)
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} entries have not been read"
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}{{ with $labels.group }}, group {{ . }}{{ end }}: {{ $value }} entries have not been read"
           runbook_url: docs/runbooks.md#weirlaghigh
       # The entry lag is omitted when it is expensive to compute; the rule then uses only the time lag.
       - alert: WeirGroupBehind
@@ -298,14 +395,14 @@ groups:
           summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: consumers are far behind the newest entry"
           runbook_url: docs/runbooks.md#weirgroupbehind
       - alert: WeirPendingHigh
-        expr: weir_group_pending > scalar(weir:threshold:group_pending)
+        expr: weir:group:pending > scalar(weir:threshold:group_pending)
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} entries are delivered but unacknowledged"
           runbook_url: docs/runbooks.md#weirpendinghigh
       - alert: WeirPendingGrows
-        expr: weir_group_pending > scalar(weir:threshold:group_backlog_large) and deriv(weir_group_pending[10m]) > 0
+        expr: weir:group:pending > scalar(weir:threshold:group_backlog_large) and deriv(weir_group_pending[10m]) > 0
         for: 10m
         labels: { severity: critical }
         annotations:
@@ -341,7 +438,7 @@ groups:
           runbook_url: docs/runbooks.md#weirpendingtrimmed
       - alert: WeirPendingGone
         expr: |
-          weir_group_pending - ignoring (group, group_hash) group_left () weir_stream_length
+          weir:group:pending - ignoring (group, group_hash) group_left () weir_stream_length
             > scalar(weir:threshold:group_backlog_large)
         for: 5m
         labels: { severity: critical }

@@ -164,7 +164,7 @@ async fn metrics_name_streams_groups_and_followers() {
         "XADD orders 4500-0 a 4",
         "XGROUP CREATE orders workers 0",
         "XGROUP CREATE orders done $",
-        "XGROUP POLICY orders done MAXDELIVER 3",
+        "XGROUP POLICY orders done MAXDELIVER 3 FILTER a 1 *",
         "XGROUP CREATECONSUMER orders workers w2",
         "XREADGROUP GROUP workers w1 COUNT 2 STREAMS orders >",
         "XCLAIM orders workers w1 0 2000-0 IDLE 90000 JUSTID",

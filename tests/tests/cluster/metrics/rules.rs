@@ -4,10 +4,11 @@ use crate::reference::{declared_metrics, workspace};
 use std::collections::BTreeSet;
 
 const ALERTS: &str = "ops/alerts.yml";
-pub(super) const CASES: [&str; 3] = [
+pub(super) const CASES: [&str; 4] = [
     "ops/monitoring/alerts.test.yml",
     "ops/monitoring/alerts-days.test.yml",
     "ops/monitoring/alerts-operator.test.yml",
+    "ops/monitoring/alerts-queues.test.yml",
 ];
 const DASHBOARD: &str = "ops/monitoring/dashboard.json";
 const RUNBOOKS: &str = "docs/runbooks.md";
