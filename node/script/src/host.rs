@@ -154,10 +154,9 @@ impl Host {
             Step::Script(job) => job.source.may_guard(),
             Step::Check(_) => false,
         };
-        if trial.is_out_of_memory()
-            && !trial.use_reserve(|| exec.steps.iter().any(may_guard))
-            && exec.steps.iter().any(needs_memory)
-        {
+        let is_full = trial.is_out_of_memory() || disk_full;
+        let may_commit = is_full && trial.use_reserve(|| exec.steps.iter().any(may_guard));
+        if trial.is_out_of_memory() && !may_commit && exec.steps.iter().any(needs_memory) {
             return (Ok(Cause::OutOfMemory.into()), messages);
         }
         let keys = exec.watched.iter().map(|(key, _)| key.clone()).collect();

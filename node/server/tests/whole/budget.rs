@@ -188,3 +188,15 @@ async fn the_stream_with_most_deduplication_records_is_refused_new_ones_first() 
     assert_eq!(c.ask(&add(0)).await, replies[0]);
     assert!(!c.ask("XADD other IDMP p 1 * n 1").await.starts_with('-'));
 }
+
+#[tokio::test]
+async fn idle_groups_do_not_limit_how_many_jobs_a_busy_one_runs() {
+    let (_server, mut c) = queue("2mb", "", 1000).await;
+    all(&mut c, 3000, |n| format!("XGROUP CREATE idle g{n} 0 MKSTREAM")).await;
+    all(&mut c, 3000, |n| format!("XGROUP POLICY idle g{n} ACKWAIT 1000 KEYFIELD k")).await;
+    fill(&mut c, 2 * MIB).await;
+    let mut running = 0;
+    while running < 500 {
+        running += take(&mut c, "COUNT 10 BLOCK 0").await.len();
+    }
+}

@@ -65,17 +65,20 @@ impl BudgetCheck {
         let (mut unapplied, mut added) = (Growth::default(), Growth::default());
         self.0.iter().for_each(|(_, earlier)| unapplied.add(*earlier));
         let (mut at, mut waiting) = (0, Vec::new());
+        // Once the reserve is nearly used up, this clone has the state after the commits of this batch.
+        let mut committed: Option<Machine> = None;
         while let Some(one) = batch.get(at) {
             if is_checked(&one.command) {
                 let growth = amounts.growth_of(one, &state.machine, &unapplied);
                 let risks_index = growth.index.bytes > 0
                     && unapplied.index.bytes.saturating_add(growth.index.bytes) >= amounts.index_room;
                 let risks_reserve = growth.commit_bytes > 0
-                    && unapplied.commit_bytes.saturating_add(growth.commit_bytes) >= amounts.commit_room;
+                    && (committed.is_some()
+                        || unapplied.commit_bytes.saturating_add(growth.commit_bytes) >= amounts.commit_room);
                 let is_far_ahead =
                     growth.bookkeeping() > 0 && unapplied.bookkeeping() > amounts.unapplied_max;
-                let must_wait = has_writes_ahead
-                    && (risks_index || is_far_ahead || risks_reserve && amounts.commit_room > 0);
+                let must_wait =
+                    has_writes_ahead && (risks_index || is_far_ahead || risks_reserve && committed.is_none());
                 let mut shortage = None;
                 if amounts.is_full
                     && growth.index.bytes > 0
@@ -92,14 +95,17 @@ impl BudgetCheck {
                     drop(state);
                     let is_refused = in_place(|| {
                         risks_index && budget.refuses_index_growth(&one.command, &clone)
-                            || checks_commit && budget.refuses_commit(&one.command, &clone)
+                            || checks_commit
+                                && !budget.try_commit(&one.command, committed.get_or_insert(clone))
                     });
                     shortage = is_refused.then_some(Shortage::Memory);
                     state = core.lock();
                 }
                 // The earlier writes may free memory, or need less than estimated.
                 if must_wait
-                    || has_writes_ahead && shortage.is_some_and(|shortage| shortage != Shortage::Promises)
+                    || has_writes_ahead
+                        && !checks_commit
+                        && shortage.is_some_and(|shortage| shortage != Shortage::Promises)
                 {
                     waiting = batch.split_off(at);
                     break;

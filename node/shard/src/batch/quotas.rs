@@ -13,6 +13,8 @@ use weir_stream::Command;
 const PAUSE_PER_GROUP: Duration = Duration::from_micros(20);
 /// With more groups, a review may take milliseconds.
 const REVIEWED_INLINE_MAX: u32 = 4096;
+/// The most groups that get a probe at once.
+const PROBES_MAX: usize = 8;
 /// The time before a probe doubles from the first of these to the second while groups stay stalled.
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(250);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(16);
@@ -25,6 +27,8 @@ pub(crate) struct QuotaSchedule {
     reviewed: Option<(Instant, u32)>,
     /// When the last probes were logged, and the pause that follows them.
     probed: Option<(Instant, Duration)>,
+    /// Lets the stalled groups take turns.
+    probes_logged: usize,
 }
 
 impl QuotaSchedule {
@@ -47,7 +51,10 @@ impl QuotaSchedule {
         let review = move || machine.review_quotas(budget.as_ref());
         let mut review = if all.policies > REVIEWED_INLINE_MAX { in_place(review) } else { review() };
         if !review.probes.is_empty() && self.try_probe(now) {
-            review.commands.append(&mut review.probes);
+            let first = self.probes_logged % review.probes.len();
+            review.probes.rotate_left(first);
+            review.commands.extend(review.probes.into_iter().take(PROBES_MAX));
+            self.probes_logged += PROBES_MAX;
         }
         review.commands.retain(|command| !core.holds.stops(command));
         self.reviewed = Some((now, unbounded));

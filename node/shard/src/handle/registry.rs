@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_cluster::ShardId;
 use weir_config::settings::Settings;
-use weir_stream::{Budget, Machine};
+use weir_stream::{Budget, Machine, Rules};
 
 /// The replicas on this node. Clones share the same set. Reads are cheap, because the map is copied on write.
 #[derive(Clone, Default)]
@@ -54,20 +54,25 @@ impl Shards {
     /// The part of [`Shards::pinned_bytes`] that counts toward `maxmemory`. The reserve covers the rest.
     #[doc(hidden)]
     pub fn charged_bytes(&self) -> u64 {
-        let (pinned, bookkeeping) = self.pinned_and_bookkeeping();
-        let uncharged = |maxmemory| Budget::uncharged_bytes(maxmemory, self.1.reserve_bytes(), bookkeeping);
+        let (pinned, bookkeeping, rules) = self.pinned_and_bookkeeping();
+        let uncharged =
+            |maxmemory| Budget::uncharged_bytes(maxmemory, self.1.reserve_bytes(), bookkeeping, rules);
         pinned.saturating_sub(self.1.maxmemory().map_or(0, uncharged))
     }
 
-    fn pinned_and_bookkeeping(&self) -> (u64, u64) {
+    /// Also returns the newest rules of any replica.
+    fn pinned_and_bookkeeping(&self) -> (u64, u64, Rules) {
+        let mut newest = Rules::default();
         let (shards, mut pinned, mut bookkeeping) = (self.0.read().clone(), 0, 0);
         for shard in shards.values() {
-            let (stats, own) = shard.machine(|machine| (machine.stats(), machine.bookkeeping()));
+            let (stats, own, rules) =
+                shard.machine(|machine| (machine.stats(), machine.bookkeeping(), machine.rules()));
+            newest = newest.max(rules);
             let evictable = stats.sealed_bytes > 0 && shard.0.core.payloads.can_evict();
             pinned += stats.memory_bytes - if evictable { stats.sealed_bytes } else { 0 };
             bookkeeping += own.bytes;
         }
-        (pinned, bookkeeping)
+        (pinned, bookkeeping, newest)
     }
 
     /// The uncompressed size of the stream entries that are on disk.

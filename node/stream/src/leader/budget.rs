@@ -14,7 +14,9 @@
 //! The pool and the shares are not *charged* to `maxmemory`, so they cause no OOM error.
 
 use super::memory_limit::MemoryLimit;
-use crate::command::{AddId, Command, DeliveryCommand, Element, Idempotent, JOBS_MAX, Stamp, Xadd};
+use crate::command::{
+    AddId, Command, DeliveryCommand, Element, Idempotent, JOBS_MAX, Rule, Rules, Stamp, Xadd,
+};
 use crate::machine::Machine;
 use crate::reply::{Cause, Refusal, Reply};
 use crate::stream::Stream;
@@ -48,6 +50,13 @@ pub struct Budget {
     pub groups: u64,
     /// The most groups of the node that their leaders may be indexing at the same time.
     pub concurrent_groups: u64,
+}
+
+/// A node's memory before or after a commit.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
+    pinned_bytes: u64,
+    data_bytes: u64,
 }
 
 /// Why the budget refuses a write.
@@ -104,15 +113,20 @@ impl Budget {
 
     /// The part of a node's bookkeeping that does not count toward `maxmemory`. It exceeds the pool and the shares only
     /// if the bookkeeping grew without quotas, or under a higher limit.
-    pub fn uncharged_bytes(maxmemory: u64, reserve_bytes: u64, bookkeeping: u64) -> u64 {
-        bookkeeping
-            - bookkeeping.saturating_sub(reserve_bytes / RESERVE_PARTS * 2).min(shared_bytes(maxmemory))
+    /// Under `rules` without quotas, that excess is charged, because only OOM errors then stop its growth.
+    pub fn uncharged_bytes(maxmemory: u64, reserve_bytes: u64, bookkeeping: u64, rules: Rules) -> u64 {
+        let charged_max = if rules.has(Rule::Quotas) { shared_bytes(maxmemory) } else { u64::MAX };
+        bookkeeping - bookkeeping.saturating_sub(reserve_bytes / RESERVE_PARTS * 2).min(charged_max)
     }
 
     /// The limit on pinned memory above which writes that add data get OOM, if the shard has this state.
     pub fn limit(&self, machine: &Machine) -> MemoryLimit {
-        let uncharged =
-            Budget::uncharged_bytes(self.memory.bytes_max, self.reserve_bytes, self.bookkeeping(machine));
+        let uncharged = Budget::uncharged_bytes(
+            self.memory.bytes_max,
+            self.reserve_bytes,
+            self.bookkeeping(machine),
+            machine.rules,
+        );
         MemoryLimit { bytes_max: self.memory.bytes_max.saturating_add(uncharged), ..self.memory }
     }
 
@@ -189,42 +203,46 @@ impl Budget {
     }
 
     /// The node's pinned memory without its bookkeeping.
-    pub(super) fn data_bytes(&self, machine: &Machine) -> u64 {
+    fn data_bytes(&self, machine: &Machine) -> u64 {
         self.memory.used_bytes(machine).saturating_sub(self.bookkeeping(machine))
     }
 }
 
 /// The decisions.
 impl Budget {
-    /// Whether a commit on a full node must be refused. The check runs it on a clone, and so may take long.
-    pub fn refuses_commit(&self, command: &Command, machine: &Machine) -> bool {
-        let mut after = machine.clone();
-        after.apply(Stamp { now_ms: machine.last_stamp_ms() }, command, false);
-        !self.allows_commit(self.data_bytes(machine), &after, command.writes().into_iter())
+    /// Applies a commit to `clone`, a copy of a full node's state, and returns `true`, unless it must be refused. This may
+    /// take long.
+    pub fn try_commit(&self, command: &Command, clone: &mut Machine) -> bool {
+        let mut after = clone.clone();
+        after.apply(Stamp { now_ms: clone.last_stamp_ms() }, command, false);
+        let is_allowed = self.allows_commit(self.usage(clone), &after, command.writes().into_iter());
+        if is_allowed {
+            *clone = after;
+        }
+        is_allowed
     }
 
-    /// Whether a commit with these `writes` may lead to the state `after`, from one with `data_before` bytes of data.
+    pub(super) fn usage(&self, machine: &Machine) -> Usage {
+        Usage { pinned_bytes: self.memory.used_bytes(machine), data_bytes: self.data_bytes(machine) }
+    }
+
+    /// Whether a commit with these `writes` may lead to the state `machine`.
     pub(super) fn allows_commit<'a>(
         &self,
-        data_before: u64,
-        after: &Machine,
+        before: Usage,
+        machine: &Machine,
         writes: impl Iterator<Item = (Database, &'a Command)>,
     ) -> bool {
-        if self.commit_room(after) > 0 {
+        let after = self.usage(machine);
+        if self.commit_room(machine) > 0 || after.data_bytes <= before.data_bytes {
             return true;
         }
-        // If only bookkeeping is in the way, the queues that hold it may exchange it for data. They could not drain otherwise.
-        let (data_after, mut exchanged) = (self.data_bytes(after), 0);
-        if data_after <= self.memory.bytes_max + 2 * self.part() {
-            for (database, guard) in writes.filter_map(|(database, write)| Some((database, write.guard()?))) {
-                if stream_at(after, database, &guard.key)
-                    .is_some_and(|stream| stream.bookkeeping().bytes > self.share())
-                {
-                    exchanged += guard.receipts.len() as u64 * JOB_BYTES;
-                }
-            }
-        }
-        data_after <= data_before + exchanged
+        // If only bookkeeping is in the way, the queues that hold it may exchange it for data.
+        let mut queues =
+            writes.filter_map(|(database, write)| stream_at(machine, database, &write.guard()?.key));
+        after.pinned_bytes <= before.pinned_bytes
+            && after.data_bytes <= self.memory.bytes_max + 2 * self.part()
+            && queues.any(|stream| stream.bookkeeping().bytes > self.share())
     }
 
     /// Whether the exhausted entries of a stream may become dead letters. A letter that goes to disk pins less than the
@@ -247,6 +265,12 @@ impl Budget {
             let Element::Command(write) = element else { return };
             if self.refuses_promise(context.database, write, machine) && !command.is_guarded() {
                 shortage = Some(Shortage::Promises);
+            } else if let Command::Copy { from, .. } | Command::CopyTo { from, .. } = write {
+                let copied =
+                    stream_at(machine, context.database, from).map_or(0, |stream| stream.bookkeeping().bytes);
+                if copied > self.pool_bytes(machine).max(self.share()) {
+                    shortage = Some(Shortage::Memory);
+                }
             } else if let Command::Delivery(replay) = write
                 && let DeliveryCommand::Replay { key, group, fields, .. } = &**replay
                 && let Some(group) =

@@ -16,8 +16,8 @@ use weir_types::Database;
 const COMMANDS_MAX: usize = 1024;
 /// The most groups that shrink in one review. Each may take a few milliseconds to apply.
 const SHRINKING_MAX: usize = 4;
-/// The most groups that get a probe in one review.
-const PROBES_MAX: usize = 8;
+/// A group counts as busy for this long after a delivery.
+const BUSY_MS: u64 = 10_000;
 /// If its share allows, a group remembers this many settled receipts, so that workers can learn their last outcomes.
 const SETTLED_MIN: u64 = 1024;
 /// The memory of the longest error text.
@@ -48,7 +48,7 @@ impl Machine {
     pub fn review_quotas(&self, budget: Option<&Budget>) -> QuotaReview {
         let mut sizer =
             budget.filter(|budget| budget.needs_quotas(self)).map(|budget| Sizer::new(budget, self));
-        let (mut commands, mut stalled, mut shrinking) = (Vec::new(), Vec::new(), 0);
+        let (mut commands, mut probes, mut shrinking) = (Vec::new(), Vec::new(), 0);
         for (database, key, stream) in
             self.streams_on(Agenda::Policies).filter(|(.., stream)| !self.awaits_restore(stream))
         {
@@ -60,14 +60,14 @@ impl Machine {
                     shrinking += usize::from(shrinks);
                     commands.push(set_quota((database, key, name), quota));
                 }
-                if let Some(quota) = quota.filter(|_| group.waits_for_memory() && running(group) == 0) {
-                    stalled.push(((database, key, name), with_probe(quota, group)));
+                if let Some(quota) =
+                    quota.filter(|_| group.waits_for_memory() && running(group) <= group.pending.released())
+                {
+                    probes.push(set_quota((database, key, name), Some(with_probe(quota, group))));
                 }
             }
         }
-        stalled.sort_by_key(|(_, quota)| quota.pending_max);
-        let probes = stalled.into_iter().take(PROBES_MAX).map(|(group, quota)| set_quota(group, Some(quota)));
-        QuotaReview { commands, probes: probes.collect() }
+        QuotaReview { commands, probes }
     }
 }
 
@@ -75,6 +75,9 @@ impl Machine {
 struct Sizer {
     /// The quota of a group that holds nothing.
     base: Quota,
+    /// The pending entries that a busy group may have in any case. Idle groups do not reduce it.
+    busy_pending_max: u64,
+    now_ms: u64,
     /// What is left of the pool, for groups that run more jobs at once than their share allows.
     pool_bytes: u64,
     /// Whether users' data is about to get OOM, so that even the first lines of errors must go.
@@ -96,13 +99,21 @@ impl Sizer {
             settled_max: (share / JOB_BYTES).max(SETTLED_MIN.min(share / 16)).max(1),
         };
         let is_nearly_full = budget.room(machine).is_none_or(|room| room < budget.memory.bytes_max / 16);
-        Sizer { base, pool_bytes: budget.pool_bytes(machine), is_nearly_full }
+        let groups = machine.streams_on(Agenda::Policies).flat_map(|(.., stream)| stream.groups.iter());
+        let now_ms = machine.last_stamp_ms();
+        let busy = groups.filter(|(_, group)| is_busy(group, now_ms)).count() as u64;
+        // The shard has the shares of its own groups to give out.
+        let busy_pending_max = rounded(budget.share() * machine.stats().groups / busy.max(1)) / 4 / JOB_BYTES;
+        Sizer { base, busy_pending_max, now_ms, pool_bytes: budget.pool_bytes(machine), is_nearly_full }
     }
 
     fn quota_for(&mut self, group: &Group) -> Quota {
         let (base, old, optional) = (self.base, group.quota(), group.optional());
         let mut pending_max =
             follow(old.map(|old| old.pending_max), group.pending_under_quota(), base.pending_max);
+        if is_busy(group, self.now_ms) {
+            pending_max = pending_max.max(self.busy_pending_max);
+        }
         let running = running(group);
         if group.waits_for_memory()
             && running > group.pending.released()
@@ -130,6 +141,14 @@ fn follow(bound: Option<u64>, held: u64, share: u64) -> u64 {
     bound.filter(|bound| *bound <= held + share + share / 2).unwrap_or(held + share).max(share)
 }
 
+fn is_busy(group: &Group, now_ms: u64) -> bool {
+    group.pending.len() > 0
+        || group
+            .consumers
+            .iter()
+            .any(|(_, one)| one.active_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < BUSY_MS))
+}
+
 fn running(group: &Group) -> u64 {
     group.pending.len() - group.pending.released()
 }
@@ -137,7 +156,7 @@ fn running(group: &Group) -> u64 {
 fn must_shrink(group: &Group, quota: &Quota) -> bool {
     let optional = group.optional();
     optional.long_errors > quota.long_errors_max
-        || optional.error_bytes > quota.error_bytes_max
+        || optional.error_bytes > group.with_room_for_letters(*quota, 0).error_bytes_max
         || optional.settled > quota.settled_max
 }
 

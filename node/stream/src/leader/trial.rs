@@ -3,6 +3,7 @@
 //! A trial records the versions of the keys that it touches. [`Command::Script`] repeats its writes with the same
 //! timestamp only if those keys are unchanged, so every reply that the script saw is still valid.
 
+use super::budget::Usage;
 use super::prediction::{Prediction, Signals, Versions};
 use super::{Budget, DeliveryLimits, MemoryLimit, Shortage};
 use crate::cold::Access;
@@ -37,8 +38,8 @@ pub struct Trial {
     memory: Option<MemoryLimit>,
     budget: Option<Budget>,
     out_of_memory: bool,
-    /// The node's data when the request began, if it was out of memory then.
-    data_bytes: u64,
+    /// The node's memory when the request began, if it was out of memory then.
+    usage: Usage,
     /// Whether the request adds data on a full node, which only a commit may.
     uses_reserve: bool,
     refused_commits: u64,
@@ -102,7 +103,7 @@ impl Trial {
             calendar: |_, _| None,
             memory: None,
             budget: None,
-            data_bytes: 0,
+            usage: Usage::default(),
             uses_reserve: false,
             refused_commits: 0,
             out_of_memory: false,
@@ -180,7 +181,7 @@ impl Trial {
         let limit = self.budget.map(|budget| budget.limit(&self.machine)).or(self.memory);
         self.out_of_memory = limit.is_some_and(|limit| limit.room(&self.machine).is_none());
         if let Some(budget) = self.budget.filter(|_| self.out_of_memory) {
-            self.data_bytes = budget.data_bytes(&self.machine);
+            self.usage = budget.usage(&self.machine);
         }
     }
 
@@ -320,8 +321,11 @@ impl Trial {
     /// what it took from the reserve, rolls back all its writes and returns its error.
     #[doc(hidden)]
     pub fn end_guarded(&mut self, mark: usize, is_transaction: bool) -> Option<Refusal> {
+        let adds_data = |write: &Command| write.cost().needs_memory || write.cost().grows();
         let refusal = match core::mem::replace(&mut self.guard, GuardState::NotReached) {
-            GuardState::NotReached if self.uses_reserve => Refusal::Known(Cause::OutOfMemory),
+            GuardState::NotReached if self.uses_reserve && self.writes_since(mark).any(adds_data) => {
+                Refusal::Known(Cause::OutOfMemory)
+            }
             GuardState::Reached if self.uses_reserve && !self.commit_fits(mark) => {
                 self.refused_commits += 1;
                 Refusal::Known(Cause::OutOfMemory)
@@ -342,7 +346,7 @@ impl Trial {
     fn commit_fits(&self, mark: usize) -> bool {
         let writes = self.writes_since(mark).map(|write| (write.database(), write));
         !self.out_of_memory
-            || self.budget.is_some_and(|budget| budget.allows_commit(self.data_bytes, &self.machine, writes))
+            || self.budget.is_some_and(|budget| budget.allows_commit(self.usage, &self.machine, writes))
     }
 
     /// Runs a query on the trial's state, and returns its reply.

@@ -166,7 +166,7 @@ fn a_damaged_snapshot_is_refused_or_harmless_but_never_a_panic() {
     let mut newer = bytes.clone();
     newer[8] = 200;
     let refusal = shown(&newer).unwrap_err();
-    assert_eq!(refusal.to_string(), "snapshot of format version 200, this node reads version 12");
+    assert_eq!(refusal.to_string(), "snapshot of format version 200, this node reads version 13");
     for cut in 0..bytes.len() {
         assert!(shown(&bytes[..cut]).is_err(), "cut at {cut}");
     }
@@ -206,9 +206,9 @@ fn a_batch_round_trips_and_an_unknown_version_is_reported() {
         assert!(Batch::decode(&bytes[..cut]).is_err());
     }
     assert_eq!(Batch::decode(&[&bytes[..], b"x"].concat()), Err(DecodeError::Malformed));
-    let newer = [&[19], &bytes[1..]].concat();
-    assert_eq!(Batch::decode(&newer), Err(DecodeError::Version(19)));
-    assert!(Batch::decode(&newer).unwrap_err().to_string().contains("version 19"));
+    let newer = [&[21], &bytes[1..]].concat();
+    assert_eq!(Batch::decode(&newer), Err(DecodeError::Version(21)));
+    assert!(Batch::decode(&newer).unwrap_err().to_string().contains("version 21"));
 }
 
 /// The positions of variants and fields are permanent: logs of older nodes hold them.

@@ -158,13 +158,14 @@ impl Group {
         if settle.action == SettleAction::Renew {
             return if self.renew(receipt, now_ms) { Verdict::Ok } else { Verdict::Stale };
         }
+        let quota = self.quota_for_error(receipt.id, settle.action);
         let (Some((lease, row)), Some(jobs)) = (self.live(receipt), &mut self.jobs) else {
             return if self.was_settled(receipt, settle.action) { Verdict::Repeat } else { Verdict::Stale };
         };
         jobs.end_lease(receipt.id);
         jobs.settled.insert(&[receipt], settle, until_ms, jobs.quota.as_ref());
         if let Some(text) = settle.error.as_deref() {
-            match &jobs.quota {
+            match &quota {
                 Some(quota) => jobs.errors.set_within(receipt.id, text, quota),
                 None => jobs
                     .errors

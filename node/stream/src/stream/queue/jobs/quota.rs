@@ -1,10 +1,15 @@
 //! Stores a group's quota, and reports how much of it is in use. `leader/quotas.rs` sizes it.
 
-use crate::command::{JobsHeader, Quota};
+use crate::command::{JobsHeader, Quota, SettleAction};
 use crate::stream::Group;
+use weir_types::EntryId;
 
 /// The most error texts that one command shortens or removes.
 const SHRUNK_ERRORS_MAX: usize = 4096;
+
+/// The most exhausted entries whose error texts may exceed the quota, and the memory for the first line of each.
+const LETTERS_MAX: u64 = 4096;
+const LETTER_ERROR_BYTES: u64 = 256;
 
 /// The bookkeeping of a group that can be freed without losing work.
 #[derive(Clone, Copy, Default)]
@@ -23,15 +28,31 @@ impl Group {
     /// Sets or removes the quota, and frees a bounded part of what exceeds it.
     pub(crate) fn set_quota(&mut self, quota: Option<Quota>) {
         if let Some(quota) = quota.filter(|_| self.policy.is_some()) {
+            let for_errors = self.with_room_for_letters(quota, 0);
             let jobs = self.jobs.get_or_insert_default();
             jobs.quota = Some(quota);
-            jobs.errors.shrink(&quota, SHRUNK_ERRORS_MAX);
+            jobs.errors.shrink(&for_errors, SHRUNK_ERRORS_MAX);
             jobs.settled.shrink(quota.settled_max);
         } else if self.jobs.as_mut().and_then(|jobs| jobs.quota.take()).is_some() {
             self.jobs.take_if(|jobs| {
                 jobs.header == JobsHeader::default() && jobs.payloads.len() == 0 && jobs.losses.count == 0
             });
         }
+    }
+
+    /// Adds room for the errors of the exhausted entries and of `more`, if dead letters are about to take them away.
+    pub(crate) fn with_room_for_letters(&self, quota: Quota, more: u64) -> Quota {
+        let has_target = self.policy().is_some_and(|policy| policy.dead_letter.is_some());
+        let letters = if has_target { LETTERS_MAX.min(self.pending.exhausted() + more) } else { 0 };
+        Quota { error_bytes_max: quota.error_bytes_max.saturating_add(letters * LETTER_ERROR_BYTES), ..quota }
+    }
+
+    /// The quota for the error text of an entry whose attempt ends with `action`.
+    pub(super) fn quota_for_error(&self, id: EntryId, action: SettleAction) -> Option<Quota> {
+        let quota = *self.quota()?;
+        let is_last =
+            action == SettleAction::Fatal || self.policy()?.is_spent(self.pending.get(id)?.deliveries);
+        Some(if is_last { self.with_room_for_letters(quota, 1) } else { quota })
     }
 
     /// The pending entries that count toward the quota. Replayed entries have a share of their own.

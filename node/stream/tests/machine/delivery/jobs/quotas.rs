@@ -77,3 +77,18 @@ fn a_list_of_options_has_the_effect_of_the_older_variants() {
         assert!(older == list && list != queue(2).contents());
     }
 }
+
+#[test]
+fn a_dead_letter_keeps_its_reason_when_retries_have_used_up_the_quota() {
+    let mut shard = queue(2);
+    let spent = set_quota(Some(Quota { error_bytes_max: 0, ..quota(9) }));
+    let [retried, dead] = shard.receipts("a");
+    shard.run(exec(vec![
+        dead_letters(),
+        spent.clone(),
+        failure(Fatal, dead, "why"),
+        failure(Fail, retried, "why"),
+        spent,
+    ]));
+    assert_eq!(["1-0", "2-0"].map(|id| shard.entry(id, "error")), ["nil", "why"]);
+}
