@@ -188,6 +188,7 @@ pub async fn start_above(
     );
     let records =
         crate::background::record_expiry::expire_records(core.clone(), group.clone(), writes.downgrade());
+    tiering::start_reclaiming(&core, &group, writes.downgrade());
     spawn.spawn("shard-record-expiry", Box::pin(records));
     spawn.spawn("shard-sweeper", Box::pin(sweeper::run(core.clone(), writes.downgrade())));
     spawn.spawn(

@@ -98,6 +98,7 @@ impl Machine {
             }
             Command::Xdelex { key, refs, ids } => self.xdelex(unit, key, *refs, ids),
             Command::Xackdel { key, group, refs, ids } => self.xackdel(unit, key, group, *refs, ids),
+            Command::Repack(repack) => Ok(self.repack(repack)),
             Command::Xnack(nack) => self.xnack(unit, nack),
             Command::Xtake(take) => self.xtake(unit, take),
             Command::Xsettle(settle) => self.xsettle(unit, settle),

@@ -137,7 +137,7 @@ impl Machine {
         }
         if let Some(stream) = item.stream() {
             let (settings, awaits_restore) = (self.settings, self.awaits_restore(stream));
-            self.keyspace.change_stream(key, |stream| stream.keep_bounds(unit, &settings));
+            self.keyspace.change_stream(key, |stream| stream.keep_bounds(unit, &settings, self.rules));
             self.settle_removal(unit, key, &[]);
             if awaits_restore && self.rules.has(Rule::ExpiryKeepsRestoreHold) {
                 self.keyspace.mark_as_loaded(key);

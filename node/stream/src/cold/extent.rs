@@ -1,6 +1,6 @@
 //! Consecutive cold blocks of one stream.
 
-use super::outline::{DELETED, hash};
+use super::outline::{DELETED, Summary, hash};
 use super::{Access, Outline, Payload};
 use crate::base::{allocated, struct_bytes};
 use alloc::{sync::Arc, vec::Vec};
@@ -24,6 +24,8 @@ pub struct Extent {
     pub(crate) live: u32,
     pub(crate) blocks: u32,
     bytes: u64,
+    /// The part of `bytes` that belongs to live entries.
+    pub(crate) live_bytes: u64,
     /// The outlines of the blocks that have a live entry.
     index: Vec<u8>,
     payload: Arc<dyn Payload>,
@@ -67,7 +69,7 @@ impl Extent {
 
     /// Creates an empty extent. The caller must then add a block that starts with `first`.
     pub(crate) fn new(first: EntryId, payload: Arc<dyn Payload>) -> Extent {
-        Extent { first, last: first, live: 0, blocks: 0, bytes: 0, index: Vec::new(), payload }
+        Extent { first, last: first, live: 0, blocks: 0, bytes: 0, live_bytes: 0, index: Vec::new(), payload }
     }
 
     /// Builds an extent from an encoded index. Returns `None` if the index is malformed.
@@ -79,8 +81,8 @@ impl Extent {
             if block.first < first || previous.replace(block.last) >= Some(block.first) {
                 return None;
             }
-            (extent.live, extent.blocks) = (extent.live.checked_add(block.live)?, extent.blocks + 1);
-            extent.bytes += block.len as u64;
+            extent.live.checked_add(block.live)?;
+            extent.add(&block);
         }
         Some(Extent { last: previous?, index: index.to_vec(), ..extent })
     }
@@ -96,8 +98,21 @@ impl Extent {
     /// Adds a block after the last one.
     pub(crate) fn push(&mut self, outline: &Outline<'_>) {
         outline.put(self.first.ms, &mut self.index);
-        (self.live, self.blocks) = (self.live + outline.live(), self.blocks + 1);
-        (self.bytes, self.last) = (self.bytes + outline.len() as u64, outline.last());
+        let block = outline.totals();
+        self.add(&block);
+        self.last = block.last;
+    }
+
+    fn add(&mut self, block: &Summary) {
+        (self.live, self.blocks) = (self.live + block.live, self.blocks + 1);
+        self.bytes += block.len as u64;
+        self.live_bytes += block.live_len as u64;
+    }
+
+    fn subtract(&mut self, block: &Summary) {
+        (self.live, self.blocks) = (self.live - block.live, self.blocks - 1);
+        self.bytes -= block.len as u64;
+        self.live_bytes -= block.live_len as u64;
     }
 
     pub(crate) fn finished(mut self) -> Arc<Extent> {
@@ -151,10 +166,9 @@ impl Extent {
     /// Removes the blocks before the one that starts with `first`.
     pub(crate) fn drop_blocks_before(&mut self, first: EntryId) {
         let dropped = self.outlines().take_while(|outline| outline.first < first);
-        let (live, blocks, bytes) = dropped.fold((0, 0, 0), |sum, outline| {
-            (sum.0 + outline.live(), sum.1 + 1, sum.2 + outline.len() as u64)
-        });
-        (self.live, self.blocks, self.bytes) = (self.live - live, self.blocks - blocks, self.bytes - bytes);
+        for block in Vec::from_iter(dropped.map(|outline| outline.totals())) {
+            self.subtract(&block);
+        }
         self.index.drain(..self.position(first));
         self.release_spare_memory();
     }
@@ -187,13 +201,10 @@ impl Extent {
         let (mut marks, mut encoded) = (old.marks.to_vec(), Vec::new());
         edit(&old, &mut marks);
         let new = Outline { marks: &marks, ..old };
-        let live = new.live();
-        (self.live, self.bytes) = (self.live - old.live() + live, self.bytes - old.len() as u64);
-        if live > 0 {
-            self.bytes += new.len() as u64;
+        self.subtract(&old.totals());
+        if let Some(block) = new.summary() {
+            self.add(&block);
             new.put(self.first.ms, &mut encoded);
-        } else {
-            self.blocks -= 1;
         }
         self.index.splice(start..end, encoded);
         if is_last {

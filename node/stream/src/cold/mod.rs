@@ -12,6 +12,8 @@ mod outline;
 mod piece;
 mod replicas;
 
+#[doc(hidden)]
+pub use crate::{command::Repack, write::SparseStream};
 pub use extent::Extent;
 pub use offload::{Packed, Run, Store, Stretch};
 pub use replicas::BlockName;

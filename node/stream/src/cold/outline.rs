@@ -61,7 +61,7 @@ pub(crate) struct Mark {
 }
 
 /// The totals of a well-formed [`Outline`].
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Default, PartialEq)]
 pub(super) struct Summary {
     /// The IDs of the first and the last entry, deleted or not.
     pub(super) first: EntryId,
@@ -69,6 +69,19 @@ pub(super) struct Summary {
     pub(super) live: u32,
     /// The length that the block would have in memory.
     pub(super) len: usize,
+    /// See [`Block::live_bytes`].
+    pub(super) live_len: usize,
+}
+
+impl Mark {
+    /// What the entry takes from [`Block::live_bytes`] by being deleted.
+    fn deleted_len(&self) -> usize {
+        match (self.deleted, self.head_at) {
+            (false, _) => 0,
+            (true, 0) => self.at.saturating_add(self.len),
+            (true, _) => self.len,
+        }
+    }
 }
 
 pub(super) fn hash(bytes: &[u8]) -> u64 {
@@ -152,7 +165,7 @@ impl<'a> Outline<'a> {
     pub(super) fn summary(&self) -> Option<Summary> {
         let mut marks = self.iter();
         let first = marks.next()?;
-        let mut live = usize::from(!first.deleted);
+        let (mut live, mut deleted_len) = (usize::from(!first.deleted), first.deleted_len());
         loop {
             live += marks.skip_repeats()?;
             let previous = marks.mark.id;
@@ -161,10 +174,23 @@ impl<'a> Outline<'a> {
                 return None;
             }
             live += usize::from(!mark.deleted);
+            deleted_len = deleted_len.saturating_add(mark.deleted_len());
         }
         let (last, live) = (marks.mark, u32::try_from(live).ok()?);
         let len = last.at.checked_add(last.len)?;
-        (live > 0 && len <= self.stored_len).then_some(Summary { first: first.id, last: last.id, live, len })
+        let live_len = len.checked_sub(deleted_len)?;
+        (live > 0 && len <= self.stored_len).then_some(Summary {
+            first: first.id,
+            last: last.id,
+            live,
+            len,
+            live_len,
+        })
+    }
+
+    /// The totals of a well-formed outline. They are zero if no entry is live.
+    pub(super) fn totals(&self) -> Summary {
+        self.summary().unwrap_or_default()
     }
 
     /// The number of entries that are not deleted.
@@ -266,7 +292,15 @@ mod tests {
         let first = outline.iter().next()?.id;
         let (last, live, len) = (outline.last(), outline.live(), outline.len());
         let is_sorted = outline.iter().is_sorted_by(|a, b| a.id < b.id);
-        (is_sorted && live > 0 && len <= outline.stored_len).then_some(Summary { first, last, live, len })
+        let live_len =
+            len.checked_sub(outline.iter().map(|mark| mark.deleted_len()).fold(0, usize::saturating_add))?;
+        (is_sorted && live > 0 && len <= outline.stored_len).then_some(Summary {
+            first,
+            last,
+            live,
+            len,
+            live_len,
+        })
     }
 
     #[test]

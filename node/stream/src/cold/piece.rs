@@ -88,6 +88,14 @@ impl<'a> PieceRef<'a> {
         }
     }
 
+    /// See [`Block::live_bytes`].
+    pub(crate) fn live_bytes(self) -> u64 {
+        match self {
+            PieceRef::Block(block) => block.live_bytes(),
+            PieceRef::Extent(extent) => extent.live_bytes,
+        }
+    }
+
     /// Returns its blocks, starting with the one that may hold `id`.
     pub(crate) fn blocks_from(self, id: EntryId) -> impl Iterator<Item = BlockRef<'a>> + Send {
         let (mut resident, mut cold) = match self {
@@ -165,6 +173,22 @@ impl<'a> BlockRef<'a> {
         match self {
             BlockRef::Resident(block) => block.bytes.len() as u64,
             BlockRef::Cold(_, outline) => outline.len() as u64,
+        }
+    }
+
+    /// See [`Block::live_bytes`].
+    pub(crate) fn live_bytes(&self) -> u64 {
+        match self {
+            BlockRef::Resident(block) => block.live_bytes(),
+            BlockRef::Cold(_, outline) => outline.totals().live_len as u64,
+        }
+    }
+
+    /// The hash of its bytes, which deletions do not change. It is unknown if XSETID has cut entries off a cold block.
+    pub(crate) fn hash(&self) -> Option<u64> {
+        match self {
+            BlockRef::Resident(block) => Some(Outline::of(block, &mut Vec::new(), &mut Vec::new()).hash),
+            BlockRef::Cold(_, outline) => (outline.len() == outline.stored_len).then_some(outline.hash),
         }
     }
 

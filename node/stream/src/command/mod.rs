@@ -35,6 +35,7 @@ mod policy;
 mod query;
 mod quota;
 pub mod receipt;
+mod repack;
 mod rules;
 mod scheduler;
 mod scope;
@@ -73,6 +74,8 @@ pub use lists::{End, ListEdit, ListQuery};
 pub use policy::PolicyOption;
 pub use query::Query;
 pub use quota::Quota;
+pub use repack::Repack;
+pub(crate) use repack::SparseBlock;
 pub use rules::{Rule, Rules};
 pub use scheduler::{
     FILTER_PATTERNS_MAX, Filter, KeyLanes, LaneRecord, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT,
@@ -256,6 +259,9 @@ pub enum Command {
     Xtake(Box<Xtake>),
     /// XSETTLE. Returns `ok`, `repeat` or `stale` for each receipt. Needs format level 8.
     Xsettle(Box<Xsettle>),
+    /// Replaces sparse blocks of a stream with dense ones. Needs format level 9.
+    #[doc(hidden)]
+    Repack(Box<Repack>),
 }
 
 impl Command {

@@ -108,6 +108,8 @@ pub enum Rule {
     DeferredKeys,
     /// Under RETAIN-UNACKED, RETAIN-BYTES counts only live entries. Before, it counted whole blocks.
     RetentionCountsLiveBytes,
+    /// The leader repacks the sparse blocks of streams with groups. Before, one entry kept its whole block.
+    RepackSparseBlocks,
     /// A trim with ACKED continues past the entries that groups hold. Before, it stopped at the first queued one.
     AckedTrimPassesHeld,
     /// A finished entry never counts as skipped. Before, it could in a stream with filters.
@@ -147,6 +149,7 @@ impl Rule {
             | Rule::BusyLanesKeepTurns
             | Rule::DeferredKeys
             | Rule::RetentionCountsLiveBytes
+            | Rule::RepackSparseBlocks
             | Rule::AckedTrimPassesHeld
             | Rule::ExactSkipped
             | Rule::CountsLostJobs => Rules::Level9,

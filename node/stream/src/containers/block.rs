@@ -60,6 +60,13 @@ pub(crate) struct EntryView<'a> {
     body: &'a [u8],
 }
 
+/// The position of a live entry, and its share of [`Block::live_bytes`].
+struct Span {
+    id: EntryId,
+    flags_at: usize,
+    bytes: u64,
+}
+
 impl Block {
     /// Creates a block with one entry. It reserves `before` bytes, the size of the previous block, because this one
     /// will probably grow as large.
@@ -160,37 +167,62 @@ impl Block {
         );
     }
 
-    /// Marks an entry as deleted. Returns whether it was live.
-    pub(crate) fn delete(&mut self, id: EntryId) -> bool {
-        let Some(entry) = self.find(id).filter(|entry| !entry.deleted) else { return false };
-        let at = entry.flags_at;
-        self.bytes[at] |= DELETED;
-        self.live -= 1;
-        true
+    /// Marks an entry as deleted. Like the next two methods, returns by how much [`Block::live_bytes`] has fallen.
+    pub(crate) fn delete(&mut self, id: EntryId) -> u64 {
+        let span = self.live_spans().find(|span| span.id >= id).filter(|span| span.id == id);
+        self.mark_deleted(span.as_slice())
     }
 
-    /// Marks entries as deleted from the front for as long as `wanted` returns true, and returns their number.
-    pub(crate) fn delete_front(&mut self, mut wanted: impl FnMut(EntryId) -> bool) -> u32 {
-        let marks: Vec<usize> = self
-            .iter()
-            .filter(|entry| !entry.deleted)
-            .take_while(|entry| wanted(entry.id))
-            .map(|e| e.flags_at)
-            .collect();
-        for at in &marks {
-            self.bytes[*at] |= DELETED;
-        }
-        self.live -= marks.len() as u32;
-        marks.len() as u32
+    /// Marks entries as deleted from the front for as long as `wanted` returns true.
+    pub(crate) fn delete_front(&mut self, mut wanted: impl FnMut(EntryId) -> bool) -> u64 {
+        self.mark_deleted(&Vec::from_iter(self.live_spans().take_while(|span| wanted(span.id))))
     }
 
     /// Marks the entries up to `last` that `wanted` selects as deleted.
-    pub(crate) fn delete_up_to(&mut self, last: EntryId, mut wanted: impl FnMut(EntryId) -> bool) {
-        let entries = self.iter().take_while(|entry| entry.id <= last);
-        let marks: Vec<_> =
-            entries.filter(|one| !one.deleted && wanted(one.id)).map(|one| one.flags_at).collect();
-        marks.iter().for_each(|at| self.bytes[*at] |= DELETED);
-        self.live -= marks.len() as u32;
+    pub(crate) fn delete_up_to(&mut self, last: EntryId, mut wanted: impl FnMut(EntryId) -> bool) -> u64 {
+        let spans = self.live_spans().take_while(|span| span.id <= last);
+        self.mark_deleted(&Vec::from_iter(spans.filter(|span| wanted(span.id))))
+    }
+
+    fn mark_deleted(&mut self, spans: &[Span]) -> u64 {
+        spans.iter().for_each(|span| self.bytes[span.flags_at] |= DELETED);
+        self.live -= spans.len() as u32;
+        spans.iter().map(|span| span.bytes).sum()
+    }
+
+    fn live_spans(&self) -> impl Iterator<Item = Span> {
+        let (mut entries, mut end) = (self.iter(), 0);
+        core::iter::from_fn(move || {
+            loop {
+                let EntryView { id, deleted, flags_at, .. } = entries.next()?;
+                let start = core::mem::replace(&mut end, entries.whole_len - entries.rest.len());
+                if !deleted {
+                    return Some(Span { id, flags_at, bytes: (end - start) as u64 });
+                }
+            }
+        })
+    }
+
+    /// The length of the buffer without the deleted entries. The block's field names count as part of its first entry.
+    pub(crate) fn live_bytes(&self) -> u64 {
+        match self.live {
+            0 => 0,
+            live if live == self.count => self.bytes.len() as u64,
+            _ => self.live_spans().map(|span| span.bytes).sum(),
+        }
+    }
+
+    /// A sealed block of the live entries that `wanted` selects, or `None` if there are none.
+    pub(crate) fn with_only(self, wanted: impl Fn(EntryId) -> bool) -> Option<Block> {
+        let stays = |entry: &EntryView<'_>| !entry.deleted && wanted(entry.id);
+        if self.iter().all(|entry| stays(&entry)) {
+            return Some(self);
+        }
+        let mut entries = self.iter().filter(stays).map(|entry| (entry.id, Vec::from_iter(entry.strings())));
+        let mut block = entries.next().map(|(id, fields)| Block::new(id, &fields, 0))?;
+        entries.for_each(|(id, fields)| block.append(id, &fields));
+        block.seal();
+        Some(block)
     }
 
     /// Id of the first entry that is not deleted.

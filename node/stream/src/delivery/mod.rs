@@ -91,6 +91,11 @@ impl Machine {
             DeliveryCommand::Cancel { key, token } => self.cancel_timer(unit, key, token),
             DeliveryCommand::RetainUnacked { key, enabled, idmp, maxlen, retain_s, bytes } => {
                 self.xcfgset(unit, key, idmp.0, idmp.1)?;
+                if *enabled && self.rules.has(Rule::RetentionCountsLiveBytes) {
+                    // The new limits must not count the finished entries.
+                    self.retain_unacked(unit, key, true);
+                    return Ok(self.retain(unit, key, *maxlen, *retain_s, *bytes));
+                }
                 self.retain(unit, key, *maxlen, *retain_s, *bytes);
                 Ok(self.retain_unacked(unit, key, *enabled))
             }

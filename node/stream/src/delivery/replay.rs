@@ -27,6 +27,7 @@ impl Machine {
         }
         let replayed =
             self.change_group(key, name, |entries, group| group.replay(entries, id, fields, unit.now_ms));
+        self.settle_return(key, &[id]);
         unit.wake(key);
         Ok(Reply::Int(replayed.unwrap_or(false).into()))
     }

@@ -125,7 +125,7 @@ impl Machine {
         let admits = occurrences.is_some() || !self.rules.has(Rule::FullNodeDefersIndexing);
         let swept = self.keyspace.change_stream(key, |stream| {
             let fired = stream.fire_timers(now_ms, limit, occurrences, admits, &settings);
-            let trimmed = if fired > 0 { stream.keep_bounds(unit, &settings) } else { 0 };
+            let trimmed = if fired > 0 { stream.keep_bounds(unit, &settings, self.rules) } else { 0 };
             stream.forget_tokens(now_ms, limit);
             (fired, trimmed, stream.sweep_groups(now_ms, limit, blocked, self.rules))
         });

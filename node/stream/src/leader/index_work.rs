@@ -1,7 +1,7 @@
 //! Estimates how long a command works on the indexes of a stream's groups.
 
 use crate::cold::PieceRef;
-use crate::command::{Command, DeliveryCommand, Element, GroupChange, Trim, TrimTo, sets_policy};
+use crate::command::{Command, DeliveryCommand, Element, GroupChange, Rules, Trim, TrimTo, sets_policy};
 use crate::machine::Machine;
 use crate::stream::Stream;
 use weir_types::EntryId;
@@ -29,7 +29,8 @@ impl Machine {
             };
             let streams = leaf.keys().filter_map(|key| keys.get(key)?.stream());
             for stream in streams.filter(|stream| stream.flow_bytes() > SMALL_BYTES) {
-                let entries = entries_affected(leaf.bare(), stream).max(stream.expired_entries(soon_ms));
+                let entries =
+                    entries_affected(leaf.bare(), stream).max(stream.expired_entries(soon_ms, self.rules));
                 steps = steps
                     .saturating_add(entries.saturating_mul(ENTRY_STEPS).saturating_mul(stream.index_count()));
             }
@@ -69,12 +70,12 @@ impl Stream {
     }
 
     /// An upper bound on the entries that the retention limits remove at `now_ms`, as part of any command.
-    fn expired_entries(&self, now_ms: u64) -> u64 {
+    fn expired_entries(&self, now_ms: u64, rules: Rules) -> u64 {
         let Self { entries, retention, .. } = self;
         let by_length = if retention.maxlen > 0 { entries.len.saturating_sub(retention.maxlen) } else { 0 };
         let oldest = EntryId::new(now_ms.saturating_sub(retention.duration_ms()), 0);
         let by_age = self.next_trim_ms().filter(|at_ms| *at_ms <= now_ms).map(|_| oldest);
-        let first_kept = by_age.max(self.first_block_within_bytes());
+        let first_kept = by_age.max(self.first_block_within_bytes(rules));
         by_length.max(first_kept.map_or(0, |id| self.entries_before(id)))
     }
 

@@ -38,6 +38,7 @@
 //! | 25 | standby | the shard's role and feeds, in postcard (`machine/standby.rs`); before the first key. Its staged keys are the last section |
 //! | 26 | history | `History` in postcard (`command/history.rs`), unless it is empty; after record 25 |
 //! | 27 | jobs | a list of `JobRow` in postcard; last of its group's records |
+//! | 30 | scans | `ScansRecord` in postcard (`stream/queue/scans`), if there is a scan; after record 18 |
 //!
 //! # Versions
 //!
@@ -67,7 +68,7 @@ use crate::base::varint::{put_str, put_u64};
 use crate::cold::{BlockRef, Extent, Scanner, Unreadable};
 use crate::command::history::History;
 use crate::command::{Key, Rules, TimerRecord};
-use crate::containers::{Block, CowMap, Start};
+use crate::containers::{Block, Start};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
 use crate::stream::{
@@ -123,6 +124,7 @@ const SERIES: u8 = 24;
 const STANDBY: u8 = 25;
 const HISTORY: u8 = 26;
 const JOBS: u8 = 27;
+const SCANS: u8 = 30;
 
 /// How a snapshot represents stream blocks.
 #[derive(Clone, Copy, PartialEq)]
@@ -194,6 +196,9 @@ enum At {
     Policy {
         key: Key,
         group: Bytes,
+    },
+    Scans {
+        key: Key,
     },
     Timers {
         key: Key,
@@ -317,6 +322,7 @@ impl Snapshot {
             At::TimedOut { key, group, from } => self.write_timed_out(key, group, from),
             At::Flow { key, group, at } => self.write_flow(key, group, at),
             At::Jobs { key, group, at } => self.write_jobs(key, group, at),
+            At::Scans { key } => self.write_scans(key),
             At::Timers { key, after } => self.write_timers(key, after),
             At::Series { key, after } => self.write_series(key, after),
             At::Ledger { key, tag, from } => self.write_ledger(key, tag, from),
@@ -463,10 +469,18 @@ impl Snapshot {
         if stream.is_none_or(|stream| stream.delivery.is_none()) {
             return Step::skip_to(At::Key { after: Some(key) });
         }
-        let next = At::Timers { key, after: None };
+        let next = At::Scans { key };
         let Some(scan) = stream.and_then(Stream::unacked) else { return Step::skip_to(next) };
         put_postcard(&mut self.payload, &scan);
         Step::record(UNACKED, next)
+    }
+
+    fn write_scans(&mut self, key: Key) -> Step {
+        let scans = find_stream(&self.machine, &key).and_then(Stream::scans);
+        let next = At::Timers { key, after: None };
+        let Some(scans) = scans else { return Step::skip_to(next) };
+        put_postcard(&mut self.payload, &scans.record());
+        Step::record(SCANS, next)
     }
 
     fn write_policy(&mut self, key: Key, group: Bytes) -> Step {
@@ -505,7 +519,10 @@ impl Snapshot {
         let Some(rows) = rows.filter(|rows| !rows.is_empty()) else {
             return Step::skip_to(At::Flow { key, group, at: FlowPosition::State });
         };
-        let next = match put_by_id(&mut self.payload, rows, from) {
+        let next = match put_by_id(
+            &mut self.payload,
+            rows.iter_from(Start::At(&from)).map(|(id, row)| (*id, row)),
+        ) {
             Some(from) => At::TimedOut { key, group, from },
             None => At::Flow { key, group, at: FlowPosition::State },
         };
@@ -558,7 +575,7 @@ impl Snapshot {
             return Step::skip_to(At::Key { after: Some(key) });
         };
         let set = if tag == FINISHED { &ledger.finished } else { &ledger.skipped };
-        let next = match put_by_id(&mut self.payload, &set.0, from) {
+        let next = match put_by_id(&mut self.payload, set.0.iter_from(from)) {
             Some(from) => At::Ledger { key, tag, from },
             None if tag == FINISHED => At::Ledger { key, tag: SKIPPED, from: EntryId::MIN },
             None => At::Key { after: Some(key) },
@@ -665,16 +682,13 @@ fn put_postcard(out: &mut Vec<u8>, value: &impl serde::Serialize) {
         .expect("the state has no value that postcard rejects");
 }
 
-/// Writes up to [`ROWS_MAX`] pairs of `map`, starting at `from`. Returns the ID at which the next record starts, if
-/// any pairs remain.
-fn put_by_id<V: Clone + serde::Serialize>(
+/// Writes up to [`ROWS_MAX`] pairs. Returns the ID at which the next record starts, if any remain.
+fn put_by_id<V: serde::Serialize>(
     out: &mut Vec<u8>,
-    map: &CowMap<EntryId, V>,
-    from: EntryId,
+    mut pairs: impl Iterator<Item = (EntryId, V)>,
 ) -> Option<EntryId> {
-    let mut pairs = map.iter_from(Start::At(&from));
     put_postcard(out, &pairs.by_ref().take(ROWS_MAX).collect::<Vec<_>>());
-    pairs.next().map(|(id, _)| *id)
+    pairs.next().map(|(id, _)| id)
 }
 
 /// The first block that starts above `after`, and whether it is the open one.

@@ -2,8 +2,9 @@
 
 use super::{
     BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, HISTORY, IDEMPOTENCE, IIDS,
-    JOBS, MAGIC, POLICY, ROWS, RUN, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT,
-    TIMERS, TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8, VERSION_LEVEL_9, VERSION_MIN,
+    JOBS, MAGIC, POLICY, ROWS, RUN, SCANS, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM, STRING,
+    TIMED_OUT, TIMERS, TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8, VERSION_LEVEL_9,
+    VERSION_MIN,
 };
 use crate::base::{SlotSet, varint};
 use crate::cold::{self, Extent, Piece, Store};
@@ -11,7 +12,7 @@ use crate::command::{Key, Repeat, Rules, Settings, TimerRecord};
 use crate::containers::{Block, Run};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
-use crate::stream::{Consumer, Group, IdRange, Idempotence, Nack, Record, Retention, Stream};
+use crate::stream::{Consumer, Group, IdRange, Idempotence, Nack, Record, Retention, Scans, Stream};
 use crate::values::{Head, Item, VERSION_END, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -250,6 +251,7 @@ impl Restore {
             IIDS => self.iids(Payload(payload, "idempotent ids")),
             POLICY => self.policy(payload).ok_or(RestoreError::Damaged("policy")),
             UNACKED => self.unacked(payload).ok_or(RestoreError::Damaged("retention")),
+            SCANS => self.scans(payload).ok_or(RestoreError::Damaged("scans")),
             TIMERS => self.timers(payload).ok_or(RestoreError::Damaged("timers")),
             FINISHED | SKIPPED => self.ranges(tag, payload).ok_or(RestoreError::Damaged("ledger")),
             TIMED_OUT => self.timed_out(payload).ok_or(RestoreError::Damaged("timeouts")),
@@ -397,6 +399,11 @@ impl Restore {
 
     fn unacked(&mut self, payload: &[u8]) -> Option<()> {
         self.stream.as_mut()?.delivery_mut().unacked = Some(postcard::from_bytes(payload).ok()?);
+        Some(())
+    }
+
+    fn scans(&mut self, payload: &[u8]) -> Option<()> {
+        self.stream.as_mut()?.delivery_mut().scans = Scans::restore(postcard::from_bytes(payload).ok()?);
         Some(())
     }
 

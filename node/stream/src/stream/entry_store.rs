@@ -41,6 +41,8 @@ pub(crate) struct EntryStore {
     /// The memory that the blocks would take if all were resident.
     pub(crate) block_bytes: u64,
     pub(crate) cold: ColdTotals,
+    /// The [live bytes](Block::live_bytes) of the sealed pieces.
+    pub(crate) sealed_live_bytes: u64,
     /// A counter that changes whenever entries are added or removed. It is only compared with its value before a
     /// command, so snapshots do not store it.
     pub(crate) edits: u64,
@@ -119,6 +121,7 @@ impl EntryStore {
     pub(crate) fn seal(&mut self) {
         if let Some(mut block) = self.open.take() {
             Arc::make_mut(&mut block).seal();
+            self.sealed_live_bytes += block.live_bytes();
             self.sealed.insert(block.first, Piece::Block(block));
         }
     }
@@ -141,7 +144,7 @@ impl EntryStore {
         } else {
             self.change_piece(
                 key,
-                |block| _ = block.delete(id),
+                |block| block.delete(id),
                 |all| _ = all.delete_in_block(id, |one| one == id),
             );
         }
@@ -210,26 +213,32 @@ impl EntryStore {
 
     /// Removes a sealed piece or the open block. Does not change `len`.
     pub(crate) fn remove_piece(&mut self, key: EntryId) {
-        let open = self.open.take_if(|open| open.first == key).map(Piece::Block);
-        if let Some(piece) = open.or_else(|| self.sealed.remove(&key)) {
+        if let Some(open) = self.open.take_if(|open| open.first == key) {
+            self.block_bytes -= open.memory_bytes();
+        } else if let Some(piece) = self.sealed.remove(&key) {
             self.tally(piece.view(), u64::wrapping_sub);
         }
     }
 
     /// Changes the piece or open block at `key`, and removes it if no live entry remains. Does not change `len`.
+    /// `resident` returns the live bytes that it has deleted.
     pub(crate) fn change_piece(
         &mut self,
         key: EntryId,
-        resident: impl FnOnce(&mut Block),
+        resident: impl FnOnce(&mut Block) -> u64,
         cold: impl FnOnce(&mut Extent),
     ) {
         let (before, live, after) = match &mut self.open {
-            Some(open) if open.first == key => change_block(open, resident),
+            Some(open) if open.first == key => change_block(open, |open| _ = resident(open)),
             _ => match self.sealed.get_mut(&key) {
-                Some(Piece::Block(block)) => change_block(block, resident),
+                Some(Piece::Block(block)) => {
+                    change_block(block, |block| self.sealed_live_bytes -= resident(block))
+                }
                 Some(Piece::Extent(extent)) => {
                     let before = Weight::of(PieceRef::Extent(extent));
+                    self.sealed_live_bytes -= extent.live_bytes;
                     cold(Arc::make_mut(extent));
+                    self.sealed_live_bytes += extent.live_bytes;
                     (before, extent.live, Weight::of(PieceRef::Extent(extent)))
                 }
                 None => return,
@@ -242,9 +251,10 @@ impl EntryStore {
         }
     }
 
-    /// Adds a piece's size to the totals or subtracts it, depending on `op`.
+    /// Adds a sealed piece's size to the totals or subtracts it, depending on `op`.
     pub(crate) fn tally(&mut self, piece: PieceRef<'_>, op: fn(u64, u64) -> u64) {
         self.apply_weight(Weight::of(piece), op);
+        self.sealed_live_bytes = op(self.sealed_live_bytes, piece.live_bytes());
     }
 
     fn apply_weight(&mut self, Weight { block_bytes, cold }: Weight, op: fn(u64, u64) -> u64) {
@@ -266,7 +276,11 @@ impl EntryStore {
     pub(crate) fn set_last_id(&mut self, id: EntryId) {
         self.last_id = id;
         if let Some(key) = self.last_piece().filter(|piece| piece.last() > id).map(PieceRef::first) {
-            self.change_piece(key, Block::cut_deleted_tail, Extent::cut_deleted_tail);
+            let cut = |block: &mut Block| {
+                block.cut_deleted_tail();
+                0
+            };
+            self.change_piece(key, cut, Extent::cut_deleted_tail);
         }
     }
 
@@ -314,6 +328,13 @@ impl EntryStore {
     /// Iterates over the blocks, starting with the one that may contain `id`.
     pub(crate) fn blocks_from(&self, id: EntryId) -> impl Iterator<Item = BlockRef<'_>> + use<'_> {
         self.pieces_from(id).flat_map(move |piece| piece.blocks_from(id))
+    }
+
+    /// The sealed blocks that start in `first..=last`.
+    pub(crate) fn sealed_blocks(&self, first: EntryId, last: EntryId) -> impl Iterator<Item = BlockRef<'_>> {
+        let open = self.open.as_ref().map(|open| open.first);
+        let blocks = self.blocks_from(first).skip_while(move |block| block.first() < first);
+        blocks.take_while(move |block| block.first() <= last && Some(block.first()) != open)
     }
 
     /// Returns the entry with this ID, unless it is missing or deleted.
@@ -380,6 +401,12 @@ impl EntryStore {
     /// The total size of all blocks, in memory or on disk. It is the same on every replica.
     pub(crate) fn stored_bytes(&self) -> u64 {
         self.block_bytes - self.blocks() * OVERHEAD_BYTES
+    }
+
+    /// The size of the sealed blocks with their deleted entries, and without them. Both are the same on every replica.
+    pub(crate) fn sealed_sizes(&self) -> (u64, u64) {
+        let open = self.open.as_ref().map_or(0, |open| open.bytes.len() as u64);
+        (self.stored_bytes() - open, self.sealed_live_bytes)
     }
 
     fn resident_bytes(&self) -> u64 {

@@ -20,7 +20,7 @@ pub(crate) use idempotence::{Idempotence, Producer, ProducerDebris, Producers, R
 pub(crate) use pending::{DELIVERIES_MAX, NOBODY, Nack, PendingDebris, one_more};
 pub(crate) use queue::{
     Cause, Claim, EXHAUSTED, Fields, Flow, FlowDebris, FlowPosition, IdRange, Jobs, KEY_BYTES, KeyOrder,
-    KeyReport, Ledger, NO_IDS, Payloads, ROW_BYTES, Reader, RowPosition, TimerDebris, Timers, Verdict,
+    KeyReport, Ledger, NO_IDS, Payloads, ROW_BYTES, Reader, RowPosition, Scans, TimerDebris, Timers, Verdict,
     due_ms, flow_changes, ids_after, is_parked, job_changes, released_without_entries, shortened,
 };
 pub(crate) use retention::Retention;
@@ -65,11 +65,14 @@ impl Stream {
         let group = Arc::make_mut(self.groups.get_mut(name)?);
         self.consumers -= group.consumers.len() as u64;
         self.pending -= group.pending.len();
-        let before = group.facts();
+        let (before, old_cursor) = (group.facts(), group.last_delivered_id);
         let result = change(&self.entries, group);
         self.consumers += group.consumers.len() as u64;
         self.pending += group.pending.len();
-        let after = group.facts();
+        let (after, cursor) = (group.facts(), group.last_delivered_id);
+        if cursor < old_cursor {
+            self.rescan_from(cursor);
+        }
         self.reindex_group(name, before, after);
         Some(result)
     }
@@ -80,6 +83,7 @@ impl Stream {
         self.consumers -= group.consumers.len() as u64;
         self.pending -= group.pending.len();
         self.reindex_group(name, group.facts(), GroupFacts::default());
+        self.rescan_from(EntryId::MIN);
         Some(group)
     }
 
@@ -88,6 +92,7 @@ impl Stream {
         self.consumers += group.consumers.len() as u64;
         self.pending += group.pending.len();
         self.reindex_group(&name, GroupFacts::default(), group.facts());
+        self.rescan_from(group.last_delivered_id);
         self.groups.insert(name, Arc::new(group));
     }
 

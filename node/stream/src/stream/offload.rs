@@ -1,8 +1,8 @@
-//! Replaces the sealed blocks of one stream with extents.
+//! Replaces the sealed blocks of one stream with extents, or with repacked blocks.
 
 use super::EntryStore;
 use crate::cold::{Access, BLOCKS_MAX, BlockRef, Extent, Outline, Piece, Store, pack};
-use crate::containers::Start;
+use crate::containers::{Block, Start};
 use alloc::{sync::Arc, vec::Vec};
 use core::ops::RangeInclusive;
 use weir_types::EntryId;
@@ -71,6 +71,19 @@ impl EntryStore {
     pub(crate) fn replace_pieces(&mut self, pieces: &[Piece], extent: Extent) {
         pieces.iter().for_each(|piece| self.remove_piece(piece.view().first()));
         self.insert_piece(Piece::Extent(extent.finished()));
+    }
+
+    /// Replaces the sealed blocks that span `first..=last` with `blocks`, which must have the same live entries.
+    pub(crate) fn replace_blocks(&mut self, first: EntryId, last: EntryId, blocks: Vec<Block>) {
+        let pieces = self.sealed.iter_back_from(Start::At(&last)).map(|(_, piece)| piece);
+        for piece in Vec::from_iter(pieces.take_while(|piece| piece.view().last() >= first).cloned()) {
+            self.remove_piece(piece.view().first());
+            if let Some(extent) = piece.extent() {
+                let outside = [extent.filter(|block| block < first), extent.filter(|block| block > last)];
+                outside.into_iter().flatten().for_each(|part| self.insert_piece(Piece::Extent(part)));
+            }
+        }
+        blocks.into_iter().for_each(|block| self.insert_piece(Piece::Block(Arc::new(block))));
     }
 
     /// See [`Machine::offload`](crate::Machine::offload).

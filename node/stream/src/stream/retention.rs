@@ -1,6 +1,8 @@
 //! The limits on length, age and size to which a stream is trimmed automatically.
 
 use super::Stream;
+use crate::cold::{BlockRef, PieceRef};
+use crate::command::{Rule, Rules};
 use weir_types::EntryId;
 
 /// The retention limits of one stream. 0 means no limit.
@@ -10,8 +12,8 @@ pub(crate) struct Retention {
     pub(crate) maxlen: u64,
     /// The maximum age of an entry in seconds, measured by the time in its ID.
     pub(crate) duration_s: u32,
-    /// The maximum uncompressed size of the blocks. The stream exceeds it until a whole block can be removed. Needs
-    /// format level 5.
+    /// The maximum uncompressed size of the blocks, or under RETAIN-UNACKED of their live entries. The stream exceeds
+    /// it until a whole block can be removed. Needs format level 5.
     pub(crate) bytes: u64,
 }
 
@@ -33,11 +35,25 @@ impl Stream {
     }
 
     /// The first ID of the oldest block that the limit on bytes keeps, if the stream is above that limit.
-    pub(crate) fn first_block_within_bytes(&self) -> Option<EntryId> {
+    pub(crate) fn first_block_within_bytes(&self, rules: Rules) -> Option<EntryId> {
         let limit = Some(self.retention.bytes).filter(|limit| *limit > 0)?;
         let mut surplus = self.entries.stored_bytes().checked_sub(limit)?;
+        let counts_live = self.unacked().is_some() && rules.has(Rule::RetentionCountsLiveBytes);
+        if counts_live {
+            // Finished entries that the next sweeps will drop must not displace waiting ones.
+            if self.unacked()?.behind {
+                return None;
+            }
+            let (all, live) = self.entries.sealed_sizes();
+            surplus = surplus.checked_sub(all - live)?;
+            if let Some(open) = &self.entries.open {
+                surplus = surplus.checked_sub(open.bytes.len() as u64 - open.live_bytes())?;
+            }
+        }
+        let of_piece = if counts_live { PieceRef::live_bytes } else { PieceRef::bytes };
+        let of_block = if counts_live { BlockRef::live_bytes } else { BlockRef::bytes };
         let mut goes = |bytes: u64| surplus.checked_sub(bytes).map(|left| surplus = left).is_some();
-        let piece = self.entries.pieces().find(|piece| !goes(piece.bytes()))?;
-        piece.blocks().find(|block| !goes(block.bytes())).map(|block| block.first())
+        let piece = self.entries.pieces().find(|piece| !goes(of_piece(*piece)))?;
+        piece.blocks().find(|block| !goes(of_block(block))).map(|block| block.first())
     }
 }

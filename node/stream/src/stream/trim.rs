@@ -72,12 +72,13 @@ impl EntryStore {
     fn cut_blocks(&mut self, stays: Option<(EntryId, EntryId)>) -> Blocks {
         let Some((key, first)) = stays else {
             (self.open, self.block_bytes, self.cold) = (None, 0, Default::default());
+            self.sealed_live_bytes = 0;
             return core::mem::take(&mut self.sealed);
         };
         let gone = self.sealed.split_below(&key);
         gone.iter().for_each(|(_, piece)| self.tally(piece.view(), u64::wrapping_sub));
         if first > key {
-            self.change_piece(key, |_| {}, |extent| extent.drop_blocks_before(first));
+            self.change_piece(key, |_| 0, |extent| extent.drop_blocks_before(first));
         }
         gone
     }
@@ -97,7 +98,7 @@ impl EntryStore {
         };
         self.change_piece(
             key,
-            |block| _ = block.delete_front(wanted),
+            |block| block.delete_front(wanted),
             |all| _ = all.delete_in_block(first, wanted),
         );
         self.len -= removed.get();

@@ -182,8 +182,8 @@ fn delivery<'a>(old: Option<&'a Stream>, new: &'a Stream) -> impl Iterator<Item 
 fn ledger<'a>(old: Option<&'a Ledger>, new: Option<&'a Ledger>) -> impl Iterator<Item = Change> + Send + 'a {
     let presence = (old.is_some() != new.is_some()).then_some(Change::Ledger(new.is_some()));
     presence.into_iter().chain(new.into_iter().flat_map(move |new| {
-        let finished = edits_by_id(old.map(|old| &old.finished.0), &new.finished.0);
-        let skipped = edits_by_id(old.map(|old| &old.skipped.0), &new.skipped.0);
+        let finished = new.finished.0.edits(old.map(|old| &old.finished.0));
+        let skipped = new.skipped.0.edits(old.map(|old| &old.skipped.0));
         grouped(finished, |_| 0, Change::Finished).chain(grouped(skipped, |_| 0, Change::Skipped))
     }))
 }

@@ -6,7 +6,7 @@ use crate::command::BACKOFF_STEPS_MAX;
 use crate::command::fragment::{
     Change, ConsumerInfo, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo,
 };
-use crate::containers::{CowMap, Run};
+use crate::containers::{CowMap, RangeMap, Run};
 use crate::keyspace::Keyspace;
 use crate::stream::{Consumer, EntryStore, Group, NOBODY, Nack, Record, Retention, Stream};
 use crate::values::{END_MS_MAX, Head, Item, VERSION_END, Value};
@@ -224,12 +224,16 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
     Ok(())
 }
 
-fn edit_ranges(
-    ranges: &mut CowMap<EntryId, EntryId>,
-    edits: &[(EntryId, Option<EntryId>)],
-) -> Result<(), FragmentError> {
+fn edit_ranges(ranges: &mut RangeMap, edits: &[(EntryId, Option<EntryId>)]) -> Result<(), FragmentError> {
     let ascend = edits.iter().all(|(first, last)| last.is_none_or(|last| *first <= last));
-    check(ascend, FragmentError::ReversedRange).map(|()| edit_by_id(ranges, edits))
+    check(ascend, FragmentError::ReversedRange)?;
+    for &(first, last) in edits {
+        match last {
+            Some(last) => ranges.insert(first, last),
+            None => ranges.remove(first),
+        };
+    }
+    Ok(())
 }
 
 fn edit_by_id<V: Copy>(map: &mut CowMap<EntryId, V>, edits: &[(EntryId, Option<V>)]) {
@@ -315,6 +319,7 @@ fn set_info(stream: &mut Stream, info: &StreamInfo) -> Result<(), FragmentError>
     stream.entries.entries_added = info.entries_added;
     stream.retention = Retention { maxlen: info.retain_entries, duration_s: info.retain_s, bytes: 0 };
     stream.version = info.version;
+    stream.drop_scans();
     Ok(())
 }
 

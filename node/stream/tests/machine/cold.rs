@@ -152,6 +152,26 @@ fn fragments(keys: &Slice) -> String {
     format!("{:?}", keys.chunks(usize::MAX).flat_map(Result::unwrap).filter(is_stream).collect::<Vec<_>>())
 }
 
+/// The state's hash after RETAIN-BYTES has trimmed `s` as a queue.
+fn cap_live_bytes(mut machine: Machine) -> u64 {
+    let (idmp, maxlen, retain_s, bytes) = ((None, None), None, None, Some(60));
+    let retain = |bytes| {
+        let retain = delivery::DeliveryCommand::RetainUnacked {
+            key: key("s"),
+            enabled: true,
+            idmp,
+            maxlen,
+            retain_s,
+            bytes,
+        };
+        Command::Delivery(Box::new(retain))
+    };
+    for command in [Command::switch_rules(Rules::Level9), retain(None), retain(bytes)] {
+        machine.apply(Stamp { now_ms: 1 }, &command, false);
+    }
+    machine.state_hash()
+}
+
 proptest! {
     #[test]
     fn a_replica_with_cold_blocks_agrees_with_one_without(
@@ -202,6 +222,9 @@ proptest! {
         let restarted = disk.restart(&cold);
         prop_assert_eq!(restarted.state_hash(), resident.state_hash());
         prop_assert_eq!(restarted.stats().cold_bytes, cold.stats().cold_bytes);
+        // The running totals of live bytes equal those that a restart computes.
+        let [resident, cold, restarted] = [resident, cold, restarted].map(cap_live_bytes);
+        prop_assert_eq!([cold, restarted], [resident; 2]);
     }
 }
 

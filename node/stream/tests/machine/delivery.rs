@@ -9,7 +9,9 @@ mod policies;
 mod random;
 mod reference;
 mod rules;
+mod scans;
 mod selection;
+mod stuck_key;
 mod timers;
 mod unacked;
 mod work;
@@ -91,6 +93,10 @@ fn retain_unacked(key: Key, enabled: bool) -> Command {
     command(DeliveryCommand::RetainUnacked { key, enabled, idmp, maxlen, retain_s, bytes })
 }
 
+fn acked(command: Command) -> Command {
+    Command::WithRefs { refs: Refs::Acked, command: Box::new(command) }
+}
+
 impl Shard {
     /// Stream `s` with the entries `1-0` to `count-0`, and the group `g` before them.
     fn with_jobs(count: u64) -> Shard {
@@ -124,6 +130,16 @@ impl Shard {
 
     fn ack(&mut self, job: &Job) {
         assert_eq!(self.run(xack("s", "g", &job.id)), "1");
+    }
+
+    /// Reads and acknowledges all that the group `g` can deliver at once.
+    fn finish_all(&mut self) {
+        let ids = Vec::from_iter(self.take(1000).into_iter().map(|job| job.id));
+        self.run(xack("s", "g", &ids.join(" ")));
+    }
+
+    fn length(&self) -> u64 {
+        self.ask(xlen("s")).parse().unwrap()
     }
 
     fn fail(&mut self, job: &Job) {

@@ -29,7 +29,7 @@ frozen! {
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
-        Xtake Xsettle;
+        Xtake Xsettle Repack;
     SettleAction: Done Fail Fatal Silent Renew;
     JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses;
     PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate

@@ -1,7 +1,7 @@
 //! Block files are written once, and give their space back.
 
 use super::{MIB, append, assert_entries, block_file_bytes, block_files, number, start_limited, total};
-use super::{start_uncached, wait_metric};
+use super::{local, start_uncached, wait_metric};
 use anyhow::Result;
 use weir_harness::process::Cluster;
 use weir_harness::testing::{ask, plain, script, start, wait_until};
@@ -95,5 +95,29 @@ async fn retention_by_bytes_bounds_a_stream_and_its_files() -> Result<()> {
     // The newest entry always stays.
     script(&mut client, "XCFGSET s RETAIN-BYTES 1 => OK").await;
     assert!((1..=5).contains(&number(&mut client, "XLEN s").await));
+    Ok(())
+}
+
+#[tokio::test]
+async fn waiting_jobs_are_repacked_on_every_replica_and_a_drained_queue_leaves_no_files() -> Result<()> {
+    // Files of the default size, so that all of the waste is far less than one file.
+    let mut cluster = start(3, "--shards 1 --maxmemory 2mb --plain-port {plain-port}").await;
+    let mut client = plain(&cluster, 0).await;
+    append(&mut client, &["s"], 1..=3000).await;
+    script(&mut client, "XGROUP CREATE s g 0 => OK\n XCFGSET s RETAIN-UNACKED yes => OK").await;
+    while ask(&mut client, "XREADGROUP GROUP g c COUNT 200 STREAMS s >").await.contains("-1") {}
+    let (waiting, finished): (Vec<u64>, Vec<u64>) = (1..=3000).partition(|n| n % 10 == 0);
+    let ack = |numbers: &[u64]| numbers.iter().fold("XACK s g".to_owned(), |all, n| format!("{all} {n}-1"));
+    assert_eq!(number(&mut client, &ack(&finished)).await, 2700);
+    for node in 0..3 {
+        wait_until("the files shrink", async || block_file_bytes(&cluster, node) <= 3 * 300_000).await;
+    }
+    cluster.kill(2).await?;
+    cluster.start_node(2).await?;
+    assert_entries(&mut local(&cluster, 2).await, "s", waiting.clone()).await;
+
+    script(&mut client, "SAVE => OK").await;
+    assert_eq!(number(&mut client, &ack(&waiting)).await, 300);
+    wait_until("the files are deleted", async || block_file_bytes(&cluster, 0) < MIB / 8).await;
     Ok(())
 }

@@ -22,6 +22,18 @@ const PAUSE_FACTOR: u32 = 50;
 const SMALL_FILES: usize = 16;
 /// One round rewrites at most this many files' worth, apart from repairs.
 const ROUND_FILES: u64 = 4;
+/// Files that have not changed for this long are not about to be emptied by consumers or retention.
+pub(super) const QUIET: Duration = Duration::from_secs(5);
+/// The wasted space that is not worth freeing even then.
+pub(super) const QUIET_WASTE_BYTES: u64 = 128 << 10;
+
+/// Decides how much wasted space [`choose`] tolerates.
+#[derive(Clone, Copy, PartialEq)]
+enum Situation {
+    Busy,
+    Quiet,
+    DiskFull,
+}
 
 /// The facts about a file from which [`choose`] decides whether to rewrite it.
 #[derive(Clone, Copy)]
@@ -35,17 +47,29 @@ struct Candidate {
 
 pub(super) async fn run(core: Weak<Core>) {
     let (mut pause, mut surveyed) = (TICK, None);
+    let (mut files, mut changed) = (None, Instant::now());
     loop {
         sleep(std::mem::replace(&mut pause, TICK)).await;
         let Some(core) = core.upgrade().filter(|core| !core.status.is_stopped()) else { return };
         rewrite::adopt_split_copies(&core).await;
         let usage = core.payloads.files.usage();
         let spare_files = (core.payloads.log.spare_bytes() / core.payloads.file_bytes()).min(ROUND_FILES);
-        let state = (core.payloads.stats.lock().cold_bytes, usage.clone(), spare_files);
-        if state.0 == 0 || surveyed.as_ref() == Some(&state) {
+        let cold_bytes = core.payloads.stats.lock().cold_bytes;
+        if files.replace((cold_bytes, usage.clone())) != files {
+            changed = Instant::now();
+        }
+        let situation = if core.node.space_low() {
+            Situation::DiskFull
+        } else if changed.elapsed() >= QUIET {
+            Situation::Quiet
+        } else {
+            Situation::Busy
+        };
+        let state = (changed, situation, spare_files);
+        if cold_bytes == 0 || surveyed == Some(state) {
             continue;
         }
-        match round(&core, usage).await {
+        match round(&core, usage, situation).await {
             Ok(Some(took)) => (pause, surveyed) = (TICK.max(took * PAUSE_FACTOR), Some(state)),
             Ok(None) | Err(Failed) => pause = RETRY,
         }
@@ -53,12 +77,12 @@ pub(super) async fn run(core: Weak<Core>) {
 }
 
 /// Returns how long the survey took, or `None` if some damage remains.
-async fn round(core: &Core, usage: Vec<FileUsage>) -> Result<Option<Duration>, Failed> {
+async fn round(core: &Core, usage: Vec<FileUsage>, situation: Situation) -> Result<Option<Duration>, Failed> {
     let (payloads, machine, began) = (core.payloads.clone(), core.lock().machine.clone(), Instant::now());
     let survey = move || {
         let file_bytes = payloads.file_bytes();
         let affordable = payloads.log.spare_bytes().min(ROUND_FILES * file_bytes);
-        let chosen = choose(candidates(&machine, &usage), file_bytes, affordable);
+        let chosen = choose(candidates(&machine, &usage), file_bytes, affordable, situation);
         let is_chosen = |extent: &Extent| file_of(extent).is_some_and(|file| chosen.contains(&file));
         // The file that is being appended to may be among them.
         let ready = !chosen.is_empty() && payloads.files.seal().is_ok();
@@ -97,15 +121,25 @@ fn candidates(machine: &Machine, usage: &[FileUsage]) -> Vec<Candidate> {
 /// Selects files to empty, rewriting no more than `affordable` bytes for other reasons than damage.
 ///
 /// Retention empties the oldest file of a stream by itself, so a half-empty file is rewritten only if much space is
-/// wasted overall. That bounds the files at twice their useful size, plus a few files.
-fn choose(mut files: Vec<Candidate>, file_bytes: u64, mut affordable: u64) -> BTreeSet<u64> {
+/// wasted overall. That bounds the files at 1.5 times their useful size, plus two files while they keep changing.
+fn choose(
+    mut files: Vec<Candidate>,
+    file_bytes: u64,
+    mut affordable: u64,
+    situation: Situation,
+) -> BTreeSet<u64> {
     let total: u64 = files.iter().map(|file| file.bytes).sum();
     let wasted: u64 = files.iter().map(|file| file.bytes - file.useful_bytes).sum();
     let is_small = |file: &Candidate| file.bytes < file_bytes / 16;
     let merges_small = files.iter().filter(|file| is_small(file)).count() >= SMALL_FILES;
+    let tolerated = if situation == Situation::Busy { 2 * file_bytes } else { QUIET_WASTE_BYTES };
     let is_worthwhile = |file: &Candidate| {
         file.useful_bytes < file.bytes / 16 && !is_small(file)
             || file.useful_bytes < file.bytes / 2 && wasted > (total / 4).max(2 * file_bytes)
+            || file.useful_bytes < file.bytes / 3 * 2 && wasted > (total / 3).max(tolerated)
+            || file.useful_bytes < file.bytes / 8 * 7
+                && situation == Situation::DiskFull
+                && file.bytes - file.useful_bytes > QUIET_WASTE_BYTES.min(file_bytes / 8)
             || merges_small && is_small(file)
     };
     files.sort_by_key(|file| (file.useful_bytes, file.number));
@@ -122,7 +156,9 @@ mod tests {
     fn chosen(files: &[(u64, u64)], affordable: u64) -> Vec<u64> {
         let candidate =
             |(number, &(bytes, useful_bytes))| Candidate { number, bytes, useful_bytes, damaged: false };
-        choose((0..).zip(files).map(candidate).collect(), 1600, affordable).into_iter().collect()
+        choose((0..).zip(files).map(candidate).collect(), 1600, affordable, Situation::Busy)
+            .into_iter()
+            .collect()
     }
 
     #[test]
@@ -134,8 +170,20 @@ mod tests {
     #[test]
     fn sparse_files_are_rewritten_sparsest_first_within_the_free_space() {
         let files = [(1600, 700), (1600, 200), (1600, 900), (1600, 400)];
-        assert_eq!(chosen(&files, 6400), [0, 1, 3]);
+        assert_eq!(chosen(&files, 6400), [0, 1, 2, 3]);
         assert_eq!(chosen(&files, 700), [1, 3]);
+    }
+
+    #[test]
+    fn less_waste_is_tolerated_in_quiet_files_and_on_a_full_disk() {
+        let is_chosen = |useful_bytes| {
+            let file = Candidate { number: 1, bytes: 3_000_000, useful_bytes, damaged: false };
+            [Situation::Busy, Situation::Quiet, Situation::DiskFull]
+                .map(|situation| !choose(vec![file], 64 << 20, u64::MAX, situation).is_empty())
+        };
+        assert_eq!(is_chosen(1_900_000), [false, true, true]);
+        assert_eq!(is_chosen(2_500_000), [false, false, true]);
+        assert_eq!(is_chosen(2_700_000), [false; 3]);
     }
 
     #[test]
@@ -147,6 +195,6 @@ mod tests {
     #[test]
     fn a_damaged_file_is_rewritten_whatever_it_costs() {
         let file = Candidate { number: 7, bytes: 1600, useful_bytes: 1600, damaged: true };
-        assert_eq!(choose(vec![file], 1600, 0), [7].into());
+        assert_eq!(choose(vec![file], 1600, 0, Situation::Busy), [7].into());
     }
 }

@@ -1,17 +1,21 @@
 //! Moves a replica's stream blocks to block files and maintains those files. See ADR 0039.
 //!
-//! None of this goes through the log: each replica decides for itself.
+//! Only `repack` goes through the log. Each replica decides the rest for itself.
 
 mod compact;
 mod evict;
+mod release;
+mod repack;
 mod rewrite;
 mod scrub;
 
+use crate::request::Submission;
 use crate::state::Core;
 use crate::storage::snapshots;
 use std::sync::Arc;
+use tokio::sync::mpsc::WeakUnboundedSender;
 use weir_env::BoxFuture;
-use weir_raft::{Offload, OffloadSizes, SnapshotSink};
+use weir_raft::{Group, Offload, OffloadSizes, SnapshotSink};
 
 /// Starts the background tasks. They end with the replica, and must run while it replays its log.
 pub(crate) fn start(core: &Arc<Core>) {
@@ -19,6 +23,13 @@ pub(crate) fn start(core: &Arc<Core>) {
     spawn.spawn("shard-eviction", Box::pin(evict::run(Arc::downgrade(core), core.payloads.cache.clone())));
     spawn.spawn("shard-compaction", Box::pin(compact::run(Arc::downgrade(core))));
     spawn.spawn("shard-scrub", Box::pin(scrub::run(Arc::downgrade(core), core.payloads.cache.clone())));
+}
+
+/// Starts the tasks that need the running Raft group.
+pub(crate) fn start_reclaiming(core: &Arc<Core>, group: &Group, writes: WeakUnboundedSender<Submission>) {
+    let spawn = &core.payloads.spawn;
+    spawn.spawn("shard-repack", Box::pin(repack::run(Arc::downgrade(core), writes.clone())));
+    spawn.spawn("shard-file-release", Box::pin(release::run(core.clone(), group.clone(), writes)));
 }
 
 /// The interface through which Raft controls the replica's block files.

@@ -36,6 +36,7 @@ macro_rules! simple {
             | Command::Xidmprecord { .. }
             | Command::Copy { .. }
             | Command::Restore { .. }
+            | Command::Repack { .. }
             | Command::Retain { .. }
             | Command::ExpireRecords { .. }
             | Command::Receipts { .. }
@@ -123,6 +124,7 @@ impl Command {
             | Command::InDatabase { command, .. }
             | Command::Checked { command, .. } => return command.keys(),
             Command::Delivery(command) => return command.keys(),
+            Command::Repack(repack) => Inner::One(&repack.key),
             Command::Set(set) => Inner::One(&set.key),
             Command::Xdel { key, .. }
             | Command::Xtrim { key, .. }
@@ -174,6 +176,7 @@ impl Command {
         match self {
             Command::Delivery(command) => command.format(),
             Command::Xtake(_) | Command::Xsettle(_) => Format::Level8,
+            Command::Repack(_) => Format::Level9,
             Command::RetainBytes { .. } => Format::ColdStreams,
             Command::WithSettings { .. } => Format::StreamSettings,
             Command::InDatabase { .. }
@@ -284,6 +287,7 @@ impl Command {
             Command::Xnack(nack) => {
                 Cost::new(nack.group.len() + nack.ids.len() * ID_BYTES, nack.force).needing_memory(false)
             }
+            Command::Repack(repack) => Cost::plain(repack.weight()),
             Command::Xsetid { .. } => Cost::plain(0).needing_memory(true),
             Command::Xgroup { group, change, .. } => match change {
                 // A queue's first worker must be able to start on a full disk.
@@ -450,6 +454,7 @@ impl Command {
             | Command::Transfer(_)
             | Command::ExpireRecords { .. }
             | Command::Receipts(_)
+            | Command::Repack(_)
             | Command::TouchConsumer { .. } => {}
             Command::Xdel { .. }
             | Command::Xtrim { .. }

@@ -52,6 +52,15 @@ impl TupleSet {
         near.or_else(|| self.chunks.after(&from)?.1.get(0))
     }
 
+    /// The highest tuple that is below `end`.
+    pub(crate) fn before(&self, end: Tuple) -> Option<Tuple> {
+        let (bound, chunk) = self.chunks.last_where(up_to(end))?;
+        match chunk.position(end).checked_sub(1) {
+            Some(at) => chunk.get(at),
+            None => self.chunks.before(bound).and_then(|(_, chunk)| chunk.get(chunk.len() - 1)),
+        }
+    }
+
     /// The lowest third number of the tuples that start with `a` and `b`.
     pub(crate) fn get(&self, a: u64, b: u64) -> Option<u64> {
         self.ceiling([a, b, 0]).filter(|one| one[..2] == [a, b]).map(|one| one[2])

@@ -22,6 +22,7 @@ use weir_types::EntryId;
 const ROWS_EXAMINED_MAX: u64 = 16_384;
 /// The most ranges into which finished entries divide each set of a stream with a filter. Beyond that, an entry that
 /// another group will finish later is not recorded as finished now, which again can only keep more entries.
+/// From [`Rule::ExactSkipped`] on, this bounds only the skipped set.
 const FILTERED_RANGES_MAX: usize = 16_384;
 
 /// The finished and skipped entries of a stream. A queue has a ledger from format level 7 on. Any other stream has
@@ -87,6 +88,7 @@ impl Stream {
         if range.0 > range.1 {
             return change(self);
         }
+        self.rescan_from(range.0);
         if self.unacked().is_none() {
             self.add_skipped(self.unfinished_runs(range, ROWS_EXAMINED_MAX));
             return change(self);
@@ -135,14 +137,15 @@ impl Stream {
     }
 
     /// Records that a group has finished the entries in `range`.
-    pub(crate) fn finish(&mut self, (first, last): IdRange) {
+    pub(crate) fn finish(&mut self, (first, last): IdRange, rules: Rules) {
         let (retains, range) = (self.unacked().is_some(), (first, last.min(self.entries.last_id)));
         let is_bounded = self.has_filters();
         // A group that has not admitted the entries may still reject them, and then only this record lets them go.
         // The same holds for entries that no group needs any more, as after a read with NOACK.
-        let is_awaited = is_bounded
+        let must_record = is_bounded
             && retains
-            && (self.slowest_index().is_some_and(|cursor| cursor < range.1)
+            && (rules.has(Rule::ExactSkipped)
+                || self.slowest_index().is_some_and(|cursor| cursor < range.1)
                 || !self.is_held(range.0)
                 || !self.is_held(range.1));
         let (entries, ledger) = self.ledger_mut();
@@ -156,14 +159,14 @@ impl Stream {
         if retains {
             let before = ledger.finished.0.len();
             ledger.finished.insert(entries, range);
-            if has_grown_too_large(&ledger.finished, before) && !is_awaited {
+            if has_grown_too_large(&ledger.finished, before) && !must_record {
                 ledger.finished.remove(entries, range);
                 ledger.skipped.insert(entries, range);
             }
         }
     }
 
-    fn has_filters(&self) -> bool {
+    pub(super) fn has_filters(&self) -> bool {
         self.delivery.as_ref().is_some_and(|delivery| delivery.groups.filters > 0)
     }
 
@@ -205,6 +208,7 @@ impl Stream {
 
     /// Records that future entries start out unfinished, even if a group's cursor is already beyond their IDs.
     pub(crate) fn note_unused_ids(&mut self) {
+        self.rescan_from(self.entries.last_id);
         self.convert();
         if self.ledger().is_some() {
             let (entries, ledger) = self.ledger_mut();
@@ -251,6 +255,9 @@ impl Stream {
     /// The number of entries that RETAIN-UNACKED keeps although no group will deliver them.
     pub(crate) fn count_skipped(&self) -> u64 {
         let Some(ledger) = self.ledger().filter(|_| self.unacked().is_some()) else { return 0 };
+        if let Some(count) = self.counted_skipped() {
+            return count;
+        }
         let groups = Vec::from_iter(self.groups.iter().map(|(_, group)| &**group));
         let ranges = ledger.skipped.within((EntryId::MIN, self.slowest_cursor()));
         let count = |range| {
@@ -261,6 +268,9 @@ impl Stream {
 
     /// An approximate upper bound on the entries and blocks that [`Stream::count_skipped`] visits.
     pub(crate) fn skipped_steps(&self) -> u64 {
+        if let Some(steps) = self.counted_skipped_steps() {
+            return steps;
+        }
         let ranges = self.ledger().map_or(0, |ledger| ledger.skipped.0.len() as u64);
         if ranges == 0 {
             1

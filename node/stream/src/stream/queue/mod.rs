@@ -13,6 +13,7 @@ mod policy;
 mod preference;
 mod ranges;
 mod retry;
+mod scans;
 mod sweep;
 mod timers;
 
@@ -30,6 +31,7 @@ pub(crate) use jobs::{Jobs, Payloads, RowPosition, Verdict, job_changes};
 pub(crate) use ledger::Ledger;
 pub(crate) use ranges::{IdRange, NO_IDS, ids_after};
 pub(crate) use retry::{Cause, Claim, EXHAUSTED, due_ms, is_parked};
+pub(crate) use scans::Scans;
 pub(crate) use timers::{TimerDebris, Timers};
 
 use super::{PENDING_ROW_BYTES, Stream};
@@ -45,13 +47,18 @@ pub(crate) struct Delivery {
     /// `Some` while `RETAIN-UNACKED` is on.
     pub(crate) unacked: Option<UnackedScan>,
     pub(crate) ledger: Option<Ledger>,
+    pub(crate) scans: Scans,
     /// Derived from the groups, and not stored.
     pub(crate) groups: GroupIndex,
 }
 
 impl Delivery {
     pub(crate) fn is_empty(&self) -> bool {
-        self.timers.is_empty() && self.unacked.is_none() && self.ledger.is_none() && self.groups.policies == 0
+        self.timers.is_empty()
+            && self.unacked.is_none()
+            && self.ledger.is_none()
+            && self.scans.is_empty()
+            && self.groups.policies == 0
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
@@ -63,10 +70,16 @@ impl Delivery {
     fn table_bytes(&self) -> u64 {
         /// The extra memory of a released row, compared with a row in flight.
         const RELEASED_ROW: u64 = 48;
-        const RANGE: u64 = 40;
-        let ranges = self.ledger.as_ref().map_or(0, |one| one.finished.0.len() + one.skipped.0.len()) as u64;
+        let ranges = self
+            .ledger
+            .as_ref()
+            .map_or(0, |one| one.finished.0.memory_bytes() + one.skipped.0.memory_bytes());
         let released = self.groups.waiting + self.groups.exhausted;
-        released * RELEASED_ROW + ranges * RANGE + self.groups.flow_bytes + self.groups.job_bytes
+        released * RELEASED_ROW
+            + ranges
+            + self.scans.memory_bytes()
+            + self.groups.flow_bytes
+            + self.groups.job_bytes
     }
 }
 

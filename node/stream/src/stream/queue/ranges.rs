@@ -1,6 +1,6 @@
 //! Sets of entry IDs, stored as ranges.
 
-use crate::containers::{CowMap, Start};
+use crate::containers::RangeMap;
 use crate::stream::EntryStore;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -22,7 +22,7 @@ pub(crate) fn ids_after(after: EntryId, last: EntryId) -> IdRange {
 /// The set only has to be right for entries that exist or can still be appended. Ranges without such entries are
 /// removed, so a set has at most about as many ranges as its stream has entries.
 #[derive(Clone, Default)]
-pub(crate) struct IdSet(pub(crate) CowMap<EntryId, EntryId>);
+pub(crate) struct IdSet(pub(crate) RangeMap);
 
 impl IdSet {
     /// Returns the set that covers `range` except for `holes`.
@@ -35,11 +35,9 @@ impl IdSet {
 
     /// Iterates over the intersection of the set with a range.
     pub(crate) fn within(&self, (first, last): IdRange) -> impl Iterator<Item = IdRange> + '_ {
-        let from = self.0.floor(&first).map_or(first, |(start, _)| *start);
-        let ranges = self.0.iter_from(Start::At(&from)).take_while(move |(start, _)| **start <= last);
-        ranges
-            .map(move |(start, end)| (first.max(*start), last.min(*end)))
-            .filter(|(start, end)| start <= end)
+        let from = self.0.floor(first).map_or(first, |(start, _)| start);
+        let ranges = self.0.iter_from(from).take_while(move |(start, _)| *start <= last);
+        ranges.map(move |(start, end)| (first.max(start), last.min(end))).filter(|(start, end)| start <= end)
     }
 
     /// Adds a range, and merges it with each neighboring range if no entry lies between them.
@@ -50,19 +48,19 @@ impl IdSet {
         let joins = |end: EntryId, start: EntryId| {
             start.prev().is_none_or(|before| !entries.may_have(ids_after(end, before)))
         };
-        if let Some((start, end)) = self.floor(first).filter(|(_, end)| joins(*end, first)) {
+        if let Some((start, end)) = self.0.floor(first).filter(|(_, end)| joins(*end, first)) {
             (first, last) = (start, last.max(end));
         }
-        while let Some((start, end)) = self.after(first).filter(|(start, _)| joins(last, *start)) {
-            self.0.remove(&start);
+        while let Some((start, end)) = self.0.after(first).filter(|(start, _)| joins(last, *start)) {
+            self.0.remove(start);
             last = last.max(end);
         }
         self.0.insert(first, last);
     }
 
     pub(super) fn remove(&mut self, entries: &EntryStore, (first, last): IdRange) {
-        while let Some((start, end)) = self.floor(last).filter(|(_, end)| first <= last.min(*end)) {
-            self.0.remove(&start);
+        while let Some((start, end)) = self.0.floor(last).filter(|(_, end)| first <= last.min(*end)) {
+            self.0.remove(start);
             let rest = [first.prev().map_or(NO_IDS, |before| (start, before)), ids_after(last, end)];
             for (start, end) in rest.into_iter().filter(|range| entries.may_have(*range)) {
                 self.0.insert(start, end);
@@ -72,22 +70,14 @@ impl IdSet {
 
     /// Removes the ranges that trims, or the deletion of `deleted`, have left without entries.
     pub(super) fn prune(&mut self, entries: &EntryStore, deleted: &[EntryId]) {
-        while let Some((&start, _)) = self.0.first().filter(|(_, end)| entries.has_trimmed(**end)) {
-            self.0.remove(&start);
+        while let Some((start, _)) = self.0.first().filter(|(_, end)| entries.has_trimmed(*end)) {
+            self.0.remove(start);
         }
-        let mut touched: Vec<_> = deleted.iter().filter_map(|id| self.floor(*id)).collect();
+        let mut touched: Vec<_> = deleted.iter().filter_map(|id| self.0.floor(*id)).collect();
         touched.dedup();
         for (start, _) in touched.into_iter().filter(|range| !entries.may_have(*range)) {
-            self.0.remove(&start);
+            self.0.remove(start);
         }
-    }
-
-    fn floor(&self, id: EntryId) -> Option<IdRange> {
-        self.0.floor(&id).map(|(start, end)| (*start, *end))
-    }
-
-    fn after(&self, id: EntryId) -> Option<IdRange> {
-        self.0.after(&id).map(|(start, end)| (*start, *end))
     }
 }
 

@@ -6,6 +6,7 @@
 mod expire_records;
 mod losses;
 mod refs;
+mod repack;
 mod settle;
 mod unacked;
 mod xack;
@@ -22,3 +23,5 @@ mod xsetid;
 mod xsettle;
 mod xtake;
 mod xtrim;
+
+pub use repack::SparseStream;

@@ -4,15 +4,14 @@
 //! that a group *holds*, which means that the group has it pending or has not read it yet.
 
 use crate::cold::PieceRef;
-use crate::command::{Refs, Settings, Trim, TrimTo};
+use crate::command::{Refs, Rule, Rules, Settings, Trim, TrimTo};
 use crate::keyspace::Garbage;
 use crate::machine::Unit;
 use crate::stream::{Blocks, EntryStore, Stream};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// The maximum number of entries that one trim with ACKED examines. Held entries stay at the front of the stream, so
-/// without a limit every trim would scan all of them again.
+/// The maximum number of entries that one trim with ACKED examines before [`Rule::AckedTrimPassesHeld`].
 const LOOKS_MAX: usize = 16_384;
 
 impl Stream {
@@ -43,10 +42,9 @@ impl Stream {
         if self.entries.delete(id) { 1 } else { -1 }
     }
 
-    /// Trims according to `refs`, and returns the number of entries removed.
+    /// Trims whether or not groups hold the entries, and returns the number of entries removed.
     pub(crate) fn trim(&mut self, unit: &mut Unit, trim: &Trim, refs: Refs, settings: &Settings) -> u64 {
         match refs {
-            Refs::Acked if !self.groups.is_empty() => self.trim_acked(trim, settings),
             Refs::Delete if !self.groups.is_empty() => {
                 let before = self.entries.clone();
                 let removed = self.trim_front(unit, trim, settings);
@@ -83,26 +81,28 @@ impl Stream {
 
     /// Trims only the entries that no group holds. A held entry stays even if entries on both sides of it are
     /// removed.
-    fn trim_acked(&mut self, trim: &Trim, settings: &Settings) -> u64 {
+    pub(super) fn trim_acked(&mut self, trim: &Trim, settings: &Settings, rules: Rules) -> u64 {
         let surplus = match trim.to {
             TrimTo::MaxLen(max) => self.entries.len.saturating_sub(max),
             TrimTo::MinId(_) => u64::MAX,
         };
-        let free = self.free_entries(trim, surplus.min(trim.removals_max(settings)));
-        free.iter().for_each(|id| {
-            self.entries.take_out(*id);
-        });
+        let most = surplus.min(trim.removals_max(settings));
+        let free = match rules.has(Rule::AckedTrimPassesHeld) {
+            true => self.take_trimmable(trim, most),
+            false => self.free_entries(trim, most),
+        };
+        self.entries.take_out_all(&free);
+        self.recount_skipped(&free);
         if self.ledger().is_some() {
             self.prune_ledger(&free);
         }
         free.len() as u64
     }
 
-    /// Returns up to `most` of the oldest entries that the trim covers and that no group holds. An approximate trim
-    /// covers only whole blocks.
+    /// The version of [`Stream::take_trimmable`] before [`Rule::AckedTrimPassesHeld`]. It always starts at the front, and
+    /// stops at the first entry that a group has not delivered.
     fn free_entries(&self, trim: &Trim, most: u64) -> Vec<EntryId> {
         let mut free = Vec::new();
-        // All entries after the slowest group's position are held, because that group has not read them.
         let Some(reached) = self.groups.iter().map(|(_, group)| group.position(&self.entries)).min() else {
             return free;
         };

@@ -23,6 +23,13 @@ impl Machine {
         }
     }
 
+    /// Settles a stream after a group has taken back entries that it may have skipped.
+    pub(crate) fn settle_return(&mut self, key: &Key, ids: &[EntryId]) {
+        if matches!(self.keyspace.stream(key), Ok(Some(stream)) if stream.scans().is_some()) {
+            self.keyspace.change_stream(key, |stream| stream.recount_skipped(ids));
+        }
+    }
+
     /// The common code of [`Machine::settle_groups`] and [`Machine::settle_removal`]. `removed` is `None` if the
     /// command removed no entries, an empty list after a trim, and the IDs after a deletion.
     pub(crate) fn settle(
@@ -53,10 +60,15 @@ impl Machine {
                     {
                         unit.discard(Garbage::of_flow(Some(debris)));
                     }
-                    let dropped = stream.drop_finished(unit, acked, &settings);
+                    let dropped = stream.drop_finished(unit, acked, &settings, self.rules);
                     stream.prune_ledger(removed.unwrap_or_default());
+                    stream.update_scans(self.rules, acked, removed.unwrap_or_default());
                     dropped
                 })
+            }
+            true if stream.scans().is_some() => {
+                self.keyspace.change_stream(key, |stream| stream.update_scans(self.rules, acked, &[]));
+                None
             }
             false if delivery.unacked.is_some() => {
                 self.keyspace.change_stream(key, |stream| stream.drop_unneeded(unit, acked, &settings))

@@ -27,14 +27,20 @@ impl Stream {
     ///
     /// The scan visits only finished entries, so its cost does not depend on how many entries are still pending or
     /// were skipped.
-    pub(super) fn drop_finished(&mut self, unit: &mut Unit, acked: &[EntryId], settings: &Settings) -> u64 {
+    pub(super) fn drop_finished(
+        &mut self,
+        unit: &mut Unit,
+        acked: &[EntryId],
+        settings: &Settings,
+        rules: Rules,
+    ) -> u64 {
         let Some(scan) = self.unacked() else {
-            acked.iter().for_each(|id| self.finish((*id, *id)));
+            acked.iter().for_each(|id| self.finish((*id, *id), rules));
             return 0;
         };
         let (before, reached) = (self.entries.len, self.slowest_cursor().min(self.entries.last_id));
         let (held, mut free): (Vec<_>, Vec<_>) = acked.iter().partition(|id| self.is_held(**id));
-        held.into_iter().for_each(|id| self.finish((id, id)));
+        held.into_iter().for_each(|id| self.finish((id, id), rules));
         if let Some(last) = self.free_front(reached) {
             self.trim_through(unit, last, settings);
         }

@@ -54,9 +54,10 @@ impl Machine {
             if let AddId::Once(once) = &add.id {
                 stream.idempotence_mut().remember(once, id, unit.now_ms, ceiling_ms);
             }
+            stream.count_appended(rules);
             let trimmed =
                 add.trim.as_ref().map_or(0, |trim| stream.trim_as_asked(unit, trim, refs, &settings, rules));
-            Ok((id, trimmed + stream.keep_bounds(unit, &settings)))
+            Ok((id, trimmed + stream.keep_bounds(unit, &settings, rules)))
         })
     }
 

@@ -44,7 +44,7 @@ impl Machine {
                 duration_s: duration_s.unwrap_or(before.duration_s),
                 bytes: bytes.unwrap_or(before.bytes),
             };
-            stream.keep_bounds(unit, &settings)
+            stream.keep_bounds(unit, &settings, self.rules)
         });
         if trimmed.is_some_and(|trimmed| trimmed > 0) {
             unit.event(EventClass::Stream, "xtrim", key);

@@ -50,6 +50,9 @@ impl Machine {
             }
             stream.change_group(&claim.group, |entries, group| claim_ids(entries, group, unit, claim))
         });
+        if claim.force {
+            self.settle_return(&claim.key, &claim.ids);
+        }
         self.settle_groups(unit, &claim.key, &[]);
         Ok(claimed.flatten().map_or(Reply::NilArray, Claimed::reply))
     }

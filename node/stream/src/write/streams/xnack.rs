@@ -23,6 +23,9 @@ impl Machine {
             }
             released
         });
+        if nack.force {
+            self.settle_return(&nack.key, &nack.ids);
+        }
         let released = released.unwrap_or(0);
         if released > 0 {
             unit.wake(&nack.key);

@@ -65,7 +65,7 @@ impl Machine {
                     (shown, ids_after(cursor, group.last_delivered_id))
                 })?;
                 if read.noack && stream.ledger().is_some() {
-                    stream.finish(passed);
+                    stream.finish(passed, self.rules);
                 }
                 shown
             });

@@ -43,11 +43,13 @@ impl Stream {
         settings: &Settings,
         rules: Rules,
     ) -> u64 {
+        if refs == Refs::Acked && !self.groups.is_empty() {
+            return self.trim_acked(trim, settings, rules);
+        }
         let removed = self.trim(unit, trim, refs, settings);
         let Trim { to: TrimTo::MaxLen(max), approximate: true, limit: None } = *trim else { return removed };
         let surplus = self.entries.len.saturating_sub(max);
         let is_coarse = surplus > max && removed + surplus <= trim.removals_max(settings);
-        // With ACKED, the remaining surplus may consist of entries that groups still need.
         if !is_coarse || refs == Refs::Acked || !rules.has(Rule::SmallApproximateTrimIsExact) {
             return removed;
         }
@@ -56,14 +58,14 @@ impl Stream {
     }
 
     /// Trims to the retention limits, and returns the number of entries removed.
-    pub(crate) fn keep_bounds(&mut self, unit: &mut Unit, settings: &Settings) -> u64 {
+    pub(crate) fn keep_bounds(&mut self, unit: &mut Unit, settings: &Settings, rules: Rules) -> u64 {
         let maxlen = self.retention.maxlen;
         let mut removed = 0;
         if maxlen > 0 && self.entries.len > maxlen {
             let trim = Trim { to: TrimTo::MaxLen(maxlen), approximate: true, limit: None };
             removed += self.trim(unit, &trim, Refs::Keep, settings);
         }
-        if let Some(first) = self.first_block_within_bytes() {
+        if let Some(first) = self.first_block_within_bytes(rules) {
             let trim = Trim { to: TrimTo::MinId(first), approximate: true, limit: Some(0) };
             removed += self.trim(unit, &trim, Refs::Keep, settings);
         }
