@@ -32,6 +32,10 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
             if round.is_err() {
                 sleep(TICK).await;
             }
+        } else if is_short_of_disk(&core) {
+            let _ = evict(&core, || false).await;
+            drop(core);
+            let _ = timeout(TICK, over_budget).await;
         } else {
             // Clear an earlier write failure. Otherwise sealed blocks would keep counting against `maxmemory`
             // while there is no write to retry.
@@ -40,6 +44,16 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
             let _ = timeout(TICK, over_budget).await;
         }
     }
+}
+
+/// Whether sealed blocks, such as new dead letters, hold a large part of a full disk's reserve. In memory they count
+/// twice, as room for snapshots.
+fn is_short_of_disk(core: &Core) -> bool {
+    let (payloads, bytes) = (&core.payloads, sealed_bytes(core));
+    core.node.space_low()
+        && payloads.cache.is_enabled()
+        && bytes > FLUSH_BYTES_MIN.min(payloads.file_bytes() / 8)
+        && payloads.log.spare_bytes() > 0
 }
 
 /// Writes nearly all sealed blocks. What remains, also after a failure, becomes part of the snapshot.
