@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::Hasher as _;
 use weir_stream::EntryId;
-use weir_stream::delivery::{FlowRecord, FlowTable, JobRow, Limits, PolicyState, Repeat, Selection};
+use weir_stream::delivery::{
+    DeferredRecord, FlowRecord, FlowTable, JobRow, Limits, PolicyState, Repeat, Selection,
+};
 use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
 
 /// Redis 6.2 replicates relative TTLs, so that its replicas compute slightly different deadlines.
@@ -403,7 +405,10 @@ impl Hasher {
                     self.put(Aspect::Pending, [group, b"PRIORITY"], &[id.ms, id.seq, priority.into()]);
                 }
             }
-            FlowRecord::Rows { .. } => {}
+            FlowRecord::Deferred(DeferredRecord::Ids { first, steps, .. }) => {
+                self.put(Aspect::Pending, [group, b"DEFERRED", steps], &[first.ms, first.seq])
+            }
+            FlowRecord::Rows { .. } | FlowRecord::Deferred(_) => {}
             FlowRecord::RemoveKeys(_) | FlowRecord::Remove => return Err(InvalidChange::Removal),
         }
         Ok(())

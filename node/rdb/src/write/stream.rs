@@ -106,6 +106,7 @@ impl Stream {
                     self.has_priorities |= state.selection.priority_field.is_some();
                     self.has_filters |= state.selection.filter.is_some();
                 }
+                FlowRecord::Deferred(_) => self.has_queued = true,
                 FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
             },
             Change::Jobs { rows, .. } => self.job_losses.extend(rows.iter().filter_map(job_loss)),

@@ -228,6 +228,7 @@ fn faulty_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComman
         | DeliveryCommand::Pause { .. }
         | DeliveryCommand::Admit { .. }
         | DeliveryCommand::Index { .. }
+        | DeliveryCommand::Deferral { .. }
         | DeliveryCommand::ClockStepped { .. } => faulty_arguments(stamp, command.clone()),
         DeliveryCommand::SweepSeries { .. } if planted(Bug::RepeatOccurrence) => {
             faulty_arguments(stamp, command.clone())

@@ -1,8 +1,8 @@
 //! The commands, queries and stored records of format levels 6 to 9. The order of variants and fields is permanent.
 
 use super::{
-    Command, Cron, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Placement, PolicyOption,
-    PolicyUpdate, Quota, Repeat, Rules, SelectionChange,
+    Command, Cron, DeferralStep, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Placement,
+    PolicyOption, PolicyUpdate, Quota, Repeat, Rules, SelectionChange,
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -98,6 +98,9 @@ pub enum DeliveryCommand {
     SetOptions { key: Key, group: Bytes, options: Vec<PolicyOption> },
     /// Proposed by the leader: sets or removes a group's quota, and frees a bounded part of what exceeds it.
     SetQuota { key: Key, group: Bytes, quota: Option<Quota> },
+    /// Proposed by the leader: moves entries out of a group's index, or back. `epoch` is as in `Index`.
+    #[doc(hidden)]
+    Deferral { key: Key, group: Bytes, epoch: u64, step: DeferralStep },
 }
 
 /// Matches every variant of XGROUP POLICY, and binds the fields `key` and `group` if they are named.
@@ -218,7 +221,7 @@ impl DeliveryCommand {
             Self::SetOptions { options, .. } => {
                 options.iter().map(PolicyOption::format).fold(Format::Level9, Format::max)
             }
-            Self::SetQuota { .. } => Format::Level9,
+            Self::SetQuota { .. } | Self::Deferral { .. } => Format::Level9,
         }
     }
 
@@ -244,6 +247,7 @@ impl DeliveryCommand {
             | Self::Admit { key, .. }
             | Self::SetSelection { key, .. }
             | Self::Index { key, .. }
+            | Self::Deferral { key, .. }
             | Self::Replay { key, .. }
             | Self::SetQuota { key, .. }
             | Self::ScheduleSeries { key, .. }
@@ -279,6 +283,7 @@ impl DeliveryCommand {
                 | Self::DeadLetter { .. }
                 | Self::Admit { .. }
                 | Self::Index { .. }
+                | Self::Deferral { .. }
         )
     }
 
@@ -286,15 +291,17 @@ impl DeliveryCommand {
     pub fn weight(&self) -> usize {
         let all = |fields: &[Bytes]| fields.iter().map(|field| field.len() + 8).sum::<usize>();
         let optional = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let placements = |entries: &[(EntryId, Placement)]| -> usize {
+            entries.iter().map(|(_, placed)| 18 + optional(&placed.key)).sum()
+        };
         let readers = |blocked: &Option<Vec<(Bytes, Bytes)>>| -> usize {
             blocked.iter().flatten().map(|(group, consumer)| group.len() + consumer.len() + 8).sum()
         };
         match self {
             sets_policy!(group) => group.len() + self.policy_update().bytes(),
             Self::SetQuota { group, .. } => group.len(),
-            Self::Index { group, entries, .. } => {
-                group.len() + entries.iter().map(|(_, placed)| 18 + optional(&placed.key)).sum::<usize>()
-            }
+            Self::Index { group, entries, .. } => group.len() + placements(entries),
+            Self::Deferral { group, step, .. } => group.len() + placements(step.entries()),
             Self::Pause { group, value, .. } | Self::Resume { group, value, .. } => {
                 group.len() + optional(value)
             }

@@ -1,7 +1,7 @@
 //! The settings and stored records of ordering keys, rates, pauses and recurring timers. The order of
 //! variants and fields is part of format level 7.
 
-use super::{Format, KeyLanes, SchedulerState};
+use super::{DeferredRecord, Format, KeyLanes, SchedulerState};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -97,14 +97,14 @@ pub struct FlowState {
     pub(crate) epoch: u64,
     /// The highest number given to an ordering key so far.
     pub(crate) last_key: u64,
-    /// A counter that orders deliveries. It increases with each delivery, and is at least the current time in
-    /// units of 1/1024 ms.
+    /// A counter that orders deliveries. It increases with each delivery. Before format level 9, it was also at least
+    /// the current time in units of 1/1024 ms.
     pub(crate) turn: u64,
     /// The total of the cluster clock's forward steps. Rates subtract it from the time, so that a step does
     /// not count as elapsed time.
     pub(crate) stepped_ms: u64,
-    /// Where the last of those steps ended.
-    pub(crate) stepped_to_ms: u64,
+    /// Where the last of those steps ended or, from format level 9 on, the time of a later delivery.
+    pub(crate) seen_ms: u64,
 }
 
 /// An ordering key of a group.
@@ -154,6 +154,9 @@ pub enum FlowRecord {
     Scheduler(Box<SchedulerState>),
     /// Replaces `Keys` from format level 8 on.
     Lanes(Vec<KeyLanes>),
+    /// The entries that wait outside the index. Needs format level 9.
+    #[doc(hidden)]
+    Deferred(DeferredRecord),
 }
 
 impl FlowRecord {
@@ -165,6 +168,7 @@ impl FlowRecord {
                 table: FlowTable::RankedQueued | FlowTable::RankedStarted | FlowTable::Grace,
                 ..
             } => Format::Level8,
+            FlowRecord::Deferred(_) => Format::Level9,
             _ => Format::Corrections,
         }
     }
@@ -179,6 +183,7 @@ impl FlowRecord {
             FlowRecord::Rows { removed, added, .. } => ((removed.len() + added.len()) / 4, 0),
             FlowRecord::RemoveKeys(numbers) => (numbers.len(), 0),
             FlowRecord::Remove => (0, 0),
+            FlowRecord::Deferred(record) => record.size(),
             FlowRecord::Scheduler(state) => (1, state.selection.bytes()),
             FlowRecord::Lanes(keys) => (
                 keys.iter().map(|key| key.lanes.len()).sum(),

@@ -19,6 +19,7 @@ mod bits;
 mod blocking;
 mod codec;
 mod databases;
+mod deferral;
 mod delivery;
 mod expiry;
 mod facts;
@@ -52,6 +53,7 @@ pub use bits::{BitEdit, BitField, BitOperation, BitQuery, BitRange, FieldAction,
 pub use blocking::Awaited;
 pub use codec::DecodeError;
 pub use databases::{Condition, ScanPage};
+pub use deferral::{Bookmark, DeferralStep, DeferredRecord, LaneName};
 pub use delivery::{
     BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, Letter, Policy, PolicyChange, PolicyState,
     TOKEN_BYTES_MAX, TimerRecord, UnackedScan,

@@ -1,13 +1,14 @@
 //! The leader's part in admission, which puts each entry into a group's index. It reads the entries that apply cannot
 //! read, and logs their placements.
 
-use crate::command::{Command, DeliveryCommand, Key, Placement};
+use super::deferral::RecallOrder;
+use crate::command::{Command, DeferralStep, DeliveryCommand, Key, Placement};
 use crate::keyspace::Agenda;
-use crate::leader::IndexAllowance;
+use crate::leader::{Deferral, IndexAllowance};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Reply};
-use crate::stream::{Fields, KEY_BYTES, ROW_BYTES};
-use alloc::{boxed::Box, vec::Vec};
+use crate::stream::{DeferredLanes, EntryStore, Fields, Flow, KEY_BYTES, ROW_BYTES};
+use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
 use weir_types::{Database, EntryId};
@@ -21,9 +22,9 @@ const BYTES_MAX: usize = 2 << 20;
 /// commands.
 const ROUND_COMMANDS_MAX: u64 = 128;
 const ROUND_BYTES_MAX: usize = 32 << 20;
-/// A round for a group with a filter reads up to this many times the entries that its allowance covers, because those
-/// that do not match take no memory.
-const FILTER_READ_FACTOR: u64 = 128;
+/// A round reads up to this many times the entries that its allowance covers, if some may stay out of the index because
+/// they are filtered out or deferred.
+const READ_FACTOR: u64 = 128;
 
 /// The state that sizes a group's next round of admission from the rate of appends.
 ///
@@ -32,6 +33,7 @@ const FILTER_READ_FACTOR: u64 = 128;
 #[derive(Debug, Default)]
 pub struct AdmissionPace {
     entries_added: Option<u64>,
+    recalls: RecallOrder,
 }
 
 impl AdmissionPace {
@@ -52,24 +54,27 @@ pub struct DueAdmission {
     is_level7: bool,
     /// Whether the entries that the filter rejects stay out of the index. Those that it already tracks do not.
     skips_rejected: bool,
+    deferred: DeferredLanes,
     allowance: IndexAllowance,
+    /// What the round does instead of admission. A recall does not have its entries yet.
+    step: Option<DeferralStep>,
 }
 
 impl DueAdmission {
     /// The commands that admit them, in order, as far as the group's allowance goes. `entries` is the reply that came
     /// with this value, after [`Reply::fill`].
     pub fn into_commands(self, entries: &Entries) -> Vec<Command> {
-        let DueAdmission { database, key, group, fields, epoch, is_level7, skips_rejected, allowance } = self;
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        for entry in entries.iter() {
-            let placed = fields.place(entry.fields.into_iter().flatten()).copied();
-            if placed.matches || !skips_rejected {
-                if bytes > 0 && bytes + placed.index_bytes() > allowance.bytes {
-                    break;
-                }
-                bytes += placed.index_bytes();
+        let placed = entries
+            .iter()
+            .map(|entry| (entry.id, self.fields.place(entry.fields.into_iter().flatten()).copied()));
+        let rows = if self.step.is_some() { placed.collect() } else { self.affordable(placed) };
+        let DueAdmission { database, key, group, epoch, is_level7, allowance, step, .. } = self;
+        if let Some(mut step) = step {
+            if let DeferralStep::Recall { entries, .. } = &mut step {
+                *entries = rows;
             }
-            rows.push((entry.id, placed));
+            let deferral = DeliveryCommand::Deferral { key, group, epoch, step };
+            return vec![Command::Delivery(Box::new(deferral)).in_database(database)];
         }
         let (mut rows, mut commands, catches_up) =
             (rows.into_iter().peekable(), Vec::new(), allowance.catches_up);
@@ -88,6 +93,21 @@ impl DueAdmission {
         }
         commands
     }
+
+    /// The first of `entries`, as far as the allowance goes.
+    fn affordable(&self, entries: impl Iterator<Item = (EntryId, Placement)>) -> Vec<(EntryId, Placement)> {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for (id, placed) in entries {
+            if (placed.matches || !self.skips_rejected) && !self.deferred.contains(&placed) {
+                if bytes > 0 && bytes + placed.index_bytes() > self.allowance.bytes {
+                    break;
+                }
+                bytes += placed.index_bytes();
+            }
+            rows.push((id, placed));
+        }
+        rows
+    }
 }
 
 impl Machine {
@@ -101,8 +121,9 @@ impl Machine {
     pub fn groups_to_admit(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
         self.streams_on(Agenda::Admissions).filter(|(.., stream)| !self.awaits_restore(stream)).flat_map(
             |(database, key, stream)| {
-                let groups =
-                    stream.index_groups().filter(|(_, group)| group.needs_admission(&stream.entries));
+                let groups = stream.index_groups().filter(|(_, group)| {
+                    group.index().is_some_and(Flow::needs_fields) || group.needs_admission(&stream.entries)
+                });
                 groups.map(move |(name, _)| (database, key, name))
             },
         )
@@ -138,47 +159,48 @@ impl Machine {
     ) -> Result<Option<(DueAdmission, Reply)>, &'static str> {
         let Ok((stream, group)) = self.group(key, name) else { return Ok(None) };
         let Some(flow) = group.index() else { return Ok(None) };
-        if is_full && !flow.has_unknown_keys() && group.queued() >= 8 * ENTRIES_MAX as u64 {
-            return Err("the data exceeds maxmemory, or the disk is full");
-        }
-        let appended = if is_full { 0 } else { pace.next_round(stream.entries.entries_added) };
-        let commands = (1 + appended / (ENTRIES_MAX as u64 / 2)).min(ROUND_COMMANDS_MAX);
-        let skips_rejected = group.has_filter() && !flow.has_unknown_keys();
-        let affordable = (allowance.bytes / (ROW_BYTES + if flow.is_keyed() { KEY_BYTES } else { 0 })).max(1);
-        let readable = affordable.saturating_mul(if skips_rejected { FILTER_READ_FACTOR } else { 1 });
-        let limit = readable.min(commands * ENTRIES_MAX as u64) as usize;
-        // However large the entries are, a round covers twice as many as were appended since the last one.
-        let is_complete = |count: usize, bytes: usize| {
-            bytes >= if (count as u64) / 2 < appended { ROUND_BYTES_MAX } else { BYTES_MAX }
+        let has_enough = is_full
+            && !flow.has_unknown_keys()
+            && group.has_ready_keys()
+            && flow.stats().queued >= 8 * ENTRIES_MAX as u64;
+        let may_admit = allowance.bytes > 0 && !has_enough && group.needs_admission(&stream.entries);
+        let step = match allowance.deferral {
+            Deferral::None => None,
+            Deferral::Evict { depth } => Some(DeferralStep::Evict { depth }),
+            Deferral::Recall { depth } => pace.recalls.next(flow, depth, may_admit),
         };
-        let mut ids = group.unadmitted(&stream.entries, limit).into_iter().peekable();
-        let (mut entries, mut bytes) = (Entries::new(), 0);
-        while let Some(&first) = ids.peek().filter(|_| !is_complete(entries.len(), bytes)) {
-            // Most of the IDs are consecutive, and walking the stream is much cheaper than looking up each
-            // one.
-            stream.entries.walk(first, EntryId::MAX, |entry| {
-                if is_complete(entries.len(), bytes) || ids.next_if_eq(&entry.id()).is_none() {
-                    return ControlFlow::Break(());
-                }
-                bytes += entry.reply_bytes();
-                entries.push_found(&entry);
-                ControlFlow::Continue(())
-            });
-            ids.next_if_eq(&first).into_iter().for_each(|gone| entries.push_gone(gone));
-        }
-        entries.read_ahead(&stream.entries);
-        let (database, epoch) = (self.keyspace.selected(), flow.state.epoch);
+        let skips_rejected = group.has_filter() && !flow.has_unknown_keys();
+        let entries = match step {
+            Some(DeferralStep::Evict { .. } | DeferralStep::Rewind { .. }) => Entries::new(),
+            Some(DeferralStep::Recall { from, .. }) => {
+                let entries = read(&stream.entries, flow.recallable_from(from).take(ENTRIES_MAX), 0);
+                pace.recalls.stopped_at(flow.recallable_from(from).nth(entries.len()));
+                entries
+            }
+            None if has_enough => return Err("the data exceeds maxmemory, or the disk is full"),
+            None => {
+                let appended = if is_full { 0 } else { pace.next_round(stream.entries.entries_added) };
+                let commands = (1 + appended / (ENTRIES_MAX as u64 / 2)).min(ROUND_COMMANDS_MAX);
+                let affordable =
+                    (allowance.bytes / (ROW_BYTES + if flow.is_keyed() { KEY_BYTES } else { 0 })).max(1);
+                let factor = if skips_rejected || flow.deferred() > 0 { READ_FACTOR } else { 1 };
+                let limit = affordable.saturating_mul(factor).min(commands * ENTRIES_MAX as u64) as usize;
+                read(&stream.entries, group.unadmitted(&stream.entries, limit).into_iter(), appended)
+            }
+        };
         let due = DueAdmission {
-            database,
+            database: self.keyspace.selected(),
             key: key.clone(),
             group: name.clone(),
             fields: flow.fields(),
-            epoch,
+            epoch: flow.state.epoch,
             is_level7: flow.is_level7(),
             skips_rejected,
+            deferred: flow.deferred_lanes(),
             allowance: IndexAllowance { catches_up: allowance.catches_up && !is_full, ..allowance },
+            step,
         };
-        Ok((!entries.is_empty()).then_some((due, Reply::Entries(entries))))
+        Ok((due.step.is_some() || !entries.is_empty()).then_some((due, Reply::Entries(entries))))
     }
 
     pub(super) fn admit(
@@ -200,4 +222,27 @@ impl Machine {
         self.settle_groups(unit, key, &[]);
         Reply::Ok
     }
+}
+
+/// Finds the entries with these ascending IDs, up to the size of a round. However large they are, a round covers twice as
+/// many as were `appended` since the last one.
+fn read(store: &EntryStore, ids: impl Iterator<Item = EntryId>, appended: u64) -> Entries {
+    let is_complete = |count: usize, bytes: usize| {
+        bytes >= if (count as u64) / 2 < appended { ROUND_BYTES_MAX } else { BYTES_MAX }
+    };
+    let (mut ids, mut entries, mut bytes) = (ids.peekable(), Entries::new(), 0);
+    while let Some(&first) = ids.peek().filter(|_| !is_complete(entries.len(), bytes)) {
+        // Most of the IDs are consecutive, and walking the stream is much cheaper than looking up each one.
+        store.walk(first, EntryId::MAX, |entry| {
+            if is_complete(entries.len(), bytes) || ids.next_if_eq(&entry.id()).is_none() {
+                return ControlFlow::Break(());
+            }
+            bytes += entry.reply_bytes();
+            entries.push_found(&entry);
+            ControlFlow::Continue(())
+        });
+        ids.next_if_eq(&first).into_iter().for_each(|gone| entries.push_gone(gone));
+    }
+    entries.read_ahead(store);
+    entries
 }

@@ -5,6 +5,7 @@
 
 mod admission;
 mod dead_letter;
+mod deferral;
 mod flow;
 mod policy;
 mod replay;
@@ -19,9 +20,10 @@ pub use crate::command::{
 };
 #[doc(hidden)]
 pub use crate::command::{
-    ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX, JobReceipt, JobRow, JobsHeader, KeyLanes,
-    LaneRecord, LastTake, Lease, Losses, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement,
-    PolicyOption, Quota, SchedulerState, Selection, SelectionChange, SettleAction, Xsettle, Xtake,
+    Bookmark, DeferralStep, DeferredRecord, ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX,
+    JobReceipt, JobRow, JobsHeader, KeyLanes, LaneName, LaneRecord, LastTake, Lease, Losses, PRIORITIES,
+    PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement, PolicyOption, Quota, SchedulerState, Selection,
+    SelectionChange, SettleAction, Xsettle, Xtake,
 };
 #[doc(hidden)]
 pub use crate::leader::{IndexAllowance, IndexForecast, IndexShortage};
@@ -66,6 +68,9 @@ impl Machine {
             DeliveryCommand::Index { key, group, epoch, entries, catches_up } => {
                 self.require_scheduler()?;
                 Ok(self.admit(unit, (key, group), *epoch, entries, *catches_up))
+            }
+            DeliveryCommand::Deferral { key, group, epoch, step } => {
+                Ok(self.apply_deferral(unit, (key, group), *epoch, step))
             }
             DeliveryCommand::Replay { key, group, id, fields } => {
                 self.replay(unit, (key, group), *id, fields)

@@ -86,6 +86,7 @@ impl Machine {
                 | DeliveryCommand::SweepSeries { .. }
                 | DeliveryCommand::Admit { .. }
                 | DeliveryCommand::Index { .. }
+                | DeliveryCommand::Deferral { .. }
                 | DeliveryCommand::Replay { .. }
                 | DeliveryCommand::SetQuota { .. }
                 | DeliveryCommand::Pause { .. }

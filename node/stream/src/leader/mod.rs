@@ -19,6 +19,7 @@ pub use blocked::Ready;
 pub use budget::{Budget, Shortage};
 pub use consumption::DeliveryLimits;
 pub use index_forecast::IndexForecast;
+pub(crate) use look_ahead::Deferral;
 pub use look_ahead::{IndexAllowance, IndexShortage};
 pub use memory_limit::{Forecast, MemoryLimit};
 pub use prediction::Prediction;

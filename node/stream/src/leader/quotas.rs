@@ -60,6 +60,16 @@ impl Machine {
                     shrinking += usize::from(shrinks);
                     commands.push(set_quota((database, key, name), quota));
                 }
+                if let (Some(budget), Some(flow)) = (budget, group.index())
+                    && quota.is_some()
+                    && shrinking < SHRINKING_MAX
+                    && let Some(step) = budget.shrinking_step(self, flow)
+                {
+                    shrinking += 1;
+                    let (key, group, epoch) = (key.clone(), name.clone(), flow.state.epoch);
+                    let deferral = DeliveryCommand::Deferral { key, group, epoch, step };
+                    commands.push(Command::Delivery(Box::new(deferral)).in_database(database));
+                }
                 if let Some(quota) =
                     quota.filter(|_| group.waits_for_memory() && running(group) <= group.pending.released())
                 {

@@ -28,6 +28,8 @@ impl Machine {
             fields.push(("queued-by-priority", Reply::Array(stats.queued.map(int).into())));
             fields.push(("filtered", int(stats.filtered)));
         }
+        let deferred = group.flow.as_ref().map_or(0, |flow| flow.deferred());
+        fields.extend((deferred > 0).then(|| ("deferred", int(deferred))));
         Ok(map(fields))
     }
 

@@ -1,5 +1,6 @@
 //! Policies, timers and RETAIN-UNACKED, with the test in the role of the leader.
 
+mod deferral;
 mod fairness;
 mod flow;
 mod jobs;
@@ -50,6 +51,19 @@ fn set_options(
             DeliveryCommand::SetSelection { key, group, change, limits, selection, jitter_percent: None }
         }
     })
+}
+
+const NO_BOUNDS: Quota = Quota {
+    pending_max: u64::MAX,
+    failing_keys_pending_max: u64::MAX,
+    indexed_max: u64::MAX,
+    long_errors_max: u64::MAX,
+    error_bytes_max: u64::MAX,
+    settled_max: u64::MAX,
+};
+
+fn set_quota(group: &str, quota: Option<Quota>) -> Command {
+    command(DeliveryCommand::SetQuota { key: key("s"), group: key(group), quota })
 }
 
 fn ack_wait(ms: u64) -> PolicyChange {

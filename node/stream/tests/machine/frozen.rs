@@ -8,7 +8,8 @@
 
 use bytes::Bytes;
 use weir_stream::delivery::{
-    DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobRow, PolicyOption, Repeat, SettleAction,
+    DeferralStep, DeferredRecord, DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobRow,
+    PolicyOption, Repeat, SettleAction,
 };
 use weir_stream::receipt::ReplySource;
 use weir_stream::transfer::{Change, HistoryStep, Initial, LoadStep, Mode, StandbyStep, Transfer};
@@ -37,11 +38,13 @@ frozen! {
     HyperLogLogEdit: Add Merge CacheCount;
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
         SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index Replay
-        SetOptions SetQuota;
+        SetOptions SetQuota Deferral;
+    DeferralStep: Evict Recall Rewind;
+    DeferredRecord: Ids Bookmarks UnplacedFrom;
     Rules: Original Corrected Level8 Level9;
     DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry;
     Repeat: Every Cron;
-    FlowRecord: State Keys Rows RemoveKeys Remove Scheduler Lanes;
+    FlowRecord: State Keys Rows RemoveKeys Remove Scheduler Lanes Deferred;
     FlowTable: Queued Started GroupUsage KeyUsage RankedQueued RankedStarted Grace;
     ReplySource: Command FirstPart Script Incomplete;
     BitEdit: Set Fields Combine;

@@ -431,6 +431,7 @@ impl Command {
                 | DeliveryCommand::ClockStepped { .. }
                 | DeliveryCommand::Admit { .. }
                 | DeliveryCommand::Index { .. }
+                | DeliveryCommand::Deferral { .. }
                 | DeliveryCommand::Replay { .. }
                 | DeliveryCommand::SetQuota { .. }
                 | DeliveryCommand::Resume { .. }

@@ -46,6 +46,17 @@ impl TupleSet {
         self.chunks.first()?.1.get(0)
     }
 
+    /// The tuple at `position`, with one step per chunk.
+    pub(crate) fn nth(&self, mut position: usize) -> Option<Tuple> {
+        for (_, chunk) in self.chunks.iter() {
+            if position < chunk.len() {
+                return chunk.get(position);
+            }
+            position -= chunk.len();
+        }
+        None
+    }
+
     /// The lowest tuple that is not below `from`.
     pub(crate) fn ceiling(&self, from: Tuple) -> Option<Tuple> {
         let near = self.chunks.last_where(up_to(from)).and_then(|(_, chunk)| chunk.get(chunk.position(from)));

@@ -30,7 +30,8 @@ struct FlowFacts {
     cursor: Option<EntryId>,
     /// Whether the group is indexed, or still has queued entries.
     has_index: bool,
-    has_unknown_keys: bool,
+    needs_fields: bool,
+    has_quota: bool,
     has_filter: bool,
     is_level7: bool,
 }
@@ -63,8 +64,10 @@ pub(crate) struct GroupIndex {
     indexes: Names,
     /// The cursors of the indexed groups, with the number of groups at each.
     pub(super) cursors: CowMap<EntryId, u64>,
-    /// The number of groups that track entries with an unknown key.
+    /// The number of groups that have deferred entries, or entries with an unknown key.
     with_unknown_keys: u64,
+    /// The number of groups with flow control and a quota.
+    flow_quotas: u64,
     /// The number of groups with a filter.
     pub(super) filters: u64,
     /// The number of groups whose flow control follows the rules of format level 7.
@@ -80,7 +83,8 @@ impl Group {
             bytes: flow.memory_bytes(),
             cursor: flow.is_indexed().then_some(self.last_delivered_id),
             has_index: !self.reads_at_cursor(),
-            has_unknown_keys: flow.has_unknown_keys(),
+            needs_fields: flow.needs_fields(),
+            has_quota: self.quota().is_some(),
             has_filter: self.has_filter(),
             is_level7: flow.is_level7(),
         });
@@ -182,8 +186,10 @@ impl Stream {
         self.change_groups_in(|index| &index.indexes, select, change)
     }
 
-    /// A shortcut for appends. If all indexed groups are at the cursor `from` and know all their keys, calls `admit` on
-    /// each and returns `true`. `admit` must move the cursor to `to`, and change no fact but the group's memory.
+    /// A shortcut for appends. If all indexed groups are at the cursor `from`, know all their keys and have no quota,
+    /// calls `admit` on each and returns `true`.
+    ///
+    /// `admit` must move the cursor to `to`, and change no fact but the group's memory.
     pub(super) fn advance_current_indexes(
         &mut self,
         from: EntryId,
@@ -191,10 +197,12 @@ impl Stream {
         admit: impl Fn(&EntryStore, &mut Group),
     ) -> bool {
         let Some(delivery) = &mut self.delivery else { return true };
-        let GroupIndex { cursors, indexes, with_unknown_keys, .. } = &delivery.groups;
+        let GroupIndex { cursors, indexes, with_unknown_keys, flow_quotas, .. } = &delivery.groups;
         if cursors.is_empty() {
             return true;
-        } else if *with_unknown_keys > 0 || cursors.first() != Some((&from, &(indexes.len() as u64))) {
+        } else if with_unknown_keys + flow_quotas > 0
+            || cursors.first() != Some((&from, &(indexes.len() as u64)))
+        {
             return false;
         }
         let index = &mut Arc::make_mut(delivery).groups;
@@ -235,7 +243,8 @@ impl GroupIndex {
         self.flow_bytes = self.flow_bytes + after.bytes - before.bytes;
         update_names(&mut self.flows, name, before.bytes > 0, after.bytes > 0);
         update_names(&mut self.indexes, name, before.has_index, after.has_index);
-        recount(&mut self.with_unknown_keys, before.has_unknown_keys, after.has_unknown_keys);
+        recount(&mut self.with_unknown_keys, before.needs_fields, after.needs_fields);
+        recount(&mut self.flow_quotas, before.has_quota, after.has_quota);
         recount(&mut self.filters, before.has_filter, after.has_filter);
         recount(&mut self.at_level7, before.is_level7, after.is_level7);
         if before.cursor == after.cursor {

@@ -23,8 +23,8 @@ pub use policy::PolicyStats;
 
 pub(crate) use dangling::released_without_entries;
 pub(crate) use flow::{
-    Fields, Flow, FlowDebris, FlowPosition, KEY_BYTES, KeyOrder, KeyReport, ROW_BYTES, Reader, flow_changes,
-    shortened,
+    DeferredLanes, Fields, Flow, FlowDebris, FlowPosition, KEY_BYTES, KeyOrder, KeyReport, ROW_BYTES, Reader,
+    flow_changes, shortened,
 };
 pub(super) use index::GroupFacts;
 pub(crate) use jobs::{Jobs, Payloads, RowPosition, Verdict, job_changes};

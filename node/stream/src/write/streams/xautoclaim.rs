@@ -3,7 +3,7 @@
 
 use super::xclaim::{Claimed, is_delivery};
 use super::xreadgroup::RELEASED_MAX;
-use crate::command::Key;
+use crate::command::{Key, Rules};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::{Claim, EntryStore, Group, Nack, one_more};
@@ -19,6 +19,7 @@ struct Scan {
     start: EntryId,
     count: u64,
     justid: bool,
+    rules: Rules,
 }
 
 impl Machine {
@@ -33,7 +34,7 @@ impl Machine {
     ) -> Result<Reply, Refusal> {
         self.group(key, group)?;
         self.notify_new_consumer(unit, key, group, consumer);
-        let scan = Scan { min_idle_ms, start, count, justid };
+        let scan = Scan { min_idle_ms, start, count, justid, rules: self.rules };
         let reply =
             self.change_group(key, group, |entries, group| claim_idle(entries, group, unit, consumer, &scan));
         self.settle_groups(unit, key, &[]);
@@ -79,7 +80,7 @@ fn claim_idle(entries: &EntryStore, group: &mut Group, unit: &Unit, consumer: &B
                 let deliveries = if scan.justid { nack.deliveries } else { one_more(nack.deliveries) };
                 group.set_pending(id, Nack { owner, delivered_ms: now_ms, deliveries });
                 if delivers {
-                    group.count_delivery(id, now_ms);
+                    group.count_delivery(id, now_ms, scan.rules);
                 }
                 claimed.push(unit, entries, group, id);
                 left -= 1;

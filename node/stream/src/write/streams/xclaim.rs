@@ -1,7 +1,7 @@
 //! XCLAIM: transfers the given pending entries to a consumer.
 
 use super::xreadgroup::RELEASED_MAX;
-use crate::command::{ClaimTime, Xclaim};
+use crate::command::{ClaimTime, Rules, Xclaim};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Refusal, Reply};
 use crate::stream::{Claim, EntryStore, Group, Nack, ids_after, one_more};
@@ -48,7 +48,9 @@ impl Machine {
                     stream.change_group(&claim.group, |_, group| group.last_delivered_id = last_id)
                 });
             }
-            stream.change_group(&claim.group, |entries, group| claim_ids(entries, group, unit, claim))
+            stream.change_group(&claim.group, |entries, group| {
+                claim_ids(entries, group, unit, claim, self.rules)
+            })
         });
         if claim.force {
             self.settle_return(&claim.key, &claim.ids);
@@ -58,7 +60,7 @@ impl Machine {
     }
 }
 
-fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclaim) -> Claimed {
+fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclaim, rules: Rules) -> Claimed {
     let now_ms = unit.now_ms;
     let delivered_ms = delivery_time(claim.delivery_time, now_ms);
     let owner = group.see(&claim.consumer, now_ms);
@@ -97,7 +99,7 @@ fn claim_ids(entries: &EntryStore, group: &mut Group, unit: &Unit, claim: &Xclai
         };
         group.set_pending(id, Nack { owner, delivered_ms, deliveries });
         if delivers {
-            group.count_delivery(id, now_ms);
+            group.count_delivery(id, now_ms, rules);
         }
         claimed.push(unit, entries, group, id);
         any = true;

@@ -2,7 +2,7 @@
 //! entries.
 
 use crate::cold::{Found, PieceRef};
-use crate::command::{GroupReadId, Key, ReadLimits, Rule, Xreadgroup};
+use crate::command::{GroupReadId, Key, ReadLimits, Rule, Rules, Xreadgroup};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, Refusal, Reply};
@@ -54,7 +54,7 @@ impl Machine {
                         None => deliver(
                             entries,
                             group,
-                            unit,
+                            (unit, self.rules),
                             read,
                             claim,
                             &mut budget,
@@ -199,7 +199,7 @@ fn history_after(from: GroupReadId) -> Option<EntryId> {
 pub(super) fn deliver(
     entries: &EntryStore,
     group: &mut Group,
-    unit: &Unit,
+    (unit, rules): (&Unit, Rules),
     read: &Xreadgroup,
     claim: Option<u64>,
     budget: &mut Budget,
@@ -209,6 +209,7 @@ pub(super) fn deliver(
     let payloads = group.payloads().clone();
     let mut delivery = Delivery {
         unit,
+        rules,
         owner,
         left: count_max(read),
         list: Entries::new(),
@@ -248,6 +249,7 @@ pub(super) fn deliver(
 /// The entries that one read delivers from one stream, and the progress of that read.
 struct Delivery<'a> {
     unit: &'a Unit,
+    rules: Rules,
     owner: u32,
     /// How many more entries the read may deliver.
     left: u64,
@@ -300,7 +302,7 @@ impl Delivery<'_> {
                 let idle_ms = nack.idle_ms(now_ms).unwrap_or(now_ms);
                 self.list.push_found_delivered(&entry, idle_ms, nack.deliveries);
             }
-            group.count_delivery(id, now_ms);
+            group.count_delivery(id, now_ms, self.rules);
             let deliveries = one_more(nack.deliveries);
             let nack = Nack { owner: self.owner, delivered_ms: now_ms, deliveries };
             self.gained += u64::from(group.hand_over(id, nack));
@@ -340,7 +342,7 @@ impl Delivery<'_> {
         for entry in due.into_iter().filter_map(|id| payloads.entry(entries, id)) {
             // Check again, because an earlier retry in this loop may have used up the rate of the same ordering key.
             if group.may_redeliver(entry.id()) {
-                group.count_delivery(entry.id(), now_ms);
+                group.count_delivery(entry.id(), now_ms, self.rules);
                 let before = self.take(group, entry.id(), true, Group::hand_over);
                 self.show(&entry, before);
             } else {
@@ -360,7 +362,7 @@ impl Delivery<'_> {
         let (mut started, mut taken, mut unmeasured, mut piece_bytes) =
             (Vec::new(), Vec::new(), Vec::new(), 0u64);
         while self.left > 0 && !budget.is_spent() {
-            group.start_batch(reader, &mut started, |id| {
+            group.start_batch(reader, self.rules, &mut started, |id| {
                 self.left -= 1;
                 budget.spend_count();
                 if budget.counts_bytes() {
@@ -462,7 +464,7 @@ impl Delivery<'_> {
             // After XGROUP SETID, the cursor can pass an entry that the group holds as a replay.
             let entry = payloads.held(entry.id()).unwrap_or(entry);
             group.advance(entries, entry.id());
-            group.count_delivery(entry.id(), self.unit.now_ms);
+            group.count_delivery(entry.id(), self.unit.now_ms, self.rules);
             if self.noack {
                 group.end_lease(entry.id());
             } else {

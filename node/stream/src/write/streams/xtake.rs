@@ -1,7 +1,7 @@
 //! XTAKE: delivers what XREADGROUP with `>` would, and issues a receipt for each entry.
 
 use super::xreadgroup::deliver;
-use crate::command::{GroupReadId, Key, ReadLimits, Xtake};
+use crate::command::{GroupReadId, Key, ReadLimits, Rules, Xtake};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, JobHead, Refusal, Reply};
@@ -53,17 +53,24 @@ impl Machine {
             return None;
         }
         self.notify_new_consumer(unit, key, &read.group, &read.consumer);
-        let list =
-            self.change_group(key, &read.group, |entries, group| deliver_jobs(entries, group, unit, take));
+        let rules = self.rules;
+        let list = self
+            .change_group(key, &read.group, |entries, group| deliver_jobs(entries, group, unit, take, rules));
         self.settle_groups(unit, key, &[]);
         list?
     }
 }
 
-fn deliver_jobs(entries: &EntryStore, group: &mut Group, unit: &Unit, take: &Xtake) -> Option<Entries> {
+fn deliver_jobs(
+    entries: &EntryStore,
+    group: &mut Group,
+    unit: &Unit,
+    take: &Xtake,
+    rules: Rules,
+) -> Option<Entries> {
     let (mut budget, mut ids) =
         (Budget::new(ReadLimits { max_count: None, max_size: take.max_size }), Vec::new());
-    let mut list = deliver(entries, group, unit, &take.read, None, &mut budget, Some(&mut ids))?;
+    let mut list = deliver(entries, group, (unit, rules), &take.read, None, &mut budget, Some(&mut ids))?;
     ids.sort_unstable();
     list.sort_by_id();
     let consumer = group.consumers.get(&take.read.consumer)?.number;

@@ -46,18 +46,21 @@ fn random_traffic(rules: Rules, seed: u64, has_priorities: bool) -> Overtakes {
 fn no_ready_key_is_overtaken_twice_by_an_equal_key_or_once_by_a_new_key() {
     let mut before = Overtakes::default();
     for seed in 0..12 {
-        assert_eq!(random_traffic(Rules::Level8, seed, false), Overtakes::default(), "seed {seed}");
+        assert_eq!(random_traffic(Rules::Level9, seed, false), Overtakes::default(), "seed {seed}");
+        let overtakes = random_traffic(Rules::Level8, seed, false);
+        assert_eq!((overtakes.repeated, overtakes.by_new_keys), (0, 0), "seed {seed}");
+        before.of_busy_keys += overtakes.of_busy_keys;
         let overtakes = random_traffic(Rules::Corrected, seed, false);
         before.repeated += overtakes.repeated;
         before.by_new_keys += overtakes.by_new_keys;
     }
-    assert!(before.repeated > 0 && before.by_new_keys > 0, "{before:?}");
+    assert!(before.repeated > 0 && before.by_new_keys > 0 && before.of_busy_keys > 0, "{before:?}");
 }
 
 #[test]
 fn with_priorities_the_ratio_and_the_limits_of_keys_hold_and_each_level_is_fair() {
     for seed in 0..32 {
-        assert_eq!(random_traffic(Rules::Level8, seed, true), Overtakes::default(), "seed {seed}");
+        assert_eq!(random_traffic(Rules::Level9, seed, true), Overtakes::default(), "seed {seed}");
     }
 }
 
@@ -160,4 +163,64 @@ fn a_steady_supply_of_one_off_keys_delays_a_key_with_a_backlog_by_one_round() {
     };
     assert_eq!(longest_gap_ms(Rules::Level8), 88);
     assert!(longest_gap_ms(Rules::Corrected) >= 10_000);
+}
+
+#[test]
+fn long_jobs_do_not_stop_their_lane() {
+    let share_of_1000 = |rules, (lane, per_key): (&str, u64), long_jobs| {
+        let mut shard = Shard::with_options(rules, ack_wait(30_000), keyed(per_key, None), priorities(10));
+        shard.append("s", 1..=300, lane);
+        shard.take(long_jobs);
+        (301..=1500).for_each(|n| shard.append("s", n..=n, &format!("k {}", n % 8)));
+        let mut share = 0;
+        for _ in 0..1000 {
+            let job = shard.take(1).remove(0);
+            shard.ack(&job);
+            shard.wait_ms(3);
+            share += u64::from(job.fields == lane);
+        }
+        share
+    };
+    for lane in [("no key", 1), ("k busy", 100)] {
+        assert_eq!(share_of_1000(Rules::Level8, lane, 1), 0);
+        assert_eq!([1, 4, 50].map(|long_jobs| share_of_1000(Rules::Level9, lane, long_jobs)), [100, 40, 3]);
+    }
+}
+
+#[test]
+fn a_tenant_whose_jobs_take_fifty_times_as_long_leaves_another_a_quarter_of_the_workers() {
+    let mut shard =
+        Shard::with_options(Rules::Level9, ack_wait(30_000), keyed(100, None), Default::default());
+    shard.append("s", 1..=100, "k slow");
+    shard.append("s", 101..=2000, "k fast");
+    let (mut workers, mut fast) = (Vec::from_iter(shard.take(16).into_iter().map(|job| (0, job))), 0);
+    for now in 0..200 {
+        for (until, job) in workers.iter_mut().filter(|(until, _)| *until <= now) {
+            shard.ack(job);
+            *job = shard.take(1).remove(0);
+            *until = now + if job.fields == "k slow" { 50 } else { 1 };
+            fast += u64::from(job.fields == "k fast");
+        }
+    }
+    assert!(fast >= 16 / 4 * 200, "{fast}");
+}
+
+#[test]
+fn under_a_quota_keys_with_failed_jobs_wait_first() {
+    for lane in ["k failing", "no key"] {
+        let change = PolicyChange { backoff_ms: Some(vec![100]), ..ack_wait(30_000) };
+        let mut shard = Shard::with_options(Rules::Level9, change, keyed(100, None), Default::default());
+        shard.run(set_quota("g", Some(Quota { pending_max: 6, failing_keys_pending_max: 3, ..NO_BOUNDS })));
+        shard.append("s", 1..=20, lane);
+        for (asked, expected) in [(1, 1), (9, 2), (9, 0)] {
+            let ready = shard.machine.ready(shard.now_ms, &key("s"), &entries_for("g", None));
+            let jobs = shard.take(asked);
+            assert_eq!((jobs.len(), matches!(ready, Ready::For(_))), (expected, expected > 0));
+            jobs.iter().for_each(|job| shard.fail(job));
+        }
+        shard.append("s", 21..=40, "k healthy");
+        assert_eq!(Vec::from_iter(shard.take(9).into_iter().map(|job| job.id)), ["21-1", "22-1", "23-1"]);
+        shard.wait_ms(101);
+        assert_eq!(Vec::from_iter(shard.take(9).into_iter().map(|job| job.id)), ["1-1", "2-1", "3-1"]);
+    }
 }

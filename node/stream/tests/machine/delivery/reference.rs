@@ -46,6 +46,9 @@ impl Run {
             shard.run(Command::switch_rules(rules));
             model.run(&Step::Upgrade);
         }
+        if rules >= Rules::Level9 {
+            model.run(&Step::UpgradeToLevel9);
+        }
         model.run(&Step::Wait(shard.now_ms));
         model.run(&Step::Create("g", (0, 0)));
         Run { shard, model, sent: Slice::default(), received: Slice::default() }
@@ -252,6 +255,19 @@ fn the_rules_of_level_7_agree_with_the_reference_model() {
 #[test]
 fn the_rules_of_level_8_agree_with_the_reference_model() {
     for_each_seed(|seed| assert_agrees(Rules::Level8, seed, |_| None, |_| true));
+}
+
+#[test]
+fn the_rules_of_level_9_agree_with_the_reference_model() {
+    for_each_seed(|seed| assert_agrees(Rules::Level9, seed, |_| None, |_| true));
+}
+
+#[test]
+fn a_backlog_that_switches_to_level_9_agrees_with_the_reference_model() {
+    for_each_seed(|seed| {
+        let planned = |at| if at == 60 { Some(Step::UpgradeToLevel9) } else { with_backlog(seed, at, true) };
+        assert_agrees(Rules::Level8, seed, planned, keeps_backlog)
+    });
 }
 
 #[test]

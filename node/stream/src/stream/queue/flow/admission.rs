@@ -15,13 +15,18 @@ use weir_types::EntryId;
 pub(crate) const ROW_BYTES: u64 = 16;
 pub(crate) const KEY_BYTES: u64 = 160;
 
-fn level_of<K>(placed: &Placement<K>) -> Level {
+pub(super) fn level_of<K>(placed: &Placement<K>) -> Level {
     Level::of_priority(placed.priority).unwrap_or(Level::DEFAULT)
 }
 
 impl Flow {
     pub(crate) fn has_unknown_keys(&self) -> bool {
-        self.is_indexed() && self.unknown != [0; STAGES.len()]
+        self.is_indexed() && (self.unknown != [0; STAGES.len()] || self.deferred.unplaced_from.is_some())
+    }
+
+    /// Whether the leader has yet to read the fields of any entry below the cursor.
+    pub(crate) fn needs_fields(&self) -> bool {
+        self.has_unknown_keys() || self.deferred() > 0 && self.is_indexed()
     }
 
     /// Whether the ordering key of any already delivered entry is unknown. That stops all deliveries, because the
@@ -37,21 +42,38 @@ impl Flow {
 
     /// Whether any queued entry has an unknown key. No later entry is admitted then, so that lanes stay in ID order.
     fn has_queued_without_key(&self) -> bool {
-        self.unknown[Stage::Queued as usize] > 0
+        self.unknown[Stage::Queued as usize] > 0 || self.deferred.unplaced_from.is_some()
     }
 
-    /// Whether the index has an entry to deliver, apart from the limits of the whole group.
-    pub(crate) fn has_ready_keys(&self) -> bool {
-        self.stats().ready_keys > 0 && !self.has_started_without_key()
+    pub(super) fn queued_with_key(&self) -> u64 {
+        self.queued.len() - self.unknown[Stage::Queued as usize]
     }
 
-    /// Estimates the memory that admission has added, and that is freed as entries finish and leave the window of
-    /// KEYRATE. It excludes the settings, the paused keys, and the entries whose keys are unknown.
-    pub(crate) fn working_bytes(&self) -> u64 {
-        let (rows, keys) = (self.tracked() + self.key_usage.len(), self.keys.len() as u64);
-        let key_bytes = KEY_BYTES + self.key_bytes / keys.max(1);
-        let known_rows = rows.saturating_sub(self.unknown.iter().sum());
-        known_rows * ROW_BYTES + keys.saturating_sub(self.pauses()) * key_bytes
+    /// Estimates the memory that admission has added for queued entries, for all keys and for their bookmarks.
+    pub(crate) fn look_ahead_bytes(&self) -> u64 {
+        let keys = self.keys.len() as u64 * KEY_BYTES + self.key_bytes;
+        self.queued_with_key() * ROW_BYTES + keys + self.deferred.bookmark_bytes
+    }
+
+    /// The part of [`Flow::look_ahead_bytes`] that XGROUP PAUSE keeps in memory.
+    pub(crate) fn paused_key_bytes(&self) -> u64 {
+        self.pauses() * (KEY_BYTES + self.key_bytes / self.keys.len().max(1) as u64)
+    }
+
+    /// The memory of the deliveries within the window of KEYRATE.
+    pub(crate) fn key_rate_bytes(&self) -> u64 {
+        self.key_usage.len() * ROW_BYTES
+    }
+
+    /// The number of keys in the index, or that of its bookmarks if it is higher.
+    pub(crate) fn width(&self) -> u64 {
+        self.keys.len().max(self.deferred.bookmarks.len()) as u64
+    }
+
+    /// The number of keys that would stay in memory without queued entries, because they have pending entries or a pause.
+    /// A key with both counts twice.
+    pub(crate) fn held_keys(&self) -> u64 {
+        self.summary.totals.busy + self.pauses()
     }
 
     /// Returns the tag for an entry with this placement, and creates its key if necessary.
@@ -70,8 +92,14 @@ impl Flow {
     }
 
     /// Moves a tracked entry with an unknown key to its lane. The filter does not apply, because the group has already
-    /// accepted the entry.
-    fn identify(&mut self, id: EntryId, placed: &Placement<impl AsRef<[u8]>>, now_ms: u64) {
+    /// accepted the entry. `deferred` is as in [`Group::enqueue`].
+    fn identify(
+        &mut self,
+        id: EntryId,
+        placed: &Placement<impl AsRef<[u8]>>,
+        now_ms: u64,
+        deferred: &mut Vec<EntryId>,
+    ) {
         let tags = [&self.started, &self.queued].map(|table| table.get(id.ms, id.seq).and_then(Tag::decode));
         let Some(tag) = tags.into_iter().flatten().find(|tag| tag.key == UNKNOWN) else { return };
         if tag.stage == Stage::Dead && placed.key.is_none() {
@@ -79,8 +107,10 @@ impl Flow {
         } else if tag.stage != Stage::Queued
             || self.by_tag.ceiling(tag.row(EntryId::MIN)) == Some(tag.row(id))
         {
-            let to = self.tag_for(placed, tag.stage, now_ms);
-            self.retag(id, Some(tag), Some(to));
+            let defers = tag.stage == Stage::Queued && self.extend_bookmark(id, placed);
+            let to = (!defers).then(|| self.tag_for(placed, tag.stage, now_ms));
+            self.retag(id, Some(tag), to);
+            deferred.extend(defers.then_some(id));
         }
     }
 }
@@ -108,7 +138,9 @@ impl Group {
             ids.extend(flow.entries_with(Tag::unknown(stage)).take(limit));
         }
         let has_room = !is_stopped && flow.unknown[Stage::Queued as usize] <= limit as u64;
-        if let Some(start) = self.last_delivered_id.next().filter(|_| has_room) {
+        if has_room && flow.deferred.unplaced_from.is_some() {
+            ids.extend(flow.deferred.unplaced().take(limit));
+        } else if let Some(start) = self.last_delivered_id.next().filter(|_| has_room) {
             entries.walk(start, EntryId::MAX, |entry| {
                 ids.push(entry.id());
                 if ids.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -129,26 +161,46 @@ impl Group {
     ) {
         let payloads = self.payloads().clone();
         let Some(flow) = self.flow.as_deref_mut().filter(|flow| flow.is_indexed()) else { return };
+        let mut deferred = Vec::new();
         if flow.has_unknown_keys() {
             for (id, placed) in placed {
                 match payloads.block(*id).and_then(|block| block.find(*id)) {
-                    Some(held) => flow.identify(*id, &flow.place(held.strings()), now_ms),
-                    None => flow.identify(*id, placed, now_ms),
+                    Some(held) => flow.identify(*id, &flow.place(held.strings()), now_ms, &mut deferred),
+                    None => flow.identify(*id, placed, now_ms, &mut deferred),
                 }
+            }
+            if flow.unknown[Stage::Queued as usize] == 0 && deferred.is_empty() {
+                flow.readmit(placed, now_ms);
             }
         }
         let start = self.last_delivered_id.next().filter(|_| !flow.has_queued_without_key());
-        let (Some(start), mut placed) = (start, placed.iter()) else { return };
+        let (Some(start), mut placed) = (start, placed.iter()) else { return self.defer(deferred) };
         entries.walk(start, EntryId::MAX, |entry| {
             let Some((id, placed)) = placed.find(|(id, _)| *id == entry.id()) else {
                 return ControlFlow::Break(());
             };
-            self.enqueue(entries, *id, placed, now_ms);
+            self.enqueue(entries, *id, placed, now_ms, &mut deferred);
             ControlFlow::Continue(())
         });
+        self.defer(deferred);
     }
 
-    /// Admits the remaining entries if they are all in the open block, which apply can read.
+    #[inline]
+    fn defer(&mut self, mut ids: Vec<EntryId>) {
+        if let Some(flow) = self.flow.as_deref_mut().filter(|_| !ids.is_empty()) {
+            ids.sort_unstable();
+            flow.deferred.ids.set_all(&ids, true);
+        }
+    }
+
+    /// How many more queued entries and keys the quota lets apply add on its own.
+    #[inline]
+    fn room_in_index(&self) -> u64 {
+        let Some((quota, flow)) = self.quota().zip(self.flow.as_deref()) else { return u64::MAX };
+        quota.indexed_max.saturating_sub(flow.queued_with_key() + flow.keys.len() as u64)
+    }
+
+    /// Admits the remaining entries if they are all in the open block, which apply can read, as far as the quota goes.
     pub(crate) fn admit_open_block(&mut self, entries: &EntryStore, now_ms: u64) {
         let Some(open) = &entries.open else { return };
         // The first pass handles the entries that were already delivered, and the second the others.
@@ -158,7 +210,9 @@ impl Group {
                 return;
             }
             let mut live = open.iter().filter(|entry| !entry.deleted).peekable();
-            let placed = self.unadmitted(entries, usize::MAX).into_iter().map(|id| {
+            // Each entry may bring a new key.
+            let room = usize::try_from(self.room_in_index().div_ceil(2)).unwrap_or(usize::MAX);
+            let placed = self.unadmitted(entries, usize::MAX).into_iter().take(room).map(|id| {
                 while live.next_if(|entry| entry.id < id).is_some() {}
                 let entry = live.next_if(|entry| entry.id == id);
                 (id, flow.place(entry.into_iter().flat_map(|entry| entry.strings())))
@@ -169,12 +223,15 @@ impl Group {
 
     /// Moves the cursor to the next entry, `id`, and queues it unless the filter rejects it. After XGROUP SETID the
     /// entry may already be pending. It is then not queued again, and keeps its delivery count.
+    ///
+    /// If its lane has a bookmark, the entry is added to `deferred` instead, for the caller to pass to [`Group::defer`].
     fn enqueue(
         &mut self,
         entries: &EntryStore,
         id: EntryId,
         placed: &Placement<impl AsRef<[u8]>>,
         now_ms: u64,
+        deferred: &mut Vec<EntryId>,
     ) {
         let cursor = self.last_delivered_id;
         self.advance(entries, id);
@@ -183,10 +240,14 @@ impl Group {
             flow.scheduler.iter_mut().for_each(|state| state.filtered = state.filtered.saturating_add(1));
             return;
         }
-        if flow.queued.len() == 0 {
+        if flow.undelivered() == 0 {
             flow.state.delivered_id = cursor;
         }
         match (flow.started.len() > self.pending.len()).then(|| flow.tag_of(id)).flatten() {
+            dead if flow.extend_bookmark(id, placed) => {
+                flow.retag(id, dead, None);
+                deferred.push(id);
+            }
             None => flow.queue(id, placed.key.as_ref().map(AsRef::as_ref), level_of(placed), now_ms),
             dead => {
                 let tag = flow.tag_for(placed, Stage::Queued, now_ms);
@@ -197,7 +258,8 @@ impl Group {
 }
 
 impl Stream {
-    /// Appends an entry, and admits it at once in each group that has already admitted all earlier entries.
+    /// Appends an entry, and admits it at once in each group that has already admitted all earlier entries and is within its
+    /// quota.
     pub(crate) fn append(
         &mut self,
         id: EntryId,
@@ -213,14 +275,18 @@ impl Stream {
         let admit = |entries: &EntryStore, group: &mut Group| {
             if let Some(flow) = group.index() {
                 let placed = flow.place(fields.iter().map(AsRef::as_ref));
-                group.enqueue(entries, id, &placed, now_ms);
+                let mut deferred = Vec::new();
+                group.enqueue(entries, id, &placed, now_ms, &mut deferred);
+                group.defer(deferred);
             }
         };
         if self.advance_current_indexes(last_id, id, admit) {
             return;
         }
         let may_admit = |group: &Group| {
-            group.last_delivered_id < id && group.index().is_some_and(|flow| !flow.has_queued_without_key())
+            group.last_delivered_id < id
+                && group.room_in_index() > 0
+                && group.index().is_some_and(|flow| !flow.has_queued_without_key())
         };
         self.change_indexes(may_admit, |entries, group| {
             if group.last_delivered_id >= last_id || !entries.has_more_after(group.last_delivered_id, 1) {

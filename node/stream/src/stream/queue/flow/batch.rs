@@ -169,7 +169,7 @@ impl Flow {
         if is_inline && total == queued + 1 && (is_ordered || queued == 0) {
             key.in_flight.0 = ShortId::NONE;
             key.lane_mut(tag.level, 0).counts[Stage::InFlight as usize] = 0;
-            self.summary.remove_running_key(tag.key);
+            self.summary.remove_running_key(tag.key, key);
             if let Some(lane) = key.lanes.iter_mut().find(|lane| lane.count(Stage::Queued) > 0) {
                 lane.next = Some(Stage::Queued);
                 batch.ready.push(lane.level, queued_rank(tag.key, lane, ranking));

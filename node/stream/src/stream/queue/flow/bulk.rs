@@ -120,6 +120,7 @@ impl Flow {
             group_usage: self.group_usage.clone(),
             key_usage: self.key_usage.clone(),
             grace: self.grace.clone(),
+            deferred: self.deferred.clone(),
             used: self.used,
             ..Flow::default()
         };
@@ -203,6 +204,7 @@ impl Flow {
             started: TupleSet::from_sorted(started.iter().copied().map(by_id)),
             by_tag: TupleSet::from_sorted(by_tag.map(|(id, stage)| [tag(stage), id.ms, id.seq])),
             group_usage: self.group_usage.clone(),
+            deferred: self.deferred.clone(),
             used: self.used,
             ..Flow::default()
         };

@@ -32,7 +32,7 @@ impl<'a> Gate<'a> {
     }
 
     /// The most entries of the key that may be pending.
-    fn limit(&self) -> u64 {
+    pub(super) fn limit(&self) -> u64 {
         if self.key.name.is_some() { self.limits.per_key } else { u64::MAX }
     }
 

@@ -3,14 +3,16 @@
 use super::batch::Started;
 use super::gate::Gate;
 use super::key::Lane;
+use super::summary::Offer;
 use super::tag::{Level, Stage, Tag, id_of};
-use super::turns::{Demand, Reader};
+use super::turns::{Demand, Reader, Rooms};
 use super::{Flow, FlowDebris};
 use crate::command::{Limits, Rule, Rules, Selection};
 use crate::stream::queue::retry::is_parked;
 use crate::stream::{EntryStore, Group, Nack};
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
+use core::iter::from_fn;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
 
@@ -131,30 +133,39 @@ impl Group {
         self.index().is_some_and(|flow| !flow.is_level7())
     }
 
-    /// The number of entries below the cursor that were not delivered yet.
+    /// The number of entries below the cursor that were not delivered yet. Outside flow control, deferred entries count
+    /// as queued.
     pub(crate) fn queued(&self) -> u64 {
-        self.flow.as_ref().map_or(0, |flow| flow.queued.len())
+        self.flow.as_ref().map_or(0, |flow| flow.undelivered())
     }
 
     pub(crate) fn first_queued(&self) -> Option<EntryId> {
-        self.flow.as_ref()?.queued.first().map(id_of)
+        let flow = self.flow.as_ref()?;
+        flow.queued.first().map(id_of).into_iter().chain(flow.deferred.ids.first()).min()
     }
 
     /// Whether flow control tracks the entry, because it is queued or occupies its ordering key.
     pub(crate) fn tracks(&self, id: EntryId) -> bool {
-        self.flow.as_ref().is_some_and(|flow| flow.tag_of(id).is_some())
+        self.flow.as_ref().is_some_and(|flow| flow.tag_of(id).is_some() || flow.deferred.contains(id))
     }
 
     /// The first entry from `from` on that is pending or [tracked](Group::tracks).
     pub(crate) fn next_held(&self, from: EntryId) -> Option<EntryId> {
         let tables = self.flow.iter().flat_map(|flow| [&flow.queued, &flow.started]);
         let tracked = tables.filter_map(|table| table.ceiling([from.ms, from.seq, 0])).map(id_of);
-        tracked.chain(self.pending.iter_from(from).next().map(|(id, _)| id)).min()
+        let deferred = self.flow.as_ref().and_then(|flow| flow.deferred.ids.ceiling(from));
+        tracked.chain(deferred).chain(self.pending.iter_from(from).next().map(|(id, _)| id)).min()
     }
 
     /// The queued entries from `from` on, in ID order.
     pub(crate) fn queued_from(&self, from: EntryId) -> impl Iterator<Item = EntryId> + '_ {
-        self.flow.iter().flat_map(move |flow| flow.queued.iter_from([from.ms, from.seq, 0])).map(id_of)
+        self.flow.iter().flat_map(move |flow| {
+            let mut queued = flow.queued.iter_from([from.ms, from.seq, 0]).map(id_of).peekable();
+            let mut deferred = flow.deferred.ids.iter_from(from).peekable();
+            from_fn(move || {
+                deferred.next_if(|id| queued.peek().is_none_or(|other| id < other)).or_else(|| queued.next())
+            })
+        })
     }
 
     /// The other [tracked](Group::tracks) entries from `from` on, in ID order.
@@ -183,7 +194,7 @@ impl Group {
 
     /// Whether new entries are delivered straight from the cursor, instead of from the index.
     pub(crate) fn reads_at_cursor(&self) -> bool {
-        self.flow.as_ref().is_none_or(|flow| !flow.is_indexed() && flow.queued.len() == 0)
+        self.flow.as_ref().is_none_or(|flow| !flow.is_indexed() && flow.undelivered() == 0)
     }
 
     /// Whether a pending entry may be delivered again now.
@@ -206,17 +217,37 @@ impl Group {
     }
 
     /// Counts a delivery towards RATE and KEYRATE, and records that the entry's lane has had its turn.
-    pub(crate) fn count_delivery(&mut self, id: EntryId, now_ms: u64) {
+    pub(crate) fn count_delivery(&mut self, id: EntryId, now_ms: u64, rules: Rules) {
         if let Some(flow) = self.flow.as_deref_mut() {
             let tag = flow.tag_of(id).unwrap_or(UNKNOWN_IN_FLIGHT);
-            let turn = flow.spend(tag.key, now_ms);
+            let turn = flow.spend(tag.key, now_ms, rules);
             flow.change_key(tag.key, |key| turn.apply(key, &[tag.level]));
         }
     }
 
-    /// How many new entries and how many retries the limits of the whole group allow.
-    fn rooms(&self) -> (u64, u64) {
-        (self.room(), self.room_for_retries())
+    fn rooms(&self) -> Rooms {
+        Rooms {
+            new: self.room(),
+            new_after_failure: self.room_after_failure(),
+            retries: self.room_for_retries(),
+        }
+    }
+
+    /// How many new entries the quota allows the keys that have failed entries.
+    pub(super) fn room_after_failure(&self) -> u64 {
+        self.quota().map_or(u64::MAX, |quota| {
+            quota.failing_keys_pending_max.saturating_sub(self.pending_under_quota())
+        })
+    }
+
+    /// Whether the index has an entry to deliver, apart from the limits that hold back all keys alike.
+    pub(crate) fn has_ready_keys(&self) -> bool {
+        let Some(flow) = self.index().filter(|flow| !flow.has_started_without_key()) else { return false };
+        let is_offered =
+            |offer| Level::ALL.into_iter().any(|level| flow.summary.ring(level, offer).len() > 0);
+        is_offered(Offer::New)
+            || is_offered(Offer::Retry)
+            || is_offered(Offer::NewAfterFailure) && self.room_after_failure() > 0
     }
 
     /// Calls `run` with what `reader` can take, given these [`Group::rooms`]. `None` stands for a consumer that can take
@@ -224,8 +255,8 @@ impl Group {
     fn with_demand<R>(
         &self,
         reader: Option<Reader>,
-        (new, retries): (u64, u64),
-        run: impl FnOnce(&Flow, &Demand<'_>) -> R,
+        rooms: Rooms,
+        run: impl FnOnce(&Flow, Demand<'_>) -> R,
     ) -> Option<R> {
         let flow = self.flow.as_deref()?;
         let is_withheld = |id: EntryId| {
@@ -234,7 +265,10 @@ impl Group {
             })
         };
         let withholds = reader.is_some() && flow.grace.len() > 0;
-        Some(run(flow, &Demand { new, retries, is_withheld: withholds.then_some(&is_withheld) }))
+        Some(run(
+            flow,
+            Demand { rooms, busy_lanes_keep_turns: false, is_withheld: withholds.then_some(&is_withheld) },
+        ))
     }
 
     /// If a parked retry timed out, returns the consumer that had it, and the time from which it may have it again.
@@ -245,7 +279,7 @@ impl Group {
     /// As [`Group::grace_of`], for the entry whose turn it is.
     pub(crate) fn next_grace(&self) -> Option<(u32, u64)> {
         self.index().filter(|flow| flow.grace.len() > 0)?;
-        self.grace_of(self.with_demand(None, self.rooms(), Flow::choose)??.id)
+        self.grace_of(self.with_demand(None, self.rooms(), |flow, demand| flow.choose(&demand))??.id)
     }
 
     /// Takes queued entries and parked retries in their turn, and counts their deliveries. After each one, `wants_more`
@@ -254,23 +288,25 @@ impl Group {
     pub(crate) fn start_batch(
         &mut self,
         reader: Reader,
+        rules: Rules,
         started: &mut Vec<(EntryId, bool)>,
         mut wants_more: impl FnMut(EntryId) -> bool,
     ) -> Option<()> {
         let mut rooms = self.rooms();
         let chosen = if self.index().is_none() {
-            let (id, tag) = self.flow.as_ref()?.first_unindexed().filter(|_| rooms.0 > 0)?;
-            self.flow.as_deref_mut()?.retag(id, Some(tag), None);
-            self.count_delivery(id, reader.now_ms);
+            let id = self.flow.as_deref_mut().filter(|_| rooms.new > 0)?.take_unindexed()?;
+            self.count_delivery(id, reader.now_ms, rules);
             wants_more(id);
-            vec![(id, tag)]
+            vec![(id, Tag::unknown(Stage::Queued))]
         } else {
             let mut batch = Started::default();
-            while let Some(choice) = self.with_demand(Some(reader), rooms, Flow::choose)? {
+            let busy_lanes_keep_turns = rules.has(Rule::BusyLanesKeepTurns);
+            let choose =
+                |flow: &Flow, demand: Demand<'_>| flow.choose(&Demand { busy_lanes_keep_turns, ..demand });
+            while let Some(choice) = self.with_demand(Some(reader), rooms, choose)? {
                 let flow = self.flow.as_deref_mut()?;
-                flow.start(&mut batch, &choice, reader.now_ms);
-                let is_new = choice.tag.stage == Stage::Queued;
-                rooms = ((rooms.0 - u64::from(is_new)).min(flow.allowance()), rooms.1.saturating_sub(1));
+                flow.start(&mut batch, &choice, reader.now_ms, rules);
+                rooms.spend(choice.tag.stage == Stage::Queued, flow.allowance());
                 if !wants_more(choice.id) || flow.is_level7() {
                     break;
                 }
@@ -290,7 +326,9 @@ impl Group {
     /// Estimates how many entries [`Group::start_batch`] could start. The estimate is 0 only if there are none.
     pub(crate) fn startable(&self, reader: Option<Reader>) -> u64 {
         match self.index() {
-            Some(_) => self.with_demand(reader, self.rooms(), Flow::startable).unwrap_or(0),
+            Some(_) => {
+                self.with_demand(reader, self.rooms(), |flow, demand| flow.startable(&demand)).unwrap_or(0)
+            }
             None => self.queued().min(self.room()),
         }
     }
@@ -302,6 +340,9 @@ impl Group {
         let flow = self.flow.as_deref_mut()?;
         if let Some(tag) = flow.tag_of(id) {
             return (tag.stage == Stage::Queued).then_some(false);
+        }
+        if flow.deferred.contains(id) {
+            return Some(false);
         }
         let was_delivered = flow.is_indexed().then_some(id <= self.last_delivered_id)?;
         flow.retag(id, None, was_delivered.then_some(Tag::unknown(Stage::Queued)));
@@ -322,9 +363,14 @@ impl Group {
     ) -> Option<FlowDebris> {
         let flow = self.flow.as_deref_mut()?;
         let debris = flow.drop_queued(last);
+        let mut deferred = Vec::new();
         for id in others {
+            deferred.extend(flow.deferred.contains(id).then_some(id));
             flow.retag(id, flow.tag_of(id).filter(|tag| tag.stage == Stage::Queued), None);
         }
+        deferred.sort_unstable();
+        flow.deferred.ids.remove_through(last);
+        flow.deferred.remove(&deferred);
         self.drop_unused_flow();
         debris
     }
@@ -361,6 +407,10 @@ impl Group {
         let flow = self.flow_under(rules);
         let is_indexed = limits.key_field.is_some() || selection.is_active();
         let forgets_keys = limits.key_field != flow.state.limits.key_field || is_indexed != flow.is_indexed();
+        let changes_order = (limits.per_key == 1) != (flow.state.limits.per_key == 1);
+        if forgets_keys || changes_order || selection.priority_field != flow.selection().priority_field {
+            flow.forget_bookmarks();
+        }
         let old = flow.selection();
         if forgets_keys
             || (&old.priority_field, &old.filter) != (&selection.priority_field, &selection.filter)

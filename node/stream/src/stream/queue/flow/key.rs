@@ -226,6 +226,11 @@ impl Counts {
         self.of(Stage::InFlight) + self.of(Stage::Released) + self.of(Stage::Parked)
     }
 
+    /// Whether any pending entry has failed, and is not in flight again.
+    pub(super) fn has_failures(self) -> bool {
+        self.of(Stage::Released) + self.of(Stage::Parked) > 0
+    }
+
     pub(super) fn total(self) -> u64 {
         self.0.into_iter().map(u64::from).sum()
     }

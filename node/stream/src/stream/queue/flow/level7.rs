@@ -10,7 +10,8 @@
 
 use super::Flow;
 use super::rates::TURNS_PER_MS;
-use super::tag::{Level, Stage, Tag};
+use super::summary::Offer;
+use super::tag::{Level, Tag};
 use crate::command::{KeyLanes, KeyRecord, LaneRecord, PRIORITY_DEFAULT, SchedulerState};
 use alloc::{vec, vec::Vec};
 
@@ -22,8 +23,8 @@ pub(super) fn first_turn(now_ms: u64) -> u64 {
 }
 
 /// The first part of a ready key's rank. `class` is its value under the current rules, which is at least 1.
-pub(super) fn class(next: Stage, class: u32) -> u32 {
-    if next == Stage::Parked { 0 } else { class }
+pub(super) fn class(offer: Offer, class: u32) -> u32 {
+    if offer == Offer::Retry { 0 } else { class }
 }
 
 /// The number that stands for a tag in the stored tables.
@@ -59,8 +60,8 @@ impl Flow {
             return;
         }
         // Without KEYFIELD, the group has keys only while a diff is being applied, and their ranks all change.
-        let stages = [Stage::Parked, Stage::Queued].into_iter().take(if self.is_keyed() { 1 } else { 2 });
-        let ranks = stages.flat_map(|stage| self.summary.ring(Level::DEFAULT, stage).iter());
+        let offers = Offer::ALL.into_iter().filter(|offer| *offer == Offer::Retry || !self.is_keyed());
+        let ranks = offers.flat_map(|offer| self.summary.ring(Level::DEFAULT, offer).iter());
         let reranked = Vec::from_iter(ranks.map(|rank| rank[2]));
         // A key must leave its ring under the rules by which it entered.
         let before = Vec::from_iter(reranked.iter().filter_map(|number| self.standing(*number)));

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `group` | connects flow control to the group's cursor and pending list |
 //! | `admission`, `placement` | read the fields of entries, and put the entries into their lanes |
+//! | `deferred`, `eviction` | keep the ends of long lanes out of the index while memory is short |
 //! | `turns` | chooses the next entry |
 //! | `rates` | everything that depends on time |
 //! | `batch` | starts and finishes the entries of one command, with shortcuts for the common cases |
@@ -21,7 +22,9 @@
 mod admission;
 mod batch;
 mod bulk;
+mod deferred;
 mod downgrade;
+mod eviction;
 mod gate;
 mod group;
 mod key;
@@ -39,6 +42,7 @@ mod turns;
 
 pub(crate) use admission::{KEY_BYTES, ROW_BYTES};
 pub(crate) use bulk::FlowDebris;
+pub(crate) use eviction::DeferredLanes;
 pub(crate) use placement::{Fields, shortened};
 pub(crate) use records::{FlowPosition, flow_changes};
 pub use report::{FlowStats, SelectionStats};
@@ -47,6 +51,7 @@ pub(crate) use turns::Reader;
 
 use crate::command::{FlowState, Limits, PRIORITIES, SchedulerState, Selection};
 use crate::containers::{HashIndex, NumberMap, TupleSet};
+use deferred::Deferred;
 use key::KeyState;
 use summary::Summary;
 use tag::STAGES;
@@ -69,6 +74,7 @@ pub(crate) struct Flow {
     key_usage: TupleSet,
     /// The ID of each parked retry that timed out, and the time until which the consumer that had it does not get it.
     grace: TupleSet,
+    deferred: Deferred,
 
     // The remaining fields are derived, and not stored.
     /// The tracked entries that their keys do not hold themselves, as (tag, ID). The entries of a lane in one stage are
@@ -104,10 +110,15 @@ impl Flow {
     }
 
     fn is_unused(&self) -> bool {
-        self.queued.len() == 0
+        self.undelivered() == 0
             && !self.is_indexed()
             && self.state.limits == Limits::default()
             && self.state.paused_until_ms == 0
+    }
+
+    /// The number of queued and deferred entries.
+    fn undelivered(&self) -> u64 {
+        self.queued.len() + self.deferred()
     }
 
     /// The number of entries in the index.
@@ -123,6 +134,8 @@ impl Flow {
         let rows =
             self.group_usage.len() + self.key_usage.len() + self.grace.len() + self.summary.pauses.len();
         let keys = self.keys.len() as u64 * KEY + self.key_bytes;
-        (size_of::<Flow>() + self.selection().bytes()) as u64 + self.tracked() * entry + keys + rows * ROW
+        let deferred = self.deferred.ids.memory_bytes() + self.deferred.bookmark_bytes;
+        let tables = self.tracked() * entry + keys + rows * ROW + deferred;
+        (size_of::<Flow>() + self.selection().bytes()) as u64 + tables
     }
 }

@@ -6,10 +6,10 @@
 use super::Flow;
 use super::key::KeyState;
 use super::tag::Level;
-use crate::command::Rate;
+use crate::command::{Rate, Rule, Rules};
 use crate::containers::TupleSet;
 
-/// The resolution of *turns*. A turn is a logical timestamp that orders deliveries, even within one millisecond.
+/// A *turn* orders deliveries. Before format level 9, it was also a timestamp with this resolution.
 pub(super) const TURNS_PER_MS: u64 = 1024;
 /// While no rate is used up, old deliveries are removed from the windows this much later, so that one sweep removes
 /// many.
@@ -55,7 +55,7 @@ impl Flow {
     }
 
     /// Counts a delivery of an entry of `key`. The caller must apply the result to that key.
-    pub(super) fn spend(&mut self, key: u64, now_ms: u64) -> Turn {
+    pub(super) fn spend(&mut self, key: u64, now_ms: u64, rules: Rules) -> Turn {
         let (limits, at_ms) = (&self.state.limits, now_ms.saturating_sub(self.state.stepped_ms));
         if limits.rate.count > 0 {
             record(&mut self.group_usage, at_ms, 0);
@@ -66,7 +66,12 @@ impl Flow {
         if is_limited {
             record(&mut self.key_usage, at_ms, key);
         }
-        self.state.turn = self.state.turn.saturating_add(1).max(now_ms.saturating_mul(TURNS_PER_MS));
+        self.state.turn = self.state.turn.saturating_add(1);
+        if rules.has(Rule::BusyLanesKeepTurns) {
+            self.state.seen_ms = self.state.seen_ms.max(now_ms);
+        } else {
+            self.state.turn = self.state.turn.max(now_ms.saturating_mul(TURNS_PER_MS));
+        }
         Turn { number: self.state.turn, counts_toward_rate: is_limited, per_key: limits.per_key }
     }
 
@@ -137,9 +142,9 @@ impl Flow {
     /// The log can contain the same step again, even after a delivery at the new time, and each node reports slightly
     /// different times for it. A step is therefore ignored if this state has already seen a time past its midpoint.
     pub(crate) fn skip_time(&mut self, from_ms: u64, to_ms: u64) {
-        if self.state.stepped_to_ms.max(self.state.turn / TURNS_PER_MS) < from_ms.midpoint(to_ms) {
+        if self.state.seen_ms.max(self.state.turn / TURNS_PER_MS) < from_ms.midpoint(to_ms) {
             self.state.stepped_ms = self.state.stepped_ms.saturating_add(to_ms.saturating_sub(from_ms));
-            self.state.stepped_to_ms = to_ms;
+            self.state.seen_ms = to_ms;
         }
     }
 }

@@ -18,14 +18,17 @@ impl Flow {
         for gate in gates.filter(|gate| gate.key.lanes.iter().any(|lane| lane.next.is_some())) {
             let allowed = self.starts_left(&gate);
             let parked = gate.counts.of(Stage::Parked).min(allowed);
-            new += gate.room().min(allowed - parked);
+            let backlog = gate.counts.of(Stage::Queued) + self.deferred_of(gate.key.name.get());
+            new += backlog.min(gate.limit().saturating_sub(gate.counts.pending())).min(allowed - parked);
             retries += parked;
             unseen = unseen.saturating_sub(1);
         }
         let unseen_retries = share(unseen, retries, new + retries);
         new += unseen - unseen_retries;
 
-        let indexed = self.queued.len().saturating_sub(self.unknown[Stage::Queued as usize]);
+        let bookmarked =
+            self.deferred.bookmarks.iter().map(|(_, mark)| mark.count).fold(0, u64::saturating_add);
+        let indexed = self.queued_with_key() + bookmarked.min(self.deferred());
         let unindexed = lag.saturating_sub(indexed);
         let ahead = if indexed == 0 { unindexed } else { share(unindexed, new, indexed) };
         (new.saturating_add(ahead), retries + unseen_retries)

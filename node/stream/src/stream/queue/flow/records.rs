@@ -1,5 +1,6 @@
 //! Converts flow control state to and from [`FlowRecord`]s, for snapshots and fragments.
 
+use super::deferred::DeferredPosition;
 use super::key::{KeyState, Lane};
 use super::name::hash;
 use super::tag::{KEY_END, Level, Tag, UNKNOWN, id_of};
@@ -24,12 +25,13 @@ const TABLES_OF_LEVEL_7: [FlowTable; 4] =
 const ELEMENTS_MAX: usize = 256;
 
 /// The position of the next flow control record in a snapshot.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) enum FlowPosition {
     State,
     Scheduler,
     Keys { from: u64 },
     Rows { table: usize, from: Tuple },
+    Deferred(DeferredPosition),
 }
 
 fn key_lanes(number: u64, key: &KeyState) -> KeyLanes {
@@ -54,7 +56,7 @@ fn packed(table: FlowTable, mut rows: Vec<Tuple>) -> Bytes {
     bytes.into()
 }
 
-fn batch<T>(elements: &mut dyn Iterator<Item = T>) -> Option<Vec<T>> {
+pub(super) fn batch<T>(elements: &mut dyn Iterator<Item = T>) -> Option<Vec<T>> {
     Some(Vec::from_iter(elements.take(ELEMENTS_MAX))).filter(|batch| !batch.is_empty())
 }
 
@@ -87,12 +89,16 @@ pub(crate) fn flow_changes<'a>(
             })
         })
     };
+    let (deferred, deferred_before) = (&flow.deferred, old.map(|old| &old.deferred));
     let records = (goes_back.then_some(FlowRecord::Remove).into_iter())
         .chain(once(new.state_record(flow)))
         .chain(flow.scheduler_record())
         .chain(rows(false))
+        .chain(deferred.id_changes(deferred_before, false).map(FlowRecord::Deferred))
         .chain(from_fn(move || batch(&mut put).map(|keys| flow.keys_record(keys))))
         .chain(rows(true))
+        .chain(deferred.id_changes(deferred_before, true).map(FlowRecord::Deferred))
+        .chain(deferred.lane_changes(deferred_before).map(FlowRecord::Deferred))
         .chain(from_fn(move || batch(&mut gone).map(FlowRecord::RemoveKeys)));
     Box::new(records)
 }
@@ -122,13 +128,19 @@ impl Group {
                 )
             }
             FlowPosition::Rows { table: index, from } => {
-                let table = *flow.tables().get(index)?;
+                let Some(&table) = flow.tables().get(index) else {
+                    return self.flow_record(FlowPosition::Deferred(DeferredPosition::Start));
+                };
                 let mut rows = flow.table(table).iter_from(from);
                 let added = packed(table, batch(&mut rows).unwrap_or_default());
                 let next = rows
                     .next()
                     .map_or_else(|| start_of(index + 1), |from| FlowPosition::Rows { table: index, from });
                 (FlowRecord::Rows { table, removed: Bytes::new(), added }, next)
+            }
+            FlowPosition::Deferred(at) => {
+                let (record, next) = flow.deferred.record(at)?;
+                (FlowRecord::Deferred(record), FlowPosition::Deferred(next))
             }
         })
     }
@@ -162,6 +174,9 @@ impl Group {
                     unpack([0; 3], rows)
                         .try_for_each(|row| self.flow.as_mut()?.restore_row(*table, row, present))?;
                 }
+            }
+            FlowRecord::Deferred(record) => {
+                self.flow.as_mut().filter(|flow| !flow.is_level7())?.deferred.restore(record)?
             }
             FlowRecord::RemoveKeys(numbers) => {
                 for number in numbers {

@@ -168,7 +168,8 @@ impl Group {
         let occupied = key.lanes.iter().find(|lane| lane.counts.iter().any(|count| *count > 0));
         KeyReport {
             name: key.name.get(),
-            backlog: gate.counts.of(Stage::Queued),
+            backlog: gate.counts.of(Stage::Queued)
+                + self.flow.as_ref().map_or(0, |flow| flow.deferred_of(key.name.get())),
             pending: gate.counts.pending(),
             oldest: oldest.map(|(id, _)| id),
             row,

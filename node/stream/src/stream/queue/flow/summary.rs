@@ -8,16 +8,28 @@ use crate::command::PRIORITIES;
 use crate::containers::{NumberSet, Tuple, TupleSet};
 use alloc::vec::Vec;
 
-/// The ready lanes of one priority level, in the order in which they are served. A row is a lane's *rank*: (1 + its
+/// The ready lanes of one priority level, the least busy first. A row is a lane's *rank*: (1 + its
 /// entries in flight, its turn, its key).
 pub(super) type Ring = TupleSet;
 
-/// Each level has a ring for the lanes whose next entry is queued, and one for those with a retry. They are separate
-/// because MAXPENDING can allow retries while it allows no new entries.
-const RINGS: usize = 2 * PRIORITIES;
+/// What a ready lane would deliver. Each level has a ring for each kind, because the limits of the whole group can allow
+/// one and not another.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Offer {
+    New,
+    /// A new entry of a key that has failed entries.
+    NewAfterFailure,
+    Retry,
+}
 
-fn ring_of(level: Level, next: Stage) -> usize {
-    2 * level.index() + usize::from(next == Stage::Parked)
+impl Offer {
+    pub(super) const ALL: [Offer; 3] = [Offer::New, Offer::NewAfterFailure, Offer::Retry];
+}
+
+const RINGS: usize = Offer::ALL.len() * PRIORITIES;
+
+fn ring_of(level: Level, offer: Offer) -> usize {
+    Offer::ALL.len() * level.index() + offer as usize
 }
 
 #[derive(Clone, Default)]
@@ -38,6 +50,8 @@ pub(super) struct Totals {
     /// The keys that a command or a dead letter has paused.
     pub(super) paused: u64,
     pub(super) throttled: u64,
+    /// The named keys with pending entries.
+    pub(super) busy: u64,
     /// The entries in flight of open keys, and of closed keys.
     pub(super) open_in_flight: u64,
     pub(super) closed_in_flight: u64,
@@ -50,6 +64,7 @@ impl Totals {
         swap(&mut self.ready, before.ready, after.ready);
         swap(&mut self.paused, before.paused, after.paused);
         swap(&mut self.throttled, before.throttled, after.throttled);
+        swap(&mut self.busy, before.busy, after.busy);
         swap(&mut self.open_in_flight, before.open_in_flight, after.open_in_flight);
         swap(&mut self.closed_in_flight, before.closed_in_flight, after.closed_in_flight);
     }
@@ -82,14 +97,14 @@ struct Place {
 
 impl Place {
     #[inline]
-    fn of(lane: &Lane, next: Stage, ranking: Ranking) -> Place {
+    fn of(lane: &Lane, offer: Offer, ranking: Ranking) -> Place {
         let class = lane.counts[Stage::InFlight as usize].saturating_add(1);
         let (class, turn) = match ranking {
             Ranking::Fair => (class, lane.turn),
-            Ranking::Level7 => (level7::class(next, class), lane.turn),
+            Ranking::Level7 => (level7::class(offer, class), lane.turn),
             Ranking::Constant => (1, 0),
         };
-        Place { ring: ring_of(lane.level, next) as u8, class, turn }
+        Place { ring: ring_of(lane.level, offer) as u8, class, turn }
     }
 
     fn rank(self, number: u64) -> Tuple {
@@ -99,7 +114,7 @@ impl Place {
 
 /// The rank of a lane of the key `number` whose next entry is queued.
 pub(super) fn queued_rank(number: u64, lane: &Lane, ranking: Ranking) -> Tuple {
-    Place::of(lane, Stage::Queued, ranking).rank(number)
+    Place::of(lane, Offer::New, ranking).rank(number)
 }
 
 impl Standing {
@@ -121,7 +136,12 @@ impl Standing {
         let (mut places, mut ready) = ([Place::default(); PRIORITIES], 0);
         for lane in gate.key.lanes.iter() {
             if let Some(next) = lane.next {
-                places[lane.level.index()] = Place::of(lane, next, ranking);
+                let offer = match next {
+                    Stage::Parked => Offer::Retry,
+                    _ if gate.counts.has_failures() => Offer::NewAfterFailure,
+                    _ => Offer::New,
+                };
+                places[lane.level.index()] = Place::of(lane, offer, ranking);
                 ready |= 1 << lane.level.index();
             }
         }
@@ -130,6 +150,7 @@ impl Standing {
             ready: (ready != 0).into(),
             paused: gate.is_paused().into(),
             throttled: gate.is_throttled().into(),
+            busy: (gate.key.name.is_some() && gate.counts.pending() > 0).into(),
             open_in_flight: if is_open { in_flight } else { 0 },
             closed_in_flight: if is_open { 0 } else { in_flight },
         };
@@ -145,9 +166,9 @@ impl KeyState {
 }
 
 impl Summary {
-    /// The lanes of `level` whose next entry is in the stage `next`.
-    pub(super) fn ring(&self, level: Level, next: Stage) -> &Ring {
-        &self.rings[ring_of(level, next)]
+    /// The lanes of `level` that make this offer.
+    pub(super) fn ring(&self, level: Level, offer: Offer) -> &Ring {
+        &self.rings[ring_of(level, offer)]
     }
 
     /// Updates the summary after the key `number` has changed.
@@ -176,7 +197,7 @@ impl Summary {
 
     /// A shortcut of [`Summary::update`] for a new key, whose only lane has a queued entry.
     pub(super) fn add_ready_key(&mut self, number: u64, lane: &Lane, ranking: Ranking) {
-        let place = Place::of(lane, Stage::Queued, ranking);
+        let place = Place::of(lane, Offer::New, ranking);
         self.rings[usize::from(place.ring)].insert(place.rank(number));
         self.totals.ready += 1;
     }
@@ -185,22 +206,24 @@ impl Summary {
     /// flight, and stays open but not ready.
     #[inline]
     pub(super) fn start_key(&mut self, number: u64, lane: &Lane, ranking: Ranking) {
-        let place = Place::of(lane, Stage::Queued, ranking);
+        let place = Place::of(lane, Offer::New, ranking);
         self.rings[usize::from(place.ring)].remove_front(place.rank(number));
         self.running.iter_mut().for_each(|running| _ = running.insert([number, 0, 0]));
         self.totals.ready -= 1;
+        self.totals.busy += 1;
         self.totals.open_in_flight += 1;
     }
 
     /// As [`Summary::add_ready_key`], for many keys whose lanes have one level. `ranks` come from [`queued_rank`], and
     /// must ascend.
     pub(super) fn add_ready_keys(&mut self, level: Level, ranks: &[Tuple]) {
-        self.rings[ring_of(level, Stage::Queued)].insert_sorted(ranks);
+        self.rings[ring_of(level, Offer::New)].insert_sorted(ranks);
         self.totals.ready += ranks.len() as u64;
     }
 
     /// A shortcut of [`Summary::update`] for an open key that is not ready, and finishes its only entry in flight.
-    pub(super) fn remove_running_key(&mut self, number: u64) {
+    pub(super) fn remove_running_key(&mut self, number: u64, key: &KeyState) {
+        self.totals.busy -= u64::from(key.name.is_some());
         self.running.iter_mut().for_each(|running| _ = running.remove([number, 0, 0]));
         self.totals.open_in_flight -= 1;
     }

@@ -1,22 +1,33 @@
 //! Chooses the next entry to deliver: first a priority level, then a lane of that level, then the lane's entry.
 //!
-//! Within a level, the lane with the fewest entries in flight goes first, and among equals the one with the oldest
-//! turn. A delivery gives its lane the newest turn, and a new lane starts with the newest turn too. No lane can
-//! therefore be served twice while an equal one waits, and none that arrives later can overtake it.
+//! Within a level, the lane with the oldest turn goes first. A delivery gives its lane the newest turn, and a new lane
+//! starts with the newest turn too. No lane can therefore be served twice while an equal one waits, and none that arrives
+//! later can overtake it.
+//!
+//! A lane with more entries in flight than another ready lane has a [`handicap`], so that slow jobs do not take over the
+//! workers. Before format level 9 the handicap had no limit, and one long job could stop its lane.
 
 use super::Flow;
 use super::batch::Started;
 use super::gate::Gate;
 use super::key::{KeyState, Lane};
+use super::summary::Offer;
 use super::tag::{Level, Stage, Tag, id_of};
-use crate::command::PRIORITIES;
+use crate::command::{PRIORITIES, Rules};
 use crate::containers::Tuple;
+use core::iter::successors;
 use weir_types::EntryId;
 
 /// The maximum number of lanes that a reader skips because their retry is meant for other consumers.
 const SKIPPED_MAX: usize = 16;
 /// The maximum number of lanes whose entries [`Flow::startable`] counts. It assumes one entry for each further lane.
 const LANES_COUNTED_MAX: usize = 4;
+
+/// The number of deliveries by which a lane's turn is postponed, if it has `excess` more entries in flight than the least
+/// busy ready lane. It is part of format level 9.
+fn handicap(excess: u64) -> u64 {
+    excess.min(16).pow(2)
+}
 
 /// The consumer that asks for entries.
 #[derive(Clone, Copy)]
@@ -25,11 +36,36 @@ pub(crate) struct Reader {
     pub(crate) now_ms: u64,
 }
 
+/// How many deliveries of each [`Offer`] the limits of the whole group allow.
+#[derive(Clone, Copy)]
+pub(super) struct Rooms {
+    pub(super) new: u64,
+    pub(super) new_after_failure: u64,
+    pub(super) retries: u64,
+}
+
+impl Rooms {
+    fn of(self, offer: Offer) -> u64 {
+        match offer {
+            Offer::New => self.new,
+            Offer::NewAfterFailure => self.new_after_failure.min(self.new),
+            Offer::Retry => self.retries,
+        }
+    }
+
+    /// Counts a delivery, after which RATE allows `allowance` more.
+    pub(super) fn spend(&mut self, is_new: bool, allowance: u64) {
+        self.new = (self.new - u64::from(is_new)).min(allowance);
+        self.new_after_failure = self.new_after_failure.saturating_sub(is_new.into());
+        self.retries = self.retries.saturating_sub(1);
+    }
+}
+
 /// What a reader can take.
 pub(super) struct Demand<'a> {
-    /// How many new entries and how many retries the limits of the whole group allow.
-    pub(super) new: u64,
-    pub(super) retries: u64,
+    pub(super) rooms: Rooms,
+    /// See [`crate::command::Rule::BusyLanesKeepTurns`]. It affects which entry is next, but not whether there is one.
+    pub(super) busy_lanes_keep_turns: bool,
     /// Whether a retry is meant for other consumers. `None` if no retry is.
     pub(super) is_withheld: Option<&'a dyn Fn(EntryId) -> bool>,
 }
@@ -37,13 +73,15 @@ pub(super) struct Demand<'a> {
 impl Demand<'_> {
     /// The entry that the reader would get from a key's lane.
     fn entry(&self, gate: &Gate<'_>, lane: &Lane) -> Option<(EntryId, Tag)> {
-        let retry = (lane.next? == Stage::Parked && self.retries > 0).then(|| gate.head(lane, Stage::Parked));
+        let retry =
+            (lane.next? == Stage::Parked && self.rooms.retries > 0).then(|| gate.head(lane, Stage::Parked));
         match retry.flatten() {
             Some((id, _)) if self.is_withheld.is_some_and(|is_withheld| is_withheld(id)) => {}
             Some(retry) => return Some(retry),
             None => {}
         }
-        (self.new > 0 && gate.room() > 0).then(|| gate.head(lane, Stage::Queued))?
+        let offer = if gate.counts.has_failures() { Offer::NewAfterFailure } else { Offer::New };
+        (self.rooms.of(offer) > 0 && gate.room() > 0).then(|| gate.head(lane, Stage::Queued))?
     }
 }
 
@@ -99,37 +137,55 @@ impl Flow {
     /// Whether [`Flow::front`] finds a lane.
     #[inline(always)]
     fn has_front(&self, level: Level, demand: &Demand<'_>) -> bool {
-        self.summary.ring(level, Stage::Queued).len() > 0 && demand.new > 0
-            || self.summary.ring(level, Stage::Parked).len() > 0 && self.front(level, demand).is_some()
+        let is_wanted = |offer| self.summary.ring(level, offer).len() > 0 && demand.rooms.of(offer) > 0;
+        is_wanted(Offer::New)
+            || is_wanted(Offer::NewAfterFailure)
+            || is_wanted(Offer::Retry) && self.least_busy(level, demand, 0).is_some()
     }
 
-    /// The rank of the first lane of `level` that has an entry for the reader.
+    /// The rank of the lane of `level` whose turn it is, among those that have an entry for the reader.
     #[inline]
     fn front(&self, level: Level, demand: &Demand<'_>) -> Option<Tuple> {
-        let (fresh, retrying) =
-            (self.summary.ring(level, Stage::Queued), self.summary.ring(level, Stage::Parked));
-        if fresh.len() + retrying.len() == 0 {
-            return None;
+        let first = self.least_busy(level, demand, 0)?;
+        if !demand.busy_lanes_keep_turns || !self.may_have_busy_lanes() {
+            return Some(first);
         }
-        let fresh = fresh.first().filter(|_| demand.new > 0);
-        if retrying.len() == 0 || demand.retries == 0 {
-            return fresh;
-        }
+        let fronts = successors(Some(first), |[class, ..]| self.least_busy(level, demand, class + 1));
+        fronts.min_by_key(|[class, turn, _]| turn.saturating_add(handicap(class - first[0])))
+    }
+
+    /// Whether the ready lanes of a level can differ in their entries in flight.
+    #[inline]
+    fn may_have_busy_lanes(&self) -> bool {
+        self.is_keyed() && (self.state.limits.per_key > 1 || self.find_key(None).is_some())
+    }
+
+    /// The lowest rank from `class` on, among the lanes of `level` that have an entry for the reader.
+    #[inline]
+    fn least_busy(&self, level: Level, demand: &Demand<'_>, class: u64) -> Option<Tuple> {
         let has_entry = |rank: &Tuple| {
             self.gate(rank[2]).and_then(|gate| demand.entry(&gate, gate.key.lane(level)?)).is_some()
         };
-        let retrying = match demand.is_withheld {
-            None => retrying.first(),
-            Some(_) => retrying.iter().take(SKIPPED_MAX).find(has_entry),
+        let first_of = |offer| {
+            let ring = self.summary.ring(level, offer);
+            if ring.len() == 0 || demand.rooms.of(offer) == 0 {
+                None
+            } else if offer == Offer::Retry && demand.is_withheld.is_some() {
+                ring.iter_from([class, 0, 0]).take(SKIPPED_MAX).find(has_entry)
+            } else if class == 0 {
+                ring.first()
+            } else {
+                ring.ceiling([class, 0, 0])
+            }
         };
-        fresh.into_iter().chain(retrying).min()
+        Offer::ALL.into_iter().filter_map(first_of).min()
     }
 
     /// Starts the chosen entry, and counts its delivery. The caller must [end the batch](Flow::end_batch) before it uses
     /// the index for anything but the next choice.
-    pub(super) fn start(&mut self, batch: &mut Started, choice: &Choice, now_ms: u64) {
+    pub(super) fn start(&mut self, batch: &mut Started, choice: &Choice, now_ms: u64, rules: Rules) {
         let Choice { id, tag, level, lane, passes_level, passes_lane } = *choice;
-        let turn = self.spend(tag.key, now_ms);
+        let turn = self.spend(tag.key, now_ms, rules);
         self.start_entry(batch, id, tag, |key| {
             turn.apply(key, &[level, lane]);
             key.lanes.iter_mut().filter(|other| other.level < lane).for_each(|other| other.passed = 0);
@@ -147,9 +203,13 @@ impl Flow {
         }
     }
 
-    /// The first queued entry of a group that is no longer indexed.
-    pub(super) fn first_unindexed(&self) -> Option<(EntryId, Tag)> {
-        self.queued.first().and_then(|row| Some((id_of(row), Tag::decode(row[2])?)))
+    /// Removes and returns the next entry of a group that is no longer indexed. Its queued entries precede the deferred ones.
+    pub(super) fn take_unindexed(&mut self) -> Option<EntryId> {
+        let Some(row) = self.queued.first() else {
+            return self.deferred.ids.first().inspect(|id| self.deferred.remove(&[*id]));
+        };
+        self.retag(id_of(row), Tag::decode(row[2]), None);
+        Some(id_of(row))
     }
 
     /// Estimates how many entries [`Flow::choose`] could return one after another. The estimate is 0 only if there are
@@ -158,14 +218,15 @@ impl Flow {
         if self.summary.totals.ready == 0 || demand.is_withheld.is_some() && self.choose(demand).is_none() {
             return 0;
         }
-        let entries = |next: Stage| {
-            let rings = Level::ALL.map(|level| self.summary.ring(level, next));
+        let entries = |offer: Offer| {
+            let rings = Level::ALL.map(|level| self.summary.ring(level, offer));
             let ranks = rings.iter().filter(|ring| ring.len() > 0).flat_map(|ring| ring.iter());
             let gates = ranks.take(LANES_COUNTED_MAX).filter_map(|rank| self.gate(rank[2]));
             let more = gates.map(|gate| (gate.room() + gate.counts.of(Stage::Parked)).saturating_sub(1));
-            rings.iter().map(|ring| ring.len()).sum::<u64>() + more.sum::<u64>()
+            (rings.iter().map(|ring| ring.len()).sum::<u64>() + more.sum::<u64>()).min(demand.rooms.of(offer))
         };
-        (entries(Stage::Queued).min(demand.new) + entries(Stage::Parked)).min(demand.retries)
+        let new = (entries(Offer::New) + entries(Offer::NewAfterFailure)).min(demand.rooms.new);
+        (new + entries(Offer::Retry)).min(demand.rooms.retries)
     }
 }
 

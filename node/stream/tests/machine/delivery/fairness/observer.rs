@@ -21,13 +21,15 @@ pub(super) struct Options {
     pub(super) ratio: Option<u64>,
 }
 
-/// Counts the deliveries that were unfair to a ready key which had no more entries in flight.
+/// Counts the deliveries that were unfair to a ready key. For the first two, it had no more entries in flight.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Overtakes {
     /// By a key that was already served during the wait.
     pub(super) repeated: u64,
     /// By a key that first appeared during the wait.
     pub(super) by_new_keys: u64,
+    /// By a key that was already served after the longest delay that entries in flight can cause.
+    pub(super) of_busy_keys: u64,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -54,7 +56,9 @@ struct Tenant {
 /// The time that a lane has been ready without being served.
 struct Wait {
     first_read: u64,
-    served: BTreeSet<String>,
+    first_delivery: usize,
+    /// The keys that were served meanwhile, and how many deliveries into the wait that last happened.
+    served: BTreeMap<String, usize>,
 }
 
 pub(super) struct Observer {
@@ -248,14 +252,19 @@ impl Observer {
         };
         self.waits.retain(|other, _| waiting.contains(other));
         for other in waiting {
-            let new = Wait { first_read: self.reads, served: BTreeSet::new() };
+            let new = Wait {
+                first_read: self.reads,
+                first_delivery: self.delivered_ms.len(),
+                served: BTreeMap::new(),
+            };
             let wait = self.waits.entry(other.clone()).or_insert(new);
             if other.1 != lane.1 {
                 continue;
             }
-            let is_repeated = !wait.served.insert(lane.0.clone());
+            let before = wait.served.insert(lane.0.clone(), self.delivered_ms.len() - wait.first_delivery);
+            self.overtakes.of_busy_keys += u64::from(before >= Some(in_flight(other).pow(2).min(256)));
             if in_flight(other) <= in_flight(lane) {
-                self.overtakes.repeated += u64::from(is_repeated);
+                self.overtakes.repeated += u64::from(before.is_some());
                 self.overtakes.by_new_keys += u64::from(self.keys[&lane.0].appeared >= wait.first_read);
             }
         }

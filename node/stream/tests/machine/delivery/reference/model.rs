@@ -67,6 +67,7 @@ pub(super) enum Step {
     Restore,
     /// The shard switches to format level 8.
     Upgrade,
+    UpgradeToLevel9,
 }
 
 #[derive(Debug, Clone)]
@@ -77,6 +78,8 @@ pub(super) enum GroupStep {
         ms: Option<u64>,
     },
     Resume(Option<Name>),
+    /// The most pending entries for keys with failed entries, and for all keys.
+    SetQuota(Option<(u64, u64)>),
     SetId(Id),
     RemoveConsumer(Name),
     /// The leader logs the time of an earlier empty poll.
@@ -122,6 +125,7 @@ pub(super) struct Group {
     pub(super) pending: BTreeMap<Id, Row>,
     seen: BTreeMap<Name, u64>,
     policy: Option<Policy>,
+    quota: Option<(u64, u64)>,
     pub(super) flow: Flow,
     pub(super) jobs: Jobs,
     turns: u64,
@@ -139,6 +143,7 @@ pub(super) struct Entry {
 pub(super) struct Model {
     pub(super) now: u64,
     pub(super) is_level8: bool,
+    pub(super) is_level9: bool,
     /// The number of the current step, which is also the value of the entry that it adds or schedules.
     pub(super) steps: u64,
     pub(super) entries: BTreeMap<Id, Entry>,
@@ -269,6 +274,7 @@ impl Group {
         let Policy { limits, selection, .. } = policy.clone().unwrap_or_default();
         self.set_limits(limits, selection, now);
         let had_one = std::mem::replace(&mut self.policy, policy).is_some();
+        self.quota.take_if(|_| self.policy.is_none());
         if !had_one {
             (self.redelivered, self.dead_lettered, self.dropped) = (0, 0, 0);
         }
@@ -358,6 +364,7 @@ impl Group {
             left -= 1;
         }
         ids[retries..].sort();
+        left = left.min(self.room_in_quota(false));
         for id in stream.iter().filter(|id| **id > cursor).take(left.min(self.room(self.pending.len()))) {
             self.cursor = *id;
             self.flow.count_delivery(*id, now);
@@ -441,6 +448,7 @@ impl Model {
             Step::Create(name, cursor) => {
                 let group = self.groups.entry(name).or_default();
                 (group.cursor, group.flow.is_level8) = (cursor, self.is_level8);
+                group.flow.is_level9 = self.is_level9;
             }
             Step::Destroy(name) => return flag(self.groups.remove(name).is_some()),
             Step::In(name, ref step) => {
@@ -455,6 +463,10 @@ impl Model {
                 return text((u64::MAX, *self.added_once.entry(name).or_insert(next) as u64));
             }
             Step::Restore => {}
+            Step::UpgradeToLevel9 => {
+                self.is_level9 = true;
+                self.groups.values_mut().for_each(|group| group.flow.is_level9 = true);
+            }
             Step::Upgrade => {
                 self.is_level8 = true;
                 self.groups.values_mut().for_each(|group| group.flow.is_level8 = true);
@@ -478,6 +490,7 @@ impl Model {
             }
             GroupStep::Resume(key) => group.flow.pause(key, 0, now),
             GroupStep::SetPolicy(ref policy) => group.set_policy(policy.clone(), now),
+            GroupStep::SetQuota(quota) => group.quota = quota.filter(|_| group.policy.is_some()),
             GroupStep::SetId(id) => (group.cursor, group.flow.queued) = (id, Default::default()),
             GroupStep::Seen(consumer, at) => {
                 _ = group.seen.entry(consumer).and_modify(|seen| *seen = at.max(*seen))

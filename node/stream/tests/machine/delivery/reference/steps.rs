@@ -5,11 +5,11 @@ use super::model::{
 };
 use crate::delivery::jobs::{replay, settling, xsettle, xtake};
 use crate::delivery::random::Random;
-use crate::delivery::{command, filter, retain_unacked, set_options};
+use crate::delivery::{NO_BOUNDS, command, filter, retain_unacked, set_options, set_quota};
 use crate::dump::{dump, restore};
 use crate::support::*;
 use weir_stream::delivery::{
-    Cron, DeliveryCommand, JobReceipt, LimitsChange, PolicyChange, Rate, Repeat, SelectionChange,
+    Cron, DeliveryCommand, JobReceipt, LimitsChange, PolicyChange, Quota, Rate, Repeat, SelectionChange,
     SettleAction, Xsettle,
 };
 use weir_stream::*;
@@ -61,6 +61,9 @@ impl Random {
         let key = self.pick(&[None, Some("0"), Some("1"), Some("2")]);
         if model.is_level8 && self.below(3) == 0 {
             return GroupStep::Job(self.job_step(model, group, consumer));
+        }
+        if model.is_level9 && self.below(30) == 0 {
+            return GroupStep::SetQuota(self.pick(&[None, None, Some((1, 2)), Some((2, 9)), Some((5, 20))]));
         }
         match self.below(58) {
             0..3 => GroupStep::SetPolicy((self.below(4) > 0).then(|| self.policy(model.is_level8))),
@@ -215,6 +218,7 @@ pub(super) fn command_of(step: &Step, model: &Model, machine: &Machine) -> Comma
             })
         }
         Step::Upgrade => Command::switch_rules(Rules::Level8),
+        Step::UpgradeToLevel9 => Command::switch_rules(Rules::Level9),
         Step::Restore => restore("ahead", &dump(machine, &key("ahead")).unwrap()),
     }
 }
@@ -249,6 +253,14 @@ fn job_command(group: Name, step: &JobStep, new_fields: &str) -> Command {
 fn group_command(group: Name, step: &GroupStep, new_fields: &str) -> Command {
     match *step {
         GroupStep::Job(ref step) => job_command(group, step, new_fields),
+        GroupStep::SetQuota(bounds) => {
+            let quota = |(failing_keys_pending_max, pending_max)| Quota {
+                pending_max,
+                failing_keys_pending_max,
+                ..NO_BOUNDS
+            };
+            set_quota(group, bounds.map(quota))
+        }
         GroupStep::SetPolicy(ref policy) => {
             let policy = policy.as_ref();
             let change = PolicyChange {

@@ -13,8 +13,9 @@ const RATIO_DEFAULT: u64 = 10;
 pub(super) type Key = Option<String>;
 /// A priority, from 1 to 5.
 pub(super) type Level = u8;
-/// A time, and an order within it.
-pub(super) type Turn = (u64, u64);
+/// A count of deliveries. Before level 9, it also keeps up with the time.
+pub(super) type Turn = u64;
+pub(super) const TURNS_PER_MS: u64 = 1024;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Limits {
@@ -85,6 +86,7 @@ pub(super) struct KeyState {
 #[derive(Default)]
 pub(crate) struct Flow {
     pub(super) is_level8: bool,
+    pub(super) is_level9: bool,
     pub(crate) limits: Limits,
     pub(super) selection: Selection,
     /// The undelivered entries below the cursor.
@@ -168,8 +170,7 @@ impl Flow {
     /// Counts a delivery that uses the turns of the key's lanes at `levels`.
     pub(super) fn count_delivery_in(&mut self, id: Id, levels: &[Level], now: u64) {
         self.deliveries.push(now);
-        self.events += 1;
-        self.turn = (now, self.events);
+        self.turn = (self.turn + 1).max(if self.is_level9 { 0 } else { now * TURNS_PER_MS });
         let Some(key) = self.key_of.get(&id) else {
             return;
         };
@@ -298,7 +299,16 @@ impl Group {
 
     /// Whether the limits of the whole group allow the delivery of a retry or a queued entry.
     pub(super) fn may_start(&self, id: Id) -> bool {
+        let has_failures = self.flow.key_of.get(&id).is_some_and(|key| !self.pending_of(key).1.is_empty());
         let is_new = !self.pending.contains_key(&id);
         self.room(self.pending.values().filter(|row| is_new || row.owner.is_some()).count()) > 0
+            && (!is_new || self.room_in_quota(has_failures) > 0)
+    }
+
+    /// How many first deliveries the quota allows a key.
+    pub(super) fn room_in_quota(&self, has_failures: bool) -> usize {
+        let Some((of_failing, of_all)) = self.quota else { return usize::MAX };
+        let counted = self.pending.keys().filter(|id| !self.jobs.payloads.contains_key(id)).count();
+        (if has_failures { of_failing } else { of_all } as usize).saturating_sub(counted)
     }
 }

@@ -1,10 +1,10 @@
 //! The order of deliveries at format level 7: retries go first, and a new key counts as served ten seconds ago.
 
-use super::flow::{Key, PARKED, Turn};
+use super::flow::{Key, PARKED, TURNS_PER_MS, Turn};
 use super::{Group, Id};
 
 pub(super) fn first_turn(now: u64) -> Turn {
-    (now - 10_000, 0)
+    (now - 10_000) * TURNS_PER_MS
 }
 
 impl Group {

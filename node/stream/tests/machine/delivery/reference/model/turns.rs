@@ -82,10 +82,15 @@ impl Group {
         let (flow, ratio) = (&self.flow, self.flow.selection.ratio());
         let ready = offers.iter().map(|offer| offer.level).collect();
         let level = by_ratio(&ready, ratio, |level| flow.passed.get(&level).copied().unwrap_or(0))?;
-        let first = offers.iter().filter(|offer| offer.level == level).min_by_key(|offer| {
-            let (state, (in_flight, _)) = (&flow.keys[&offer.key], self.pending_of(&offer.key));
-            let in_flight = in_flight.iter().filter(|id| flow.level_of[id] == level).count();
-            (in_flight, state.lanes[&level].turn, state.born)
+        let in_flight = |offer: &Offer| {
+            self.pending_of(&offer.key).0.iter().filter(|id| flow.level_of[id] == level).count() as u64
+        };
+        let rivals = || offers.iter().filter(|offer| offer.level == level);
+        let fewest = rivals().map(in_flight).min()?;
+        let first = rivals().min_by_key(|offer| {
+            let (state, excess) = (&flow.keys[&offer.key], in_flight(offer) - fewest);
+            let turn = state.lanes[&level].turn;
+            (flow.is_level9.then(|| turn + (excess * excess).min(256)), excess, turn, state.born)
         })?;
         let own = || offers.iter().filter(|offer| offer.key == first.key && offer.level >= level);
         let lanes = &flow.keys[&first.key].lanes;
