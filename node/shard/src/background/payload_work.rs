@@ -54,6 +54,8 @@ enum WorkError {
          XINFO KEYS, or raise maxmemory"
     )]
     IndexStalled,
+    #[error("the deferred entries are not needed yet")]
+    IndexDeferred,
     #[error("the entries cannot be read from disk")]
     Unreadable,
     #[error("an entry is too large for one log entry")]
@@ -71,6 +73,7 @@ impl From<IndexShortage> for WorkError {
         match shortage {
             IndexShortage::Limited => WorkError::IndexLimited,
             IndexShortage::Stalled => WorkError::IndexStalled,
+            IndexShortage::Deferred => WorkError::IndexDeferred,
         }
     }
 }
@@ -89,6 +92,10 @@ struct Failures {
 
 impl Failures {
     fn record(&mut self, work: PayloadWork, core: &Core, source: &Source, cause: &WorkError) {
+        if matches!(cause, WorkError::IndexDeferred) {
+            self.waiting += 1;
+            return;
+        }
         core.metrics.dead_letter_failures.add((work == PayloadWork::DeadLetters).into());
         let warned = if matches!(cause, WorkError::IndexLimited) {
             &mut self.warned_of_limit
