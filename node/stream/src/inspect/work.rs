@@ -20,7 +20,8 @@ impl GroupView<'_> {
     /// keys and due retries.
     pub fn ready(&self, lag: u64, now_ms: u64) -> u64 {
         let group = self.group;
-        let (new, parked) = group.index().map_or((lag, 0), |flow| flow.count_ready(lag));
+        let (new, parked) =
+            group.index().map_or((lag, 0), |flow| flow.count_ready(lag, group.room_after_failure()));
         let due = group.offered_retries(now_ms, None).take(ROWS_MAX).filter(|id| group.may_redeliver(*id));
         new.min(group.room()).saturating_add(parked + due.count() as u64).min(group.room_for_retries())
     }

@@ -46,7 +46,7 @@ impl Stream {
         if refs == Refs::Acked && !self.groups.is_empty() {
             return self.trim_acked(trim, settings, rules);
         }
-        let removed = self.trim(unit, trim, refs, settings);
+        let removed = self.trim_counting_losses(unit, trim, refs, settings, rules);
         let Trim { to: TrimTo::MaxLen(max), approximate: true, limit: None } = *trim else { return removed };
         let surplus = self.entries.len.saturating_sub(max);
         let is_coarse = surplus > max && removed + surplus <= trim.removals_max(settings);
@@ -63,16 +63,16 @@ impl Stream {
         let mut removed = 0;
         if maxlen > 0 && self.entries.len > maxlen {
             let trim = Trim { to: TrimTo::MaxLen(maxlen), approximate: true, limit: None };
-            removed += self.trim(unit, &trim, Refs::Keep, settings);
+            removed += self.trim_counting_losses(unit, &trim, Refs::Keep, settings, rules);
         }
         if let Some(first) = self.first_block_within_bytes(rules) {
             let trim = Trim { to: TrimTo::MinId(first), approximate: true, limit: Some(0) };
-            removed += self.trim(unit, &trim, Refs::Keep, settings);
+            removed += self.trim_counting_losses(unit, &trim, Refs::Keep, settings, rules);
         }
         if self.next_trim_ms().is_some_and(|at_ms| at_ms <= unit.now_ms) {
             let oldest = EntryId::new(unit.now_ms.saturating_sub(self.retention.duration_ms()), 0);
             let trim = Trim { to: TrimTo::MinId(oldest), approximate: false, limit: None };
-            removed += self.trim(unit, &trim, Refs::Keep, settings);
+            removed += self.trim_counting_losses(unit, &trim, Refs::Keep, settings, rules);
         }
         removed
     }

@@ -146,6 +146,9 @@ impl Run {
                 same("entry", shard.ask(xinfo_entry(group, &text(id))), model.show_entry(group, id))?;
             }
             same("pending", shard.ask(pending_rows("s", group)), model.show_pending(group))?;
+            let lost =
+                shard.machine.stream_summary(b"s").unwrap().group_view(group.as_bytes()).unwrap().lost();
+            same("lost", lost, lost.clamp(state.lost.0, state.lost.1))?;
             let (shown, expected) = (shard.counters(group), model.counters(group));
             same("counters", expected.map(|(name, _)| (name, shown(name))), expected)?;
         }

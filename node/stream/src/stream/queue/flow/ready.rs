@@ -9,8 +9,9 @@ const KEYS_MAX: usize = 4096;
 
 impl Flow {
     /// The number of first deliveries and of parked retries that the ordering keys allow now. `lag` includes the entries
-    /// that are not indexed yet, of which the same share is taken to be ready as of the indexed ones.
-    pub(crate) fn count_ready(&self, lag: u64) -> (u64, u64) {
+    /// that are not indexed yet, of which the same share is taken to be ready as of the indexed ones. Keys with
+    /// failed entries start at most `after_failure` new ones in all.
+    pub(crate) fn count_ready(&self, lag: u64, mut after_failure: u64) -> (u64, u64) {
         let named = self.keys.iter().filter(|(_, key)| key.name.is_some()).take(KEYS_MAX);
         let nameless = self.find_key(None).and_then(|number| self.gate(number));
         let gates = named.map(|(number, key)| self.gate_of(number, key)).chain(nameless);
@@ -32,6 +33,13 @@ impl Flow {
         let unindexed = lag.saturating_sub(indexed);
         let ahead = if indexed == 0 { unindexed } else { share(unindexed, new, indexed) };
         (new.saturating_add(ahead), retries + unseen_retries)
+    }
+
+    /// How many of the key's queued and deferred entries PERKEY allows.
+    fn first_deliveries(&self, gate: &Gate<'_>) -> u64 {
+        let name = gate.key.name.get();
+        let room = name.map_or(u64::MAX, |_| self.state.limits.per_key.saturating_sub(gate.counts.pending()));
+        room.min(gate.counts.of(Stage::Queued) + self.deferred_of(name))
     }
 
     /// How many more entries of the key PERKEY and KEYRATE allow in flight.

@@ -132,6 +132,8 @@ pub(super) struct Group {
     redelivered: u64,
     dead_lettered: u64,
     dropped: u64,
+    /// The fewest and the most entries that were trimmed undelivered. A filter may have rejected one just before.
+    pub(super) lost: (u64, u64),
 }
 
 pub(super) struct Entry {
@@ -576,7 +578,15 @@ impl Model {
     }
 
     fn trim(&mut self, length: u64) -> usize {
-        (length as usize..self.entries.len()).filter_map(|_| self.entries.pop_first()).count()
+        let surplus = self.entries.len().saturating_sub(length as usize);
+        for (id, _) in (0..surplus).filter_map(|_| self.entries.pop_first()) {
+            for group in self.groups.values_mut().filter(|group| self.is_level9 && group.policy.is_some()) {
+                let (is_queued, is_ahead) = (group.flow.queued.contains(&id), id > group.cursor);
+                group.lost.0 += u64::from(is_queued || is_ahead && group.flow.selection.filter.is_none());
+                group.lost.1 += u64::from(is_queued || is_ahead);
+            }
+        }
+        surplus
     }
 
     fn ack(&mut self, group: Name, id: Id) -> bool {
@@ -645,7 +655,7 @@ impl Model {
         }
         let age = self.retain_ms;
         if age > 0 && self.entries.keys().any(|id| id.0 + age + age / 16 <= self.now) {
-            self.entries.retain(|id, _| id.0 + age >= self.now);
+            self.trim(self.entries.keys().filter(|id| id.0 + age >= self.now).count() as u64);
         }
         for group in self.groups.values_mut().filter(|group| group.policy.is_some()) {
             let is_gone = |id: &Id, row: &mut Row| {
