@@ -27,8 +27,11 @@ fn as_many_jobs_are_ready_as_a_read_delivers() {
     let rate = Some(Rate { count: 4, window_ms: 60_000 });
     for limits in [LimitsChange::default(), keyed(1, None), keyed(5, None), keyed(5, rate)] {
         for max_pending in [0, 40] {
-            let change =
-                PolicyChange { backoff_ms: Some(vec![1000]), max_pending: Some(max_pending), ..ack_wait(0) };
+            let change = PolicyChange {
+                backoff_ms: Some(vec![1000]),
+                max_pending: Some(max_pending),
+                ..ack_wait(60_000)
+            };
             let mut shard = backlog(Rules::Level9, change, limits.clone());
             assert_eq!(ready(&shard), if max_pending == 0 { 300 } else { 40 });
             shard.lead(0);

@@ -20,7 +20,13 @@ impl Flow {
             let allowed = self.starts_left(&gate);
             let parked = gate.counts.of(Stage::Parked).min(allowed);
             let backlog = gate.counts.of(Stage::Queued) + self.deferred_of(gate.key.name.get());
-            new += backlog.min(gate.limit().saturating_sub(gate.counts.pending())).min(allowed - parked);
+            let room = gate.limit().saturating_sub(gate.counts.pending());
+            let mut first = backlog.min(room).min(allowed - parked);
+            if gate.counts.has_failures() {
+                first = first.min(after_failure);
+                after_failure -= first;
+            }
+            new += first;
             retries += parked;
             unseen = unseen.saturating_sub(1);
         }
@@ -33,13 +39,6 @@ impl Flow {
         let unindexed = lag.saturating_sub(indexed);
         let ahead = if indexed == 0 { unindexed } else { share(unindexed, new, indexed) };
         (new.saturating_add(ahead), retries + unseen_retries)
-    }
-
-    /// How many of the key's queued and deferred entries PERKEY allows.
-    fn first_deliveries(&self, gate: &Gate<'_>) -> u64 {
-        let name = gate.key.name.get();
-        let room = name.map_or(u64::MAX, |_| self.state.limits.per_key.saturating_sub(gate.counts.pending()));
-        room.min(gate.counts.of(Stage::Queued) + self.deferred_of(name))
     }
 
     /// How many more entries of the key PERKEY and KEYRATE allow in flight.
