@@ -3,6 +3,7 @@
 use crate::EntryId;
 use crate::client::{Call, Client};
 use crate::command::Cmd;
+use crate::error::Error;
 use std::time::Duration;
 
 /// The position at which a consumer group or reader starts.
@@ -51,6 +52,9 @@ for _, row in ipairs(redis.call('XINFO', 'CONSUMERS', KEYS[1], ARGV[1])) do
 end
 return gone";
 
+const CREATE_WHEN_FULL: &str =
+    "#!lua flags=allow-oom\nreturn redis.pcall('XGROUP', 'CREATE', KEYS[1], unpack(ARGV))";
+
 impl Client {
     /// Creates a consumer group, and also the stream if it does not exist.
     ///
@@ -65,6 +69,31 @@ impl Client {
         start: GroupStart,
     ) -> Call<()> {
         self.call(Cmd::write("XGROUP CREATE").key(key).arg(group).arg(start.text()).arg("MKSTREAM"))
+    }
+
+    /// Creates a consumer's group unless it exists. `options` are the remaining arguments of `XGROUP CREATE`.
+    ///
+    /// A full node refuses that command even for an existing group. This succeeds there, so that consumers can drain it.
+    pub(crate) async fn ensure_group(&self, key: &[u8], group: &[u8], options: &[&str]) -> Result<(), Error> {
+        let create = |cmd: Cmd| {
+            let cmd = options.iter().fold(cmd.key(key).arg(group), |cmd, option| cmd.arg(*option));
+            self.call::<()>(cmd.idempotent())
+        };
+        let mut created = create(Cmd::write("XGROUP CREATE")).await;
+        if created.as_ref().is_err_and(Error::is_full) {
+            if self.xpending(key, group).await.is_ok() {
+                return Ok(());
+            }
+            match create(Cmd::write("EVAL").arg(CREATE_WHEN_FULL).arg("1")).await {
+                // A user who may not run scripts gets the first error, which is transient.
+                Err(Error::Auth(_)) => {}
+                result => created = result,
+            }
+        }
+        match created {
+            Err(error) if error.is_group_exists() => Ok(()),
+            other => other,
+        }
     }
 
     /// Sets the position of a group. Pending entries are not affected.

@@ -153,10 +153,7 @@ impl Client {
         let mut slots: BTreeMap<u16, Vec<Bytes>> = BTreeMap::new();
         for key in streams {
             let key = Bytes::copy_from_slice(key.as_ref());
-            match self.xgroup_create(&key, group, GroupStart::First).await {
-                Err(Error::Server(error)) if error.code() == "BUSYGROUP" => {}
-                other => other?,
-            }
+            self.ensure_group(&key, group, &["0", "MKSTREAM"]).await?;
             slots.entry(key_slot(&key)).or_default().push(key);
         }
         let (into, queue) = mpsc::channel(QUEUE);

@@ -106,11 +106,7 @@ impl TopicConsumerBuilder {
         }
         let client = self.topic.client.clone();
         let owners = self.topic.owners();
-        let create = Cmd::write("XGROUP CREATE").key(&owners).arg(&self.group).arg("0").idempotent();
-        match client.call::<()>(create).await {
-            Err(error) if error.is_group_exists() => {}
-            other => other?,
-        }
+        client.ensure_group(owners.as_ref(), &self.group, &["0"]).await?;
         let handler: Handler = Arc::new(move |delivery| {
             let run = handler(delivery);
             Box::pin(async move { run.await.map_err(HandlerError::new) })

@@ -377,8 +377,8 @@ impl Worker {
     /// immediately, and a running one within half a lease. If the server lacks `XNACK`, they stay
     /// pending until this consumer restarts or the lease expires.
     ///
-    /// This method keeps waiting while the cluster is unavailable. Use [`Worker::stop_within`] to set a
-    /// limit.
+    /// This method keeps waiting while the cluster is unavailable, or too full for a job's attached writes.
+    /// Use [`Worker::stop_within`] to set a limit.
     ///
     /// # Errors
     ///

@@ -24,11 +24,7 @@ pub(super) type Releases = BTreeMap<EntryId, u64>;
 
 /// Creates the group if it does not exist.
 pub(super) async fn make_group(client: &Client, config: &Config) -> Result<(), Error> {
-    let cmd = Cmd::write("XGROUP CREATE").key(&config.stream).arg(&config.group).arg(config.start.text());
-    match client.call::<()>(cmd.arg("MKSTREAM").idempotent()).await {
-        Err(error) if error.is_group_exists() => Ok(()),
-        other => other,
-    }
+    client.ensure_group(&config.stream, &config.group, &[&config.start.text(), "MKSTREAM"]).await
 }
 
 /// Reads up to `count` entries with `>`. With `counted`, asks for the delivery counts of a policy's retries.

@@ -4,7 +4,10 @@ use super::{Config, ops};
 use crate::command::Cmd;
 use crate::{Client, EntryId, Error, Fate, Guarded, Receipt, ServerError, Settle, Settled};
 use bytes::Bytes;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
+use weir_env::time::Instant;
 use weir_resp::ErrorKind;
 
 /// The server keeps 1 KiB of an error text. It needs the next byte to avoid splitting a character.
@@ -12,6 +15,8 @@ const ERROR_BYTES_MAX: usize = 1025;
 /// The number of unknown outcomes after which a commit counts as failed. The writes themselves may be the cause, for
 /// example by their size. If one of the commits did succeed, the failure is stale and changes nothing.
 const UNKNOWN_COMMITS_MAX: u32 = 3;
+/// After this time without a refused commit, the next one is logged again.
+const FULL_QUIET: Duration = Duration::from_secs(60);
 /// Keeps a very short lease from making every renewal time out.
 const RENEWAL_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// A receipt that is stale in every group.
@@ -138,13 +143,14 @@ async fn settle_by_id(
         .collect())
 }
 
-/// Acknowledges a job together with its writes. Waits while the cluster is unavailable or out of memory, so that
+/// Acknowledges a job together with its writes. Waits while the cluster is unavailable or full, so that
 /// neither uses up the job's attempts.
 pub(super) async fn commit(
     client: Client,
     config: Config,
     receipt: Receipt,
     writes: Vec<Cmd>,
+    full_warning: FullWarning,
 ) -> Result<Guarded, Error> {
     let (mut failures, mut unknown) = (0, 0);
     loop {
@@ -152,10 +158,10 @@ pub(super) async fn commit(
         transaction.cmds.clone_from(&writes);
         let done = client.xsettle(&config.stream, &config.group, Settle::Done, [receipt]);
         let error = match done.guard(transaction).await {
-            Err(error) if is_transient(&error) || is_aborted_for_memory(&error) => error,
+            Err(error) if is_transient(&error) || error.is_full() => error,
             result => return result,
         };
-        // A full node rejects the writes before it checks the guard, but it accepts a renewal.
+        // A full node may reject the writes before it checks the guard, but it accepts a renewal.
         if error.fate() != Fate::Unknown {
             let renew = client.xsettle(&config.stream, &config.group, Settle::Renew, [receipt]);
             if renew.await.is_ok_and(|results| results == [Settled::Stale]) {
@@ -167,13 +173,27 @@ pub(super) async fn commit(
         if unknown == UNKNOWN_COMMITS_MAX {
             return Err(error);
         }
-        tracing::warn!(target: "weir_client", id = %receipt.id, %error, "failed to commit a job; retrying");
+        if error.is_full() {
+            full_warning.report(&error);
+        } else {
+            tracing::warn!(target: "weir_client", id = %receipt.id, %error, "failed to commit a job; retrying");
+        }
         weir_env::time::sleep(client.inner.backoff(failures)).await;
     }
 }
 
-fn is_aborted_for_memory(error: &Error) -> bool {
-    error.server().is_some_and(|error| {
-        error.kind() == ErrorKind::TransactionAborted && ErrorKind::OutOfMemory.is_quoted_in(error.message())
-    })
+/// Lets the refused commits of a worker share one warning. Holds the time of the last refusal.
+#[derive(Clone, Default)]
+pub(super) struct FullWarning(Arc<Mutex<Option<Instant>>>);
+
+impl FullWarning {
+    fn report(&self, error: &Error) {
+        let previous = self.0.lock().replace(Instant::now());
+        if previous.is_none_or(|refused| refused.elapsed() >= FULL_QUIET) {
+            tracing::warn!(
+                target: "weir_client", %error,
+                "the server is full; keeping finished jobs and repeating their commits until it has room"
+            );
+        }
+    }
 }

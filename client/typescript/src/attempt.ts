@@ -10,6 +10,8 @@ import { inHandlerSpan } from "./tracing.js";
 
 const WRITES_MAX = 5000;
 const HEADLINE_CHARS_MAX = 300;
+const COMMIT_PAUSE_MS_MIN = 100;
+const COMMIT_PAUSE_MS_MAX = 2000;
 /** These would end the commit's transaction, or change its connection. */
 const FORBIDDEN = /^(|MULTI|EXEC|DISCARD|WATCH|SELECT|RESET|QUIT|AUTH|HELLO|CLIENT|MONITOR|\w*SUBSCRIBE)$/i;
 
@@ -44,6 +46,9 @@ export class Attempt {
   settleAt = 0;
   /** Whether a request with the result is in flight. */
   isSettling = false;
+  mayWaitForRoom = true;
+  #commitAt = 0;
+  #commitPauseMs = COMMIT_PAUSE_MS_MIN;
 
   /** `renewedAt` is when the last request that started or renewed the lease was sent. */
   constructor(readonly stream: Stream, readonly taken: Taken, public renewedAt: number) {
@@ -59,8 +64,17 @@ export class Attempt {
     return this.result === DONE && !this.hasCommit && !this.isSettling;
   }
 
+  get isCommitPostponed(): boolean {
+    return this.#commitAt > 0 && this.mayWaitForRoom && performance.now() < this.#commitAt;
+  }
+
   get title(): string {
     return `job ${this.taken.id} (attempt ${this.taken.attempt})`;
+  }
+
+  postponeCommit(): void {
+    this.#commitAt = performance.now() + (this.#commitPauseMs * (1 + Math.random())) / 2;
+    this.#commitPauseMs = Math.min(2 * this.#commitPauseMs, COMMIT_PAUSE_MS_MAX);
   }
 
   async run(handler: Handler<unknown>): Promise<Result> {

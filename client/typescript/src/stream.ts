@@ -8,6 +8,7 @@ import type { Command } from "./socket.js";
 import { label } from "./units.js";
 import { parseUrl } from "./url.js";
 
+const SETUP_WHEN_FULL = `#!lua flags=allow-oom\n${SETUP}`;
 const TIMERS_MAX = 10_000;
 
 /** The jobs of one group. `scheduled` and `dead` cover the whole queue. */
@@ -47,16 +48,16 @@ export class Stream {
   }
 
   async prepare(): Promise<void> {
-    if (!this.isPrepared) await this.#setUp(this.name);
+    if (!this.isPrepared) await this.#setUp(SETUP, this.name);
   }
 
   /** Creates or updates a group, and returns the policy that is in force. */
   prepareGroup(group: string, policy: Record<string, string[]>): Promise<Policy> {
     this.#groups.set(group, policy);
     const words = [`${this.name}/${group}`, group, JSON.stringify(policy)] as const;
-    return this.#setUp(...words).catch((error: unknown) => {
+    return this.#setUp(SETUP, ...words).catch((error: unknown) => {
       if (!(error instanceof ServerError && error.code === "OOM")) throw error;
-      return this.#setUp(...words, "defer");
+      return this.#setUp(SETUP_WHEN_FULL, ...words, "full");
     });
   }
 
@@ -65,10 +66,10 @@ export class Stream {
     for (const [group, policy] of this.#groups) await this.prepareGroup(group, policy);
   }
 
-  async #setUp(title: string, ...words: string[]): Promise<Policy> {
+  async #setUp(script: string, title: string, ...words: string[]): Promise<Policy> {
     // The second command makes this a transaction. For a user without MULTI, commits would run unguarded.
     const keys = [this.name, `${this.#prefix}:dead`, `${this.#prefix}:options`];
-    const [reply] = await this.call(["EVAL", SETUP, keys.length, ...keys, ...words], ["EXISTS", this.name]);
+    const [reply] = await this.call(["EVAL", script, keys.length, ...keys, ...words], ["EXISTS", this.name]);
     const [policy, warnings] = reply as [unknown, string[]];
     for (const warning of warnings) this.log.warn(`${title}: ${warning}`);
     this.isPrepared = true;

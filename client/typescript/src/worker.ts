@@ -21,7 +21,8 @@ const BLOCK_MS = 1000;
 const RENEW_MS = 1000;
 const CLEANUP_MS = 2000;
 const PIPELINE_COMMANDS_MAX = 1000;
-const OOM_DELAY_MS = 5000;
+/** Refused commits share one warning, until none has been refused for this long. */
+const FULL_QUIET_MS = 60_000;
 const RETURNED: Result = { action: "SILENT" };
 const OUTCOMES = { DONE: "done", FAIL: "failed", FATAL: "failed", SILENT: "returned" } as const;
 
@@ -51,6 +52,7 @@ export class Worker {
   #slots: number;
   #adaptedAt = 0;
   #blockedAt = 0;
+  #warnFullAt = 0;
   #isClosed = false;
   failure: Error | undefined;
   readonly #group: string[];
@@ -76,6 +78,7 @@ export class Worker {
     const result: Result = { action: "SILENT", error: "Shutdown: the worker stopped before the job was finished" };
     for (const attempt of this.held) {
       attempt.settleAt = 0;
+      attempt.mayWaitForRoom = false;
       this.#cancel(attempt, result, CLEANUP_MS);
     }
   }
@@ -251,6 +254,8 @@ export class Worker {
     const attempts = [...this.held];
     if (attempts.every((attempt) => now < attempt.renewedAt + Math.min(RENEW_MS, attempt.leaseMs / 3))) return;
     for (const lost of await this.#extend(attempts)) {
+      // A full server may refuse a commit before it checks the guard.
+      lost.mayWaitForRoom = false;
       this.#cancel(lost, failure("LeaseLost: the server has taken the job back"));
     }
   }
@@ -282,7 +287,7 @@ export class Worker {
     let size = 0;
     for (const attempt of this.held) {
       if (plain.size + transactions.length >= PIPELINE_COMMANDS_MAX || size >= BYTES_MAX) break;
-      if (attempt.isSettling) continue;
+      if (attempt.isSettling || attempt.isCommitPostponed) continue;
       if (attempt.hasCommit) {
         commits.push(attempt);
         transactions.push(["MULTI"], this.#xsettle(["GUARD", "DONE"], [attempt]), ...attempt.writes, ["EXEC"]);
@@ -322,10 +327,21 @@ export class Worker {
     if (!refusal || refusal.code === "SETTLED" || refusal.code === "STALE") {
       return this.#release(attempt, DONE, refusal?.code !== "STALE");
     }
+    if (refusal.code === "OOM" && attempt.mayWaitForRoom) return this.#waitForRoom(attempt, refusal);
     this.definition.warn(`cannot commit the writes of ${attempt.title}: ${refusal.message}`);
     // A full server is not the job's fault. Either result is stale if an earlier try has committed.
-    const error = `CommitFailed: ${refusal.message}`;
-    attempt.result = refusal.code === "OOM" ? { action: "SILENT", error, delayMs: OOM_DELAY_MS } : failure(error);
+    attempt.result = { action: refusal.code === "OOM" ? "SILENT" : "FAIL", error: `CommitFailed: ${refusal.message}` };
+  }
+
+  #waitForRoom(attempt: Attempt, { message }: ServerError): void {
+    attempt.postponeCommit();
+    // Results are sent in the order of this set, so repeated commits starve no others.
+    this.held.delete(attempt);
+    this.held.add(attempt);
+    if (performance.now() >= this.#warnFullAt) {
+      this.definition.warn(`the server is full; keeping finished jobs and repeating their commits until it has room: ${message}`);
+    }
+    this.#warnFullAt = performance.now() + FULL_QUIET_MS;
   }
 
   #release(attempt: Attempt, result: Result, wasAccepted: boolean): void {

@@ -4,7 +4,6 @@ import signal
 import time
 
 import pytest
-import redis
 from programs import entries, once_per_package, until
 from weir_queue import Counts, NewJob
 
@@ -123,23 +122,3 @@ def test_removing_names_removes_the_filter(app, queue):
     assert "changed FILTER" in app.drain(group="g").log
     queue.add({}, name="b")
     assert app.drain(group="g").summary() == {"done": 1}
-
-
-@once_per_package
-def test_a_changed_program_can_drain_a_full_server(app, queue, cluster):
-    def set_limit(value):
-        for node in cluster.running.values():
-            redis.Redis(port=node.port).config_set("maxmemory", value)
-
-    app.drain()
-    producer, limit = app.producer(), redis.Redis(port=cluster.port(1)).config_get("maxmemory")["maxmemory"]
-    producer.call("schedule", "daily", {}, every="1d")
-    queue.add({})
-    try:
-        set_limit(1)
-        until(lambda: "OOM" in producer.reply("add", {}, delay="1d").get("error", ""))
-        producer.call("schedule", "daily", {}, every="1d")
-        assert app.drain(rate="5/1s").summary() == {"done": 1}
-    finally:
-        set_limit(limit)
-        until(lambda: "error" not in producer.reply("add", {}))

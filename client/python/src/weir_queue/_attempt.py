@@ -2,8 +2,10 @@
 
 import math
 import os
+import random
+import time
 import traceback
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from ._connection import Command
@@ -12,6 +14,7 @@ from ._job import Fatal, Job, RetryAfter
 PACKAGE = os.path.dirname(__file__) + os.sep
 ERROR_BYTES_MAX = 1024
 HEADLINE_BYTES_MAX = 300
+COMMIT_PAUSE_SECONDS_MIN, COMMIT_PAUSE_SECONDS_MAX = 0.1, 2.0
 
 
 class Result(NamedTuple):
@@ -39,9 +42,17 @@ class Attempt:
     result: Result | None = None
     settle_at: float = 0
     """Until then, the result of a cancelled attempt waits for its handler to return."""
+    commit_at: float = field(default_factory=time.monotonic)
+    """The earliest time for the next commit. Results are sent in this order, so repeated commits starve no others."""
+    commit_pause: float = COMMIT_PAUSE_SECONDS_MIN
+    may_wait_for_room: bool = True
 
     def has_commit(self) -> bool:
         return self.result == DONE and bool(self.job._writes)
+
+    def postpone_commit(self) -> None:
+        self.commit_at = time.monotonic() + random.uniform(self.commit_pause / 2, self.commit_pause)
+        self.commit_pause = min(2 * self.commit_pause, COMMIT_PAUSE_SECONDS_MAX)
 
 
 def result_of(error: BaseException | None) -> Result:

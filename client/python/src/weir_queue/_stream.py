@@ -14,6 +14,7 @@ from ._units import Duration, label, milliseconds
 from ._url import parse_url
 
 SETUP = resources.files(__package__).joinpath("setup.lua").read_bytes()
+SETUP_WHEN_FULL = b"#!lua flags=allow-oom\n" + SETUP
 BATCH_JOBS_MAX = 1000
 TIMERS_MAX = 10_000
 
@@ -47,28 +48,28 @@ class Stream:
 
     def prepare(self) -> None:
         if not self.is_prepared:
-            self._set_up(self.name)
+            self._set_up(SETUP, self.name)
 
     def prepare_group(self, group: str, policy: Mapping[str, list[str]]) -> dict[str, Any]:
         """Creates or updates a group, and returns the policy that is in force."""
         self.groups[group] = policy
         arguments = f"{self.name}/{group}", group, json.dumps(policy)
         try:
-            return self._set_up(*arguments)
+            return self._set_up(SETUP, *arguments)
         except ServerError as error:
             if error.code != "OOM":
                 raise
-            return self._set_up(*arguments, "defer")
+            return self._set_up(SETUP_WHEN_FULL, *arguments, "full")
 
     def restore_groups(self) -> None:
         """Recreates all groups at once, so that a busy one misses no job."""
         for group, policy in list(self.groups.items()):
             self.prepare_group(group, policy)
 
-    def _set_up(self, title: str, *arguments: str) -> dict[str, Any]:
+    def _set_up(self, script: bytes, title: str, *arguments: str) -> dict[str, Any]:
         # The second command makes this a transaction. For a user without MULTI, commits would run unguarded.
         keys = [self.name, self.dead_letters, self.declared]
-        (policy, warnings), _ = self.call(["EVAL", SETUP, len(keys), *keys, *arguments], ["EXISTS", self.name])
+        (policy, warnings), _ = self.call(["EVAL", script, len(keys), *keys, *arguments], ["EXISTS", self.name])
         for warning in warnings:
             log.warning("%s: %s", title, text(warning))
         self.is_prepared = True

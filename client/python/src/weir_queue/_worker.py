@@ -25,7 +25,8 @@ BLOCK_SECONDS = 1.0
 RENEW_SECONDS = 1.0
 CLEANUP_SECONDS = 2.0
 PIPELINE_COMMANDS_MAX = 1000
-OOM_DELAY_MS = 5000
+# Refused commits share one warning, until none has been refused for this long.
+FULL_QUIET_SECONDS = 60
 OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "returned"}
 
 
@@ -54,6 +55,7 @@ class Worker:
         """Whether a lost reply may have delivered jobs under the token."""
         self.is_taking = True
         self.count_max = definition.concurrency
+        self.warn_full_at = 0.0
         self.failure: Exception | None = None
         self.outcomes: Counter[str] = Counter()
         self.has_room, self.has_results, self.closed = threading.Event(), threading.Event(), threading.Event()
@@ -74,7 +76,7 @@ class Worker:
     def return_jobs(self) -> None:
         result = Result("SILENT", "Shutdown: the worker stopped before the job was finished")
         for attempt in self._held():
-            attempt.settle_at = 0
+            attempt.settle_at, attempt.may_wait_for_room = 0, False
             self._cancel(attempt, result, CLEANUP_SECONDS)
 
     def close(self) -> None:
@@ -195,6 +197,8 @@ class Worker:
         now, attempts = time.monotonic(), self._held()
         if any(now >= attempt.renewed_at + min(RENEW_SECONDS, attempt.lease / 3) for attempt in attempts):
             for attempt in self._extend(attempts):
+                # A full server may refuse a commit before it checks the guard.
+                attempt.may_wait_for_room = False
                 self._cancel(attempt, Result("FAIL", "LeaseLost: the server has taken the job back"))
 
     def _extend(self, attempts: list[Attempt]) -> set[Attempt]:
@@ -214,11 +218,13 @@ class Worker:
         plain: dict[Result, list[Attempt]] = {}
         commits: list[Attempt] = []
         transactions: list[Command] = []
-        size = 0
-        for attempt in sorted(self._held(), key=lambda attempt: attempt.job.fence):
+        size, now = 0, time.monotonic()
+        for attempt in sorted(self._held(), key=lambda attempt: (attempt.commit_at, attempt.job.fence)):
             if len(plain) + len(transactions) >= PIPELINE_COMMANDS_MAX or size >= BYTES_MAX:
                 break
-            if attempt.result is None or (attempt in self.running and time.monotonic() < attempt.settle_at):
+            if attempt.result is None or (attempt in self.running and now < attempt.settle_at):
+                continue
+            if attempt.may_wait_for_room and now < attempt.commit_at:
                 continue
             if attempt.has_commit():
                 commits.append(attempt)
@@ -248,10 +254,19 @@ class Worker:
         if error is None or error.code in ("SETTLED", "STALE"):
             self._release(attempt, DONE, error is None or error.code == "SETTLED")
             return
+        if error.code == "OOM" and attempt.may_wait_for_room:
+            attempt.postpone_commit()
+            self._warn_full(error)
+            return
         log.warning("%s: cannot commit the writes of %r: %r", self.definition.title, attempt.job, str(error))
         # A full server is not the job's fault. Either result is stale if an earlier try has committed.
-        reason = f"CommitFailed: {error}"
-        attempt.result = Result("SILENT", reason, OOM_DELAY_MS) if error.code == "OOM" else Result("FAIL", reason)
+        attempt.result = Result("SILENT" if error.code == "OOM" else "FAIL", f"CommitFailed: {error}")
+
+    def _warn_full(self, error: ServerError) -> None:
+        if time.monotonic() >= self.warn_full_at:
+            message = "%s: the server is full; keeping finished jobs and repeating their commits until it has room: %s"
+            log.warning(message, self.definition.title, error)
+        self.warn_full_at = time.monotonic() + FULL_QUIET_SECONDS
 
     def _release(self, attempt: Attempt, result: Result, is_accepted: bool) -> None:
         if not is_accepted and not attempt.job.cancelled.is_set():

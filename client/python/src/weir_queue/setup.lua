@@ -2,11 +2,13 @@
 --
 -- KEYS: the stream, its dead-letter stream, and a hash of the options that programs last asked for.
 -- ARGV: the group, and a JSON object that maps each option that the program sets to its XGROUP POLICY arguments.
--- A third argument defers changes to an existing group, so that its workers can start above maxmemory.
+-- A worker that gets OOM repeats the script with the flag allow-oom and a third argument, because only workers can drain
+-- a full server. That creates a missing group, and defers changes to an existing one.
 -- Returns the group's policy and a list of warnings.
 --
 -- An option is applied only when the program's value changes, so a restart keeps an operator's edit.
 local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
+local is_full = ARGV[3] ~= nil
 local warnings = {}
 local CONSUMER_TTL_MS = 3600000
 
@@ -38,6 +40,12 @@ local function as_map(list)
   return map
 end
 
+-- A full disk refuses this even with allow-oom. The next start then writes the record.
+local function record(field, value)
+  local call = is_full and redis.pcall or redis.call
+  call('HSET', declared, field, value)
+end
+
 local function configure_stream()
   if redis.call('EXISTS', stream) == 0 then
     redis.call('XGROUP', 'CREATE', stream, 'setup', '0', 'MKSTREAM')
@@ -59,7 +67,7 @@ local function configure_stream()
   end
   local seconds = math.max(ID_SECONDS, info['idmp-duration'])
   redis.call('XCFGSET', stream, 'IDMP-MAXSIZE', IDS_PER_PRODUCER, 'IDMP-DURATION', seconds)
-  redis.call('HSET', declared, 'stream', 1)
+  record('stream', 1)
 end
 
 local function has_group(group)
@@ -108,12 +116,12 @@ local function configure_group(group, given)
       warn('keeping %s %q instead of %s %q; `weir policy` changes it', name:upper(), current, source, wanted)
     end
   end
-  local is_deferred = ARGV[3] and not lacks_lease
+  local is_deferred = is_full and not lacks_lease
   if not is_deferred then
     local failure = #changes > 0 and redis.pcall('XGROUP', 'POLICY', stream, group, unpack(changes)).err
     if failure and is_new then redis.call('XGROUP', 'DESTROY', stream, group) end
     if failure then return redis.error_reply(failure) end
-    for field, value in pairs(records) do redis.call('HSET', declared, field, value) end
+    for field, value in pairs(records) do record(field, value) end
   end
   for _, note in ipairs(is_new and {} or notes) do
     warn(is_deferred and 'the server is full, so only a later start can change %s' or 'changed %s', note)

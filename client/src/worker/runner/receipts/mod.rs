@@ -15,7 +15,7 @@ mod take;
 
 use super::{End, Runner};
 use crate::worker::delivery::Ownership;
-use crate::worker::receipt_ops::{Outcome, Settlement};
+use crate::worker::receipt_ops::{FullWarning, Outcome, Settlement};
 use crate::{EntryId, Error, Guarded, Receipt, TakenJob};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -44,6 +44,7 @@ pub(super) struct Receipts {
     failed_renewals: u32,
     /// When to renew next, or `None` if no attempt needs it.
     next_renewal: Option<Instant>,
+    full_warning: FullWarning,
 }
 
 /// Whether the server accepts `XTAKE` and `XSETTLE` from this user.

@@ -38,7 +38,8 @@ impl Runner {
         // The commit keeps the handler's slot, so that at a concurrency of 1 each handler sees the writes of the last.
         self.receipts.held.entry(receipt).and_modify(|(_, stage)| *stage = Stage::Committing);
         let writes = std::mem::take(&mut end.requests).writes;
-        let commit = receipt_ops::commit(self.client.clone(), self.config.clone(), receipt, writes);
+        let warning = self.receipts.full_warning.clone();
+        let commit = receipt_ops::commit(self.client.clone(), self.config.clone(), receipt, writes, warning);
         self.request(async move { ReceiptEvent::Committed(receipt, end, commit.await) });
     }
 

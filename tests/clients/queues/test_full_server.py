@@ -1,0 +1,87 @@
+"""Workers on nodes that are above maxmemory."""
+
+import contextlib
+
+import pytest
+import redis
+from programs import once_per_package, until
+from weir_queue import Counts, NewJob
+
+pytestmark = once_per_package
+MB = 1 << 20
+WITHIN_RESERVE, BEYOND_RESERVE = MB, 16 * MB
+WARNING = "the server is full; keeping finished jobs"
+
+
+@pytest.fixture
+def full(cluster, db):
+    """Keeps the nodes about `excess` bytes above maxmemory."""
+    nodes = [redis.Redis(port=node.port) for node in cluster.running.values()]
+    limit = nodes[0].config_get("maxmemory")["maxmemory"]
+
+    def is_full():
+        try:
+            return not db("SET", "probe", 1)
+        except redis.OutOfMemoryError:
+            return True
+
+    @contextlib.contextmanager
+    def fill(excess):
+        db("SETRANGE", "ballast", MB + excess, "x")
+        try:
+            for node in nodes:
+                node.config_set("maxmemory", MB)
+            until(is_full)
+            yield
+        finally:
+            db("DEL", "ballast")
+            for node in nodes:
+                node.config_set("maxmemory", limit)
+            until(lambda: not is_full())
+
+    return fill
+
+
+def large_commit(app):
+    return {"writes": [["INCR", f"{app.name}:count"], ["SETRANGE", f"{app.name}:result", 100_000, "x"]]}
+
+
+def test_a_changed_program_can_drain_a_full_server(app, queue, full):
+    app.drain()
+    producer = app.producer()
+    producer.call("schedule", "daily", {}, every="1d")
+    queue.add({})
+    with full(WITHIN_RESERVE):
+        assert "OOM" in producer.reply("add", {}, delay="1d")["error"]
+        producer.call("schedule", "daily", {}, every="1d")
+        assert app.drain(rate="5/1s").summary() == {"done": 1}
+
+
+def test_the_first_worker_starts_and_commits_on_a_full_server(app, db, queue, full):
+    queue.add_many(NewJob({"writes": [["INCR", f"{app.name}:count"]]}, key=key) for key in range(20))
+    with full(WITHIN_RESERVE):
+        assert app.drain(concurrency=4).summary() == {"done": 20}
+    assert db("GET", f"{app.name}:count") == "20"
+
+
+def test_refused_commits_are_repeated_without_their_handlers_while_others_commit(app, db, queue, full):
+    db("SET", f"{app.name}:old", 1)
+    queue.add_many(map(NewJob, [large_commit(app), large_commit(app), {"writes": [["DEL", f"{app.name}:old"]]}]))
+    with full(BEYOND_RESERVE):
+        worker = app.worker("--drain", options={"concurrency": 3})
+        until(lambda: WARNING in worker.log and not db("EXISTS", f"{app.name}:old"))
+        assert (queue.counts(), db("GET", f"{app.name}:count")) == (Counts(0, 2, 0, 0, 0), None)
+    assert worker.summary() == {"done": 3}
+    assert (len(worker.events("start")), worker.log.count("OOM"), db("GET", f"{app.name}:count")) == (3, 1, "2")
+
+
+def test_a_refused_commit_ends_with_its_lease_or_a_shutdown(app, db, queue, full):
+    lost, _ = queue.add_many([NewJob(large_commit(app))] * 2)
+    with full(BEYOND_RESERVE):
+        worker = app.worker("--grace=1s", options={"attempts": 1})
+        until(lambda: WARNING in worker.log)
+        db("XACK", app.name, "workers", lost)
+        worker.wait_for("start", 2)
+        worker.process.terminate()
+        assert worker.summary() == {"lost": 1, "returned": 1}
+    assert (queue.counts(), db("GET", f"{app.name}:count")) == (Counts(0, 0, 1, 0, 0), None)

@@ -1,0 +1,52 @@
+//! The worker on a node that is above `maxmemory` and its reserve.
+
+use super::receipts::{counter, increment, restricted};
+use super::{Driven, Outcome, add, attempts, setup};
+use weir_client::{Client, EntryState};
+use weir_harness::testing::{TestCluster, ask, connect, wait_until};
+
+async fn fill(cluster: &TestCluster, client: &Client) -> Outcome {
+    client.raw("SETRANGE").key("{s}ballast").arg("18000000").arg("x").query::<i64>().await?;
+    ask(&mut connect(cluster, 0).await, "CONFIG SET maxmemory 1mb").await;
+    let probe = async || client.raw("INCR").key("{s}probe").query::<i64>().await.is_err();
+    wait_until("the node is full", probe).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_worker_starts_on_a_full_node_whether_or_not_its_group_exists() -> Outcome {
+    let (cluster, client) = setup(Some(attempts(1))).await;
+    let (id, without_scripts) = (add(&client).await, restricted(&cluster, "-eval").await);
+    fill(&cluster, &client).await?;
+    for builder in [without_scripts.worker("s", "g", "c").require_receipts(), client.worker("s", "new", "c")]
+    {
+        let mut driven = Driven::start(builder).await;
+        let _ = driven.expect(id, 1).await.succeed.send(());
+        assert_eq!(driven.worker.stop().await?.acknowledged, 1);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_refused_commit_is_repeated_without_its_handler_while_others_commit() -> Outcome {
+    let (cluster, client) = setup(Some(attempts(1))).await;
+    let (storing_id, freeing_id) = (add(&client).await, add(&client).await);
+    let mut driven = Driven::start(client.worker("s", "g", "c").concurrency(2)).await;
+    let (storing, freeing) = (driven.expect(storing_id, 1).await, driven.expect(freeing_id, 1).await);
+    fill(&cluster, &client).await?;
+
+    storing.delivery.attach(increment(&client, "{s}n"))?;
+    storing.delivery.attach(client.raw("SET").key("{s}result").arg("x".repeat(100_000)).query::<()>())?;
+    let _ = storing.succeed.send(());
+    let errors = async || ask(&mut connect(&cluster, 0).await, "INFO errorstats").await;
+    wait_until("a commit is refused", async || errors().await.contains("EXECABORT")).await;
+    assert_eq!(counter(&client).await, 0);
+
+    freeing.delivery.attach(client.raw("DEL").key("{s}ballast").query::<i64>())?;
+    let _ = freeing.succeed.send(());
+    wait_until("the repeated commit", async || counter(&client).await == 1).await;
+    let done = driven.worker.stop().await?;
+    assert_eq!((done.acknowledged, done.failures), (2, 0));
+    assert_eq!(client.xinfo_entry("s", "g", storing_id).await?.state, EntryState::Finished);
+    Ok(())
+}
