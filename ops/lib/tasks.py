@@ -28,6 +28,7 @@ DRILLS = [
     Task("receipts", "exactly-once processing through late workers and a switchover", f"ops/drills/receipt-drill {WEIR}"),
     Task("workers", "the Python, TypeScript and Rust workers, with and without faults",
          ".venv/bin/pytest tests/clients/queues --weir=BIN/weir --rust-worker=BIN/queue-worker", "workers"),
+    Task("bad-day", "a queue recovers from a backlog, failing handlers and a stuck customer", f"ops/drills/bad-day {WEIR}", "workers"),
     Task("membership", "replace all disks, then grow and shrink a cluster", f"ops/drills/membership-load {WRITERS}"),
     Task("reshard", "go from 3 to 6 to 2 shards under three client libraries", f"ops/drills/reshard-load {WRITERS}"),
     Task("standby", "a standby 80 ms away: lag, switchovers, faults and traffic", f"ops/drills/standby-drill {WEIR}", "soak"),
