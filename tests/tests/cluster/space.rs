@@ -1,5 +1,7 @@
 //! Small volumes, snapshot cost and follower catch-up. Tests that mount a volume need root.
 
+pub(crate) mod queue;
+
 use futures_util::future::join_all;
 use rand::distr::{Alphanumeric, SampleString};
 use rand::{SeedableRng, rngs::StdRng};
@@ -164,6 +166,8 @@ async fn bytes_written_are_linear_in_bytes_appended() {
 }
 
 mod system {
+    mod reserve;
+
     use super::*;
     use weir_harness::resources::admit_heavy;
 
