@@ -5,7 +5,7 @@ Usage: tests/data/record.py WEIR_BINARY tests/data/level-N
 
 Every feature is written twice: before a snapshot, and after it, where only the log has it. The node is then killed.
 level-1 was recorded with release 0.1.0 (f36dcb2), and release-0.1.2 with the release build of d4f5ccb8, at level 7.
-Never record a released level again.
+release-0.1.3 was recorded with b58f5454, at level 8. Never record a released level again.
 """
 
 import json
@@ -60,6 +60,12 @@ XADD %brief 1-1 n 0; XCFGSET %brief IDMP-DURATION 1; XIDMPRECORD %brief p zero 1
 COLD_WRITES = """
 XGROUP CREATE %cold g 0; XREADGROUP GROUP g ann COUNT 70 STREAMS %cold >; COPY %cold %cold-copy
 XDEL %cold 65-1 130-1 131-1; XTRIM %cold-copy MINID 23; XCFGSET %cold RETAIN-BYTES 19000 RETAIN-MAXLEN 1000
+"""
+
+# All jobs but those of a paused key finish, which leaves their blocks on disk almost empty.
+SPARSE_WRITES = """
+XGROUP CREATE %sparse g 0; XCFGSET %sparse RETAIN-UNACKED yes
+XGROUP POLICY %sparse g ACKWAIT 1h KEYFIELD k PRIORITYFIELD p; XGROUP PAUSE %sparse g KEY stuck
 """
 
 # No reply may depend on when the recording is opened, so only groups without consumers or entries in flight have
@@ -237,9 +243,10 @@ def write_databases(weir: str, name: str, database: int) -> list[str]:
 
 
 def fill_cold(node: redis.Connection, name: str) -> None:
-    """Creates the stream for `write_cold`."""
+    """Creates the streams for `write_cold` and `write_sparse`."""
     for n in range(1, 401):
         call(node, "XADD", f"{{{name}}}cold", f"{n}-1", f"f{n % 2}", f"{n:050}")
+        call(node, "XADD", f"{{{name}}}sparse", f"{n}-1", "k", "stuck" if n % 50 == 1 else n, "n", f"{n:050}")
 
 
 def save_with_block_files(node: redis.Connection) -> None:
@@ -260,6 +267,19 @@ def write_cold(node: redis.Connection, name: str) -> list[str]:
     for command in re.split("[;\n]", COLD_WRITES.strip().replace("%", f"{{{name}}}")):
         call(node, *command.split())
     return [READS["stream"].format(key) for key in (stream, copy)]
+
+
+def write_sparse(node: redis.Connection, name: str) -> list[str]:
+    """As `write_cold`, for a queue with a paused key."""
+    stream = f"{{{name}}}sparse"
+    if not call(node, "MEMORY", "USAGE", stream, "DISK"):
+        sys.exit(f"{stream} is not in block files")
+    for command in commands(SPARSE_WRITES, f"{{{name}}}"):
+        call(node, *command.split())
+    while jobs := call(node, "XTAKE", stream, "g", "ann", "COUNT", 100, "BLOCK", 2000):
+        receipts = re.findall(r"receipt, ([^,]+)", show(jobs))
+        call(node, "XSETTLE", stream, "g", "DONE", "RECEIPTS", len(receipts), *receipts)
+    return [READS["stream"].format(stream), f"XINFO KEYS {stream} g KEY stuck"]
 
 
 def operate(weir: str, command: str) -> None:
@@ -312,7 +332,7 @@ def record(weir: str, data: Path) -> dict[str, str]:
         for name in ("snapshot", "log"):
             fill_cold(node, name)
         save_with_block_files(node)
-        reads += write(node, "snapshot") + write_cold(node, "snapshot")
+        reads += write_sparse(node, "snapshot") + write_cold(node, "snapshot") + write(node, "snapshot")
         plain_reads = write_databases(weir, "first", 1)
         reshard(weir, node, "snapshot")
         save_with_block_files(node)
@@ -328,7 +348,7 @@ def record(weir: str, data: Path) -> dict[str, str]:
     with running(weir, data, "64mb") as node:
         operate(weir, "rebalance --cancel --yes")
         load(weir, node, data.with_name("loaded.rdb"))
-        reads += [*write(node, "log"), *write_cold(node, "log"), "STRLEN {unfinished}29", "DBSIZE"]
+        reads += [*write_sparse(node, "log"), *write_cold(node, "log"), *write(node, "log"), "STRLEN {unfinished}29", "DBSIZE"]
         plain_reads += [*write_databases(weir, "second", 2), "CONFIG GET slowlog-max-len"]
         call(node, "WEIR", "BACKUP", "START", data.with_name("archive").as_uri())
         call(node, "WEIR", "BACKUP", "STOP")

@@ -7,6 +7,7 @@ mod rolling;
 mod rules;
 mod scheduler;
 mod standby;
+mod wedged;
 mod written;
 
 use anyhow::{Result, ensure};
@@ -20,7 +21,7 @@ use weir_harness::testing::{
 
 /// The port in `tests/data/record.py`. The harness gives it to no other test.
 const RECORDED_PORT: u16 = 11_431;
-const NEWEST_LEVEL: u32 = 8;
+const NEWEST_LEVEL: u32 = 9;
 
 fn run(command: &mut Command) -> Result<()> {
     ensure!(command.status()?.success(), "{command:?} failed");
@@ -209,6 +210,36 @@ async fn data_of_level_8_opens_whole_with_its_rules() -> Result<()> {
         script(&mut connection, &format!("ZRANGEBYLEX {{{tag}}}ordered (a1 [a5 => [a5]")).await;
         let jobs = ask(&mut connection, &format!("XTAKE {{{tag}}}taken g bob COUNT 9")).await;
         assert!(jobs.contains("[n, replayed]") && jobs.contains("error, declined"), "{jobs}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn data_of_release_0_1_3_opens_whole_and_its_queues_continue_after_finalize() -> Result<()> {
+    let (mut cluster, _) = start_and_check("release-0.1.3").await?;
+    cluster.operate(0, "rebalance --cancel").await?;
+    assert_eq!(cluster.wait_healthy(0).await?["level"], 8);
+    finalize_twice(&cluster).await?;
+    script(&mut connect(&cluster, 0).await, "SET {snapshot}new 1 => OK\nSET {log}new 1 => OK\nSAVE => OK")
+        .await;
+    cluster.kill(0).await?;
+    cluster.start_node(0).await?;
+
+    let mut connection = connect(&cluster, 0).await;
+    for tag in ["snapshot", "log"] {
+        let jobs = ask(&mut connection, &format!("XTAKE {{{tag}}}taken g bob COUNT 9")).await;
+        assert!(jobs.contains("[n, replayed]") && jobs.contains("error, declined"), "{jobs}");
+        // Of 400 jobs in block files, only those of the paused key are left.
+        let key = format!("{{{tag}}}sparse");
+        script(&mut connection, &format!("XGROUP RESUME {key} g KEY stuck => OK")).await;
+        for n in (1..=400).step_by(50) {
+            let job =
+                ask(&mut connection, &format!("XREADGROUP GROUP g bob COUNT 1 BLOCK 0 STREAMS {key} >"))
+                    .await;
+            assert_eq!(job, format!("[[{key}, [[{n}-1, [k, stuck, n, {n:050}]]]]]"));
+            script(&mut connection, &format!("XACK {key} g {n}-1 => 1")).await;
+        }
+        ask_until(&mut connection, &format!("XLEN {key}"), |length| length == "0").await;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Rolling upgrades from the binary of each release.
 
-use super::release::{LEVEL_1, LEVEL_6, LEVEL_7, Release, release_binary};
+use super::release::{LEVEL_1, LEVEL_6, LEVEL_7, LEVEL_8, Release, release_binary};
 use super::{NEWEST_LEVEL, assert_refused, finalize_twice, queue};
 use anyhow::{Result, ensure};
 use std::path::Path;
@@ -64,6 +64,12 @@ async fn an_upgrade_from_level_7_with_a_rollback_loses_and_repeats_nothing() -> 
     upgrade_with_a_rollback(&LEVEL_7).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: run by `just test-long`"]
+async fn an_upgrade_from_level_8_with_a_rollback_loses_and_repeats_nothing() -> Result<()> {
+    upgrade_with_a_rollback(&LEVEL_8).await
+}
+
 async fn upgrade_with_a_rollback(release: &Release) -> Result<()> {
     let (old, new) = (release_binary(release)?, weir_binary()?);
     let mut cluster = start_release(&old).await?;
@@ -79,8 +85,8 @@ async fn upgrade_with_a_rollback(release: &Release) -> Result<()> {
     let stage = Stage::set(cluster.addresses(), &crowd, 1).await?;
     let clients = Clients::start(&stage, &crowd);
     let stop = Arc::new(AtomicBool::new(false));
-    let queue =
-        (release.level >= LEVEL_6.level).then(|| tokio::spawn(queue::run(cluster.addresses(), stop.clone())));
+    let queue = (release.level >= LEVEL_6.level)
+        .then(|| tokio::spawn(queue::run(cluster.addresses(), release.level, stop.clone())));
     let steps = [(0, &new), (1, &new), (2, &new), (1, &old), (1, &new)];
     for (step, (node, binary)) in steps.into_iter().enumerate() {
         restart_with(&mut cluster, node, binary).await?;

@@ -16,8 +16,17 @@ use weir_store::{GroupId, Owner, SnapshotStore, WalReader};
 use weir_stream::Batch;
 
 /// The newest versions of a batch, a shard snapshot and the cluster map, from level 1.
-const VERSIONS: [[u8; 3]; NEWEST_LEVEL as usize] =
-    [[7, 6, 4], [7, 6, 5], [8, 7, 6], [10, 8, 7], [12, 9, 7], [14, 10, 7], [16, 11, 7], [18, 12, 7]];
+const VERSIONS: [[u8; 3]; NEWEST_LEVEL as usize] = [
+    [7, 6, 4],
+    [7, 6, 5],
+    [8, 7, 6],
+    [10, 8, 7],
+    [12, 9, 7],
+    [14, 10, 7],
+    [16, 11, 7],
+    [18, 12, 7],
+    [20, 13, 7],
+];
 /// Each command with the version of its batch.
 const COMMANDS: [(&str, u8); 7] = [
     ("XADD {written}s * f v", 7),
@@ -98,7 +107,10 @@ async fn a_node_writes_the_formats_of_its_level() -> Result<()> {
     drop(guard);
     for level in 2..=NEWEST_LEVEL {
         let mut cluster = prepare(1, "");
-        unpack(level, cluster.dir.path())?;
+        // A new cluster starts at the newest level.
+        if level < NEWEST_LEVEL {
+            unpack(level, cluster.dir.path())?;
+        }
         cluster.start_node(0).await?;
         write_and_check(&mut cluster, level).await?;
     }
