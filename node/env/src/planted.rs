@@ -130,6 +130,9 @@ bugs! {
     GuardAppliedTwice, "guard-applied-twice", "A guarded transaction that has committed runs again when it is repeated";
     HalfAGuardedTransaction, "half-a-guarded-transaction", "A guarded transaction that fails keeps its first write";
     AdoptStaleState, "adopt-stale-state", "The leader adopts the state after a script that ran without the writes ahead of it";
+    FullRefusesCommits, "full-refuses-commits", "A full node refuses guarded commits like any other write";
+    FullRefusesDeadLetters, "full-refuses-dead-letters", "A full node leaves exhausted entries pending";
+    NoQuotas, "no-quotas", "The leader logs no quotas, so the bookkeeping of groups grows without a bound";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

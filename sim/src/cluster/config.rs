@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use weir_config::{Config, Sources};
 
 use super::{PLAIN_PORT, PORT, SEGMENT_BYTES};
-use crate::world::conditions::Conditions;
+use crate::world::conditions::{Conditions, KIB, MIB};
 
 /// The machines of a cluster whose membership changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +29,27 @@ impl Layout {
     }
 }
 
+/// The memory and disk of each node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Limits {
+    pub(crate) maxmemory: u64,
+    /// Replaces the reserve beyond `maxmemory`, which has many megabytes on a real node.
+    pub(crate) reserve_bytes: u64,
+    pub(crate) disk_bytes: u64,
+}
+
+impl Limits {
+    /// Name, value, minimum and maximum of each number, for validating a plan file.
+    pub(crate) fn ranges(&self) -> [(&'static str, u64, u64, u64); 3] {
+        [
+            ("maxmemory", self.maxmemory, KIB, 1 << 40),
+            ("reserve_bytes", self.reserve_bytes, KIB, 1 << 40),
+            ("disk_bytes", self.disk_bytes, MIB, 1 << 40),
+        ]
+    }
+}
+
 /// Everything needed to start a cluster.
 #[derive(Clone)]
 pub(crate) struct ClusterConfig {
@@ -39,6 +60,7 @@ pub(crate) struct ClusterConfig {
     /// Overrides of node settings. The last value for a name wins.
     pub(crate) settings: Vec<(String, String)>,
     pub(crate) conditions: Option<Conditions>,
+    pub(crate) limits: Option<Limits>,
     pub(crate) layout: Layout,
     /// Gives each node its own size of the stream cache. Without it, all have the default.
     pub(crate) cache_seed: Option<u64>,
@@ -53,6 +75,7 @@ impl ClusterConfig {
             plain_port: false,
             settings: Vec::new(),
             conditions: None,
+            limits: None,
             layout: Layout::default(),
             cache_seed: None,
         }
@@ -101,11 +124,13 @@ impl ClusterConfig {
         if self.plain_port {
             flags.insert("plain-port".to_owned(), PLAIN_PORT.to_string());
         }
+        flags.extend(self.limits.map(|limits| ("maxmemory".to_owned(), limits.maxmemory.to_string())));
         flags.extend(self.settings.iter().cloned());
         match Config::load(&Sources { flags: flags.into_iter().collect(), ..Sources::default() }) {
             Ok(config) => Config {
                 bootstrap_level: self.layout.first_level.then_some(1).or(self.layout.level),
                 stream_cache_bytes: self.stream_cache_bytes(machine),
+                memory_reserve_bytes: self.limits.map(|limits| limits.reserve_bytes),
                 ..config
             },
             Err(error) => panic!("settings of the simulated nodes: {error}"),

@@ -19,7 +19,7 @@ use crate::{
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
-/// What clients report to the [`Monitor`].
+/// What clients report to the [`Monitor`] and the runner.
 #[derive(Default)]
 pub(crate) struct Reports {
     /// By client: the request that it repeats until it succeeds, and the time of the first attempt.
@@ -30,6 +30,8 @@ pub(crate) struct Reports {
     pub(crate) stream_bytes: u64,
     /// Entry ids that were not checked yet.
     pub(crate) ids: Vec<Sample>,
+    /// While a bad day lasts: why it is not over yet.
+    pub(crate) bad_day: Option<String>,
 }
 
 /// Watches a cluster from the start of the workload until the data has been read back.

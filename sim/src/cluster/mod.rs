@@ -20,14 +20,14 @@ use weir_shard::ShardHandle;
 
 use self::machine::Machine;
 pub(crate) use self::{
-    config::{ClusterConfig, Layout},
+    config::{ClusterConfig, Layout, Limits},
     pair::states::Recording,
 };
 use crate::{
     invariants::{
         Evidence, block_files_are_intact, bounds_are_kept,
         equal_state_at_equal_index::{self, States},
-        nothing_panics,
+        memory_is_bounded, nothing_panics,
         one_leader_per_term::{self, Leaders},
         one_owner_per_slot,
         replicas_converge::{self, Progress},
@@ -118,6 +118,9 @@ impl Cluster {
         if let Some(conditions) = &cluster.conditions {
             world.impose(conditions);
         }
+        if let Some(limits) = cluster.limits {
+            world.set_disk_bytes(limits.disk_bytes);
+        }
         let syncs_always = machines[0].config.borrow().durability == Durability::Always;
         let loaded = cluster.conditions.is_some_and(|conditions| conditions.load.is_some());
         Self {
@@ -199,6 +202,7 @@ impl Cluster {
             self.looked_at = self.world.now();
             self.watch_marks().map_err(|text| self.violation(watermarks_keep_order::NAME, text))?;
             self.watch_bounds().map_err(|text| self.violation(bounds_are_kept::NAME, text))?;
+            self.watch_memory().map_err(|text| self.violation(memory_is_bounded::NAME, text))?;
             self.watch_block_files().map_err(|text| self.violation(block_files_are_intact::NAME, text))?;
             self.compare_those_at_one_index()
                 .map_err(|text| self.violation(equal_state_at_equal_index::NAME, text))?;
@@ -337,6 +341,19 @@ impl Cluster {
             bounds_are_kept::check(&self.world.nodes[index].name, &levels)?;
         }
         Ok(())
+    }
+
+    /// Whether a group on a running node has a quota.
+    pub(crate) fn has_quotas(&self) -> bool {
+        let mut replicas = self.running().flat_map(|node| node.shards.all());
+        replicas.any(|replica| replica.machine(|machine| machine.bookkeeping().quotas > 0))
+    }
+
+    fn watch_memory(&self) -> Result<(), Evidence> {
+        let Some(Limits { maxmemory, reserve_bytes, .. }) = self.config.limits else { return Ok(()) };
+        self.running().try_for_each(|node| {
+            memory_is_bounded::check(&node.config.name, node.shards.pinned_bytes(), maxmemory, reserve_bytes)
+        })
     }
 
     /// Starts to measure how soon each shard serves. Call it when the faults have ended.

@@ -20,6 +20,7 @@ pub(crate) mod failures_are_recorded;
 pub(crate) mod fences_rise;
 pub(crate) mod filters_hold;
 pub(crate) mod followers_catch_up;
+pub(crate) mod full_queues_drain;
 pub(crate) mod guards_are_atomic;
 pub(crate) mod heals_in_time;
 pub(crate) mod idle_consumers_are_removed;
@@ -33,8 +34,10 @@ pub(crate) mod linearizable;
 pub(crate) mod locks_last_their_ttl;
 pub(crate) mod log_matching;
 pub(crate) mod membership_converges;
+pub(crate) mod memory_is_bounded;
 pub(crate) mod migrations_leave_nothing;
 pub(crate) mod mixed_pipelines_keep_order;
+pub(crate) mod neighbors_are_spared;
 pub(crate) mod no_false_alarms;
 pub(crate) mod nothing_panics;
 pub(crate) mod one_history_per_group;
@@ -134,7 +137,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 88] = [
+pub(crate) const WORDS: [(&str, &str); 91] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -262,6 +265,15 @@ pub(crate) const WORDS: [(&str, &str); 88] = [
         failures_are_recorded::NAME,
         "ERROR reaches the next attempt or the dead letter, and a retry waits for DELAY",
     ),
+    (
+        full_queues_drain::NAME,
+        "once handlers succeed again, every job commits once, however full the nodes are",
+    ),
+    (
+        neighbors_are_spared::NAME,
+        "the bookkeeping of a failing queue causes no OOM, and delays no other queue",
+    ),
+    (memory_is_bounded::NAME, "pinned memory stays within maxmemory plus the reserve"),
     (drills::SKIPPED_ENTRIES_STAY, "RETAIN-UNACKED keeps an entry that no group has finished"),
     (
         drills::DELETED_RETRIES_LEAVE,

@@ -19,7 +19,8 @@ use crate::{
     cluster::{Cluster, SEGMENT_BYTES, liveness::Monitor, stored},
     faults::{injector::Injector, planted::Bug},
     invariants::{
-        collections, ends_in_time, equal_state_at_equal_index, heals_in_time, linearizable,
+        collections, ends_in_time, equal_state_at_equal_index, full_queues_drain, heals_in_time,
+        linearizable,
         log_matching::{self, Logs},
         mixed_pipelines_keep_order, one_lease_holder, replicas_converge, settings_converge, surface,
     },
@@ -206,6 +207,7 @@ impl Run {
             .conditions
             .map(|conditions| Monitor::new(conditions, self.plan.shards, self.stage.reports.clone()));
         self.faults()?;
+        self.finish_bad_day()?;
         phase.set(Phase::Heal);
         self.injector.end(&mut self.cluster);
         self.cluster.world.trace.line("world", "no more faults");
@@ -281,6 +283,24 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    /// Lets the clients work on, within the same limits, until the queue of a bad day has drained.
+    fn finish_bad_day(&mut self) -> Result<(), Violation> {
+        let end = self.cluster.world.now() + full_queues_drain::WITHIN;
+        if self.cluster.has_quotas() {
+            self.injector.coverage.count_events("runs with quotas after the faults", 1);
+        }
+        loop {
+            match &self.stage.reports.borrow().bad_day {
+                None => return Ok(()),
+                Some(obstacle) if self.cluster.world.now() > end => {
+                    return Err(self.cluster.violation(full_queues_drain::NAME, obstacle));
+                }
+                Some(_) => {}
+            }
+            self.step()?;
+        }
     }
 
     fn converge(&mut self) -> Result<(), Violation> {

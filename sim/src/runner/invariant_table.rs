@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 104] = [
+const TOPICS: [(&str, &str); 107] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -43,6 +43,9 @@ const TOPICS: [(&str, &str); 104] = [
     ("guards_are_atomic", "atomicity"),
     ("repeats_are_recognized", "delivery"),
     ("failures_are_recorded", "delivery"),
+    ("full_queues_drain", "liveness"),
+    ("neighbors_are_spared", "limits"),
+    ("memory_is_bounded", "limits"),
     ("skipped_entries_stay", "delivery"),
     ("deleted_retries_leave", "delivery"),
     ("returns_skip_backoff", "delivery"),

@@ -101,6 +101,9 @@ impl Bug {
             ServerBug::StaleReceiptAccepted
             | ServerBug::GuardAppliedTwice
             | ServerBug::HalfAGuardedTransaction => Scenario::Receipts,
+            ServerBug::FullRefusesCommits | ServerBug::FullRefusesDeadLetters | ServerBug::NoQuotas => {
+                Scenario::BadDay
+            }
         }
     }
 
@@ -237,6 +240,8 @@ impl Bug {
                 &["counters_are_exact", "outputs_appear_once", "repeats_are_recognized"]
             }
             ServerBug::HalfAGuardedTransaction => &["guards_are_atomic"],
+            ServerBug::FullRefusesCommits | ServerBug::FullRefusesDeadLetters => &["full_queues_drain"],
+            ServerBug::NoQuotas => &["memory_is_bounded", "neighbors_are_spared"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",
                 "damaged_nodes_stop",

@@ -4,7 +4,6 @@
 
 use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 use weir_admin::Operation;
-use weir_cluster::level::Level;
 use weir_stream::Database;
 
 use super::{
@@ -32,7 +31,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     script.plan.set("snapshot-log-bytes", pick(script.rng, &[8192, 16384, 32768]));
     let mut changes: Vec<fn(&mut Builder)> = vec![move_queue, change_members, fail, hold];
     if script.chance(0.3) {
-        script.script().layout.level = Some(Level::NEWEST.0 - 1);
+        script.start_at_older_level();
         changes.push(finalize);
     }
     // Key expiry is checked against the true time.

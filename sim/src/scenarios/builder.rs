@@ -2,6 +2,7 @@
 
 use rand::{Rng, rngs::StdRng};
 use weir_admin::Operation;
+use weir_cluster::level::Level;
 
 use super::plan::Plan;
 use crate::{
@@ -29,6 +30,9 @@ pub(super) const GROW: &[Step] = &[
 ];
 /// The steps of a group that gives up a running replica.
 pub(super) const SHRINK: &[Step] = &[Step::Joint, Step::Transferred, Step::Settled, Step::ReplicaDeleted];
+
+/// The first format level that has ordering keys and rates.
+const KEYED_LEVEL: u32 = 7;
 
 pub(super) struct Builder<'a> {
     pub(super) plan: &'a mut Plan,
@@ -103,6 +107,12 @@ impl<'a> Builder<'a> {
             self.push(Action::Command(Operation::Finalize { without: Vec::new() }));
             self.push(Action::Converge);
         }
+    }
+
+    /// Bootstraps at a format level below the newest at which a keyed queue can run.
+    pub(super) fn start_at_older_level(&mut self) {
+        let level = self.rng.random_range(KEYED_LEVEL..Level::NEWEST.0);
+        self.script().layout.level = Some(level);
     }
 
     /// Arms a crash or a partition at one of `steps`.

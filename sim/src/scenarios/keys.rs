@@ -4,9 +4,8 @@
 //! A run has few faults and no other clients, so that thousands of seeds are affordable.
 
 use rand::{Rng, rngs::StdRng};
-use weir_cluster::level::Level;
 
-use super::{all_features, builder::Builder, plan::Plan, reshard, retries};
+use super::{all_features, bad_day, builder::Builder, plan::Plan, reshard, retries};
 use crate::{
     faults::{Fault, Who},
     operator::script::Action,
@@ -47,7 +46,10 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         }
         8..11 => fail(&mut script, 2),
         11..14 => upgrade(&mut script),
-        _ => fail(&mut script, 1),
+        _ => {
+            fail(&mut script, 1);
+            bad_day::maybe_add(&mut script);
+        }
     }
     script.push(Action::Converge);
 }
@@ -60,9 +62,9 @@ fn fail(script: &mut Builder, outages: u32) {
     }
 }
 
-/// Starts at the previous format level, and finalizes the upgrade over a backlog.
+/// Starts at an older format level, and finalizes the upgrade over a backlog.
 fn upgrade(script: &mut Builder) {
-    script.script().layout.level = Some(Level::NEWEST.0 - 1);
+    script.start_at_older_level();
     script.sleep(300..700);
     all_features::finalize(script);
     fail(script, 1);

@@ -3,6 +3,7 @@
 //! Nothing runs here. `standby`, `raft`, `power` and `wal` have no plan: the runner chooses their faults as it goes.
 
 mod all_features;
+mod bad_day;
 mod blocking;
 mod builder;
 mod busy_catch_up;
@@ -149,6 +150,9 @@ pub(crate) enum Scenario {
     Keys,
     /// A pipeline with receipts and guards while workers are late, nodes fail and slots move.
     Receipts,
+    /// A queue's handlers fail for a while, on nodes with little memory and disk.
+    #[value(alias = "bad-day")]
+    BadDay,
     /// All features at once, while slots move, the membership changes and nodes fail.
     #[value(alias = "all-features")]
     AllFeatures,
@@ -242,6 +246,7 @@ impl Scenario {
             Self::Retries => retries::draw,
             Self::Keys => keys::draw,
             Self::Receipts => receipts::draw,
+            Self::BadDay => bad_day::draw,
             Self::AllFeatures => all_features::draw,
             Self::Standby | Self::Raft | Self::Power | Self::Wal => return None,
         };

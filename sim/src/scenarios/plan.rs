@@ -5,7 +5,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::ClusterConfig,
+    cluster::{ClusterConfig, Limits},
     faults::{Fault, Planned, planted::Bug},
     operator::script::{Script, ScriptError},
     scenarios::Scenario,
@@ -39,6 +39,9 @@ pub(crate) struct Plan {
     /// The environment of the whole run. Without it: a LAN, large fast disks, and settings for small files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) conditions: Option<Conditions>,
+    /// Small limits on memory and disk, for the whole run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) limits: Option<Limits>,
     /// Membership changes. The clients work until the last one is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) operator: Option<Script>,
@@ -112,6 +115,7 @@ impl Plan {
                 keyed_workers: 0,
                 true_time_rates: false,
                 guarded_workers: 0,
+                bad_day: None,
                 queue_database: 0,
                 drills: 0,
                 plain: false,
@@ -119,6 +123,7 @@ impl Plan {
             },
             settings: Vec::new(),
             conditions: None,
+            limits: None,
             operator: None,
             faults: Vec::new(),
             calls_max: None,
@@ -154,6 +159,7 @@ impl Plan {
             plain_port: self.crowd.needs_plain_port(),
             settings: self.settings.clone(),
             conditions: self.conditions,
+            limits: self.limits,
             layout: self.operator.as_ref().map(|script| script.layout.clone()).unwrap_or_default(),
             cache_seed: Some(self.seed),
         }
@@ -198,7 +204,8 @@ impl Plan {
             ("keys_per_shard", plan.keys_per_shard as u64, 1, 1000),
         ];
         let conditions = plan.conditions.iter().flat_map(Conditions::ranges);
-        for (field, value, least, most) in sizes.into_iter().chain(conditions) {
+        let limits = plan.limits.iter().flat_map(Limits::ranges);
+        for (field, value, least, most) in sizes.into_iter().chain(conditions).chain(limits) {
             if !(least..=most).contains(&value) {
                 return Err(PlanError::OutOfRange { line: line_of(field), field, value, least, most });
             }

@@ -4,7 +4,7 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use super::{builder::Builder, plan::Plan, reshard, retries};
+use super::{bad_day, builder::Builder, plan::Plan, reshard, retries};
 use crate::{
     faults::{Crash, Fault, Who},
     operator::script::Action,
@@ -36,6 +36,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             script.push(Action::Inject(fault));
             script.sleep(200..600);
         }
+        bad_day::maybe_add(&mut script);
     }
     script.push(Action::Converge);
 }

@@ -4,7 +4,7 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use super::{builder::Builder, plan::Plan, reshard};
+use super::{bad_day, builder::Builder, plan::Plan, reshard};
 use crate::{
     faults::{Crash, Cut, Fault, Who},
     operator::script::Action,
@@ -41,6 +41,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             script.push(Action::Inject(fault));
             script.sleep(200..600);
         }
+        bad_day::maybe_add(&mut script);
     }
     if script.chance(0.2) {
         jump_clocks(&mut script);

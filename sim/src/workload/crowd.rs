@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{BadDay, Shortage};
+
 /// How many clients of each kind, and how fast they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Crowd {
@@ -73,6 +75,9 @@ pub(crate) struct Crowd {
     /// The database of all those queues.
     #[serde(default)]
     pub(crate) queue_database: u8,
+    /// A queue in database 0 whose handlers fail for a while, and its neighbors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) bad_day: Option<BadDay>,
     /// Short command sequences with known results, on keys of their own. At most one set.
     #[serde(default)]
     pub(crate) drills: usize,
@@ -93,8 +98,14 @@ pub(crate) struct Crowd {
 }
 
 impl Crowd {
+    /// Whether a client writes until it gets `OOM`.
+    pub(super) fn fills_nodes(&self) -> bool {
+        self.bad_day.is_some_and(|day| day.shortage != Shortage::Bookkeeping)
+    }
+
     pub(crate) fn needs_plain_port(&self) -> bool {
         self.plain
+            || self.bad_day.is_some()
             || self.queue_database > 0
             || self.pipeliners + self.tenants + self.drills + self.cachers + self.guarded_workers > 0
     }

@@ -3,6 +3,7 @@
 //! All clients share one host and have their own connections. The [`recorder`] stores each request in the history
 //! format of `weir-checker`, so the same checks apply to simulations and to tests of real processes.
 
+mod bad_day;
 mod cacher;
 pub(crate) mod client;
 pub(crate) mod collections;
@@ -55,6 +56,7 @@ use weir_checker::{
 use weir_resp::{ErrorKind, Value};
 
 pub(crate) use self::{
+    bad_day::{BadDay, Shortage},
     crowd::{Crowd, Mix},
     trimmer::BLOCK_ENTRIES_MAX,
 };
@@ -266,6 +268,9 @@ impl Stage {
         if crowd.guarded_workers > 0 {
             let consumers = (0..crowd.guarded_workers * STEPS).map(|_| worker()).collect();
             workers.push(spawn_local(receipts::run(worker(), consumers)));
+        }
+        if let Some(day) = crowd.bad_day {
+            workers.push(spawn_local(bad_day::run(std::array::from_fn(|_| worker()), day)));
         }
         for number in 0..crowd.cross_checkers {
             let key = number * self.keys.len() / crowd.cross_checkers;

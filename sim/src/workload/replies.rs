@@ -7,6 +7,7 @@ use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};
 
 use super::Worker;
+use crate::invariants::neighbors_are_spared;
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(40);
 
@@ -15,6 +16,7 @@ pub(super) async fn conclude(me: &Worker, request: &str, fate: Fate) -> Option<V
     me.stage.recorder.count_call();
     match fate {
         Fate::Done(reply) => return Some(reply),
+        Fate::Refused(error) if lacks_room(me, request, &error) => {}
         Fate::Refused(error) if !is_passing(&error) && ErrorKind::of(&error) != ErrorKind::NeedsUpgrade => {
             unexpected(me, request, &error)
         }
@@ -22,6 +24,24 @@ pub(super) async fn conclude(me: &Worker, request: &str, fate: Fate) -> Option<V
     }
     sleep(RETRY_AFTER).await;
     None
+}
+
+/// Whether a command got `OOM`, alone or as part of a transaction.
+pub(super) fn is_out_of_room(error: &str) -> bool {
+    ErrorKind::OutOfMemory.is_quoted_in(error)
+}
+
+/// Whether `error` is an `OOM` during a bad day. Reports it if the day does not fill the nodes.
+pub(super) fn lacks_room(me: &Worker, request: &str, error: &str) -> bool {
+    if me.stage.crowd.bad_day.is_none() || !is_out_of_room(error) {
+        return false;
+    }
+    me.stage.trace.line(&me.name, format_args!("{request} > -{error}"));
+    if let Err(evidence) = neighbors_are_spared::check_refusal(request, error, !me.stage.crowd.fills_nodes())
+    {
+        me.stage.recorder.violation(neighbors_are_spared::NAME, evidence);
+    }
+    true
 }
 
 pub(super) fn unexpected(me: &Worker, request: &str, reply: &dyn std::fmt::Debug) {

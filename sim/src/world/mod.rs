@@ -441,12 +441,11 @@ impl World {
     /// Applies `conditions` to all nodes and the links between them. Call it before the first step.
     pub(crate) fn impose(&mut self, conditions: &Conditions) {
         self.trace.line("world", format_args!("{conditions:?}"));
-        self.disk_bytes = conditions.disk_bytes;
+        self.set_disk_bytes(conditions.disk_bytes);
         let one_way = Duration::from_millis(conditions.round_trip_ms / 2);
         // A connect in turmoil returns when the SYN arrives, so the way back is added here.
         self.grid.set_connect_delay(Duration::from_millis(conditions.lookup_ms) + one_way);
         for (a, node) in self.nodes.iter().enumerate() {
-            node.disk.set_capacity(conditions.disk_bytes);
             node.controls.set_sync_ms(conditions.sync_ms);
             for (b, peer) in self.nodes.iter().enumerate().filter(|(b, _)| *b != a) {
                 let (from, to) = (self.sim.lookup(node.name.as_str()), self.sim.lookup(peer.name.as_str()));
@@ -461,6 +460,12 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Sets the size of every node's volume.
+    pub(crate) fn set_disk_bytes(&mut self, bytes: u64) {
+        self.disk_bytes = bytes;
+        self.nodes.iter().for_each(|node| node.disk.set_capacity(bytes));
     }
 
     /// Sets how long the node's WAL syncs take from now on.

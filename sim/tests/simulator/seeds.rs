@@ -125,6 +125,21 @@ fn guarded_jobs_take_effect_once_despite_faults() {
 }
 
 #[test]
+fn a_queue_drains_after_a_bad_day() {
+    exercises(
+        "bad_day",
+        &[
+            "failed handlers",
+            "replayed letters",
+            "runs with quotas after the faults",
+            "drains with full memory",
+            "drains with full disks",
+            "drains behind a stuck key",
+        ],
+    );
+}
+
+#[test]
 fn switchovers_and_forced_promotions_survive_faults() {
     exercises(
         "standby",
@@ -335,6 +350,15 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     fn receipt_bugs_are_detected() {
         for bug in ["stale-receipt-accepted", "guard-applied-twice", "half-a-guarded-transaction"] {
+            catches(bug);
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn budget_bugs_are_detected() {
+        for bug in ["full-refuses-commits", "full-refuses-dead-letters", "no-quotas"] {
             catches(bug);
         }
     }

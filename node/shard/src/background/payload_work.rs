@@ -5,6 +5,7 @@
 use crate::batch::growth::unapplied_bytes_max;
 use crate::memory::budget::GROUPS_MAX;
 use crate::payloads;
+use crate::planted;
 use crate::request::{Answer, Submission, submit};
 use crate::state::{Core, alarm::Alarm};
 use bytes::Bytes;
@@ -240,7 +241,10 @@ impl PayloadWork {
         let budget = core.budget();
         match self {
             Self::DeadLetters
-                if budget.is_some_and(|budget| !budget.allows_dead_letters(&shard, *database, key)) =>
+                if budget.is_some_and(|budget| !budget.allows_dead_letters(&shard, *database, key))
+                    || planted::refuses_dead_letters(|| {
+                        core.is_out_of_memory(&shard) || core.node.space_low()
+                    }) =>
             {
                 Err(WorkError::OutOfMemory)
             }

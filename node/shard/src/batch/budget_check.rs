@@ -4,6 +4,7 @@
 //! change a decision. That also lets [`super::quotas`] act before a pipeline has filled the node.
 
 use crate::batch::growth::refuse;
+use crate::planted;
 use crate::request::Submission;
 use crate::state::Core;
 use weir_env::in_place;
@@ -88,6 +89,11 @@ impl BudgetCheck {
                     shortage = Some(Shortage::Memory);
                 } else if unapplied.job_bytes + growth.job_bytes >= amounts.free_bytes {
                     shortage = budget.exceeded_share(&one.command, &state.machine, unapplied.job_bytes);
+                }
+                if growth.commit_bytes > 0
+                    && planted::refuses_commits(|| amounts.is_full || core.node.space_low())
+                {
+                    shortage = Some(Shortage::Memory);
                 }
                 let checks_commit = risks_reserve && amounts.is_full;
                 if shortage.is_none() && !must_wait && (risks_index || checks_commit) {

@@ -205,7 +205,8 @@ impl StreamCache {
 
     /// How far pinned memory may exceed `maxmemory`.
     pub(crate) fn reserve_bytes(&self) -> u64 {
-        weir_stream::Budget::reserve_for(self.maxmemory().unwrap_or(0))
+        let simulated = self.0.node.as_ref().and_then(|(settings, _)| settings.memory_reserve_bytes());
+        simulated.unwrap_or_else(|| weir_stream::Budget::reserve_for(self.maxmemory().unwrap_or(0)))
     }
 
     /// The data of all replicas that cannot be evicted.

@@ -85,6 +85,24 @@ pub(crate) fn standby_shows_expired_keys() -> bool {
     planted(Bug::StandbyShowsExpired)
 }
 
+/// Whether a guarded transaction gets OOM because the memory or the disk is full.
+#[inline]
+pub(crate) fn refuses_commits(is_full: impl FnOnce() -> bool) -> bool {
+    planted(Bug::FullRefusesCommits) && is_full()
+}
+
+/// Whether exhausted entries stay pending because the memory or the disk is full.
+#[inline]
+pub(crate) fn refuses_dead_letters(is_full: impl FnOnce() -> bool) -> bool {
+    planted(Bug::FullRefusesDeadLetters) && is_full()
+}
+
+/// Whether the leader gives its groups no quotas.
+#[inline]
+pub(crate) fn logs_no_quotas() -> bool {
+    planted(Bug::NoQuotas)
+}
+
 /// Whether every script runs in a task of its own. Only those scripts can conflict with other writes, and these two
 /// bugs have no effect without a conflict.
 #[inline]

@@ -23,7 +23,7 @@ use weir_checker::{
 };
 use weir_resp::{ErrorKind, Value};
 
-use super::{Worker, command, in_script, values, words};
+use super::{Worker, command, in_script, replies::lacks_room, values, words};
 use crate::{
     invariants::{
         Breach, Evidence, evidence,
@@ -198,6 +198,7 @@ impl Queue {
             }
             Fate::Done(reply) if timed => unexpected(me, "EXEC", &reply),
             Fate::Done(reply) => Outcome::Applied(vec![reply]),
+            Fate::Refused(error) if lacks_room(me, &commands[0][0], &error) => Outcome::Rejected,
             Fate::Refused(error)
                 if !is_passing(&error) && ErrorKind::of(&error) != ErrorKind::OutOfMemory =>
             {

@@ -16,7 +16,7 @@ use crate::{
     invariants::receipts::{Attempt, Outcome, Request, Settlement, Take},
     workload::{
         Phase, Worker, command,
-        replies::{RETRY_AFTER, conclude, unexpected},
+        replies::{RETRY_AFTER, conclude, lacks_room, unexpected},
     },
     world::pick,
 };
@@ -163,10 +163,13 @@ impl Consumer {
             }
         };
         let line = format!("request {index} ({form}) {}", protocol::xsettle(prefix, settlement));
-        let outcome = protocol::outcome(&request, &fate).unwrap_or_else(|| {
-            unexpected(me, &line, &fate);
-            Outcome::Rejected
-        });
+        let outcome = match &fate {
+            Fate::Refused(error) if lacks_room(me, &line, error) => Outcome::Rejected,
+            _ => protocol::outcome(&request, &fate).unwrap_or_else(|| {
+                unexpected(me, &line, &fate);
+                Outcome::Rejected
+            }),
+        };
         me.stage.recorder.count_call();
         me.stage.trace.line(&me.name, format_args!("{line} > {outcome:?}"));
         history.borrow_mut().requests[index] =

@@ -142,9 +142,10 @@ pub(super) fn letters(rows: &Value) -> Option<Vec<(Id, Letter)>> {
 /// Replays a letter unless it is gone, so the command is safe to repeat. It replies nil in that case. It may
 /// first delete the original, so that only the group has the job.
 pub(super) fn replay(prefix: &str, letter_id: Id, letter: &Letter, deletes_original: bool) -> Vec<String> {
-    const SCRIPT: &str = "if redis.call('XDEL', KEYS[1], ARGV[1]) == 1 then \
+    const SCRIPT: &str = "if redis.call('XRANGE', KEYS[1], ARGV[1], ARGV[1])[1] then \
         if ARGV[2] == 'true' then redis.call('XDEL', KEYS[2], ARGV[4]) end \
-        return redis.call('XGROUP', 'REPLAY', KEYS[2], unpack(ARGV, 3)) end";
+        local reply = redis.call('XGROUP', 'REPLAY', KEYS[2], unpack(ARGV, 3)) \
+        redis.call('XDEL', KEYS[1], ARGV[1]) return reply end";
     let Letter { job, stream, original, .. } = letter;
     let arguments = format!(
         "2 {prefix}:dead {stream} {letter_id} {deletes_original} {GROUP} {original} {}",
