@@ -55,10 +55,11 @@ export class Stream {
   prepareGroup(group: string, policy: Record<string, string[]>): Promise<Policy> {
     this.#groups.set(group, policy);
     const words = [`${this.name}/${group}`, group, JSON.stringify(policy)] as const;
-    return this.#setUp(SETUP, ...words).catch((error: unknown) => {
+    const retryAs = (mode: string) => (error: unknown) => {
       if (!(error instanceof ServerError && error.code === "OOM")) throw error;
-      return this.#setUp(SETUP_WHEN_FULL, ...words, "full");
-    });
+      return this.#setUp(SETUP_WHEN_FULL, ...words, mode);
+    };
+    return this.#setUp(SETUP, ...words).catch(retryAs("memory-full")).catch(retryAs("disk-full"));
   }
 
   /** Recreates all groups at once, so that a busy one misses no job. */

@@ -54,12 +54,13 @@ class Stream:
         """Creates or updates a group, and returns the policy that is in force."""
         self.groups[group] = policy
         arguments = f"{self.name}/{group}", group, json.dumps(policy)
-        try:
-            return self._set_up(SETUP, *arguments)
-        except ServerError as error:
-            if error.code != "OOM":
-                raise
-            return self._set_up(SETUP_WHEN_FULL, *arguments, "full")
+        for script, mode in [(SETUP, []), (SETUP_WHEN_FULL, ["memory-full"])]:
+            try:
+                return self._set_up(script, *arguments, *mode)
+            except ServerError as error:
+                if error.code != "OOM":
+                    raise
+        return self._set_up(SETUP_WHEN_FULL, *arguments, "disk-full")
 
     def restore_groups(self) -> None:
         """Recreates all groups at once, so that a busy one misses no job."""

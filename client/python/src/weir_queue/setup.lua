@@ -2,8 +2,8 @@
 --
 -- KEYS: the stream, its dead-letter stream, and a hash of the options that programs last asked for.
 -- ARGV: the group, and a JSON object that maps each option that the program sets to its XGROUP POLICY arguments.
--- A worker that gets OOM repeats the script with the flag allow-oom and a third argument, because only workers can drain
--- a full server. That creates a missing group, and defers changes to an existing one.
+-- A worker that gets OOM repeats the script with the flag allow-oom and a third argument: 'memory-full', and then
+-- 'disk-full'. That creates a missing group, because only workers can drain the server, and defers changes to an existing one.
 -- Returns the group's policy and a list of warnings.
 --
 -- An option is applied only when the program's value changes, so a restart keeps an operator's edit.
@@ -42,8 +42,7 @@ end
 
 -- A full disk refuses this even with allow-oom. The next start then writes the record.
 local function record(field, value)
-  local call = is_full and redis.pcall or redis.call
-  call('HSET', declared, field, value)
+  if ARGV[3] ~= 'disk-full' then redis.call('HSET', declared, field, value) end
 end
 
 local function configure_stream()
