@@ -49,7 +49,10 @@ impl Audit {
             let due = (self.timers.get(&series).copied(), next.timers.get(&series).copied());
             let fired = next.jobs.iter().filter(|(_, job)| job.series == Some(series));
             let fired_ms: Vec<u64> = fired.map(|(id, _)| id.ms).collect();
-            named(series_fire_once::NAME, series_fire_once::check(series, due, &fired_ms, &next.ops))?;
+            named(
+                series_fire_once::NAME,
+                series_fire_once::check(series, due, &fired_ms, &next.ops, me.stage.crowd.fills_nodes()),
+            )?;
         }
         let mut history = queue.history.borrow_mut();
         history.jobs.extend(next.jobs.iter().copied());

@@ -155,7 +155,8 @@ impl Consumer {
         let (me, Pipeline { prefix, history }) = (&mut self.me, &*self.pipeline);
         let index = history.borrow().requests.len();
         history.borrow_mut().requests.push(request.clone());
-        let (form, fate) = match protocol::encode(prefix, index, &request, me.client.rng()) {
+        let may_be_full = me.stage.crowd.fills_nodes();
+        let (form, fate) = match protocol::encode(prefix, index, &request, may_be_full, me.client.rng()) {
             Call::Single(command) => (command[0].clone(), me.client.attempt(prefix, &command).await),
             Call::Transaction(commands) => {
                 let names = Vec::from_iter(commands.iter().map(|command| command[0].as_str()));

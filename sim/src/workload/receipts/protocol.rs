@@ -51,7 +51,13 @@ pub(super) fn xsettle(prefix: &str, settlement: &Settlement) -> String {
 
 /// Encodes the request with this index. A guard gets a random place in a transaction, a script, or a script within a
 /// transaction.
-pub(super) fn encode(prefix: &str, index: usize, request: &Request, rng: &mut StdRng) -> Call {
+pub(super) fn encode(
+    prefix: &str,
+    index: usize,
+    request: &Request,
+    may_be_full: bool,
+    rng: &mut StdRng,
+) -> Call {
     let (settlement, step) = (&request.settlement, request.settlement.step);
     if !settlement.is_guarded {
         return Call::Single(command(&xsettle(prefix, settlement)));
@@ -75,10 +81,13 @@ pub(super) fn encode(prefix: &str, index: usize, request: &Request, rng: &mut St
     }
     let script = |commands: &[Vec<String>], call: &str| {
         let mut eval = in_script(prefix, commands);
-        eval[1] = eval[1].replace("redis.call", call);
+        // A full node looks for these words before it lets a script write ahead of its guard.
+        eval[1] = eval[1].replace("redis.call", call) + " -- XSETTLE GUARD";
         eval
     };
     let call = *pick(rng, &["redis.call", "redis.pcall"]);
+    // A guard does not cover an error that the script has ignored before it, such as OOM.
+    let call = if may_be_full && guard_at > 0 { "redis.call" } else { call };
     if rng.random_bool(0.75) {
         return Call::Single(script(&commands, call));
     }
