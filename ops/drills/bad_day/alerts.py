@@ -14,10 +14,11 @@ DELAY, RANGE = "2s", "8s"
 # The drill waits for the alerts that must fire. These may fire as well, depending on sizes and timing.
 POSSIBLE = {
     "WeirEntriesExhausted", "WeirFollowerBehind", "WeirGroupBehind", "WeirGroupWaitsForMemory", "WeirMemoryHigh",
-    "WeirNodeUnreachable", "WeirNotReady", "WeirPendingGrows", "WeirPendingHigh", "WeirStreamTooLarge",
-    "WeirUnderReplicated",
+    "WeirMetricsAbsent", "WeirNodeUnreachable", "WeirNotReady", "WeirPendingGrows", "WeirPendingHigh",
+    "WeirStreamTooLarge", "WeirUnderReplicated",
 }
-POSSIBLE_ON_A_FULL_DISK = {"WeirBlockFilesLarge", "WeirCommitsRefused", "WeirDiskFilling", "WeirDiskLow"}
+# Dead letters may have to wait for room there.
+POSSIBLE_ON_A_FULL_DISK = {"WeirBlockFilesLarge", "WeirCommitsRefused", "WeirDeadLetterFailing", "WeirDiskFilling", "WeirDiskLow"}
 
 
 def shortened_rules(directory: Path) -> Path:

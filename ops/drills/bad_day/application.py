@@ -34,6 +34,10 @@ class Application:
             if each.process.poll():
                 raise Failure(f"{each.name} exited with {each.process.returncode}\n{each.tail()}")
 
+    def interrupt(self, process: Node) -> None:
+        self.processes.remove(process)
+        kill(process)
+
     def producer(self, language: str, first: int, end: int) -> Node:
         # A nearly full disk accepts writes again after a compaction.
         limits = {"batch": self.in_flight, "refusals_max": 5 if self.plan.volume_mb else 1}

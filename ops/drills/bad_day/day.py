@@ -31,6 +31,7 @@ from .rig import Rig
 
 # With a backlog of ten times maxmemory, this many dead letters do not fit into memory.
 DEAD_SHARE = 0.11
+EARLY_REPLAY_SECONDS_MAX = 30
 LEFTOVER_BYTES_MAX = MB
 
 
@@ -48,7 +49,7 @@ class Day(Rig):
             "a quiet start": self.start_quietly,
             "a backlog builds up": self.add_backlog,
             "all handlers fail, and a customer is stuck": self.fail,
-            "the letters are replayed too early": self.replay,
+            "the letters are replayed too early": self.replay_too_early,
             "the leader restarts": self.restart_leader,
             "the handlers heal": self.heal,
             "the customer is resumed, and the letters are replayed": self.recover,
@@ -90,8 +91,14 @@ class Day(Rig):
         self.wait("jobs die", lambda: self.counts.dead + self.counts.running >= doomed)
         self.expect("WeirJobsFailing", "WeirDeadLetters", "WeirQueuePaused")
 
-    def replay(self) -> None:
-        self.wait_for_exit(self.application.replay(self.cluster.address(self.leader)))
+    def replay_too_early(self) -> None:
+        """The operator interrupts a long replay. At the workers' pace, it could last until the whole backlog is dead."""
+        oldest = self.oldest_letter()
+        replay = self.start_replay()
+        self.wait("letters are replayed", lambda: self.oldest_letter() != oldest)
+        end = time.monotonic() + min(self.accepted / 5000, EARLY_REPLAY_SECONDS_MAX)
+        self.wait("the replay ends", lambda: replay.process.poll() == 0 or time.monotonic() > end)
+        self.application.interrupt(replay)
 
     def restart_leader(self) -> None:
         self.call("XLEN", QUEUE)
@@ -117,7 +124,7 @@ class Day(Rig):
         # Letters that were waiting for disk space arrive after a replay has begun.
         while self.unfinished() or self.counts.dead:
             before = self.counts
-            self.replay()
+            self.wait_for_exit(self.start_replay())
             self.wait("the queue drains", lambda: self.unfinished() == 0 or self.counts.dead > 0)
             if self.counts == before:
                 raise Failure(f"a replay changed nothing: {self.status()}")
@@ -152,6 +159,12 @@ class Day(Rig):
         self.wait("the healthy queue stops", lambda: not any(thread.is_alive() for thread in self.healthy.threads))
         self.checks += self.healthy.results(self.plan, self.killed_at, self.elected_at, int(self.call("GET", COUNTER)))
         self.cluster.wait_healthy()
+
+    def start_replay(self) -> Node:
+        return self.application.replay(self.cluster.address(self.leader))
+
+    def oldest_letter(self) -> object:
+        return self.call("XRANGE", f"{QUEUE}:dead", "-", "+", "COUNT", 1)
 
     def leftovers(self) -> Iterator[Check]:
         for name, field in [("pinned memory", "used_memory_pinned"), ("block files", "used_disk_block_files")]:
