@@ -30,6 +30,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// plus [`PAUSE_PER_GROUP`] for each of them, so that the checks take little time.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_PER_GROUP: Duration = Duration::from_micros(20);
+/// A check may visit every deferred lane, so the pause is also at least this many times as long as the checks took.
+const PAUSE_PER_CHECK: u32 = 8;
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// The most bytes of a name in a log line.
 const NAME_SHOWN_MAX: usize = 128;
@@ -86,6 +88,8 @@ struct Failures {
     skipped: BTreeMap<Source, Instant>,
     /// The number of groups in this pass whose indexes wait for memory.
     waiting: u32,
+    /// The time that this pass has spent on groups that could not go on.
+    checking: Duration,
     /// The times of the last warnings. An index that is only limited has its own, so that it hides no other warning.
     warned: Option<Instant>,
     warned_of_limit: Option<Instant>,
@@ -145,7 +149,7 @@ impl PayloadWork {
         while writes.upgrade().is_some() {
             let mut paces = BTreeMap::from_iter(pass.drain(..));
             failures.skipped.retain(|_, at| at.elapsed() < RETRY_AFTER);
-            failures.waiting = 0;
+            (failures.waiting, failures.checking) = (0, Duration::ZERO);
             let Some(sources) = core.serving().then(|| self.due_sources(&core, &failures.skipped)).flatten()
             else {
                 self.alarm(&core).wait(0).await;
@@ -159,7 +163,8 @@ impl PayloadWork {
                 continue;
             }
             if failures.waiting > 0 {
-                sleep(PAUSE_MIN + PAUSE_PER_GROUP * failures.waiting).await;
+                let pause = PAUSE_MIN + PAUSE_PER_GROUP * failures.waiting;
+                sleep(pause.max(CHECK_EVERY.min(failures.checking * PAUSE_PER_CHECK))).await;
                 // Another shard may free memory without ringing the alarm.
                 let _ = timeout(CHECK_EVERY, self.alarm(&core).wait(0)).await;
             } else {
@@ -180,13 +185,17 @@ impl PayloadWork {
         while remaining.len() > 0 && core.serving() {
             let (mut sources, mut proposals) = (Vec::new(), Vec::new());
             for (source, pace) in remaining.by_ref().take(PLANNED_MAX) {
+                let began = Instant::now();
                 match self.plan(core, source, pace) {
                     Ok(Some((proposal, reply))) => {
                         sources.push(&*source);
                         proposals.push(Self::propose(core, writes, proposal, reply));
                     }
                     Ok(None) => progressed = true,
-                    Err(cause) => failures.record(self, core, source, &cause),
+                    Err(cause) => {
+                        failures.checking += began.elapsed();
+                        failures.record(self, core, source, &cause);
+                    }
                 }
                 if proposals.len() == GROUPS_MAX {
                     break;
