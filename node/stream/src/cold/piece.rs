@@ -184,14 +184,6 @@ impl<'a> BlockRef<'a> {
         }
     }
 
-    /// The hash of its bytes, which deletions do not change. It is unknown if XSETID has cut entries off a cold block.
-    pub(crate) fn hash(&self) -> Option<u64> {
-        match self {
-            BlockRef::Resident(block) => Some(Outline::of(block, &mut Vec::new(), &mut Vec::new()).hash),
-            BlockRef::Cold(_, outline) => (outline.len() == outline.stored_len).then_some(outline.hash),
-        }
-    }
-
     /// Its live entries.
     pub(crate) fn entries(self) -> impl Iterator<Item = Found<'a>> {
         let (mut resident, mut cold) = match self {

@@ -77,7 +77,7 @@ pub use policy::PolicyOption;
 pub use query::Query;
 pub use quota::Quota;
 pub use repack::Repack;
-pub(crate) use repack::SparseBlock;
+pub(crate) use repack::{RepackMark, RepackedRun};
 pub use rules::{Rule, Rules};
 pub use scheduler::{
     FILTER_PATTERNS_MAX, Filter, KeyLanes, LaneRecord, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT,

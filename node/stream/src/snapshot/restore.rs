@@ -403,6 +403,8 @@ impl Restore {
     }
 
     fn scans(&mut self, payload: &[u8]) -> Option<()> {
+        // Adding a group afterwards would rewind the scans.
+        self.close_group();
         self.stream.as_mut()?.delivery_mut().scans = Scans::restore(postcard::from_bytes(payload).ok()?);
         Some(())
     }

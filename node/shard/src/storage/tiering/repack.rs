@@ -39,6 +39,9 @@ pub(super) async fn run(core: Weak<Core>, writes: WeakUnboundedSender<Submission
 
 /// Stops at the first failure. The next survey finds what remains.
 async fn repack(core: &Core, writes: &WeakUnboundedSender<Submission>, mut stream: SparseStream) {
+    if let Some(mark) = stream.mark_command() {
+        submit(writes, mark).await;
+    }
     while core.serving() && core.payloads.log.spare_bytes() >= SPARE_BYTES_MIN {
         let (machine, began) = (core.lock().machine.clone(), Instant::now());
         let read = core.payloads.blocking(move || (machine.next_repack(&mut stream), stream)).await;

@@ -208,7 +208,7 @@ impl Stream {
 
     /// Records that future entries start out unfinished, even if a group's cursor is already beyond their IDs.
     pub(crate) fn note_unused_ids(&mut self) {
-        self.rescan_from(self.entries.last_id);
+        self.drop_scans();
         self.convert();
         if self.ledger().is_some() {
             let (entries, ledger) = self.ledger_mut();

@@ -4,7 +4,7 @@
 
 use crate::cold::{BlockRef, Scanner};
 use crate::command::fragment::EntryBlock;
-use crate::command::{Command, Key, Repack, Rule, Settings, SparseBlock};
+use crate::command::{Command, Key, Repack, RepackMark, RepackedRun, Rule, Settings};
 use crate::containers::Block;
 use crate::machine::Machine;
 use crate::reply::Reply;
@@ -24,8 +24,19 @@ pub struct SparseStream {
     database: Database,
     key: Key,
     next: EntryId,
-    /// Newer blocks wait for the next round, so that a busy stream does not hold up the others.
-    last: EntryId,
+    /// Whether its mark covers all of its entries.
+    is_marked: bool,
+}
+
+impl SparseStream {
+    /// The command that must be applied before [`Machine::next_repack`], if any.
+    pub fn mark_command(&self) -> Option<Command> {
+        (!self.is_marked).then(|| self.command(None))
+    }
+
+    fn command(&self, run: Option<RepackedRun>) -> Command {
+        Command::Repack(Box::new(Repack { key: self.key.clone(), run })).in_database(self.database)
+    }
 }
 
 impl Machine {
@@ -49,8 +60,10 @@ impl Machine {
         for (database, keys) in self.keyspace.in_use().filter(|_| self.may_have_sparse_streams()) {
             for item in keys.items_of_slots(|stats| stats.sealed_bytes + stats.cold_bytes > WASTE_BYTES_MIN) {
                 if let Some(stream) = item.stream().filter(is_sparse) {
-                    let (key, last) = (Key::copy_from_slice(item.key()), stream.entries.last_id);
-                    found.push(SparseStream { database, key, next: EntryId::MIN, last });
+                    let key = Key::copy_from_slice(item.key());
+                    let is_marked =
+                        stream.repack_mark().is_some_and(|mark| mark.last_id == stream.entries.last_id);
+                    found.push(SparseStream { database, key, next: EntryId::MIN, is_marked });
                 }
             }
         }
@@ -61,27 +74,31 @@ impl Machine {
     /// a clone.
     #[doc(hidden)]
     pub fn next_repack(&self, sparse: &mut SparseStream) -> Option<Command> {
-        let entries = &self.keyspace.database(sparse.database)?.get(&sparse.key)?.stream()?.entries;
+        let stream = self.keyspace.database(sparse.database)?.get(&sparse.key)?.stream()?;
+        let mark = stream.repack_mark()?;
         loop {
-            let run = next_run(entries, sparse.next, sparse.last);
-            sparse.next = run.last()?.last().next()?;
+            let run = next_run(&stream.entries, sparse.next, mark.last_id);
+            let (first, last) = (run.first()?.first(), run.last()?.last());
+            sparse.next = last.next()?;
             if is_worth_repacking(&run)
-                && let Some(repack) = read(&sparse.key, &run, &self.settings)
+                && let Some(dense) = read(&run, &self.settings)
             {
-                return Some(Command::Repack(Box::new(repack)).in_database(sparse.database));
+                return Some(sparse.command(Some(RepackedRun { mark, first, last, dense })));
             }
         }
     }
 
-    /// Replies with 1, or with 0 if the stream no longer has the blocks that the leader read.
-    pub(crate) fn repack(&mut self, repack: &Repack) -> Reply {
-        let stream = self.keyspace.stream(&repack.key).ok().flatten();
-        let stream = stream.filter(|stream| !self.awaits_restore(stream));
-        let Some((first, last, dense)) = stream.and_then(|stream| replacement(&stream.entries, repack))
-        else {
-            return Reply::Int(0);
-        };
-        self.keyspace.change_stream(&repack.key, |stream| stream.entries.replace_blocks(first, last, dense));
+    /// Replies with 1, or with 0 if the stream is no longer the one that the leader read.
+    pub(crate) fn repack(&mut self, Repack { key, run }: &Repack) -> Reply {
+        let stream = self.keyspace.stream(key).ok().flatten();
+        let Some(stream) = stream.filter(|stream| !self.awaits_restore(stream)) else { return Reply::Int(0) };
+        if let Some(run) = run {
+            let Some((first, last, dense)) = replacement(stream, run) else { return Reply::Int(0) };
+            self.keyspace.change_stream(key, |stream| stream.entries.replace_blocks(first, last, dense));
+        } else {
+            let mark = RepackMark { last_id: stream.entries.last_id, version: self.keyspace.version() };
+            self.keyspace.change_stream(key, |stream| stream.delivery_mut().scans.repack = Some(mark));
+        }
         Reply::Int(1)
     }
 }
@@ -91,7 +108,9 @@ impl Machine {
 fn next_run(entries: &EntryStore, from: EntryId, last: EntryId) -> Vec<BlockRef<'_>> {
     let is_dense = |block: &BlockRef<'_>| block.live_bytes() == block.bytes();
     let (mut run, mut bytes) = (Vec::new(), 0);
-    for block in entries.sealed_blocks(from, last).skip_while(is_dense) {
+    for block in
+        entries.sealed_blocks(from, last).take_while(|block| block.last() <= last).skip_while(is_dense)
+    {
         bytes += block.bytes();
         if bytes > RUN_BYTES_MAX && !run.is_empty() {
             break;
@@ -110,13 +129,11 @@ fn is_worth_repacking(run: &[BlockRef<'_>]) -> bool {
 }
 
 /// Returns `None` if a block is unreadable.
-fn read(key: &Key, run: &[BlockRef<'_>], settings: &Settings) -> Option<Repack> {
+fn read(run: &[BlockRef<'_>], settings: &Settings) -> Option<Vec<EntryBlock>> {
     let (entries_max, bytes_max) = (settings.stream_node_max_entries, settings.stream_node_max_bytes);
-    let (mut sparse, mut dense, mut scanner) = (Vec::new(), Vec::<Block>::new(), Scanner::default());
+    let (mut dense, mut scanner) = (Vec::<Block>::new(), Scanner::default());
     for block in run {
         let block = block.load(&mut |extent| scanner.read(extent))?;
-        let hash = BlockRef::Resident(&block).hash()?;
-        sparse.push(SparseBlock { first: block.first, bytes: block.bytes.len() as u64, hash });
         for entry in block.iter().filter(|entry| !entry.deleted) {
             let fields = Vec::from_iter(entry.strings());
             match dense.last_mut().filter(|last| !last.is_full_for(&fields, entries_max, bytes_max)) {
@@ -125,25 +142,19 @@ fn read(key: &Key, run: &[BlockRef<'_>], settings: &Settings) -> Option<Repack> 
             }
         }
     }
-    let dense = dense.iter().map(|block| EntryBlock::of(block, false)).collect();
-    Some(Repack { key: key.clone(), sparse, dense })
+    Some(dense.iter().map(|block| EntryBlock::of(block, false)).collect())
 }
 
 /// The range of IDs to replace, and its new blocks without the entries deleted since the leader read them.
 /// Returns `None` if the range has changed in any other way.
-fn replacement(entries: &EntryStore, repack: &Repack) -> Option<(EntryId, EntryId, Vec<Block>)> {
-    let current =
-        Vec::from_iter(entries.sealed_blocks(repack.sparse.first()?.first, repack.sparse.last()?.first));
-    for block in &current {
-        let read =
-            repack.sparse[repack.sparse.binary_search_by_key(&block.first(), |read| read.first).ok()?];
-        if block.bytes() != read.bytes || block.hash().is_some_and(|hash| hash != read.hash) {
-            return None;
-        }
+fn replacement(stream: &Stream, run: &RepackedRun) -> Option<(EntryId, EntryId, Vec<Block>)> {
+    if stream.repack_mark() != Some(run.mark) {
+        return None;
     }
+    let current = Vec::from_iter(stream.entries.sealed_blocks(run.first, run.last));
     let live = Vec::from_iter(current.iter().flat_map(|block| block.entries()).map(|entry| entry.id()));
     let mut dense = Vec::new();
-    for block in &repack.dense {
+    for block in &run.dense {
         dense.extend(block.unpack()?.with_only(|id| live.binary_search(&id).is_ok()));
     }
     let is_complete = dense.iter().flat_map(Block::iter).map(|entry| entry.id).eq(live);

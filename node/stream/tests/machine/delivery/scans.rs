@@ -40,6 +40,14 @@ fn finished_jobs_are_not_skipped_after_a_lagging_group_is_destroyed() {
     assert!(!shard.ask(whole("s")).contains("wanted"));
 }
 
+#[test]
+fn scans_that_have_reached_the_cursor_survive_a_snapshot() {
+    let mut shard = filtered_queue(true);
+    shard.run(add_pairs(200));
+    shard.run(acked(xtrim("s", maxlen(0))));
+    assert_eq!(through_a_snapshot(&shard.machine, 999).state_hash(), shard.machine.state_hash());
+}
+
 fn any_command() -> impl Strategy<Value = Command> {
     (0..24, prop::sample::select(&["g", "g", "h"][..]), 1..400u64).prop_map(|(kind, group, n)| {
         let (at, some) = (format!("{n}-1"), Vec::from_iter((n..n + 9).map(|n| format!("{n}-1"))).join(" "));
@@ -98,6 +106,7 @@ proptest! {
             let ids = all.iter().map(|entry| entry.id).collect();
             let [mut deleting, mut trimming] = [shard.machine.clone(), through_a_snapshot(&shard.machine, 999)]
                 .map(|machine| Shard { machine, now_ms: shard.now_ms, effects: Vec::new() });
+prop_assert_eq!(trimming.machine.state_hash(), shard.machine.state_hash());
             deleting.run(Command::Xdelex { key: key("s"), refs: Refs::Acked, ids });
             let unneeded = shard.length() - deleting.length();
             prop_assert_eq!(trimming.counters("g")("skipped"), if retains { unneeded } else { 0 });

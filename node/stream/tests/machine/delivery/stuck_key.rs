@@ -29,6 +29,12 @@ impl Shard {
         }
     }
 
+    fn mark(&mut self) {
+        for stream in self.machine.sparse_streams() {
+            self.run(stream.mark_command().unwrap());
+        }
+    }
+
     fn repacks(&self) -> Vec<Command> {
         let commands = |mut stream| std::iter::from_fn(move || self.machine.next_repack(&mut stream));
         self.machine.sparse_streams().into_iter().flat_map(commands).collect()
@@ -47,6 +53,7 @@ fn waiting_jobs_survive_a_cap_that_they_fit_in_and_take_little_more_than_their_s
     hot.run(retain_bytes(4 << 20));
     hot.work_around(2000, (100, 100));
     assert_eq!(hot.length(), 2000);
+    hot.mark();
 
     let (mut cold, entries) = (hot.evicted(), hot.ask(whole("s")));
     let before = cold.machine.stats();
@@ -65,7 +72,7 @@ fn the_cap_counts_the_size_of_each_waiting_job_in_hot_and_cold_blocks_of_level_8
     for (sizes, cap, kept) in [((10, 1000), 2900, 100..=102), ((3000, 1), 301_000, 100..=102)] {
         let mut hot = queue(Rules::Level8, true);
         hot.work_around(200, sizes);
-        assert!(hot.repacks().is_empty());
+        assert!(hot.machine.sparse_streams().is_empty());
         let mut old = hot.evicted();
         old.run(retain_bytes(cap));
         assert!(old.length() < 90);
@@ -99,22 +106,37 @@ fn a_cap_that_is_set_together_with_retain_unacked_does_not_count_finished_jobs()
 
 #[test]
 fn a_late_repack_restores_no_entry_and_leaves_another_stream_alone() {
-    let sparse = |value: &str| {
-        let mut shard = queue(Rules::Level9, true);
+    let fill = |shard: &mut Shard, value: &str| {
+        shard.run(exec(vec![del("s"), xgroup_create("s", "g", "0")]));
         shard.append("s", 1..=3000, &format!("f {}", value.repeat(100)));
         let deleted = (500..2500).chain(2600..3000).filter(|n| n % 20 != 0).map(|n| EntryId::new(n, 1));
         shard.run(Command::Xdel { key: key("s"), ids: deleted.collect() });
-        shard
+        shard.mark();
     };
-    let [repack] = &sparse("a").repacks()[..] else { panic!("one command covers the stream") };
-    for (value, meanwhile, reply) in [
-        ("a", xdel("s", "500-1 1000-1 1020-1 1040-1 1060-1 1080-1 1100-1"), "1"),
-        ("a", xtrim("s", minid("1510")), "1"),
-        ("a", repack.clone(), "0"),
-        ("a", del("s"), "0"),
-        ("b", set("other", "key"), "0"),
+    let mut read = queue(Rules::Level9, true);
+    fill(&mut read, "a");
+    let [repack] = &read.repacks()[..] else { panic!("one command covers the stream") };
+    for (is_replaced, meanwhile, reply) in [
+        (false, xdel("s", "500-1 1000-1 1020-1 1040-1 1060-1 1080-1 1100-1"), "1"),
+        (false, xtrim("s", minid("1510")), "1"),
+        (false, repack.clone(), "1"),
+        (
+            false,
+            Command::Xsetid {
+                key: key("s"),
+                last_id: id("3000-1"),
+                entries_added: None,
+                max_deleted_id: None,
+            },
+            "0",
+        ),
+        (false, del("s"), "0"),
+        (true, set("other", "key"), "0"),
     ] {
-        let mut hot = sparse(value);
+        let mut hot = Shard { machine: through_a_snapshot(&read.machine, 999), ..Shard::new() };
+        if is_replaced {
+            fill(&mut hot, "b");
+        }
         hot.run(meanwhile);
         let (mut cold, entries) = (hot.evicted(), hot.ask(whole("s")));
         let sent = cold.keys();

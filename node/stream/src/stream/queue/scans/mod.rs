@@ -12,7 +12,7 @@
 mod acked_trim;
 mod skipped_count;
 
-use crate::command::Rules;
+use crate::command::{RepackMark, Rules};
 use crate::stream::Stream;
 use acked_trim::TrimScan;
 use alloc::sync::Arc;
@@ -24,14 +24,16 @@ use weir_types::EntryId;
 pub(crate) struct Scans {
     trim: Option<TrimScan>,
     skipped: Option<SkippedCount>,
+    /// Set before the leader's scan for sparse blocks.
+    pub(crate) repack: Option<RepackMark>,
 }
 
 /// The form of [`Scans`] in a snapshot.
-pub(crate) type ScansRecord = (Option<acked_trim::Record>, Option<skipped_count::Record>);
+pub(crate) type ScansRecord = (Option<acked_trim::Record>, Option<skipped_count::Record>, Option<RepackMark>);
 
 impl Scans {
     pub(crate) fn is_empty(&self) -> bool {
-        self.trim.is_none() && self.skipped.is_none()
+        self.trim.is_none() && self.skipped.is_none() && self.repack.is_none()
     }
 
     pub(super) fn memory_bytes(&self) -> u64 {
@@ -40,11 +42,15 @@ impl Scans {
     }
 
     pub(crate) fn record(&self) -> ScansRecord {
-        (self.trim.as_ref().map(TrimScan::record), self.skipped.as_ref().map(SkippedCount::record))
+        (
+            self.trim.as_ref().map(TrimScan::record),
+            self.skipped.as_ref().map(SkippedCount::record),
+            self.repack,
+        )
     }
 
-    pub(crate) fn restore((trim, skipped): ScansRecord) -> Scans {
-        Scans { trim: trim.map(TrimScan::restore), skipped: skipped.map(SkippedCount::restore) }
+    pub(crate) fn restore((trim, skipped, repack): ScansRecord) -> Scans {
+        Scans { trim: trim.map(TrimScan::restore), skipped: skipped.map(SkippedCount::restore), repack }
     }
 }
 
@@ -58,6 +64,11 @@ impl Stream {
         Some(&mut Arc::make_mut(delivery).scans)
     }
 
+    pub(crate) fn repack_mark(&self) -> Option<RepackMark> {
+        self.scans()?.repack
+    }
+
+    /// Call it whenever an ID may come to stand for another entry.
     pub(crate) fn drop_scans(&mut self) {
         if let Some(scans) = self.scans_mut() {
             *scans = Scans::default();
