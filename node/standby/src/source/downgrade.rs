@@ -67,3 +67,25 @@ fn is_dispensable(row: &JobRow) -> bool {
         | JobRow::Losses(_) => true,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use weir_stream::delivery::{DeferredRecord, FlowRecord};
+    use weir_stream::transfer::encode;
+
+    #[test]
+    fn level_8_goes_without_a_quota_but_not_without_deferred_entries() {
+        let downgrade = Downgrade { has_level8: true, has_warned: false.into() };
+        let fragment = |change| Fragment { key: "s".into(), changes: vec![change] };
+        let rows = vec![JobRow::Header(None), JobRow::Quota(None)];
+        let mut jobs = [fragment(Change::Jobs { group: "g".into(), rows })];
+        assert_eq!(encode(&jobs)[0], 7);
+        assert_eq!(downgrade.rewrite(&mut jobs[0]), Ok(()));
+        assert_eq!(encode(&jobs)[0], 6);
+
+        let record = FlowRecord::Deferred(DeferredRecord::UnplacedFrom(None));
+        let mut flow = fragment(Change::Flow { group: "g".into(), record });
+        assert_eq!(downgrade.rewrite(&mut flow), Err(Error::StandbyLacksLevel9));
+    }
+}

@@ -484,7 +484,9 @@ impl Change {
 
 /// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
 pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
-    let version = if fragments.iter().any(Fragment::has_level8_state) {
+    let version = if fragments.iter().any(Fragment::has_level9_state) {
+        VERSION_LEVEL9
+    } else if fragments.iter().any(Fragment::has_level8_state) {
         VERSION_SCHEDULER
     } else if fragments.iter().any(Fragment::has_corrected_state) {
         VERSION_CORRECTIONS
@@ -507,7 +509,7 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
 /// The bytes are malformed or from a newer version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
     match bytes.split_first() {
-        Some((&(VERSION..=VERSION_SCHEDULER), rest)) => match postcard::take_from_bytes(rest) {
+        Some((&(VERSION..=VERSION_LEVEL9), rest)) => match postcard::take_from_bytes(rest) {
             Ok((fragments, [])) => Ok(fragments),
             _ => Err("the fragments are malformed"),
         },
@@ -522,3 +524,4 @@ const VERSION_RETAIN_BYTES: u8 = 3;
 const VERSION_DELIVERY: u8 = 4;
 const VERSION_CORRECTIONS: u8 = 5;
 const VERSION_SCHEDULER: u8 = 6;
+const VERSION_LEVEL9: u8 = 7;
