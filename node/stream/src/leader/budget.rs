@@ -13,6 +13,8 @@
 //!
 //! The pool and the shares are not *charged* to `maxmemory`, so they cause no OOM error.
 
+mod replays;
+
 use super::memory_limit::MemoryLimit;
 use crate::command::{
     AddId, Command, DeliveryCommand, Element, Idempotent, JOBS_MAX, Rule, Rules, Stamp, Xadd,
@@ -20,6 +22,7 @@ use crate::command::{
 use crate::machine::Machine;
 use crate::reply::{Cause, Refusal, Reply};
 use crate::stream::Stream;
+use replays::ReplayRequest;
 use weir_types::Database;
 
 const RESERVE_BYTES_MIN: u64 = 12 << 20;
@@ -272,22 +275,21 @@ impl Budget {
                     shortage = Some(Shortage::Memory);
                 }
             } else if let Command::Delivery(replay) = write
-                && let DeliveryCommand::Replay { key, group, fields, .. } = &**replay
+                && let DeliveryCommand::Replay { key, group, id, fields } = &**replay
                 && let Some(group) =
                     stream_at(machine, context.database, key).and_then(|stream| stream.groups.get(group))
             {
-                let held = group.payload_bytes() + group.payloads().len() * JOB_BYTES;
-                let is_first = held + ahead == 0;
-                let bytes = replay.weight() as u64 + JOB_BYTES;
-                let room = self.free_bytes(machine).max((self.share() / 4).saturating_sub(held));
-                ahead += bytes;
-                if !is_first && ahead > room {
-                    shortage = Some(Shortage::Replays);
-                } else if bytes * group.replayed_of_key(fields, machine.last_stamp_ms())
-                    > room.saturating_sub(ahead)
-                {
-                    shortage = Some(Shortage::KeyReplays);
-                }
+                let request = ReplayRequest {
+                    group,
+                    id: *id,
+                    fields,
+                    bytes: replay.weight() as u64 + JOB_BYTES,
+                    unapplied_bytes: ahead,
+                    free_bytes: self.free_bytes(machine),
+                    share_bytes: self.share() / 4,
+                };
+                ahead += request.bytes;
+                shortage = shortage.or_else(|| request.shortage());
             }
         });
         shortage

@@ -1,6 +1,6 @@
 //! Replays of more letters than fit in memory.
 
-use super::dlq;
+use super::{dlq, take};
 use crate::console::Http;
 use crate::listing::write;
 use serde_json::json;
@@ -74,4 +74,26 @@ async fn a_replay_on_a_full_node_follows_the_workers_and_passes_a_paused_key() {
     let (output, ()) = tokio::join!(dlq(&cluster, "replay {s}:dead -y", 0), workers);
     assert_has(&output, "replaying: ");
     script(c, "XLEN {s}:dead => 0\nXPENDING s g - + 1 => []").await;
+}
+
+#[tokio::test]
+async fn keys_that_wait_for_several_letters_recover_although_a_paused_key_holds_the_share() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    write(c, "XGROUP CREATE s g 0 MKSTREAM").await;
+    write(c, "XGROUP POLICY s g ACKWAIT 1h KEYFIELD k PERKEY 3 DEADLETTER {s}:dead ONDEAD PAUSE").await;
+    let mut receipts = Vec::new();
+    for n in 0..6 {
+        write(c, &format!("XADD s * k {} n {n}", n % 2)).await;
+        receipts.push(take(c).await);
+    }
+    write(c, &format!("XSETTLE s g FATAL RECEIPTS 6 {}", receipts.join(" "))).await;
+    script_eventually(c, "XLEN {s}:dead => 6").await;
+    write(c, "XGROUP PAUSE s g KEY stuck").await;
+    write(c, &format!("XGROUP REPLAY s g 1-0 k stuck data {}", "x".repeat(600_000))).await;
+    write(c, "CONFIG SET maxmemory 1").await;
+    ask_until(c, "SET probe 1", |reply| reply.starts_with("-OOM")).await;
+
+    tokio::join!(dlq(&cluster, "replay {s}:dead -y", 0), work(c, "DONE", 6));
+    script(c, "XLEN {s}:dead => 0").await;
 }

@@ -68,7 +68,40 @@ pub(crate) struct KeyReport<'a> {
     pub(crate) priority: Option<u8>,
 }
 
+/// What a named ordering key holds, and what pauses it.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct KeyLoad {
+    number: u64,
+    pub(crate) pending: u64,
+    /// The dead letters that pause the key.
+    pub(crate) dead: u64,
+    /// Whether XGROUP PAUSE has paused it.
+    pub(crate) has_pause: bool,
+}
+
 impl Flow {
+    /// The load of the key that these fields name, if that is in memory.
+    pub(crate) fn load_of_key(&self, fields: &[impl AsRef<[u8]>]) -> Option<KeyLoad> {
+        let name = self.place(fields.iter().map(AsRef::as_ref)).key?;
+        self.key_load(self.find_key(Some(&name[..]))?)
+    }
+
+    /// The load of an indexed entry's key.
+    pub(crate) fn load_of_entry(&self, id: EntryId) -> Option<KeyLoad> {
+        self.key_load(self.tag_of(id)?.key)
+    }
+
+    fn key_load(&self, number: u64) -> Option<KeyLoad> {
+        let key = self.keys.get(number).filter(|key| key.name.is_some())?;
+        let (counts, has_pause) = (key.counts(), key.paused_until_ms > 0);
+        Some(KeyLoad { number, pending: counts.pending(), dead: counts.of(Stage::Dead), has_pause })
+    }
+
+    /// Whether the dead letter of this entry pauses its key.
+    pub(crate) fn awaits_replay(&self, id: EntryId) -> bool {
+        self.tag_of(id).is_some_and(|tag| tag.stage == Stage::Dead)
+    }
+
     pub(crate) fn stats(&self) -> FlowStats {
         FlowStats {
             paused_until_ms: self.state.paused_until_ms,

@@ -26,6 +26,11 @@ impl Payloads {
         self.0.iter().take_while(|(held, _)| **held < id).count() as u64
     }
 
+    /// The ID and the memory of each entry.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (EntryId, u64)> {
+        self.0.iter().map(|(id, block)| (*id, block.memory_bytes()))
+    }
+
     pub(crate) fn last_id(&self) -> Option<EntryId> {
         self.0.last().map(|(id, _)| *id)
     }
@@ -65,14 +70,6 @@ impl Group {
     /// The size of the replayed entries that the group holds.
     pub(crate) fn payload_bytes(&self) -> u64 {
         self.jobs.as_ref().map_or(0, |jobs| jobs.payload_bytes)
-    }
-
-    /// An upper bound on the replayed entries that have the same ordering key as `fields`, or 0 if those have none.
-    pub(crate) fn replayed_of_key(&self, fields: &[Bytes], now_ms: u64) -> u64 {
-        let strings = fields.iter().map(|field| &field[..]);
-        let name = self.flow.as_ref().and_then(|flow| flow.fields().place(strings).key);
-        let key = name.and_then(|name| self.look_up_key(&name, now_ms));
-        key.map_or(0, |key| key.pending.min(self.payloads().len()))
     }
 
     /// See [`Payloads::entry`].
