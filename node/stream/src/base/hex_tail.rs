@@ -25,9 +25,12 @@ pub(crate) fn pack(id: &[u8]) -> Buffer {
     let digits = id.iter().rev().take_while(|byte| value(**byte) != NO_DIGIT).count();
     let pairs = u8::try_from(digits / 2).unwrap_or(u8::MAX);
     let (head, tail) = id.split_at(id.len() - 2 * usize::from(pairs));
-    let mut packed = Buffer::from_slice(&[pairs]);
-    packed.extend_from_slice(head);
-    packed.extend(tail.chunks_exact(2).map(|pair| value(pair[0]) << 4 | value(pair[1])));
+    let mut packed = Buffer::from_elem(pairs, 1 + head.len() + tail.len() / 2);
+    let (literal, bytes) = packed[1..].split_at_mut(head.len());
+    literal.copy_from_slice(head);
+    for (at, byte) in bytes.iter_mut().enumerate() {
+        *byte = value(tail[2 * at]) << 4 | value(tail[2 * at + 1]);
+    }
     packed
 }
 
@@ -35,8 +38,13 @@ pub(crate) fn pack(id: &[u8]) -> Buffer {
 pub(crate) fn unpack(packed: &[u8]) -> Buffer {
     let (pairs, rest) = (usize::from(packed[0]), &packed[1..]);
     let (head, tail) = rest.split_at(rest.len() - pairs);
-    let mut id = Buffer::from_slice(head);
-    id.extend(tail.iter().flat_map(|pair| [pair >> 4, pair & 15].map(|value| DIGITS[usize::from(value)])));
+    let mut id = Buffer::from_elem(0, head.len() + 2 * pairs);
+    let (literal, digits) = id.split_at_mut(head.len());
+    literal.copy_from_slice(head);
+    for (at, byte) in tail.iter().enumerate() {
+        digits[2 * at] = DIGITS[usize::from(byte >> 4)];
+        digits[2 * at + 1] = DIGITS[usize::from(byte & 15)];
+    }
     id
 }
 

@@ -176,7 +176,9 @@ impl Idempotence {
     pub(crate) fn remember(&mut self, add: &Idempotent, id: EntryId, now_ms: u64, ceiling_ms: Option<u64>) {
         let at_ms = ceiling_ms.map_or(0, |ceiling_ms| self.clamp(&add.producer, ceiling_ms)).max(now_ms);
         // An expired record with the same idempotent ID may not have been freed yet.
-        self.remove(&add.producer, &add.iid);
+        if self.by_age.first().is_some_and(|((oldest_ms, _), ())| self.is_old(*oldest_ms, now_ms)) {
+            self.remove(&add.producer, &add.iid);
+        }
         let full = |known: &Arc<Producer>| known.len() >= self.maxsize as usize;
         if self.producers.get(&add.producer[..]).is_some_and(full) {
             self.forget_oldest(&add.producer);
