@@ -14,6 +14,10 @@ use crate::protocol::wire;
 
 /// How often a follower with a full disk checks for room.
 const FULL_RETRY: Duration = Duration::from_millis(50);
+/// A follower with more unapplied log than this keeps none of it in the WAL's cache. Apply reads it back from disk.
+const UNAPPLIED_CACHED_BYTES_MAX: u64 = 16 << 20;
+/// Only messages of this size prompt that check. A leader sends large ones to a follower that catches up.
+const CATCH_UP_MESSAGE_BYTES_MIN: u64 = 256 << 10;
 
 impl Group {
     /// The index that the next proposal will have, or a little more.
@@ -50,18 +54,31 @@ impl Group {
         ReceiveWindow::new(self.0.compaction.buffers.clone())
     }
 
-    /// Holds back a leader's entries until the disk has room for them.
+    /// Holds back a leader's entries until the disk has room for them, and keeps a long backlog out of memory.
     pub(crate) fn throttle<S>(&self, requests: S) -> impl Stream<Item = AppendRequest> + Send + use<S>
     where
         S: Stream<Item = AppendRequest> + Send,
     {
-        let compaction = self.0.compaction.clone();
+        let group = self.clone();
         requests.then(move |request| {
-            let compaction = compaction.clone();
+            let group = group.clone();
             async move {
                 if let Some(index) = request.entries.last().map(|entry| entry.log_id.index) {
                     let bytes = request.entries.iter().map(wire::entry_bytes).sum();
-                    while compaction.space.admit(index, bytes, false).await.is_err_and(|e| e.is_full()) {
+                    if bytes >= CATCH_UP_MESSAGE_BYTES_MIN
+                        && group.0.log.index_before(index, UNAPPLIED_CACHED_BYTES_MAX)
+                            > Some(group.0.applied.get())
+                    {
+                        group.0.log.release_cached(index);
+                    }
+                    while group
+                        .0
+                        .compaction
+                        .space
+                        .admit(index, bytes, false)
+                        .await
+                        .is_err_and(|e| e.is_full())
+                    {
                         sleep(FULL_RETRY).await;
                     }
                 }
