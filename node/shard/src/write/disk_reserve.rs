@@ -116,7 +116,7 @@ impl<'a> Allowance<'a> {
 struct Balance {
     /// The growth from its writes other than the guards.
     stored_bytes: u64,
-    /// The size of the jobs that it finishes.
+    /// The size of the entries and payloads that its guards remove.
     freed_bytes: u64,
 }
 
@@ -125,21 +125,28 @@ impl Balance {
     /// `file_bytes`.
     fn of(commit: &Command, mut machine: Machine, stamp: Stamp, file_bytes: u64) -> Balance {
         let (before, mut guards_only) = (machine.stats(), machine.clone());
+        let compression = before.cold_bytes.min(file_bytes) as f64 / before.cold_bytes.max(1) as f64;
+        let mut entry_bytes = 0;
         commit.walk(&mut |element, context| {
             if let Element::Command(guard @ Command::Xsettle(settle)) = element
                 && settle.guard
             {
+                // An entry shares its block with others, so assume that it has the stream's average size.
+                let average =
+                    machine.in_database(context.database).stream_summary(&settle.key).map_or(0, |stream| {
+                        let on_disk = (stream.disk_bytes() as f64 * compression) as u64;
+                        (on_disk + stream.memory_bytes()) / stream.length().max(1)
+                    });
+                let entries = guards_only.stats().entries;
                 guards_only.apply(stamp, &guard.clone().in_database(context.database), false);
+                entry_bytes += entries.saturating_sub(guards_only.stats().entries) * average;
             }
         });
         machine.apply(stamp, commit, false);
         let (after, settled) = (machine.stats(), guards_only.stats());
-        // An entry shares its block with others, so assume that it has the average size.
-        let entry_bytes = (before.cold_bytes.min(file_bytes) + before.sealed_bytes) / before.entries.max(1);
-        let jobs = before.pending.saturating_sub(settled.pending);
         Balance {
             stored_bytes: after.data_bytes().saturating_sub(settled.data_bytes()),
-            freed_bytes: before.memory_bytes.saturating_sub(settled.memory_bytes).max(jobs * entry_bytes),
+            freed_bytes: before.memory_bytes.saturating_sub(settled.memory_bytes).max(entry_bytes),
         }
     }
 }

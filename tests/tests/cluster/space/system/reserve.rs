@@ -61,11 +61,14 @@ async fn error_texts_leave_a_full_disk_room_for_snapshots() {
     script(&mut queue.0, "XGROUP POLICY {q} g PERKEY 1000 => OK").await;
 
     let (traceback, mut failed) = (random_text(1000), 0);
-    while let Some(receipt) = queue.take(1).await.pop() {
-        let fail =
-            format!("XSETTLE {{q}} g FAIL DELAY 3600000 ERROR {failed}{traceback} RECEIPTS 1 {receipt}");
-        assert_eq!(ask(&mut queue.0, &fail).await, "[ok]");
-        failed += 1;
+    // Once the group waits for space, it starts only single jobs.
+    while let receipts @ [_, _, ..] = &queue.take(50).await[..] {
+        let fail = |receipt| {
+            format!("XSETTLE {{q}} g FAIL DELAY 3600000 ERROR {receipt}{traceback} RECEIPTS 1 {receipt}\n")
+        };
+        let replies = queue.pipeline(&receipts.iter().map(fail).collect::<String>()).await;
+        assert!(replies.iter().all(|reply| reply == "[ok]"), "{replies:?}");
+        failed += receipts.len();
     }
     assert!(failed > 0 && failed < jobs, "{failed} of {jobs} jobs have started");
     script(&mut connect(&cluster, 0).await, "SAVE => OK").await;
@@ -92,6 +95,16 @@ async fn commits_that_store_more_than_they_free_leave_room_for_all_others() {
         let stored = queue.number("LLEN {q}large").await;
         assert!(stored > 0 && stored == queue.number("GET {q}done").await, "{stored} results");
         assert_eq!(metric(&cluster, 0, "weir_commits_refused_total", &["0"]).await, Some(1.0));
+        // This commit is smaller than its job, but the job stays for another group.
+        script(&mut queue.0, "XGROUP CREATE {q} idle 0 => OK").await;
+        let store = format!("RPUSH {{q}}large {}", random_text(2000));
+        while refused.len() < 2 {
+            let receipts = queue.take(1).await;
+            refused.extend(queue.commit(receipts, &store).await);
+        }
+        script(&mut queue.0, "XGROUP DESTROY {q} idle => 1").await;
+        let receipts = queue.take(20).await;
+        assert!(queue.commit(receipts, &store).await.is_empty(), "the same commit now frees its job");
         for node in small {
             script(&mut connect(&cluster, node).await, "SAVE => OK").await;
         }
