@@ -53,9 +53,12 @@ impl GroupView<'_> {
         self.group.index().map_or(0, |flow| flow.blocking_letters(self.pending()))
     }
 
-    /// Whether the node's memory budget holds back first deliveries.
+    /// Whether the node's memory budget holds back first deliveries. The leader lets such a group probe with single
+    /// jobs, which does not end the wait.
     pub fn waits_for_memory(&self) -> bool {
-        self.group.waits_for_memory()
+        let (group, has_failures) = (self.group, self.group.pending.released() > 0);
+        let room = if group.index().is_some() { group.room_after_failure() } else { group.room_in_quota() };
+        group.waits_for_memory() || has_failures && room <= 1
     }
 
     /// The number of entries that were trimmed before their first delivery, while the group had a policy.
