@@ -121,6 +121,7 @@ impl Calls {
     }
 
     fn refuse(&mut self, text: &'static str) -> Reply {
+        self.trial.note_lack_of_space(text);
         // A script that is refused before its first write may go on to free space.
         if self.trial.mark() > self.initial_mark {
             self.refused = Some(Reason(End::Memory, text));

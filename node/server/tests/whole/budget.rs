@@ -200,3 +200,13 @@ async fn idle_groups_do_not_limit_how_many_jobs_a_busy_one_runs() {
         running += take(&mut c, "COUNT 10 BLOCK 0").await.len();
     }
 }
+
+#[tokio::test]
+async fn a_script_that_ignores_oom_cannot_finish_a_job_without_its_write() {
+    let (_server, mut c) = queue("2mb", "", 1).await;
+    fill(&mut c, 2 * MIB).await;
+    let guard = format!("XSETTLE q g GUARD DONE RECEIPTS 1 {}", take(&mut c, "COUNT 1").await[0]);
+    let script = "redis.pcall('INCR','{q}n')redis.call(unpack(ARGV))";
+    assert_eq!(c.ask(&format!("EVAL {script} 1 q {guard}")).await, OOM);
+    assert_eq!(c.ask(&guard).await, "[ok]");
+}

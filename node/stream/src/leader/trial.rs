@@ -43,6 +43,8 @@ pub struct Trial {
     /// Whether the request adds data on a full node, which only a commit may.
     uses_reserve: bool,
     refused_commits: u64,
+    /// The error of a write that the request was refused for lack of space.
+    lack_of_space: Option<&'static str>,
     guard: GuardState,
     /// The effects of the writes in `tried`. `None` if no prediction is wanted, or once `machine` may differ from the
     /// state that apply will produce.
@@ -106,6 +108,7 @@ impl Trial {
             usage: Usage::default(),
             uses_reserve: false,
             refused_commits: 0,
+            lack_of_space: None,
             out_of_memory: false,
             guard: GuardState::NotReached,
             signals: None,
@@ -177,7 +180,7 @@ impl Trial {
     /// Starts the next script, transaction or command. As in Redis, `maxmemory` is checked once for all of it.
     pub fn begin_request(&mut self) {
         self.guard = GuardState::NotReached;
-        self.uses_reserve = false;
+        (self.uses_reserve, self.lack_of_space) = (false, None);
         let limit = self.budget.map(|budget| budget.limit(&self.machine)).or(self.memory);
         self.out_of_memory = limit.is_some_and(|limit| limit.room(&self.machine).is_none());
         if let Some(budget) = self.budget.filter(|_| self.out_of_memory) {
@@ -301,11 +304,22 @@ impl Trial {
         self.filled(reply, bytes_max)
     }
 
+    /// Records that a write was refused for lack of space. A later guard then fails, even if the script ignores the
+    /// error, so that no job finishes without that write.
+    #[doc(hidden)]
+    pub fn note_lack_of_space(&mut self, text: &'static str) {
+        self.lack_of_space = Some(text);
+    }
+
     /// Records that the request has reached a guard, even if that guard is too malformed to run.
     #[doc(hidden)]
     pub fn reach_guard(&mut self) {
         if matches!(self.guard, GuardState::NotReached) {
-            self.guard = GuardState::Reached;
+            self.refused_commits += u64::from(self.lack_of_space.is_some());
+            self.guard = match self.lack_of_space {
+                Some(text) => GuardState::Failed(Refusal::Text(text.into())),
+                None => GuardState::Reached,
+            };
         }
     }
 
