@@ -19,6 +19,8 @@ fn prepare_release(arguments: &str) -> Result<TestCluster> {
 
 async fn upgrade(cluster: &mut Cluster) -> Result<Queue> {
     for node in 0..3 {
+        // Otherwise the start has to replay every job's log entries within its time limit.
+        ask(&mut connect(cluster, node).await, "SAVE").await;
         cluster.terminate(node).await?;
         cluster.set_binary(node, &weir_binary()?);
         cluster.start_node(node).await?;
