@@ -108,7 +108,8 @@ impl Report {
     }
 
     pub(super) fn add(&mut self, code: &str, summary: &'static str, case: Case) {
-        if self.ignored.contains(code) {
+        // `out-of-memory` is the worst case of `memory-full`, which released programs may already ignore.
+        if self.ignored.contains(code) || code == "out-of-memory" && self.ignored.contains("memory-full") {
             return;
         }
         let Some(finding) = self.findings.iter_mut().find(|finding| finding.code == code) else {

@@ -52,7 +52,7 @@ async fn a_held_backlog_is_reported_by_its_cause_only() {
 async fn an_index_without_memory_is_reported_and_hides_no_other_finding() {
     let cluster = start(1, &format!("{PLAIN} --maxmemory 1mb")).await;
     let c = &mut plain(&cluster, 0).await;
-    run_all(c, (1..=6000).map(|n| format!("XADD s {n} k {n:0120} p 5"))).await;
+    run_all(c, (1..=16_000).map(|n| format!("XADD s {n} k {n:0120} p 5"))).await;
     run_all(c, ["XGROUP CREATE s rated 0", "XGROUP POLICY s rated ACKWAIT 1h KEYFIELD k KEYRATE 5 1h"]).await;
     let read = "XREADGROUP GROUP rated c NOACK BLOCK 200 STREAMS s >";
     ask_until(c, read, |reply| !reply.contains("[k, ")).await;

@@ -19,7 +19,8 @@ async fn a_standby_at_level_8_follows_and_verifies_a_group_with_a_quota() {
     write(primary, "XADD s 2-0 n 2").await;
     write(primary, &format!("XGROUP REPLAY s g 1-0 n {}", "x".repeat(4 << 20))).await;
     write(primary, "CONFIG SET maxmemory 3mb").await;
-    let follow = format!("standby start {} --advertise {} --yes", east.url(0), west.url(0));
+    let follow =
+        format!("standby start {} --advertise {} --accept-crossslot-errors --yes", east.url(0), west.url(0));
     run_weir(&west, 0, &follow, 0).await;
     take(primary).await;
     script_eventually(standby, "XPENDING s g - + 9 => [[1-0, c, ?, 1]]").await;
