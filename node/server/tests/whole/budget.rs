@@ -210,3 +210,21 @@ async fn a_script_that_ignores_oom_cannot_finish_a_job_without_its_write() {
     assert_eq!(c.ask(&format!("EVAL {script} 1 q {guard}")).await, OOM);
     assert_eq!(c.ask(&guard).await, "[ok]");
 }
+
+#[tokio::test]
+async fn handlers_that_recover_run_many_jobs_at_once_before_the_old_back_offs_end() {
+    let (_server, mut c) = queue("1mb", "BACKOFF 600000", 0).await;
+    all(&mut c, 20_000, |n| format!("XADD q * k {n}")).await;
+    let mut failed = 0;
+    while let receipts = take(&mut c, "COUNT 500 BLOCK 0").await
+        && (failed < 5000 || receipts.len() > 1)
+    {
+        settle(&mut c, "FAIL", &receipts).await;
+        failed += receipts.len();
+    }
+    while let receipts = take(&mut c, "COUNT 100 BLOCK 0").await
+        && receipts.len() < 100
+    {
+        settle(&mut c, "DONE", &receipts).await;
+    }
+}

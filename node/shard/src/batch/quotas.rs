@@ -8,7 +8,7 @@ use crate::state::{Core, TICK};
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_raft::Nonce;
-use weir_stream::Command;
+use weir_stream::{Command, QuotaReview};
 
 /// The time between two reviews grows by this much with each group, so that they take little of the batcher's time.
 const PAUSE_PER_GROUP: Duration = Duration::from_micros(20);
@@ -22,6 +22,7 @@ const PROBE_PAUSE_MAX: Duration = Duration::from_secs(16);
 
 #[derive(Default)]
 pub(crate) struct QuotaSchedule {
+    previous: QuotaReview,
     /// The entry with the commands of the last review, if it had any.
     logged_in: Option<Nonce>,
     /// When the last review ran, and how many groups had no quota then.
@@ -49,18 +50,20 @@ impl QuotaSchedule {
         }
         let machine = state.machine.clone();
         drop(state);
-        let review = move || machine.review_quotas(budget.as_ref());
+        let previous = &self.previous;
+        let review = move || machine.review_quotas(budget.as_ref(), previous);
         let mut review = if all.policies > REVIEWED_INLINE_MAX { in_place(review) } else { review() };
         if !review.probes.is_empty() && self.try_probe(now) {
             let first = self.probes_logged % review.probes.len();
             review.probes.rotate_left(first);
-            review.commands.extend(review.probes.into_iter().take(PROBES_MAX));
+            review.commands.extend(review.probes.drain(..).take(PROBES_MAX));
             self.probes_logged += PROBES_MAX;
         }
         review.commands.retain(|command| !core.holds.stops(command));
         self.reviewed = Some((now, unbounded));
         self.logged_in = (!review.commands.is_empty()).then_some(nonce);
-        review.commands
+        self.previous = review;
+        std::mem::take(&mut self.previous.commands)
     }
 
     /// Returns whether probes are due, and if so starts the next pause.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub struct Quota {
     /// First deliveries wait at this many pending entries. Replayed entries do not count, and retries continue.
     pub pending_max: u64,
-    /// The lower bound at which first deliveries wait if their ordering key has failed entries.
+    /// The lower bound at which first deliveries wait if their ordering key is [failing](Quota::FAILING_KEY_ENTRIES).
     pub failing_keys_pending_max: u64,
     /// Once the index has this many queued entries and ordering keys, new entries are left for the leader to index.
     pub indexed_max: u64,
@@ -18,4 +18,9 @@ pub struct Quota {
     pub error_bytes_max: u64,
     /// The most settled receipts that are remembered.
     pub settled_max: u64,
+}
+
+impl Quota {
+    /// An ordering key is *failing* from this many failed entries on. A healthy key may well have a few.
+    pub const FAILING_KEY_ENTRIES: u64 = 64;
 }

@@ -10,7 +10,7 @@ use crate::stream::{Consumer, EntryStore, FlowStats, Group, PolicyStats, Selecti
 pub struct GroupView<'a> {
     name: &'a Key,
     pub(super) group: &'a Group,
-    entries: &'a EntryStore,
+    pub(super) entries: &'a EntryStore,
 }
 
 /// One consumer of a group.

@@ -1,7 +1,7 @@
 //! Whether a group's jobs can start, are failing, or were lost.
 
 use super::{GroupView, StreamSummary};
-use crate::stream::{EXHAUSTED, Nack};
+use crate::stream::{EXHAUSTED, Nack, ROW_BYTES};
 
 /// The most pending entries that one count examines.
 const ROWS_MAX: usize = 10_000;
@@ -19,7 +19,7 @@ impl GroupView<'_> {
     /// Estimates how many jobs idle workers could start now, given the group's `lag`. Examines a few thousand ordering
     /// keys and due retries.
     pub fn ready(&self, lag: u64, now_ms: u64) -> u64 {
-        let group = self.group;
+        let (group, lag) = (self.group, if self.is_index_clogged() { 0 } else { lag });
         let (new, parked) =
             group.index().map_or((lag, 0), |flow| flow.count_ready(lag, group.room_after_failure()));
         let due = group.offered_retries(now_ms, None).take(ROWS_MAX).filter(|id| group.may_redeliver(*id));
@@ -56,9 +56,18 @@ impl GroupView<'_> {
     /// Whether the node's memory budget holds back first deliveries. The leader lets such a group probe with single
     /// jobs, which does not end the wait.
     pub fn waits_for_memory(&self) -> bool {
-        let (group, has_failures) = (self.group, self.group.pending.released() > 0);
-        let room = if group.index().is_some() { group.room_after_failure() } else { group.room_in_quota() };
-        group.waits_for_memory() || has_failures && room <= 1
+        let probes = u64::from(self.group.pending.released() > 0);
+        self.group.room_for_any_key() <= probes || self.is_index_clogged()
+    }
+
+    /// Whether the group has run out of indexed work while memory is short, and keys within the window of KEYRATE or
+    /// behind dead letters take up its index.
+    fn is_index_clogged(&self) -> bool {
+        let (Some(quota), Some(flow)) = (self.group.quota(), self.group.index()) else { return false };
+        flow.key_rate_bytes() / ROW_BYTES + self.blocking_letters() > quota.indexed_max
+            && self.running() == 0
+            && !self.group.has_ready_keys()
+            && self.group.needs_admission(self.entries)
     }
 
     /// The number of entries that were trimmed before their first delivery, while the group had a policy.

@@ -148,6 +148,11 @@ impl Budget {
         (self.bookkeeping_max(machine) + self.pool_size()).saturating_sub(self.bookkeeping(machine))
     }
 
+    /// The bytes that bookkeeping may still take before the pool and all shares are used up.
+    pub(super) fn spare_bytes(&self, machine: &Machine) -> u64 {
+        (self.bookkeeping_max(machine) + 2 * self.pool_size()).saturating_sub(self.bookkeeping(machine))
+    }
+
     /// The bytes that the error texts of one command may take, or `None` if quotas bound them.
     pub fn error_room(&self, machine: &Machine) -> Option<u64> {
         (machine.bookkeeping().quotas == 0).then(|| self.pool_bytes(machine))

@@ -8,7 +8,7 @@ use crate::command::{Command, DeliveryCommand, ERROR_BYTES_MAX, Key, Quota, Rule
 use crate::keyspace::Agenda;
 use crate::machine::Machine;
 use crate::stream::Group;
-use alloc::{boxed::Box, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use weir_types::Database;
 
@@ -31,6 +31,35 @@ pub struct QuotaReview {
     /// Commands that each let a stalled group start one more job, in case its new jobs succeed. Every such *probe* that
     /// fails takes memory beyond the group's share, so the caller must space them out.
     pub probes: Vec<Command>,
+    /// The groups whose quota is nearly used up by failed entries, for the next review to compare with.
+    stalled: BTreeMap<(Database, Key, Bytes), Activity>,
+}
+
+/// Enough about a group to tell later whether its new jobs succeed.
+struct Activity {
+    delivered_ms: u64,
+    pending: u64,
+    failed: u64,
+    /// The number of retries and dead letters so far.
+    setbacks: u64,
+}
+
+impl Activity {
+    fn of(group: &Group) -> Activity {
+        Activity {
+            delivered_ms: group.consumers.iter().filter_map(|(_, one)| one.active_ms).max().unwrap_or(0),
+            pending: group.pending.len(),
+            failed: group.pending.released(),
+            setbacks: group.policy_stats().map_or(0, |stats| stats.redelivered + stats.dead_lettered),
+        }
+    }
+
+    fn has_succeeded_since(&self, before: &Activity) -> bool {
+        self.delivered_ms > before.delivered_ms
+            && self.pending <= before.pending
+            && self.failed <= before.failed
+            && self.setbacks == before.setbacks
+    }
 }
 
 impl Machine {
@@ -45,7 +74,8 @@ impl Machine {
 
     /// Compares the quota of each group with the one that it should have.
     #[doc(hidden)]
-    pub fn review_quotas(&self, budget: Option<&Budget>) -> QuotaReview {
+    pub fn review_quotas(&self, budget: Option<&Budget>, previous: &QuotaReview) -> QuotaReview {
+        let mut stalled = BTreeMap::new();
         let mut sizer =
             budget.filter(|budget| budget.needs_quotas(self)).map(|budget| Sizer::new(budget, self));
         let (mut commands, mut probes, mut shrinking) = (Vec::new(), Vec::new(), 0);
@@ -53,7 +83,16 @@ impl Machine {
             self.streams_on(Agenda::Policies).filter(|(.., stream)| !self.awaits_restore(stream))
         {
             for (name, group) in stream.groups.iter().filter(|(_, group)| group.policy.is_some()) {
-                let quota = sizer.as_mut().map(|sizer| sizer.quota_for(group));
+                let mut quota = sizer.as_mut().map(|sizer| sizer.quota_for(group));
+                if let (Some(sizer), Some(quota)) = (&mut sizer, &mut quota)
+                    && sizer.is_stalled(quota, group)
+                {
+                    let (name, now) = ((database, key.clone(), name.clone()), Activity::of(group));
+                    if previous.stalled.get(&name).is_some_and(|before| now.has_succeeded_since(before)) {
+                        sizer.reopen(quota, group);
+                    }
+                    stalled.insert(name, now);
+                }
                 let shrinks =
                     shrinking < SHRINKING_MAX && quota.is_some_and(|quota| must_shrink(group, &quota));
                 if (shrinks || quota.as_ref() != group.quota()) && commands.len() < COMMANDS_MAX {
@@ -77,7 +116,7 @@ impl Machine {
                 }
             }
         }
-        QuotaReview { commands, probes }
+        QuotaReview { commands, probes, stalled }
     }
 }
 
@@ -90,6 +129,8 @@ struct Sizer {
     now_ms: u64,
     /// What is left of the pool, for groups that run more jobs at once than their share allows.
     pool_bytes: u64,
+    /// What is left of the pool and all shares, for stalled groups whose handlers have recovered.
+    spare_bytes: u64,
     /// Whether users' data is about to get OOM, so that even the first lines of errors must go.
     is_nearly_full: bool,
 }
@@ -114,7 +155,27 @@ impl Sizer {
         let busy = groups.filter(|(_, group)| is_busy(group, now_ms)).count() as u64;
         // The shard has the shares of its own groups to give out.
         let busy_pending_max = rounded(budget.share() * machine.stats().groups / busy.max(1)) / 4 / JOB_BYTES;
-        Sizer { base, busy_pending_max, now_ms, pool_bytes: budget.pool_bytes(machine), is_nearly_full }
+        Sizer {
+            base,
+            busy_pending_max,
+            now_ms,
+            pool_bytes: budget.pool_bytes(machine),
+            spare_bytes: budget.spare_bytes(machine),
+            is_nearly_full,
+        }
+    }
+
+    /// Whether failed entries leave the group little room to run new jobs.
+    fn is_stalled(&self, quota: &Quota, group: &Group) -> bool {
+        quota.failing_keys_pending_max < failed(group) + self.base.pending_max / 16
+    }
+
+    /// Gives a stalled group room for many jobs at once, so that it need not wait for the back-offs of its old ones.
+    fn reopen(&mut self, quota: &mut Quota, group: &Group) {
+        let jobs = (self.base.pending_max / 4).min(self.spare_bytes / 4 / JOB_BYTES);
+        self.spare_bytes -= jobs * JOB_BYTES;
+        quota.pending_max = quota.pending_max.max(failed(group) + jobs);
+        quota.failing_keys_pending_max = quota.failing_keys_pending_max.max(failed(group) + jobs / 2);
     }
 
     fn quota_for(&mut self, group: &Group) -> Quota {
@@ -157,6 +218,10 @@ fn is_busy(group: &Group, now_ms: u64) -> bool {
             .consumers
             .iter()
             .any(|(_, one)| one.active_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < BUSY_MS))
+}
+
+fn failed(group: &Group) -> u64 {
+    group.pending_under_quota().saturating_sub(running(group))
 }
 
 fn running(group: &Group) -> u64 {

@@ -352,7 +352,7 @@ fn an_idle_index_gives_back_its_memory_when_the_node_fills_up() {
         (1..=10_000).for_each(|n| node.shard.append("s", n..=n, &format!("k {}", n % keys)));
         assert!(node.shard.machine.flow_bytes() > SHARE_BYTES);
         for review in 0..4 {
-            let commands = node.shard.machine.review_quotas(Some(&BUDGET)).commands;
+            let commands = node.shard.machine.review_quotas(Some(&BUDGET), &Default::default()).commands;
             assert!(review < 3 || commands.is_empty(), "{keys} keys: {commands:?}");
             commands.into_iter().for_each(|command| _ = node.shard.run(command));
             node.index();

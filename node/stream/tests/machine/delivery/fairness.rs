@@ -206,21 +206,22 @@ fn a_tenant_whose_jobs_take_fifty_times_as_long_leaves_another_a_quarter_of_the_
 }
 
 #[test]
-fn under_a_quota_keys_with_failed_jobs_wait_first() {
+fn under_a_quota_keys_with_many_failed_jobs_wait_first() {
     for lane in ["k failing", "no key"] {
         let change = PolicyChange { backoff_ms: Some(vec![100]), ..ack_wait(30_000) };
         let mut shard = Shard::with_options(Rules::Level9, change, keyed(100, None), Default::default());
-        shard.run(set_quota("g", Some(Quota { pending_max: 6, failing_keys_pending_max: 3, ..NO_BOUNDS })));
-        shard.append("s", 1..=20, lane);
-        for (asked, expected) in [(1, 1), (9, 2), (9, 0)] {
+        shard.run(set_quota("g", Some(Quota { pending_max: 70, failing_keys_pending_max: 66, ..NO_BOUNDS })));
+        shard.append("s", 1..=80, lane);
+        for (asked, expected) in [(64, 64), (9, 2), (9, 0)] {
             let ready = shard.machine.ready(shard.now_ms, &key("s"), &entries_for("g", None));
             let jobs = shard.take(asked);
             assert_eq!((jobs.len(), matches!(ready, Ready::For(_))), (expected, expected > 0));
             jobs.iter().for_each(|job| shard.fail(job));
         }
-        shard.append("s", 21..=40, "k healthy");
-        assert_eq!(Vec::from_iter(shard.take(9).into_iter().map(|job| job.id)), ["21-1", "22-1", "23-1"]);
+        shard.append("s", 81..=99, "k healthy");
+        shard.take(1).iter().for_each(|job| shard.fail(job));
+        assert_eq!(Vec::from_iter(shard.take(9).into_iter().map(|job| job.id)), ["82-1", "83-1", "84-1"]);
         shard.wait_ms(101);
-        assert_eq!(Vec::from_iter(shard.take(9).into_iter().map(|job| job.id)), ["1-1", "2-1", "3-1"]);
+        assert_eq!(shard.take(99).len(), 67);
     }
 }

@@ -233,7 +233,7 @@ impl Group {
         }
     }
 
-    /// How many new entries the quota allows the keys that have failed entries.
+    /// How many new entries the quota allows the failing keys.
     pub(crate) fn room_after_failure(&self) -> u64 {
         self.quota().map_or(u64::MAX, |quota| {
             quota.failing_keys_pending_max.saturating_sub(self.pending_under_quota())

@@ -6,6 +6,7 @@
 
 use super::name::Name;
 use super::tag::{Level, STAGES, Stage, Tag};
+use crate::command::Quota;
 use crate::containers::{Tuple, TupleSet};
 use alloc::{boxed::Box, vec::Vec};
 use core::ops::{Deref, DerefMut};
@@ -226,9 +227,9 @@ impl Counts {
         self.of(Stage::InFlight) + self.of(Stage::Released) + self.of(Stage::Parked)
     }
 
-    /// Whether any pending entry has failed, and is not in flight again.
-    pub(super) fn has_failures(self) -> bool {
-        self.of(Stage::Released) + self.of(Stage::Parked) > 0
+    /// Whether many pending entries have failed, and are not in flight again.
+    pub(super) fn is_failing(self) -> bool {
+        self.of(Stage::Released) + self.of(Stage::Parked) >= Quota::FAILING_KEY_ENTRIES
     }
 
     pub(super) fn total(self) -> u64 {

@@ -22,7 +22,7 @@ impl Flow {
             let backlog = gate.counts.of(Stage::Queued) + self.deferred_of(gate.key.name.get());
             let room = gate.limit().saturating_sub(gate.counts.pending());
             let mut first = backlog.min(room).min(allowed - parked);
-            if gate.counts.has_failures() {
+            if gate.counts.is_failing() {
                 first = first.min(after_failure);
                 after_failure -= first;
             }

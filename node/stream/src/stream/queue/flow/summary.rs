@@ -138,7 +138,7 @@ impl Standing {
             if let Some(next) = lane.next {
                 let offer = match next {
                     Stage::Parked => Offer::Retry,
-                    _ if gate.counts.has_failures() => Offer::NewAfterFailure,
+                    _ if gate.counts.is_failing() => Offer::NewAfterFailure,
                     _ => Offer::New,
                 };
                 places[lane.level.index()] = Place::of(lane, offer, ranking);

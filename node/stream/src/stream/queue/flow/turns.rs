@@ -80,7 +80,7 @@ impl Demand<'_> {
             Some(retry) => return Some(retry),
             None => {}
         }
-        let offer = if gate.counts.has_failures() { Offer::NewAfterFailure } else { Offer::New };
+        let offer = if gate.counts.is_failing() { Offer::NewAfterFailure } else { Offer::New };
         (self.rooms.of(offer) > 0 && gate.room() > 0).then(|| gate.head(lane, Stage::Queued))?
     }
 }

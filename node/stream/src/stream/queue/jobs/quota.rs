@@ -65,13 +65,16 @@ impl Group {
         self.quota().map_or(u64::MAX, |quota| quota.pending_max.saturating_sub(self.pending_under_quota()))
     }
 
-    /// Whether the quota holds back first deliveries, at least those of the ordering keys that have failed entries.
+    /// How many first deliveries the quota allows any ordering key, even a failing one.
+    pub(crate) fn room_for_any_key(&self) -> u64 {
+        let may_have_failing_keys =
+            self.index().is_some() && self.pending.released() >= Quota::FAILING_KEY_ENTRIES;
+        if may_have_failing_keys { self.room_after_failure() } else { self.room_in_quota() }
+    }
+
+    /// Whether the quota holds back first deliveries, at least those of failing keys.
     pub(crate) fn waits_for_memory(&self) -> bool {
-        let has_failing_keys = self.index().is_some() && self.pending.released() > 0;
-        self.quota().is_some_and(|quota| {
-            self.pending_under_quota()
-                >= if has_failing_keys { quota.failing_keys_pending_max } else { quota.pending_max }
-        })
+        self.room_for_any_key() == 0
     }
 
     pub(crate) fn optional(&self) -> Optional {

@@ -299,7 +299,7 @@ impl Group {
 
     /// Whether the limits of the whole group allow the delivery of a retry or a queued entry.
     pub(super) fn may_start(&self, id: Id) -> bool {
-        let has_failures = self.flow.key_of.get(&id).is_some_and(|key| !self.pending_of(key).1.is_empty());
+        let has_failures = self.flow.key_of.get(&id).is_some_and(|key| self.pending_of(key).1.len() >= 64);
         let is_new = !self.pending.contains_key(&id);
         self.room(self.pending.values().filter(|row| is_new || row.owner.is_some()).count()) > 0
             && (!is_new || self.room_in_quota(has_failures) > 0)
