@@ -31,8 +31,8 @@ fn is_nearly_full(used: u64, limit: u64) -> bool {
 }
 
 fn memory_full(node: &Node, _: &Context) -> Verdict {
-    let remedy =
-        "find the largest streams with `weir streams --sort bytes` and trim them, or add memory or nodes";
+    let remedy = "add memory or nodes, delete keys, or let workers drain the largest streams (`weir streams --sort bytes`). \
+         Trim a queue only with ACKED, which keeps its unfinished jobs";
     let (data, maxmemory) = (node.charged_bytes()?, node.field("maxmemory")?);
     if is_nearly_full(data, maxmemory) {
         let evidence = format!(

@@ -83,7 +83,8 @@ fn dead_letters(group: &Group, context: &Context) -> Verdict {
         Case::new(
             severity,
             evidence,
-            "read the errors with `weir dlq list`, fix the cause, and run `weir dlq replay`",
+            "read the errors with `weir dlq list DEAD-LETTER-STREAM --db N`, fix the cause, and run `weir dlq replay` \
+             with the same arguments",
         )
     }))
 }
