@@ -154,11 +154,6 @@ impl GroupState {
         planned
     }
 
-    pub(crate) fn positions(&self, range: Range<u64>) -> Vec<LogPosition> {
-        let indexes = range.start.max(self.logical.first)..range.end.min(self.logical.next());
-        indexes.map(|index| LogPosition::new(self.term_at(index), index)).collect()
-    }
-
     /// Evicts the oldest entries from memory until at most `share` bytes remain. Entries that are not written yet are
     /// never evicted. Returns the number of bytes evicted.
     pub(crate) fn shrink_recent(&mut self, share: usize) -> usize {

@@ -282,12 +282,6 @@ impl GroupLog {
         self.handle.shared.disk_reserve()
     }
 
-    /// The positions of those entries of `range` that are in the log. It reads nothing from disk.
-    #[doc(hidden)]
-    pub fn positions(&self, range: Range<u64>) -> Vec<LogPosition> {
-        self.group.state.lock().positions(range)
-    }
-
     /// The bytes that the group's entries occupy on disk.
     pub fn live_bytes(&self) -> u64 {
         self.group.state.lock().live_bytes

@@ -75,6 +75,25 @@ impl LogStore {
         (start.max(first), end.min(after_last))
     }
 
+    /// Reads a range, with placeholders for the proposals beyond `bytes_max`. Memberships always stay, because openraft
+    /// builds its reply to a membership change from the entry that it has read.
+    async fn read_within(&self, mut start: u64, end: u64, bytes_max: u64) -> io::Result<Vec<Entry>> {
+        let (mut all, mut bytes) = (Vec::new(), 0);
+        while start < end {
+            let some = self.read(start, end).await?;
+            if some.is_empty() {
+                break;
+            }
+            start += some.len() as u64;
+            for entry in some {
+                bytes += wire::entry_bytes(&entry);
+                let is_deferred = bytes > bytes_max && matches!(entry.payload, EntryPayload::Normal(_));
+                all.push(if is_deferred { placeholder(position(&entry.log_id)) } else { entry });
+            }
+        }
+        Ok(all)
+    }
+
     async fn read(&self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.log.read(start..end, READ_BYTES).await.map_err(failed)?;
         entries.into_iter().map(|entry| Ok(wire::decode_entry(entry)?)).collect()
@@ -82,7 +101,7 @@ impl LogStore {
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
-    /// Returns placeholders. Only apply calls this.
+    /// Returns placeholders for all proposals. Only apply calls this.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -98,10 +117,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => after_last,
         };
-        let positions = self.log.positions(next..end);
-        let found_end = next + positions.len() as u64;
-        let gap = (found_end < end).then(|| Err(missing(found_end)));
-        stream::iter(positions.into_iter().map(placeholder).map(Ok).chain(gap))
+        let (entries, error) = match self.read_within(next, end, 0).await {
+            Ok(entries) => {
+                let found_end = next + entries.len() as u64;
+                (entries, (found_end < end).then(|| missing(found_end)))
+            }
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        stream::iter(entries.into_iter().map(Ok).chain(error.map(Err)))
     }
 
     /// Returns placeholders for the proposals beyond [`REPLAY_BYTES_MAX`]. openraft calls this only to find log IDs and
@@ -110,22 +133,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (mut start, end) = self.clip(&range);
-        let (mut all, mut bytes) = (Vec::new(), 0);
-        while start < end {
-            let some = self.read(start, end).await?;
-            if some.is_empty() {
-                break;
-            }
-            start += some.len() as u64;
-            for entry in some {
-                bytes += wire::entry_bytes(&entry);
-                let is_deferred =
-                    bytes > REPLAY_BYTES_MAX && matches!(entry.payload, EntryPayload::Normal(_));
-                all.push(if is_deferred { placeholder(position(&entry.log_id)) } else { entry });
-            }
-        }
-        Ok(all)
+        let (start, end) = self.clip(&range);
+        self.read_within(start, end, REPLAY_BYTES_MAX).await
     }
 
     /// Reads the entries for the next message to a follower. Only replication calls this.
