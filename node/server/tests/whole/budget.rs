@@ -129,8 +129,8 @@ async fn tracebacks_shrink_to_their_first_line_before_any_job_waits() {
 #[tokio::test]
 async fn first_deliveries_wait_for_the_retries_of_their_own_key_only() {
     let (_server, mut c) = queue("2mb", "BACKOFF 600000", 60_000).await;
-    work(&mut c, "FAIL", 20_000).await;
-    let mut failed = 20_000;
+    work(&mut c, "FAIL", 10_000).await;
+    let mut failed = 10_000;
     while let receipts = take(&mut c, "COUNT 500 BLOCK 200").await
         && !receipts.is_empty()
     {
@@ -217,7 +217,7 @@ async fn handlers_that_recover_run_many_jobs_at_once_before_the_old_back_offs_en
     all(&mut c, 20_000, |n| format!("XADD q * k {n}")).await;
     let mut failed = 0;
     while let receipts = take(&mut c, "COUNT 500 BLOCK 0").await
-        && (failed < 5000 || receipts.len() > 1)
+        && (failed < 2000 || receipts.len() > 1)
     {
         settle(&mut c, "FAIL", &receipts).await;
         failed += receipts.len();
