@@ -57,14 +57,14 @@ impl Machine {
     /// Whether any group has dead letters to move now. This is false during a restore, which may still
     /// replace the dead-letter stream.
     pub fn has_letters(&self) -> bool {
-        self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Letters).is_some())
+        self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Policies) == Some(0))
             && !self.is_restoring()
             && !self.is_read_only()
     }
 
     /// The database, stream and name of each group that has entries for its dead-letter stream.
     pub fn groups_with_letters(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
-        self.streams_on(Agenda::Letters).flat_map(|(database, key, stream)| {
+        self.streams_due_on(Agenda::Policies, 0).flat_map(|(database, key, stream)| {
             let groups = stream.delivery.iter().flat_map(|delivery| delivery.groups.letters.iter());
             groups.map(move |(group, ())| (database, key, group))
         })

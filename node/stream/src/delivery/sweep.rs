@@ -101,8 +101,17 @@ impl Machine {
     /// Returns all served streams that have work of the kind `agenda` scheduled, whether or not it is due
     /// yet.
     pub(crate) fn streams_on(&self, agenda: Agenda) -> impl Iterator<Item = (Database, &Key, &Stream)> {
+        self.streams_due_on(agenda, u64::MAX)
+    }
+
+    /// Returns the served streams whose work of the kind `agenda` is due at `at_ms`.
+    pub(super) fn streams_due_on(
+        &self,
+        agenda: Agenda,
+        at_ms: u64,
+    ) -> impl Iterator<Item = (Database, &Key, &Stream)> {
         self.keyspace.in_use().flat_map(move |(database, keys)| {
-            let served = keys.due_on(agenda, u64::MAX).filter(move |key| self.owns(database.slot_of(key)));
+            let served = keys.due_on(agenda, at_ms).filter(move |key| self.owns(database.slot_of(key)));
             served.filter_map(move |key| Some((database, key, keys.get(key)?.stream()?)))
         })
     }

@@ -17,25 +17,24 @@ pub(crate) enum Agenda {
     Records,
     /// Timers, timeouts, idle consumers and RETAIN-UNACKED.
     Sweeps,
-    /// Exhausted entries wait for their dead-letter stream. Always due.
-    Letters,
+    /// Groups have a policy. Due at time 0 if exhausted entries wait for their dead-letter stream, and otherwise never.
+    /// The review of quotas visits all of these streams.
+    Policies,
     /// Entries wait for the leader to read their keys. Always due.
     Admissions,
-    /// Groups have a policy, and so need a quota while memory is short. Always due.
-    Policies,
 }
 
-pub(crate) const AGENDAS: usize = 5;
+pub(crate) const AGENDAS: usize = 4;
 
 /// When a stream is due on each agenda.
 pub(super) fn times_of(stream: &Stream) -> [Option<u64>; AGENDAS] {
+    let has_policies = stream.delivery.as_ref().is_some_and(|delivery| delivery.groups.policies > 0);
     let records = stream.idempotence.as_ref().and_then(|known| known.next_expiry_ms());
     [
         records,
         stream.next_sweep_ms(),
-        stream.has_letters().then_some(0),
+        has_policies.then(|| if stream.has_letters() { 0 } else { u64::MAX }),
         stream.needs_admission().then_some(0),
-        stream.delivery.as_ref().is_some_and(|delivery| delivery.groups.policies > 0).then_some(0),
     ]
 }
 
