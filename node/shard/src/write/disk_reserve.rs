@@ -95,7 +95,8 @@ impl<'a> Allowance<'a> {
         let file_bytes = self.core.payloads.files.bytes();
         match in_place(move || Balance::of(commit, machine, stamp, file_bytes)) {
             Balance { stored_bytes: 0, .. } => Some(SpaceNeed::Log),
-            Balance { stored_bytes, freed_bytes } if stored_bytes <= freed_bytes => {
+            // Collections allocate memory in steps, but a snapshot grows only by what was written.
+            Balance { stored_bytes, freed_bytes } if stored_bytes.min(bytes) <= freed_bytes => {
                 self.take(stored_bytes, FREEING_COMMIT_PARTS)
             }
             Balance { .. } => None,
