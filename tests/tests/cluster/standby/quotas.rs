@@ -12,7 +12,7 @@ async fn a_standby_at_level_8_follows_and_verifies_a_group_with_a_quota() {
     unpack(8, west.dir.path()).unwrap();
     west.start_node(0).await.unwrap();
     write(&mut plain(&west, 0).await, "FLUSHALL").await;
-    let (primary, standby) = (&mut plain(&east, 0).await, &mut plain(&west, 0).await);
+    let primary = &mut plain(&east, 0).await;
 
     // The replayed entry uses up the pool, so the group gets a quota.
     write(primary, "XGROUP CREATE s g 0 MKSTREAM; XGROUP POLICY s g ACKWAIT 1h").await;
@@ -22,6 +22,7 @@ async fn a_standby_at_level_8_follows_and_verifies_a_group_with_a_quota() {
     let follow =
         format!("standby start {} --advertise {} --accept-crossslot-errors --yes", east.url(0), west.url(0));
     run_weir(&west, 0, &follow, 0).await;
+    let standby = &mut plain(&west, 0).await;
     take(primary).await;
     script_eventually(standby, "XPENDING s g - + 9 => [[1-0, c, ?, 1]]").await;
     caught_up(&west).await;
