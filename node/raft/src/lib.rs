@@ -19,6 +19,7 @@
 //! | `apply` | delivers committed entries to the state machine |
 //! | `snapshot` | builds and stores snapshots |
 //! | `transport` | authenticated connections, calls and latency measurements |
+//! | `buffers` | bounds the entries that wait in memory to be written or applied |
 //! | `status`, `error` | [`GroupStatus`] and [`Error`] |
 //! | `protocol` | openraft's type parameters; stored and sent bytes |
 //! | `proposal` | tracks each proposal until its outcome is known |
@@ -32,6 +33,7 @@
 #![forbid(unsafe_code)]
 
 mod apply;
+mod buffers;
 mod election;
 mod error;
 mod group;

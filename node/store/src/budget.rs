@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 use crate::planted;
 use crate::position::GroupId;
-use crate::space::DiskReserve;
+use crate::reserve::DiskReserve;
 
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// By this age a reserved entry has been written and measured, or was never appended.

@@ -22,7 +22,8 @@ use crate::queue::{Done, Gate, Op, Shared, append_bytes};
 use crate::read;
 use crate::record::FilePosition;
 use crate::recover::{self, Recovery};
-use crate::space::{DiskReserve, DiskUsage, GroupSpace};
+use crate::reserve::DiskReserve;
+use crate::space::{DiskUsage, GroupSpace};
 use crate::stats::WalStats;
 use crate::writer::Writer;
 

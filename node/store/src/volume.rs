@@ -6,7 +6,7 @@ use parking_lot::MutexGuard;
 
 use crate::budget::{self, Budget, FREE_BYTES_MAX, Files};
 use crate::queue::Shared;
-use crate::space::DiskReserve;
+use crate::reserve::DiskReserve;
 use crate::writer::Writer;
 
 /// How often the volume is measured to notice other programs' files.

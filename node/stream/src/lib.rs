@@ -95,3 +95,5 @@ pub use snapshot::{Resolve, Restore, RestoreError, Snapshot};
 pub use stream::Bookkeeping;
 pub use values::Stats;
 pub use weir_types::{Database, EntryId, IdParseError, SLOT_COUNT, Slot, SlotRange, key_slot, parse_u64};
+#[doc(hidden)]
+pub use write::SparseStream;

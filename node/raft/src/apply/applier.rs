@@ -14,7 +14,7 @@ use weir_env::time::Instant;
 use weir_store::{GroupLog, SnapshotStore};
 
 use crate::apply::machine::{Committed, SharedMachine};
-use crate::log::buffers::ApplyReader;
+use crate::buffers::ApplyReader;
 use crate::planted;
 use crate::proposal::{Fate, Nonce, Waiting};
 use crate::protocol::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, position};

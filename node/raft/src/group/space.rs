@@ -8,7 +8,7 @@ use weir_store::SpaceNeed;
 
 use super::Group;
 use crate::SnapshotStats;
-use crate::log::buffers::ReceiveWindow;
+use crate::buffers::ReceiveWindow;
 use crate::protocol::types::AppendRequest;
 use crate::protocol::wire;
 

@@ -14,8 +14,8 @@ use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use weir_env::time::Instant;
 use weir_store::{GroupId, GroupLog};
 
+use crate::buffers::{READ_BYTES, missing, placeholder};
 use crate::election::lease::Lease;
-use crate::log::buffers::{READ_BYTES, missing, placeholder};
 use crate::planted;
 use crate::proposal::Waiting;
 use crate::protocol::types::{Entry, LogId, TypeConfig, Vote, log_id, position};
@@ -270,7 +270,7 @@ mod tests {
     use weir_store::{LogPosition, Wal, WalOptions};
 
     use super::*;
-    use crate::log::buffers::{ApplyReader, Buffers};
+    use crate::buffers::{ApplyReader, Buffers};
 
     async fn open(dir: &std::path::Path) -> (Wal, LogStore) {
         let wal = Wal::open(&Env::system(), dir, WalOptions::default()).await.unwrap();

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use weir_env::time::Instant;
 use weir_store::{FileSet, GroupLog, GroupSpace};
 
-use crate::log::buffers::Buffers;
+use crate::buffers::Buffers;
 use crate::planted;
 use crate::snapshot::offload::Offload;
 

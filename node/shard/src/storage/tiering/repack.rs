@@ -6,7 +6,7 @@ use std::sync::Weak;
 use std::time::Duration;
 use tokio::sync::mpsc::WeakUnboundedSender;
 use weir_env::time::{Instant, sleep, sleep_until};
-use weir_stream::cold::SparseStream;
+use weir_stream::SparseStream;
 
 /// The shortest time between two surveys. Most blocks that are sparse for a moment are gone by then.
 const TICK: Duration = Duration::from_secs(3);

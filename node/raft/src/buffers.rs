@@ -17,7 +17,7 @@ use crate::protocol::wire;
 
 /// The most bytes that one read of the log returns, for one message to a follower or one step of apply. A larger entry
 /// is read on its own.
-pub(super) const READ_BYTES: usize = 1 << 20;
+pub(crate) const READ_BYTES: usize = 1 << 20;
 
 /// The most bytes of a leader's entries that wait for their reply. A larger message is accepted on its own.
 const RECEIVED_BYTES_MAX: u64 = 8 << 20;
@@ -71,11 +71,11 @@ impl ReceiveWindow {
 }
 
 /// Stands in for the entry at `at`. It looks like a blank entry, so it must never be replicated.
-pub(super) fn placeholder(at: LogPosition) -> Entry {
+pub(crate) fn placeholder(at: LogPosition) -> Entry {
     Entry { log_id: log_id(at), payload: EntryPayload::Blank }
 }
 
-pub(super) fn missing(index: u64) -> io::Error {
+pub(crate) fn missing(index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("log entry {index} is missing"))
 }
 
