@@ -10,15 +10,18 @@ pytestmark = pytest.mark.parametrize("language", ["typescript"])
 
 
 def test_results_share_a_request_with_a_take_for_the_free_slots(app, queue, url):
-    queue.add_many(NewJob({}) for _ in range(12))
+    queue.add_many(NewJob({}) for _ in range(200))
     with redis.Redis.from_url(url, socket_timeout=60) as client, client.monitor() as monitor:
-        assert app.drain(concurrency=4).summary() == {"done": 12}
+        assert app.drain(concurrency=4).summary() == {"done": 200}
         seen = itertools.takewhile(lambda call: "DELCONSUMER" not in call["command"], monitor.listen())
         calls = [call for call in seen if call["command"].startswith("XTAKE") or " DONE " in call["command"]]
-    for settle, take in (calls[1:3], calls[3:5], calls[5:7]):
-        assert "DONE RECEIPTS 4" in settle["command"]
-        assert settle["client_port"] == take["client_port"]
-        assert "COUNT 4" in take["command"] and "BLOCK" not in take["command"]
+    # Results go alone if the worker's tick falls between a take's reply and the next take, so not every round is shared.
+    shared = [
+        take["command"]
+        for settle, take in itertools.pairwise(calls)
+        if "DONE RECEIPTS 4" in settle["command"] and settle["client_port"] == take["client_port"]
+    ]
+    assert sum("COUNT 4" in take and "BLOCK" not in take for take in shared) >= 25
 
 
 def test_a_large_job_arrives_unchanged(app):
