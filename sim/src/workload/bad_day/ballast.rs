@@ -36,7 +36,8 @@ pub(super) async fn run(mut me: Worker, queue: Rc<Queue>) {
     }
     me.stage.recorder.count_events(event, 1);
     insist(&mut me, &key, &format!("DEL {key}")).await;
+    // Followers free their space later than the leader. The probe must be a write that a full disk refuses, unlike INCR.
     for tag in me.stage.keys.clone() {
-        while attempt(&mut me, &tag, &format!("INCR {{{tag}}}:room")).await.is_none() {}
+        while attempt(&mut me, &tag, &format!("SET {{{tag}}}:room 1")).await.is_none() {}
     }
 }
