@@ -133,6 +133,8 @@ bugs! {
     FullRefusesCommits, "full-refuses-commits", "A full node refuses guarded commits like any other write";
     FullRefusesDeadLetters, "full-refuses-dead-letters", "A full node leaves exhausted entries pending";
     NoQuotas, "no-quotas", "The leader logs no quotas, so the bookkeeping of groups grows without a bound";
+    RecallWithoutKeys, "recall-without-keys", "Deferred entries return to the index without their ordering keys";
+    RepackDropsEntry, "repack-drops-entry", "Repacking loses the first live entry of a stream";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -32,6 +32,8 @@ pub(crate) struct Reports {
     pub(crate) ids: Vec<Sample>,
     /// While a bad day lasts: why it is not over yet.
     pub(crate) bad_day: Option<String>,
+    /// Set by a bad day, and cleared by the runner once no replica has a sparse stream.
+    pub(crate) awaits_repack: bool,
 }
 
 /// Watches a cluster from the start of the workload until the data has been read back.

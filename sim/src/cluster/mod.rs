@@ -349,6 +349,12 @@ impl Cluster {
         replicas.any(|replica| replica.machine(|machine| machine.bookkeeping().quotas > 0))
     }
 
+    /// Whether a stream on a running node needs repacking.
+    pub(crate) fn has_sparse_streams(&self) -> bool {
+        let mut replicas = self.running().flat_map(|node| node.shards.all());
+        replicas.any(|replica| replica.machine(|machine| !machine.sparse_streams().is_empty()))
+    }
+
     fn watch_memory(&self) -> Result<(), Evidence> {
         let Some(Limits { maxmemory, reserve_bytes, .. }) = self.config.limits else { return Ok(()) };
         self.running().try_for_each(|node| {

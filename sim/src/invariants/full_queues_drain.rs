@@ -1,9 +1,8 @@
 //! Once its handlers succeed again, a queue drains however full its nodes are. Each job commits once, in the order of
-//! its key.
+//! its key, and with the payload that it was added with.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
     time::Duration,
 };
 
@@ -14,11 +13,11 @@ pub(crate) const NAME: &str = "full_queues_drain";
 pub(crate) const WITHIN: Duration = Duration::from_secs(30);
 
 /// Checks that all of `jobs` have committed.
-pub(crate) fn check_committed(jobs: RangeInclusive<u64>, commits: &[u64]) -> Result<(), Evidence> {
+pub(crate) fn check_committed(jobs: impl Iterator<Item = u64>, commits: &[u64]) -> Result<(), Evidence> {
     let commits = BTreeSet::from_iter(commits);
-    let mut missing = jobs.clone().filter(|job| !commits.contains(job));
+    let mut missing = jobs.filter(|job| !commits.contains(job));
     let Some(first) = missing.next() else { return Ok(()) };
-    Err(evidence!("of the jobs {jobs:?}, job {first} and {} more have not committed", missing.count()))
+    Err(evidence!("job {first} and {} more have not committed", missing.count()))
 }
 
 /// Checks that the jobs of each lane have committed at most once, and in ascending order.
@@ -32,9 +31,23 @@ pub(crate) fn check_once_in_order(commits: &[u64], lane: impl Fn(u64) -> u64) ->
     Ok(())
 }
 
+/// Checks that a job was delivered with the payload that it was added with.
+pub(crate) fn check_payload(job: u64, delivered: Option<&str>, added: &str) -> Result<(), Evidence> {
+    if delivered != Some(added) {
+        return Err(evidence!("job {job} was added with {added:?}, but delivered with {delivered:?}"));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_changed_payload_is_seen() {
+        assert!(check_payload(1, Some("a"), "a").is_ok());
+        assert!(check_payload(1, Some("b"), "a").is_err() && check_payload(1, None, "a").is_err());
+    }
 
     #[test]
     fn a_missing_repeated_or_overtaken_job_is_seen() {

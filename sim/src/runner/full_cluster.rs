@@ -244,6 +244,9 @@ impl Run {
                 return Err(violation);
             }
         }
+        if self.stage.reports.borrow().awaits_repack && !self.cluster.has_sparse_streams() {
+            self.stage.reports.borrow_mut().awaits_repack = false;
+        }
         self.injector.act(&mut self.cluster);
         if let Some(operator) = &mut self.operator {
             operator.watch(&mut self.cluster, &mut self.injector)?;

@@ -101,9 +101,11 @@ impl Bug {
             ServerBug::StaleReceiptAccepted
             | ServerBug::GuardAppliedTwice
             | ServerBug::HalfAGuardedTransaction => Scenario::Receipts,
-            ServerBug::FullRefusesCommits | ServerBug::FullRefusesDeadLetters | ServerBug::NoQuotas => {
-                Scenario::BadDay
-            }
+            ServerBug::FullRefusesCommits
+            | ServerBug::FullRefusesDeadLetters
+            | ServerBug::NoQuotas
+            | ServerBug::RecallWithoutKeys
+            | ServerBug::RepackDropsEntry => Scenario::BadDay,
         }
     }
 
@@ -240,7 +242,10 @@ impl Bug {
                 &["counters_are_exact", "outputs_appear_once", "repeats_are_recognized"]
             }
             ServerBug::HalfAGuardedTransaction => &["guards_are_atomic"],
-            ServerBug::FullRefusesCommits | ServerBug::FullRefusesDeadLetters => &["full_queues_drain"],
+            ServerBug::FullRefusesCommits
+            | ServerBug::FullRefusesDeadLetters
+            | ServerBug::RecallWithoutKeys
+            | ServerBug::RepackDropsEntry => &["full_queues_drain"],
             ServerBug::NoQuotas => &["memory_is_bounded", "neighbors_are_spared"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",

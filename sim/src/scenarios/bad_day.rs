@@ -24,7 +24,12 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     script.plan.shards = *pick(script.rng, &[1, 1, 2]);
     script.plan.crowd =
         Crowd { producers: 0, repeaters: 0, consumers: 0, readers: 0, waiters: 0, ..script.plan.crowd };
-    add(&mut script, 0);
+    let mut day = day(script.rng);
+    // A full disk has no room for repacking.
+    if day.shortage != Shortage::Disk && script.chance(0.4) {
+        day = with_sparse_blocks(day, script.rng);
+    }
+    add(&mut script, day, 0);
     for _ in 0..*pick(script.rng, &[0, 1, 1, 2]) {
         script.sleep(0..800);
         let fault = retries::outage(script.rng, script.plan.shards);
@@ -38,12 +43,13 @@ pub(super) fn maybe_add(script: &mut Builder) {
     if script.chance(0.25) {
         // A drill expects every write to succeed.
         script.plan.crowd.drills = 0;
-        add(script, OTHER_CLIENTS_BYTES);
+        let day = day(script.rng);
+        add(script, day, OTHER_CLIENTS_BYTES);
     }
 }
 
-fn add(script: &mut Builder, other_bytes: u64) {
-    let (day, rng) = (day(script.rng), &mut *script.rng);
+fn add(script: &mut Builder, day: BadDay, other_bytes: u64) {
+    let rng = &mut *script.rng;
     let (maxmemory, disk_bytes) = match day.shortage {
         Shortage::Disk => (4 * MIB, rng.random_range(1536..2048) * KIB),
         _ => (rng.random_range(40..56u64) * KIB + other_bytes, rng.random_range(8..16) * MIB),
@@ -54,6 +60,22 @@ fn add(script: &mut Builder, other_bytes: u64) {
     // With smaller blocks, their index alone would fill the memory.
     script.plan.set("stream-node-max-entries", rng.random_range(12..=24));
     script.plan.set("snapshot-log-bytes", pick(rng, &[32 * KIB, 128 * KIB]));
+}
+
+/// Spreads the jobs of the stuck key over all blocks. There are just enough of them for an eviction, and the jobs between
+/// them leave just enough waste for a repack.
+fn with_sparse_blocks(day: BadDay, rng: &mut StdRng) -> BadDay {
+    BadDay {
+        shortage: *pick(rng, &[day.shortage, Shortage::Memory]),
+        backlog: rng.random_range(160..200),
+        keys: *pick(rng, &[7, 30, 1000]),
+        stuck_jobs: 0,
+        stuck_every: rng.random_range(5..=6),
+        payload_bytes: 400,
+        deliveries_max: 100,
+        pauses_on_dead: true,
+        ..day
+    }
 }
 
 fn day(rng: &mut StdRng) -> BadDay {
@@ -72,6 +94,7 @@ fn day(rng: &mut StdRng) -> BadDay {
         backlog,
         keys,
         stuck_jobs: if keys > 0 && rng.random_bool(0.3) { rng.random_range(20..60) } else { 0 },
+        stuck_every: 0,
         payload_bytes: *pick(rng, &[8, 100, 400]),
         error_bytes: *pick(rng, &[0, 300, 1000]),
         deliveries_max,

@@ -135,6 +135,9 @@ fn a_queue_drains_after_a_bad_day() {
             "drains with full memory",
             "drains with full disks",
             "drains behind a stuck key",
+            "drains after a repack",
+            "samples with evicted jobs",
+            "samples with rewound jobs",
         ],
     );
 }
@@ -359,6 +362,15 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     fn budget_bugs_are_detected() {
         for bug in ["full-refuses-commits", "full-refuses-dead-letters", "no-quotas"] {
+            catches(bug);
+        }
+    }
+
+    #[test]
+    #[cfg(debug_assertions)]
+    #[ignore = "system: run by `just test-system`"]
+    fn deferral_and_repack_bugs_are_detected() {
+        for bug in ["recall-without-keys", "repack-drops-entry"] {
             catches(bug);
         }
     }

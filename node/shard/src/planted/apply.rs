@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use weir_cluster::clock::StampClock;
 use weir_env::planted::{Bug, planted};
-use weir_stream::delivery::{DeliveryCommand, DeliveryQuery};
+use weir_stream::delivery::{DeferralStep, DeliveryCommand, DeliveryQuery};
 use weir_stream::transfer::{Following, LoadStep, Transfer};
 use weir_stream::{
     Batch, ClaimTime, Command, Condition, Database, EntryId, ExpireWhen, GroupChange, GroupReadId, Key,
@@ -161,11 +161,26 @@ fn faulty<'a>(
         Command::Xreadgroup(read) if planted(Bug::RetriesGoFirst) => {
             take_retry(machine, stamp, read).map_or(Cow::Borrowed(command), Cow::Owned)
         }
+        Command::Repack(_) if planted(Bug::RepackDropsEntry) => {
+            if let Some(deletion) = repacked_entry_deletion(machine, stamp, command) {
+                machine.apply(stamp, &deletion, false);
+            }
+            Cow::Borrowed(command)
+        }
         Command::Delivery(delivery) => {
             faulty_delivery(machine, stamp, delivery).map_or(Cow::Borrowed(command), Cow::Owned)
         }
         _ => Cow::Borrowed(command),
     }
+}
+
+/// An XDEL of the stream's first entry, unless `repack` replaces no blocks.
+fn repacked_entry_deletion(machine: &Machine, stamp: Stamp, repack: &Command) -> Option<Command> {
+    let block_bytes = |machine: &Machine| machine.stats().sealed_bytes + machine.stats().cold_bytes;
+    let (key, mut after) = (repack.keys().next()?, machine.clone());
+    after.apply(stamp, repack, false);
+    let stream = machine.stream_summary(key).filter(|_| block_bytes(&after) != block_bytes(machine))?;
+    Some(Command::Xdel { key: key.clone(), ids: vec![stream.nth_newest(stream.length())?] })
 }
 
 /// Assigns the retries of a stream to a consumer that never reads, so that they stay pending when their
@@ -266,7 +281,7 @@ fn faulty_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComman
 /// The command with the argument that a bug changes, if any.
 fn faulty_arguments(stamp: Stamp, mut command: DeliveryCommand) -> Option<Command> {
     use DeliveryCommand::{
-        Admit, ClockStepped, Index, Pause, SetLimits, SetPolicy, SetSelection, SweepSeries,
+        Admit, ClockStepped, Deferral, Index, Pause, SetLimits, SetPolicy, SetSelection, SweepSeries,
     };
     match &mut command {
         SetPolicy { change, .. } | SetLimits { change, .. } | SetSelection { change, .. }
@@ -305,6 +320,9 @@ fn faulty_arguments(stamp: Stamp, mut command: DeliveryCommand) -> Option<Comman
             keys.iter_mut().for_each(|(_, name)| *name = None)
         }
         Index { entries, .. } if planted(Bug::IndexWithoutKeys) => {
+            entries.iter_mut().for_each(|(_, placed)| placed.key = None)
+        }
+        Deferral { step: DeferralStep::Recall { entries, .. }, .. } if planted(Bug::RecallWithoutKeys) => {
             entries.iter_mut().for_each(|(_, placed)| placed.key = None)
         }
         ClockStepped { from_ms, to_ms } if planted(Bug::StepRefillsRate) => *from_ms = *to_ms,

@@ -12,7 +12,10 @@ use super::{
     protocol::{self, Attempt},
     take,
 };
-use crate::workload::{Worker, command, in_script, replies::conclude};
+use crate::{
+    invariants::full_queues_drain,
+    workload::{Worker, command, in_script, replies::conclude},
+};
 
 /// The time that the handler needs for one job.
 const HANDLER_TIME: Duration = Duration::from_millis(1);
@@ -28,7 +31,17 @@ pub(super) async fn run(mut me: Worker, queue: Rc<Queue>) {
         if queue.handlers_fail.get() {
             fail(&mut me, &queue, &attempts).await;
         } else {
+            check_payloads(&me, &queue, &attempts);
             commit(&mut me, &queue.key, &attempts).await;
+        }
+    }
+}
+
+fn check_payloads(me: &Worker, queue: &Queue, attempts: &[Attempt]) {
+    for Attempt { job, payload, .. } in attempts {
+        let added = protocol::payload(&queue.day, *job);
+        if let Err(evidence) = full_queues_drain::check_payload(*job, payload.as_deref(), &added) {
+            me.stage.recorder.violation(full_queues_drain::NAME, evidence);
         }
     }
 }

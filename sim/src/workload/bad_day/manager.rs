@@ -43,7 +43,7 @@ impl<'a> Manager<'a> {
             options += if day.pauses_on_dead { "PAUSE" } else { "RELEASE" };
         }
         create_queue(me, key, &options).await;
-        if day.stuck_jobs > 0 {
+        if day.has_stuck_key() {
             insist(me, key, &format!("XGROUP PAUSE {key} {GROUP} KEY {STUCK_KEY}")).await;
         }
         let mut manager = Self { me, queue, accepted: 0 };
@@ -82,10 +82,13 @@ impl<'a> Manager<'a> {
     /// Waits for the jobs behind the stuck key, then resumes that key and waits for its jobs.
     pub(super) async fn drain(&mut self) {
         let Queue { day, key, .. } = self.queue;
-        let mut commits = self.wait_for_jobs_from(day.stuck_jobs + 1).await;
-        if day.stuck_jobs > 0 {
+        let mut commits = self.wait_for_jobs(|job| day.key_of(job) != STUCK_KEY).await;
+        if day.stuck_every > 0 {
+            self.wait_for_repack().await;
+        }
+        if day.has_stuck_key() {
             insist(self.me, key, &format!("XGROUP RESUME {key} {GROUP} KEY {STUCK_KEY}")).await;
-            commits = self.wait_for_jobs_from(1).await;
+            commits = self.wait_for_jobs(|_| true).await;
             self.me.stage.recorder.count_events("drains behind a stuck key", 1);
         }
         let lane = |job| if day.keeps_order() { day.key_of(job) } else { job };
@@ -94,13 +97,24 @@ impl<'a> Manager<'a> {
         }
     }
 
+    async fn wait_for_repack(&self) {
+        let stage = &self.me.stage;
+        report(self.me, "the sparse blocks around the jobs of the stuck key were not repacked");
+        stage.reports.borrow_mut().awaits_repack = true;
+        while stage.reports.borrow().awaits_repack {
+            sleep(POLL / 4).await;
+        }
+        stage.trace.line(&self.me.name, "no stream is sparse");
+        stage.recorder.count_events("drains after a repack", 1);
+    }
+
     fn set_handlers_fail(&self, fail: bool) {
         self.queue.handlers_fail.set(fail);
         self.me.stage.trace.line(&self.me.name, if fail { "handlers fail" } else { "handlers succeed" });
     }
 
-    /// Replays dead letters until the accepted jobs from `first` on have committed. Returns all commits.
-    async fn wait_for_jobs_from(&mut self, first: u64) -> Vec<u64> {
+    /// Replays dead letters until the accepted jobs that are due have committed. Returns all commits.
+    async fn wait_for_jobs(&mut self, is_due: impl Fn(u64) -> bool) -> Vec<u64> {
         let key = &self.queue.key;
         let read = format!("GET {key}:commits");
         loop {
@@ -113,7 +127,8 @@ impl<'a> Manager<'a> {
                 unexpected(self.me, &read, &reply);
                 return Vec::new();
             };
-            match full_queues_drain::check_committed(first..=self.accepted, &commits) {
+            let due = (1..=self.accepted).filter(|job| is_due(*job));
+            match full_queues_drain::check_committed(due, &commits) {
                 Ok(()) => return commits,
                 Err(evidence) => {
                     let group = self.describe_group().await.unwrap_or_default();
@@ -125,13 +140,18 @@ impl<'a> Manager<'a> {
 
     /// Makes one attempt to list the group's counters that are not 0.
     async fn describe_group(&mut self) -> Option<String> {
-        let (key, me) = (&self.queue.key, &mut *self.me);
+        let (Queue { day, key, .. }, me) = (self.queue, &mut *self.me);
         let reads = ["POLICY", "FLOW"].map(|part| command(&format!("XINFO {part} {key} {GROUP}")));
         let fate = me.client.transact(key, &reads).await;
         let reply = conclude(me, "XINFO", fate).await?;
         let pairs = Vec::from_iter(reply.array()?.iter().filter_map(Value::array).flatten().cloned());
-        let has_deferred = field(&pairs, "deferred").and_then(count) > Some(0);
-        me.stage.recorder.count_events("samples with deferred jobs", u64::from(has_deferred));
+        let is_set = |name: &str| field(&pairs, name).and_then(count) > Some(0);
+        if is_set("deferred") {
+            // A rewind leaves the group indexing, and an eviction needs a long lane.
+            let has_short_lanes = day.keys > self.accepted && !day.has_stuck_key();
+            me.stage.recorder.count_events("samples with evicted jobs", u64::from(!is_set("indexing")));
+            me.stage.recorder.count_events("samples with rewound jobs", u64::from(has_short_lanes));
+        }
         let counter = |pair: &[Value]| {
             Some(format!("{} {}", text(&pair[0])?, count(&pair[1]).filter(|count| *count > 0)?))
         };
@@ -145,7 +165,7 @@ impl<'a> Manager<'a> {
         let (Queue { day, key, .. }, me) = (self.queue, &mut *self.me);
         let batch = self.accepted + 1..=self.accepted + jobs;
         let request = format!("XADD of jobs {batch:?}");
-        let commands = Vec::from_iter(batch.map(|job| protocol::add(key, day, job, me.client.rng())));
+        let commands = Vec::from_iter(batch.map(|job| protocol::add(key, day, job)));
         let fate = me.client.transact(key, &commands).await;
         let Some(reply) = conclude(me, &request, fate).await else { return };
         let is_added = |reply| matches!(ErrorKind::of_value(reply), None | Some(ErrorKind::IdTooSmall));

@@ -1,6 +1,6 @@
 //! The commands of a bad day and their replies. Each parser returns `None` for a malformed reply.
 
-use rand::{Rng, distr::Alphanumeric, rngs::StdRng};
+use rand::{Rng, SeedableRng, distr::Alphanumeric, rngs::StdRng};
 use weir_resp::Value;
 
 use super::{BadDay, GROUP};
@@ -15,6 +15,8 @@ pub(super) const BLOCK_MS: u64 = 200;
 
 pub(super) struct Attempt {
     pub(super) job: u64,
+    /// The jobs of the healthy queue have none.
+    pub(super) payload: Option<String>,
     receipt: String,
 }
 
@@ -23,9 +25,13 @@ pub(super) fn noise(rng: &mut StdRng, bytes: usize) -> String {
     rng.sample_iter(Alphanumeric).take(bytes).map(char::from).collect()
 }
 
+pub(super) fn payload(day: &BadDay, job: u64) -> String {
+    noise(&mut StdRng::seed_from_u64(job), day.payload_bytes)
+}
+
 /// The job's number is its ID, so a repeat adds nothing.
-pub(super) fn add(key: &str, day: &BadDay, job: u64, rng: &mut StdRng) -> Vec<String> {
-    let (customer, priority, data) = (day.key_of(job), 2 + job % 3, noise(rng, day.payload_bytes));
+pub(super) fn add(key: &str, day: &BadDay, job: u64) -> Vec<String> {
+    let (customer, priority, data) = (day.key_of(job), 2 + job % 3, payload(day, job));
     command(&format!("XADD {key} {job}-0 job {job} customer {customer} priority {priority} data {data}"))
 }
 
@@ -63,8 +69,9 @@ pub(super) fn replay(key: &str) -> Vec<String> {
 pub(super) fn attempts(reply: &Value) -> Option<Vec<Attempt>> {
     let attempt = |row: &Value| {
         let row = row.array()?;
-        let job = parse(field(field(row, "fields")?.array()?, "job")?)?;
-        Some(Attempt { job, receipt: parse(field(row, "receipt")?)? })
+        let fields = field(row, "fields")?.array()?;
+        let (job, payload) = (parse(field(fields, "job")?)?, field(fields, "data").and_then(parse));
+        Some(Attempt { job, payload, receipt: parse(field(row, "receipt")?)? })
     };
     if reply.is_nil() { Some(Vec::new()) } else { reply.array()?.iter().map(attempt).collect() }
 }

@@ -30,6 +30,10 @@ pub(crate) struct BadDay {
     pub(crate) keys: u64,
     /// So many of the first jobs belong to a paused ordering key.
     pub(crate) stuck_jobs: u64,
+    /// So does each job whose number is a multiple of this, unless it is 0. The key then stays paused until the blocks
+    /// of its jobs are repacked.
+    #[serde(default)]
+    pub(crate) stuck_every: u64,
     pub(crate) payload_bytes: usize,
     /// The length of a traceback, or 0 for none.
     pub(crate) error_bytes: usize,
@@ -47,7 +51,12 @@ pub(crate) struct BadDay {
 
 impl BadDay {
     pub(super) fn key_of(&self, job: u64) -> u64 {
-        if job <= self.stuck_jobs { STUCK_KEY } else { 1 + job % self.keys.max(1) }
+        let is_stuck = job <= self.stuck_jobs || job.is_multiple_of(self.stuck_every);
+        if is_stuck { STUCK_KEY } else { 1 + job % self.keys.max(1) }
+    }
+
+    pub(super) fn has_stuck_key(&self) -> bool {
+        self.stuck_jobs > 0 || self.stuck_every > 0
     }
 
     /// Whether the jobs of a key must commit in order, even if some become dead letters.
