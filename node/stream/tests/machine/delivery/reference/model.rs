@@ -1,5 +1,6 @@
 //! What `docs/retries.md` promises for one stream, written without indexes and without any code of the server.
 
+mod deferral;
 mod flow;
 mod jobs;
 mod level7;

@@ -107,7 +107,7 @@ pub(crate) struct Flow {
 }
 
 impl Flow {
-    pub(super) fn is_indexed(&self) -> bool {
+    pub(crate) fn is_indexed(&self) -> bool {
         self.limits.field.is_some() || self.selection.is_active()
     }
 
