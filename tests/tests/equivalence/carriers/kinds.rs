@@ -24,7 +24,7 @@ fn snapshot_records() -> Vec<String> {
 }
 
 /// Records for each variant and field, by a path such as `Policy.state.dropped`, whether it ever differs from its default.
-fn mark_used(value: &Json, path: &str, used: &mut BTreeMap<String, bool>) -> bool {
+pub(super) fn mark_used(value: &Json, path: &str, used: &mut BTreeMap<String, bool>) -> bool {
     let child = |name: &str| format!("{path}.{name}").trim_start_matches('.').to_owned();
     match value {
         Json::Null => false,

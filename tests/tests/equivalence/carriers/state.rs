@@ -28,20 +28,22 @@ const CLUSTER_STATE: [(&str, &str, &str); 4] = [
 ];
 
 async fn play(cluster: &Cluster, node: usize, file: &str) {
-    let text = data_file(file).replace('@', TAG);
     for database in DATABASES {
-        let connection = &mut plain(cluster, node, database).await;
-        let mut receipt = String::new();
-        for line in lines(&text) {
-            let line = &line.replace(receipts::PLACEHOLDER, &receipt);
-            if line.contains(" => ") {
-                script_eventually(connection, line).await;
-            } else {
-                let numbers = 1..=if line.contains('%') { 300 } else { 1 };
-                let repeated = String::from_iter(numbers.map(|n| line.replace('%', &n.to_string()) + ";"));
-                receipt =
-                    receipts::last_in(&execute(connection, &commands(&repeated)).await).unwrap_or(receipt);
-            }
+        play_in(&mut plain(cluster, node, database).await, file).await;
+    }
+}
+
+pub(super) async fn play_in(connection: &mut Connection, file: &str) {
+    let text = data_file(file).replace('@', TAG);
+    let mut receipt = String::new();
+    for line in lines(&text) {
+        let line = &line.replace(receipts::PLACEHOLDER, &receipt);
+        if line.contains(" => ") {
+            script_eventually(connection, line).await;
+        } else {
+            let numbers = 1..=if line.contains('%') { 300 } else { 1 };
+            let repeated = String::from_iter(numbers.map(|n| line.replace('%', &n.to_string()) + ";"));
+            receipt = receipts::last_in(&execute(connection, &commands(&repeated)).await).unwrap_or(receipt);
         }
     }
 }
@@ -142,7 +144,7 @@ fn without_versions(mut change: Json) -> Json {
     change
 }
 
-async fn export_all(connection: &mut Connection) -> Vec<Fragment> {
+pub(super) async fn export_all(connection: &mut Connection) -> Vec<Fragment> {
     let open = async || match ask_value(connection, "WEIR EXPORT OPEN").await {
         Value::Bulk(reply) => Some(export::decode::<Opened>(&reply).unwrap()),
         _ => None,
