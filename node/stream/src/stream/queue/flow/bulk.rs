@@ -10,6 +10,7 @@ use super::tag::{STAGES, Stage, Tag, UNKNOWN, id_of};
 use crate::command::{Limits, PRIORITIES, SchedulerState};
 use crate::containers::{HashDebris, NumberDebris, NumberSet, Revision, Tuple, TupleDebris, TupleSet};
 use alloc::{collections::BTreeSet, vec::Vec};
+use core::ops::RangeInclusive;
 use weir_types::EntryId;
 
 /// Removing one entry on its own costs about as much as copying this many entries, or this many keys.
@@ -49,12 +50,13 @@ impl Flow {
         }
     }
 
-    /// Removes the queued entries up to `last`.
-    pub(super) fn drop_queued(&mut self, last: EntryId) -> Option<FlowDebris> {
-        self.queued.first().filter(|first| id_of(*first) <= last)?;
+    /// Removes the queued entries in `ids`.
+    pub(super) fn drop_queued(&mut self, ids: RangeInclusive<EntryId>) -> Option<FlowDebris> {
+        let (start, last) = ([ids.start().ms, ids.start().seq, 0], *ids.end());
+        let first = self.queued.first().filter(|first| id_of(*first) <= last)?;
         let few =
             REMOVALS_FEW + self.tracked() / ENTRIES_PER_REMOVAL + self.keys.len() as u64 / KEYS_PER_REMOVAL;
-        let mut rows = self.queued.iter().take_while(|row| id_of(*row) <= last);
+        let mut rows = self.queued.iter_from(start).take_while(|row| id_of(*row) <= last);
         let (some, more) = (Vec::from_iter(rows.by_ref().take(few as usize)), rows.next());
         drop(rows);
         if more.is_none() {
@@ -62,7 +64,11 @@ impl Flow {
             return None;
         }
         let old = self.clone();
-        self.queued.remove_through([last.ms, last.seq, u64::MAX]);
+        if start <= first {
+            self.queued.remove_through([last.ms, last.seq, u64::MAX]);
+        } else {
+            self.queued = old.queued.revised(|row| !ids.contains(&id_of(*row)), Vec::new());
+        }
         if self.tracked() + self.key_usage.len() + self.summary.pauses.len() < few / 2 {
             *self = self.rebuilt();
             return Some(old.into_debris());
@@ -70,7 +76,7 @@ impl Flow {
         // The number of removed entries for each tag, in ascending order.
         let mut dropped: Vec<(u64, u32)> = Vec::new();
         let stays = |&[tag, ms, seq]: &Tuple| {
-            let stays = EntryId::new(ms, seq) > last || !Tag::is_queued(tag);
+            let stays = !ids.contains(&EntryId::new(ms, seq)) || !Tag::is_queued(tag);
             match dropped.last_mut() {
                 _ if stays => {}
                 Some((previous, count)) if *previous == tag => *count += 1,
@@ -89,7 +95,7 @@ impl Flow {
             while let Some((tag, count)) = dropped.next_if(|(tag, _)| tag.key == number) {
                 (lost[tag.level.index()], all_lost) = (count, all_lost + u64::from(count));
             }
-            let loses_head = |lane: &Lane| lane.head.get().is_some_and(|head| head <= last);
+            let loses_head = |lane: &Lane| lane.head.get().is_some_and(|head| ids.contains(&head));
             for level in key.lanes.iter().filter(|lane| loses_head(lane)).map(|lane| lane.level.index()) {
                 lost[level] += 1;
                 lost_heads[level] += 1;

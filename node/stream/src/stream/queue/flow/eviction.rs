@@ -6,6 +6,7 @@
 
 use super::Flow;
 use super::admission::level_of;
+use super::bulk::FlowDebris;
 use super::deferred::Deferred;
 use super::key::{KeyState, Lane};
 use super::tag::{Level, Stage, Tag, id_of};
@@ -240,23 +241,24 @@ impl Flow {
     }
 
     /// Discards the bookmarks, because the lanes are about to be redefined.
-    pub(super) fn forget_bookmarks(&mut self) {
-        let Some(first) = self.deferred.ids.first() else { return };
+    pub(super) fn forget_bookmarks(&mut self) -> Option<FlowDebris> {
+        let first = self.deferred.ids.first()?;
         self.deferred = Deferred { ids: core::mem::take(&mut self.deferred.ids), ..Deferred::default() };
-        self.unplace_from(first);
+        self.unplace_from(first)
     }
 
     /// Defers all queued entries from `from` on, so that admission puts them and the deferred ones among them into their
     /// lanes again, in ID order.
-    fn unplace_from(&mut self, from: EntryId) {
-        let later = self.queued.iter_from([from.ms, from.seq, 0]);
-        let later = later.filter_map(|row| Some((id_of(row), Tag::decode(row[2])?))).collect();
-        self.defer_queued(later);
+    fn unplace_from(&mut self, from: EntryId) -> Option<FlowDebris> {
+        let later = Vec::from_iter(self.queued.iter_from([from.ms, from.seq, 0]).map(id_of));
+        let debris = self.drop_queued(from..=EntryId::MAX);
+        self.deferred.ids.set_all(&later, true);
         let bookmarks = self.deferred.bookmarks.clone();
         for (lane, _) in bookmarks.iter().filter(|(_, mark)| mark.from >= from) {
             self.deferred.set_bookmark(lane, None);
         }
         self.deferred.unplaced_from = Some(self.deferred.unplaced_from.map_or(from, |old| old.min(from)));
+        debris
     }
 
     /// Admits entries again after [`Flow::unplace_from`], up to the first one that `placed` lacks.

@@ -362,7 +362,7 @@ impl Group {
         others: impl Iterator<Item = EntryId>,
     ) -> Option<FlowDebris> {
         let flow = self.flow.as_deref_mut()?;
-        let debris = flow.drop_queued(last);
+        let debris = flow.drop_queued(EntryId::MIN..=last);
         let mut deferred = Vec::new();
         for id in others {
             deferred.extend(flow.deferred.contains(id).then_some(id));
@@ -408,9 +408,9 @@ impl Group {
         let is_indexed = limits.key_field.is_some() || selection.is_active();
         let forgets_keys = limits.key_field != flow.state.limits.key_field || is_indexed != flow.is_indexed();
         let changes_order = (limits.per_key == 1) != (flow.state.limits.per_key == 1);
-        if forgets_keys || changes_order || selection.priority_field != flow.selection().priority_field {
-            flow.forget_bookmarks();
-        }
+        let redefines_lanes =
+            forgets_keys || changes_order || selection.priority_field != flow.selection().priority_field;
+        let old_index = if redefines_lanes { flow.forget_bookmarks() } else { None };
         let old = flow.selection();
         if forgets_keys
             || (&old.priority_field, &old.filter) != (&selection.priority_field, &selection.filter)
@@ -425,7 +425,7 @@ impl Group {
             scheduler.selection = selection;
         }
         self.advance_flow(now_ms, FORGOTTEN_MAX);
-        done
+        Reconfigured { debris: old_index.or(done.debris), ..done }
     }
 
     /// Replaces the index by one with `limits`, in which the keys of all entries are unknown.
