@@ -106,7 +106,7 @@ pub enum Rule {
     BusyLanesKeepTurns,
     /// The backlog of an ordering key can stay outside the index. Before, a blocked key could fill the index.
     DeferredKeys,
-    /// Under RETAIN-UNACKED, RETAIN-BYTES counts only live entries. Before, it counted whole blocks.
+    /// Under RETAIN-UNACKED, RETAIN-BYTES and RETAIN-MAXLEN count only live entries. Before, they counted finished ones too.
     RetentionCountsLiveBytes,
     /// The leader repacks the sparse blocks of streams with groups. Before, one entry kept its whole block.
     RepackSparseBlocks,

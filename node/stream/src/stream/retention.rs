@@ -34,16 +34,18 @@ impl Stream {
         (duration_ms > 0 && self.entries.len > 0).then(|| self.entries.first_id.ms.saturating_add(late_ms))
     }
 
+    /// Whether the limits on length and size must wait. Finished entries that the next sweeps will drop must not displace
+    /// waiting ones.
+    pub(crate) fn awaits_sweep(&self, rules: Rules) -> bool {
+        rules.has(Rule::RetentionCountsLiveBytes) && self.unacked().is_some_and(|scan| scan.behind)
+    }
+
     /// The first ID of the oldest block that the limit on bytes keeps, if the stream is above that limit.
     pub(crate) fn first_block_within_bytes(&self, rules: Rules) -> Option<EntryId> {
-        let limit = Some(self.retention.bytes).filter(|limit| *limit > 0)?;
+        let limit = Some(self.retention.bytes).filter(|limit| *limit > 0 && !self.awaits_sweep(rules))?;
         let mut surplus = self.entries.stored_bytes().checked_sub(limit)?;
         let counts_live = self.unacked().is_some() && rules.has(Rule::RetentionCountsLiveBytes);
         if counts_live {
-            // Finished entries that the next sweeps will drop must not displace waiting ones.
-            if self.unacked()?.behind {
-                return None;
-            }
             let (all, live) = self.entries.sealed_sizes();
             surplus = surplus.checked_sub(all - live)?;
             if let Some(open) = &self.entries.open {

@@ -61,7 +61,7 @@ impl Stream {
     pub(crate) fn keep_bounds(&mut self, unit: &mut Unit, settings: &Settings, rules: Rules) -> u64 {
         let maxlen = self.retention.maxlen;
         let mut removed = 0;
-        if maxlen > 0 && self.entries.len > maxlen {
+        if maxlen > 0 && self.entries.len > maxlen && !self.awaits_sweep(rules) {
             let trim = Trim { to: TrimTo::MaxLen(maxlen), approximate: true, limit: None };
             removed += self.trim_counting_losses(unit, &trim, Refs::Keep, settings, rules);
         }

@@ -186,3 +186,22 @@ fn an_acked_trim_continues_after_more_waiting_jobs_than_one_command_examines() {
     shard.machine = through_a_snapshot(&shard.machine, 999);
     assert_eq!(shard.run(trim), "500");
 }
+
+#[test]
+fn finished_jobs_that_await_a_sweep_displace_no_waiting_job_under_a_limit_on_length() {
+    let mut shard = queue(Rules::Level9, true);
+    shard.run(Command::RetainBytes {
+        key: key("s"),
+        idmp: (None, None),
+        maxlen: Some(6000),
+        retain_s: None,
+        bytes: 0,
+    });
+    shard.run(xgroup_create("s", "lagging", "0"));
+    shard.work_around(100, (1, 1));
+    shard.run(exec(
+        [vec![xgroup("s", "lagging", GroupChange::Destroy)], vec![job("other", 1); 5000]].concat(),
+    ));
+    shard.lead(0);
+    assert_eq!(shard.length(), 5100);
+}
