@@ -139,7 +139,7 @@ impl Wait {
     pub fn remedy(&self) -> &'static str {
         match self.shortage {
             Shortage::Key | Shortage::Group => {
-                "check with `weir doctor` that the workers run and nothing is paused, or raise maxmemory"
+                "check with `weir doctor` that the workers run, replayed jobs do not fail again and nothing is paused, or raise maxmemory"
             }
             Shortage::Node => "let the workers catch up, delete data, or raise the limit",
         }

@@ -67,7 +67,8 @@ pub(crate) fn command() -> Command {
             ),
             flags::timeout()
                 .help("Exit with 1 once there has been no room for any letter for this long")
-                .default_value("5m"),
+                // Longer than all back-offs of a job with the libraries' defaults.
+                .default_value("30m"),
             flags::dry_run(),
             flags::yes(),
             flags::json(),

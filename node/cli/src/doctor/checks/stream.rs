@@ -78,8 +78,14 @@ fn huge_stream(stream: &Stream, context: &Context) -> Verdict {
         // Without ACKED, the trim would drop entries that a group still has to process.
         let acked = if row.group_count > 0 { " ACKED" } else { "" };
         let remedy = match row.length {
-0 => format!("it has no entries, so shorten how long it remembers IDs with `XCFGSET {key} IDMP-DURATION seconds`, cancel timers, or add {resource}"),
-_ => format!("trim it with `XTRIM {key} MAXLEN n{acked}`, partition it over several keys, or add {resource}"), };
+            0 => format!(
+                "it has no entries, so add {resource}, cancel timers, or shorten how long it remembers IDs with \
+                 `XCFGSET {key} IDMP-DURATION seconds`, which forgets the current ones"
+            ),
+            _ => format!(
+                "trim it with `XTRIM {key} MAXLEN n{acked}`, partition it over several keys, or add {resource}"
+            ),
+        };
         Case::new(Warning, evidence, in_database(row.db, remedy))
     }))
 }
