@@ -33,6 +33,8 @@ from .rig import Rig
 DEAD_SHARE = 0.11
 EARLY_REPLAY_SECONDS_MAX = 30
 LEFTOVER_BYTES_MAX = MB
+# A group keeps its last settled receipts for the hour that it has promised, even after its window is shortened.
+RECEIPTS_MAX, RECEIPT_BYTES = 250_000, 16
 
 
 class Day(Rig):
@@ -167,6 +169,7 @@ class Day(Rig):
         return self.call("XRANGE", f"{QUEUE}:dead", "-", "+", "COUNT", 1)
 
     def leftovers(self) -> Iterator[Check]:
-        for name, field in [("pinned memory", "used_memory_pinned"), ("block files", "used_disk_block_files")]:
+        receipts = min(self.accepted + 2 * self.dead_max, RECEIPTS_MAX) * RECEIPT_BYTES
+        for name, field, kept in [("pinned memory", "used_memory_pinned", receipts), ("block files", "used_disk_block_files", 0)]:
             left = self.memory[field] - self.baseline[field]
-            yield Check(f"nodes: {name} above the baseline", megabytes(left), "MiB", megabytes(LEFTOVER_BYTES_MAX))
+            yield Check(f"nodes: {name} above the baseline", megabytes(left), "MiB", megabytes(LEFTOVER_BYTES_MAX + kept))
