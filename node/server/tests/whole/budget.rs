@@ -192,8 +192,7 @@ async fn the_stream_with_most_deduplication_records_is_refused_new_ones_first() 
 #[tokio::test]
 async fn idle_groups_do_not_limit_how_many_jobs_a_busy_one_runs() {
     let (_server, mut c) = queue("2mb", "", 1000).await;
-    all(&mut c, 3000, |n| format!("XGROUP CREATE idle g{n} 0 MKSTREAM")).await;
-    all(&mut c, 3000, |n| format!("XGROUP POLICY idle g{n} ACKWAIT 1000 KEYFIELD k")).await;
+    add_idle_groups(&mut c, 3000).await;
     fill(&mut c, 2 * MIB).await;
     let mut running = 0;
     while running < 500 {
@@ -227,4 +226,80 @@ async fn handlers_that_recover_run_many_jobs_at_once_before_the_old_back_offs_en
     {
         settle(&mut c, "DONE", &receipts).await;
     }
+}
+
+#[tokio::test]
+async fn replays_pass_any_number_of_replayed_entries_of_a_paused_key() {
+    for stuck in [4000, 20_000] {
+        let (_server, mut c) = queue("0", "", stuck + 100).await;
+        work(&mut c, "DONE", stuck + 100).await;
+        c.ask("XGROUP PAUSE q g KEY stuck").await;
+        all(&mut c, stuck, |n| format!("XGROUP REPLAY q g {}-0 k stuck", n + 1)).await;
+        assert_eq!(c.ask("CONFIG SET maxmemory 1").await, "OK");
+        let replay = |n: usize| format!("XGROUP REPLAY q g {}-0 k healthy{n}", stuck + n + 1);
+        let mut accepted = 0;
+        while c.ask(&replay(accepted)).await == "1" {
+            accepted += 1;
+        }
+        assert!((1..50).contains(&accepted), "{stuck}: {accepted}");
+        work(&mut c, "DONE", accepted).await;
+        assert_eq!(c.ask(&replay(accepted)).await, "1");
+    }
+}
+
+async fn add_idle_groups(c: &mut Client, count: usize) {
+    all(c, count, |n| format!("XGROUP CREATE idle g{n} 0 MKSTREAM")).await;
+    all(c, count, |n| format!("XGROUP POLICY idle g{n} ACKWAIT 1000 KEYFIELD k")).await;
+}
+
+#[tokio::test]
+async fn the_deduplication_records_of_many_streams_leave_room_for_other_clients() {
+    let (_server, mut c) = queue("4mb", "", 0).await;
+    all(&mut c, 24, |n| format!("XGROUP CREATE s{n} g 0 MKSTREAM")).await;
+    all(&mut c, 24, |n| format!("XCFGSET s{n} IDMP-MAXSIZE 10000 IDMP-DURATION 3600")).await;
+    let mut replies = Vec::new();
+    for round in 0..400 {
+        replies = each(&mut c, 24, |n| format!("XADD s{n} MAXLEN 0 IDMP p {round:z>500} * n 1")).await;
+    }
+    assert!(replies.iter().all(|reply| reply.contains("IDMP-DURATION")), "{replies:?}");
+    all(&mut c, 100, |n| format!("SET {{other}}{n} 1")).await;
+    assert!(!c.ask("XADD other IDMP p 1 * n 1").await.starts_with('-'));
+}
+
+#[tokio::test]
+async fn a_failing_key_beside_idle_groups_leaves_room_for_many_healthy_jobs() {
+    let (_server, mut c) = queue("2mb", "BACKOFF 600000", 60_000).await;
+    add_idle_groups(&mut c, 200).await;
+    work(&mut c, "FAIL", 10_000).await;
+    while let receipts = take(&mut c, "COUNT 500 BLOCK 200").await
+        && !receipts.is_empty()
+    {
+        settle(&mut c, "FAIL", &receipts).await;
+    }
+    all(&mut c, 200, |n| format!("XADD q * k healthy{n}")).await;
+    let mut healthy = 0;
+    while healthy < 200 {
+        healthy += c.ask("XREADGROUP GROUP g w BLOCK 0 STREAMS q >").await.matches("healthy").count();
+    }
+}
+
+#[tokio::test]
+async fn idle_groups_do_not_limit_a_replay() {
+    let (_server, mut c) = queue("2mb", "", 200).await;
+    work(&mut c, "DONE", 200).await;
+    add_idle_groups(&mut c, 100).await;
+    fill(&mut c, 2 * MIB).await;
+    all(&mut c, 200, |n| format!("XGROUP REPLAY q g {}-0 n {}", n + 1, "v".repeat(1000))).await;
+}
+
+#[tokio::test]
+async fn large_replays_to_many_groups_stay_within_the_reserve() {
+    let (_server, mut c) = queue("2mb", "", 1).await;
+    all(&mut c, 300, |n| format!("XGROUP CREATE q g{n} $")).await;
+    all(&mut c, 300, |n| format!("XGROUP POLICY q g{n} ACKWAIT 1000")).await;
+    work(&mut c, "DONE", 1).await;
+    fill(&mut c, 2 * MIB).await;
+    let replies = each(&mut c, 300, |n| format!("XGROUP REPLAY q g{n} 1-0 n {}", "v".repeat(60_000))).await;
+    assert!(replies[0] == "1" && replies[299].starts_with("-OOM"), "{replies:?}");
+    assert!(pinned(&mut c).await < 9 * MIB);
 }

@@ -16,6 +16,8 @@ const PAUSE_PER_GROUP: Duration = Duration::from_micros(20);
 const REVIEWED_INLINE_MAX: u32 = 4096;
 /// The most groups that get a probe at once.
 const PROBES_MAX: usize = 8;
+/// Queues often fail and recover together, so each recovery lets this many others try before the pause ends.
+const PROBES_PER_RECOVERY: usize = 2;
 /// The time before a probe doubles from the first of these to the second while groups stay stalled.
 const PROBE_PAUSE_MIN: Duration = Duration::from_millis(250);
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(16);
@@ -31,6 +33,8 @@ pub(crate) struct QuotaSchedule {
     probed: Option<(Instant, Duration)>,
     /// Lets the stalled groups take turns.
     probes_logged: usize,
+    /// The stalled groups that have had no probe in this pause.
+    unprobed: usize,
 }
 
 impl QuotaSchedule {
@@ -53,12 +57,17 @@ impl QuotaSchedule {
         let previous = &self.previous;
         let review = move || machine.review_quotas(budget.as_ref(), previous);
         let mut review = if all.policies > REVIEWED_INLINE_MAX { in_place(review) } else { review() };
-        if !review.probes.is_empty() && self.try_probe(now) {
-            let first = self.probes_logged % review.probes.len();
-            review.probes.rotate_left(first);
-            review.commands.extend(review.probes.drain(..).take(PROBES_MAX));
-            self.probes_logged += PROBES_MAX;
-        }
+        let (probes, count) = if !review.probes.is_empty() && self.try_probe(now) {
+            self.unprobed = review.probes.len();
+            (&review.probes, PROBES_MAX)
+        } else {
+            (&review.probes_of_blocked, review.recovered * PROBES_PER_RECOVERY)
+        };
+        let count = count.min(probes.len()).min(self.unprobed);
+        let first = self.probes_logged % probes.len().max(1);
+        review.commands.extend(probes.iter().cycle().skip(first).take(count).cloned());
+        self.probes_logged += count;
+        self.unprobed -= count;
         review.commands.retain(|command| !core.holds.stops(command));
         self.reviewed = Some((now, unbounded));
         self.logged_in = (!review.commands.is_empty()).then_some(nonce);

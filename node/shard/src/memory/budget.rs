@@ -14,6 +14,8 @@ pub(crate) const GROUPS_MAX: usize = 32;
 pub(crate) struct NodeBookkeeping {
     bytes: AtomicU64,
     index_bytes: AtomicU64,
+    replayed_bytes: AtomicU64,
+    promised_bytes: AtomicU64,
     groups: AtomicU64,
     /// See [`Budget::concurrent_groups`].
     concurrent_groups: AtomicU64,
@@ -29,6 +31,8 @@ pub(crate) struct ReplicaBookkeeping {
 struct Usage {
     bytes: u64,
     index_bytes: u64,
+    replayed_bytes: u64,
+    promised_bytes: u64,
     groups: u64,
 }
 
@@ -38,8 +42,10 @@ impl ReplicaBookkeeping {
     }
 
     /// Records the replica's bookkeeping, and the number of its groups.
-    pub(crate) fn observe(&self, Bookkeeping { bytes, index_bytes, .. }: Bookkeeping, groups: u64) {
-        let (mut own, after) = (self.own.lock(), Usage { bytes, index_bytes, groups });
+    pub(crate) fn observe(&self, all: Bookkeeping, groups: u64) {
+        let Bookkeeping { bytes, index_bytes, replayed_bytes, promised_bytes, .. } = all;
+        let (mut own, after) =
+            (self.own.lock(), Usage { bytes, index_bytes, replayed_bytes, promised_bytes, groups });
         if *own == after {
             return;
         }
@@ -48,6 +54,8 @@ impl ReplicaBookkeeping {
             |usage: Usage| if usage.index_bytes > 0 { usage.groups.min(GROUPS_MAX as u64) } else { 0 };
         replace(&self.node.bytes, own.bytes, bytes);
         replace(&self.node.index_bytes, own.index_bytes, index_bytes);
+        replace(&self.node.replayed_bytes, own.replayed_bytes, replayed_bytes);
+        replace(&self.node.promised_bytes, own.promised_bytes, promised_bytes);
         replace(&self.node.groups, own.groups, groups);
         replace(&self.node.concurrent_groups, concurrent(*own), concurrent(after));
         *own = after;
@@ -67,6 +75,8 @@ impl ReplicaBookkeeping {
             bookkeeping_on_disk_max: u64::MAX,
             pool_on_disk_max: u64::MAX,
             index_bytes_elsewhere: node.index_bytes.load(Relaxed).saturating_sub(own.index_bytes),
+            replayed_elsewhere: node.replayed_bytes.load(Relaxed).saturating_sub(own.replayed_bytes),
+            promised_elsewhere: node.promised_bytes.load(Relaxed).saturating_sub(own.promised_bytes),
             bookkeeping_elsewhere: node.bytes.load(Relaxed).saturating_sub(own.bytes),
             groups: node.groups.load(Relaxed),
             concurrent_groups: node.concurrent_groups.load(Relaxed),

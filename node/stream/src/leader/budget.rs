@@ -22,7 +22,6 @@ use crate::command::{
 use crate::machine::Machine;
 use crate::reply::{Cause, Refusal, Reply};
 use crate::stream::Stream;
-use replays::ReplayRequest;
 use weir_types::Database;
 
 const RESERVE_BYTES_MIN: u64 = 12 << 20;
@@ -48,6 +47,10 @@ pub struct Budget {
     pub bookkeeping_elsewhere: u64,
     /// The part of that in indexes.
     pub index_bytes_elsewhere: u64,
+    /// The part of it in replayed entries.
+    pub replayed_elsewhere: u64,
+    /// The deduplication records and fired tokens of the other shards.
+    pub promised_elsewhere: u64,
     /// The number of groups in all shards of the node. It includes those without a policy, because it must not grow
     /// while the node is full.
     pub groups: u64,
@@ -87,7 +90,7 @@ impl Shortage {
                 "OOM the group's replayed entries of this ordering key fill their share of maxmemory: repeat this when its workers have finished some"
             }
             Shortage::Promises => {
-                "OOM this stream's deduplication ids and timer tokens fill its share of maxmemory: lower IDMP-DURATION with XCFGSET, or raise maxmemory"
+                "OOM this stream's deduplication ids and timer tokens fill its share of maxmemory: try later, raise maxmemory, or lower IDMP-DURATION with XCFGSET, which forgets the current ids"
             }
         }
     }
@@ -194,7 +197,7 @@ impl Budget {
         (self.share() / 2).max(1)
     }
 
-    fn pool_size(&self) -> u64 {
+    pub(super) fn pool_size(&self) -> u64 {
         self.part().min(self.pool_on_disk_max)
     }
 
@@ -284,15 +287,7 @@ impl Budget {
                 && let Some(group) =
                     stream_at(machine, context.database, key).and_then(|stream| stream.groups.get(group))
             {
-                let request = ReplayRequest {
-                    group,
-                    id: *id,
-                    fields,
-                    bytes: replay.weight() as u64 + JOB_BYTES,
-                    unapplied_bytes: ahead,
-                    free_bytes: self.free_bytes(machine),
-                    share_bytes: self.share() / 4,
-                };
+                let request = self.replay_request(machine, group, (*id, fields), replay.weight(), ahead);
                 ahead += request.bytes;
                 shortage = shortage.or_else(|| request.shortage());
             }
@@ -305,8 +300,11 @@ impl Budget {
         let if_over_share = |key: &[u8]| {
             stream_at(machine, database, key).filter(|stream| {
                 let held = stream.promised_bytes();
-                held > self.memory.bytes_max / 16
-                    && self.room(machine).is_some_and(|room| held / PROMISED_PER_BYTE_LEFT > room)
+                let total = self.promised_elsewhere + machine.bookkeeping().promised_bytes;
+                // The geometric mean makes many small streams leave room too.
+                let weight = held.isqrt() * total.isqrt();
+                total > self.memory.bytes_max / 16
+                    && self.room(machine).is_some_and(|room| weight / PROMISED_PER_BYTE_LEFT > room)
             })
         };
         let refuses_record = |key: &[u8], add: &Idempotent| {

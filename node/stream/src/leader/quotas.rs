@@ -31,6 +31,10 @@ pub struct QuotaReview {
     /// Commands that each let a stalled group start one more job, in case its new jobs succeed. Every such *probe* that
     /// fails takes memory beyond the group's share, so the caller must space them out.
     pub probes: Vec<Command>,
+    /// Those of the `probes` whose groups can run no job at all.
+    pub probes_of_blocked: Vec<Command>,
+    /// The number of groups that were blocked in that way, and have now finished a new job.
+    pub recovered: usize,
     /// The groups whose quota is nearly used up by failed entries, for the next review to compare with.
     stalled: BTreeMap<(Database, Key, Bytes), Activity>,
 }
@@ -42,6 +46,8 @@ struct Activity {
     failed: u64,
     /// The number of retries and dead letters so far.
     setbacks: u64,
+    /// Whether the group has been blocked since its last success.
+    was_blocked: bool,
 }
 
 impl Activity {
@@ -51,6 +57,7 @@ impl Activity {
             pending: group.pending.len(),
             failed: group.pending.released(),
             setbacks: group.policy_stats().map_or(0, |stats| stats.redelivered + stats.dead_lettered),
+            was_blocked: is_blocked(group),
         }
     }
 
@@ -75,7 +82,7 @@ impl Machine {
     /// Compares the quota of each group with the one that it should have.
     #[doc(hidden)]
     pub fn review_quotas(&self, budget: Option<&Budget>, previous: &QuotaReview) -> QuotaReview {
-        let mut stalled = BTreeMap::new();
+        let (mut stalled, mut probes_of_blocked, mut recovered) = (BTreeMap::new(), Vec::new(), 0);
         let mut sizer =
             budget.filter(|budget| budget.needs_quotas(self)).map(|budget| Sizer::new(budget, self));
         let (mut commands, mut probes, mut shrinking) = (Vec::new(), Vec::new(), 0);
@@ -87,9 +94,14 @@ impl Machine {
                 if let (Some(sizer), Some(quota)) = (&mut sizer, &mut quota)
                     && sizer.is_stalled(quota, group)
                 {
-                    let (name, now) = ((database, key.clone(), name.clone()), Activity::of(group));
-                    if previous.stalled.get(&name).is_some_and(|before| now.has_succeeded_since(before)) {
-                        sizer.reopen(quota, group);
+                    let (name, mut now) = ((database, key.clone(), name.clone()), Activity::of(group));
+                    match previous.stalled.get(&name) {
+                        Some(before) if now.has_succeeded_since(before) => {
+                            sizer.reopen(quota, group);
+                            recovered += usize::from(before.was_blocked);
+                        }
+                        Some(before) => now.was_blocked |= before.was_blocked,
+                        None => {}
                     }
                     stalled.insert(name, now);
                 }
@@ -112,11 +124,13 @@ impl Machine {
                 if let Some(quota) =
                     quota.filter(|_| group.waits_for_memory() && running(group) <= group.pending.released())
                 {
-                    probes.push(set_quota((database, key, name), Some(with_probe(quota, group))));
+                    let probe = set_quota((database, key, name), Some(with_probe(quota, group)));
+                    probes_of_blocked.extend(is_blocked(group).then(|| probe.clone()));
+                    probes.push(probe);
                 }
             }
         }
-        QuotaReview { commands, probes, stalled }
+        QuotaReview { commands, probes, probes_of_blocked, recovered, stalled }
     }
 }
 
@@ -124,9 +138,10 @@ impl Machine {
 struct Sizer {
     /// The quota of a group that holds nothing.
     base: Quota,
-    /// The pending entries that a busy group may have in any case. Idle groups do not reduce it.
+    /// A busy group's share of pending entries. Idle groups do not reduce it.
     busy_pending_max: u64,
     now_ms: u64,
+    pool_size: u64,
     /// What is left of the pool, for groups that run more jobs at once than their share allows.
     pool_bytes: u64,
     /// What is left of the pool and all shares, for stalled groups whose handlers have recovered.
@@ -159,32 +174,45 @@ impl Sizer {
             base,
             busy_pending_max,
             now_ms,
+            pool_size: budget.pool_size(),
             pool_bytes: budget.pool_bytes(machine),
             spare_bytes: budget.spare_bytes(machine),
             is_nearly_full,
         }
     }
 
+    /// The pending entries that the group may add to those that it had when memory became short.
+    fn pending_share(&self, group: &Group) -> u64 {
+        let busy = if is_busy(group, self.now_ms) { self.busy_pending_max } else { 0 };
+        self.base.pending_max.max(busy)
+    }
+
     /// Whether failed entries leave the group little room to run new jobs.
     fn is_stalled(&self, quota: &Quota, group: &Group) -> bool {
-        quota.failing_keys_pending_max < failed(group) + self.base.pending_max / 16
+        quota.failing_keys_pending_max < failed(group) + self.pending_share(group).div_ceil(16) + 1
     }
 
     /// Gives a stalled group room for many jobs at once, so that it need not wait for the back-offs of its old ones.
     fn reopen(&mut self, quota: &mut Quota, group: &Group) {
-        let jobs = (self.base.pending_max / 4).min(self.spare_bytes / 4 / JOB_BYTES);
+        let failed = failed(group);
+        // If failing keys had no room, the successes were those of other keys.
+        if quota.failing_keys_pending_max <= failed {
+            return;
+        }
+        // The more a group holds, the more it leaves for the others.
+        let left_bytes = (failed * JOB_BYTES).min(self.pool_size / 2);
+        let jobs =
+            (self.pending_share(group) / 4).min(self.spare_bytes.saturating_sub(left_bytes) / 4 / JOB_BYTES);
         self.spare_bytes -= jobs * JOB_BYTES;
-        quota.pending_max = quota.pending_max.max(failed(group) + jobs);
-        quota.failing_keys_pending_max = quota.failing_keys_pending_max.max(failed(group) + jobs / 2);
+        let for_healthy_keys = quota.pending_max.saturating_sub(quota.failing_keys_pending_max);
+        quota.failing_keys_pending_max = quota.failing_keys_pending_max.max(failed + jobs / 2);
+        quota.pending_max = quota.failing_keys_pending_max + for_healthy_keys.max(jobs / 2);
     }
 
     fn quota_for(&mut self, group: &Group) -> Quota {
         let (base, old, optional) = (self.base, group.quota(), group.optional());
-        let mut pending_max =
-            follow(old.map(|old| old.pending_max), group.pending_under_quota(), base.pending_max);
-        if is_busy(group, self.now_ms) {
-            pending_max = pending_max.max(self.busy_pending_max);
-        }
+        let share = self.pending_share(group);
+        let mut pending_max = follow(old.map(|old| old.pending_max), group.pending_under_quota(), share);
         let running = running(group);
         if group.waits_for_memory()
             && running > group.pending.released()
@@ -195,7 +223,7 @@ impl Sizer {
         }
         let failing_keys_pending_max = match old {
             Some(old) if old.pending_max == pending_max => old.failing_keys_pending_max,
-            _ => pending_max - (base.pending_max - base.failing_keys_pending_max),
+            _ => pending_max - share / 2,
         };
         let error_bytes_max = match old {
             // What the long texts give up is available for first lines.
@@ -220,6 +248,10 @@ fn is_busy(group: &Group, now_ms: u64) -> bool {
             .any(|(_, one)| one.active_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < BUSY_MS))
 }
 
+fn is_blocked(group: &Group) -> bool {
+    group.waits_for_memory() && running(group) == 0
+}
+
 fn failed(group: &Group) -> u64 {
     group.pending_under_quota().saturating_sub(running(group))
 }
@@ -236,8 +268,11 @@ fn must_shrink(group: &Group, quota: &Quota) -> bool {
 }
 
 fn with_probe(quota: Quota, group: &Group) -> Quota {
-    let held = group.pending_under_quota();
-    Quota { pending_max: quota.pending_max.max(held) + 1, failing_keys_pending_max: held + 1, ..quota }
+    Quota {
+        pending_max: quota.pending_max.max(group.pending_under_quota()) + 1,
+        failing_keys_pending_max: quota.failing_keys_pending_max.max(failed(group)) + 1,
+        ..quota
+    }
 }
 
 fn set_quota((database, key, group): (Database, &Key, &Bytes), quota: Option<Quota>) -> Command {

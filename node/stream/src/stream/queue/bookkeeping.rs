@@ -8,6 +8,10 @@ pub struct Bookkeeping {
     pub bytes: u64,
     /// The part of `bytes` in indexes, rates and pauses.
     pub index_bytes: u64,
+    /// The part of `bytes` in the payloads of replayed entries.
+    pub replayed_bytes: u64,
+    /// The memory of deduplication records and fired tokens. It is not part of `bytes`, because it counts as users' data.
+    pub promised_bytes: u64,
     /// The number of groups with a policy.
     pub policies: u32,
     /// The number of those that have a quota.
@@ -15,12 +19,23 @@ pub struct Bookkeeping {
 }
 
 impl Bookkeeping {
-    pub(crate) const ZERO: Bookkeeping = Bookkeeping { bytes: 0, index_bytes: 0, policies: 0, quotas: 0 };
+    pub(crate) const ZERO: Bookkeeping = Bookkeeping {
+        bytes: 0,
+        index_bytes: 0,
+        replayed_bytes: 0,
+        promised_bytes: 0,
+        policies: 0,
+        quotas: 0,
+    };
 
     /// Updates a sum after one of its terms has changed.
     pub(crate) fn replace(&mut self, before: &Bookkeeping, after: &Bookkeeping) {
         self.bytes = self.bytes.wrapping_sub(before.bytes).wrapping_add(after.bytes);
         self.index_bytes = self.index_bytes.wrapping_sub(before.index_bytes).wrapping_add(after.index_bytes);
+        self.replayed_bytes =
+            self.replayed_bytes.wrapping_sub(before.replayed_bytes).wrapping_add(after.replayed_bytes);
+        self.promised_bytes =
+            self.promised_bytes.wrapping_sub(before.promised_bytes).wrapping_add(after.promised_bytes);
         self.policies = self.policies.wrapping_sub(before.policies).wrapping_add(after.policies);
         self.quotas = self.quotas.wrapping_sub(before.quotas).wrapping_add(after.quotas);
     }

@@ -20,6 +20,7 @@ pub(crate) struct GroupFacts {
     sweep_ms: Option<u64>,
     flow: FlowFacts,
     job_bytes: u64,
+    replayed_bytes: u64,
 }
 
 /// The facts about a group's flow control. A group without any has the default value.
@@ -60,6 +61,8 @@ pub(crate) struct GroupIndex {
     pub(super) flow_bytes: u64,
     /// The memory of receipts, error texts and held payloads.
     pub(crate) job_bytes: u64,
+    /// The part of that in held payloads.
+    pub(super) replayed_bytes: u64,
     /// The groups that are indexed, or still have queued entries.
     indexes: Names,
     /// The cursors of the indexed groups, with the number of groups at each.
@@ -79,6 +82,7 @@ impl Group {
         let sweep_ms = self.flow.as_ref().and_then(|flow| flow.next_sweep_ms());
         let sweep_ms = sweep_ms.into_iter().chain(self.next_receipt_sweep_ms()).min();
         let job_bytes = self.jobs.as_ref().map_or(0, |jobs| jobs.memory_bytes());
+        let replayed_bytes = self.payload_bytes();
         let flow = self.flow.as_ref().map_or_else(FlowFacts::default, |flow| FlowFacts {
             bytes: flow.memory_bytes(),
             cursor: flow.is_indexed().then_some(self.last_delivered_id),
@@ -89,7 +93,7 @@ impl Group {
             is_level7: flow.is_level7(),
         });
         let (Some(policy), Some(stats)) = (self.policy(), self.policy_stats()) else {
-            return GroupFacts { flow, sweep_ms, job_bytes, ..GroupFacts::default() };
+            return GroupFacts { flow, sweep_ms, job_bytes, replayed_bytes, ..GroupFacts::default() };
         };
         GroupFacts {
             has_policy: true,
@@ -105,6 +109,7 @@ impl Group {
                 .min(),
             flow,
             job_bytes,
+            replayed_bytes,
         }
     }
 }
@@ -123,6 +128,7 @@ impl Stream {
         index.waiting = index.waiting + after.waiting - before.waiting;
         index.exhausted = index.exhausted + after.exhausted - before.exhausted;
         index.job_bytes = index.job_bytes + after.job_bytes - before.job_bytes;
+        index.replayed_bytes = index.replayed_bytes + after.replayed_bytes - before.replayed_bytes;
         if before.sweep_ms != after.sweep_ms {
             let name = Bytes::copy_from_slice(name);
             before.sweep_ms.map(|at_ms| index.sweeps.remove(&(at_ms, name.clone())));

@@ -85,11 +85,16 @@ impl Delivery {
 
 impl Stream {
     pub(crate) fn bookkeeping(&self) -> Bookkeeping {
-        self.delivery.as_ref().map_or(Bookkeeping::ZERO, |delivery| Bookkeeping {
-            bytes: delivery.table_bytes() + delivery.groups.pending * PENDING_ROW_BYTES,
-            index_bytes: delivery.groups.flow_bytes,
-            policies: delivery.groups.policies as u32,
-            quotas: delivery.groups.quotas as u32,
+        let promised_bytes = self.promised_bytes();
+        self.delivery.as_ref().map_or(Bookkeeping { promised_bytes, ..Bookkeeping::ZERO }, |delivery| {
+            Bookkeeping {
+                bytes: delivery.table_bytes() + delivery.groups.pending * PENDING_ROW_BYTES,
+                index_bytes: delivery.groups.flow_bytes,
+                replayed_bytes: delivery.groups.replayed_bytes,
+                promised_bytes,
+                policies: delivery.groups.policies as u32,
+                quotas: delivery.groups.quotas as u32,
+            }
         })
     }
 

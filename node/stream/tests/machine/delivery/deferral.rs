@@ -14,6 +14,8 @@ const BUDGET: Budget = Budget {
     reserve_bytes: 12 * SHARE_BYTES,
     bookkeeping_elsewhere: 1 << 30,
     index_bytes_elsewhere: 0,
+    replayed_elsewhere: 0,
+    promised_elsewhere: 0,
     bookkeeping_on_disk_max: u64::MAX,
     pool_on_disk_max: u64::MAX,
     groups: 1,
@@ -360,4 +362,64 @@ fn an_idle_index_gives_back_its_memory_when_the_node_fills_up() {
         assert!(node.shard.machine.flow_bytes() <= SHARE_BYTES + SHARE_BYTES / 8, "{keys} keys");
         assert_eq!(node.drain(), 10_000);
     }
+}
+
+#[test]
+fn more_throttled_keys_than_fit_in_memory_are_reported_and_drain_window_by_window() {
+    let rate = Some(Rate { count: 1, window_ms: 60_000 });
+    let mut node = FullNode::new(Rules::Level9, ack_wait(60_000), keyed(1, rate));
+    (1..=1000).for_each(|n| node.shard.append("s", n..=n, &format!("k {n}")));
+    let mut left = 1000 - node.drain();
+    assert!(left > 0);
+    while left > 0 {
+        let group = node.shard.machine.stream_summary(b"s").unwrap().group_view(b"g").unwrap();
+        assert_eq!((group.waits_for_memory(), group.ready(left as u64, node.shard.now_ms)), (true, 0));
+        node.shard.wait_ms(60_001);
+        let drained = node.drain() + node.drain();
+        assert!(drained > 0, "{left} jobs never start");
+        left -= drained;
+    }
+}
+
+#[test]
+fn a_blocked_group_counts_as_recovered_once_when_its_probe_succeeds() {
+    let change = PolicyChange { backoff_ms: Some(vec![600_000]), ..ack_wait(60_000) };
+    let mut node = FullNode::new(Rules::Level9, change, keyed(1, None));
+    (1..=500).for_each(|n| node.shard.append("s", n..=n, &format!("k {n}")));
+    let mut review = node.shard.machine.review_quotas(Some(&BUDGET), &Default::default());
+    // Runs the last review's commands and then one job, if there is room, and returns the number of recoveries.
+    let mut step = |probes: bool, succeeds: bool| {
+        let probe = review.probes_of_blocked.first().filter(|_| probes);
+        review.commands.iter().chain(probe).for_each(|command| _ = node.shard.run(command.clone()));
+        node.shard.wait_ms(1);
+        node.index();
+        for job in node.shard.take(1) {
+            if succeeds { node.shard.ack(&job) } else { node.shard.fail(&job) }
+        }
+        review = node.shard.machine.review_quotas(Some(&BUDGET), &review);
+        review.recovered
+    };
+    assert!((0..200).all(|_| step(false, false) == 0));
+    assert_eq!([step(true, false), step(false, true), step(true, true), step(true, true)], [0, 0, 1, 0]);
+}
+
+#[test]
+fn the_successes_of_healthy_keys_give_a_failing_key_no_more_room() {
+    let budget = Budget { reserve_bytes: 3 << 20, bookkeeping_elsewhere: 300 << 10, ..BUDGET };
+    let change = PolicyChange { backoff_ms: Some(vec![600_000]), ..ack_wait(60_000) };
+    let mut shard = Shard::with_options(Rules::Level9, change, keyed(10_000, None), priorities(10));
+    shard.append("s", 1..=3000, "k bad");
+    let (mut review, mut failed) = (Default::default(), Vec::new());
+    for n in 3001..3030 {
+        review = shard.machine.review_quotas(Some(&budget), &review);
+        review.commands.iter().for_each(|command| _ = shard.run(command.clone()));
+        shard.append("s", n..=n, "k healthy");
+        shard.lead(1);
+        let (bad, healthy): (Vec<_>, Vec<_>) =
+            shard.take(1000).into_iter().partition(|job| job.fields == "k bad");
+        bad.iter().for_each(|job| shard.fail(job));
+        shard.ack(&healthy[0]);
+        failed.push(bad.len());
+    }
+    assert!(failed[0] > 0 && failed[1..].iter().all(|count| *count == 0), "{failed:?}");
 }

@@ -102,6 +102,16 @@ impl Flow {
         self.tag_of(id).is_some_and(|tag| tag.stage == Stage::Dead)
     }
 
+    /// The number of pending entries whose keys are paused.
+    pub(crate) fn paused_pending(&self) -> u64 {
+        self.summary.totals.paused_pending
+    }
+
+    /// Whether any pending entry waits only for the replay of its key's dead letters.
+    pub(crate) fn awaits_letters(&self) -> bool {
+        self.summary.totals.awaiting_letters > 0
+    }
+
     pub(crate) fn stats(&self) -> FlowStats {
         FlowStats {
             paused_until_ms: self.state.paused_until_ms,

@@ -49,6 +49,10 @@ pub(super) struct Totals {
     pub(super) ready: u64,
     /// The keys that a command or a dead letter has paused.
     pub(super) paused: u64,
+    /// The pending entries of those keys.
+    pub(super) paused_pending: u64,
+    /// The keys that have pending entries, and that only dead letters pause.
+    pub(super) awaiting_letters: u64,
     pub(super) throttled: u64,
     /// The named keys with pending entries.
     pub(super) busy: u64,
@@ -63,6 +67,8 @@ impl Totals {
             |sum: &mut u64, before: u64, after: u64| *sum = sum.wrapping_sub(before).wrapping_add(after);
         swap(&mut self.ready, before.ready, after.ready);
         swap(&mut self.paused, before.paused, after.paused);
+        swap(&mut self.paused_pending, before.paused_pending, after.paused_pending);
+        swap(&mut self.awaiting_letters, before.awaiting_letters, after.awaiting_letters);
         swap(&mut self.throttled, before.throttled, after.throttled);
         swap(&mut self.busy, before.busy, after.busy);
         swap(&mut self.open_in_flight, before.open_in_flight, after.open_in_flight);
@@ -146,9 +152,12 @@ impl Standing {
             }
         }
         let (in_flight, is_open) = (gate.counts.of(Stage::InFlight), gate.is_open());
+        let paused_pending = if gate.is_paused() { gate.counts.pending() } else { 0 };
         let totals = Totals {
             ready: (ready != 0).into(),
             paused: gate.is_paused().into(),
+            paused_pending,
+            awaiting_letters: (paused_pending > 0 && gate.key.paused_until_ms == 0).into(),
             throttled: gate.is_throttled().into(),
             busy: (gate.key.name.is_some() && gate.counts.pending() > 0).into(),
             open_in_flight: if is_open { in_flight } else { 0 },

@@ -62,7 +62,7 @@ impl Run {
 fn run_with(seed: u64, mut between: impl FnMut(&mut Run, &mut Random) -> Result<(), String>) {
     let (mut run, mut random) = (Run::new(Rules::Level9, 4), Random(seed));
     // Without a limit on its bytes, a block can hold a large entry among small ones.
-    let settings = Settings { stream_node_max_entries: 4, stream_node_max_bytes: 0, ..Settings::default() };
+    let settings = Settings { stream_node_max_entries: 4, stream_node_max_bytes: 0 };
     run.shard.run(Command::Configure(settings));
     for position in 0..STEPS_PER_RUN as usize / 2 {
         let planned =
