@@ -19,7 +19,7 @@ use crate::reply::Refusal;
 use crate::stream::{Bookkeeping, EntryStore, Stream};
 use crate::values::{Head, Item, Stats, Typed, Value};
 use agenda::{AGENDAS, Agendas};
-use alloc::{borrow::Cow, collections::BTreeMap, vec::Vec};
+use alloc::{borrow::Cow, boxed::Box, collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 use core::convert::Infallible;
 use weir_types::{Slot, key_slot};
@@ -41,7 +41,26 @@ pub(crate) struct SlotData {
     pub(crate) deadlines: CowMap<(u64, Bytes), ()>,
     /// For each [`Agenda`], the keys that have such work, ordered by its due time.
     pub(crate) agendas: [CowMap<(u64, Bytes), ()>; AGENDAS],
-    totals: Totals,
+    totals: SlotTotals,
+}
+
+/// [`Totals`] in less memory, since most slots have no queue.
+#[derive(Clone, Default)]
+struct SlotTotals {
+    stats: Stats,
+    fingerprint: u64,
+    bookkeeping: Option<Box<Bookkeeping>>,
+}
+
+impl SlotTotals {
+    /// Updates the sums after an item has changed.
+    fn replace(&mut self, before: &Totals, after: &Totals) {
+        self.stats.replace(&before.stats, &after.stats);
+        self.fingerprint = self.fingerprint.wrapping_sub(before.fingerprint).wrapping_add(after.fingerprint);
+        if before.bookkeeping != after.bookkeeping {
+            self.bookkeeping.get_or_insert_default().replace(&before.bookkeeping, &after.bookkeeping);
+        }
+    }
 }
 
 /// The keys of one database, grouped by slot.
@@ -103,7 +122,9 @@ fn state_of(item: &Item) -> u64 {
 
 impl SlotData {
     fn indexed(&self) -> Indexed {
-        Indexed { totals: self.totals, ..Indexed::default() }
+        let SlotTotals { stats, fingerprint, .. } = self.totals;
+        let bookkeeping = self.totals.bookkeeping.as_deref().copied().unwrap_or_default();
+        Indexed { totals: Totals { stats, fingerprint, bookkeeping }, ..Indexed::default() }
     }
 
     fn next_end_ms(&self) -> Option<u64> {
@@ -120,7 +141,7 @@ impl SlotData {
         agendas: &mut Agendas,
     ) {
         agendas.update(self, (slot, key), &before.due_ms, &after.due_ms);
-        before.replace_in(&mut self.totals, after);
+        self.totals.replace(&before.totals, &after.totals);
         if before.next_end_ms == after.next_end_ms {
             return;
         }
