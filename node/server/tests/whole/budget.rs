@@ -284,12 +284,17 @@ async fn a_failing_key_beside_idle_groups_leaves_room_for_many_healthy_jobs() {
 }
 
 #[tokio::test]
-async fn idle_groups_do_not_limit_a_replay() {
+async fn idle_groups_and_a_stuck_replay_leave_room_for_another_replay() {
     let (_server, mut c) = queue("2mb", "", 200).await;
     work(&mut c, "DONE", 200).await;
     add_idle_groups(&mut c, 100).await;
+    assert_eq!(c.ask("XGROUP CREATE q stuck $").await, "OK");
+    assert_eq!(c.ask("XGROUP POLICY q stuck ACKWAIT 1000").await, "OK");
     fill(&mut c, 2 * MIB).await;
-    all(&mut c, 200, |n| format!("XGROUP REPLAY q g {}-0 n {}", n + 1, "v".repeat(1000))).await;
+    let stuck =
+        each(&mut c, 100, |n| format!("XGROUP REPLAY q stuck {}-0 n {}", n + 1, "v".repeat(20_000))).await;
+    assert!(stuck[0] == "1" && stuck[99].starts_with("-OOM"), "{stuck:?}");
+    all(&mut c, 150, |n| format!("XGROUP REPLAY q g {}-0 n {}", n + 1, "v".repeat(1000))).await;
 }
 
 #[tokio::test]

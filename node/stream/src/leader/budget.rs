@@ -90,7 +90,7 @@ impl Shortage {
                 "OOM the group's replayed entries of this ordering key fill their share of maxmemory: repeat this when its workers have finished some"
             }
             Shortage::Promises => {
-                "OOM this stream's deduplication ids and timer tokens fill its share of maxmemory: try later, raise maxmemory, or lower IDMP-DURATION with XCFGSET, which forgets the current ids"
+                "OOM this stream's deduplication ids and timer tokens fill its share of maxmemory: try later, raise maxmemory, or lower IDMP-DURATION of the streams with most ids with XCFGSET, which forgets those ids"
             }
         }
     }

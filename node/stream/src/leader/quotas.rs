@@ -62,10 +62,10 @@ impl Activity {
     }
 
     fn has_succeeded_since(&self, before: &Activity) -> bool {
-        self.delivered_ms > before.delivered_ms
-            && self.pending <= before.pending
-            && self.failed <= before.failed
-            && self.setbacks == before.setbacks
+        // A quick job starts and ends between two reviews, and a slow one only ends.
+        let has_ended = self.delivered_ms > before.delivered_ms && self.pending <= before.pending
+            || self.pending - self.failed < before.pending - before.failed;
+        has_ended && self.failed <= before.failed && self.setbacks == before.setbacks
     }
 }
 

@@ -50,8 +50,8 @@ impl Budget {
         let bytes = weight as u64 + JOB_BYTES;
         let of_node = self.replayed_elsewhere + machine.bookkeeping().replayed_bytes;
         let of_others = of_node.saturating_sub(group.payload_bytes());
-        // Few groups replay at once, so one may borrow from the shares of the others.
-        let borrowed = (self.pool_size() / 4).saturating_sub(of_others).min(self.spare_bytes(machine));
+        // Few groups replay at once, so one may borrow from the shares of the others. It leaves as much as it takes.
+        let borrowed = (self.pool_size() / 4).saturating_sub(of_others / 2).min(self.spare_bytes(machine));
         let fills_node = self.room(machine).is_some_and(|room| room <= bytes);
         let fits_reserve =
             self.memory.used_bytes(machine) + bytes <= self.memory.bytes_max.saturating_add(3 * self.part());

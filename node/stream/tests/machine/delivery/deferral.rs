@@ -394,6 +394,8 @@ fn a_blocked_group_counts_as_recovered_once_when_its_probe_succeeds() {
         node.shard.wait_ms(1);
         node.index();
         for job in node.shard.take(1) {
+            // The job is slow enough for a review to see it running.
+            review = node.shard.machine.review_quotas(Some(&BUDGET), &review);
             if succeeds { node.shard.ack(&job) } else { node.shard.fail(&job) }
         }
         review = node.shard.machine.review_quotas(Some(&BUDGET), &review);
