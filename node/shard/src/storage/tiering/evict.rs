@@ -32,7 +32,7 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
             if round.is_err() {
                 sleep(TICK).await;
             }
-        } else if is_short_of_disk(&core) {
+        } else if is_short_of_disk(&core) && core.payloads.log.spare_bytes() > 0 {
             let _ = evict(&core, || false).await;
             drop(core);
             let _ = timeout(TICK, over_budget).await;
@@ -53,14 +53,15 @@ fn is_short_of_disk(core: &Core) -> bool {
     core.node.space_low()
         && payloads.cache.is_enabled()
         && bytes > FLUSH_BYTES_MIN.min(payloads.file_bytes() / 8)
-        && payloads.log.spare_bytes() > 0
 }
 
 /// Writes nearly all sealed blocks. What remains, also after a failure, becomes part of the snapshot.
 pub(super) async fn flush(core: Arc<Core>) {
     let cache = &core.payloads.cache;
     for _ in 0..FLUSH_ROUNDS_MAX {
-        let worth_it = sealed_bytes(&core) > FLUSH_BYTES_MIN.min(cache.sealed_bytes_max() / 4);
+        // This needs no spare space, because the snapshot would otherwise write the same bytes.
+        let worth_it = sealed_bytes(&core) > FLUSH_BYTES_MIN.min(cache.sealed_bytes_max() / 4)
+            || is_short_of_disk(&core);
         if !worth_it || !cache.is_enabled() || evict(&core, || false).await.is_err() {
             return;
         }
