@@ -136,7 +136,8 @@ impl Amounts {
     fn of(budget: &Budget, machine: &Machine) -> Amounts {
         Amounts {
             is_full: budget.room(machine).is_none(),
-            has_quotas: machine.bookkeeping().quotas > 0,
+            // Quotas that are no longer needed may be removed ahead of these writes.
+            has_quotas: machine.bookkeeping().quotas > 0 && budget.needs_quotas(machine),
             free_bytes: budget.free_bytes(machine),
             index_room: budget.index_room(machine),
             commit_room: budget.commit_room(machine),
@@ -176,4 +177,41 @@ impl Growth {
 /// Scripts were checked while they ran. A load repeats writes that its source has accepted.
 fn is_checked(command: &Command) -> bool {
     !command.is_script() && !matches!(command, Command::Transfer(_))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::budget::ReplicaBookkeeping;
+    use weir_stream::delivery::{DeliveryCommand, PolicyChange};
+    use weir_stream::{GroupChange, GroupStart, MemoryLimit, Rules, Slot, SlotRange, Stamp};
+
+    #[test]
+    fn writes_do_not_rely_on_quotas_that_are_about_to_be_removed() {
+        let budget = |bytes_max| {
+            let memory = MemoryLimit { bytes_max, bytes_elsewhere: 0, evicts: true };
+            ReplicaBookkeeping::new(Default::default()).budget(memory, 12 << 20)
+        };
+        let (short, ample) = (Budget { bookkeeping_elsewhere: 1 << 30, ..budget(1) }, budget(1 << 30));
+        let create = GroupChange::Create { at: GroupStart::Last, mkstream: true, entries_read: None };
+        let change = PolicyChange { ack_wait_ms: Some(1000), ..Default::default() };
+        let mut machine = Machine::new();
+        for command in [
+            Command::SetOwnedSlots { ranges: vec![SlotRange { first: Slot(0), last: Slot(16383) }] },
+            Command::switch_rules(Rules::Level9),
+            Command::Xgroup { key: "s".into(), group: "g".into(), change: create },
+            Command::Delivery(Box::new(DeliveryCommand::SetPolicy {
+                key: "s".into(),
+                group: "g".into(),
+                change,
+            })),
+        ] {
+            machine.apply(Stamp { now_ms: 1 }, &command, false);
+        }
+        for command in machine.review_quotas(Some(&short), &Default::default()).commands {
+            machine.apply(Stamp { now_ms: 1 }, &command, false);
+        }
+        assert!(Amounts::of(&short, &machine).has_quotas);
+        assert!(!Amounts::of(&ample, &machine).has_quotas);
+    }
 }
