@@ -14,6 +14,8 @@ use weir_env::time::{sleep, timeout};
 const TICK: Duration = Duration::from_millis(500);
 /// A flush leaves fewer bytes than this in the snapshot, because they do not justify a file.
 const FLUSH_BYTES_MIN: u64 = 1 << 20;
+/// On a small volume, it leaves at most the disk reserve divided by this number.
+const FLUSHES_PER_RESERVE: u64 = 8;
 /// The most rounds of one flush. Each round writes the blocks that were sealed during the previous one.
 const FLUSH_ROUNDS_MAX: usize = 4;
 
@@ -58,10 +60,12 @@ fn is_short_of_disk(core: &Core) -> bool {
 /// Writes nearly all sealed blocks. What remains, also after a failure, becomes part of the snapshot.
 pub(super) async fn flush(core: Arc<Core>) {
     let cache = &core.payloads.cache;
+    // Replicas flush at different times. What one has left must not use up its disk reserve while the others have room.
+    let left_max = FLUSH_BYTES_MIN.min(core.payloads.log.disk_reserve().bytes / FLUSHES_PER_RESERVE);
     for _ in 0..FLUSH_ROUNDS_MAX {
         // This needs no spare space, because the snapshot would otherwise write the same bytes.
-        let worth_it = sealed_bytes(&core) > FLUSH_BYTES_MIN.min(cache.sealed_bytes_max() / 4)
-            || is_short_of_disk(&core);
+        let worth_it =
+            sealed_bytes(&core) > left_max.min(cache.sealed_bytes_max() / 4) || is_short_of_disk(&core);
         if !worth_it || !cache.is_enabled() || evict(&core, || false).await.is_err() {
             return;
         }
