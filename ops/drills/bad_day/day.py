@@ -34,6 +34,7 @@ DEAD_SHARE = 0.11
 EARLY_REPLAY_SECONDS_MAX = 30
 LEFTOVER_BYTES_MAX = MB
 # A group keeps its last settled receipts for the hour that it has promised, even after its window is shortened.
+# Block files of that size can stay too, because a node takes no snapshot that writes more than it frees.
 RECEIPTS_MAX, RECEIPT_BYTES = 250_000, 16
 
 
@@ -170,6 +171,6 @@ class Day(Rig):
 
     def leftovers(self) -> Iterator[Check]:
         receipts = min(self.accepted + 2 * self.dead_max, RECEIPTS_MAX) * RECEIPT_BYTES
-        for name, field, kept in [("pinned memory", "used_memory_pinned", receipts), ("block files", "used_disk_block_files", 0)]:
+        for name, field in [("pinned memory", "used_memory_pinned"), ("block files", "used_disk_block_files")]:
             left = self.memory[field] - self.baseline[field]
-            yield Check(f"nodes: {name} above the baseline", megabytes(left), "MiB", megabytes(LEFTOVER_BYTES_MAX + kept))
+            yield Check(f"nodes: {name} above the baseline", megabytes(left), "MiB", megabytes(LEFTOVER_BYTES_MAX + receipts))
