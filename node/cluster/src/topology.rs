@@ -39,6 +39,30 @@ pub struct ReplicaReport {
 /// The running replicas of one node.
 pub type ReplicaReports = BTreeMap<ShardId, ReplicaReport>;
 
+/// A node's memory limit and usage. Part of the announcement's wire format.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct MemoryReport {
+    /// The setting; 0 = no limit.
+    pub maxmemory: u64,
+    /// How far pinned memory may exceed `maxmemory`.
+    pub reserve_bytes: u64,
+    /// The running replicas.
+    pub replicas: BTreeMap<ShardId, ReplicaMemory>,
+}
+
+/// The pinned memory of one replica.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ReplicaMemory {
+    /// Users' data.
+    pub data_bytes: u64,
+    /// Pending entries, error texts and indexes.
+    pub bookkeeping_bytes: u64,
+    /// The number of consumer groups.
+    pub groups: u64,
+}
+
 /// The ports on which a node appears as a replica; 0 = none. Part of the announcement's wire format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ReplicaPorts {
@@ -85,6 +109,7 @@ pub struct View {
     /// The nodes with a full disk, and how much of its reserve each has used.
     space_low: BTreeMap<NodeId, u8>,
     reports: BTreeMap<NodeId, Arc<ReplicaReports>>,
+    memory: BTreeMap<NodeId, Arc<MemoryReport>>,
     replica_ports: BTreeMap<NodeId, ReplicaPorts>,
     plain_ports: BTreeMap<NodeId, PlainPorts>,
 }
@@ -122,6 +147,18 @@ impl View {
     /// The latest report of `node`. `None` before the first, and for release 0.1.0, which sends none.
     pub fn reports(&self, node: NodeId) -> Option<&ReplicaReports> {
         self.reports.get(&node).map(|reports| &**reports)
+    }
+
+    /// This node's latest memory report, if it has `maxmemory`.
+    #[doc(hidden)]
+    pub fn own_memory(&self) -> Option<&MemoryReport> {
+        self.memory.get(&self.me).map(|report| &**report)
+    }
+
+    /// The latest memory reports of the other nodes that have `maxmemory`.
+    #[doc(hidden)]
+    pub fn peers_memory(&self) -> impl Iterator<Item = (NodeId, &MemoryReport)> {
+        self.memory.iter().filter(|(node, _)| **node != self.me).map(|(node, report)| (*node, &**report))
     }
 
     /// The replica ports of `node`, if it has announced any and the format level allows them.
@@ -251,6 +288,7 @@ impl Topology {
             view.unreachable.retain(|node| !map.is_removed(*node));
             view.space_low.retain(|node, _| !map.is_removed(*node));
             view.reports.retain(|node, _| !map.is_removed(*node));
+            view.memory.retain(|node, _| !map.is_removed(*node));
             view.replica_ports.retain(|node, _| !map.is_removed(*node));
             view.plain_ports.retain(|node, _| !map.is_removed(*node));
             view.leaders.retain(|shard, _| map.shard(*shard).is_some() || *shard >= map.next_shard());
@@ -313,6 +351,19 @@ impl Topology {
             let all = &mut Arc::make_mut(&mut view).reports;
             match reports {
                 Some(reports) => all.insert(node, Arc::new(reports)),
+                None => all.remove(&node),
+            };
+        }
+    }
+
+    /// Stores a node's memory report. Does not signal a change: routing ignores it.
+    #[doc(hidden)]
+    pub fn set_memory(&self, node: NodeId, report: Option<MemoryReport>) {
+        let mut view = self.0.view.write();
+        if view.memory.get(&node).map(|known| &**known) != report.as_ref() {
+            let all = &mut Arc::make_mut(&mut view).memory;
+            match report {
+                Some(report) => all.insert(node, Arc::new(report)),
                 None => all.remove(&node),
             };
         }

@@ -115,6 +115,38 @@ async fn an_error_text_is_cut_between_characters_and_kept_on_a_full_node() {
 }
 
 #[tokio::test]
+async fn failed_jobs_do_not_fill_a_follower_with_a_lower_limit() {
+    let cluster = start(3, ONE_SHARD).await;
+    let leader = leader_of(&cluster, "{j}").await;
+    let mut follower = connect(&cluster, (leader + 1) % 3).await;
+    script(&mut follower, "CONFIG SET maxmemory 2mb => OK").await;
+    let mut client = connect(&cluster, leader).await;
+    create_queue(&mut client).await;
+    script(&mut client, "XGROUP POLICY {j} g BACKOFF 1h => OK").await;
+    let error = format!("timeout{}", "x".repeat(1000));
+    for _ in 0..200 {
+        client.send_raw("XADD {j} * n 1\r\n".repeat(100).as_bytes()).await.unwrap();
+        for _ in 0..100 {
+            receive(&mut client).await;
+        }
+    }
+    while let jobs @ Value::Array(_) = ask_value(&mut client, "XTAKE {j} g ann COUNT 100").await
+        && let receipts @ [_, ..] = &receipts(&jobs)[..]
+    {
+        let (count, receipts) = (receipts.len(), receipts.join(" "));
+        let reply =
+            ask(&mut client, &format!("XSETTLE {{j}} g FAIL ERROR {error} RECEIPTS {count} {receipts}"))
+                .await;
+        assert!(reply.starts_with("[ok"), "{reply}");
+    }
+    // The leader holds what the follower will, and is never behind.
+    let info = ask(&mut client, "INFO memory").await;
+    let pinned = info.split("used_memory_pinned:").nth(1).unwrap();
+    let pinned: u64 = pinned.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap();
+    assert!((1 << 20..14 << 20).contains(&pinned), "{pinned}");
+}
+
+#[tokio::test]
 async fn a_forwarding_node_recovers_takes_and_guards_after_a_failover() {
     // Long elections let a slow machine finish a failover within the time for which commands are held.
     let mut cluster =

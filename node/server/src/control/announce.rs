@@ -1,4 +1,4 @@
-//! Exchanges soft state with each peer, every second and on change: leaders, disk state, the wall clock and the
+//! Exchanges soft state with each peer, every second and on change: leaders, disk and memory usage, the wall clock and the
 //! progress of replicas. The reply carries the same for the receiver.
 
 use bytes::Bytes;
@@ -13,7 +13,9 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::clock::{Reading, StampClock};
 use weir_cluster::rpc::Rpc;
-use weir_cluster::topology::{Leadership, PlainPorts, ReplicaPorts, ReplicaReport, ReplicaReports, Topology};
+use weir_cluster::topology::{
+    Leadership, MemoryReport, PlainPorts, ReplicaPorts, ReplicaReport, ReplicaReports, Topology,
+};
 use weir_env::Env;
 use weir_env::time::sleep;
 use weir_raft::{NodeId, Peers};
@@ -75,15 +77,20 @@ impl Announcement {
     }
 }
 
-/// An announcement followed by the sender's replicas. Release 0.1.0 omits the second part, and ignores it. From format
-/// level 4 on, a node with replica ports appends them. Plain ports follow, and release 0.1.1 ignores them. A node with
-/// a full disk ends with the use of its reserve, which release 0.1.3 ignores.
+/// An announcement and the parts that later releases have appended. Each release ignores the parts that it does not know.
 struct Message {
     announcement: Announcement,
     replicas: Option<ReplicaReports>,
     replica_ports: Option<ReplicaPorts>,
     plain_ports: Option<PlainPorts>,
+    usage: Usage,
+}
+
+/// How full the sender is.
+#[derive(Default, Serialize, Deserialize)]
+struct Usage {
     disk_reserve_used: Option<u8>,
+    memory: Option<MemoryReport>,
 }
 
 impl Message {
@@ -91,18 +98,10 @@ impl Message {
         let (view, none) = (topology.view(), ReplicaReports::new());
         let (announcement, replicas) =
             (Announcement::of(env, topology), view.reports(view.me).unwrap_or(&none));
-        let plain_ports = view.plain_ports(view.me);
-        let encoded = match (view.replica_ports(view.me), view.disk_reserve_used(view.me)) {
-            (ports, Some(used)) => {
-                postcard::to_allocvec(&(announcement, replicas, ports.unwrap_or_default(), plain_ports, used))
-            }
-            (ports, None) if plain_ports != PlainPorts::default() => {
-                postcard::to_allocvec(&(announcement, replicas, ports.unwrap_or_default(), plain_ports))
-            }
-            (Some(ports), None) => postcard::to_allocvec(&(announcement, replicas, ports)),
-            (None, None) => postcard::to_allocvec(&(announcement, replicas)),
-        };
-        match encoded {
+        let ports = (view.replica_ports(view.me).unwrap_or_default(), view.plain_ports(view.me));
+        let usage =
+            Usage { disk_reserve_used: view.disk_reserve_used(view.me), memory: view.own_memory().cloned() };
+        match postcard::to_allocvec(&(announcement, replicas, ports, usage)) {
             Ok(bytes) => bytes.into(),
             Err(e) => unreachable!("plain data always encodes: {e}"),
         }
@@ -119,8 +118,8 @@ impl Message {
         let (replicas, rest) = optional(rest)?;
         let (replica_ports, rest) = optional(rest)?;
         let (plain_ports, rest) = optional(rest)?;
-        let (disk_reserve_used, _) = optional(rest)?;
-        Ok(Message { announcement, replicas, replica_ports, plain_ports, disk_reserve_used })
+        let (usage, _) = optional(rest)?;
+        Ok(Message { announcement, replicas, replica_ports, plain_ports, usage: usage.unwrap_or_default() })
     }
 
     fn apply(self, topology: &Topology, sender: NodeId) {
@@ -131,7 +130,8 @@ impl Message {
         topology.set_replica_ports(sender, self.replica_ports.unwrap_or_default());
         topology.set_plain_ports(sender, self.plain_ports.unwrap_or_default());
         topology.heard_from(sender);
-        match self.disk_reserve_used {
+        topology.set_memory(sender, self.usage.memory);
+        match self.usage.disk_reserve_used {
             Some(parts) => topology.set_disk_reserve_used(sender, Some(parts)),
             None => topology.set_space_low(sender, self.announcement.space_low),
         }

@@ -321,6 +321,7 @@ fn start_services(node: &Arc<Node>, rpc: &RpcHandler, stop: &Stop) {
     stop.run(env, "settings", watch::settings(node.clone()));
     stop.run(env, "plain-database", watch::plain_database(node.clone()));
     stop.run(env, "space", watch::space(node.clone()));
+    stop.run(env, "memory", watch::memory(node.clone()));
 }
 
 pub(super) fn peer_identity(identity: &Identity) -> PeerIdentity {

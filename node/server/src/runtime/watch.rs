@@ -16,6 +16,8 @@ use weir_store::Wal;
 const NOT_YET_SERVING: Duration = Duration::from_millis(10);
 /// How often a node with a full disk updates the use of its reserve.
 const DISK_RESERVE_CHECK: Duration = Duration::from_millis(50);
+/// How often a node compares its memory with that of its peers.
+const MEMORY_CHECK: Duration = Duration::from_millis(50);
 const PLAIN_DATABASE_CHECK: Duration = Duration::from_secs(5);
 
 /// Stops the node when its WAL fails, because nothing that the node acknowledged afterwards would be durable.
@@ -107,6 +109,27 @@ pub(super) async fn space(node: Arc<Node>) {
         if changed.is_err() {
             return;
         }
+    }
+}
+
+/// Reports this node's memory to its peers, and fits its replicas' budgets to theirs.
+pub(super) async fn memory(node: Arc<Node>) {
+    let (mut announced_limit, mut announced_bytes) = (0, 0_u64);
+    loop {
+        let (report, view) = (node.shards.memory_report(), node.topology.view());
+        node.shards.fit_to_followers(&report, &view);
+        let (limit, replicas) = (report.maxmemory, report.replicas.values());
+        let bytes = replicas.map(|replica| replica.data_bytes + replica.bookkeeping_bytes).sum();
+        // A peer sees the growth of its own shards. For the others, it needs reports more often as room runs out.
+        let step = (limit.saturating_sub(bytes) / 32).max(report.reserve_bytes / 48);
+        let is_everywhere = view.map.shards.iter().all(|shard| shard.replicas.len() == view.map.nodes.len());
+        let has_moved = limit > 0 && !is_everywhere && announced_bytes.abs_diff(bytes) > step;
+        node.topology.set_memory(node.number(), (limit > 0).then_some(report));
+        if has_moved || limit != announced_limit {
+            (announced_limit, announced_bytes) = (limit, bytes);
+            node.topology.touch();
+        }
+        sleep(MEMORY_CHECK).await;
     }
 }
 

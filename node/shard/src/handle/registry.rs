@@ -1,6 +1,7 @@
 //! The replicas on one node.
 
 use crate::handle::ShardHandle;
+use crate::memory::followers::FollowerLimit;
 use crate::memory::stream_cache::StreamCache;
 use crate::payloads;
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_cluster::ShardId;
+use weir_cluster::topology::{MemoryReport, View};
 use weir_config::settings::Settings;
 use weir_stream::{Budget, Machine, Rules};
 
@@ -73,6 +75,34 @@ impl Shards {
             bookkeeping += own.bytes;
         }
         (pinned, bookkeeping, newest)
+    }
+
+    /// Describes this node's memory to its peers.
+    #[doc(hidden)]
+    pub fn memory_report(&self) -> MemoryReport {
+        let report = |shard: &ShardHandle| {
+            let core = &shard.0.core;
+            (shard.id(), core.bookkeeping.report(core.payloads.pinned_bytes()))
+        };
+        MemoryReport {
+            maxmemory: self.1.maxmemory().unwrap_or(0),
+            reserve_bytes: self.1.reserve_bytes(),
+            replicas: self.all().iter().map(report).collect(),
+        }
+    }
+
+    /// Fits each replica's budget to the other nodes that hold its shard. `own` is this node's current report.
+    ///
+    /// An unreachable node counts with its last report, because it will have to catch up.
+    #[doc(hidden)]
+    pub fn fit_to_followers(&self, own: &MemoryReport, view: &View) {
+        let limits = Vec::from_iter(
+            view.peers_memory().filter_map(|(node, report)| Some((node, FollowerLimit::of(report, own)?))),
+        );
+        for shard in self.all() {
+            let followers = limits.iter().filter(|(node, _)| view.map.holds(*node, shard.id().group()));
+            *shard.0.core.node.follower_limits.lock() = followers.map(|(_, limit)| *limit).collect();
+        }
     }
 
     /// The uncompressed size of the stream entries that are on disk.

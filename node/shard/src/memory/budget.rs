@@ -4,6 +4,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use weir_cluster::topology::ReplicaMemory;
 use weir_stream::{Bookkeeping, Budget, MemoryLimit};
 
 /// The most groups of one shard whose entries the leader reads and proposes at once.
@@ -66,14 +67,20 @@ impl ReplicaBookkeeping {
         self.node.bytes.load(Relaxed)
     }
 
+    /// Describes this replica to the peers. It has `pinned_bytes` in all.
+    pub(crate) fn report(&self, pinned_bytes: u64) -> ReplicaMemory {
+        let Usage { bytes, groups, .. } = *self.own.lock();
+        ReplicaMemory { data_bytes: pinned_bytes.saturating_sub(bytes), bookkeeping_bytes: bytes, groups }
+    }
+
     /// The node's budget under the limit `memory`.
     pub(crate) fn budget(&self, memory: MemoryLimit, reserve_bytes: u64) -> Budget {
         let (node, own) = (&self.node, self.own.lock());
         Budget {
             memory,
             reserve_bytes,
-            bookkeeping_on_disk_max: u64::MAX,
-            pool_on_disk_max: u64::MAX,
+            bookkeeping_cap: i64::MAX,
+            pool_cap: u64::MAX,
             index_bytes_elsewhere: node.index_bytes.load(Relaxed).saturating_sub(own.index_bytes),
             replayed_elsewhere: node.replayed_bytes.load(Relaxed).saturating_sub(own.replayed_bytes),
             promised_elsewhere: node.promised_bytes.load(Relaxed).saturating_sub(own.promised_bytes),

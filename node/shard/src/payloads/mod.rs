@@ -102,6 +102,12 @@ impl Payloads {
         !self.cannot_write.load(Ordering::Relaxed) && self.cache.is_enabled()
     }
 
+    /// This replica's memory that cannot be evicted.
+    pub(crate) fn pinned_bytes(&self) -> u64 {
+        let (evicts, stats) = (self.can_evict(), self.stats.lock());
+        stats.memory_bytes - if evicts { stats.sealed_bytes } else { 0 }
+    }
+
     /// Returns `maxmemory` together with the memory that the node's other replicas use, or `None` if there is
     /// no limit.
     pub(crate) fn memory_limit(&self) -> Option<MemoryLimit> {

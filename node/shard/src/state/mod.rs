@@ -187,12 +187,18 @@ impl Core {
         self.status.attach(status);
     }
 
-    /// Returns the node's memory budget, or `None` if `maxmemory` is not set and the disk is not full.
+    /// Returns the node's memory budget, or `None` if no replica has `maxmemory` and the disk is not full.
     pub(crate) fn budget(&self) -> Option<Budget> {
         const UNLIMITED: MemoryLimit = MemoryLimit { bytes_max: 1 << 56, bytes_elsewhere: 0, evicts: true };
         let is_disk_full = self.node.space_low();
-        let memory = self.payloads.memory_limit().or_else(|| is_disk_full.then_some(UNLIMITED))?;
-        let budget = self.bookkeeping.budget(memory, self.payloads.cache.reserve_bytes());
+        let followers = self.node.follower_limits.lock().clone();
+        let is_capped = is_disk_full || !followers.is_empty();
+        let memory = self.payloads.memory_limit().or_else(|| is_capped.then_some(UNLIMITED))?;
+        let mut budget = self.bookkeeping.budget(memory, self.payloads.cache.reserve_bytes());
+        for follower in followers {
+            let pinned_bytes = self.payloads.cache.pinned_bytes(self.payloads.can_evict());
+            budget = follower.fit(budget, pinned_bytes.saturating_sub(self.bookkeeping.node_bytes()));
+        }
         Some(if is_disk_full { self.fit_to_full_disk(budget) } else { budget })
     }
 

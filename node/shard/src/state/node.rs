@@ -1,7 +1,9 @@
 //! A replica's access to the settings and services of its node.
 
+use crate::memory::followers::FollowerLimit;
 use crate::memory::reply_limit;
 use crate::services::{EventSink, Services};
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
@@ -15,11 +17,18 @@ pub(crate) struct NodeContext {
     space_low: watch::Receiver<bool>,
     quorum_reserve_used: AtomicU8,
     services: OnceLock<Services>,
+    /// The shard's other replicas that can run out of memory before this one.
+    pub(crate) follower_limits: Mutex<Vec<FollowerLimit>>,
 }
 
 impl NodeContext {
     pub(super) fn new(space_low: watch::Receiver<bool>) -> NodeContext {
-        NodeContext { space_low, quorum_reserve_used: AtomicU8::new(0), services: OnceLock::new() }
+        NodeContext {
+            space_low,
+            quorum_reserve_used: AtomicU8::new(0),
+            services: OnceLock::new(),
+            follower_limits: Mutex::default(),
+        }
     }
 
     /// Stores the node's services. Only the first call has an effect.

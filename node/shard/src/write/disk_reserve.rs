@@ -179,7 +179,7 @@ impl Core {
         let room = if has_room { reserve.room_bytes(BOOKKEEPING_PARTS) } else { 0 };
         let pool = (reserve.bytes / POOLS_PER_RESERVE).max(POOL_BYTES_MIN);
         // The pool, and the groups' shares of the same size, come on top.
-        let bookkeeping_on_disk_max = (self.bookkeeping.node_bytes() + room).saturating_sub(2 * pool);
-        Budget { bookkeeping_on_disk_max, pool_on_disk_max: pool, ..budget }
+        let bookkeeping = (self.bookkeeping.node_bytes() + room).saturating_sub(2 * pool);
+        budget.capped(i64::try_from(bookkeeping).unwrap_or(i64::MAX), pool)
     }
 }

@@ -39,10 +39,11 @@ pub struct Budget {
     pub memory: MemoryLimit,
     /// See [`Budget::reserve_for`].
     pub reserve_bytes: u64,
-    /// The most bookkeeping, apart from the reserve, for which snapshots have room on the disk.
-    pub bookkeeping_on_disk_max: u64,
+    /// The most bookkeeping, apart from the reserve, for which the disk and the followers have room. It is negative if a
+    /// follower's other shards are already using its reserve.
+    pub bookkeeping_cap: i64,
     /// The largest pool for which they have room. It also bounds the sum of the shares.
-    pub pool_on_disk_max: u64,
+    pub pool_cap: u64,
     /// The bookkeeping of the other shards.
     pub bookkeeping_elsewhere: u64,
     /// The part of that in indexes.
@@ -84,7 +85,7 @@ impl Shortage {
         match self {
             Shortage::Memory => Cause::OutOfMemory.text(),
             Shortage::Replays => {
-                "OOM the group's replayed entries fill its share of maxmemory: repeat this when its workers have finished some"
+                "OOM the group's replayed entries fill its share of maxmemory: repeat this when workers have finished some replayed entries of this or other groups"
             }
             Shortage::KeyReplays => {
                 "OOM the group's replayed entries of this ordering key fill their share of maxmemory: repeat this when its workers have finished some"
@@ -115,6 +116,26 @@ impl Budget {
     /// How far pinned memory may exceed `maxmemory`.
     pub fn reserve_for(maxmemory: u64) -> u64 {
         RESERVE_BYTES_MIN.max(maxmemory / 10)
+    }
+
+    /// The size of the pool in a reserve.
+    pub fn pool_for(reserve_bytes: u64) -> u64 {
+        reserve_bytes / RESERVE_PARTS
+    }
+
+    /// The most bookkeeping that fits beside `data_bytes` of other pinned memory without using the reserve.
+    pub fn bookkeeping_max_for(maxmemory: u64, data_bytes: u64) -> i64 {
+        i64::try_from(shared_bytes(maxmemory).saturating_sub(data_bytes)).unwrap_or(i64::MAX)
+    }
+
+    /// Lowers [`Budget::bookkeeping_cap`] and [`Budget::pool_cap`] to these values.
+    #[must_use]
+    pub fn capped(self, bookkeeping: i64, pool: u64) -> Budget {
+        Budget {
+            bookkeeping_cap: self.bookkeeping_cap.min(bookkeeping),
+            pool_cap: self.pool_cap.min(pool),
+            ..self
+        }
     }
 
     /// The part of a node's bookkeeping that does not count toward `maxmemory`. It exceeds the pool and the shares only
@@ -148,12 +169,12 @@ impl Budget {
 
     /// The bytes that bookkeeping may still take before the pool is empty.
     pub fn pool_bytes(&self, machine: &Machine) -> u64 {
-        (self.bookkeeping_max(machine) + self.pool_size()).saturating_sub(self.bookkeeping(machine))
+        self.bookkeeping_room(self.pool_size(), machine)
     }
 
     /// The bytes that bookkeeping may still take before the pool and all shares are used up.
     pub(super) fn spare_bytes(&self, machine: &Machine) -> u64 {
-        (self.bookkeeping_max(machine) + 2 * self.pool_size()).saturating_sub(self.bookkeeping(machine))
+        self.bookkeeping_room(2 * self.pool_size(), machine)
     }
 
     /// The bytes that the error texts of one command may take, or `None` if quotas bound them.
@@ -171,14 +192,15 @@ impl Budget {
 
     /// The bytes that bookkeeping may still take without using the reserve.
     pub fn free_bytes(&self, machine: &Machine) -> u64 {
-        self.bookkeeping_max(machine).saturating_sub(self.bookkeeping(machine))
+        self.bookkeeping_room(0, machine)
     }
 
-    /// The most bookkeeping that needs no reserve.
-    fn bookkeeping_max(&self, machine: &Machine) -> u64 {
-        shared_bytes(self.memory.bytes_max)
-            .saturating_sub(self.data_bytes(machine))
-            .min(self.bookkeeping_on_disk_max)
+    /// The bytes that bookkeeping may still take if it uses `reserve_bytes` of the reserve.
+    fn bookkeeping_room(&self, reserve_bytes: u64, machine: &Machine) -> u64 {
+        let max = Budget::bookkeeping_max_for(self.memory.bytes_max, self.data_bytes(machine));
+        reserve_bytes
+            .saturating_add_signed(max.min(self.bookkeeping_cap))
+            .saturating_sub(self.bookkeeping(machine))
     }
 
     /// Whether the groups need quotas. They get them once half of the pool is used, and keep them a little longer.
@@ -198,7 +220,7 @@ impl Budget {
     }
 
     pub(super) fn pool_size(&self) -> u64 {
-        self.part().min(self.pool_on_disk_max)
+        self.part().min(self.pool_cap)
     }
 
     fn part(&self) -> u64 {

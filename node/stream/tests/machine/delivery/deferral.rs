@@ -16,8 +16,8 @@ const BUDGET: Budget = Budget {
     index_bytes_elsewhere: 0,
     replayed_elsewhere: 0,
     promised_elsewhere: 0,
-    bookkeeping_on_disk_max: u64::MAX,
-    pool_on_disk_max: u64::MAX,
+    bookkeeping_cap: i64::MAX,
+    pool_cap: u64::MAX,
     groups: 1,
     concurrent_groups: 1,
 };
