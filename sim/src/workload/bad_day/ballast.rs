@@ -16,6 +16,8 @@ use crate::workload::{
 const ELEMENT_BYTES: usize = 4 << 10;
 const ENTRY_BYTES: usize = 16 << 10;
 const PAUSE_WHEN_FULL: Duration = Duration::from_millis(60);
+/// A leader may learn this much later that the last writes have filled its followers, and would accept a probe until then.
+const ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(250);
 
 /// Returns once writes succeed again.
 pub(super) async fn run(mut me: Worker, queue: Rc<Queue>) {
@@ -36,6 +38,7 @@ pub(super) async fn run(mut me: Worker, queue: Rc<Queue>) {
     }
     me.stage.recorder.count_events(event, 1);
     insist(&mut me, &key, &format!("DEL {key}")).await;
+    sleep(ANNOUNCEMENT_DELAY).await;
     // Followers free their space later than the leader. The probe must be a write that a full disk refuses, unlike INCR.
     for tag in me.stage.keys.clone() {
         while attempt(&mut me, &tag, &format!("SET {{{tag}}}:room 1")).await.is_none() {}
