@@ -451,6 +451,10 @@ impl Disk for SimDisk {
     fn free_bytes(&self, _path: &Path) -> Result<u64> {
         self.look(|state| Ok(state.free_bytes()))
     }
+
+    fn total_bytes(&self, _path: &Path) -> Result<u64> {
+        self.look(|state| Ok(state.capacity_bytes))
+    }
 }
 
 /// A claimed directory.
@@ -672,6 +676,8 @@ mod tests {
         disk.set_capacity(10);
         assert_eq!(file.allocate(11).unwrap_err().kind(), ErrorKind::StorageFull);
         file.allocate(10).unwrap();
+        let root = Path::new("/");
+        assert_eq!((disk.free_bytes(root).unwrap(), disk.total_bytes(root).unwrap()), (0, 10));
         file.write_at(&[1; 10], 0).unwrap();
         disk.fail_sync_after(1);
         file.sync_data().unwrap();
