@@ -70,6 +70,8 @@ calls! {
     Standby = 23,
     /// Returns which of the given forwarded clients are blocked at the node's shards.
     Blocked = 24,
+    /// Asks a node that has forwarded commands whether it still waits for their replies.
+    Presence = 25,
 }
 
 impl Rpc {

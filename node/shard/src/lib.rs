@@ -55,6 +55,7 @@ pub use memory::backlog;
 pub use memory::stream_cache::StreamCache;
 pub use metrics::ShardMetrics;
 pub use request::limits::{Limits, Unanswered};
+pub use request::presence::Presence;
 pub use request::tag::{ReplyCodec, Tag};
 pub use request::{Answer, Park, Pipelined, ReadMode, Unblock};
 pub use services::{ChangeSink, EventSink, Services};

@@ -105,7 +105,8 @@ impl PeerHandler for RpcHandler {
             let forwarder = self.forwarder.get().ok_or(CallError::ForwarderNotStarted)?;
             let is_monitored =
                 self.node.get().and_then(Weak::upgrade).is_some_and(|node| node.observe.monitors.any());
-            let reply = forwarder.serve(&payload, rpc == Rpc::ForwardOutOfMemory, is_monitored).await;
+            let reply =
+                forwarder.serve(from.node, &payload, rpc == Rpc::ForwardOutOfMemory, is_monitored).await;
             return reply.map_err(|error| error.to_string());
         }
         // Boxed, or its large future would be allocated and moved for every forwarded command.
@@ -188,6 +189,9 @@ impl RpcHandler {
             (Rpc::Blocked, _) if from.verified => {
                 let forwarder = self.forwarder.get().ok_or(CallError::ServiceNotStarted)?;
                 forwarder.serve_blocked(&payload).map_err(CallError::service)
+            }
+            (Rpc::Presence, _) if from.verified => {
+                Ok(self.forwarder.get().ok_or(CallError::ServiceNotStarted)?.probes.session(from.node))
             }
             (Rpc::ChangeMap, _) if from.verified => self.change_map(payload).await,
             (Rpc::HasMap, Some(topology)) if from.verified => {

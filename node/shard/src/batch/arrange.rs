@@ -9,9 +9,9 @@
 
 use crate::batch::budget_check::BudgetCheck;
 use crate::batch::growth::GrowthInFlight;
-use crate::blocking::{AwaitedKey, Waiters, awaited};
+use crate::blocking::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
 use crate::planted;
-use crate::request::{Pipelined, ScriptRequest, Submission};
+use crate::request::{Answer, Pipelined, ScriptRequest, Submission};
 use crate::state::holds::Held;
 use crate::state::{Core, State};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -87,7 +87,11 @@ impl Arranger {
         if entry.is_start {
             self.marks.retain(|_, (_, nonce)| core.proposals.in_flight().contains(*nonce));
         }
-        if !locked.waiters.any() && self.marks.is_empty() && !gathered.first().is_some_and(|one| one.woken) {
+        if !locked.waiters.any()
+            && self.marks.is_empty()
+            && !gathered.first().is_some_and(|one| one.woken)
+            && !gathered.iter().any(is_for_silent_node)
+        {
             drop(locked);
             self.futile_ends = 0;
             // Submissions are large, so hand over the buffer instead of copying them.
@@ -119,13 +123,14 @@ impl Arranger {
                 self.futile_ends = 0;
                 break;
             };
-            if is_abandoned(&one) {
+            if is_abandoned(&one) || is_for_silent_node(&one) {
                 if one.woken {
-                    // This client has disconnected, so wake the next one for the same data.
+                    // This client cannot be served, so wake the next one for the same data.
                     let now_ms = machine.last_stamp_ms();
                     waiters.wake(machine, now_ms, &awaited(&one.command).collect());
                     awaited(&one.command).for_each(|key| self.mark(Some(key), Mark::Unserved, entry.nonce));
                 }
+                withdraw(core, waiters, one);
                 continue;
             }
             if waiters.len() > 0 || !self.marks.is_empty() {
@@ -241,6 +246,24 @@ fn is_abandoned(submission: &Submission) -> bool {
     }
     (submission.park.is_some() || submission.command.group_read().is_some())
         && submission.sender.as_ref().is_none_or(|sender| sender.is_closed())
+}
+
+/// Whether `submission` is a blocking command whose node has gone silent since it was submitted or woken.
+fn is_for_silent_node(submission: &Submission) -> bool {
+    submission.park.is_some() && submission.sender.as_ref().is_some_and(|sender| sender.is_silent())
+}
+
+/// Disposes of a command that is left out of the batch. A woken client returns to its position, and any other has to send
+/// the command again. Neither has an effect if the client has disconnected.
+fn withdraw(core: &Core, waiters: &mut Waiters, submission: Submission) {
+    let Submission { command, park, ticket, woken, sender, .. } = submission;
+    let Some(sender) = sender else { return };
+    match park {
+        Some(park) if woken && core.may_propose() => {
+            waiters.park_skipped(Waiter { ticket, park, sender, kind: WaiterKind::Taker(command) });
+        }
+        _ => sender.send(Answer::Moved),
+    }
 }
 
 /// The keys that the earlier scripts of a group have fed.

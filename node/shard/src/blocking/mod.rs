@@ -6,11 +6,12 @@
 //!
 //! `serve` picks the clients that a write serves, and `retries` wakes group readers when a retry is due.
 //! `confirmation` delays the timeout of a client that blocked without a log entry until leadership is
-//! confirmed.
+//! confirmed. `silent` skips the clients of a node that has stopped responding.
 
 mod confirmation;
 mod retries;
 mod serve;
+mod silent;
 
 use crate::request::{Answer, AnswerSender, Park, Submission, Unblock};
 use bytes::Bytes;
@@ -101,6 +102,8 @@ type Queue = BTreeMap<Option<Awaited>, BTreeSet<u64>>;
 pub(crate) struct Waiters {
     by_ticket: BTreeMap<u64, Waiter>,
     by_key: BTreeMap<AwaitedKey, Queue>,
+    /// The tickets that are left out of `by_key` while their node is silent.
+    skipped: BTreeSet<u64>,
     /// The deadline and ticket of each client that has a timeout, earliest first.
     deadlines: BTreeSet<(Instant, u64)>,
     /// The ticket of each blocked client by its client ID, for CLIENT UNBLOCK.
@@ -121,6 +124,7 @@ impl Waiters {
         Waiters {
             by_ticket: BTreeMap::new(),
             by_key: BTreeMap::new(),
+            skipped: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             by_client: BTreeMap::new(),
             by_token: BTreeMap::new(),
@@ -152,6 +156,9 @@ impl Waiters {
         if waiter.sender.is_closed() {
             return;
         }
+        if waiter.sender.is_revoked() {
+            return waiter.sender.send(Answer::Moved);
+        }
         if self.by_ticket.len() >= self.waiters_max {
             waiter.sender.send(Answer::Busy);
             return;
@@ -172,14 +179,6 @@ impl Waiters {
             }
             self.by_token.insert(token, waiter.ticket);
         }
-        for key in waiter.kind.keys() {
-            self.by_key
-                .entry(key)
-                .or_default()
-                .entry(waiter.kind.awaits())
-                .or_default()
-                .insert(waiter.ticket);
-        }
         if let Some(at) = waiter.park.deadline {
             self.deadlines.insert((at, waiter.ticket));
         }
@@ -187,11 +186,22 @@ impl Waiters {
             *self.claims.entry(claim).or_default() += 1;
         }
         self.by_client.insert(waiter.park.client, waiter.ticket);
-        self.by_ticket.insert(waiter.ticket, waiter);
+        let ticket = waiter.ticket;
+        self.by_ticket.insert(ticket, waiter);
+        self.enqueue(ticket);
     }
 
-    fn remove(&mut self, ticket: u64) -> Option<Waiter> {
-        let waiter = self.by_ticket.remove(&ticket)?;
+    /// Adds a blocked client to the queues of its keys.
+    fn enqueue(&mut self, ticket: u64) {
+        let Some(waiter) = self.by_ticket.get(&ticket) else { return };
+        for key in waiter.kind.keys() {
+            self.by_key.entry(key).or_default().entry(waiter.kind.awaits()).or_default().insert(ticket);
+        }
+    }
+
+    /// Takes a blocked client out of the queues of its keys.
+    fn dequeue(&mut self, ticket: u64) {
+        let Some(waiter) = self.by_ticket.get(&ticket) else { return };
         for key in waiter.kind.keys() {
             if let Some(queue) = self.by_key.get_mut(&key) {
                 if let Entry::Occupied(mut tickets) = queue.entry(waiter.kind.awaits()) {
@@ -206,6 +216,13 @@ impl Waiters {
                 }
             }
         }
+    }
+
+    fn remove(&mut self, ticket: u64) -> Option<Waiter> {
+        if !self.skipped.remove(&ticket) {
+            self.dequeue(ticket);
+        }
+        let waiter = self.by_ticket.remove(&ticket)?;
         if let Some(at) = waiter.park.deadline {
             self.deadlines.remove(&(at, ticket));
         }
@@ -368,7 +385,10 @@ fn send_reply(waiter: Waiter, reply: Reply) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::presence::Presence;
+    use std::sync::Arc;
     use tokio::sync::oneshot;
+    use weir_env::time::Duration;
     use weir_stream::{GroupReadId, Xreadgroup};
 
     /// Blocks an XREADGROUP of `group` on `key`, and returns the receiver of its reply.
@@ -385,6 +405,30 @@ mod tests {
         let park = Park { deadline: None, client: ticket };
         waiters.park(Waiter { ticket, park, sender: sender.into(), kind: WaiterKind::Taker(command) });
         receiver
+    }
+
+    #[test]
+    fn the_readers_of_a_silent_node_keep_their_place_until_its_lease_is_revoked() {
+        let (mut waiters, presence) = (Waiters::new(10), Arc::new(Presence::default()));
+        let mut replies = [1, 2, 3, 4].map(|ticket| park(&mut waiters, ticket, "g", "k"));
+        for waiter in waiters.by_ticket.values_mut().take(2) {
+            waiter.sender.presence = Some(presence.clone());
+        }
+        let key: AwaitedKey = (Database::ZERO, "k".into());
+        let next = |waiters: &mut Waiters| waiters.take_for(&key, weir_stream::Added::Entries, 1)[0].ticket;
+        assert_eq!(next(&mut waiters), 3);
+
+        presence.renew(Instant::now());
+        assert!(waiters.review().is_empty(), "a late reply proves nothing");
+        assert!(presence.renew(Instant::now() + Duration::from_secs(3600)));
+        assert!(waiters.review().contains(&key));
+        assert_eq!(next(&mut waiters), 1);
+
+        presence.revoke();
+        assert_eq!(next(&mut waiters), 4);
+        waiters.review();
+        assert!(matches!(replies[1].try_recv(), Ok(Answer::Moved)));
+        assert!(!waiters.any() && waiters.skipped.is_empty());
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl Waiters {
     }
 
     /// Takes the longest-waiting clients until their total `demand` reaches `supply`. Skips the consumer
-    /// named `except`.
+    /// named `except`, and the clients of silent nodes.
     fn take_first(
         &mut self,
         key: &AwaitedKey,
@@ -140,6 +140,9 @@ impl Waiters {
                 except.is_none() || self.group_read(*ticket).map(|read| &read.consumer) != except
             };
             let Some(ticket) = self.tickets(key, &awaited).find(is_wanted) else { break };
+            if self.skip_if_silent(ticket) {
+                continue;
+            }
             if let Some(submission) = self.resubmit(ticket) {
                 supply = supply.saturating_sub(demand(&submission.command));
                 if planted::pops_twice() {
@@ -155,6 +158,9 @@ impl Waiters {
         let tickets: Vec<u64> = self.tickets(key, &Some(awaited)).collect();
         for ticket in tickets {
             if !self.is_confirmed(ticket) {
+                if self.skip_if_silent(ticket) {
+                    continue;
+                }
                 // This replica may be a deposed leader, and the error may be out of date. Propose the
                 // command, so that the log decides.
                 let again = self.resubmit(ticket);

@@ -17,6 +17,7 @@ use crate::planted;
 use crate::read::follower::Freshness;
 use crate::read::reader::ReadRequest;
 use crate::request::limits::{Limits, Load, Unanswered};
+use crate::request::presence::Presence;
 use crate::request::tag::Tag;
 use crate::request::{
     Answer, AnswerSender, Long, Park, Pipelined, ReadMode, ScriptRequest, Submission, Unblock,
@@ -133,13 +134,28 @@ impl ShardHandle {
     /// is logged with a receipt, so that the other node can find its outcome if the reply is lost.
     pub fn write_tagged(
         &self,
-        mut command: Command,
+        command: Command,
         park: Option<Park>,
         backlog: Option<Arc<Backlog>>,
         tag: Option<Tag>,
     ) -> Pending {
+        self.write_forwarded(command, park, backlog, tag, None)
+    }
+
+    /// Submits a write like [`ShardHandle::write_tagged`]. If it blocks, it is skipped while `presence` shows that the
+    /// forwarding node is silent.
+    #[doc(hidden)]
+    pub fn write_forwarded(
+        &self,
+        mut command: Command,
+        park: Option<Park>,
+        backlog: Option<Arc<Backlog>>,
+        tag: Option<Tag>,
+        presence: Option<Arc<Presence>>,
+    ) -> Pending {
         let touches = |slots: &SlotSet| command.find_slot(|slot| slots.contains(slot)).is_some();
         let (mut sender, ticket, pending) = self.begin_request(park, backlog, touches);
+        sender.presence = presence;
         let cost = command.cost();
         if cost.consumes {
             // The reply to a pop or a group read is the only copy of its data, so it must not be dropped.
@@ -311,6 +327,14 @@ impl ShardHandle {
     /// Unblocks `client`, for CLIENT UNBLOCK. Returns `false` if the client is not blocked on this replica.
     pub fn unblock(&self, client: u64, how: Unblock) -> bool {
         self.0.core.lock().waiters.unblock(client, how)
+    }
+
+    /// Serves the blocked clients of nodes that are no longer silent, and redirects those whose [`Presence`] was revoked.
+    #[doc(hidden)]
+    pub fn review_waiters(&self) {
+        let mut state = self.0.core.lock();
+        let keys = state.waiters.review();
+        self.0.core.wake_locked(&mut state, &keys);
     }
 
     /// Whether this replica accepts commands: it is the leader, has applied the first entry of its term, is

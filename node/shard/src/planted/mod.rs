@@ -43,6 +43,12 @@ pub(crate) fn serves_disconnected_clients() -> bool {
     planted(Bug::ServeTheGone)
 }
 
+/// Whether data is popped or delivered for the clients of a node that has gone silent.
+#[inline]
+pub(crate) fn serves_silent_nodes() -> bool {
+    planted(Bug::PopForSilentNode)
+}
+
 /// Whether the command of a woken client is proposed twice.
 #[inline]
 pub(crate) fn pops_twice() -> bool {

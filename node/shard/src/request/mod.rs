@@ -7,6 +7,7 @@ pub(crate) mod chunked_read;
 pub(crate) mod coalesce;
 pub(crate) mod gate;
 pub(crate) mod limits;
+pub(crate) mod presence;
 mod script;
 pub(crate) mod tag;
 mod types;
@@ -19,6 +20,7 @@ use crate::memory::stream_cache::StreamCache;
 use crate::request::chunked_read::Reading;
 use crate::request::gate::Pass;
 use crate::request::limits::Charge;
+use crate::request::presence::Presence;
 use crate::request::tag::Mark;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -183,13 +185,23 @@ pub(crate) struct AnswerSender {
     _pass: Option<Pass>,
     /// The forwarded writes that get a receipt when the command is logged.
     pub(crate) marks: Vec<Mark>,
+    /// The lease of the node that forwarded the request, if the request may take data.
+    pub(crate) presence: Option<Arc<Presence>>,
     /// The size of the node's reserve if the reply may use it, otherwise 0.
     reserve_bytes_max: usize,
 }
 
 impl AnswerSender {
     pub(crate) fn new(sender: oneshot::Sender<Answer>, backlog: Option<Arc<Backlog>>) -> Self {
-        Self { sender, backlog, reading: None, _pass: None, marks: Vec::new(), reserve_bytes_max: 0 }
+        Self {
+            sender,
+            backlog,
+            reading: None,
+            _pass: None,
+            marks: Vec::new(),
+            presence: None,
+            reserve_bytes_max: 0,
+        }
     }
 
     /// Marks the reply as the only copy of its values, so that it may use the node's reserve.
@@ -254,6 +266,16 @@ impl AnswerSender {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.sender.is_closed()
+    }
+
+    /// Whether the reply has to pass through a node that has gone silent.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.presence.as_ref().is_some_and(|presence| presence.is_silent())
+    }
+
+    /// Whether the node that forwarded the request has restarted or lost its connection since.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.presence.as_ref().is_some_and(|presence| presence.is_revoked())
     }
 
     /// Defers the connection's later reads, because this reply will be slow and may be large.

@@ -141,7 +141,8 @@ fn joined(before: Reply, reply: Reply) -> Reply {
 /// Proposes the remaining chunks of a group read.
 ///
 /// It stops delivering new entries once the reply is too large, or once the read has taken so long that its
-/// first entries could exceed ACKWAIT and be delivered again in the same reply.
+/// first entries could exceed ACKWAIT and be delivered again in the same reply. It also stops if the node that
+/// forwarded the read goes silent.
 async fn continue_read(
     mut reading: Reading,
     sender: &AnswerSender,
@@ -159,7 +160,8 @@ async fn continue_read(
             return Answer::Reply { reply: Reply::too_large_after_write(), index: reading.index };
         }
         counted = bytes;
-        if (bytes > bytes_max || time_max.is_some_and(|max| started.elapsed() > max)) && !history_only {
+        let is_overdue = time_max.is_some_and(|max| started.elapsed() > max);
+        if (bytes > bytes_max || is_overdue || sender.is_silent()) && !history_only {
             reading = match in_place(|| reading.without_new()) {
                 ControlFlow::Continue(history) => history,
                 ControlFlow::Break(answer) => return answer,

@@ -5,6 +5,7 @@
 //! * [`blocked`]: finds out which forwarded commands are blocked at their leader.
 //! * [`capacity`]: limits a call to the commands whose replies will fit.
 //! * [`order`]: keeps the order in a call that mixes writes, reads and scripts.
+//! * [`presence`]: keeps jobs from going to a node that has gone silent.
 //! * [`recovery`]: finds the outcome of writes whose reply was lost.
 //! * This file: [`Forwarder`], which makes one call to one shard, and serves the calls of other nodes.
 //!
@@ -18,9 +19,11 @@ mod error;
 pub(crate) mod lane;
 mod order;
 mod planted;
+mod presence;
 mod recovery;
 pub(crate) mod wire;
 
+pub(crate) use presence::Probes;
 pub(crate) use recovery::RequestIds;
 
 use super::redirect::{NO_LEADER, Redirect};
@@ -42,7 +45,7 @@ use weir_raft::NodeId;
 use weir_script::{Host, Invocation, RecordedCall, Recording, Runnable};
 use weir_shard::backlog::{Backlog, counted};
 use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
-use weir_shard::{Answer, Park, Pending, Pipelined, ReadMode, ShardHandle, Unblock};
+use weir_shard::{Answer, Park, Pending, Pipelined, Presence, ReadMode, ShardHandle, Unblock};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Cause, Command, Op, Query, ReadId, Refusal, Reply};
 use wire::{Outcome, Request, Trailer};
@@ -186,6 +189,7 @@ pub(crate) struct Forwarder {
     /// Resolves the users of those scripts.
     pub(crate) acl: Arc<Directory>,
     pub(crate) request_ids: RequestIds,
+    pub(crate) probes: Probes,
 }
 
 impl Forwarder {
@@ -203,7 +207,7 @@ impl Forwarder {
     async fn call(&self, shard: ShardId, work: Vec<Forwarded>) -> Attempt {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
             let reflected = Some(local.reflected_index());
-            return Attempt { tried: Box::pin(self.run_locally(&local, work, None)).await, reflected };
+            return Attempt { tried: Box::pin(self.run_locally(&local, work, None, None)).await, reflected };
         }
         let view = self.router.topology.view();
         let Some(leader) =
@@ -243,17 +247,21 @@ impl Forwarder {
     }
 
     /// Executes `work` on this node's replica. All commands are submitted before the first result is awaited, and they enter
-    /// the log in that order.
+    /// the log in that order. Nothing is executed if `presence` shows that the calling node is silent.
     async fn run_locally(
         &self,
         shard: &ShardHandle,
         work: Vec<Forwarded>,
         tracking: Option<Tracking>,
+        presence: Option<&Arc<Presence>>,
     ) -> Vec<Tried> {
         let touches = |slots: &SlotSet| work.iter().any(|work| work.touches(slots));
         let stuck =
             shard.is_paused(touches) && Box::pin(timeout(PAUSE_MAX, shard.unpaused(touches))).await.is_err();
-        if stuck || !shard.serving() {
+        if presence.is_some_and(|presence| presence.is_revoked()) {
+            return work.iter().map(|_| Tried::Moved).collect();
+        }
+        if stuck || !shard.serving() || presence.is_some_and(|presence| presence.is_silent()) {
             return work.iter().map(|_| Tried::NotReached).collect();
         }
         let backlog = self.backlog(work.len());
@@ -271,11 +279,12 @@ impl Forwarder {
                     let pipelined = |task| shard.pipelined(task, reach, backlog.clone(), tag(position));
                     work.into_task().map(pipelined).map_or(Started::Left, Started::Pending)
                 }
-                Forwarded::Write(command, wait) => Started::Pending(shard.write_tagged(
+                Forwarded::Write(command, wait) => Started::Pending(shard.write_forwarded(
                     command,
                     wait.map(park),
                     backlog.clone(),
                     tag(position),
+                    presence.cloned(),
                 )),
                 Forwarded::Read(query, wait) => {
                     let read = shard.read(query, ReadMode::Leader, wait.map(park), backlog.clone());
@@ -391,6 +400,7 @@ impl Forwarder {
             ) => work.iter().map(not_reached).collect(),
             Err(error) => {
                 tracing::info!(%error, leader, "no reply to forwarded commands");
+                self.probes.note_lost_call(leader);
                 let until = (Instant::now() + write_timeout).min(now + limit);
                 let mut all = Vec::with_capacity(work.len());
                 for (position, work) in work.iter().enumerate() {
@@ -413,13 +423,14 @@ impl Forwarder {
         Attempt { tried, reflected }
     }
 
-    /// Executes a call that another node has forwarded. If `caller_full`, that node is above `maxmemory`, and its scripts may
+    /// Executes a call that the node `from` has forwarded. If `caller_full`, that node is above `maxmemory`, and its scripts may
     /// not add data. If this node `is_monitored`, the reply includes the commands that the scripts called.
     ///
     /// # Errors
     /// The request cannot be decoded, or refers to a script or user that this node cannot resolve. Nothing was executed.
     pub(crate) async fn serve(
-        &self,
+        self: &Arc<Self>,
+        from: NodeId,
         payload: &[u8],
         caller_full: bool,
         is_monitored: bool,
@@ -427,6 +438,7 @@ impl Forwarder {
         let request = Request::decode(payload)?;
         let tracking = request.tracking;
         let (shard, work) = request.into_work(Instant::now(), self, caller_full)?;
+        let presence = self.await_presence(from, &work).await;
         let reflected = self.router.shards.get(shard).map(|shard| shard.reflected_index());
         let shown = if is_monitored { &work[..] } else { &[] };
         let recordings: Vec<Recording> = shown
@@ -437,9 +449,9 @@ impl Forwarder {
         let reads = work.iter().all(Forwarded::is_read);
         // The caller has checked only its own memory.
         let all = if !reads && self.router.shards.out_of_memory(&self.settings) {
-            Box::pin(self.above_maxmemory(shard, work, tracking, caller_full)).await
+            Box::pin(self.above_maxmemory(shard, work, tracking, presence.as_ref(), caller_full)).await
         } else {
-            self.run_for_peer(shard, work, tracking).await
+            self.run_for_peer(shard, work, tracking, presence.as_ref()).await
         };
         let trailer = Trailer { reflected, script_calls: finish_recordings(recordings) };
         let size = |tried: &Tried| match tried {
@@ -462,6 +474,7 @@ impl Forwarder {
         shard: ShardId,
         work: Vec<Forwarded>,
         tracking: Option<Tracking>,
+        presence: Option<&Arc<Presence>>,
         caller_full: bool,
     ) -> Vec<Tried> {
         let checks_writes = work.iter().any(needs_memory);
@@ -469,7 +482,7 @@ impl Forwarder {
             self.router.catch_up(self.router.followers()).await;
         }
         if !checks_writes {
-            return self.run_for_peer(shard, work, tracking).await;
+            return self.run_for_peer(shard, work, tracking, presence).await;
         }
         let mut all = Vec::with_capacity(work.len());
         for (position, one) in work.into_iter().enumerate() {
@@ -477,8 +490,13 @@ impl Forwarder {
                 all.push(Tried::Answered(Answer::Reply { reply: Cause::OutOfMemory.into(), index: 0 }));
             } else {
                 all.extend(
-                    self.run_for_peer(shard, vec![one], tracking.map(|tracking| tracking.skip(position)))
-                        .await,
+                    self.run_for_peer(
+                        shard,
+                        vec![one],
+                        tracking.map(|tracking| tracking.skip(position)),
+                        presence,
+                    )
+                    .await,
                 );
             }
         }
@@ -491,6 +509,7 @@ impl Forwarder {
         shard: ShardId,
         work: Vec<Forwarded>,
         tracking: Option<Tracking>,
+        presence: Option<&Arc<Presence>>,
     ) -> Vec<Tried> {
         let mut all = match self.router.shards.get(shard) {
             // A tracked call need not be refused, because its caller can take an oversized reply from its own replica.
@@ -500,7 +519,7 @@ impl Forwarder {
                     .chain(work[1..].iter().map(|_| Tried::Moved))
                     .collect()
             }
-            Some(shard) => self.run_locally(&shard, work, tracking).await,
+            Some(shard) => self.run_locally(&shard, work, tracking, presence).await,
             None => work.iter().map(|_| Tried::NotReached).collect(),
         };
         if !self.router.topology.map().level().has(Feature::OneServer) {
