@@ -39,6 +39,7 @@ pub(crate) mod migrations_leave_nothing;
 pub(crate) mod mixed_pipelines_keep_order;
 pub(crate) mod neighbors_are_spared;
 pub(crate) mod no_false_alarms;
+pub(crate) mod no_pop_for_a_silent_node;
 pub(crate) mod nothing_panics;
 pub(crate) mod one_history_per_group;
 pub(crate) mod one_identity_per_raft_id;
@@ -137,7 +138,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 91] = [
+pub(crate) const WORDS: [(&str, &str); 92] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -151,6 +152,10 @@ pub(crate) const WORDS: [(&str, &str); 91] = [
         "a restored key appears at once and equals the backup, and each step runs once",
     ),
     (caches_converge::NAME, "a stale key in a client-side cache is invalidated"),
+    (
+        no_pop_for_a_silent_node::NAME,
+        "a job that is added over 1 s after a node went silent is not popped or delivered for it",
+    ),
     (polls_are_fresh::NAME, "a group read that is not logged misses no acknowledged entry"),
     (polls_are_seen::NAME, "a group read that is not logged resets the idle time of its consumer"),
     (wait_converges::NAME, "after the faults, WAIT counts all other replicas, whichever nodes lead"),

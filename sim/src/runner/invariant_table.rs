@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 107] = [
+const TOPICS: [(&str, &str); 108] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -17,6 +17,7 @@ const TOPICS: [(&str, &str); 107] = [
     ("pending_is_settled", "delivery"),
     ("delivered_once", "delivery"),
     ("gone_clients_get_nothing", "delivery"),
+    ("no_pop_for_a_silent_node", "delivery"),
     ("noack_leaves_nothing", "delivery"),
     ("jobs_end_once", "delivery"),
     ("attempts_are_bounded", "delivery"),

@@ -50,6 +50,7 @@ impl Bug {
             | ServerBug::AdoptStaleState
             | ServerBug::IgnoreProposals => Scenario::Collections,
             ServerBug::LoseInvalidation => Scenario::PlainPort,
+            ServerBug::PopForSilentNode => Scenario::SilentNode,
             ServerBug::KeepTheEnded => Scenario::Leases,
             ServerBug::IgnoreFreeSpace => Scenario::SmallDisk,
             ServerBug::FixedTimeouts => Scenario::SlowCluster,
@@ -196,6 +197,7 @@ impl Bug {
             }
             ServerBug::ForgetSharedSettings => &["settings_converge"],
             ServerBug::SplitScript => &["collections", "mixed_pipelines_keep_order"],
+            ServerBug::PopForSilentNode => &["no_pop_for_a_silent_node"],
             ServerBug::PopTwice => &["collections"],
             ServerBug::DrawForItself | ServerBug::AdoptStaleState => &["equal_state_at_equal_index"],
             ServerBug::KeepTheEnded => &["one_lease_holder"],

@@ -37,6 +37,7 @@ mod replace;
 mod reshard;
 mod restore;
 mod retries;
+mod silent_node;
 mod slow_cluster;
 mod slow_disk;
 mod small_disk;
@@ -108,6 +109,8 @@ pub(crate) enum Scenario {
     Nack,
     /// Clients without cluster support use the plain port during leader changes.
     PlainPort,
+    /// Nodes freeze, are cut off or lose power while workers are blocked on their plain ports.
+    SilentNode,
     /// Lists, sorted sets and hashes while leaders crash.
     Collections,
     /// Locks with a TTL while leaders crash and clocks jump.
@@ -226,6 +229,7 @@ impl Scenario {
             Self::Refs => refs::draw,
             Self::Nack => nack::draw,
             Self::PlainPort => plain_port::draw,
+            Self::SilentNode => silent_node::draw,
             Self::Collections => collections::draw,
             Self::Leases => leases::draw,
             Self::Mixed => mixed::draw,

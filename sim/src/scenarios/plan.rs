@@ -106,6 +106,7 @@ impl Plan {
                 restorers: 0,
                 configurers: 0,
                 cachers: 0,
+                idle_workers: false,
                 pollers: 0,
                 cross_checkers: 0,
                 pipeliners: 0,

@@ -84,6 +84,10 @@ pub(crate) struct Crowd {
     /// Client-side caches on plain ports, each with keys of its own.
     #[serde(default)]
     pub(crate) cachers: usize,
+    /// Workers that block on the plain port of each node, and get jobs only once it is silent. Only for plans in which a node
+    /// that does not reply to clients is also silent to its peers.
+    #[serde(default)]
+    pub(crate) idle_workers: bool,
     /// Poll empty streams of their own.
     #[serde(default)]
     pub(crate) pollers: usize,
@@ -106,6 +110,7 @@ impl Crowd {
     pub(crate) fn needs_plain_port(&self) -> bool {
         self.plain
             || self.bad_day.is_some()
+            || self.idle_workers
             || self.queue_database > 0
             || self.pipeliners + self.tenants + self.drills + self.cachers + self.guarded_workers > 0
     }

@@ -14,6 +14,7 @@ mod crowd;
 mod deduplicator;
 mod driller;
 mod false_waker;
+mod idle_workers;
 mod keyed;
 mod leaseholder;
 mod overwriter;
@@ -254,6 +255,9 @@ impl Stage {
         }
         for kind in drills::KINDS.into_iter().filter(|_| crowd.drills > 0) {
             workers.push(spawn_local(driller::run(worker(), kind)));
+        }
+        for node in (0..self.nodes.len()).filter(|_| crowd.idle_workers) {
+            workers.push(spawn_local(idle_workers::run(worker(), node)));
         }
         for _ in 0..crowd.pollers {
             workers.push(spawn_local(poller::run(worker())));

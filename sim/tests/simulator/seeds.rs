@@ -62,6 +62,11 @@ fn a_cluster_survives_crashes() {
 }
 
 #[test]
+fn nothing_is_popped_for_a_silent_node() {
+    exercises("silent_node", &["jobs for silent nodes"]);
+}
+
+#[test]
 fn a_cluster_survives_partitions() {
     passes("partition", "1..2");
 }

@@ -65,6 +65,7 @@ mod scan;
 mod script_limits;
 mod sentinel;
 mod settings;
+mod silent_node;
 mod single_redis;
 mod slow;
 mod space;
