@@ -5,6 +5,7 @@
 
 mod scripts;
 
+use super::resolve::is_unresolved;
 use super::{Attempt, Forwarded, Forwarder, RETRY_PAUSE, Tried};
 use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use futures_util::future::join_all;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 use weir_cluster::ShardId;
+use weir_cluster::level::Feature;
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::Answer;
 use weir_shard::backlog::{DEFER_BYTES, counted};
@@ -194,7 +196,8 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
             since += began.elapsed();
         }
         left = rounds.into_iter().flat_map(|round| round.left).collect();
-        // The call made progress. What remains is the rest of a mixed pipeline, or postponed reads, so continue at once.
+        // The call made progress. What remains is the rest of a mixed pipeline, postponed reads or a resolved XREAD, so
+        // continue at once.
         if answered {
             place = None;
             await_reader(&left).await;
@@ -254,7 +257,7 @@ async fn at_shards(forwarder: &Arc<Forwarder>, items: Vec<Item>) -> Vec<Round> {
 struct Round {
     /// The commands that still have to be sent.
     left: Vec<Item>,
-    /// At least one command has finished.
+    /// At least one command has finished, or an XREAD has received its IDs.
     answered: bool,
     /// A command had started at a leader that then lost the shard or the slot.
     begun: bool,
@@ -325,16 +328,24 @@ fn conclude(forwarder: &Forwarder, shard: ShardId, items: Vec<Item>, attempt: At
             }
             (_, End::Resume(resolved)) => {
                 if let Forwarded::Read(query, _) = &mut item.work {
+                    round.answered |= is_unresolved(query) && !is_unresolved(&resolved);
                     *query = *resolved;
                 }
                 round.left.push(item);
             }
             (Next::Overtaken, _) => item.refuse(&Redirect::TryAgain.to_string()),
-            (_, End::Moved) if item.work.reads_from_stream_end() => item.refuse(UNBLOCKED),
+            (_, End::Moved) if may_have_lost_position(forwarder, &item.work) => item.refuse(UNBLOCKED),
             _ => round.left.push(item),
         }
     }
     round
+}
+
+/// Whether `work` may have been blocked at IDs that only its lost leader knew, so that a retry could skip entries. Releases
+/// before format level 9 block an XREAD without returning its IDs.
+fn may_have_lost_position(forwarder: &Forwarder, work: &Forwarded) -> bool {
+    matches!(work, Forwarded::Read(query, Some(_)) if is_unresolved(query))
+        && !forwarder.router.topology.map().level().has(Feature::Level9)
 }
 
 /// How one attempt to execute a command ended.
