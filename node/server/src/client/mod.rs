@@ -1,9 +1,11 @@
 //! The client connections of this node, for CLIENT LIST, KILL, INFO and UNBLOCK, and for the limit on their number.
 
+pub(crate) mod drain;
 pub mod inbox;
 pub mod pause;
 
 use bytes::Bytes;
+use drain::{Drain, Phase};
 use futures_util::task::AtomicWaker;
 use inbox::{Delivery, Inbox};
 use parking_lot::Mutex;
@@ -30,6 +32,7 @@ pub struct Clients {
     /// Added to a local ID to get the global ID.
     id_offset: u64,
     pub(crate) memory: Arc<ClientMemory>,
+    pub(crate) drain: Drain,
 }
 
 #[derive(Debug, Default)]
@@ -180,6 +183,12 @@ impl Clients {
         let matching = self.matching(filter, me, now);
         matching.iter().for_each(|client| client.kill());
         matching.len()
+    }
+
+    /// Moves a planned stop on to `phase`, and wakes all connections so that they follow.
+    pub(crate) fn advance_drain(&self, phase: Phase) {
+        self.drain.advance(phase);
+        self.registry.lock().open.values().for_each(|client| client.wake());
     }
 
     /// Closes all connections, at shutdown.

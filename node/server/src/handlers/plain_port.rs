@@ -194,7 +194,7 @@ pub(super) async fn log_ends(node: &Node, shards: &[ShardId], until: Option<Inst
 }
 
 /// CLIENT UNBLOCK for a client of the plain port, whose command is blocked at the shard's leader.
-pub(super) async fn unblock(node: &Arc<Node>, client: u64, how: Unblock) -> Reply {
+pub(crate) async fn unblock(node: &Arc<Node>, client: u64, how: Unblock) -> Reply {
     let slot = node.clients.forwarded(client);
     let shard = slot.and_then(|slot| node.topology.view().shard_of(slot).map(|shard| shard.id));
     let Some(shard) = shard else { return Reply::Int(0) };

@@ -8,7 +8,7 @@ use weir_env::hooks::Hooks;
 use weir_server::runtime::RunningNode;
 
 /// The time limit for a whole shutdown. Container runtimes kill the process after 10 s.
-const STOP_MAX: Duration = Duration::from_millis(7800);
+const STOP_MAX: Duration = Duration::from_millis(9500);
 /// How long the process then waits for remaining work, such as a read from a disk that hangs, before it exits anyway.
 const LEAVE_MAX: Duration = Duration::from_millis(100);
 /// The stack size of the runtime's threads.
@@ -74,12 +74,13 @@ pub(super) async fn first_end(nodes: &[&RunningNode]) -> String {
 /// left to take it.
 pub(super) async fn stop(nodes: &[&RunningNode]) -> anyhow::Result<()> {
     tracing::info!("stopping");
-    let all = futures_util::future::join_all(nodes.iter().map(|node| async {
-        match nodes.len() {
-            1 => node.shutdown().await,
-            _ => node.close().await,
+    let all = async {
+        if let [node] = nodes {
+            return node.shutdown().await;
         }
-    }));
+        futures_util::future::join_all(nodes.iter().map(|node| node.drain())).await;
+        futures_util::future::join_all(nodes.iter().map(|node| node.close())).await;
+    };
     if tokio::time::timeout(STOP_MAX, all).await.is_err() {
         tracing::warn!("shutdown timed out; acknowledged writes are unaffected");
     }

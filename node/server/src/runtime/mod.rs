@@ -4,8 +4,8 @@
 //! (`weir_membership::join`). It then starts the meta group, waits for the cluster map, starts its replicas, and
 //! accepts clients.
 //!
-//! At shutdown, it transfers its leadership, closes the client connections, stops the Raft groups, and flushes and
-//! closes the WAL.
+//! At shutdown, it stops handing out jobs, transfers its leadership, answers the commands in flight, closes the client
+//! connections, stops the Raft groups, and flushes and closes the WAL.
 
 mod member;
 mod peer_rpc;
@@ -17,21 +17,32 @@ mod tasks;
 mod watch;
 pub(crate) mod wiring;
 
+use crate::client::drain::Phase;
 use crate::node::Node;
-use resources::Resources;
+use resources::{REPLY_GRACE, Resources};
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::Error;
 use weir_config::Config;
 use weir_env::Env;
-use weir_env::time::timeout;
+use weir_env::time::{Instant, sleep, timeout};
 
 /// At shutdown, a shard takes a snapshot if the next start would otherwise have to apply more log than this.
 const START_LOG_BYTES: u64 = 16 << 20;
 /// The time limit for the snapshots at shutdown.
-const SAVE_MAX: Duration = Duration::from_secs(6);
+const SAVE_MAX: Duration = Duration::from_millis(4500);
+/// How long workers can still use the node after it has stopped handing out jobs. Celery and RQ need several commands
+/// after a pop to record the job, and lose it if one of them fails.
+const WORKER_GRACE: Duration = Duration::from_secs(1);
 /// The time limit for the leadership transfers at shutdown.
 const HANDOVER_MAX: Duration = Duration::from_millis(900);
+/// How long a connection may go on starting commands, so that it can finish its pipeline or transaction.
+const PIPELINE_GRACE: Duration = Duration::from_millis(250);
+/// The time limit for answering the commands that have started by then.
+const ANSWER_MAX: Duration = Duration::from_millis(1750);
+/// The time limit for the writes that other nodes have forwarded to a shard that this node still leads.
+const FORWARDED_MAX: Duration = Duration::from_millis(250);
+const DRAIN_POLL: Duration = Duration::from_millis(5);
 /// The time limit for the rest of the shutdown.
 const CLOSE_MAX: Duration = Duration::from_millis(700);
 /// A node that has started. Dropping it does not stop it; [`RunningNode::shutdown`] does.
@@ -99,10 +110,10 @@ impl RunningNode {
         self.resources.release(Some(&self.node)).await;
     }
 
-    /// Stops the node cleanly. It takes the snapshots that shorten the next start, transfers its leadership, closes the
-    /// client connections, and flushes and closes the WAL.
+    /// Stops the node cleanly. It takes the snapshots that shorten the next start, transfers its leadership, answers the
+    /// commands in flight, closes the client connections, and flushes and closes the WAL.
     ///
-    /// This takes at most 7.6 s, or 1.6 s if there is little to save.
+    /// This takes at most 9.4 s, or 4.9 s if there is little to save.
     pub async fn shutdown(&self) {
         // The snapshots come before the transfers. Otherwise leadership could return to this node while it is saving.
         let groups = self.resources.registry.all();
@@ -110,16 +121,64 @@ impl RunningNode {
         if timeout(SAVE_MAX, saved).await.is_err() {
             tracing::info!("shutdown snapshot timed out; the next start will replay the WAL");
         }
+        self.stop_workers().await;
         if timeout(HANDOVER_MAX, self.hand_over()).await.is_err() {
             tracing::warn!("leadership transfer timed out for some shards");
         }
+        self.close_clients().await;
+        self.finish_forwarded().await;
         self.close().await;
     }
 
-    /// As [`RunningNode::shutdown`], but without snapshots or leadership transfers. Use it when the whole cluster
-    /// stops.
+    /// Answers the commands in flight and closes the client connections, while the node keeps serving its peers. When a
+    /// whole cluster stops, drain all nodes before you close the first.
+    pub async fn drain(&self) {
+        self.stop_workers().await;
+        self.close_clients().await;
+    }
+
+    /// As [`RunningNode::shutdown`], but without snapshots, leadership transfers or [`RunningNode::drain`]. Use it when
+    /// the whole cluster stops.
     pub async fn close(&self) {
         self.resources.close(Some(&self.node), CLOSE_MAX).await;
+    }
+
+    async fn stop_workers(&self) {
+        self.node.clients.advance_drain(Phase::NoJobs);
+        if self.node.clients.drain.has_workers() {
+            sleep(WORKER_GRACE).await;
+        }
+    }
+
+    async fn close_clients(&self) {
+        let clients = &self.node.clients;
+        self.resources.stop.draining.send_replace(true);
+        // The ports close first, so that a client that reconnects at once reaches another node.
+        sleep(DRAIN_POLL).await;
+        for (phase, limit) in [(Phase::CloseIdle, PIPELINE_GRACE), (Phase::CloseAll, ANSWER_MAX)] {
+            clients.advance_drain(phase);
+            wait_until(limit, || clients.drain.connections() == 0).await;
+        }
+        let connections = clients.drain.connections();
+        if connections > 0 {
+            tracing::warn!(
+                connections,
+                "closing client connections that may have unanswered commands or unread replies"
+            );
+        }
+    }
+
+    /// Answers other nodes for the shards that found no successor, such as those with a single replica.
+    async fn finish_forwarded(&self) {
+        self.node.clients.advance_drain(Phase::NoForwarded);
+        let led = self.node.shards.led();
+        if !led.is_empty() {
+            let is_idle = || {
+                led.iter().map(|shard| shard.unanswered()).all(|left| left.commands == 0 && left.batches == 0)
+            };
+            wait_until(FORWARDED_MAX, is_idle).await;
+            sleep(REPLY_GRACE).await;
+        }
     }
 
     async fn hand_over(&self) {
@@ -144,5 +203,13 @@ impl RunningNode {
         });
         futures_util::future::join_all(moves).await;
         self.node.router.redirects_settled().await;
+    }
+}
+
+/// Returns when `is_done` holds, or after `limit`.
+async fn wait_until(limit: Duration, is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + limit;
+    while !is_done() && Instant::now() < deadline {
+        sleep(DRAIN_POLL).await;
     }
 }

@@ -11,8 +11,8 @@ use weir_env::time::{sleep, timeout};
 use weir_raft::Registry;
 use weir_store::Wal;
 
-/// Lets replies in flight go out before their connections close.
-const REPLY_GRACE: Duration = Duration::from_millis(20);
+/// Lets finished replies go out before their connections close.
+pub(super) const REPLY_GRACE: Duration = Duration::from_millis(20);
 /// The longest wait for a slow disk in [`Resources::release`].
 const RELEASE_MAX: Duration = Duration::from_secs(30);
 
@@ -43,6 +43,7 @@ impl Resources {
 
     /// Closes connections, groups, the WAL and the directory. Stops waiting for them after `limit`.
     pub(super) async fn close(&self, node: Option<&Node>, limit: Duration) {
+        self.stop.draining.send_replace(true);
         self.stop.closing.send_replace(true);
         let peer_server = self.peer_server.lock().take();
         let close = async {

@@ -149,10 +149,10 @@ async fn attempt(
         }
     });
     for (kind, listener) in client_listeners {
-        let (closing, node) = (stop.closing(), node.clone());
+        let (mut draining, node) = (stop.draining.subscribe(), node.clone());
         stop.run(env, "listener", async move {
             tokio::select! {
-                () = closing => {}
+                _ = async { draining.wait_for(|draining| *draining).await.is_ok() } => {}
                 () = async {
                     if kind == Kind::Whole {
                         wait_for_shared_settings(&node).await;

@@ -33,6 +33,8 @@ impl From<Failure> for Error {
 
 /// Owns the node's background tasks, and signals its shutdown or failure.
 pub(super) struct Stop {
+    /// Set when the client ports stop accepting connections. The node still talks to its peers until `closing`.
+    pub(super) draining: Sender<bool>,
     pub(super) closing: Sender<bool>,
     pub(super) ended: Sender<Option<Result<(), Failure>>>,
     tasks: Mutex<Vec<TaskHandle>>,
@@ -41,7 +43,7 @@ pub(super) struct Stop {
 impl Stop {
     pub(super) fn new() -> Arc<Self> {
         let (closing, ended) = (channel(false).0, channel(None).0);
-        Arc::new(Stop { closing, ended, tasks: Mutex::default() })
+        Arc::new(Stop { draining: channel(false).0, closing, ended, tasks: Mutex::default() })
     }
 
     pub(super) fn run(&self, env: &Env, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {

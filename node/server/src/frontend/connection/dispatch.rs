@@ -81,6 +81,11 @@ impl Connection {
         if self.session.client.is_dismissed() && !is_about_connection(&command.request) {
             return self.refuse_while_dismissed(&command);
         }
+        if matches!(command.request, Request::Write(_, Some(_)))
+            && !self.takers.admit(&self.node, &self.session.client)
+        {
+            return;
+        }
         if self.may_overlap(&command)
             && !is_paused(&self.node, &self.session, &command)
             && !self.script_lookup.must_wait(&self.node, &self.session, &command.request)

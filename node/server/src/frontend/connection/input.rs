@@ -147,6 +147,10 @@ impl Input {
         self.needs_bytes && self.buffer.is_empty()
     }
 
+    pub(super) fn has_unexecuted(&self) -> bool {
+        !self.buffer.is_empty() || !self.flow.queue.is_empty()
+    }
+
     pub(super) fn exceeds_read_ahead(&self) -> bool {
         self.buffer.len() > READ_AHEAD_BYTES
     }

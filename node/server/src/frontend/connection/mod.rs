@@ -18,6 +18,7 @@
 //! | `Output` | encoded replies that have not been sent |
 //! | `MemoryCheck`, `ScriptLookup` | background work that the next command has to wait for |
 //! | `MonitorQueue` | commands that MONITOR has not shown yet |
+//! | `Takers` | the cancellation of blocking pops when the node stops |
 //!
 //! The other modules consist of functions whose parameters name the parts that they use.
 //!
@@ -32,6 +33,7 @@
 
 mod caching;
 mod dispatch;
+mod drain;
 mod idle;
 mod input;
 mod libraries;
@@ -45,9 +47,11 @@ pub(super) mod subscriptions;
 mod transaction;
 
 use crate::client::Kind;
+use crate::client::drain::Phase;
 use crate::node::Node;
 use crate::routing::forward::lane::{BATCH_READS_MAX, Lane};
 use crate::session::Session;
+use drain::Takers;
 use idle::IdleTimer;
 use input::{Input, Received};
 use monitored::MonitorQueue;
@@ -97,12 +101,14 @@ pub(crate) struct Connection {
     lane: Option<Lane>,
     script_lookup: ScriptLookup,
     idle: IdleTimer,
+    takers: Takers,
 }
 
 impl Connection {
     pub(crate) fn new(node: Arc<Node>, stream: BoxStream, session: Session) -> Self {
         let input = Input::new(&node, &session);
         node.metrics.connections_open.inc();
+        node.clients.drain.add_connection();
         let mut connection = Connection {
             node,
             stream,
@@ -117,6 +123,7 @@ impl Connection {
             lane: None,
             script_lookup: ScriptLookup::default(),
             idle: IdleTimer::default(),
+            takers: Takers::default(),
         };
         if connection.session.client.kind == Kind::Whole {
             connection.start_forwarding();
@@ -127,6 +134,10 @@ impl Connection {
     /// Serves the client until either side closes the connection.
     pub(crate) async fn serve(mut self) {
         poll_fn(|cx| self.poll(cx)).await;
+        if self.node.clients.drain.has_reached(Phase::CloseIdle) {
+            let is_sending = self.input.has_unexecuted();
+            Box::pin(drain::linger(&mut self.stream, &self.session.client, is_sending)).await;
+        }
     }
 
     /// Runs the loop until it makes no progress. Returns `Ready` when the connection should close.
@@ -153,6 +164,9 @@ impl Connection {
             if !subscriptions::are_still_permitted(&self.node, &mut self.session) {
                 return Poll::Ready(());
             }
+            if self.node.clients.drain.has_reached(Phase::NoJobs) {
+                self.follow_stop(cx);
+            }
             let Ok(read) = self.read(cx) else { return Poll::Ready(()) };
             let started = match self.has_large_command() {
                 true => in_place(|| self.start_commands()),
@@ -173,6 +187,16 @@ impl Connection {
         Poll::Pending
     }
 
+    /// Applies the current phase of a planned stop.
+    fn follow_stop(&mut self, cx: &mut Context<'_>) {
+        self.takers.poll_cancel(cx, &self.node, &self.session.client, &self.pipeline);
+        let last_phase = if self.takers.is_halted { Phase::CloseIdle } else { Phase::CloseAll };
+        if self.node.clients.drain.has_reached(last_phase) {
+            self.held = None;
+            self.session.closing = true;
+        }
+    }
+
     /// Encodes replies in command order, until one is not ready or the output is full. Returns whether it encoded any.
     fn collect_replies(&mut self, cx: &mut Context<'_>) -> bool {
         let mut any = false;
@@ -181,6 +205,7 @@ impl Connection {
         {
             let reply = self.session.watch(std::mem::take(&mut info.watched), reply);
             let mut reply = info.or_revoked(reply);
+            self.takers.silence_cancelled(&mut info, &reply);
             let blocking_take = self.blocking_take.take_if(|_| self.pipeline.is_empty());
             if let (Some(take), Reply::NilArray) = (blocking_take, &reply) {
                 self.held = Some(*take);
@@ -288,6 +313,7 @@ impl Connection {
     fn may_start_more(&self) -> bool {
         self.held.is_none()
             && !self.session.closing
+            && !self.takers.is_halted
             && !self.input.needs_bytes()
             && self.pipeline.class() != Class::Alone
             && self.pipeline.len() < self.in_flight_max()
@@ -320,9 +346,11 @@ impl Connection {
     fn is_finished(&self) -> bool {
         let Self { input, session, .. } = self;
         let is_abandoned = input.has_ended() && self.pipeline.has_blocking();
-        let is_drained = self.pipeline.is_empty() && self.held.is_none() && self.output.is_flushed();
+        let is_answered = self.pipeline.is_empty() || drain::may_abandon(&self.node, &self.pipeline);
+        let is_drained = is_answered && self.held.is_none() && self.output.is_flushed();
         let is_between_requests = input.is_between_commands() && session.transaction.is_none();
-        let is_dismissed = is_between_requests && session.client.is_dismissed();
+        let is_stopping = self.node.clients.drain.has_reached(Phase::CloseIdle);
+        let is_dismissed = is_between_requests && (is_stopping || session.client.is_dismissed());
         is_abandoned
             || is_drained && (session.closing || is_dismissed || input.has_ended() && input.needs_bytes())
     }
@@ -360,6 +388,7 @@ impl Drop for Connection {
             self.node.observe.monitors.remove(self.session.client.id);
         }
         self.node.metrics.connections_open.dec();
+        self.node.clients.drain.remove_connection(self.takers.is_worker);
         self.node.clients.remove(self.session.client.id);
     }
 }

@@ -1,0 +1,112 @@
+//! A planned stop answers every command that had an effect, and a blocked XREAD keeps its position when its leader goes.
+
+use std::time::Duration;
+use weir_harness::connection::{Connection, show, words};
+use weir_harness::testing::{PLAIN, ask, ask_until, connect, key_led_by, plain, receive, start};
+use weir_resp::Value;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Sends `command` in pipelines of `depth` until the connection closes. Returns the number of successful replies.
+async fn repeat(mut connection: Connection, command: String, depth: usize) -> usize {
+    let pipeline = format!("{command}\r\n").repeat(depth);
+    let mut count = 0;
+    while connection.send_raw(pipeline.as_bytes()).await.is_ok() {
+        for _ in 0..depth {
+            let Ok(reply) = connection.receive().await else { return count };
+            let text = show(&reply);
+            assert!(text != "nil" && !text.starts_with("-UNBLOCKED"), "{command}: {text}");
+            count += usize::from(!matches!(reply, Value::Error(_)));
+        }
+    }
+    count
+}
+
+/// Stops node 0 under producers and workers, with one list for each node that leads and each port of node 0 that serves it.
+async fn stop_under_load(nodes: u16) {
+    let mut cluster = start(nodes, PLAIN).await;
+    let mut queues = Vec::new();
+    for (leader, is_plain) in [(0, false), (0, true), (cluster.len() - 1, true)] {
+        let key = format!("{{{}}}{}", key_led_by(&cluster, leader).await, queues.len());
+        let open = async || if is_plain { plain(&cluster, 0).await } else { connect(&cluster, 0).await };
+        let producer = tokio::spawn(repeat(open().await, format!("LPUSH {key} job"), 10));
+        let mut workers = Vec::new();
+        for depth in 1..=10 {
+            let pop = format!("BLMOVE {key} {key}:taken RIGHT LEFT 0");
+            workers.push(tokio::spawn(repeat(open().await, pop, depth)));
+        }
+        ask_until(&mut open().await, &format!("EXISTS {key}:taken"), |reply| reply == "1").await;
+        queues.push((key, producer, workers));
+    }
+    cluster.terminate(0).await.expect("a clean exit");
+    cluster.start_node(0).await.expect("restarted");
+
+    let mut c = plain(&cluster, 0).await;
+    for (key, producer, workers) in queues {
+        let pushed = producer.await.expect("the producer");
+        let mut taken = 0;
+        for worker in workers {
+            taken += worker.await.expect("a worker");
+        }
+        assert_eq!(ask(&mut c, &format!("LLEN {key}:taken")).await, taken.to_string(), "pops of {key}");
+        assert_eq!(
+            ask(&mut c, &format!("LLEN {key}")).await,
+            (pushed - taken).to_string(),
+            "pushes to {key}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_stopping_node_answers_every_push_and_pop_that_it_leads_or_forwards() {
+    stop_under_load(3).await;
+}
+
+#[tokio::test]
+async fn a_stopping_node_without_a_successor_answers_every_push_and_pop() {
+    stop_under_load(1).await;
+}
+
+#[tokio::test]
+async fn a_stop_cancels_a_blocked_pop_and_runs_nothing_behind_it() {
+    let mut cluster = start(3, PLAIN).await;
+    let key = key_led_by(&cluster, 1).await;
+    let (mut worker, mut other) = (plain(&cluster, 0).await, plain(&cluster, 1).await);
+    worker.send_raw(format!("BRPOP {key} 0\r\nSET behind 1\r\n").as_bytes()).await.expect("sent");
+    ask_until(&mut other, "CLIENT LIST", |list| list.contains("flags=b")).await;
+    cluster.terminate(0).await.expect("a clean exit");
+
+    assert!(worker.call(&["PING"], PATIENCE).await.is_err(), "the pop has no reply");
+    assert_eq!(ask(&mut other, "EXISTS behind").await, "0");
+    assert_eq!(ask(&mut other, &format!("LPUSH {key} job")).await, "1");
+    assert_eq!(ask(&mut other, &format!("RPOP {key}")).await, "job");
+}
+
+#[tokio::test]
+async fn a_blocked_xread_keeps_its_position_when_its_leader_stops_or_dies() {
+    for is_planned in [true, false] {
+        let mut cluster = start(3, PLAIN).await;
+        let tag = key_led_by(&cluster, 1).await;
+        let mut writer = plain(&cluster, 2).await;
+        assert_eq!(ask(&mut writer, &format!("XADD {{{tag}}}old 1-1 n 1")).await, "1-1");
+        let mut readers = Vec::new();
+        for (name, id) in [("old", "$"), ("new", "$"), ("last", "+")] {
+            let (key, mut reader) = (format!("{{{tag}}}{name}"), plain(&cluster, 0).await);
+            reader.send(&words(&format!("XREAD COUNT 1 BLOCK 0 STREAMS {key} {id}"))).await.expect("sent");
+            readers.push((key, reader));
+        }
+        ask_until(&mut writer, "CLIENT LIST", |list| list.matches("flags=b").count() == 3).await;
+        if is_planned {
+            cluster.terminate(1).await.expect("a clean exit");
+        } else {
+            cluster.kill(1).await.expect("killed");
+        }
+
+        for (key, mut reader) in readers {
+            let add = format!("XADD {key} 2-1 n 2");
+            ask_until(&mut writer, &add, |reply| reply == "2-1" || reply.starts_with("-ERR")).await;
+            assert_eq!(ask(&mut writer, &format!("XADD {key} 3-1 n 3")).await, "3-1");
+            assert_eq!(receive(&mut reader).await, format!("[[{key}, [[2-1, [n, 2]]]]]"));
+        }
+    }
+}
