@@ -1,5 +1,6 @@
 //! Dispatches the peer calls that are not part of Raft.
 
+use crate::client::drain::Phase;
 use crate::control::announce;
 use crate::control::metadata::has_map;
 use crate::handlers::all_nodes;
@@ -35,6 +36,8 @@ enum CallError {
     ForwarderNotStarted,
     #[error("the meta group has not started yet")]
     MetaGroupNotStarted,
+    #[error("this node is stopping")]
+    Stopping,
     #[error("only the meta leader proposes membership changes")]
     MembershipChange,
     /// The service for the call returned an error.
@@ -103,8 +106,11 @@ impl PeerHandler for RpcHandler {
         let rpc = Rpc::from_number(kind).ok_or(CallError::UnknownCall(kind))?;
         if matches!(rpc, Rpc::Forward | Rpc::ForwardOutOfMemory) && from.verified {
             let forwarder = self.forwarder.get().ok_or(CallError::ForwarderNotStarted)?;
-            let is_monitored =
-                self.node.get().and_then(Weak::upgrade).is_some_and(|node| node.observe.monitors.any());
+            let node = self.node.get().and_then(Weak::upgrade);
+            if node.as_ref().is_some_and(|node| node.clients.drain.has_reached(Phase::NoForwarded)) {
+                return Err(CallError::Stopping.into());
+            }
+            let is_monitored = node.is_some_and(|node| node.observe.monitors.any());
             let reply =
                 forwarder.serve(from.node, &payload, rpc == Rpc::ForwardOutOfMemory, is_monitored).await;
             return reply.map_err(|error| error.to_string());

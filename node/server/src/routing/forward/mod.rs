@@ -7,6 +7,7 @@
 //! * [`order`]: keeps the order in a call that mixes writes, reads and scripts.
 //! * [`presence`]: keeps jobs from going to a node that has gone silent.
 //! * [`recovery`]: finds the outcome of writes whose reply was lost.
+//! * [`resolve`]: keeps the position of a blocking XREAD across leader changes.
 //! * This file: [`Forwarder`], which makes one call to one shard, and serves the calls of other nodes.
 //!
 //! The leader executes a forwarded command as it would for a client of its own. The forwarding node checks permissions, routes,
@@ -21,6 +22,7 @@ mod order;
 mod planted;
 mod presence;
 mod recovery;
+mod resolve;
 pub(crate) mod wire;
 
 pub(crate) use presence::Probes;
@@ -47,7 +49,7 @@ use weir_shard::backlog::{Backlog, counted};
 use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
 use weir_shard::{Answer, Park, Pending, Pipelined, Presence, ReadMode, ShardHandle, Unblock};
 use weir_stream::transfer::SlotSet;
-use weir_stream::{Cause, Command, Op, Query, ReadId, Refusal, Reply};
+use weir_stream::{Cause, Command, Op, Query, Refusal, Reply};
 use wire::{Outcome, Request, Trailer};
 
 /// The timeout of a forwarded call exceeds the longest time that the leader may take by this much.
@@ -107,15 +109,6 @@ impl Forwarded {
             Forwarded::Write(_, wait) | Forwarded::Read(_, wait) => wait.map(|wait| wait.until),
             Forwarded::Replicas { until, .. } => Some(*until),
             Forwarded::Script(_) | Forwarded::Synced(_) | Forwarded::Unblock { .. } => None,
-        }
-    }
-
-    /// Whether this is a blocking read from `$`. A retry would start at the stream's new end, and miss entries.
-    fn reads_from_stream_end(&self) -> bool {
-        let last = |keys: &[(Bytes, ReadId)]| keys.iter().any(|(_, id)| *id == ReadId::Last);
-        match self {
-            Forwarded::Read(query, Some(_)) => query.stream_read().is_some_and(last),
-            _ => false,
         }
     }
 
@@ -263,6 +256,13 @@ impl Forwarder {
         }
         if stuck || !shard.serving() || presence.is_some_and(|presence| presence.is_silent()) {
             return work.iter().map(|_| Tried::NotReached).collect();
+        }
+        // Nodes understand `Answer::Resume` since the level that introduced migrations.
+        if let [Forwarded::Read(query, Some(_))] = &work[..]
+            && resolve::is_unresolved(query)
+            && self.router.topology.map().level().has(Feature::DataMovement)
+        {
+            return vec![Box::pin(resolve::read_or_resolve(shard, query.clone())).await.into()];
         }
         let backlog = self.backlog(work.len());
         let tag = |position| tracking.map(|tracking| tracking.tag(position));
