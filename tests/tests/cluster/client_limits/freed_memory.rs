@@ -1,6 +1,5 @@
 //! `maxmemory` is checked against a state that includes the client's earlier writes.
 
-use tokio::time::{Duration, Instant};
 use weir_harness::connection::Connection;
 use weir_harness::testing::*;
 
@@ -88,19 +87,27 @@ async fn a_connection_that_is_busy_with_scripts_can_use_freed_memory() {
     let tag = format!("{{{}}}", key_led_by(&cluster, 0).await);
     let pops = ["EVAL \"return redis.call('LPOP', KEYS[1])\" 1 @l"; 5].join("; ");
     let with_flags = SET_IN_SCRIPT.replace("return", "#!lua\\nreturn");
-    let (mut other, mut client) = (plain(&cluster, 0).await, plain(&cluster, 1).await);
-    for (freeing, commands) in [
-        ("PING", format!("{pops}; DEL @big; {SET_IN_SCRIPT}")),
-        ("PING", format!("{pops}; MULTI; DEL @big; EXEC; {SET_IN_SCRIPT}")),
-        ("DEL @big", with_flags),
-    ] {
-        assert_has(&pipeline(&mut client, &tag, &format!("{FILL}; SET @k v")).await, "-OOM");
-        // This uses up the time for which the connection's scripts may wait.
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_millis(300) {
-            assert_eq!(pipeline(&mut client, &tag, &pops).await, "nil");
+    let delete = "EVAL \"return redis.call('DEL', KEYS[1])\" 1 @big";
+    let mut other = plain(&cluster, 0).await;
+    // The leader, a follower with the same limit, and a follower that has to enforce a lower one.
+    for (node, limit) in [(0, "1mb"), (1, "1mb"), (2, "900kb")] {
+        let mut client = plain(&cluster, node).await;
+        assert_eq!(ask(&mut client, &format!("CONFIG SET maxmemory {limit}")).await, "OK");
+        for (freeing, commands) in [
+            ("PING", format!("{pops}; DEL @big; {SET_IN_SCRIPT}")),
+            ("PING", format!("{pops}; MULTI; DEL @big; EXEC; {SET_IN_SCRIPT}")),
+            ("PING", format!("{pops}; {delete}; {SET_IN_SCRIPT}")),
+            ("DEL @big", with_flags.clone()),
+            ("DEL @big", SET_IN_SCRIPT.to_owned()),
+            ("DEL @big", format!("MULTI; {SET_IN_SCRIPT}; EXEC")),
+        ] {
+            assert_eq!(pipeline(&mut client, &tag, FILL).await, "2000001");
+            for _ in 0..4 {
+                assert_has(&pipeline(&mut client, &tag, &format!("{pops}; {SET_IN_SCRIPT}")).await, "OOM");
+            }
+            pipeline(&mut other, &tag, freeing).await;
+            let reply = pipeline(&mut client, &tag, &commands).await;
+            assert_eq!(reply.trim_matches(['[', ']']), "OK", "node {node}: {commands}");
         }
-        pipeline(&mut other, &tag, freeing).await;
-        assert_eq!(pipeline(&mut client, &tag, &commands).await, "OK", "{commands}");
     }
 }

@@ -3,97 +3,118 @@
 //! The local state lacks the connection's writes in flight, and on a follower also some acknowledged writes. Any of them may
 //! free memory, so a command is refused only after they have been applied on this node.
 //!
-//! A script is as likely to drain a queue as to add data, so scripts spend only a small share of the time on that wait.
-//! They always wait if they follow a write command of their connection, or if their flags would have them refused.
+//! A script is as likely to drain a queue as to add data, so it should not wait for the scripts before it. Its leader checks
+//! `maxmemory` anyway, on a state that includes their writes. This node relies on that check if it implies its own.
 //!
 //! A guarded transaction is not checked here. It may use the reserve, which only its leader accounts for.
 
 use super::Prepared;
+use super::databases::one_shard;
+use crate::frontend::connection::input::Input;
 use crate::frontend::connection::pipeline::Pipeline;
 use crate::frontend::connection::pipeline::class::Class;
 use crate::frontend::connection::transaction::has_scripts;
 use crate::node::Node;
 use crate::session::{Queued, Session};
 use tokio::sync::oneshot::{self, error::TryRecvError};
-use weir_command::request::scripts::ScriptCall;
-use weir_command::table::{DENYOOM, Row, WRITE};
+use weir_cluster::ShardId;
+use weir_cluster::functions::ALLOW_OOM;
+use weir_command::table::{DENYOOM, Row};
 use weir_command::{Control, Request};
-use weir_env::time::{Duration, Instant};
 use weir_shard::ShardHandle;
 use weir_stream::{Command, Element, Op, Slot};
 
-/// Above `maxmemory`, a connection's scripts spend at most `1 / SCRIPT_WAIT_RATIO` of the time waiting for earlier writes.
-const SCRIPT_WAIT_RATIO: u32 = 20;
-/// How much waiting is allowed in one burst, before [`SCRIPT_WAIT_RATIO`] applies.
-const SCRIPT_WAIT_BURST: Duration = Duration::from_millis(150);
+/// Which check keeps a command within this node's `maxmemory`.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Check {
+    /// None is needed here: the node has room, the command needs none, or another node's check is at least as strict.
+    #[default]
+    Passed,
+    /// The node is above the limit, and checks the script when it runs it as the leader.
+    AtLocalLeader,
+    /// The node is above the limit, and the command may not add data.
+    Exceeded,
+}
 
-/// Whether a command needs memory.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
-    No,
-    /// The command runs scripts that can write, and may add or remove data.
-    Unknown,
-    Yes,
+/// A wait until local followers have applied all acknowledged writes.
+struct CatchUp {
+    /// The shard of the only follower that was asked, or `None` if all were.
+    only: Option<ShardId>,
+    /// It covers the commands within this much input. Later ones may follow writes on another connection.
+    received_bytes: u64,
+    /// It is valid while [`Pipeline::started_count`] has this value.
+    started_count: u64,
+    done: oneshot::Receiver<()>,
 }
 
 /// The state of one connection's `maxmemory` checks.
 #[derive(Default)]
 pub(crate) struct MemoryCheck {
-    /// The command that was checked last may need memory, and the node is above `maxmemory`.
-    is_exceeded: bool,
-    /// The value of [`Pipeline::started_count`] when all local followers were last asked to catch up. They need not be asked
-    /// again until the connection starts another command or receives input.
-    caught_up_at: Option<u64>,
-    /// The connection has started a write command since the followers were last asked to catch up.
-    has_written: bool,
+    /// The result for the command that was checked last.
+    check: Check,
     /// The connection has taken or settled jobs, so any of its transactions may still get a guard.
     is_worker: bool,
-    /// Completes when the followers have caught up.
-    catching_up: Option<oneshot::Receiver<()>>,
-    /// When the script that is currently held began to wait.
-    script_held_at: Option<Instant>,
-    /// The time at which the earlier waits of scripts no longer exceed the share that [`SCRIPT_WAIT_RATIO`] allows.
-    script_waits_paid_at: Option<Instant>,
+    /// The latest catch-up, which may have finished.
+    catch_up: Option<CatchUp>,
 }
 
 impl MemoryCheck {
-    /// Makes the next check catch up again. New input may follow writes that the client has made on another connection.
-    pub(crate) fn expire(&mut self) {
-        self.caught_up_at = None;
-    }
-
-    /// Whether the command that was checked last may need memory while the node is above `maxmemory`.
+    /// Whether the command that was checked last may not add data, because the node is above `maxmemory`.
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.is_exceeded
+        self.check == Check::Exceeded
     }
 
     /// Whether `maxmemory` rejects the command that has just been checked.
     pub(crate) fn rejects(&self, row: &Row) -> bool {
-        row.is(DENYOOM) && self.is_exceeded
+        row.is(DENYOOM) && self.is_exceeded()
     }
 
     /// Checks the memory for a command that is about to start. Returns `true` if it has to be held and checked again.
+    ///
+    /// It is held while this node lacks earlier writes that could change the result. That matters above `maxmemory`, and for
+    /// a SORT with patterns whose size is estimated on a local follower.
     pub(crate) fn must_wait(
         &mut self,
         node: &Node,
         session: &Session,
+        input: &Input,
         pipeline: &Pipeline,
         command: &Prepared,
     ) -> bool {
-        let need = need_of(session, command);
+        // This comes first, so that the memory is measured after the catch-up has finished.
+        let is_catching_up =
+            self.catch_up.as_mut().is_some_and(|latest| latest.done.try_recv() == Err(TryRecvError::Empty));
         self.is_worker |= matches!(command.row.name, "xtake" | "xsettle");
-        self.is_exceeded = need != Need::No
+        let is_full = may_need_memory(session, command)
             && node.shards.out_of_memory(&node.settings)
             && !self.may_be_commit(node, session, command);
-        if need != Need::Unknown {
-            return self.awaits_earlier_writes(node, session, pipeline, command);
+        self.check = if is_full { check_on_full_node(node, session, command) } else { Check::Passed };
+
+        let mut sorted_at = None;
+        if self.check == Check::Passed {
+            sorted_at = pattern_sort_slot(node, session, command).and_then(|slot| follower_of(node, slot));
+            if sorted_at.is_none() {
+                return false;
+            }
         }
-        if self.is_exceeded && !self.may_hold_script() && !is_refused_by_flags(node, session, command) {
+        if self.check != Check::AtLocalLeader && pipeline.class() != Class::Idle {
+            return true;
+        }
+        let (only, started_count) = (sorted_at.as_ref().map(ShardHandle::id), pipeline.started_count());
+        if let Some(latest) = &self.catch_up
+            && (latest.only.is_none() || latest.only == only)
+            && latest.started_count == started_count
+            && latest.received_bytes >= input.decoded_bytes()
+        {
+            return is_catching_up;
+        }
+        let followers = sorted_at.map_or_else(|| node.router.followers(), |shard| vec![shard]);
+        if followers.is_empty() {
             return false;
         }
-        let is_held = self.awaits_earlier_writes(node, session, pipeline, command);
-        self.note_script(is_held);
-        is_held
+        let done = start_catching_up(node, session, followers);
+        self.catch_up = Some(CatchUp { only, received_bytes: input.received_bytes(), started_count, done });
+        true
     }
 
     /// Whether `command` belongs to a transaction that has a guard, or may get one before EXEC.
@@ -107,105 +128,67 @@ impl MemoryCheck {
         self.is_worker && is_queued || session.queued().any(|(queued, _)| may_guard(queued))
     }
 
-    /// Records a request that is about to start, if it has a write command.
-    pub(crate) fn note_write(&mut self, session: &Session, request: &Request) {
-        let mut queued = session.queued();
-        self.has_written |= match request {
-            Request::Write(..) => true,
-            Request::Control(Control::Exec) => queued.any(|(_, origin)| origin.row.is(WRITE)),
-            Request::Control(control) => matches!(control, Control::Flush | Control::FlushDb),
-            _ => false,
-        };
-    }
-
-    /// Whether `command` must wait until this node has applied earlier writes, which could change the outcome of its
-    /// memory check. That matters above `maxmemory`, and for a SORT with patterns whose size is estimated on a local
-    /// follower. Asks the local followers to catch up if necessary.
-    fn awaits_earlier_writes(
-        &mut self,
-        node: &Node,
-        session: &Session,
-        pipeline: &Pipeline,
-        command: &Prepared,
-    ) -> bool {
-        let sorted_at = pattern_sort_slot(node, session, command).and_then(|slot| follower_of(node, slot));
-        if !self.is_exceeded && sorted_at.is_none() {
-            if self.catching_up.take().is_some() {
-                self.expire();
-            }
-            return false;
-        }
-        if pipeline.class() != Class::Idle {
-            return true;
-        }
-        if let Some(catching_up) = &mut self.catching_up {
-            if catching_up.try_recv() == Err(TryRecvError::Empty) {
-                return true;
-            }
-            self.catching_up = None;
-            return false;
-        }
-        if self.caught_up_at == Some(pipeline.started_count()) {
-            return false;
-        }
-        let followers = if self.is_exceeded { node.router.followers() } else { Vec::from_iter(sorted_at) };
-        self.caught_up_at = self.is_exceeded.then_some(pipeline.started_count());
-        self.has_written &= !self.is_exceeded;
-        if followers.is_empty() {
-            return false;
-        }
-        self.start_catching_up(node, session, followers);
-        true
-    }
-
-    fn start_catching_up(&mut self, node: &Node, session: &Session, followers: Vec<ShardHandle>) {
-        let (done, catching_up) = oneshot::channel();
-        let (router, client) = (node.router.clone(), session.client.clone());
-        let task = async move {
-            router.catch_up(followers).await;
-            let _ = done.send(());
-            client.wake();
-        };
-        node.env.spawn.spawn("memory check", Box::pin(task));
-        self.catching_up = Some(catching_up);
-    }
-
-    fn may_hold_script(&self) -> bool {
-        let limit = Instant::now() + SCRIPT_WAIT_BURST * SCRIPT_WAIT_RATIO;
-        self.has_written
-            || self.script_held_at.is_some()
-            || self.script_waits_paid_at.is_none_or(|at| at <= limit)
-    }
-
-    fn note_script(&mut self, is_held: bool) {
-        if is_held {
-            self.script_held_at.get_or_insert_with(Instant::now);
-        } else if let Some(since) = self.script_held_at.take() {
-            let from = self.script_waits_paid_at.map_or(since, |at| at.max(since));
-            self.script_waits_paid_at = Some(from + since.elapsed() * SCRIPT_WAIT_RATIO);
+    /// Records that the script that was checked last has started. At a local leader it writes nothing that a local follower
+    /// has to apply, so the next command can share its catch-up.
+    pub(crate) fn note_script(&mut self, pipeline: &Pipeline) {
+        if self.check == Check::AtLocalLeader
+            && let Some(latest) = &mut self.catch_up
+        {
+            latest.started_count = pipeline.started_count();
         }
     }
 }
 
-/// Whether `command` has a script whose flags forbid it to run above `maxmemory`. Starting it early would only make it fail.
-fn is_refused_by_flags(node: &Node, session: &Session, command: &Prepared) -> bool {
-    let needs_memory = |call: &ScriptCall| call.text.source(node).is_ok_and(|source| source.needs_memory());
-    let mut queued = session.queued();
+/// Lets `followers` catch up in a task, which then completes the receiver and wakes the connection.
+fn start_catching_up(node: &Node, session: &Session, followers: Vec<ShardHandle>) -> oneshot::Receiver<()> {
+    let (done, catching_up) = oneshot::channel();
+    let (router, client) = (node.router.clone(), session.client.clone());
+    let task = async move {
+        router.catch_up(followers).await;
+        let _ = done.send(());
+        client.wake();
+    };
+    node.env.spawn.spawn("memory check", Box::pin(task));
+    catching_up
+}
+
+fn may_need_memory(session: &Session, command: &Prepared) -> bool {
     match &command.request {
-        Request::Script(call) => needs_memory(call),
-        _ => queued.any(|(queued, _)| matches!(queued, Queued::Script(call) if needs_memory(call))),
+        _ if command.row.is(DENYOOM) => true,
+        Request::Script(call) => !call.read_only,
+        Request::Control(Control::Exec) => {
+            has_scripts(session) || session.queued().any(|(_, origin)| origin.row.is(DENYOOM))
+        }
+        _ => false,
     }
 }
 
-fn need_of(session: &Session, command: &Prepared) -> Need {
-    let mut queued = session.queued();
-    match &command.request {
-        _ if command.row.is(DENYOOM) => Need::Yes,
-        Request::Script(call) if !call.read_only => Need::Unknown,
-        Request::Control(Control::Exec) if queued.any(|(_, origin)| origin.row.is(DENYOOM)) => Need::Yes,
-        Request::Control(Control::Exec) if has_scripts(session) => Need::Unknown,
-        _ => Need::No,
+/// The check for a command that may need memory, while this node is above `maxmemory`.
+fn check_on_full_node(node: &Node, session: &Session, command: &Prepared) -> Check {
+    let Request::Script(call) = &command.request else { return Check::Exceeded };
+    match call.text.source(node) {
+        Ok(source) if source.no_writes || source.has_flag(ALLOW_OOM) => Check::Passed,
+        Ok(source) if !source.needs_memory() => {
+            let slot = if one_shard(node, session) { Some(Slot(0)) } else { command.slot };
+            slot.and_then(|slot| check_by_leader(node, slot)).unwrap_or(Check::Exceeded)
+        }
+        _ => Check::Exceeded,
     }
+}
+
+/// Leaves the check of a script to the leader of `slot`, if that node is full whenever this one is. Another node must then
+/// hold all of this node's shards under a limit that is no higher. It lets its own followers catch up.
+fn check_by_leader(node: &Node, slot: Slot) -> Option<Check> {
+    let view = node.topology.view();
+    let id = view.shard_of(slot)?.id;
+    if node.shards.get(id).is_some_and(|shard| shard.serving()) {
+        return Some(Check::AtLocalLeader);
+    }
+    let leader = view.live_leader(id)?.number;
+    let (_, report) = view.peers_memory().find(|(peer, _)| *peer == leader)?;
+    let is_as_strict = (1..=node.settings.maxmemory.get() as u64).contains(&report.maxmemory)
+        && node.shards.all().iter().all(|shard| report.replicas.contains_key(&shard.id()));
+    is_as_strict.then_some(Check::Passed)
 }
 
 /// Whether a SORT in `command` would store too much for this node's follower. The leader checks only its own limit.
