@@ -118,6 +118,7 @@ pub struct Config {
     pub peer_port: u16,
     pub plain_port: u16,
     pub plain_database: u32,
+    pub plain_ordered_writes: bool,
     pub sentinel_port: u16,
     pub sentinel_name: String,
     pub sentinel_replicas: bool,
@@ -309,7 +310,7 @@ impl Config {
         pairs! {
             "name" => self.name, "dir" => self.dir.display(), "port" => self.port,
             "peer-port" => self.effective_peer_port(), "plain-port" => self.plain_port,
-            "plain-database" => self.plain_database,
+            "plain-database" => self.plain_database, "plain-ordered-writes" => self.plain_ordered_writes,
             "sentinel-port" => self.sentinel_port, "sentinel-name" => self.sentinel_name,
             "sentinel-replicas" => self.sentinel_replicas,
             "replica-port" => self.replica_port, "cluster" => list,

@@ -20,6 +20,12 @@ pub(crate) fn skips_shared_settings(is_starting: bool) -> bool {
     planted(Bug::ForgetSharedSettings) && is_starting
 }
 
+/// [`Bug::PushOvertakesWrite`]: no command on the plain port waits for earlier writes to other slots.
+#[inline]
+pub(crate) fn skips_write_order() -> bool {
+    planted(Bug::PushOvertakesWrite)
+}
+
 /// [`Bug::WaitIgnoresNewLeader`]: WAIT counts no replica of a shard that another node leads.
 #[inline]
 pub(crate) fn skips_remote_replica_count() -> bool {

@@ -162,6 +162,8 @@ settings! {
     notify_keyspace_events = "notify-keyspace-events", Events, 0..=i64::MAX, Cluster;
     /// The database that number 0 stands for on the plain port.
     plain_database = "plain-database", Number, 0..=15, Cluster;
+    /// Whether commands that can wake a consumer wait for the earlier writes of their connection on the plain port.
+    plain_ordered_writes = "plain-ordered-writes", YesNo, 0..=1, Cluster;
     /// Commands of a connection in flight.
     pipeline_commands_max = "pipeline-commands-max", Number, 1..=1_000_000, Node;
     /// Commands of a transaction.

@@ -59,6 +59,8 @@ pub(crate) struct CallInfo {
     pub(crate) awaits_monitor: bool,
     /// The shard could not report whether it has applied the command. A handler's own UNKNOWN reply does not set this.
     pub(crate) is_outcome_unknown: bool,
+    /// See [`Done::is_failed_write`].
+    pub(crate) is_failed_write: bool,
     /// The NOPERM error to reply with, if the user lost its permission while the command was blocked.
     pub(crate) revoked: Option<Box<Reply>>,
 }
@@ -86,6 +88,7 @@ impl CallInfo {
             rejected: false,
             awaits_monitor: false,
             is_outcome_unknown: false,
+            is_failed_write: false,
         }
     }
 
@@ -190,6 +193,7 @@ impl InFlight {
             }
         };
         self.info.is_outcome_unknown = done.is_unknown;
+        self.info.is_failed_write = done.is_failed_write;
         // A transaction with deferred replies gets here twice, so keep the indexes of the first time.
         if let Some(ticket) = &mut self.info.tracked {
             let logged_at = done.written.and_then(|(shard, index)| Some((shard, index?)));

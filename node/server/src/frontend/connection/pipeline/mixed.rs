@@ -24,7 +24,9 @@ const RUN_MAX: usize = 32;
 #[derive(Default)]
 pub(super) struct Sequence {
     /// The slot or shard that all of them use, or `None` if they have different slots.
-    reach: Option<Reach>,
+    pub(super) reach: Option<Reach>,
+    /// The name that all of them have, or `None` if they are different commands.
+    pub(super) name: Option<&'static str>,
     /// The class of the latest command, and how many consecutive commands have had that class.
     run: Option<(Class, usize)>,
 }
@@ -54,6 +56,7 @@ impl Pipeline {
         &mut self,
         node: &Node,
         session: &Session,
+        name: &'static str,
         request: &ShardRequest,
         class: Class,
         slot: Slot,
@@ -70,13 +73,14 @@ impl Pipeline {
             self.sequence.run.filter(|(last, _)| continues && *last == class).map_or(0, |(_, count)| count);
         self.sequence = Sequence {
             reach: reach.filter(|_| !continues || reach == self.sequence.reach),
+            name: (!continues || self.sequence.name == Some(name)).then_some(name),
             run: Some((class, before + 1)),
         };
         if continues && class != self.class && class != Class::Alone { Class::Mixed } else { class }
     }
 }
 
-fn reach_of(node: &Node, session: &Session, slot: Slot) -> Reach {
+pub(super) fn reach_of(node: &Node, session: &Session, slot: Slot) -> Reach {
     if one_shard(node, session) { Reach::Shard } else { slot.into() }
 }
 

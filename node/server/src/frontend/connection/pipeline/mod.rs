@@ -1,6 +1,6 @@
 //! The commands that have started and await their replies, which are sent in command order.
 //!
-//! * `class` and `mixed` decide which commands may overlap.
+//! * `class`, `mixed` and `order` decide which commands may overlap.
 //! * `in_flight` polls one command until it has its reply.
 //! * `request` submits a request to a shard and retries it, and `outcome` interprets the shard's result.
 //! * `finish` and `deferred` turn that result into the client's reply.
@@ -10,6 +10,7 @@ pub(super) mod deferred;
 pub(super) mod finish;
 pub(super) mod in_flight;
 mod mixed;
+pub(super) mod order;
 pub(super) mod outcome;
 pub(super) mod request;
 

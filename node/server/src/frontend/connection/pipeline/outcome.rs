@@ -15,6 +15,8 @@ pub(crate) struct Done {
     pub(crate) reply: Reply,
     /// The shard could not report whether it has applied the command. A handler's own UNKNOWN reply does not set this.
     pub(crate) is_unknown: bool,
+    /// The command is a forwarded write that the cluster could not serve, or whose outcome is unknown.
+    pub(crate) is_failed_write: bool,
     /// The shard and log index of a write, for WAIT. The index is `None` if the outcome is unknown.
     pub(crate) written: Option<(ShardId, Option<u64>)>,
     /// The same for a command that wrote to several shards.
@@ -23,7 +25,13 @@ pub(crate) struct Done {
 
 impl Done {
     pub(crate) fn reply(reply: Reply) -> Self {
-        Done { reply, is_unknown: false, written: None, written_more: Written::default() }
+        Done {
+            reply,
+            is_unknown: false,
+            is_failed_write: false,
+            written: None,
+            written_more: Written::default(),
+        }
     }
 
     fn unknown() -> Self {
@@ -63,8 +71,10 @@ pub(super) fn settle(answer: Answer, shard: ShardId, slot: Slot, writes: bool) -
 /// Like [`settle`] for a forwarded command, which the forwarding queue has already retried. `ended` is `None` if the queue
 /// stopped before the command finished.
 pub(super) fn settle_forwarded(ended: Option<Ended>, slot: Slot, writes: bool) -> Done {
-    let Some(Ended { shard, answer, .. }) = ended else { return Done::unknown() };
-    settle(answer, shard, slot, writes).unwrap_or_else(|_| Done::reply(error(NO_LEADER.to_string())))
+    let Some(Ended { shard, answer, failure, .. }) = ended else { return Done::unknown() };
+    let done =
+        settle(answer, shard, slot, writes).unwrap_or_else(|_| Done::reply(error(NO_LEADER.to_string())));
+    Done { is_failed_write: failure.is_some(), ..done }
 }
 
 /// The error reply for `redirect`. Its text depends on the port that `client` is connected to.

@@ -147,7 +147,7 @@ pub(crate) async fn send(
 async fn forward(node: Arc<Node>, slot: Slot, request: ShardRequest, bytes: usize) -> Done {
     let writes = request.access() == Access::Write;
     let lane = Lane::open(&node.forwarder);
-    settle_forwarded(lane.send(request.into_forwarded(&node), slot, bytes).await.ok(), slot, writes)
+    settle_forwarded(lane.send(request.into_forwarded(&node), slot, bytes, false).await.ok(), slot, writes)
 }
 
 /// Continues a blocking XREAD at the new owner of its slot. After a redirect, the client would repeat `$` and miss the

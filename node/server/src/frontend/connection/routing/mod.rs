@@ -7,6 +7,7 @@ pub(super) mod scripts;
 use super::pipeline::class::Class;
 use super::pipeline::finish::Finish;
 use super::pipeline::in_flight::{CallInfo, Stage};
+use super::pipeline::order::is_ordered_request;
 use super::pipeline::outcome::redirect_reply;
 use super::pipeline::request::{ShardRequest, send};
 use super::prepare::memory;
@@ -45,14 +46,15 @@ impl Connection {
         };
         let class = if blocks || !watched.is_empty() { Class::Alone } else { class_of(&self.node, &request) };
         let tracked = caching::begin_tracking(&self.node, &mut self.session, &mut self.output, &request);
-        let class = self.pipeline.extend_sequence(&self.node, &self.session, &request, class, slot);
+        let class = self.pipeline.extend_sequence(&self.node, &self.session, row.name, &request, class, slot);
         let (stage, class) = match &self.lane {
             Some(lane) => {
                 let writes = request.access() == Access::Write;
                 if blocks {
                     self.session.client.update(|state| state.forwarded = Some(slot));
                 }
-                let ended = lane.send(request.into_forwarded(&self.node), slot, bytes);
+                let is_ordered = is_ordered_request(&self.node, &self.session, row, &request);
+                let ended = lane.send(request.into_forwarded(&self.node), slot, bytes, is_ordered);
                 (Stage::Lane { ended, slot, writes }, class)
             }
             None => match self.node.router.route_now(slot, request.access()) {
@@ -122,6 +124,7 @@ impl Connection {
         // A script without keys gets here only if one shard has all slots, so any slot routes it.
         let slot = slot.unwrap_or(Slot(0));
         self.submit(row, Some(slot), ShardRequest::Script(Runnable::Script(job), access), bytes, None);
+        self.memory.note_script(&self.pipeline);
     }
 }
 

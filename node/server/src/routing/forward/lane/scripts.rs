@@ -3,7 +3,7 @@
 //! A job framework runs many scripts concurrently on one connection. With one call in flight at a time, the first
 //! script would leave alone, and the others would wait for its commit and need a log entry of their own.
 
-use super::{BATCH_COMMANDS_MAX, End, Item, conclude};
+use super::{BATCH_COMMANDS_MAX, End, Item, conclude, failures};
 use crate::routing::forward::{Attempt, Forwarded, Forwarder, Tried};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -33,7 +33,10 @@ fn reach(item: &Item) -> Option<Reach> {
 
 /// Whether `next` can start while `script` is in flight. The shard keeps scripts in order only within one reach.
 fn may_follow(shard: &ShardHandle, script: &Item, next: &Item) -> bool {
-    reach(next) == reach(script) && shard.serving() && !shard.is_paused(|slots| next.work.touches(slots))
+    reach(next) == reach(script)
+        && !failures::is_behind(next)
+        && shard.serving()
+        && !shard.is_paused(|slots| next.work.touches(slots))
 }
 
 /// Runs `batch`, and the scripts that arrive before the last of them has finished. Together they have the order and
