@@ -25,6 +25,7 @@ pub(crate) mod guards_are_atomic;
 pub(crate) mod heals_in_time;
 pub(crate) mod idle_consumers_are_removed;
 pub(crate) mod jobs_end_once;
+pub(crate) mod jobs_follow_their_data;
 pub(crate) mod keyed;
 pub(crate) mod keyed_jobs_end;
 pub(crate) mod keys_keep_order;
@@ -138,7 +139,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 92] = [
+pub(crate) const WORDS: [(&str, &str); 93] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -156,6 +157,7 @@ pub(crate) const WORDS: [(&str, &str); 92] = [
         no_pop_for_a_silent_node::NAME,
         "a job that is added over 1 s after a node went silent is not popped or delivered for it",
     ),
+    (jobs_follow_their_data::NAME, "on the plain port, a job appears after the data pipelined ahead of it"),
     (polls_are_fresh::NAME, "a group read that is not logged misses no acknowledged entry"),
     (polls_are_seen::NAME, "a group read that is not logged resets the idle time of its consumer"),
     (wait_converges::NAME, "after the faults, WAIT counts all other replicas, whichever nodes lead"),

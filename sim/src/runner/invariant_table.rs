@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 108] = [
+const TOPICS: [(&str, &str); 109] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -63,6 +63,7 @@ const TOPICS: [(&str, &str); 108] = [
     ("estimates_are_kept", "consistency"),
     ("small_caps_hold", "consistency"),
     ("member_ranges_span_scores", "consistency"),
+    ("jobs_follow_their_data", "consistency"),
     ("polls_are_fresh", "consistency"),
     ("polls_are_seen", "consistency"),
     ("linearizable", "consistency"),

@@ -40,6 +40,7 @@ impl Bug {
             ServerBug::HalfExec => Scenario::Transactions,
             ServerBug::ExpiryByClock => Scenario::Expiry,
             ServerBug::ForgetAGroup => Scenario::Refs,
+            ServerBug::PushOvertakesWrite => Scenario::PlainPort,
             ServerBug::SnapshotWithoutReleased => Scenario::Nack,
             ServerBug::ForwardAgain | ServerBug::IgnoreReceipts | ServerBug::ForgetSharedSettings => {
                 Scenario::PlainPort
@@ -222,6 +223,7 @@ impl Bug {
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
             ServerBug::LoseInvalidation => &["caches_converge"],
+            ServerBug::PushOvertakesWrite => &["jobs_follow_their_data"],
             ServerBug::UnconfirmedPoll => &["polls_are_fresh"],
             ServerBug::ForgetSeenTime => &["polls_are_seen"],
             ServerBug::MergeNothing => &["estimates_are_kept"],

@@ -12,7 +12,7 @@ use crate::{
 
 /// The most candidate plans that are run.
 const TRIES_MAX: usize = 160;
-const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 24] = [
+const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 25] = [
     |crowd| &mut crowd.drills,
     |crowd| &mut crowd.restorers,
     |crowd| &mut crowd.tenants,
@@ -26,6 +26,7 @@ const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 24] = [
     |crowd| &mut crowd.timed,
     |crowd| &mut crowd.surface,
     |crowd| &mut crowd.pipeliners,
+    |crowd| &mut crowd.enqueuers,
     |crowd| &mut crowd.false_wakers,
     |crowd| &mut crowd.trimmers,
     |crowd| &mut crowd.queues,

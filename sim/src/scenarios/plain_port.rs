@@ -17,6 +17,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.crowd.configurers = 1;
     plan.crowd.cachers = 2;
     plan.crowd.pipeliners = 3;
+    plan.crowd.enqueuers = 3;
     plan.crowd.producers = rng.random_range(2..=4);
     plan.crowd.quitters = rng.random_range(0..=2);
     plan.crowd.surface = rng.random_range(0..=2);

@@ -110,6 +110,7 @@ impl Plan {
                 pollers: 0,
                 cross_checkers: 0,
                 pipeliners: 0,
+                enqueuers: 0,
                 false_wakers: 0,
                 trimmers: 0,
                 queues: 0,

@@ -54,6 +54,9 @@ pub(crate) struct Crowd {
     /// Pipelines that mix writes, reads and scripts, on cluster and plain ports, and plain writes to the same keys.
     #[serde(default)]
     pub(crate) pipeliners: usize,
+    /// Pairs of a producer that pipelines a job after its data, and a consumer. They need several shards.
+    #[serde(default)]
+    pub(crate) enqueuers: usize,
     /// XADDs that wake blocked readers and are then refused.
     #[serde(default)]
     pub(crate) false_wakers: usize,
@@ -112,6 +115,7 @@ impl Crowd {
             || self.bad_day.is_some()
             || self.idle_workers
             || self.queue_database > 0
+            || self.enqueuers > 0
             || self.pipeliners + self.tenants + self.drills + self.cachers + self.guarded_workers > 0
     }
 }

@@ -13,6 +13,7 @@ mod cross_checker;
 mod crowd;
 mod deduplicator;
 mod driller;
+mod enqueuer;
 mod false_waker;
 mod idle_workers;
 mod keyed;
@@ -261,6 +262,9 @@ impl Stage {
         }
         for _ in 0..crowd.pollers {
             workers.push(spawn_local(poller::run(worker())));
+        }
+        for _ in 0..crowd.enqueuers {
+            workers.push(spawn_local(enqueuer::run(worker(), worker())));
         }
         for _ in 0..crowd.cachers {
             workers.push(spawn_local(cacher::run(worker())));

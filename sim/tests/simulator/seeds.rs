@@ -35,6 +35,11 @@ fn exercises(scenario: &str, events: &[&str]) {
 }
 
 #[test]
+fn a_push_that_overtakes_its_data_is_caught() {
+    catches("push-overtakes-write");
+}
+
+#[test]
 fn all_features_work_together() {
     exercises(
         "all_features",

@@ -49,6 +49,7 @@ mod peer_auth;
 mod persistence;
 mod pipelines;
 mod plain;
+mod plain_order;
 mod planned_stop;
 mod protocol;
 mod pubsub;

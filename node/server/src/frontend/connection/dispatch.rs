@@ -10,6 +10,7 @@ use super::pipeline::class::Class;
 use super::pipeline::deferred::{Started, covers_all_nodes};
 use super::pipeline::finish::Finish;
 use super::pipeline::in_flight::{CallInfo, Stage};
+use super::pipeline::order::is_ordered;
 use super::pipeline::outcome::{Done, redirect_reply};
 use super::pipeline::request::ShardRequest;
 use super::prepare::{self, Prepared};
@@ -20,10 +21,11 @@ use super::{OUTPUT_PAUSE_BYTES, caching, subscriptions};
 use crate::handlers::cluster::Caller;
 use crate::handlers::{all_nodes, client, dispatch};
 use crate::node::Node;
+use crate::routing::forward::lane::failures::BEHIND_FAILED_WRITE;
 use crate::routing::redirect::NO_LEADER;
 use crate::session::{Session, Transaction};
 use bytes::Bytes;
-use weir_command::errors::OUT_OF_MEMORY;
+use weir_command::errors::{OUT_OF_MEMORY, UNKNOWN};
 use weir_command::request::acl::AclCall;
 use weir_command::request::client::{ClientCall, ReplyMode};
 use weir_command::request::pubsub::PubSubCall;
@@ -86,10 +88,13 @@ impl Connection {
         {
             return;
         }
+        if self.input.is_behind_failed_write() && is_ordered(&self.node, &self.session, &command) {
+            return self.refuse_behind_failed_write(&command);
+        }
         if self.may_overlap(&command)
             && !is_paused(&self.node, &self.session, &command)
             && !self.script_lookup.must_wait(&self.node, &self.session, &command.request)
-            && !self.memory.must_wait(&self.node, &self.session, &self.pipeline, &command)
+            && !self.memory.must_wait(&self.node, &self.session, &self.input, &self.pipeline, &command)
         {
             self.start_observed(command);
         } else if let Some(first_try) = self.without_blocking(&command) {
@@ -133,6 +138,16 @@ impl Connection {
         let class = command.class(node.config.command_part_max);
         (class.may_join(pipeline.class()) || pipeline.may_mix(node, session, command, class))
             && !exec_must_wait
+            && !pipeline.could_overtake(node, session, command)
+    }
+
+    /// Refuses a command that had to take effect after a write that has failed. EXEC also ends its transaction.
+    fn refuse_behind_failed_write(&mut self, command: &Prepared) {
+        if matches!(command.request, Request::Control(Control::Exec)) {
+            transaction::end(&mut self.session);
+            self.session.unwatch();
+        }
+        self.reject(command.row.name, error(BEHIND_FAILED_WRITE));
     }
 
     /// Replies CLUSTERDOWN on a connection that was asked to close as soon as it has nothing in flight. If new commands
@@ -147,7 +162,7 @@ impl Connection {
 
     /// Adds `command` to the open transaction, or holds it back until its memory check has a result.
     fn queue_or_hold(&mut self, command: Prepared) {
-        if self.memory.must_wait(&self.node, &self.session, &self.pipeline, &command) {
+        if self.memory.must_wait(&self.node, &self.session, &self.input, &self.pipeline, &command) {
             self.held = Some(command);
             return;
         }
@@ -196,7 +211,6 @@ impl Connection {
         if self.memory.rejects(row) {
             return self.reply(row.name, error(OUT_OF_MEMORY));
         }
-        self.memory.note_write(&self.session, &request);
         match request {
             Request::Ready(reply) => self.reply(row.name, reply),
             Request::Write(_, Some(_)) | Request::Read(_, Some(_)) if !self.may_block() => {
@@ -307,7 +321,8 @@ impl Connection {
         let handler = dispatch::later(self.node.clone(), control, self.session.written.clone(), kind, caller);
         let stage = Stage::Future(Box::pin(async move {
             let (reply, written_more) = handler.await;
-            Done { written_more, ..Done::reply(reply) }
+            let is_failed_write = row.is(WRITE) && reply == error(UNKNOWN);
+            Done { written_more, is_failed_write, ..Done::reply(reply) }
         }));
         let info = CallInfo::start(&self.node, &mut self.session, row.name, blocks);
         self.pipeline.push(stage, Class::Alone, info);

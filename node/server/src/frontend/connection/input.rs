@@ -32,6 +32,8 @@ const READ_BYTES: usize = 16 * 1024;
 const QUEUE_BYTES_MIN: usize = 1 << 20;
 /// With more input than this behind a blocking command, an exhausted budget closes the connection.
 const BLOCKED_BYTES_MAX: usize = 64 << 20;
+/// How much of a client's pipeline is assumed to wait in the network while the connection does not read.
+const UNREAD_BYTES_MAX: u64 = 16 << 20;
 /// A larger buffer is grown off the runtime's threads, because copying it may take milliseconds.
 const GROW_INLINE_BYTES_MAX: usize = 1 << 20;
 /// A client that accepts no output for this long has stopped reading.
@@ -60,6 +62,12 @@ pub(super) struct Input {
     has_ended: bool,
     /// The bytes that this connection has charged to the node's budget for client buffers.
     charged_bytes: usize,
+    /// All bytes that were read from the socket.
+    received_bytes: u64,
+    /// The last call of [`Input::read`] found the socket empty.
+    is_socket_empty: bool,
+    /// The client sent this many bytes before it could know of its latest failed write.
+    bytes_before_failure: u64,
 }
 
 /// The result of [`Input::read`].
@@ -113,6 +121,9 @@ impl Input {
             needs_bytes: true,
             has_ended: false,
             charged_bytes: 0,
+            received_bytes: 0,
+            is_socket_empty: false,
+            bytes_before_failure: 0,
         }
     }
 
@@ -149,6 +160,26 @@ impl Input {
 
     pub(super) fn has_unexecuted(&self) -> bool {
         !self.buffer.is_empty() || !self.flow.queue.is_empty()
+    }
+
+    pub(super) fn received_bytes(&self) -> u64 {
+        self.received_bytes
+    }
+
+    /// The position in the received bytes at which the last decoded command ends.
+    pub(super) fn decoded_bytes(&self) -> u64 {
+        self.received_bytes - (self.buffer.len() + self.flow.queue_bytes) as u64
+    }
+
+    /// Records that a write has failed, and that the client has not been sent the error yet.
+    pub(super) fn note_failed_write(&mut self) {
+        let unread_bytes = if self.is_socket_empty { 0 } else { UNREAD_BYTES_MAX };
+        self.bytes_before_failure = self.received_bytes + unread_bytes;
+    }
+
+    /// Whether the client sent the last decoded command before it could know that an earlier write had failed.
+    pub(super) fn is_behind_failed_write(&self) -> bool {
+        self.decoded_bytes() <= self.bytes_before_failure
     }
 
     pub(super) fn exceeds_read_ahead(&self) -> bool {
@@ -204,6 +235,7 @@ impl Input {
         if self.has_ended || session.closing && output.len() == 0 {
             return Ok(Received::Nothing);
         }
+        let was_empty = std::mem::take(&mut self.is_socket_empty);
         let has_room = self.needs_bytes || self.buffer.len() < READ_AHEAD_BYTES;
         let read = if session.closing {
             // Discard the input, because the client may not read its last replies until it has finished sending.
@@ -221,7 +253,15 @@ impl Input {
         } else {
             return Ok(Received::Nothing);
         };
-        let Poll::Ready(bytes) = read? else { return Ok(Received::Nothing) };
+        let Poll::Ready(bytes) = read? else {
+            // A read is also pending when the task has to yield.
+            if was_empty || tokio::task::coop::has_budget_remaining() {
+                self.is_socket_empty = true;
+                self.bytes_before_failure = self.bytes_before_failure.min(self.received_bytes);
+            }
+            return Ok(Received::Nothing);
+        };
+        self.received_bytes += bytes as u64;
         Ok(self.on_received(node, session, bytes))
     }
 

@@ -203,6 +203,9 @@ impl Connection {
         while self.input.has_output_room(&self.node, &self.output)
             && let Some((mut info, reply)) = self.pipeline.pop_finished(cx, &self.node, &mut self.session)
         {
+            if info.is_failed_write {
+                self.input.note_failed_write();
+            }
             let reply = self.session.watch(std::mem::take(&mut info.watched), reply);
             let mut reply = info.or_revoked(reply);
             self.takers.silence_cancelled(&mut info, &reply);
@@ -274,8 +277,7 @@ impl Connection {
         let Self { node, stream, session, input, output, pipeline, .. } = self;
         match input.read(cx, stream, node, session, output, pipeline)? {
             Received::Nothing => return Ok(false),
-            Received::End => {}
-            Received::Bytes => self.memory.expire(),
+            Received::End | Received::Bytes => {}
             Received::Rejected(message) => {
                 self.held = None;
                 self.close_with(error(message));

@@ -3,6 +3,7 @@
 //! Commands are forwarded in the order in which they arrived. Those that queue up while a call is in flight form the next
 //! batch, which is sent as one call per shard. Scripts for a leader on this node need not wait for that; see [`scripts`].
 
+pub(crate) mod failures;
 mod scripts;
 
 use super::resolve::is_unresolved;
@@ -41,6 +42,8 @@ pub(crate) struct Item {
     bytes: usize,
     /// Its position among all commands of the lane.
     number: u64,
+    /// For an ordered command, how many failed writes its connection knew of when it queued the command.
+    failures_known: Option<u64>,
     share: Share,
     done: oneshot::Sender<Ended>,
 }
@@ -51,6 +54,8 @@ pub(crate) struct Ended {
     pub(crate) answer: Answer,
     /// An index in the log of `shard` that the reply reflects.
     pub(crate) reflected: Option<u64>,
+    /// Set if the command is a write that has failed.
+    pub(crate) failure: Option<failures::Failure>,
     _unread: Option<Unread>,
 }
 
@@ -58,10 +63,11 @@ impl Item {
     fn end(self, shard: ShardId, answer: Answer, reflected: Option<u64>) {
         let bytes = if let Answer::Reply { reply, .. } = &answer { counted(reply) } else { 0 };
         let unread = (bytes > 0).then(|| Unread::new(self.share.0.clone(), bytes));
+        let failure = failures::Failure::of(&self, &answer);
         self.share.0.last_ended.fetch_max(self.number, Ordering::Relaxed);
         // Release the command's bytes first. The reply wakes the connection, which then checks whether the lane has room.
         drop(self.share);
-        let _ = self.done.send(Ended { shard, answer, reflected, _unread: unread });
+        let _ = self.done.send(Ended { shard, answer, reflected, failure, _unread: unread });
     }
 
     fn refuse(self, why: &str) {
@@ -70,7 +76,7 @@ impl Item {
     }
 }
 
-/// Memory held by one lane.
+/// The memory that one lane holds, and its progress.
 #[derive(Default)]
 struct Usage {
     /// Arguments of unfinished commands.
@@ -80,6 +86,10 @@ struct Usage {
     reply_taken: Notify,
     last_sent: AtomicU64,
     last_ended: AtomicU64,
+    /// Writes that have failed.
+    failures: AtomicU64,
+    /// Failed writes whose result the connection has taken.
+    failures_taken: AtomicU64,
 }
 
 /// Waits while the client has too many unread replies. It does not wait if one of them follows a command in `items`: the
@@ -137,13 +147,21 @@ impl Lane {
     }
 
     /// Queues a command of size `bytes`. The caller limits the queue with `pipeline-commands-max` and [`Lane::has_room`].
-    pub(crate) fn send(&self, work: Forwarded, slot: Slot, bytes: usize) -> oneshot::Receiver<Ended> {
+    /// A command that `is_ordered` is refused if a write fails while it waits.
+    pub(crate) fn send(
+        &self,
+        work: Forwarded,
+        slot: Slot,
+        bytes: usize,
+        is_ordered: bool,
+    ) -> oneshot::Receiver<Ended> {
         let (done, ended) = oneshot::channel();
         self.usage.command_bytes.fetch_add(bytes, Ordering::Relaxed);
         let share = Share(self.usage.clone(), bytes);
         let number = self.usage.last_sent.fetch_add(1, Ordering::Relaxed) + 1;
+        let failures_known = is_ordered.then(|| self.usage.failures_taken.load(Ordering::Relaxed));
         // If the task has exited, the item is dropped, and the receiver reports that.
-        let _ = self.queue.send(Item { work, slot, bytes, number, share, done });
+        let _ = self.queue.send(Item { work, slot, bytes, number, failures_known, share, done });
         ended
     }
 
@@ -181,6 +199,7 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
     loop {
         // Skip commands whose connection no longer waits for the reply.
         left.retain(|item| !item.done.is_closed());
+        failures::refuse_behind(&mut left);
         if left.is_empty() {
             return;
         }
