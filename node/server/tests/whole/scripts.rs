@@ -157,3 +157,25 @@ async fn a_reply_that_a_script_only_reads_does_not_count_as_its_output() {
         return #redis.call('MGET', k, k, k, k)";
     assert_eq!(eval(&mut server.connect().await, script, "{k}").await, "4");
 }
+
+#[tokio::test]
+async fn short_and_long_scripts_commit_while_the_fields_of_their_hash_expire() {
+    const FILL: &str = "for i = 1, 500 do local n = ARGV[1] * 500 + i \
+        redis.call('HSET', KEYS[1], n, 'v') redis.call('HPEXPIRE', KEYS[1], 5 * n, 'FIELDS', 1, n) end return 1";
+    const COUNT: &str = "local n = redis.call('INCR', KEYS[1]) redis.call('HLEN', KEYS[2]) \
+        for i = 1, tonumber(ARGV[1]) do end return n";
+    let server = Server::start().await;
+    let mut c = server.connect().await;
+    // The fields last for 100 s, so a script that waits for the last one misses its timeout.
+    for part in (0..40).rev() {
+        assert_eq!(ask(&mut c, &["EVAL", FILL, "1", "{k}h", &part.to_string()]).await, "1");
+    }
+    for n in 1..=20 {
+        sleep(Duration::from_millis(5)).await;
+        let call = ["EVAL", COUNT, "2", "{k}n", "{k}h", if n % 10 == 0 { "5000000" } else { "0" }];
+        assert_eq!(
+            timeout(Duration::from_secs(60), ask(&mut c, &call)).await.expect("in time"),
+            n.to_string()
+        );
+    }
+}

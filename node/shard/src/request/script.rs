@@ -24,8 +24,8 @@ pub(crate) struct ScriptRequest {
     /// Whether another write changed a key that the script used. On its next run, writes to those keys have
     /// to wait.
     pub(crate) overtaken: bool,
-    /// Whether that conflict occurred in a run that depended on every key of a database.
-    pub(crate) over_all_keys: bool,
+    /// Whether expiry has to wait for that run too.
+    pub(crate) pauses_expiry: bool,
 }
 
 impl ScriptRequest {

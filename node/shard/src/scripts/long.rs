@@ -81,7 +81,7 @@ impl LongScripts {
     ) -> Option<ScriptRequest> {
         let (core, reach) = (&self.trials.core, request.reach);
         let hold = match request.overtaken {
-            true => Some(self.hold(Scope { reach, keys: used.take() }, request.over_all_keys).await),
+            true => Some(self.hold(Scope { reach, keys: used.take() }, request.pauses_expiry).await),
             false => None,
         };
         // The script's clone must include the seen times of earlier empty polls. Any log entry carries them,
@@ -142,11 +142,11 @@ impl LongScripts {
     }
 
     /// Makes new writes to the keys in `scope` wait, and returns once all earlier writes are applied.
-    async fn hold(&self, scope: Scope, over_all_keys: bool) -> Hold {
+    async fn hold(&self, scope: Scope, pauses_expiry: bool) -> Hold {
         let core = &self.trials.core;
         core.holds.hold(scope.clone());
-        core.holds.over_all_keys.fetch_add(over_all_keys.into(), Ordering::Release);
-        let hold = Hold { scope, over_all_keys, core: core.clone() };
+        core.holds.expiry_pauses.fetch_add(pauses_expiry.into(), Ordering::Release);
+        let hold = Hold { scope, pauses_expiry, core: core.clone() };
         self.barrier().await;
         hold
     }
@@ -166,6 +166,9 @@ impl LongScripts {
         used: Option<&mut UsedKeys>,
     ) -> Option<ScriptRequest> {
         let (over_all_keys, due) = (group.tried.depends_on_all_keys(), group.tried.due_keys().to_vec());
+        // `used` is `None` if writes were already held back. Then expiry is the likely cause of a conflict, and that of
+        // hash fields or stream entries can recur without end.
+        let pauses_expiry = over_all_keys || used.is_none();
         // A separate expiry command could end up waiting for this script's own hold.
         let expiry_would_wait = !due.is_empty() && self.trials.core.holds.pauses_expiry();
         let outcome = if let Some(refusal) = group.not_owned() {
@@ -182,7 +185,7 @@ impl LongScripts {
             self.settlement.in_term(submit(&self.writes, Command::ExpireDue { keys: due }).await, term)
         };
         if matches!(outcome, Some(Answer::Reply { reply: Reply::NilArray, .. })) {
-            let again = |request| ScriptRequest { overtaken: true, over_all_keys, ..request };
+            let again = |request| ScriptRequest { overtaken: true, pauses_expiry, ..request };
             return group.discard().pop_front().map(again);
         }
         self.trials.answer(group, outcome);
@@ -220,13 +223,13 @@ fn keys_used_by(script: &Command) -> BTreeSet<Key> {
 /// original order.
 struct Hold {
     scope: Scope,
-    over_all_keys: bool,
+    pauses_expiry: bool,
     core: Arc<Core>,
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        self.core.holds.over_all_keys.fetch_sub(self.over_all_keys.into(), Ordering::Release);
+        self.core.holds.expiry_pauses.fetch_sub(self.pauses_expiry.into(), Ordering::Release);
         self.core.holds.release(&self.scope);
         // Let the batcher pick up the writes that were held back.
         self.core.proposals.wake_batcher();

@@ -380,7 +380,8 @@ fn failure(outcome: &Option<Answer>) -> Answer {
         Some(Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::ReadOnly)), .. }) => {
             Answer::Reply { reply: Cause::ReadOnly.into(), index: 0 }
         }
-        // Nil means that a key's version did not match, so nothing was written.
+        // Nil means that a key's version did not match, so nothing was written. A long script runs again instead of
+        // failing, and from format level 9 the versions of a round match whenever the proposals before it commit.
         Some(Answer::Moved | Answer::Reply { reply: Reply::NilArray, .. }) => Answer::Moved,
         Some(Answer::Busy | Answer::Later(_) | Answer::Resume(_) | Answer::Returned(_)) => Answer::Busy,
         Some(Answer::OutOfSpace) => Answer::OutOfSpace,

@@ -29,8 +29,8 @@ pub(crate) struct Holds {
     rule_keepers: AtomicUsize,
     /// The number of holds that have ended. The batcher watches it for changes.
     ended: AtomicUsize,
-    /// The number of scripts that depend on every key of a database and are running again after a conflict.
-    pub(crate) over_all_keys: AtomicUsize,
+    /// The number of holds that also stop expiry.
+    pub(crate) expiry_pauses: AtomicUsize,
 }
 
 /// The writes that the batcher has taken from its queue and set aside because of a hold.
@@ -87,10 +87,9 @@ impl Holds {
         self.ended.fetch_add(1, Ordering::Release);
     }
 
-    /// Whether key expiry must wait. It must while a script that depends on every key of a database is
-    /// running again, because any expiry would conflict with it.
+    /// Whether key expiry must wait. It must while a script runs again that expiry could overtake every time.
     pub(crate) fn pauses_expiry(&self) -> bool {
-        self.over_all_keys.load(Ordering::Acquire) > 0
+        self.expiry_pauses.load(Ordering::Acquire) > 0
     }
 
     /// Delays the switch to newer rules until the result is dropped.
@@ -141,7 +140,7 @@ impl Holds {
     }
 
     /// Whether `command` must wait for a hold. Scripts never do, because the script queue orders them. Expiry
-    /// normally does not, because each key expires only once and so cannot conflict repeatedly.
+    /// normally does not, because most keys expire only once. See [`Holds::pauses_expiry`].
     pub(crate) fn stops(&self, command: &Command) -> bool {
         if !self.any() || command.is_script() {
             return false;

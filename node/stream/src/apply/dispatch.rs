@@ -65,7 +65,7 @@ impl Machine {
                 let untouched = watched.iter().all(|(key, seen)| self.keyspace.version_of(key) == *seen);
                 if untouched { self.transaction(unit, ops) } else { Ok(Reply::NilArray) }
             }
-            Command::Script { at_ms, seen, ops } => Ok(self.script(unit, *at_ms, seen, ops)),
+            Command::Script { at_ms, seen, ops } => Ok(self.script(unit, *at_ms, &[], seen, ops)),
             Command::SetOwnedSlots { ranges } => self.set_owned_slots(unit, ranges),
             Command::Configure(settings) => {
                 self.settings = *settings;

@@ -1,6 +1,6 @@
 //! Transactions and scripts: checks their conditions, applies their writes, and collects replies up to the limit.
 
-use crate::command::{Command, Condition, Cost, Key, Op, Touch};
+use crate::command::{Command, Condition, Cost, Key, Op, Rule, Touch};
 use crate::machine::{Machine, Unit};
 use crate::reply::{
     DELIVERY_BYTES_MAX, Refusal, Reply, ReplyLimit, ReplyMeter, ReplySize, UNMEASURED_BYTES_MAX, ready,
@@ -12,6 +12,9 @@ use weir_types::Database;
 /// A reply to a write is kept even beyond the reply limit if it is at most this large, so that the client learns the
 /// outcome.
 const KEPT_BYTES_MAX: usize = 1024;
+
+/// Set in [`Machine::script_version`] if fields or entries of the key have expired. The value is permanent.
+const PARTLY_EXPIRED: u64 = 1 << 63;
 
 impl Machine {
     /// Runs `ops` in order. With `is_guarded`, stops at the first that fails, and returns its error.
@@ -112,10 +115,22 @@ impl Machine {
         &mut self,
         unit: &mut Unit,
         at_ms: u64,
+        conditions: &[Condition],
         seen: &[(Key, u64)],
         writes: &[Op],
     ) -> Reply {
-        if seen.iter().any(|(key, state)| self.keyspace.state_of(key) != *state) {
+        if self.rules.has(Rule::ScriptsCheckBeforeExpiry) {
+            let holds = |condition: &Condition| match condition {
+                Condition::State(database, key, was) => self.script_version(*database, key, at_ms) == *was,
+                Condition::Version(..) | Condition::Fingerprint(..) => self.holds(condition),
+            };
+            let is_changed =
+                |(key, was): &(Key, u64)| self.script_version(Database::ZERO, key, at_ms) != *was;
+            if !conditions.iter().all(holds) || seen.iter().any(is_changed) {
+                return Reply::NilArray;
+            }
+            self.expire_for_script(unit, at_ms, conditions, seen);
+        } else if seen.iter().any(|(key, state)| self.keyspace.state_of(key) != *state) {
             return Reply::NilArray;
         }
         // Build no replies: the script already got them when it ran on the leader.
@@ -127,12 +142,45 @@ impl Machine {
         Reply::Ok
     }
 
+    /// Identifies what a script that runs at `at_ms` finds at `key`, before the key's expired data is removed.
+    ///
+    /// The version after the removal would not do: it comes from a counter that every write to the shard advances.
+    pub(crate) fn script_version(&self, database: Database, key: &[u8], at_ms: u64) -> u64 {
+        let Some(keys) = self.keyspace.database(database) else { return 0 };
+        match self.is_due_in(database, key, at_ms) {
+            false => keys.state_of(key),
+            true if keys.get(key).is_some_and(|item| item.is_due(at_ms)) => 0,
+            true => keys.state_of(key) | PARTLY_EXPIRED,
+        }
+    }
+
+    /// Expires a script's keys as of the time at which it ran. At the batch's later time, more could have expired.
+    fn expire_for_script(
+        &mut self,
+        unit: &mut Unit,
+        at_ms: u64,
+        conditions: &[Condition],
+        seen: &[(Key, u64)],
+    ) {
+        let now_ms = replace(&mut unit.now_ms, at_ms);
+        self.expire_due(unit, |visit| {
+            seen.iter().try_for_each(|(key, _)| visit(Touch::Key(Database::ZERO, key)))?;
+            conditions.iter().try_for_each(|condition| visit(condition.touch()))
+        });
+        unit.now_ms = now_ms;
+    }
+
     pub(crate) fn checked(
         &mut self,
         unit: &mut Unit,
         conditions: &[Condition],
         command: &Command,
     ) -> Result<Reply, Refusal> {
+        if let Command::Script { at_ms, seen, ops } = command
+            && self.rules.has(Rule::ScriptsCheckBeforeExpiry)
+        {
+            return Ok(self.script(unit, *at_ms, conditions, seen, ops));
+        }
         // Check fingerprints before expiry and versions after it, because a fingerprint includes the keys that are
         // due to expire, whereas versions were read without them.
         let is_fingerprint = |condition: &&Condition| matches!(condition, Condition::Fingerprint(..));
@@ -140,14 +188,7 @@ impl Machine {
             return Ok(Reply::NilArray);
         }
         if let Command::Script { at_ms, seen, .. } = command {
-            // Expire keys as of the time at which the script ran. At the batch's later time more keys could have
-            // expired, so a script that uses many expiring keys might never pass its conditions.
-            let now_ms = replace(&mut unit.now_ms, *at_ms);
-            self.expire_due(unit, |visit| {
-                seen.iter().try_for_each(|(key, _)| visit(Touch::Key(Database::ZERO, key)))?;
-                conditions.iter().try_for_each(|condition| visit(condition.touch()))
-            });
-            unit.now_ms = now_ms;
+            self.expire_for_script(unit, *at_ms, conditions, seen);
         }
         match conditions.iter().all(|one| is_fingerprint(&one) || self.holds(one)) {
             true => self.execute(unit, command),

@@ -69,7 +69,10 @@ impl Machine {
             _ => {
                 // A script is exempt here, because it expires its keys itself, as of the time at which it ran on the
                 // leader.
-                if !matches!(command, Command::Checked { command, .. } if command.is_script()) {
+                let is_exempt = command.is_script()
+                    && (self.rules.has(Rule::ScriptsCheckBeforeExpiry)
+                        || matches!(command, Command::Checked { .. }));
+                if !is_exempt {
                     self.expire_due(&mut unit, |visit| command.visit(Database::ZERO, visit));
                 }
                 self.with_database(&mut unit, command.database(), |machine, unit| {

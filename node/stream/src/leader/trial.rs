@@ -8,7 +8,7 @@ use super::prediction::{Prediction, Signals, Versions};
 use super::{Budget, DeliveryLimits, MemoryLimit, Shortage};
 use crate::cold::Access;
 use crate::command::{
-    Command, Condition, Cost, Cron, Key, Op, Query, SetEdit, Stamp, StreamSettings, Touch, Visitor,
+    Command, Condition, Cost, Cron, Key, Op, Query, Rule, SetEdit, Stamp, StreamSettings, Touch, Visitor,
 };
 use crate::machine::{Lookups, Machine};
 use crate::reply::{Cause, Refusal, Reply, ready};
@@ -52,6 +52,8 @@ pub struct Trial {
     wants_events: bool,
     /// No other write can come between the state on which the trial runs and its commands.
     is_at_end_of_log: bool,
+    /// Whether a key's version is recorded after its expiry, as before [`Rule::ScriptsCheckBeforeExpiry`].
+    records_after_expiry: bool,
 }
 
 /// How far the current script or transaction has come with `XSETTLE ... GUARD`.
@@ -89,6 +91,7 @@ impl Trial {
     pub fn new(machine: Machine, now_ms: u64) -> Trial {
         let now_ms = now_ms.max(machine.last_stamp_ms());
         Trial {
+            records_after_expiry: !machine.rules.has(Rule::ScriptsCheckBeforeExpiry),
             before: machine.clone(),
             machine,
             now_ms,
@@ -138,6 +141,12 @@ impl Trial {
     pub fn predicting(self, wants_events: bool) -> Trial {
         let is_standby = self.machine.is_read_only() || self.machine.has_primary_time();
         Trial { signals: (!is_standby).then(Signals::default), wants_events, is_at_end_of_log: true, ..self }
+    }
+
+    /// Records versions as the older rules do, whatever the shard's rules. This is for a planted bug.
+    #[doc(hidden)]
+    pub fn recording_after_expiry(self) -> Trial {
+        Trial { records_after_expiry: true, ..self }
     }
 
     /// Whether a command was skipped since the last call. If so, the results since then are invalid.
@@ -498,16 +507,19 @@ impl Trial {
         if self.tried.seen.contains_key(&name) {
             return;
         }
+        let mut version = self.machine.script_version(database, key, self.now_ms);
         if is_due {
             match database {
                 Database::ZERO => self.tried.due.push(key.clone()),
                 _ => self.tried.due_elsewhere.push(name.clone()),
             }
             self.expire(database, key.clone());
+            if self.records_after_expiry {
+                version = self.machine.keyspace.database(database).map_or(0, |keys| keys.state_of(key));
+            }
         }
         self.key_bytes += key.len();
-        let state = self.machine.keyspace.database(database).map_or(0, |keys| keys.state_of(key));
-        self.tried.seen.insert(name, state);
+        self.tried.seen.insert(name, version);
     }
 
     fn expire(&mut self, database: Database, key: Key) {

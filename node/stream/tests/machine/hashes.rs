@@ -16,7 +16,7 @@ pub(crate) fn hset(name: &str, pairs: &str) -> Command {
     edit(name, HashEdit::Set { pairs, says_ok: false })
 }
 
-fn hpexpire(name: &str, fields: &str, ms: i64) -> Command {
+pub(crate) fn hpexpire(name: &str, fields: &str, ms: i64) -> Command {
     let condition = ExpireCondition::Always;
     edit(name, HashEdit::Expire { fields: words(fields), when: ExpireWhen::In(ms), condition })
 }

@@ -1,6 +1,7 @@
 //! A script that commits has the same effect as its speculative run on a copy of the state.
 
 use crate::delivery::{any_workload, with_receipts};
+use crate::hashes::{hpexpire, hset};
 use crate::support::*;
 use proptest::prelude::*;
 use weir_stream::*;
@@ -62,6 +63,56 @@ fn a_script_sees_no_expired_key_and_a_logged_expiry_invalidates_it() {
     shard.run(pexpire("t", 3));
     shard.wait_ms(3);
     assert_eq!(script(&mut shard, vec![append("t")], vec![]), (vec!["1".into()], true));
+}
+
+/// A shard in which one field of `h` and one entry of `s` have expired. Another field expires in 3 ms.
+fn partly_expired(database: Database) -> Shard {
+    let mut shard = Shard::new();
+    shard.run(Command::switch_rules(Rules::NEWEST));
+    let retain = Command::Retain { key: key("s"), idmp: (None, None), maxlen: None, retain_s: Some(1) };
+    let fields = [hset("h", "a 1 b 2 c 3"), hpexpire("h", "a", 2000), hpexpire("h", "b", 2003)];
+    for command in fields.into_iter().chain([xadd("s", "*", "f v"), retain]) {
+        shard.run(command.in_database(database));
+    }
+    shard.wait_ms(2000);
+    shard
+}
+
+#[test]
+fn a_script_commits_in_whatever_order_it_meets_partly_expired_keys() {
+    for database in Database::all().take(2) {
+        for (first, is_in_round) in (0..3).flat_map(|first| [(first, true), (first, false)]) {
+            let mut shard = partly_expired(database);
+            let mut trial = Trial::new(shard.machine.clone(), shard.now_ms);
+            if is_in_round {
+                trial = trial.predicting(false);
+            } else {
+                shard.wait_ms(5);
+                shard.run(set("other", "x"));
+            }
+            let fields = Query::Hash { key: key("h"), query: HashQuery::All }.in_database(database);
+            let mut ops =
+                [Op::Command(append("t")), Op::Command(xadd("s", "*", "f v")), Op::Query(fields.clone())];
+            ops.rotate_left(first);
+            for op in ops {
+                trial.op(&op.in_database(database));
+            }
+            assert_eq!(shard.run(trial.take().into_command(trial.now_ms())), "OK");
+            assert_eq!(show(&shard.machine.query_as_logged(0, &fields)), "{b=2 c=3}");
+            assert_eq!(shard.ask(xlen("s").in_database(database)), "1");
+        }
+    }
+}
+
+#[test]
+fn a_change_to_a_partly_expired_key_rejects_a_script() {
+    for database in Database::all().take(2) {
+        for meanwhile in [hset("h", "c 4"), del("h"), Command::ExpireDue { keys: words("h") }] {
+            let (writes, meanwhile) =
+                (vec![hset("h", "d 5").in_database(database)], meanwhile.in_database(database));
+            assert!(!script(&mut partly_expired(database), writes, vec![meanwhile]).1);
+        }
+    }
 }
 
 #[test]
@@ -167,6 +218,7 @@ proptest! {
         for command in before {
             shard.run(if is_for_scripts(&command) { localized(command, &shard.machine) } else { command });
         }
+        shard.run(Command::switch_rules(Rules::NEWEST));
         shard.wait_ms(later_ms);
         let mut trial = Trial::new(shard.machine.clone(), shard.now_ms).predicting(true);
         for (command, is_undone) in tried.into_iter().filter(|(command, _)| is_for_scripts(command)) {
