@@ -50,7 +50,7 @@ impl Replay {
     pub(crate) fn advance(&mut self, core: &Core, only_short: bool) -> bool {
         while let Some(batch) = self.ahead.front() {
             for command in &batch.commands[self.done..] {
-                if only_short && self.machine.is_long_write(command) {
+                if only_short && self.machine.is_long_write_on_clone(command) {
                     return false;
                 }
                 core.metrics.count_script_writes(command);

@@ -269,7 +269,7 @@ impl Trials {
     }
 
     fn is_suitable(&self, command: &Command, trial: &Trial) -> bool {
-        !(trial.machine().is_long_write(command)
+        !(trial.machine().is_long_write_on_clone(command)
             || self.core.node.space_low() && command_grows(command)
             || trial.exceeded_share(command).is_some()
             || trial.exceeds_index_limit(command))

@@ -2,7 +2,7 @@
 
 use crate::command::fragment::Change;
 use crate::command::{
-    Command, DeliveryCommand, GroupChange, HyperLogLogEdit, ListEdit, Op, SetEdit, SortedSetEdit,
+    BitEdit, Command, DeliveryCommand, GroupChange, HyperLogLogEdit, ListEdit, Op, SetEdit, SortedSetEdit,
     StandbyStep, StringEdit, Transfer, database_wide, divisible, sets_policy, simple,
 };
 use crate::machine::Machine;
@@ -23,10 +23,36 @@ impl Machine {
     /// Whether applying may take milliseconds because of the values it touches. A cheap estimate that affects
     /// scheduling only.
     pub fn is_long_write(&self, command: &Command) -> bool {
-        self.write_steps(command) > MANY || self.index_steps(command) > MANY
+        self.write_steps(command, false) > MANY || self.index_steps(command) > MANY
     }
 
-    fn write_steps(&self, command: &Command) -> u64 {
+    /// Like [`Machine::is_long_write`], for a clone of the state. Its strings are shared, so a small change copies
+    /// single pages and reallocates nothing.
+    #[doc(hidden)]
+    pub fn is_long_write_on_clone(&self, command: &Command) -> bool {
+        self.write_steps(command, true) > MANY || self.index_steps(command) > MANY
+    }
+
+    /// The steps of a change that copies only some pages of a shared string. `None` for any other command.
+    fn patch_steps(&self, command: &Command) -> Option<u64> {
+        let (count, bytes) = match command {
+            Command::EditString {
+                edit: StringEdit::Append(value) | StringEdit::SetRange { value, .. },
+                ..
+            } => (1, value.len()),
+            Command::EditBits { edit: BitEdit::Set { .. }, .. } => (1, 1),
+            // Each of a field's up to nine bytes is a change of its own.
+            Command::EditBits { edit: BitEdit::Fields(fields), .. } => (9 * fields.len(), 9 * fields.len()),
+            _ => return None,
+        };
+        let string = self.keyspace.get(command.keys().next()?)?.string()?;
+        string.has_room_for(count, bytes).then_some(count as u64 + bytes as u64 / STEP_BYTES)
+    }
+
+    fn write_steps(&self, command: &Command, on_clone: bool) -> u64 {
+        if on_clone && let Some(steps) = self.patch_steps(command) {
+            return steps;
+        }
         let whole = || command.keys().map(|key| self.value_steps(key)).fold(0, u64::saturating_add);
         let at_most = |count: u64| if count > MANY { count.min(whole()) } else { count };
         match command {
@@ -38,9 +64,9 @@ impl Machine {
                         if view.keyspace.selected() != *database {
                             view = self.in_database(*database);
                         }
-                        view.write_steps(command)
+                        view.write_steps(command, on_clone)
                     }
-                    Op::Command(command) => self.write_steps(command),
+                    Op::Command(command) => self.write_steps(command, on_clone),
                     Op::Query(query) => self.steps(query),
                     Op::Answer(_) => 1,
                 };
@@ -63,7 +89,11 @@ impl Machine {
             Command::EditString { edit: StringEdit::SetRange { offset, .. }, .. } => {
                 whole().max(offset / STEP_BYTES)
             }
-            // The string is copied if a snapshot or a reply shares it.
+            Command::EditString { key, edit: StringEdit::GetDelete | StringEdit::GetExpire(_) } => {
+                self.string_steps(key)
+            }
+            Command::Set(set) if set.get => self.string_steps(&set.key),
+            // The string may be reallocated, or merged with its changed pages.
             Command::EditBits { edit, .. } => {
                 whole().max(edit.padded_len() / STEP_BYTES).max(edit.weight() as u64 / MEMBER_BYTES)
             }
@@ -71,9 +101,11 @@ impl Machine {
                 8 * elements.len() as u64
             }
             Command::EditHyperLogLog { keys, .. } => keys.len() as u64 * hyperloglog::STEPS,
-            Command::InDatabase { database, command } => self.in_database(*database).write_steps(command),
+            Command::InDatabase { database, command } => {
+                self.in_database(*database).write_steps(command, on_clone)
+            }
             Command::Checked { conditions, command } => {
-                self.write_steps(command).saturating_add(conditions.len() as u64)
+                self.write_steps(command, on_clone).saturating_add(conditions.len() as u64)
             }
             Command::Delivery(command) => match &**command {
                 sets_policy!() | DeliveryCommand::RetainUnacked { .. } => whole(),
@@ -98,8 +130,8 @@ impl Machine {
                 | DeliveryCommand::DeadLetter { .. } => 1,
             },
             Command::Xtrim { .. } => whole() / BLOCK,
-            Command::WithSettings { command, .. } => self.write_steps(command),
-            Command::WithRefs { command, .. } => self.write_steps(command).saturating_mul(BLOCK),
+            Command::WithSettings { command, .. } => self.write_steps(command, on_clone),
+            Command::WithRefs { command, .. } => self.write_steps(command, on_clone).saturating_mul(BLOCK),
             Command::EditList { edit, .. } => match edit {
                 ListEdit::Pop { count, .. } | ListEdit::PopAny { count, .. } => at_most(count.unwrap_or(1)),
                 ListEdit::MoveMany { count, .. } => at_most(*count),

@@ -226,7 +226,7 @@ impl Trial {
     /// bound on the node's indexes.
     pub fn is_overdrawn_by(&self, command: &Command) -> bool {
         self.memory.is_some_and(|limit| {
-            !(self.declines_long && self.machine.is_long_write(command))
+            !(self.declines_long && self.machine.is_long_write_on_clone(command))
                 && (limit.refuses(command.database(), command.bare(), &self.machine)
                     || self.exceeds_index_limit(command))
         })
@@ -281,7 +281,9 @@ impl Trial {
 
     /// Applies a command to the trial's state, and returns its reply.
     pub fn write(&mut self, mut command: Command) -> Reply {
-        if self.declines_long && self.inspect(command.database(), |machine| machine.is_long_write(&command)) {
+        if self.declines_long
+            && self.inspect(command.database(), |machine| machine.is_long_write_on_clone(&command))
+        {
             return self.decline();
         }
         if self.machine.refuses_as_read_only(&command) {

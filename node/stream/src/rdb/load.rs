@@ -32,7 +32,7 @@ pub(crate) fn decode_value(payload: &[u8]) -> Result<Value, DumpError> {
     let mut reader = Reader::new(rest);
     decode(number, &dialect, &mut reader, &mut builder)?;
     match builder {
-        Builder::String(string) => Ok(Value::String(string)),
+        Builder::String(string) => Ok(Value::String(string.into())),
         Builder::List(list) => filled(list),
         Builder::Set(set) => filled(set),
         Builder::SortedSet(set) => filled(set),

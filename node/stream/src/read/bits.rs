@@ -9,7 +9,7 @@ impl Machine {
     pub(crate) fn read_bits(&self, key: &Key, query: &BitQuery) -> Result<Reply, Refusal> {
         let stored = self.string(key)?;
         let string = stored.unwrap_or_default();
-        let read = |field: &BitField| Reply::Int(field.read(|at| string.get(at).copied().unwrap_or(0)));
+        let read = |field: &BitField| Reply::Int(field.read(|at| string.byte_at(at)));
         Ok(match query {
             BitQuery::Get { offset } => read(&BitField::bit(*offset)),
             BitQuery::Fields(fields) => Reply::Array(fields.iter().map(read).collect()),

@@ -35,7 +35,7 @@ impl Machine {
             Query::Sort { key, sort } => self.sort(now_ms, key, sort, meter),
             Query::Digest { key } => {
                 let value = self.string(key)?;
-                Ok(value.map_or(Reply::NilBulk, |value| Reply::Bulk(digest(value).into())))
+                Ok(value.map_or(Reply::NilBulk, |value| Reply::Bulk(digest(&value.whole()).into())))
             }
             Query::Lcs { keys: (first, second), want } => self.lcs(first, second, *want),
             Query::GetMany { keys } => Ok(self.get_many(keys, meter)),

@@ -29,9 +29,9 @@ impl Machine {
         let Some(item) = self.keyspace.get(key) else { return Reply::NilBulk };
         Reply::Bulk(Bytes::from_static(match &item.value() {
             Value::Stream(_) => b"stream",
-            Value::String(value) if canonical_int(value).is_some() => b"int",
-            Value::String(value) if value.len() <= EMBEDDED_BYTES_MAX => b"embstr",
-            Value::String(_) => b"raw",
+            Value::String(value) if value.len() > EMBEDDED_BYTES_MAX => b"raw",
+            Value::String(value) if canonical_int(&value.view().whole()).is_some() => b"int",
+            Value::String(_) => b"embstr",
             Value::Set(set) => {
                 let mut members = set.members.iter().map(|(member, _)| member);
                 if set.len() <= INTSET_MAX && members.all(|member| canonical_int(member).is_some()) {

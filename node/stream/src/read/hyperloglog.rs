@@ -25,7 +25,7 @@ impl Machine {
     }
 
     pub(crate) fn hyperloglog(&self, key: &Key) -> Result<Option<HyperLogLog>, Refusal> {
-        self.string(key)?.map(HyperLogLog::parse).transpose().map_err(|invalid| {
+        self.string(key)?.map(|string| HyperLogLog::parse(&string.whole())).transpose().map_err(|invalid| {
             Refusal::Text(match invalid {
                 Invalid::Header => "WRONGTYPE Key is not a valid HyperLogLog string value.".into(),
                 Invalid::Runs => "INVALIDOBJ Corrupted HLL object detected".into(),

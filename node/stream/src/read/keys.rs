@@ -4,7 +4,7 @@ use crate::command::{CommonPart, Key};
 use crate::machine::Machine;
 use crate::rdb::Dump;
 use crate::reply::{Lcs, Refusal, Reply, ReplyMeter, int};
-use crate::values::Item;
+use crate::values::{Item, Value};
 use alloc::{format, string::String};
 use bytes::Bytes;
 use weir_types::Slot;
@@ -24,7 +24,8 @@ impl Machine {
 
     /// Both ends are included; what lies outside of the string is left out.
     pub(crate) fn get_range(&self, key: &Key, start: i64, end: i64) -> Result<Reply, Refusal> {
-        let Some(value) = self.string_bytes(key)? else { return Ok(Reply::Bulk(Bytes::new())) };
+        let Some(item) = self.keyspace.get(key) else { return Ok(Reply::Bulk(Bytes::new())) };
+        let Value::String(value) = item.value() else { return Err(Refusal::wrong_type()) };
         let len = value.len() as i64;
         let from_front = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
         // An end that lies before the string is cut to its first byte, unless start and end are both counted from the
@@ -36,7 +37,7 @@ impl Machine {
         if len == 0 || start > end {
             return Ok(Reply::Bulk(Bytes::new()));
         }
-        Ok(Reply::Bulk(value.slice(start as usize..=end as usize)))
+        Ok(Reply::Bulk(value.slice(start as usize..end as usize + 1)))
     }
 
     pub(crate) fn exists(&self, keys: &[Key]) -> Reply {

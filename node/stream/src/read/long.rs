@@ -9,7 +9,7 @@ use crate::command::{
 use crate::machine::Machine;
 use crate::stream::{EntryStore, Stream};
 use crate::values::{Item, List, hyperloglog};
-use weir_types::EntryId;
+use weir_types::{EntryId, key_slot};
 
 /// Visiting this many elements takes about a millisecond.
 const MANY: u64 = 4096;
@@ -104,6 +104,12 @@ impl Machine {
             // It may scan all keys of a slot, which are many if they share a hash tag.
             Query::RandomKey => self.keyspace.stats().keys,
             Query::WithSlots(query) => self.steps(query),
+            Query::GetRange { key, start, end } if (*start < 0) == (*end < 0) => {
+                self.string_steps(key).min(1 + end.abs_diff(*start) / STEP_BYTES)
+            }
+            Query::Get { .. } | Query::GetMany { .. } | Query::GetRange { .. } | Query::Lcs { .. } => {
+                query.keys().map(|key| self.string_steps(key)).sum()
+            }
             query if is_point_read(query) => query.keys().count() as u64,
             query => query.keys().map(|key| self.value_steps(key)).sum(),
         }
@@ -120,6 +126,22 @@ impl Machine {
                 self.stream_steps(key, |stream| stream.entries.steps(id, EntryId::MAX, count))
             }
             ReadId::Last | ReadId::LastEntry => 1,
+        }
+    }
+
+    /// The steps needed to put the string at `key` into a reply, which copies it only if it is patched.
+    pub(crate) fn string_steps(&self, key: &Key) -> u64 {
+        // Most slots are too small for a long copy, which saves looking up the key.
+        if self
+            .keyspace
+            .stats_of_slot(key_slot(key))
+            .is_none_or(|slot| slot.memory_bytes <= MANY * STEP_BYTES)
+        {
+            return 1;
+        }
+        match self.string(key) {
+            Ok(Some(string)) if string.is_patched() => string.len() as u64 / STEP_BYTES,
+            _ => 1,
         }
     }
 

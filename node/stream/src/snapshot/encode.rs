@@ -287,7 +287,7 @@ impl Snapshot {
         put_option(payload, deadline_ms);
         let key = Bytes::copy_from_slice(key);
         if let Some(value) = item.string() {
-            put_str(payload, value);
+            put_str(payload, &value.whole());
             put_u64(payload, version);
             Step::record(STRING, At::Key { after: Some(key) })
         } else if let Some(stream) = item.stream() {

@@ -47,7 +47,7 @@ pub(super) fn item<'a>(old: Option<&'a Item>, new: &'a Item) -> Changes<'a> {
 
 fn whole(header: Header, value: &Value) -> Changes<'_> {
     let initial = match value {
-        Value::String(string) => Initial::String(string.clone()),
+        Value::String(string) => Initial::String(string.to_bytes()),
         Value::Stream(_) => Initial::Stream,
         Value::Hash(_) => Initial::Hash,
         Value::Set(_) => Initial::Set,
@@ -70,7 +70,9 @@ fn contents<'a>(old: Option<&'a Value>, new: &'a Value) -> Option<Changes<'a>> {
     }
     let copy = Bytes::copy_from_slice;
     Some(match new {
-        Value::String(new) if core::ptr::eq(same_type!(Value::String)?, &**new) => Box::new(empty()),
+        Value::String(new) if matches!(old, Some(Value::String(old)) if old.is_shared_with(new)) => {
+            Box::new(empty())
+        }
         Value::String(_) => return None,
         Value::Stream(new) => stream(same_type!(Value::Stream), new),
         Value::List(new) => list(same_type!(Value::List), new)?,

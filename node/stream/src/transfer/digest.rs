@@ -66,7 +66,7 @@ fn parts(item: &Item) -> Parts<'_> {
 
 fn value_parts(seed: u64, value: &Value) -> Parts<'_> {
     match value {
-        Value::String(string) => in_order(seed, string.chunks(STRING_PART_BYTES)),
+        Value::String(string) => in_order(seed, string.view().chunks(STRING_PART_BYTES)),
         Value::List(list) => in_order(seed, list.elements.iter_from(0)),
         Value::Set(set) => {
             Box::new(set.members.differences(None).map(move |(member, _)| Ok(hash(seed, &[member]))))

@@ -9,7 +9,7 @@ use crate::command::fragment::{
 use crate::containers::{CowMap, RangeMap, Run};
 use crate::keyspace::Keyspace;
 use crate::stream::{Consumer, EntryStore, Group, NOBODY, Nack, Record, Retention, Stream};
-use crate::values::{END_MS_MAX, Head, Item, VERSION_END, Value};
+use crate::values::{END_MS_MAX, Head, Item, StringValue, VERSION_END, Value};
 use crate::write::STRING_MAX;
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -43,7 +43,7 @@ fn check(holds: bool, problem: FragmentError) -> Result<(), FragmentError> {
 
 fn create(initial: &Initial) -> Value {
     match initial {
-        Initial::String(string) => Value::String(string.clone()),
+        Initial::String(string) => Value::String(string.clone().into()),
         Initial::Stream => Value::Stream(Arc::default()),
         Initial::Hash => Value::Hash(Arc::default()),
         Initial::Set => Value::Set(Arc::default()),
@@ -94,15 +94,13 @@ fn edit(value: &mut Value, change: &Change) -> Result<(), FragmentError> {
     Ok(())
 }
 
-fn put_pages(string: &mut Bytes, len: u64, pages: &[(u64, Bytes)]) -> Result<(), FragmentError> {
+fn put_pages(string: &mut StringValue, len: u64, pages: &[(u64, Bytes)]) -> Result<(), FragmentError> {
     let fits = |(at, page): &(u64, Bytes)| at.saturating_add(page.len() as u64) <= len;
     check(len <= STRING_MAX && pages.iter().all(fits), FragmentError::PageOutOfRange)?;
-    let mut bytes = Vec::from(core::mem::take(string));
-    bytes.reserve_exact((len as usize).saturating_sub(bytes.len()));
-    bytes.resize(len as usize, 0);
+    let mut bytes = core::mem::take(string).into_vec(len as usize);
     pages.iter().for_each(|(at, page)| bytes[*at as usize..][..page.len()].copy_from_slice(page));
     bytes.shrink_to_fit();
-    *string = bytes.into();
+    *string = Bytes::from(bytes).into();
     Ok(())
 }
 

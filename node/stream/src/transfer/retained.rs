@@ -27,7 +27,7 @@ fn of_item(old: &Item, new: Option<&Item>) -> u64 {
     }
     let whole = old.stats().memory_bytes;
     match (old.large_value(), new.and_then(Item::large_value)) {
-        (Some(Value::String(old)), Some(Value::String(new))) if core::ptr::eq(&**old, &**new) => 0,
+        (Some(Value::String(old)), Some(Value::String(new))) => old.bytes_not_in(new) as u64,
         (Some(Value::Stream(old)), Some(Value::Stream(new))) => of_stream(old, new).min(whole),
         (Some(old), Some(new)) => {
             old.collection().zip(new.collection()).map_or(whole, |(old, new)| of_collection(old, new))

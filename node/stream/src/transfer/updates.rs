@@ -11,7 +11,7 @@ use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::machine::transfers::Slice;
 use crate::stream::Stream;
-use crate::values::{Item, Value};
+use crate::values::{Item, StringValue, Value};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use core::iter::once;
@@ -54,10 +54,10 @@ pub(super) fn item<'a>(old: Option<&'a Item>, new: &'a Item) -> Changes<'a> {
     let header = Header { deadline_ms: new.deadline_ms(), version: new.version() };
     match (old.and_then(Item::large_value), new.large_value()) {
         (Some(Value::String(old)), Some(Value::String(new))) => {
-            Box::new(once(Change::Header(header)).chain(pages(old, new)))
+            Box::new(once(Change::Header(header)).chain(pages(Some(old), new)))
         }
         (_, Some(Value::String(new))) => {
-            Box::new(once(Change::Create(header, Initial::String(Bytes::new()))).chain(pages(&[], new)))
+            Box::new(once(Change::Create(header, Initial::String(Bytes::new()))).chain(pages(None, new)))
         }
         (Some(Value::Stream(before)), Some(Value::Stream(after))) => {
             extend_open_block(diff::item(old, new), before, after)
@@ -67,12 +67,14 @@ pub(super) fn item<'a>(old: Option<&'a Item>, new: &'a Item) -> Changes<'a> {
 }
 
 /// The pages in which `new` differs from `old`.
-fn pages<'a>(old: &'a [u8], new: &'a Bytes) -> impl Iterator<Item = Change> + Send + 'a {
+fn pages<'a>(old: Option<&'a StringValue>, new: &'a StringValue) -> impl Iterator<Item = Change> + Send + 'a {
     let len = new.len() as u64;
-    let compared = if core::ptr::eq(old, &**new) { 0 } else { new.len() };
+    let compared = if old.is_some_and(|old| old.is_shared_with(new)) { 0 } else { new.len() };
+    let old = old.map(StringValue::view).unwrap_or_default();
     let changed = (0..compared).step_by(PAGE_BYTES).filter_map(move |at| {
         let page = at..new.len().min(at + PAGE_BYTES);
-        (old.get(page.clone()) != Some(&new[page.clone()])).then(|| (at as u64, new.slice(page)))
+        let differs = page.end > old.len() || old.range(page.clone()) != new.view().range(page.clone());
+        differs.then(|| (at as u64, new.slice(page)))
     });
     let cut = (new.len() < old.len()).then_some(Change::Pages { len, pages: Vec::new() });
     cut.into_iter().chain(diff::grouped(

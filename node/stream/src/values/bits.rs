@@ -1,8 +1,12 @@
 //! Bit arithmetic on byte strings. Bits past the end of a string read as zero.
 
+use super::StringView;
 use crate::command::{BitField, BitOperation, BitRange, Overflow};
-use alloc::{vec, vec::Vec};
+use alloc::{borrow::Cow, vec, vec::Vec};
 use core::ops::{Range, RangeInclusive};
+
+/// Strings are scanned in parts of this many bits, because a part with a changed page has to be copied.
+const PART_BITS: u64 = 8 * (16 << 10);
 
 impl BitField {
     /// The single bit at `offset`.
@@ -74,13 +78,22 @@ impl BitRange {
 }
 
 /// The bytes that hold `range`, and the masks of the bits outside it in the first and the last of them.
-fn covering<'a>(string: &'a [u8], range: &RangeInclusive<u64>) -> (&'a [u8], u8, u8) {
-    let bytes = &string[(range.start() / 8) as usize..=(range.end() / 8) as usize];
+fn covering<'a>(string: StringView<'a>, range: &RangeInclusive<u64>) -> (Cow<'a, [u8]>, u8, u8) {
+    let bytes = string.range((range.start() / 8) as usize..(range.end() / 8) as usize + 1);
     (bytes, !(0xff >> (range.start() % 8)), 0x7f >> (range.end() % 8))
 }
 
+fn parts(range: RangeInclusive<u64>) -> impl Iterator<Item = RangeInclusive<u64>> {
+    let last = *range.end();
+    range.step_by(PART_BITS as usize).map(move |first| first..=last.min(first + PART_BITS - 1))
+}
+
 /// The number of set bits in `range`, which must lie within the string.
-pub(crate) fn count(string: &[u8], range: RangeInclusive<u64>) -> u64 {
+pub(crate) fn count(string: StringView<'_>, range: RangeInclusive<u64>) -> u64 {
+    parts(range).map(|part| count_in_part(string, part)).sum()
+}
+
+fn count_in_part(string: StringView<'_>, range: RangeInclusive<u64>) -> u64 {
     let (bytes, before, after) = covering(string, &range);
     let (words, rest) = bytes.as_chunks::<8>();
     let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
@@ -90,7 +103,11 @@ pub(crate) fn count(string: &[u8], range: RangeInclusive<u64>) -> u64 {
 }
 
 /// The position of the first `bit` in `range`, which must lie within the string.
-pub(crate) fn position(string: &[u8], bit: bool, range: RangeInclusive<u64>) -> Option<u64> {
+pub(crate) fn position(string: StringView<'_>, bit: bool, range: RangeInclusive<u64>) -> Option<u64> {
+    parts(range).find_map(|part| position_in_part(string, bit, part))
+}
+
+fn position_in_part(string: StringView<'_>, bit: bool, range: RangeInclusive<u64>) -> Option<u64> {
     let (bytes, before, _) = covering(string, &range);
     let other = if bit { 0 } else { 0xff };
     let (at, matches) = match (bytes[0] ^ other) & !before {

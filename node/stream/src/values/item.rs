@@ -15,7 +15,7 @@
 //! - For a collection, the number of items, encoded like the length of the key.
 //! - The string or the run.
 
-use super::{Collection, Hash, List, SetValue, SortedSet, Stats, Typed};
+use super::{Collection, Hash, List, SetValue, SortedSet, Stats, StringValue, StringView, Typed};
 use crate::base::{allocated, joined, struct_bytes};
 use crate::containers::{Order, Run};
 use crate::stream::Stream;
@@ -26,7 +26,7 @@ use core::{borrow::Borrow, cmp::Ordering, mem};
 /// The value of a key.
 #[derive(Clone)]
 pub(crate) enum Value {
-    String(Bytes),
+    String(StringValue),
     Stream(Arc<Stream>),
     Hash(Arc<Hash>),
     Set(Arc<SetValue>),
@@ -181,14 +181,14 @@ fn small_value(item: Arc<[u8]>) -> Value {
         SetValue::KIND => SetValue::of_run(run_of(item)).into_value(),
         SortedSet::KIND => SortedSet::of_run(run_of(item)).into_value(),
         List::KIND => List::of_run(run_of(item)).into_value(),
-        _ => Value::String(Bytes::copy_from_slice(Small::of(&item).value)),
+        _ => Value::String(Bytes::copy_from_slice(Small::of(&item).value).into()),
     }
 }
 
 impl Item {
     pub(crate) fn new(head: Head<'_>, mut value: Value) -> Item {
         let small = match &mut value {
-            Value::String(value) => head.with_string(value),
+            Value::String(StringValue::Whole(value)) => head.with_string(value),
             other => other.collection_mut().and_then(|value| head.with_run(value)),
         };
         small.unwrap_or_else(|| Item::large(head, value))
@@ -197,7 +197,7 @@ impl Item {
     /// Creates an item with a copy of the string.
     pub(crate) fn of_string(head: Head<'_>, value: &[u8]) -> Item {
         head.with_string(value)
-            .unwrap_or_else(|| Item::large(head, Value::String(Bytes::copy_from_slice(value))))
+            .unwrap_or_else(|| Item::large(head, Value::String(Bytes::copy_from_slice(value).into())))
     }
 
     fn large(head: Head<'_>, value: Value) -> Item {
@@ -237,13 +237,15 @@ impl Item {
         self.head().version
     }
 
-    pub(crate) fn string(&self) -> Option<&[u8]> {
+    pub(crate) fn string(&self) -> Option<StringView<'_>> {
         match self {
-            Item::Small(item) if item[KIND_AT] & KINDS == STRING => Some(Small::of(item).value),
+            Item::Small(item) if item[KIND_AT] & KINDS == STRING => {
+                Some(StringView::of(Small::of(item).value))
+            }
             Item::Small(_) => None,
             Item::Large(large) => {
                 if let Value::String(value) = &large.value {
-                    Some(value)
+                    Some(value.view())
                 } else {
                     None
                 }
@@ -251,13 +253,13 @@ impl Item {
         }
     }
 
-    /// Like [`Item::string`], but returns bytes that the caller can keep. It copies at most 1 KiB.
+    /// Like [`Item::string`], but returns bytes that the caller can keep. It copies a small or patched string.
     pub(crate) fn string_bytes(&self) -> Option<Bytes> {
         match self {
-            Item::Small(_) => self.string().map(Bytes::copy_from_slice),
+            Item::Small(_) => self.string().map(|string| Bytes::copy_from_slice(&string.whole())),
             Item::Large(large) => {
                 if let Value::String(value) = &large.value {
-                    Some(value.clone())
+                    Some(value.to_bytes())
                 } else {
                     None
                 }
@@ -504,7 +506,10 @@ impl Item {
 impl Order for Item {
     /// Omits the value, because a bound can stay in an inner node long after its item was removed.
     fn bound(&self) -> Item {
-        Item::new(Head { key: self.key(), deadline_ms: None, version: 0 }, Value::String(Bytes::new()))
+        Item::new(
+            Head { key: self.key(), deadline_ms: None, version: 0 },
+            Value::String(StringValue::default()),
+        )
     }
 }
 
@@ -611,16 +616,19 @@ mod tests {
                 let (key, value) = (alloc::vec![b'k'; key_len], alloc::vec![b'v'; value_len]);
                 let mut item = Item::of_string(Head { key: &key, deadline_ms, version: MAX }, &value);
                 assert_eq!(matches!(item, Item::Small(_)), key_len + value_len < 900);
-                assert_eq!((item.key(), item.string()), (&key[..], Some(&value[..])));
+                assert_eq!((item.key(), item.string_bytes().as_deref()), (&key[..], Some(&value[..])));
                 assert_eq!((item.deadline_ms(), item.version()), (deadline_ms, MAX));
                 let before = item.clone();
                 item.set_deadline(Some(9), 3);
                 assert_eq!(
-                    (item.deadline_ms(), item.version(), item.string()),
+                    (item.deadline_ms(), item.version(), item.string_bytes().as_deref()),
                     (Some(9), 3, Some(&value[..]))
                 );
                 assert_eq!((before.deadline_ms(), before.version()), (deadline_ms, MAX));
-                assert_eq!((item.bound().key(), item.bound().string()), (&key[..], Some(&b""[..])));
+                assert_eq!(
+                    (item.bound().key(), item.bound().string_bytes().as_deref()),
+                    (&key[..], Some(&b""[..]))
+                );
             }
         }
     }

@@ -11,6 +11,7 @@ mod list;
 mod set;
 mod sorted_set;
 mod stats;
+mod string;
 
 pub use stats::Stats;
 
@@ -20,3 +21,4 @@ pub(crate) use item::{Head, Item, VERSION_END, Value};
 pub(crate) use list::List;
 pub(crate) use set::SetValue;
 pub(crate) use sorted_set::{Members, SortedSet};
+pub(crate) use string::{StringValue, StringView};

@@ -4,16 +4,14 @@ use super::strings::STRING_MAX;
 use crate::command::{BitEdit, BitField, BitOperation, FieldAction, Key, Overflow};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
-use crate::values::{Value, bits};
-use alloc::{collections::BTreeMap, vec, vec::Vec};
-use core::iter::repeat_n;
-
-/// The most spare capacity of a growing string. It keeps ascending offsets from reallocating on every write.
-const SPARE_BYTES_MAX: usize = 1 << 20;
+use crate::values::{StringView, Value, bits};
+use alloc::{collections::BTreeMap, vec::Vec};
+use bytes::Bytes;
+use core::{iter::repeat_n, slice};
 
 /// A string and the bytes that a command has changed in it so far.
 struct Draft<'a> {
-    string: &'a [u8],
+    string: StringView<'a>,
     changed: BTreeMap<usize, u8>,
     /// Whether a write did not fail with OVERFLOW FAIL.
     written: bool,
@@ -21,7 +19,7 @@ struct Draft<'a> {
 
 impl Draft<'_> {
     fn byte_at(&self, at: usize) -> u8 {
-        self.changed.get(&at).or_else(|| self.string.get(at)).copied().unwrap_or(0)
+        self.changed.get(&at).copied().unwrap_or_else(|| self.string.byte_at(at))
     }
 
     fn run(&mut self, field: BitField, action: FieldAction) -> Reply {
@@ -78,28 +76,16 @@ impl Machine {
         let reply = write(&mut draft);
         let Draft { changed, written, .. } = draft;
         if len as usize > string.len() || !changed.is_empty() {
-            self.patch_string(key, len as usize, changed);
+            self.patch_string(
+                key,
+                len as usize,
+                changed.iter().map(|(at, byte)| (*at, slice::from_ref(byte))),
+            );
             if written {
                 unit.event(EventClass::String, "setbit", key);
             }
         }
         Ok(reply)
-    }
-
-    /// Changes the string in place, unless a snapshot, a script or a reply still refers to it.
-    fn patch_string(&mut self, key: &Key, len: usize, changed: BTreeMap<usize, u8>) {
-        let item = self.keyspace.remove(key);
-        let deadline_ms = item.as_ref().and_then(|item| item.deadline_ms());
-        let mut string = match item.map(|item| item.into_value()) {
-            Some(Value::String(string)) => Vec::from(string),
-            _ => vec![0; len],
-        };
-        if len > string.capacity() {
-            string.reserve_exact(len - string.len() + (len / 8).min(SPARE_BYTES_MAX));
-        }
-        string.resize(len.max(string.len()), 0);
-        changed.into_iter().for_each(|(at, byte)| string[at] = byte);
-        self.keyspace.put(key, Value::String(string.into()), deadline_ms);
     }
 
     fn combine_bits(
@@ -115,14 +101,18 @@ impl Machine {
         let mut strings = Vec::new();
         for (key, count) in occurrences {
             // Beyond two occurrences only the parity matters, so the work is bounded by the data.
-            strings.extend(repeat_n(self.string(key)?.unwrap_or_default(), count.min(2 + count % 2)));
+            strings.push((self.string(key)?.unwrap_or_default().whole(), count.min(2 + count % 2)));
         }
-        let result = bits::combine(operation, self.string(first)?.unwrap_or_default(), &strings);
+        let others: Vec<&[u8]> =
+            strings.iter().flat_map(|(string, count)| repeat_n(&**string, *count)).collect();
+        let result = bits::combine(operation, &self.string(first)?.unwrap_or_default().whole(), &others);
+        drop(strings);
         let len = result.len() as u64;
         if result.is_empty() {
             self.delete_key(unit, destination);
         } else {
-            if let Some(old) = self.keyspace.put(destination, Value::String(result.into()), None) {
+            if let Some(old) = self.keyspace.put(destination, Value::String(Bytes::from(result).into()), None)
+            {
                 unit.removed(destination, old);
             }
             unit.event(EventClass::String, "set", destination);

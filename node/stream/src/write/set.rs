@@ -5,7 +5,7 @@ use crate::command::{Set, SetCondition};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::read::digest;
 use crate::reply::{Refusal, Reply};
-use crate::values::Item;
+use crate::values::{Item, StringView};
 use bytes::Bytes;
 
 const DIGEST_DIGITS: usize = 16;
@@ -18,18 +18,20 @@ impl SetCondition {
 
     /// Whether the condition holds, given whether the key exists and its old string. A digest is validated only if
     /// there is a string to compare it with.
-    pub(crate) fn holds(&self, is_there: bool, old: Option<&[u8]>) -> Result<bool, Refusal> {
+    pub(crate) fn holds(&self, is_there: bool, old: Option<StringView<'_>>) -> Result<bool, Refusal> {
+        let equals =
+            |value: &Bytes| old.is_some_and(|old| old.len() == value.len() && *old.whole() == value[..]);
         let has_digest = |wanted: &Bytes| match old {
             None => Ok(false),
             Some(_) if wanted.len() != DIGEST_DIGITS => Err(Refusal::bad_digest()),
-            Some(old) => Ok(digest(old).as_bytes().eq_ignore_ascii_case(wanted)),
+            Some(old) => Ok(digest(&old.whole()).as_bytes().eq_ignore_ascii_case(wanted)),
         };
         Ok(match self {
             SetCondition::Always => true,
             SetCondition::IfAbsent => !is_there,
             SetCondition::IfPresent => is_there,
-            SetCondition::IfEqual(value) => old == Some(&value[..]),
-            SetCondition::IfNotEqual(value) => old != Some(&value[..]),
+            SetCondition::IfEqual(value) => equals(value),
+            SetCondition::IfNotEqual(value) => !equals(value),
             SetCondition::IfDigest(wanted) => has_digest(wanted)?,
             SetCondition::IfNotDigest(wanted) => !has_digest(wanted)?,
         })

@@ -5,9 +5,10 @@ use crate::base::canonical_int;
 use crate::command::{KeepUntil, Key, SetMany, StringEdit};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
-use crate::values::{Item, Value};
-use alloc::{format, vec::Vec};
+use crate::values::{Item, StringValue, StringView, Value};
+use alloc::format;
 use bytes::Bytes;
+use core::iter::once;
 
 /// Longest string, as in Redis.
 pub(crate) const STRING_MAX: u64 = 512 << 20;
@@ -25,16 +26,15 @@ impl Machine {
             let removed = condition.holds(true, Some(value))? && self.delete_key(unit, key);
             return Ok(int(u64::from(removed)));
         }
-        let old = self.string_bytes(key)?;
         match edit {
             StringEdit::DeleteIf(_) => unreachable!("answered above"),
             StringEdit::Append(tail) => {
-                let length = match old {
+                let length = match self.string(key)?.map(StringView::len) {
                     None => {
                         self.replace_string(key, Bytes::copy_from_slice(tail));
                         int(tail.len() as u64)
                     }
-                    Some(old) => self.write_at(key, old.len() as u64, tail)?,
+                    Some(len) => self.write_at(key, len as u64, tail)?,
                 };
                 unit.event(EventClass::String, "append", key);
                 Ok(length)
@@ -47,21 +47,30 @@ impl Machine {
                 Ok(length)
             }
             StringEdit::Increment(by) => {
-                let old =
-                    old.map_or(Some(0), |old| canonical_int(&old)).ok_or_else(Refusal::not_an_integer)?;
+                let old = self
+                    .string(key)?
+                    .map_or(Some(0), |old| canonical_int(&old.whole()))
+                    .ok_or_else(Refusal::not_an_integer)?;
                 let new = old.checked_add(*by).ok_or_else(Refusal::increment_overflows)?;
                 self.replace_string(key, Bytes::from(format!("{new}")));
                 unit.event(EventClass::String, "incrby", key);
                 Ok(Reply::Int(new))
             }
-            StringEdit::IncrementFloat(by) => self.increment_float(unit, key, old, *by),
-            StringEdit::IncrementWithin(increment) => self.increment_within(unit, key, old, increment),
+            StringEdit::IncrementFloat(by) => {
+                let old = self.string_bytes(key)?;
+                self.increment_float(unit, key, old, *by)
+            }
+            StringEdit::IncrementWithin(increment) => {
+                let old = self.string_bytes(key)?;
+                self.increment_within(unit, key, old, increment)
+            }
             StringEdit::GetDelete => {
+                let old = self.string_bytes(key)?;
                 self.delete_key(unit, key);
                 Ok(old.map_or(Reply::NilBulk, Reply::Bulk))
             }
             StringEdit::GetExpire(until) => {
-                let Some(old) = old else { return Ok(Reply::NilBulk) };
+                let Some(old) = self.string_bytes(key)? else { return Ok(Reply::NilBulk) };
                 self.keep_until(unit, key, *until)?;
                 Ok(Reply::Bulk(old))
             }
@@ -89,26 +98,41 @@ impl Machine {
 
     /// Writes `value` at `offset`, and returns the new length. An empty value changes nothing.
     fn write_at(&mut self, key: &Key, offset: u64, value: &Bytes) -> Result<Reply, Refusal> {
-        let mut bytes: Vec<u8> = self.string(key)?.map_or_else(Vec::new, <[u8]>::to_vec);
+        let len = self.string(key)?.map_or(0, StringView::len);
         if value.is_empty() {
-            return Ok(int(bytes.len() as u64));
+            return Ok(int(len as u64));
         }
         let end = offset.saturating_add(value.len() as u64);
         let end =
             usize::try_from(end).ok().filter(|_| end <= STRING_MAX).ok_or_else(Refusal::string_too_long)?;
-        if bytes.len() < end {
-            bytes.resize(end, 0);
-        }
-        bytes[end - value.len()..end].copy_from_slice(value);
-        let length = bytes.len() as u64;
-        self.replace_string(key, Bytes::from(bytes));
-        Ok(int(length))
+        self.patch_string(key, end, once((end - value.len(), &value[..])));
+        Ok(int(len.max(end) as u64))
+    }
+
+    /// Applies [`StringValue::patch`] to the string at `key`, or to an empty one, and keeps its deadline.
+    pub(super) fn patch_string<'a>(
+        &mut self,
+        key: &Key,
+        len: usize,
+        changes: impl Iterator<Item = (usize, &'a [u8])> + Clone,
+    ) {
+        let item = match self.keyspace.get(key) {
+            // The keyspace's own reference would count as sharing.
+            Some(Item::Large(_)) => self.keyspace.remove(key),
+            small => small.cloned(),
+        };
+        let deadline_ms = item.as_ref().and_then(Item::deadline_ms);
+        let string = match item.map(Item::into_value) {
+            Some(Value::String(string)) => string,
+            _ => StringValue::default(),
+        };
+        self.keyspace.put(key, Value::String(string.patch(len, changes)), deadline_ms);
     }
 
     /// Replaces a string, and keeps its deadline.
     pub(super) fn replace_string(&mut self, key: &Key, value: Bytes) {
         let deadline_ms = self.keyspace.get(key).and_then(Item::deadline_ms);
-        self.keyspace.put(key, Value::String(value), deadline_ms);
+        self.keyspace.put(key, Value::String(value.into()), deadline_ms);
     }
 
     pub(crate) fn set_many(

@@ -134,7 +134,7 @@ fn setbit_keeps_the_ttl_and_counts_as_a_change_only_if_it_makes_one() {
 }
 
 #[test]
-fn a_large_bitmap_is_copied_only_while_it_is_shared() {
+fn a_large_bitmap_is_changed_in_place_unless_it_is_shared() {
     let mut shard = Shard::new();
     shard.run(setbit(8 << 20, true));
     let address = value(&shard.machine, "k").as_ptr();
@@ -143,6 +143,78 @@ fn a_large_bitmap_is_copied_only_while_it_is_shared() {
     let snapshot = shard.machine.clone();
     shard.run(setbit(6, true));
     assert_eq!((value(&snapshot, "k")[0], value(&shard.machine, "k")[0]), (4, 6));
+}
+
+fn edit_string(edit: StringEdit) -> Command {
+    Command::EditString { key: key("k"), edit }
+}
+
+#[test]
+fn a_script_changes_a_large_string_without_copying_it() {
+    let mut shard = Shard::new();
+    shard.run(setbit((128 << 20) - 1, true));
+    let address = |machine: &Machine| {
+        let untouched = Query::GetRange { key: key("k"), start: 1 << 20, end: 1 << 20 };
+        let Reply::Bulk(byte) = machine.query_as_logged(0, &untouched) else { panic!("not a string") };
+        byte.as_ptr() as usize
+    };
+    let (before, get) = (address(&shard.machine), Query::Get { key: key("k") });
+    let field = (BitField { offset: 4090, width: 16, signed: false }, FieldAction::Set(7, Overflow::Wrap));
+    for command in [
+        setbit(5, true),
+        edit("k", BitEdit::Fields(vec![field])),
+        edit_string(StringEdit::SetRange { offset: 12 << 20, value: key("abc") }),
+        edit_string(StringEdit::Append(key("abc"))),
+    ] {
+        let mut trial =
+            Trial::new(shard.machine.clone(), shard.now_ms).declining_long_commands().predicting(false);
+        trial.write(command);
+        assert!(!trial.take_declined());
+        trial.take().take_prediction().unwrap().adopt(&mut shard.machine);
+        assert_eq!(address(&shard.machine), before);
+    }
+    assert!(shard.machine.is_long(&get));
+    shard.run(setbit(6, true));
+    assert!(!shard.machine.is_long(&get), "a write to the unshared string merges its pages");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 30, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_string_is_the_same_whether_or_not_it_was_shared_while_it_changed(
+        steps in prop::collection::vec((0..3u8, 0..90_000u32, 1..1200usize, prop::bool::weighted(0.9)), 1..30),
+    ) {
+        let (mut shared, mut alone) = (Shard::new(), Shard::new());
+        store(&mut shared, "k", &vec![1; 70_001]);
+        store(&mut alone, "k", &vec![1; 70_001]);
+        for (kind, at, len, is_shared) in steps {
+            let bytes = Bytes::from(Vec::from_iter((0..len).map(|n| (n % 251) as u8)));
+            let command = match kind {
+                0 => setbit(at * 8 + 3, true),
+                1 => edit_string(StringEdit::SetRange { offset: at.into(), value: bytes }),
+                _ => edit_string(StringEdit::Append(bytes)),
+            };
+            let (clone, hash) = (is_shared.then(|| shared.machine.clone()), shared.machine.state_hash());
+            prop_assert_eq!(shared.run(command.clone()), alone.run(command));
+            prop_assert!(clone.is_none_or(|clone| clone.state_hash() == hash));
+            prop_assert_eq!(shared.machine.state_hash(), alone.machine.state_hash());
+            prop_assert_eq!(shared.machine.stats().memory_bytes, alone.machine.stats().memory_bytes);
+            prop_assert_eq!(shared.machine.served().digests().ok(), alone.machine.served().digests().ok());
+            let start = i64::from(at);
+            let range = BitRange { start: start * 8 + 1, end: None, in_bits: true };
+            for query in [
+                Query::GetRange { key: key("k"), start, end: start + 2000 },
+                read(BitQuery::Get { offset: at * 8 + 3 }),
+                read(BitQuery::Position { bit: true, range }),
+            ] {
+                prop_assert_eq!(shared.machine.query_as_logged(0, &query), alone.machine.query_as_logged(0, &query));
+            }
+            let ones: u32 = value(&alone.machine, "k").iter().map(|byte| byte.count_ones()).sum();
+            let all = read(BitQuery::Count(BitRange { start: 0, ..range }));
+            prop_assert_eq!(shared.ask(all), ones.to_string());
+        }
+    }
 }
 
 #[test]
