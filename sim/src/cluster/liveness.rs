@@ -157,6 +157,13 @@ impl Monitor {
     }
 }
 
+impl Cluster {
+    /// Whether the leader of `shard` is going to hand it over to the preferred leader.
+    pub(crate) fn awaits_handover(&self, shard: u32) -> bool {
+        leader_of(self, shard).is_some_and(|(leader, _)| !leader.preferred)
+    }
+}
+
 /// The leader of `shard` and its applied index.
 fn leader_of(cluster: &Cluster, shard: u32) -> Option<(Leader, u64)> {
     let index = cluster.leader_of(shard)?;

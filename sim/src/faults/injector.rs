@@ -124,6 +124,20 @@ impl Injector {
         self.next == self.planned.len() && self.undo.is_empty()
     }
 
+    /// Whether a fault is in effect, or may still take effect by itself.
+    pub(crate) fn is_active(&self) -> bool {
+        !(self.undo.is_empty()
+            && self.down_since.is_empty()
+            && self.excuses.is_empty()
+            && self.lost_nodes.is_empty()
+            && self.lost_links.is_empty())
+    }
+
+    /// How long clients may get errors after any kind of fault has ended.
+    pub(crate) fn recovery_max(&self) -> Duration {
+        AFTERMATH_OF_LOSS + self.aftermath
+    }
+
     /// Injects and ends the faults that are due.
     pub(crate) fn act(&mut self, cluster: &mut Cluster) {
         let now = cluster.world.now();

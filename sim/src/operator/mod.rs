@@ -81,6 +81,11 @@ impl Operator {
         self.current.is_none() && self.actions.is_empty()
     }
 
+    /// Whether it is changing the cluster, or has cut off a zone.
+    pub(crate) fn is_active(&self) -> bool {
+        !(self.zone_cuts.is_empty() && matches!(self.current, None | Some((Action::Sleep(_), _))))
+    }
+
     /// Checks the last tick and injects the faults that waited for its steps.
     pub(crate) fn watch(&mut self, cluster: &mut Cluster, injector: &mut Injector) -> Result<(), Violation> {
         self.observer.check(cluster)?;

@@ -22,7 +22,9 @@ use crate::{
         collections, ends_in_time, equal_state_at_equal_index, full_queues_drain, heals_in_time,
         linearizable,
         log_matching::{self, Logs},
-        mixed_pipelines_keep_order, one_lease_holder, replicas_converge, settings_converge, surface,
+        mixed_pipelines_keep_order,
+        no_transient_errors::{self, Health},
+        one_lease_holder, replicas_converge, settings_converge, surface,
     },
     operator::Operator,
     runner::{Options, Verdict},
@@ -43,6 +45,8 @@ const FORMING_MAX: Duration = Duration::from_secs(30);
 const READING_MAX: Duration = Duration::from_secs(25);
 /// After that, replicas must reach equal indexes within this.
 const CONVERGING_MAX: Duration = Duration::from_secs(15);
+/// Clients may get errors for this long after the bootstrap or a handover of leadership, plus two write times.
+const HANDOVER_MAX: Duration = Duration::from_secs(1);
 /// How often block files are read while a repair is awaited.
 const REPAIR_POLL: Duration = Duration::from_millis(250);
 /// The simulated time that reading the nodes' logs may take.
@@ -87,6 +91,7 @@ struct Run {
     /// Present while progress under the plan's conditions is checked.
     monitor: Option<Monitor>,
     operator: Option<Operator>,
+    health: Health,
     healed_in: Option<Duration>,
     counts: (usize, usize, usize),
 }
@@ -182,6 +187,7 @@ impl Run {
             injector,
             monitor: None,
             operator,
+            health: Health::default(),
             healed_in: None,
             counts: (0, 0, 0),
         }
@@ -254,7 +260,28 @@ impl Run {
                 operator.act(&mut self.cluster, &mut self.injector)?;
             }
         }
+        self.check_transient_errors()?;
         self.monitor.as_mut().map_or(Ok(()), |monitor| monitor.check(&self.cluster, self.injector.last_fault))
+    }
+
+    fn check_transient_errors(&mut self) -> Result<(), Violation> {
+        let (now, recovery) = (self.cluster.world.now(), self.injector.recovery_max());
+        // Some faults take no time.
+        if let Some(began) = self.injector.last_fault {
+            self.health.excuse(began + recovery);
+        }
+        // Other planted bugs count as faults, so that their own invariants have to find them.
+        let is_broken =
+            self.plan.bug.is_some_and(|bug| bug != Bug::Server(weir_env::planted::Bug::VersionAfterExpiry));
+        if is_broken || self.injector.is_active() || self.operator.as_ref().is_some_and(Operator::is_active) {
+            self.health.excuse(now + recovery);
+        } else if (0..self.plan.shards).any(|shard| self.cluster.awaits_handover(shard))
+            || self.stage.phase.get() < Phase::Work
+        {
+            self.health.excuse(now + HANDOVER_MAX + self.stage.write_time * 2);
+        }
+        let Some(error) = self.stage.recorder.take_transient_error() else { return Ok(()) };
+        self.health.check(now, &error).map_err(|text| self.cluster.violation(no_transient_errors::NAME, text))
     }
 
     /// Runs the workload while the plan's faults are injected.

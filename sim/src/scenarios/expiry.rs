@@ -9,6 +9,7 @@ use crate::{
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     plan.crowd.timed = rng.random_range(3..=5);
+    plan.crowd.expirers = 3;
     plan.crowd.pause_ms_max = 100;
     // The cluster goes by the majority of its clocks: one may be off by any amount, the others by what settings allow.
     let wrong = plan.seed as usize % plan.nodes;
@@ -21,5 +22,10 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         let skew_ms = rng.random_range(-far..far);
         plan.inject(at_ms, Fault::ClockJump { who: Who::Node(node), skew_ms });
     }
-    super::change_leaders(plan, rng);
+    // A quarter of the runs keep their leaders, so that no transient error has an excuse.
+    if plan.seed % 4 == 1 {
+        plan.work_ms = super::WORK_MS_MIN;
+    } else {
+        super::change_leaders(plan, rng);
+    }
 }

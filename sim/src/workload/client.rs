@@ -13,6 +13,7 @@ use weir_checker::reply::{Fate, is_passing, parse_moved};
 use weir_client::key_slot;
 use weir_resp::{Connection, ErrorKind, ReadError, Value, encode_command};
 
+use super::recorder::Recorder;
 use crate::cluster::PLAIN_PORT;
 use crate::invariants::Evidence;
 use crate::world::net::{Grid, dial};
@@ -56,6 +57,8 @@ pub(crate) struct Client {
     connections: BTreeMap<String, Connection<TcpStream>>,
     /// How long the client waits for a reply.
     pub(crate) patience: Duration,
+    /// Receives every error reply, if set.
+    pub(super) recorder: Option<Recorder>,
     readonly: bool,
     /// Whether the client occasionally sends a command to a node that it does not believe to be the leader.
     strays: bool,
@@ -81,6 +84,7 @@ impl Client {
             grid,
             connections: BTreeMap::new(),
             patience,
+            recorder: None,
             readonly: false,
             strays: true,
             silent: None,
@@ -359,7 +363,11 @@ impl Client {
                 if answer.is_err() {
                     self.connections.remove(at);
                 }
-                match Fate::of(answer.map_err(ReadError::into_io)) {
+                let fate = Fate::of(answer.map_err(ReadError::into_io));
+                if let (Some(recorder), Fate::Refused(error)) = (&self.recorder, &fate) {
+                    recorder.note_error(at, error);
+                }
+                match fate {
                     Fate::Refused(error)
                         if self.primary_name.is_some() && ErrorKind::of(&error) == ErrorKind::ReadOnly =>
                     {

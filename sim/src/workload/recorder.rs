@@ -17,6 +17,7 @@ use crate::{
         ends_in_time::Timed,
         linearizable::Call,
         mixed_pipelines_keep_order::{self, Journal},
+        no_transient_errors::is_transient,
         one_lease_holder::Lease,
         surface,
     },
@@ -42,6 +43,7 @@ struct Inner {
     journals: BTreeMap<String, Journal>,
     violations: Vec<Violation>,
     events: BTreeMap<String, u64>,
+    transient_error: Option<String>,
     tokens: u64,
     calls: u64,
 }
@@ -138,6 +140,18 @@ impl Recorder {
 
     pub(crate) fn events(&self) -> BTreeMap<String, u64> {
         lock(&self.inner).events.clone()
+    }
+
+    /// Records an error reply of `node` if it is transient.
+    pub(crate) fn note_error(&self, node: &str, error: &str) {
+        if is_transient(error) {
+            lock(&self.inner).transient_error = Some(format!("{node} replied {error}"));
+        }
+    }
+
+    /// The last transient error since the previous call.
+    pub(crate) fn take_transient_error(&self) -> Option<String> {
+        lock(&self.inner).transient_error.take()
     }
 
     /// Calls so far.

@@ -2,6 +2,7 @@
 
 use crate::batch::arrange::FedKeys;
 use crate::batch::growth::unapplied_bytes_max;
+use crate::planted;
 use crate::read::follower::may_be_lag;
 use crate::request::tag::{Mark, SCRIPT_REPLY_BYTES_MAX};
 use crate::request::{Answer, Pipelined, ScriptRequest};
@@ -112,6 +113,8 @@ impl Trials {
         let services = self.core.node.services().filter(|_| level.has(Feature::StreamSettings));
         let settings = services.map(|services| services.settings.for_streams()).unwrap_or_default();
         let trial = Trial::new(machine, now_ms).at_level(level.0).with_stream_settings(settings);
+        let trial =
+            if planted::records_versions_after_expiry() { trial.recording_after_expiry() } else { trial };
         let payloads = &self.core.payloads;
         trial
             .with_calendar(weir_command::cron::next_ms)
