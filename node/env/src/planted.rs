@@ -135,6 +135,7 @@ bugs! {
     NoQuotas, "no-quotas", "The leader logs no quotas, so the bookkeeping of groups grows without a bound";
     RecallWithoutKeys, "recall-without-keys", "Deferred entries return to the index without their ordering keys";
     RepackDropsEntry, "repack-drops-entry", "Repacking loses the first live entry of a stream";
+    VersionAfterExpiry, "version-after-expiry", "A script records the version that a key has after its fields or entries expired";
     PushOvertakesWrite, "push-overtakes-write", "On the plain port, a push does not wait for earlier writes to other shards";
     PopForSilentNode, "pop-for-silent-node", "A leader serves the blocked clients of a node that has gone silent";
 }

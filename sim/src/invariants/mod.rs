@@ -41,6 +41,7 @@ pub(crate) mod mixed_pipelines_keep_order;
 pub(crate) mod neighbors_are_spared;
 pub(crate) mod no_false_alarms;
 pub(crate) mod no_pop_for_a_silent_node;
+pub(crate) mod no_transient_errors;
 pub(crate) mod nothing_panics;
 pub(crate) mod one_history_per_group;
 pub(crate) mod one_identity_per_raft_id;
@@ -139,7 +140,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 93] = [
+pub(crate) const WORDS: [(&str, &str); 94] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -182,6 +183,7 @@ pub(crate) const WORDS: [(&str, &str); 93] = [
         "snapshots hold only applied entries, applied entries are durable on a majority, and indexes never decrease",
     ),
     (bounds_are_kept::NAME, "queues and connection counts stay within their configured limits"),
+    (no_transient_errors::NAME, "without a fault or an operation, no client gets TRYAGAIN or CLUSTERDOWN"),
     (nothing_panics::NAME, "no task of a node panics"),
     (heals_in_time::NAME, "after the faults every key is written again within ten election timeouts"),
     (

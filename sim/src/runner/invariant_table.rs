@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 109] = [
+const TOPICS: [(&str, &str); 110] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -25,6 +25,7 @@ const TOPICS: [(&str, &str); 109] = [
     ("pending_is_bounded", "delivery"),
     ("timers_fire_once", "time"),
     ("retention_follows_acks", "delivery"),
+    ("no_transient_errors", "liveness"),
     ("blocked_readers_wake", "liveness"),
     ("idle_consumers_are_removed", "delivery"),
     ("keys_keep_order", "ordering"),

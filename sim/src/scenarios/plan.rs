@@ -99,6 +99,7 @@ impl Plan {
                 surface: 0,
                 mix: Mix::default(),
                 timed: 0,
+                expirers: 0,
                 collections: 0,
                 leaseholders: 0,
                 deduplicators: 0,

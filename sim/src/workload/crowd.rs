@@ -33,6 +33,9 @@ pub(crate) struct Crowd {
     /// SET with PX and GET, each setting a key of its own.
     #[serde(default)]
     pub(crate) timed: usize,
+    /// Scripts and mixed pipelines on hashes and streams whose contents expire.
+    #[serde(default)]
+    pub(crate) expirers: usize,
     /// Queues, scores and counters, on keys of their own.
     #[serde(default)]
     pub(crate) collections: usize,
@@ -113,6 +116,7 @@ impl Crowd {
     pub(crate) fn needs_plain_port(&self) -> bool {
         self.plain
             || self.bad_day.is_some()
+            || self.expirers > 0
             || self.idle_workers
             || self.queue_database > 0
             || self.enqueuers > 0

@@ -17,7 +17,8 @@ pub(super) async fn run(mut me: Worker, number: usize) {
     }
     let key = format!("{{expiring{number}}}");
     while me.again().await {
-        let (field, ttl_ms) = (me.client.rng().random_range(0..50u32), me.client.rng().random_range(1..300u32));
+        let (field, ttl_ms) =
+            (me.client.rng().random_range(0..50u32), me.client.rng().random_range(1..300u32));
         let mut parts = [
             format!("INCR {key}n"),
             format!("HLEN {key}h"),

@@ -14,6 +14,7 @@ mod crowd;
 mod deduplicator;
 mod driller;
 mod enqueuer;
+mod expirer;
 mod false_waker;
 mod idle_workers;
 mod keyed;
@@ -260,6 +261,9 @@ impl Stage {
         for node in (0..self.nodes.len()).filter(|_| crowd.idle_workers) {
             workers.push(spawn_local(idle_workers::run(worker(), node)));
         }
+        for number in 0..crowd.expirers {
+            workers.push(spawn_local(expirer::run(worker(), number)));
+        }
         for _ in 0..crowd.pollers {
             workers.push(spawn_local(poller::run(worker())));
         }
@@ -314,6 +318,7 @@ impl Worker {
         let nodes = stage.nodes.iter().map(|(address, _)| address.clone()).collect();
         let mut client = Client::new(nodes, stage.grid.clone(), seed);
         client.patience = client.patience.min(stage.patience_max) + stage.write_time;
+        client.recorder = Some(stage.recorder.clone());
         if stage.crowd.plain {
             client.set_plain();
         }

@@ -291,7 +291,7 @@ impl ShardHandle {
                 tag,
                 discards: 0,
                 overtaken: false,
-                over_all_keys: false,
+                pauses_expiry: false,
             });
         } else {
             self.0.core.metrics.busy.inc();

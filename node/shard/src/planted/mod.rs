@@ -79,6 +79,12 @@ pub(crate) fn trusts_predictions() -> bool {
     planted(Bug::AdoptStaleState)
 }
 
+/// Whether a script records the versions that its keys have after their expiry.
+#[inline]
+pub(crate) fn records_versions_after_expiry() -> bool {
+    planted(Bug::VersionAfterExpiry)
+}
+
 /// Whether an idle stream keeps its expired deduplication records.
 #[inline]
 pub(crate) fn keeps_expired_records() -> bool {

@@ -261,7 +261,9 @@ impl SlowRead {
         let Some(Services { memory, settings, .. }) = self.core.node.services() else {
             return look(ReplyLimit::DEFAULT);
         };
-        if matches!(request.query.inner(), Query::Get { .. } | Query::GetRange { .. }) {
+        if matches!(request.query.inner(), Query::Get { .. } | Query::GetRange { .. })
+            && !machine.is_long(&request.query)
+        {
             // The reply refers to the stored value and takes no memory of its own.
             return look(self.core.node.reply_limit());
         }

@@ -114,6 +114,9 @@ pub enum Rule {
     AckedTrimPassesHeld,
     /// A finished entry never counts as skipped. Before, it could in a stream with filters.
     ExactSkipped,
+    /// A script's conditions are checked before its keys expire, and those expire as of the time at which it ran. Before,
+    /// they expired first, which gave a partly expired hash or stream a version that the script could not know.
+    ScriptsCheckBeforeExpiry,
     /// A group counts the jobs that were deleted before it finished them.
     CountsLostJobs,
 }
@@ -152,6 +155,7 @@ impl Rule {
             | Rule::RepackSparseBlocks
             | Rule::AckedTrimPassesHeld
             | Rule::ExactSkipped
+            | Rule::ScriptsCheckBeforeExpiry
             | Rule::CountsLostJobs => Rules::Level9,
         }
     }

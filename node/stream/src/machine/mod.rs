@@ -19,7 +19,7 @@ use crate::keyspace::{Databases, Garbage, Keyspace, owned_keys};
 use crate::reply::Refusal;
 use crate::stream::Bookkeeping;
 use crate::stream::{Group, Stream};
-use crate::values::{Item, Stats};
+use crate::values::{Item, Stats, StringView};
 use alloc::{borrow::Cow, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
@@ -201,7 +201,7 @@ impl Machine {
     }
 
     /// The string at `key`.
-    pub(crate) fn string(&self, key: &[u8]) -> Result<Option<&[u8]>, Refusal> {
+    pub(crate) fn string(&self, key: &[u8]) -> Result<Option<StringView<'_>>, Refusal> {
         self.keyspace.get(key).map(|item| item.string().ok_or_else(Refusal::wrong_type)).transpose()
     }
 

@@ -22,7 +22,7 @@ pub(super) fn payload(value: &Value, load: Load<'_>) -> Result<Vec<u8>, Unreadab
     let version = match value {
         Value::String(value) => {
             out.push(STRING);
-            put_string(&mut out, value);
+            put_string(&mut out, &value.view().whole());
             10
         }
         Value::Stream(stream) => {

@@ -4,26 +4,41 @@ use crate::command::{CommonPart, Key};
 use crate::machine::Machine;
 use crate::rdb::Dump;
 use crate::reply::{Lcs, Refusal, Reply, ReplyMeter, int};
-use crate::values::{Item, Value};
+use crate::values::{Item, StringValue, Value};
 use alloc::{format, string::String};
 use bytes::Bytes;
+use core::ops::Range;
 use weir_types::Slot;
 
 impl Machine {
-    pub(crate) fn get(&self, key: &Key) -> Result<Reply, Refusal> {
-        Ok(self.string_bytes(key)?.map_or(Reply::NilBulk, Reply::Bulk))
+    pub(crate) fn get(&self, key: &Key, meter: &ReplyMeter) -> Result<Reply, Refusal> {
+        match self.keyspace.get(key).map(Item::value) {
+            None => Ok(Reply::NilBulk),
+            Some(Value::String(StringValue::Whole(bytes))) => Ok(Reply::Bulk(bytes)),
+            Some(Value::String(value)) => Ok(metered(&value, 0..value.len(), meter)),
+            Some(_) => Err(Refusal::wrong_type()),
+        }
     }
 
     pub(crate) fn get_many(&self, keys: &[Key], meter: &ReplyMeter) -> Reply {
-        let value = |key: &Key| match self.string_bytes(key) {
-            Ok(Some(value)) => meter.add(value.len()).then_some(Reply::Bulk(value)),
+        let value = |key: &Key| match self.keyspace.get(key).map(Item::value) {
+            Some(Value::String(StringValue::Whole(bytes))) => {
+                meter.add(bytes.len()).then_some(Reply::Bulk(bytes))
+            }
+            Some(Value::String(value)) => Some(metered(&value, 0..value.len(), meter)),
             _ => Some(Reply::NilBulk),
         };
         Reply::Array(keys.iter().map_while(value).collect())
     }
 
     /// Both ends are included; what lies outside of the string is left out.
-    pub(crate) fn get_range(&self, key: &Key, start: i64, end: i64) -> Result<Reply, Refusal> {
+    pub(crate) fn get_range(
+        &self,
+        key: &Key,
+        start: i64,
+        end: i64,
+        meter: &ReplyMeter,
+    ) -> Result<Reply, Refusal> {
         let Some(item) = self.keyspace.get(key) else { return Ok(Reply::Bulk(Bytes::new())) };
         let Value::String(value) = item.value() else { return Err(Refusal::wrong_type()) };
         let len = value.len() as i64;
@@ -37,7 +52,7 @@ impl Machine {
         if len == 0 || start > end {
             return Ok(Reply::Bulk(Bytes::new()));
         }
-        Ok(Reply::Bulk(value.slice(start as usize..end as usize + 1)))
+        Ok(metered(&value, start as usize..end as usize + 1, meter))
     }
 
     pub(crate) fn exists(&self, keys: &[Key]) -> Reply {
@@ -71,12 +86,19 @@ impl Machine {
     }
 
     pub(crate) fn lcs(&self, first: &Key, second: &Key, want: CommonPart) -> Result<Reply, Refusal> {
-        let string = |key| match self.string_bytes(key) {
-            Ok(value) => Ok(value.unwrap_or_default()),
-            Err(_) => Err(Refusal::no_strings()),
+        let string = |key: &Key| match self.keyspace.get(key).map(Item::value) {
+            None => Ok(StringValue::default()),
+            Some(Value::String(value)) => Ok(value),
+            Some(_) => Err(Refusal::no_strings()),
         };
         Ok(Reply::Lcs(Lcs { first: string(first)?, second: string(second)?, want }))
     }
+}
+
+/// A part of a string. Reading a patched string copies it, so the meter is asked first.
+fn metered(value: &StringValue, range: Range<usize>, meter: &ReplyMeter) -> Reply {
+    let is_wanted = !value.view().is_patched() || meter.add(range.len()) && meter.copies();
+    if is_wanted { Reply::Bulk(value.slice(range)) } else { Reply::NilBulk }
 }
 
 /// XXH3 of a string, as DIGEST returns it.

@@ -107,7 +107,7 @@ impl Machine {
             Query::GetRange { key, start, end } if (*start < 0) == (*end < 0) => {
                 self.string_steps(key).min(1 + end.abs_diff(*start) / STEP_BYTES)
             }
-            Query::Get { .. } | Query::GetMany { .. } | Query::GetRange { .. } | Query::Lcs { .. } => {
+            Query::Get { .. } | Query::GetMany { .. } | Query::GetRange { .. } => {
                 query.keys().map(|key| self.string_steps(key)).sum()
             }
             query if is_point_read(query) => query.keys().count() as u64,

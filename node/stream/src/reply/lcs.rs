@@ -2,14 +2,15 @@
 
 use super::{Refusal, Reply, int};
 use crate::command::CommonPart;
+use crate::values::StringValue;
 use alloc::{string::ToString, vec, vec::Vec};
 use bytes::Bytes;
 
 /// Two strings to compare. That takes quadratic time, so it is done when the reply is sent.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Lcs {
-    pub(crate) first: Bytes,
-    pub(crate) second: Bytes,
+    pub(crate) first: StringValue,
+    pub(crate) second: StringValue,
     pub(crate) want: CommonPart,
 }
 
@@ -37,7 +38,8 @@ impl Lcs {
         match self.want {
             CommonPart::Length => int(length),
             CommonPart::Text => {
-                let text = pieces.iter().rev().flat_map(|(at, _, length)| &self.first[*at..at + length]);
+                let first = self.first.to_bytes();
+                let text = pieces.iter().rev().flat_map(|(at, _, length)| &first[*at..at + length]);
                 Reply::Bulk(text.copied().collect())
             }
             CommonPart::Places { min_len, with_len } => {
@@ -63,14 +65,15 @@ impl Lcs {
         if self.len_max() == 0 {
             return Vec::new();
         }
+        let (left, right) = (self.first.to_bytes(), self.second.to_bytes());
         let width = self.second.len();
         // One bit per pair of positions: whether the best path continues in the first string or in the second.
         let mut turns = vec![0u64; (self.first.len() * width).div_ceil(64)];
         // `MEMORY_MAX` keeps the shorter string below 12,000 bytes.
         let mut above = vec![0u16; width + 1];
         let mut row = above.clone();
-        for (i, a) in self.first.iter().enumerate() {
-            for (j, b) in self.second.iter().enumerate() {
+        for (i, a) in left.iter().enumerate() {
+            for (j, b) in right.iter().enumerate() {
                 row[j + 1] = if a == b { above[j] + 1 } else { above[j + 1].max(row[j]) };
                 let cell = i * width + j;
                 turns[cell / 64] |= u64::from(above[j + 1] > row[j]) << (cell % 64);
@@ -81,7 +84,7 @@ impl Lcs {
         let (mut i, mut j) = (self.first.len(), width);
         while i > 0 && j > 0 {
             let cell = (i - 1) * width + j - 1;
-            if self.first[i - 1] == self.second[j - 1] {
+            if left[i - 1] == right[j - 1] {
                 match pieces.last_mut() {
                     Some((first, second, length)) if (*first, *second) == (i, j) => {
                         (*first, *second, *length) = (i - 1, j - 1, *length + 1);

@@ -7,7 +7,7 @@
 use crate::containers::CowMap;
 use alloc::{borrow::Cow, sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
-use core::ops::Range;
+use core::{fmt, ops::Range};
 
 const PAGE_BYTES: usize = 512;
 /// A shorter string is cheap to copy, so it gets neither pages nor spare capacity.
@@ -134,6 +134,18 @@ impl StringValue {
             StringValue::Whole(buffer) => Patched { len: buffer.len(), buffer, pages: Pages::new() },
             StringValue::Patched(patched) => Arc::unwrap_or_clone(patched),
         }
+    }
+}
+
+impl PartialEq for StringValue {
+    fn eq(&self, other: &StringValue) -> bool {
+        self.to_bytes() == other.to_bytes()
+    }
+}
+
+impl fmt::Debug for StringValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.to_bytes(), f)
     }
 }
 
