@@ -273,10 +273,10 @@ impl Group {
         *self.0.last_tick.lock()
     }
 
-    /// The extra time that a timeout should allow for a commit, given the measured latency and the bytes now in flight.
+    /// The extra time that a timeout should allow for a commit, given the measured latency and the bytes still moving.
     /// It is zero for small entries on a LAN with fast disks.
     pub fn commit_allowance(&self) -> Duration {
-        self.lease().commit_latency() * 4 + self.lease().slowest(Path::backlog)
+        self.lease().commit_latency() * 4 + self.lease().slowest(Path::moving_backlog)
     }
 
     /// The part of a commit's latency that is due to the network: the round-trip time to the nearest majority, without

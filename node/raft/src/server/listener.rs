@@ -22,6 +22,7 @@ use crate::server::stalls;
 use crate::transport::access::{Caller, HANDSHAKE_MAX, Origin};
 use crate::transport::grpc::{CONNECTION_WINDOW_BYTES, PING_AFTER, PING_TIMEOUT, STREAM_WINDOW_BYTES};
 use crate::transport::handler::PeerHandler;
+use crate::transport::progress::ProgressIo;
 use crate::transport::watchdog::{Role, Silence, Watched};
 
 /// A failed accept is tried again after this long.
@@ -128,7 +129,7 @@ async fn serve_connection(service: Arc<PeerService>, stream: Connection, from: I
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(calls_max)
-        .serve_connection(TokioIo::new(stream), serve)
+        .serve_connection(TokioIo::new(ProgressIo::inbound(stream)), serve)
         .await;
     if let Err(error) = served {
         tracing::debug!(%error, "peer connection closed");

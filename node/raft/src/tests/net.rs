@@ -32,6 +32,8 @@ struct Links {
     limits: BTreeSet<u64>,
     /// The nodes whose connections stall after carrying a megabyte.
     stalls: BTreeSet<u64>,
+    /// The nodes whose next connection to carry a megabyte goes silent.
+    silences: BTreeSet<u64>,
 }
 
 /// Shared by the nodes of one test.
@@ -89,6 +91,11 @@ impl Loopback {
         } else {
             links.stalls.remove(&node)
         };
+    }
+
+    /// Permanently silences the next connection of `node` that carries a megabyte, and no other.
+    pub(super) fn silence_next_large(&self, node: u64) {
+        self.links.lock().silences.insert(node);
     }
 
     /// Connections dialed by `node` carry this many more bytes in all; then they break once.
@@ -184,6 +191,10 @@ impl AsyncRead for CutStream {
 impl AsyncWrite for CutStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         std::task::ready!(self.state(cx))?;
+        if self.written > 1 << 20 && self.limit.links.lock().silences.remove(&self.node) {
+            self.how = Some(Cut::Silence);
+            return Poll::Pending;
+        }
         if self.written > 1 << 20 && self.limit.links.lock().stalls.contains(&self.node) {
             let waker = cx.waker().clone();
             tokio::spawn(async move {

@@ -1,8 +1,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, split};
 
-use super::cluster::{CLUSTER, Cluster, GROUP};
+use super::cluster::{CLUSTER, Cluster, GROUP, PATIENCE};
 use crate::transport::grpc::method;
 use crate::{Error, PeerIdentity, Peers};
 
@@ -114,6 +115,52 @@ async fn only_a_call_that_was_never_sent_fails_as_not_connected() {
         let error = peers.call_work(1, 7, Bytes::from_static(b"payload"), SHORT).await.unwrap_err();
         assert!(matches!(error, Error::NotConnected { .. }), "{error:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_entry_connection_is_replaced_with_megabytes_in_flight() {
+    let cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    cluster.net.silence_next_large(leader.id);
+    leader.propose(vec![7; 8 << 20]).await.unwrap();
+    cluster.wait_items(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_silent_work_connection_fails_its_calls_with_megabytes_in_flight() {
+    let cluster = Cluster::start().await;
+    let peers = &cluster.nodes[&1].peers;
+    peers.call_work(2, 7, Bytes::new(), PATIENCE).await.unwrap();
+    cluster.net.silence_next_large(1);
+    let call = peers.call_work(2, 7, vec![7; 8 << 20].into(), SHORT);
+    let error = tokio::time::timeout(PATIENCE, call).await.expect("the connection is closed").unwrap_err();
+    assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
+}
+
+/// The request takes 10 s to arrive. It is too small for a window update, and pings queue behind it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_connection_stays_open_while_a_request_arrives() {
+    let (cluster, net) = (Cluster::start().await, weir_env::Env::system().net);
+    let listener = net.bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+    let peers = stranger(&cluster, 2, CLUSTER, format!("{:040x}", 2));
+    peers.set_addr(1, listener.local_addr().unwrap().to_string());
+    let proxy = async {
+        let (mut from_client, mut to_client) = split(listener.accept().await.unwrap().0);
+        let (mut from_server, mut to_server) = split(net.connect(&cluster.addr(1)).await.unwrap());
+        let requests = async {
+            let mut chunk = vec![0; 4 << 10];
+            while let Ok(bytes @ 1..) = from_client.read(&mut chunk).await {
+                to_server.write_all(&chunk[..bytes]).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::join!(requests, copy(&mut from_server, &mut to_client))
+    };
+    tokio::select! {
+        _ = proxy => panic!("the connection was closed"),
+        reply = peers.call_work(1, 7, vec![b'x'; 400 << 10].into(), PATIENCE) => assert_eq!(reply.err(), None),
+    }
+    assert!(peers.path(1).reports_progress());
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,7 +16,8 @@ use weir_env::{BoxStream, Env};
 use crate::Error;
 use crate::transport::access::{Access, Callee, HANDSHAKE_MAX};
 use crate::transport::grpc::{CONNECTION_WINDOW_BYTES, PING_AFTER, PING_TIMEOUT, STREAM_WINDOW_BYTES};
-use crate::transport::latency::{Path, transfer_time, window_time, within};
+use crate::transport::latency::{Path, QUEUE_DELAY_MAX, transfer_time, window_time, within};
+use crate::transport::progress::ProgressIo;
 use crate::transport::shared_calls::SharedCalls;
 use crate::transport::watchdog::{Role, Silence, Watched};
 
@@ -87,6 +88,8 @@ impl Dialer {
                     dialer.path.lost();
                     sleep(CONNECT_PENALTY).await;
                 }
+                let opened = opened
+                    .map(|stream| ProgressIo::outbound(stream, dialer.path.clone(), line == Line::Bulk));
                 opened.map(TokioIo::new).map_err(io::Error::other)
             }
         });
@@ -161,13 +164,15 @@ impl Dialer {
     }
 }
 
-/// A connection that carries large messages may be silent while they drain, as long as the peer responds on the
-/// urgent one.
+/// A connection that carries large messages may be silent for longer, as long as the peer responds on the urgent one:
+/// until the next progress frame is overdue or, if the peer sends none, until the messages must have drained.
 fn is_dead(path: &Path, line: Line, silence: &Silence) -> bool {
+    let (reply, draining) = (path.reply_slack(), path.backlog().min(silence.draining));
     let slack = match line {
-        Line::Urgent => path.reply_slack(),
+        Line::Urgent => reply,
         _ if path.lost_since(silence.since) => path.heartbeat_slack(),
-        _ => path.reply_slack() + path.backlog().min(silence.draining),
+        _ if path.reports_progress() => reply + draining.min(QUEUE_DELAY_MAX.saturating_sub(reply)),
+        _ => reply + draining,
     };
     let dead = silence.length >= DEAD_AFTER + path.connect_slack() + slack;
     if dead && line == Line::Urgent {
@@ -364,6 +369,22 @@ mod tests {
         assert!(!is_dead(&path, Line::Bulk, &silence));
         assert!(is_dead(&path, Line::Urgent, &silence));
         assert!(is_dead(&path, Line::Bulk, &silence));
+    }
+
+    #[test]
+    fn no_backlog_excuses_a_long_silence_of_a_peer_that_reports_progress() {
+        let path = Path::new("2".into(), Arc::default());
+        path.set_reports_progress(true);
+        let _sending = path.sending(512 << 20);
+        let silence = |seconds| Silence {
+            since: Instant::now(),
+            length: Duration::from_secs(seconds),
+            draining: window_time(),
+        };
+        for line in [Line::Bulk, Line::Work, Line::Snapshot, Line::Urgent] {
+            assert!(!is_dead(&path, line, &silence(6)), "{line:?}");
+            assert!(is_dead(&path, line, &silence(7)), "{line:?}");
+        }
     }
 
     /// How long a connection that receives nothing stays open, with `first` bytes in flight and 100 KB more per second.

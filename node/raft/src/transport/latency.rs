@@ -20,11 +20,14 @@ const SLOW: Duration = Duration::from_millis(100);
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// Bounds the estimates, and so every timeout derived from them.
 const LATENCY_MAX: Duration = Duration::from_secs(10);
-/// The slowest link on which a large message still counts as moving, in bytes per second. A sender cannot see
-/// progress through socket buffers, so it allows for this rate.
+/// The slowest link on which a large message still counts as moving, in bytes per second.
 const RATE_MIN: usize = 32 << 10;
+/// A follower is assumed to store entries at least this many times faster than [`RATE_MIN`], which is 8 MiB/s.
+const STORE_SPEEDUP: u32 = 256;
+/// Entries count as moving for this long after a progress frame, plus slack.
+const MOVING_FOR: Duration = Duration::from_secs(1);
 /// The longest time that a small message is assumed to queue behind large ones.
-const QUEUE_DELAY_MAX: Duration = Duration::from_secs(5);
+pub(crate) const QUEUE_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The network counts as congested for this long after a slow message last made progress.
 const CONGESTED_FOR: Duration = Duration::from_secs(1);
 /// A timeout that was extended is computed again at this interval.
@@ -166,6 +169,8 @@ pub(crate) struct Path {
     unacknowledged: AtomicUsize,
     /// When a socket last accepted some of those bytes.
     wrote_at: Mutex<Instant>,
+    /// When the peer last reported that entries are arriving. `None` if it sends no progress frames.
+    progress_at: Mutex<Option<Instant>>,
     lost_at: Mutex<Option<Instant>>,
     /// Notified when the connection for small calls is closed or reset.
     pub(crate) closed: Notify,
@@ -181,6 +186,7 @@ impl Path {
             connect: Mutex::default(),
             unacknowledged: AtomicUsize::new(0),
             wrote_at: Mutex::new(Instant::now()),
+            progress_at: Mutex::default(),
             lost_at: Mutex::default(),
             closed: Notify::new(),
         })
@@ -248,13 +254,36 @@ impl Path {
         *self.wrote_at.lock() = now;
     }
 
-    /// The time that the bytes in flight may need, beyond the second that every timeout allows. Zero once they
-    /// have stopped moving.
+    /// The time that the bytes in flight may need, beyond the second that every timeout allows. Zero if no socket
+    /// has accepted any for [`window_time`].
     pub(crate) fn backlog(&self) -> Duration {
         if self.wrote_at.lock().elapsed() > window_time() {
             return Duration::ZERO;
         }
         transfer_time(self.unacknowledged.load(Ordering::Relaxed).saturating_sub(RATE_MIN))
+    }
+
+    /// Whether the peer sends progress frames. Releases up to 0.1.3 do not.
+    pub(crate) fn reports_progress(&self) -> bool {
+        self.progress_at.lock().is_some()
+    }
+
+    pub(crate) fn set_reports_progress(&self, reports: bool) {
+        let mut progress_at = self.progress_at.lock();
+        *progress_at = reports.then(|| progress_at.unwrap_or_else(Instant::now));
+    }
+
+    /// A progress frame was received on the connection for entries.
+    pub(crate) fn entries_arrived(&self) {
+        *self.progress_at.lock() = Some(Instant::now());
+    }
+
+    /// Like [`Path::backlog`], but zero once entries have stopped arriving and the peer has had the time to store them.
+    pub(crate) fn moving_backlog(&self) -> Duration {
+        let backlog = self.backlog();
+        let gap_max = MOVING_FOR + self.heartbeat_slack() + backlog / STORE_SPEEDUP;
+        let has_stopped = self.progress_at.lock().is_some_and(|at| at.elapsed() > gap_max);
+        if has_stopped { Duration::ZERO } else { backlog }
     }
 
     /// Slack for the peer's next heartbeat. Bytes in flight to the peer do not count: they pile up when it is dead.

@@ -1,8 +1,9 @@
 //! Connections to other nodes: gRPC over HTTP/2, shared by all groups. Messages are opaque bytes here.
 //!
 //! A call starts in [`peers`], which picks a [`connection`]; small calls may share a stream ([`shared_calls`]).
-//! [`access`] authenticates a connection, [`watchdog`] closes a dead one, and [`latency`] has the measurements that
-//! extend timeouts. [`grpc`] and [`handler`] are shared with the receiving side, [`crate::server`].
+//! [`access`] authenticates a connection, [`watchdog`] closes a dead one, [`progress`] keeps a slow one open, and
+//! [`latency`] has the measurements that extend timeouts. [`grpc`] and [`handler`] are shared with the receiving side,
+//! [`crate::server`].
 
 pub(crate) mod access;
 mod connection;
@@ -10,5 +11,6 @@ pub(crate) mod grpc;
 pub(crate) mod handler;
 pub(crate) mod latency;
 pub(crate) mod peers;
+pub(crate) mod progress;
 pub(crate) mod shared_calls;
 pub(crate) mod watchdog;

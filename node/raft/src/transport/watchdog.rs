@@ -1,7 +1,7 @@
 //! Distinguishes a dead peer connection from a slow one by the bytes that arrive on it.
 //!
 //! HTTP/2 pings make an idle connection carry traffic, but their fixed timeout is not used: on a slow link a ping
-//! queues behind megabytes of entries.
+//! queues behind megabytes of entries. In that case the receiver sends progress frames (`progress.rs`).
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
