@@ -215,6 +215,34 @@ mod system {
 
     #[tokio::test]
     #[ignore = "system: run by `just test-system`"]
+    async fn large_and_queued_writes_get_a_reply_while_all_disks_hang() {
+        let flags = "--shards 1 --write-timeout-ms 3000 --batches-in-flight-max 1 --batch-commands-max 1";
+        let (cluster, conditions) =
+            start_with(weir_harness::testing::prepare(3, flags), Quality::default()).await;
+        let (key, value) = (key_led_by(&cluster, 0).await, "x".repeat(4 << 20));
+        conditions.set_sync_ms(120_000);
+        let mut clients = Vec::new();
+        for n in 0..40 {
+            let command: &[&str] = match n {
+                0 => &["SET", &key, &value],
+                1..20 => &["SET", &key, "small"],
+                _ => &["EVAL", "return redis.call('SET', KEYS[1], 1)", "1", &key],
+            };
+            let mut client = connect(&cluster, 0).await;
+            client.send(command).await.unwrap();
+            clients.push(client);
+        }
+        // Less than the large value would need on the slowest link, and than one timeout per queued write.
+        let deadline = Instant::now() + Duration::from_secs(45);
+        for mut client in clients {
+            let reply = tokio::time::timeout_at(deadline, client.receive()).await.expect("a reply");
+            let reply = show(&reply.unwrap());
+            assert!(reply.starts_with("-UNKNOWN") || reply.starts_with("-BUSY"), "{reply}");
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
     async fn a_small_command_that_does_much_work_causes_no_election() {
         admit_heavy();
         let cluster = start_with_defaults(3, "").await;

@@ -48,6 +48,8 @@ pub(crate) struct InFlight {
     /// Proposals whose clients have already received `UNKNOWN`. They may still be applied, and they precede
     /// all of `proposals` in the log.
     expired: BTreeMap<u64, Proposal>,
+    /// Whether a proposal has timed out, and none has had an outcome since.
+    stalled: bool,
 }
 
 impl InFlight {
@@ -96,6 +98,7 @@ impl InFlight {
 
     /// Removes the proposal `nonce` and returns it, unless it has timed out.
     pub(crate) fn take(&mut self, nonce: Nonce) -> Option<Proposal> {
+        self.stalled = false;
         self.expired.remove(&nonce.0);
         self.proposals.remove(&nonce.0)
     }
@@ -115,12 +118,18 @@ impl InFlight {
         let last = self.proposals.values().map(|proposal| proposal.deadline).max();
         let clients = last.map_or(0, |last| self.expire(last));
         self.expired.clear();
+        self.stalled = false;
         clients
     }
 
     /// Returns the start time of the oldest proposal that has not timed out.
     pub(crate) fn oldest(&self) -> Option<Instant> {
         self.proposals.values().next().map(|proposal| proposal.started)
+    }
+
+    /// Returns whether a proposal has timed out since the previous call, and the log has not advanced since.
+    pub(crate) fn take_stall(&mut self) -> bool {
+        std::mem::take(&mut self.stalled)
     }
 
     /// Extends the deadline of every proposal to at least `deadline`.
@@ -144,6 +153,7 @@ impl InFlight {
                 .for_each(|waiting| waiting.answer(Answer::Unknown));
             proposal.predictions = Predictions::default();
             self.expired.insert(nonce, proposal);
+            self.stalled = true;
         }
         clients
     }

@@ -73,7 +73,7 @@ async fn reserve(core: &Core, group: &Group, bytes: u64, need: SpaceNeed) -> boo
 }
 
 /// Whether the command initializes the shard. Such a command is never rejected.
-fn bootstraps(command: &Command) -> bool {
+pub(crate) fn bootstraps(command: &Command) -> bool {
     matches!(
         command,
         Command::Configure(_) | Command::SetOwnedSlots { .. } | Command::Transfer(Transfer::Found)

@@ -15,7 +15,7 @@ use crate::request::{Answer, Submission};
 use crate::scripts::round::{Placing, ScriptRounds};
 use crate::state::Core;
 use crate::state::holds::Held;
-use crate::write::{empty_polls, level_check};
+use crate::write::{admission, empty_polls, level_check};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,7 +97,7 @@ impl Batcher {
             if self.reply_to_empty_polls().await {
                 continue;
             }
-            crate::write::admission::admit(&self.core, &self.group, &mut self.carried.gathered).await;
+            admission::admit(&self.core, &self.group, &mut self.carried.gathered).await;
             let _not_paused = proposing.lock().await;
             self.propose().await;
         }
@@ -119,6 +119,11 @@ impl Batcher {
             let count = self.take_waiting();
             let when =
                 if self.carried.woken || count > 0 { self.propose_when() } else { ProposeWhen::AfterCommit };
+            let is_stalled = when == ProposeWhen::Now && self.core.proposals.in_flight().take_stall();
+            if is_stalled && self.core.may_propose() {
+                self.reject_queued();
+                continue;
+            }
             let due = match when {
                 ProposeWhen::Now => break,
                 ProposeWhen::At(due) => Some(due),
@@ -153,6 +158,35 @@ impl Batcher {
         }
         self.core.proposals.workers.reset();
         true
+    }
+
+    /// Rejects the commands and scripts that are queued behind a proposal that has timed out. Otherwise they would wait
+    /// for another write timeout for every few batches ahead of them. Woken clients keep their place.
+    fn reject_queued(&mut self) {
+        let Carried { gathered, held, .. } = &mut self.carried;
+        let mut queued = std::mem::take(gathered);
+        queued.extend(std::iter::from_fn(|| held.next(&self.core.holds)));
+        queued.extend(std::iter::from_fn(|| self.submissions.try_recv().ok()));
+        self.carried.bytes = 0;
+        for submission in queued {
+            if submission.woken || admission::bootstraps(&submission.command) {
+                self.carried.bytes += submission.weight();
+                self.carried.gathered.push(submission);
+            } else if let Some(sender) = submission.sender {
+                self.core.metrics.busy.inc();
+                sender.send(Answer::Busy);
+            }
+        }
+        while self.scripts.queue.ready() > 0 {
+            for request in self.scripts.queue.take_round(u64::MAX, usize::MAX).into_values().flatten() {
+                if request.must_return() {
+                    request.give_back();
+                } else {
+                    self.core.metrics.busy.inc();
+                    request.fail(Answer::Busy);
+                }
+            }
+        }
     }
 
     /// If all gathered commands are empty polls, replies to them after a quorum round, without a log entry.
