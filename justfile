@@ -154,7 +154,7 @@ meta seed="1":
 meta-builds scenario="mixed" seeds="1..4":
     cargo build --release -p weir-sim --bin weir-sim
     cargo build --profile ci -p weir-sim --bin weir-sim
-    target/release/weir-sim meta --scenario {{scenario}} --seeds {{seeds}} --other target/ci/weir-sim
+    target/release/weir-sim meta --scenario {{scenario}} --seeds {{seeds}} --other target/ci/weir-sim --pause
 
 # Simulate a deployment under faults: just report sim/examples/three-zones.toml --html report.html
 [private, group("faults")]

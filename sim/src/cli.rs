@@ -129,6 +129,9 @@ enum Command {
         /// Use another build of the same sources for the second run.
         #[arg(long, value_name = "PROGRAM")]
         other: Option<PathBuf>,
+        /// Stop the second run's process for two seconds when it is halfway through.
+        #[arg(long)]
+        pause: bool,
     },
     /// Plant each bug in turn and verify that an expected invariant detects it.
     ///
@@ -194,7 +197,9 @@ pub(crate) fn run() -> ExitCode {
             explore::explore(explore::Args { scenario, seeds, jobs: jobs(most), bug, resume, coverage })
         }
         Command::Shrink { scenario, seed, out, bug } => shrink::shrink(scenario, seed, bug, out),
-        Command::Meta { scenario, seeds, other } => meta::meta(scenario, seeds, other.as_deref()),
+        Command::Meta { scenario, seeds, other, pause } => {
+            meta::meta(scenario, seeds, other.as_deref(), pause)
+        }
         Command::Planted { bug, seeds_max, detections, jobs: most } => {
             planted::run(bug, seeds_max, detections, jobs(most))
         }

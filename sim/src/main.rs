@@ -19,7 +19,7 @@
 //! | [`invariants`] | safety and liveness checks |
 //! | [`world`] | simulated clocks, network and disks |
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod cli;
 mod cluster;

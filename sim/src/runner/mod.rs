@@ -60,6 +60,8 @@ pub(crate) fn run_plan(plan: &Plan, options: Options) -> Verdict {
 fn timed(run: impl FnOnce() -> Verdict) -> Verdict {
     let started = Instant::now();
     let mut verdict = run();
+    // A run may leak its world, to save the time of dropping it.
+    crate::world::process_clock::release();
     verdict.real = started.elapsed();
     verdict
 }

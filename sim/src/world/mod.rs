@@ -11,6 +11,7 @@ mod handshake;
 mod holds;
 mod loss;
 pub(crate) mod net;
+pub(crate) mod process_clock;
 pub(crate) mod quantiles;
 pub(crate) mod spawn;
 pub(crate) mod trace;
@@ -34,6 +35,7 @@ use crate::world::{
     conditions::Conditions,
     disk::{CAPACITY, Changes, Point, SimDisk, medium::lock},
     net::{Grid, SimNet},
+    process_clock::ProcessClock,
     spawn::{Controls, SimRng, SimSpawn},
     trace::Trace,
     traffic::Traffic,
@@ -96,6 +98,8 @@ pub(crate) struct World {
     pub(crate) stops: Vec<(usize, bool, Point)>,
     /// The links that have their own latency, each with the latency that it was last set to.
     link_times: Vec<(LinkTime, u64)>,
+    /// Declared after `sim`, so that the hosts are dropped in simulated time.
+    process_clock: ProcessClock,
 }
 
 /// How two hosts are connected.
@@ -111,6 +115,7 @@ enum Link {
 impl World {
     /// Creates an empty world, all of whose randomness derives from `seed`.
     pub(crate) fn new(seed: u64, trace: Trace) -> Self {
+        let process_clock = ProcessClock::start();
         weir_raft::seed_rng(seed);
         let mut rng = StdRng::seed_from_u64(seed);
         let latency_ms_max = *pick(&mut rng, &[1, 2, 4, 10]);
@@ -142,6 +147,7 @@ impl World {
             links: BTreeMap::new(),
             stops: Vec::new(),
             link_times: Vec::new(),
+            process_clock,
         }
     }
 
@@ -228,6 +234,7 @@ impl World {
         self.grid.holds.release(self.now());
         self.sim.step()?;
         let now = self.sim.elapsed();
+        self.process_clock.set(now);
         self.trace.set_now(now);
         if now >= self.traffic_marked + Duration::from_secs(1) {
             self.traffic_marked = now;
@@ -588,6 +595,20 @@ mod tests {
             Ok(())
         });
         answer
+    }
+
+    #[test]
+    fn the_system_clocks_show_simulated_time_while_a_world_exists() {
+        let mut world = World::new(1, Trace::default());
+        let began = std::time::Instant::now();
+        for _ in 0..1500 {
+            world.step().unwrap();
+        }
+        let wall = || std::time::UNIX_EPOCH.elapsed().unwrap();
+        let simulated = Duration::from_millis(EPOCH_MS + 1500);
+        assert_eq!((began.elapsed(), wall()), (TICK * 1500, simulated));
+        drop(world);
+        assert_ne!(wall(), simulated);
     }
 
     #[test]

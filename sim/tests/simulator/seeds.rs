@@ -269,7 +269,7 @@ mod system {
     fn a_full_run_repeats_byte_for_byte() {
         expect_status(0, &["meta", "--scenario", "smoke", "--seeds", "2..3"]);
         expect_status(0, &["meta", "--scenario", "replace", "--seeds", "2..3"]);
-        expect_status(0, &["meta", "--scenario", "all_features", "--seeds", "2..3"]);
+        expect_status(0, &["meta", "--scenario", "all_features", "--seeds", "2..3", "--pause"]);
         expect_status(0, &["meta", "--scenario", "standby", "--seeds", "11..12"]);
     }
 
