@@ -6,13 +6,15 @@
 //! cluster's median follows the median instead. A node issues no timestamp until it has heard a peer's clock.
 //! See `docs/guarantees.md`.
 //!
+//! Nodes announce cluster time to each other, so one that starts continues from its peers' time (`announced.rs`).
 //! When a standby is promoted, its clock restarts from the old primary's time (`start.rs`).
 
-mod bound;
+mod announced;
 mod start;
 mod step;
 
-use bound::LowerBound;
+pub use announced::AnnouncedTime;
+
 use parking_lot::Mutex;
 use start::HeldBack;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,10 +37,6 @@ const FRESH: Duration = Duration::from_secs(5);
 /// The longest delay between a promotion and its arrival at this node that the clock makes up for.
 const START_DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// A timestamp that is this little behind the expected time was applied late. One that is further behind comes from a
-/// leader that has resumed at an earlier time after an outage, and its time then counts.
-const APPLIED_LATE_US_MAX: i64 = 3_000_000;
-
 const STEPS_KEPT: usize = 8;
 
 /// A reading of a peer's wall clock.
@@ -59,7 +57,7 @@ pub struct StampClock {
     /// Whether enough of the peers' clocks are known for this node to issue timestamps.
     known: AtomicBool,
     became_known: Notify,
-    /// The latest timestamp seen in a replicated log, which is a lower bound for cluster time.
+    /// The latest timestamp seen in a replicated log or adopted from a peer, which is a lower bound for cluster time.
     floor_ms: AtomicU64,
     /// The epoch of the last [`ClockStart`]. It changes only under the lock of `state`.
     start_epoch: AtomicU64,
@@ -69,13 +67,10 @@ pub struct StampClock {
 struct State {
     at: Duration,
     value_us: i64,
-    /// Whether the clock has issued a timestamp or agreed with a majority of the wall clocks. Until then it
-    /// jumps straight to its target time instead of slewing.
+    /// Whether the clock has issued a timestamp, agreed with a majority of the wall clocks, or resumed from a time that
+    /// differs from them. Until then it jumps straight to its target time instead of slewing.
     settled: bool,
     has_stamped: bool,
-    /// Keeps time running until the clock settles. While cluster time is far ahead of the wall clocks, only a leader's
-    /// clock settles, and the other nodes know the time only from the timestamps that they see.
-    bound: Option<LowerBound>,
     start: ClockStart,
     held_back: Option<HeldBack>,
     steps: StepDetector,
@@ -107,6 +102,10 @@ impl Heard {
 }
 
 impl State {
+    fn ignores(&self, peer: NodeId) -> bool {
+        self.peers.as_ref().is_some_and(|peers| !peers.contains(&peer))
+    }
+
     /// Returns the clock offset that the cluster follows: the median of the fresh readings and `own_us`. It
     /// picks an earlier reading where needed, so that a minority of all `nodes` can never move the result
     /// forward. Without fresh readings from a majority, it returns the earliest reading of any age.
@@ -151,7 +150,6 @@ impl StampClock {
             value_us: micros_of(clock.wall_ms()),
             settled: false,
             has_stamped: false,
-            bound: None,
             start: ClockStart::default(),
             held_back: None,
             steps: StepDetector::new(),
@@ -192,7 +190,7 @@ impl StampClock {
         };
         let all = {
             let mut state = self.state.lock();
-            if state.peers.as_ref().is_some_and(|peers| !peers.contains(&peer)) {
+            if state.ignores(peer) {
                 return;
             }
             let at = self.clock.mono();
@@ -242,40 +240,22 @@ impl StampClock {
 
     /// Records a timestamp that a leader issued, as a lower bound for cluster time.
     pub fn saw(&self, stamp_ms: u64) {
-        self.raise_floor(&mut self.state.lock(), stamp_ms);
+        self.floor_ms.fetch_max(stamp_ms, Ordering::Relaxed);
     }
 
     /// As [`StampClock::saw`], but ignores a timestamp from before the clock was last restarted by a
     /// promotion. `start_epoch` is the epoch of the last clock start in the log that contains the timestamp.
     #[doc(hidden)]
     pub fn saw_since(&self, start_epoch: u64, stamp_ms: u64) {
-        let mut state = self.state.lock();
-        if start_epoch >= self.start_epoch() {
-            self.raise_floor(&mut state, stamp_ms);
+        // The lock keeps a promotion from resetting the floor between the check and the update.
+        let state = self.state.lock();
+        if start_epoch >= state.start.epoch {
+            self.saw(stamp_ms);
         }
-    }
-
-    fn raise_floor(&self, state: &mut State, stamp_ms: u64) {
-        let has_risen = self.floor_ms.fetch_max(stamp_ms, Ordering::Relaxed) < stamp_ms;
-        // Before the node has heard its peers, the timestamp comes from its own log, and the whole cluster may have
-        // been down since.
-        if has_risen && !state.settled && self.is_known() {
-            let seen = LowerBound { time_us: micros_of(stamp_ms), at: self.clock.mono() };
-            let is_late = |bound: &LowerBound| {
-                (1..=APPLIED_LATE_US_MAX).contains(&(bound.time_at(seen.at) - seen.time_us))
-            };
-            state.bound = state.bound.filter(is_late).or(Some(seen));
-        }
-    }
-
-    /// Returns a lower bound for cluster time at the monotonic time `mono`.
-    fn floor_us(&self, state: &State, mono: Duration) -> i64 {
-        let running_us = state.bound.filter(|_| !state.settled).map_or(0, |bound| bound.time_at(mono));
-        micros_of(self.floor_ms.load(Ordering::Relaxed)).max(running_us)
     }
 
     /// Restarts the clock from the old primary's time after a promotion. This is the only operation that sets
-    /// a settled clock back.
+    /// the clock of a serving node back.
     ///
     /// A start with an older epoch than the current one is ignored. A start with the same epoch is used only
     /// if its wall time is earlier, which means that the wall clocks were corrected.
@@ -293,7 +273,9 @@ impl StampClock {
                 // After a process restart, the clock resumed from the uncorrected start in the shards' logs,
                 // and is therefore behind. It has issued no timestamp yet, so it can jump forward.
                 let mono = self.clock.mono();
-                let wall_us = self.target_us(&state, self.own_us(), mono);
+                // The readings of the peers' clocks may be older than the correction.
+                let wall_us =
+                    self.target_us(&state, self.own_us(), mono).min(micros_of(self.clock.wall_ms()));
                 let free_us = state.value_us + mono.saturating_sub(state.at).as_micros() as i64;
                 state.value_us = state.held_back.map_or(wall_us, |held| held.time_at(wall_us)).max(free_us);
                 state.at = mono;
@@ -310,13 +292,13 @@ impl StampClock {
             // the node's uptime is certain to have passed.
             let wall_delay_ms = ((wall_us / 1000) as u64).saturating_sub(start.wall_ms);
             let delay = Duration::from_millis(own_delay_ms.min(wall_delay_ms)).min(START_DELAY_MAX);
-            let at = mono.saturating_sub(delay).max(self.created);
-            let bound = LowerBound { time_us: micros_of(start.time_ms), at };
-            state.value_us =
-                state.held_back.map_or(wall_us, |held| held.time_at(wall_us)).max(bound.time_at(state.at));
+            let delay_us = delay.min(mono.saturating_sub(self.created)).as_micros() as i64;
+            let resumed_us = micros_of(start.time_ms) + delay_us - delay_us / SLEW_DIVISOR;
+            let target_us = state.held_back.map_or(wall_us, |held| held.time_at(wall_us));
+            state.value_us = target_us.max(resumed_us);
+            state.settled |= resumed_us > target_us && self.is_known();
             state.stepped.clear();
             state.steps.forget();
-            state.bound = self.is_known().then_some(bound);
             self.floor_ms.store(start.time_ms, Ordering::Relaxed);
         }
     }
@@ -381,6 +363,86 @@ impl StampClock {
         (self.state.lock().agreed(own_us, self.clock.mono()) - own_us) / 1000
     }
 
+    /// Returns cluster time minus the median wall clock, in ms, or 0 until [`StampClock::is_known`].
+    ///
+    /// Of two middle clocks, the nearer one counts, so one wrong clock causes no offset while another node is down.
+    #[doc(hidden)]
+    pub fn time_offset_ms(&self) -> i64 {
+        if !self.is_known() {
+            return 0;
+        }
+        let mut state = self.state.lock();
+        self.advance(&mut state, false);
+        let fresh = state.heard.values().filter(|heard| heard.is_fresh(state.at));
+        let mut walls: Vec<i64> = fresh.map(|heard| heard.offset_us).chain([self.own_us()]).collect();
+        walls.sort_unstable();
+        let cluster_us = state.value_us - state.at.as_micros() as i64;
+        (cluster_us - cluster_us.clamp(walls[(walls.len() - 1) / 2], walls[walls.len() / 2])) / 1000
+    }
+
+    /// Returns this node's cluster time for its peers, or `None` while it is not sure of that time itself.
+    #[doc(hidden)]
+    pub fn announce(&self) -> Option<AnnouncedTime> {
+        if !self.is_known() {
+            return None;
+        }
+        let mut state = self.state.lock();
+        let time_ms = self.advance(&mut state, false);
+        let offset_us = state.value_us - self.target_us(&state, self.own_us(), state.at);
+        state.settled.then_some(AnnouncedTime {
+            time_ms,
+            offset_us,
+            start: state.start,
+            held_back: state.held_back,
+        })
+    }
+
+    /// Records a peer's cluster time. Call it before [`StampClock::heard`], which may allow the first timestamp.
+    #[doc(hidden)]
+    pub fn heard_time(&self, peer: NodeId, time: AnnouncedTime) {
+        if self.state.lock().ignores(peer) {
+            return;
+        }
+        if !self.is_known() {
+            // The node may not have replayed the last promotion yet.
+            self.start_at(time.start);
+        }
+        let mut state = self.state.lock();
+        if time.start.epoch != state.start.epoch {
+            return;
+        }
+        if self.is_known() || state.has_stamped {
+            self.advance(&mut state, false);
+            if !self.should_catch_up(&state, &time) {
+                return;
+            }
+            self.saw(time.time_ms);
+        } else {
+            self.saw(time.time_ms);
+            if !time.differs_from_wall() {
+                return;
+            }
+            // The node has not served yet, so its time may also go back, to before a step that its peers refused.
+            (state.at, state.value_us) =
+                (self.clock.mono(), micros_of(self.floor_ms.load(Ordering::Relaxed)));
+            state.settled = true;
+            state.steps.forget();
+        }
+        if time.start == state.start {
+            state.held_back = time.held_back;
+        }
+        self.advance(&mut state, false);
+    }
+
+    /// Whether a running clock jumps to a peer's time. A jump shortens the locks that this node has granted, so it
+    /// ignores a difference that the tolerated skew of the two wall clocks explains.
+    fn should_catch_up(&self, state: &State, time: &AnnouncedTime) -> bool {
+        let (peer_us, wall_us) = (micros_of(time.time_ms), self.target_us(state, self.own_us(), state.at));
+        let tolerance_us = self.skew_us_max.saturating_mul(2).max(STEP_US_MIN);
+        let exceeds_skew = peer_us - state.value_us.min(wall_us) > tolerance_us;
+        peer_us > state.value_us && (exceeds_skew || (time.differs_from_wall() && !state.has_stamped))
+    }
+
     /// As [`StampClock::now_ms`], for a batch timestamp. After the first call, the clock no longer jumps back
     /// to follow the wall clocks.
     pub fn stamp_ms(&self) -> u64 {
@@ -434,10 +496,14 @@ impl StampClock {
     }
 
     fn read(&self, stamp: bool) -> u64 {
-        let mut state = self.state.lock();
+        self.advance(&mut self.state.lock(), stamp)
+    }
+
+    /// Brings `state` up to the present, and returns cluster time.
+    fn advance(&self, state: &mut State, stamp: bool) -> u64 {
         let mono = self.clock.mono();
         let own_us = self.own_us();
-        let wall_us = self.target_us(&state, own_us, mono);
+        let wall_us = self.target_us(state, own_us, mono);
         let target_us =
             state.held_back.filter(|_| !state.settled).map_or(wall_us, |held| held.time_at(wall_us));
         let elapsed_us = mono.saturating_sub(state.at).as_micros() as i64;
@@ -452,15 +518,16 @@ impl StampClock {
             _ if !state.settled => apart,
             _ => apart.clamp(-most, most),
         };
-        let (was_settled, floor_us) = (state.settled, self.floor_us(&state, mono));
-        state.settled |= stamp;
+        let (was_settled, floor_us) = (state.settled, micros_of(self.floor_ms.load(Ordering::Relaxed)));
+        // A clock that resumes ahead of the wall clocks must run from there, even if nothing is written.
+        state.settled |= stamp || (floor_us > target_us && self.is_known());
         state.has_stamped |= stamp;
         state.at = mono.max(state.at);
         // A clock that is behind the replicated timestamps jumps to them. Otherwise time would stand still
         // until the clock had caught up.
         state.value_us = (free_us + step).max(floor_us);
         if apart.abs() > STEP_US_MIN / 2 || !state.settled || state.steps.is_pending() {
-            self.compare_with_majority(&mut state, own_us, mono);
+            self.compare_with_majority(state, own_us, mono);
         }
         let (slewed_ms, now_ms) = (((free_us + step) / 1000) as u64, (state.value_us / 1000) as u64);
         if was_settled && state.value_us - (free_us + step) > STEP_US_MIN / 2 {

@@ -5,9 +5,11 @@
 //! Times are in microseconds since the Unix epoch.
 
 use super::{SLEW_DIVISOR, micros_of};
+use serde::{Deserialize, Serialize};
 use weir_stream::transfer::ClockStart;
 
-#[derive(Clone, Copy)]
+/// The order of the fields is part of the peer protocol.
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct HeldBack {
     time_us: i64,
     wall_us: i64,

@@ -185,22 +185,90 @@ fn a_clock_behind_what_was_stamped_goes_on_from_there() {
 }
 
 #[test]
-fn a_restarted_follower_keeps_a_time_running_that_is_ahead_of_the_wall_clocks() {
+fn after_a_full_restart_a_time_that_is_ahead_runs_on_without_a_write() {
     let (hands, ahead_ms) = (Hands::at(NOW_MS), NOW_MS + HOUR_MS);
     let clock = StampClock::new(hands.clone(), 500, 1);
     clock.saw(ahead_ms);
     hands.pass(5_000);
+    assert!(clock.announce().is_none());
     clock.heard(2, Reading::Measured(NOW_MS + 5_000));
-    assert_eq!(clock.now_ms(), ahead_ms, "a peer that restarts later resumes at this stamp too");
-    clock.saw(ahead_ms + 100);
+    assert_eq!(clock.now_ms(), ahead_ms);
     hands.pass(1_000);
-    assert_eq!(clock.now_ms(), ahead_ms + 1_000);
-    clock.saw(ahead_ms + 200);
+    assert_eq!(clock.now_ms(), ahead_ms + 900);
+    assert_eq!(restart_beside(&clock, &hands).stamp_ms(), ahead_ms + 900);
+}
+
+/// Starts a node with an empty log, which hears `peer` and one node that announces no cluster time.
+fn restart_beside(peer: &StampClock, hands: &Arc<Hands>) -> StampClock {
+    let clock = StampClock::new(hands.clone(), 500, 2);
+    clock.heard(2, Reading::Measured(hands.wall_ms()));
+    clock.now_ms();
+    clock.heard_time(1, peer.announce().unwrap());
+    clock.heard(1, Reading::Measured(hands.wall_ms()));
+    clock
+}
+
+#[test]
+fn a_rolling_restart_keeps_a_time_that_differs_from_the_wall_clocks() {
+    // Two corrected steps, and a refused one.
+    for (first_ms, then_ms) in [(HOUR_MS, 0), (2_000, 0), (0, 48 * HOUR_MS)] {
+        let (survivor, hands) = follower(3);
+        run(&survivor, &hands, &[first_ms; 3], 0, 5);
+        run(&survivor, &hands, &[then_ms; 3], 0, 5);
+        let mut clock = restart_beside(&survivor, &hands);
+        for _ in 0..3 {
+            run(&clock, &hands, &[then_ms; 3], 0, 3);
+            assert_eq!(clock.stamp_ms(), survivor.now_ms(), "clocks off by {first_ms}, then {then_ms}");
+            assert_eq!(clock.refused_step_ms() > 0, then_ms > 0);
+            assert_eq!(clock.steps_between(0, u64::MAX), []);
+            clock = restart_beside(&clock, &hands);
+        }
+    }
+}
+
+#[test]
+fn a_leader_catches_up_with_a_step_that_it_missed_but_not_with_tolerated_skew() {
+    for (peer_ahead_ms, expected_ms) in [(400, 0), (HOUR_MS, HOUR_MS)] {
+        let (clock, _) = follower(3);
+        let before_ms = clock.stamp_ms();
+        let peer = StampClock::new(Hands::at(before_ms + peer_ahead_ms), 500, 0);
+        clock.set_peers([1, 2].into());
+        clock.heard_time(3, peer.announce().unwrap());
+        assert_eq!(clock.now_ms(), before_ms, "node 3 does not count");
+        clock.heard_time(1, peer.announce().unwrap());
+        assert_eq!(clock.now_ms(), before_ms + expected_ms);
+        assert_eq!(clock.steps_between(0, u64::MAX).is_empty(), expected_ms == 0);
+    }
+}
+
+#[test]
+fn a_late_announcement_changes_nothing_even_after_a_promotion() {
+    let (clock, hands) = follower(3);
+    clock.saw(NOW_MS + HOUR_MS);
+    let late = clock.announce().unwrap();
     hands.pass(1_000);
-    assert_eq!(clock.now_ms(), ahead_ms + 1_900, "a timestamp that is applied late does not set it back");
-    hands.pass(600_000);
-    clock.saw(ahead_ms + 300);
-    assert_eq!(clock.stamp_ms(), ahead_ms + 300, "it follows a leader that has resumed after an outage");
+    clock.heard_time(1, late);
+    assert_eq!(clock.now_ms(), NOW_MS + HOUR_MS + 900);
+
+    let time_ms = NOW_MS - HOUR_MS;
+    clock.start_at(ClockStart { epoch: 1, time_ms, wall_ms: hands.wall_ms(), log_ms: clock.now_ms() });
+    clock.heard_time(1, late);
+    assert_eq!(clock.now_ms(), time_ms);
+    let joined = restart_beside(&clock, &hands);
+    run(&joined, &hands, &[0; 3], 0, 5);
+    assert_eq!(joined.stamp_ms(), time_ms + 5_500);
+}
+
+#[test]
+fn the_offset_shows_a_corrected_step_but_not_one_wrong_clock() {
+    let (clock, hands) = follower(3);
+    for off_ms in [&[HOUR_MS, 0, 0][..], &[0, HOUR_MS]] {
+        run(&clock, &hands, off_ms, 0, 10);
+        assert_eq!(clock.time_offset_ms(), 0);
+    }
+    run(&clock, &hands, &[HOUR_MS; 3], 0, 5);
+    run(&clock, &hands, &[0; 3], 0, 10);
+    assert_eq!((clock.time_offset_ms(), clock.median_offset_ms()), (HOUR_MS as i64 - 1_000, 0));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Exchanges soft state with each peer, every second and on change: leaders, disk and memory usage, the wall clock and the
-//! progress of replicas. The reply carries the same for the receiver.
+//! Exchanges soft state with each peer, every second and on change: leaders, disk and memory usage, the wall clock,
+//! cluster time and the progress of replicas. The reply carries the same for the receiver.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::ShardId;
-use weir_cluster::clock::{Reading, StampClock};
+use weir_cluster::clock::{AnnouncedTime, Reading, StampClock};
 use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::{
     Leadership, MemoryReport, PlainPorts, ReplicaPorts, ReplicaReport, ReplicaReports, Topology,
@@ -84,6 +84,7 @@ struct Message {
     replica_ports: Option<ReplicaPorts>,
     plain_ports: Option<PlainPorts>,
     usage: Usage,
+    time: Option<AnnouncedTime>,
 }
 
 /// How full the sender is.
@@ -94,14 +95,15 @@ struct Usage {
 }
 
 impl Message {
-    fn encode(env: &Env, topology: &Topology) -> Bytes {
+    fn encode(env: &Env, topology: &Topology, clock: Option<&StampClock>) -> Bytes {
         let (view, none) = (topology.view(), ReplicaReports::new());
         let (announcement, replicas) =
             (Announcement::of(env, topology), view.reports(view.me).unwrap_or(&none));
         let ports = (view.replica_ports(view.me).unwrap_or_default(), view.plain_ports(view.me));
         let usage =
             Usage { disk_reserve_used: view.disk_reserve_used(view.me), memory: view.own_memory().cloned() };
-        match postcard::to_allocvec(&(announcement, replicas, ports, usage)) {
+        let time = clock.and_then(StampClock::announce);
+        match postcard::to_allocvec(&(announcement, replicas, ports, usage, time)) {
             Ok(bytes) => bytes.into(),
             Err(e) => unreachable!("plain data always encodes: {e}"),
         }
@@ -118,8 +120,18 @@ impl Message {
         let (replicas, rest) = optional(rest)?;
         let (replica_ports, rest) = optional(rest)?;
         let (plain_ports, rest) = optional(rest)?;
-        let (usage, _) = optional(rest)?;
-        Ok(Message { announcement, replicas, replica_ports, plain_ports, usage: usage.unwrap_or_default() })
+        let (usage, rest) = optional::<Usage>(rest)?;
+        let (time, _) = optional::<Option<AnnouncedTime>>(rest)?;
+        let (usage, time) = (usage.unwrap_or_default(), time.flatten());
+        Ok(Message { announcement, replicas, replica_ports, plain_ports, usage, time })
+    }
+
+    /// Passes the sender's cluster time and the reading of its wall clock to `clock`.
+    fn update_clock(&self, clock: &StampClock, sender: NodeId, wall: Reading) {
+        if let Some(time) = self.time {
+            clock.heard_time(sender, time);
+        }
+        clock.heard(sender, wall);
     }
 
     fn apply(self, topology: &Topology, sender: NodeId) {
@@ -165,10 +177,10 @@ pub fn answer(
 ) -> Result<Bytes, String> {
     let message = Message::decode(payload).map_err(|error| error.to_string())?;
     if let Some(clock) = clock {
-        clock.heard(from, Reading::AtLeast(message.announcement.wall_ms));
+        message.update_clock(clock, from, Reading::AtLeast(message.announcement.wall_ms));
     }
     message.apply(topology, from);
-    Ok(Message::encode(env, topology))
+    Ok(Message::encode(env, topology, clock))
 }
 
 /// Exchanges announcements with all peers.
@@ -281,7 +293,7 @@ impl Announcer {
 
     async fn exchange(&self, to: NodeId) -> Result<(), ExchangeError> {
         report_replicas(&self.topology, &self.shards);
-        let payload = Message::encode(&self.env, &self.topology);
+        let payload = Message::encode(&self.env, &self.topology, Some(&*self.clock));
         let sent = self.env.clock.mono();
         let answer = self.peers.call(to, Rpc::Announce.number(), payload, CALL_TIMEOUT).await;
         let message = answer
@@ -290,7 +302,8 @@ impl Announcer {
             .inspect_err(|_| self.topology.missed(to))?;
         let round_trip_ms = (self.env.clock.mono() - sent).as_millis() as u64;
         // The peer read its clock at some point during the round trip, so a slow round trip gives only a lower bound.
-        self.clock.heard(
+        message.update_clock(
+            &self.clock,
             to,
             match round_trip_ms {
                 0..=ROUND_TRIP_MS_MAX => Reading::Measured(message.announcement.wall_ms + round_trip_ms / 2),
@@ -312,7 +325,7 @@ mod tests {
         let reports = ReplicaReports::from([(ShardId(3), ReplicaReport { applied: 900, caught_up: true })]);
         sender.set_reports(1, Some(reports.clone()));
         sender.set_disk_reserve_used(1, Some(3));
-        let bytes = Message::encode(&env, &sender);
+        let bytes = Message::encode(&env, &sender, None);
         answer(&env, &receiver, None, 1, &bytes).unwrap();
         assert_eq!(receiver.view().reports(1), Some(&reports));
         assert_eq!(receiver.view().disk_reserve_used(1), Some(3));
@@ -327,6 +340,17 @@ mod tests {
     }
 
     #[test]
+    fn one_announcement_gives_a_starting_node_the_cluster_time() {
+        let env = Env::system();
+        let [running, starting] = [0, 1].map(|peers| StampClock::new(env.clock.clone(), 500, peers));
+        let ahead_ms = env.clock.wall_ms() + 3_600_000;
+        running.saw(ahead_ms);
+        let bytes = Message::encode(&env, &Topology::new(1), Some(&running));
+        answer(&env, &Topology::new(2), Some(&starting), 1, &bytes).unwrap();
+        assert!(starting.is_known() && starting.stamp_ms() >= ahead_ms);
+    }
+
+    #[test]
     fn replica_ports_are_announced_from_format_level_4_on() {
         let (env, sender, receiver) = (Env::system(), Topology::new(1), Topology::new(2));
         let set_level = |topology: &Topology, level| {
@@ -335,7 +359,7 @@ mod tests {
             topology.set_map(map.into());
         };
         let received = || {
-            answer(&env, &receiver, None, 1, &Message::encode(&env, &sender)).unwrap();
+            answer(&env, &receiver, None, 1, &Message::encode(&env, &sender, None)).unwrap();
             receiver.view().replica_ports(1)
         };
         let ports = ReplicaPorts { plaintext: 7101, tls: 7201 };

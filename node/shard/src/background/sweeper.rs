@@ -20,12 +20,14 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The shorter pause that applies while a script holds streams. Those streams stay due, so this pause bounds
 /// the delay of all others.
 const RETRY_HELD_AFTER: Duration = Duration::from_millis(5);
+/// How far cluster time may be ahead of both the wall clocks and the log before an idle shard logs it.
+const UNLOGGED_MS_MAX: u64 = 800;
 
 pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submission>) {
     while writes.upgrade().is_some() {
-        if core.serving() && core.must_switch_rules() {
-            // The next log entry carries the switch to the new rules. An idle shard would log none, so submit
-            // a no-op.
+        if core.serving() && (core.must_switch_rules() || must_log_time(&core)) {
+            // The next log entry carries the time and the switch to the new rules. An idle shard would log none,
+            // so submit a no-op.
             submit(&writes, Command::ExpireDue { keys: Vec::new() }).await;
         }
         match core.serving().then(|| due_commands(&core)).flatten() {
@@ -45,6 +47,20 @@ pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submi
             }
         }
     }
+}
+
+/// Whether a restart of all nodes would delay this shard's expiry and timers by the time for which it has been idle.
+/// While cluster time is ahead of the wall clocks, such a restart can recover it only from the logs.
+fn must_log_time(core: &Core) -> bool {
+    let (has_deadlines, logged_ms) = {
+        let machine = &core.lock().machine;
+        (machine.next_due_ms().is_some() || machine.next_sweep_ms().is_some(), machine.last_stamp_ms())
+    };
+    has_deadlines
+        && core.clock.now_ms().saturating_sub(logged_ms) > UNLOGGED_MS_MAX
+        && core.clock.time_offset_ms() > UNLOGGED_MS_MAX as i64
+        && !core.node.space_low()
+        && core.node.services().is_some_and(|services| !services.topology.map().pairing.is_read_only())
 }
 
 /// Returns the sweeps that are due. If there are none, sets the alarm and returns `None`.

@@ -206,7 +206,9 @@ impl Run {
         match undo {
             Undo::Start(node) => {
                 let side = usize::from(self.cluster.side(1).contains(&node));
-                self.pair.last_restarts[side].set(self.cluster.world.now());
+                if !self.cluster.side(side).any(|peer| self.cluster.world.is_up(peer)) {
+                    self.pair.last_full_restarts[side].set(self.cluster.world.now());
+                }
                 self.cluster.world.start(node);
             }
             Undo::Restart(node) => {

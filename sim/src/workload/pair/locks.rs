@@ -88,7 +88,7 @@ impl Holder {
         }
     }
 
-    /// Cluster time that is ahead of the wall clocks resumes from its last timestamp if a restarted node leads, which
+    /// Cluster time that is ahead of the wall clocks stands still while all nodes of a cluster are down, which
     /// prolongs the lock. See `docs/guarantees.md`.
     fn may_have_stalled(&self) -> bool {
         let (Clocks { skews_ms, starts_ahead }, takeover) =
@@ -96,7 +96,7 @@ impl Holder {
         [0, 1].into_iter().any(|side| {
             let was_forced = takeover.is_some_and(|takeover| takeover.lost_side != side);
             let may_be_ahead = starts_ahead || was_forced || skews_ms[side] < skews_ms[1 - side];
-            may_be_ahead && self.pair.last_restarts[side].get() > self.lock.set.start
+            may_be_ahead && self.pair.last_full_restarts[side].get() > self.lock.set.start
         })
     }
 }

@@ -61,8 +61,8 @@ pub(crate) struct Pair {
     pub(crate) roles: Cell<[Role; 2]>,
     /// What the runner has to do to the clusters, for as long as it is set.
     pub(crate) disruption: Cell<Option<Disruption>>,
-    /// When a node of each cluster was last started.
-    pub(crate) last_restarts: [Cell<Duration>; 2],
+    /// When each cluster was last started after all of its nodes had been down.
+    pub(crate) last_full_restarts: [Cell<Duration>; 2],
     /// Until then, a new standby may have had only one round, whose delay on the link it cannot know.
     first_round_until: Cell<Duration>,
     /// Whether both clusters may take writes: before they are paired, and during a forced promotion.
@@ -146,7 +146,7 @@ impl Pair {
             history: RefCell::default(),
             roles: Cell::default(),
             disruption: Cell::default(),
-            last_restarts: Default::default(),
+            last_full_restarts: Default::default(),
             first_round_until: Cell::default(),
             may_both_write: Cell::new(true),
             progress: Cell::new(Progress::Forming),
