@@ -166,6 +166,13 @@ groups:
         annotations:
           summary: "Cluster time is {{ $value }} ms behind after a clock step; correct the clocks before restarting a node, or accept the step with CONFIG SET clock-step-ms-max"
           runbook_url: docs/runbooks.md#weirclocksteprefused
+      - alert: WeirClusterTimeOffset
+        expr: abs(weir_cluster_time_offset_seconds) > 5 unless weir_clock_refused_step_ms > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Cluster time differs from the clocks by {{ $value | humanizeDuration }}, which shifts absolute times such as EXAT; check the clocks, and use relative times until they agree"
+          runbook_url: docs/runbooks.md#weirclustertimeoffset
       - alert: WeirCertificateExpiring
         expr: ((weir_tls_certificate_expiry_timestamp_seconds > 0) - time()) / 86400 < scalar(weir:threshold:certificate_days)
         labels: { severity: warning }

@@ -185,6 +185,31 @@ tests:
               summary: "Cluster time is 90000 ms behind after a clock step; correct the clocks before restarting a node, or accept the step with CONFIG SET clock-step-ms-max"
               runbook_url: docs/runbooks.md#weirclocksteprefused
 
+  # Ahead, behind, a step that is being confirmed, and a refused step, which has its own alert.
+  - interval: 1m
+    input_series:
+      - { series: 'weir_cluster_time_offset_seconds{instance="n1"}', values: 0.4x9 3600x30 }
+      - { series: 'weir_cluster_time_offset_seconds{instance="n2"}', values: 0x9 -30x30 }
+      - { series: 'weir_cluster_time_offset_seconds{instance="n3"}', values: 0x9 -3600 0x29 }
+      - { series: 'weir_cluster_time_offset_seconds{instance="n4"}', values: 0x9 -90x30 }
+      - { series: 'weir_clock_refused_step_ms{instance="n1"}', values: 0x40 }
+      - { series: 'weir_clock_refused_step_ms{instance="n4"}', values: 0x9 90000x30 }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: WeirClusterTimeOffset
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: WeirClusterTimeOffset
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1 }
+            exp_annotations:
+              summary: "Cluster time differs from the clocks by 1h 0m 0s, which shifts absolute times such as EXAT; check the clocks, and use relative times until they agree"
+              runbook_url: docs/runbooks.md#weirclustertimeoffset
+          - exp_labels: { severity: warning, instance: n2 }
+            exp_annotations:
+              summary: "Cluster time differs from the clocks by 30s, which shifts absolute times such as EXAT; check the clocks, and use relative times until they agree"
+              runbook_url: docs/runbooks.md#weirclustertimeoffset
+
   - interval: 1m
     input_series:
       - { series: 'weir_disk_full{instance="n1"}', values: 0x9 1x30 }

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 /// The state of a cluster, collected from all nodes at the time of the request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Every group has a leader and all its replicas caught up, no operation is running, no checksums differ, and no
-    /// node is out of memory.
+    /// Every group has a leader and all its replicas caught up, no operation is running, no checksums differ, no
+    /// node is out of memory, and cluster time is not ahead of the clocks.
     pub healthy: bool,
     /// The cluster's ID.
     pub cluster_id: String,
@@ -71,7 +71,7 @@ impl Status {
         self.nodes.iter().find(|node| node.name == name)
     }
 
-    /// Whether it is healthy, apart from nodes that are out of memory. Those do not make a restart unsafe.
+    /// Whether it is healthy, apart from lack of memory and an offset of cluster time. Those do not make a restart unsafe.
     #[doc(hidden)]
     pub fn is_settled(&self) -> bool {
         let is_unsafe = |warning: &Warning| matches!(&*warning.code, "stale-map" | "checksum-mismatch");

@@ -165,8 +165,8 @@ impl Cluster {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let mut output = self.weir(node, "status --json").await?;
-            // Tests fill nodes on purpose, which only `--wait` accepts.
-            if output.stdout.contains("out-of-memory") {
+            // Tests fill nodes and set clocks back on purpose, which only `--wait` accepts.
+            if output.stdout.contains("out-of-memory") || output.stdout.contains("cluster-time-offset") {
                 output = self.weir(node, "status --json --wait --timeout 10s").await?;
             }
             if output.success() {

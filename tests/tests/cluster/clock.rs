@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use weir_harness::client::ClusterClient;
 use weir_harness::connection::{show, words};
 use weir_harness::testing::{
-    PATIENCE, TestCluster, ask, connect, metric, prepare, script, script_eventually,
+    PATIENCE, TestCluster, ask, assert_has, connect, metric, prepare, script, script_eventually, wait_until,
 };
 
 const HOUR_MS: i64 = 3_600_000;
@@ -77,6 +77,26 @@ impl Clocks {
         while Instant::now() < end {
             assert_eq!(self.hours_ahead().await, [hours; 3]);
             sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// Waits until `node` reports that cluster time is `hours` ahead of the clocks.
+    async fn wait_for_offset(&self, node: usize, hours: i64) {
+        wait_until("the node reports the offset", async || {
+            let seconds = metric(&self.cluster, node, "weir_cluster_time_offset_seconds", &[]).await;
+            seconds.is_some_and(|seconds| (seconds / 3600.0).round() as i64 == hours)
+        })
+        .await;
+    }
+
+    /// Leaves cluster time an hour ahead of correct clocks.
+    async fn step_and_correct(&mut self) {
+        let nodes = Vec::from_iter(0..self.cluster.len());
+        self.set(&nodes, 1);
+        self.reaches(1).await;
+        self.set(&nodes, 0);
+        for node in nodes {
+            self.wait_for_offset(node, 1).await;
         }
     }
 
@@ -157,6 +177,10 @@ async fn a_step_past_the_limit_raises_an_alarm_whose_remedy_works() {
     clocks.call("SET lease v EX 3600").await;
     clocks.set(&[0, 1, 2], 48);
     clocks.wait_for_alarm(true).await;
+    // A node that restarts refuses the step too.
+    clocks.cluster.kill(0).await.unwrap();
+    clocks.cluster.start_all().await.unwrap();
+    clocks.wait_for_alarm(true).await;
     assert_eq!(clocks.hours_ahead().await, [0; 3]);
     assert_eq!(clocks.call("GET lease").await, "v");
     for node in 0..3 {
@@ -168,4 +192,50 @@ async fn a_step_past_the_limit_raises_an_alarm_whose_remedy_works() {
     clocks.reaches(48).await;
     clocks.wait_for_alarm(false).await;
     assert_eq!(clocks.call("GET lease").await, "nil");
+}
+
+#[tokio::test]
+async fn a_time_that_is_ahead_of_the_clocks_is_reported_and_survives_a_rolling_restart() {
+    let mut clocks = Clocks::start(3).await;
+    clocks.step_and_correct().await;
+    let status = clocks.cluster.weir(0, "status").await.unwrap();
+    assert!(!status.success(), "{status}");
+    assert_has(&status.stdout, "ahead of the nodes' clocks");
+    assert_has(&clocks.cluster.weir(0, "doctor --json").await.unwrap().stdout, "cluster-time-offset");
+
+    // Nothing is written and no key has a TTL, so only the peers know how much time passes.
+    let id_ms = |id: String| id.split('-').next().unwrap().parse::<u128>().unwrap();
+    let (first_ms, since) = (id_ms(clocks.call("XADD a * f v").await), Instant::now());
+    sleep(OBSERVATION).await;
+    for node in 0..3 {
+        clocks.cluster.kill(node).await.unwrap();
+        clocks.cluster.start_all().await.unwrap();
+        clocks.wait_for_offset(node, 1).await;
+    }
+    clocks.cluster.operate(0, "status --wait").await.unwrap();
+    let real_ms = since.elapsed().as_millis();
+    let counted_ms = id_ms(clocks.call("XADD a * f v").await) - first_ms;
+    assert!(counted_ms > real_ms / 2, "{counted_ms} ms of {real_ms} were counted");
+}
+
+#[tokio::test]
+async fn a_full_restart_keeps_the_idle_time_of_a_cluster_that_is_ahead_of_its_clocks() {
+    let mut clocks = Clocks::start(1).await;
+    clocks.step_and_correct().await;
+    clocks.call("SET lock v PX 600000").await;
+    let applied = async |clocks: &Clocks| {
+        let mut sum = 0.0;
+        for shard in ["0", "1", "2"] {
+            sum += metric(&clocks.cluster, 0, "weir_raft_applied_index", &[shard]).await.unwrap_or(0.0);
+        }
+        sum
+    };
+    let before = applied(&clocks).await;
+    wait_until("the idle shard logs its time", async || applied(&clocks).await >= before + 3.0).await;
+    clocks.cluster.kill(0).await.unwrap();
+    clocks.cluster.start_all().await.unwrap();
+    let left_ms: i64 = clocks.call("PTTL lock").await.parse().unwrap();
+    assert!((1..598_500).contains(&left_ms), "{left_ms} ms are left");
+    wait_until("time runs without a write", async || clocks.call("PTTL lock").await != left_ms.to_string())
+        .await;
 }

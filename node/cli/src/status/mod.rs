@@ -18,8 +18,9 @@ const HELP: &str = "Examples:
   weir status --json | jq -r '.nodes[] | select(.safe_to_stop).name'
 
 Exits with 0 if every shard and the metadata group have a leader and all replicas caught up,
-no operation is running, no checksums differ and no node is out of memory. Otherwise exits with 1.
-With --wait, lack of memory is only a warning, so that a full cluster can be restarted or upgraded.";
+no operation is running, no checksums differ, no node is out of memory and cluster time is not
+ahead of the clocks. Otherwise exits with 1.
+With --wait, the last two are only warnings, so that such a cluster can be restarted or upgraded.";
 
 pub(crate) fn command() -> Command {
     let wait = flags::switch("wait", "Wait until the cluster is reachable and healthy");

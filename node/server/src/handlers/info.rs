@@ -461,6 +461,7 @@ fn weir(node: &Node, out: &mut Fields) {
     };
     out.put("wait_counts", wait);
     out.put("clock_offset_ms", node.stamp_clock.median_offset_ms());
+    out.put("cluster_time_offset_ms", node.stamp_clock.time_offset_ms());
     out.put("clock_refused_step_ms", node.stamp_clock.refused_step_ms());
     for (name, value) in host::fields(node) {
         out.put(name, value);

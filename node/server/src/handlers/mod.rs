@@ -4,6 +4,7 @@ mod acl;
 pub(crate) mod all_nodes;
 mod backup;
 pub(crate) mod client;
+mod clock;
 pub mod cluster;
 mod config;
 pub mod diagnostics;

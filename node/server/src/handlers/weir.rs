@@ -1,6 +1,6 @@
 //! The `WEIR` container, which the operator commands call.
 
-use super::{all_nodes, backup, bulk, error_reply, host, info, standby, transfer};
+use super::{all_nodes, backup, bulk, clock, error_reply, host, info, standby, transfer};
 use crate::node::Node;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(super) async fn execute(node: &Arc<Node>, call: WeirCall) -> Reply {
     match call {
         WeirCall::Status => {
             let status = backup::add_to_status(node, status::collect(reporter(node)).await);
-            json(&standby::add_to_status(node, status))
+            json(&clock::add_to_status(node, standby::add_to_status(node, status)))
         }
         WeirCall::Standby(StandbyCall::Call(message)) => {
             node.standby.serve_call(&message).await.map_or_else(error, Reply::Bulk)

@@ -90,6 +90,9 @@ fn clock(node: &Node, page: &mut Page) {
     let help = "How far cluster time is behind after a clock step above clock-step-ms-max.";
     page.gauge("weir_clock_refused_step_ms", help, &[], step_ms);
     page.gauge("weir_clock_refused_step_seconds", help, &[], Duration::from_millis(step_ms));
+    let seconds = node.stamp_clock.time_offset_ms() as f64 / 1000.0;
+    let help = "Cluster time minus the median wall clock of the cluster.";
+    page.gauge("weir_cluster_time_offset_seconds", help, &[], seconds);
 }
 
 fn commands(node: &Node, page: &mut Page) {
