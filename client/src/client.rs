@@ -3,6 +3,7 @@
 use crate::call::Limits;
 use crate::command::{Cmd, Unit};
 use crate::error::Error;
+use crate::io_thread::IoThread;
 use crate::options::Options;
 use crate::reply::FromValue;
 use crate::router::Router;
@@ -46,6 +47,7 @@ use weir_resp::Value;
 #[derive(Clone)]
 pub struct Client {
     pub(crate) inner: Arc<Router>,
+    pub(crate) io_thread: IoThread,
 }
 
 impl Client {
@@ -99,7 +101,7 @@ impl Client {
         options: Options,
     ) -> Result<Client, Error> {
         let (seeds, options) = crate::url::resolve(addrs.into_iter().map(Into::into), options)?;
-        Ok(Client { inner: Router::connect(seeds, options).await? })
+        Ok(Client { inner: Router::connect(seeds, options).await?, io_thread: IoThread::default() })
     }
 
     /// Returns the addresses of all nodes in the cached slot map.

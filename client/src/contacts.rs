@@ -12,8 +12,10 @@ use weir_env::time::{Duration, Instant};
 const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// The seeds at first, and then the nodes of recent maps.
+#[derive(Clone)]
 pub(crate) struct Contacts(BTreeMap<Arc<str>, Contact>);
 
+#[derive(Clone)]
 struct Contact {
     id: Option<Bytes>,
     listed: Instant,

@@ -79,8 +79,9 @@
 //!
 //! # Runtime
 //!
-//! Background tasks run on the current Tokio runtime. The client accesses the network, clock and random
-//! numbers through [`Options::env`], so it can run unchanged in a simulator.
+//! Handlers and background tasks run on the current Tokio runtime. A client's workers share one additional thread, on
+//! which they read, renew and acknowledge entries. The client accesses the network, clock and random numbers through
+//! [`Options::env`], so it can run unchanged in a simulator.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
@@ -95,6 +96,7 @@ mod contacts;
 mod entry;
 mod error;
 mod fan_in;
+mod io_thread;
 mod nodes;
 mod observe;
 mod options;

@@ -61,6 +61,11 @@ impl Nodes {
         Ok(Nodes { options, secure, nodes: Mutex::default() })
     }
 
+    /// Creates an empty pool with the same settings.
+    pub(crate) fn fork(&self) -> Nodes {
+        Nodes { options: self.options.clone(), secure: self.secure.clone(), nodes: Mutex::default() }
+    }
+
     fn node(&self, addr: &Arc<str>) -> Arc<Node> {
         let new = || {
             Arc::new(Node {

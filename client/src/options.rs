@@ -32,7 +32,7 @@ pub struct Options {
     pub(crate) tls: Option<Tls>,
     pub(crate) observer: Arc<dyn Observer>,
     pub(crate) env: Env,
-    /// Whether `env` was replaced, in which case the client must not write to stderr.
+    /// Whether `env` was replaced, in which case the client must not write to stderr or start a thread.
     pub(crate) custom_env: bool,
 }
 
@@ -184,7 +184,7 @@ impl Options {
     /// Replaces the network, clock, random number generator and task spawner, for use in a simulator.
     ///
     /// The default uses the operating system and the current Tokio runtime. The [`env`](mod@crate::env) module has
-    /// the traits.
+    /// the traits. With a replacement, workers start no thread, so their handlers must not block the runtime.
     pub fn env(mut self, env: Env) -> Self {
         self.env = env;
         self.custom_env = true;

@@ -10,7 +10,7 @@ use crate::topology::{Topology, is_standalone, is_standby};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -66,19 +66,34 @@ impl Router {
             options,
         });
         inner.first_map().await?;
-        if inner.options.discovers() {
-            let keeper =
-                keep_map(Arc::downgrade(&inner), inner.map_wanted.clone(), inner.options.refresh_every);
-            inner.options.env.spawn.spawn("weir-client map", Box::pin(keeper));
-        } else if inner.seeds.len() > 1 {
-            let client = Arc::downgrade(&inner);
-            inner
-                .options
-                .env
-                .spawn
-                .spawn("weir-client map", Box::pin(async move { keep_discovering(&client).await }));
-        }
+        inner.start_refreshing();
         Ok(inner)
+    }
+
+    /// Returns a copy without connections, for another runtime. Call [`Router::start_refreshing`] there.
+    pub(crate) fn fork(&self) -> Arc<Router> {
+        let topology = self.topology.read().clone();
+        let contacts = self.contacts.lock().clone();
+        Arc::new(Router {
+            options: self.options.clone(),
+            nodes: self.nodes.fork(),
+            topology: RwLock::new(topology),
+            multi_allowed: AtomicBool::new(self.multi_allowed.load(Ordering::Relaxed)),
+            seeds: self.seeds.clone(),
+            contacts: Mutex::new(contacts),
+            map_wanted: Arc::default(),
+        })
+    }
+
+    /// Starts the task that refreshes the slot map, on the current runtime.
+    pub(crate) fn start_refreshing(self: &Arc<Self>) {
+        let (client, spawn) = (Arc::downgrade(self), &self.options.env.spawn);
+        if self.options.discovers() {
+            let keeper = keep_map(client, self.map_wanted.clone(), self.options.refresh_every);
+            spawn.spawn("weir-client map", Box::pin(keeper));
+        } else if self.seeds.len() > 1 {
+            spawn.spawn("weir-client map", Box::pin(async move { keep_discovering(&client).await }));
+        }
     }
 
     /// Returns the slot that routes a unit. All calls to a database that is not sharded share one route.

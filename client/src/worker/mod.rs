@@ -13,10 +13,12 @@ use crate::error::Error;
 use crate::slot::key_slot;
 use crate::{Entry, EntryId};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use weir_env::BoxFuture;
 use weir_env::time::Instant;
@@ -211,8 +213,8 @@ impl WorkerBuilder {
 
     /// Sets a time limit for the handler.
     ///
-    /// A handler that exceeds it is cancelled at its next `.await` and counts as failed. By default
-    /// there is no limit.
+    /// A handler that exceeds it is cancelled at its next `.await` and counts as failed. If handlers block the whole
+    /// runtime for this long, the worker stops renewing its leases. By default there is no limit.
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
         self.config.handler_timeout = Some(timeout);
         self
@@ -288,7 +290,9 @@ impl WorkerBuilder {
     /// times out, this worker retries the entry after a delay, or another worker does if this one stops
     /// first.
     ///
-    /// Delivery is **at least once**. An entry is handled again if a worker crashes, or stalls for
+    /// The worker renews its leases from another thread, so it keeps them while a handler blocks the runtime.
+    ///
+    /// Delivery is **at least once**. An entry is handled again if a worker's process crashes, or stalls for
     /// longer than the lease, before acknowledging it.
     ///
     /// # Errors
@@ -325,9 +329,14 @@ impl WorkerBuilder {
         let (stop, stopping) = watch::channel(Stop::No);
         let (ended, end) = oneshot::channel();
         let env = self.client.env().clone();
-        let runner = runner::Runner::new(self.client, self.config, handler, stopping);
+        let WorkerBuilder { client: Client { inner: router, io_thread }, config } = self;
+        let handler_runtime = Handle::current();
+        let work = io_thread.clone().run(router, move |inner| {
+            let client = Client { inner, io_thread };
+            runner::Runner::new(client, config, handler, handler_runtime, stopping).run().boxed()
+        });
         let task = async move {
-            let _ = ended.send(runner.run().await);
+            let _ = ended.send(work.await.unwrap_or(Err(Error::Closed)));
         };
         env.spawn.spawn("weir-client worker", Box::pin(task));
         Ok(Worker { stop, end })

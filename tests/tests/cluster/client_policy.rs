@@ -1,5 +1,6 @@
 //! The client's calls for policies, timers and retention, and its worker under a policy.
 
+mod blocking;
 mod full_node;
 mod keys;
 mod priorities;

@@ -1,6 +1,7 @@
 //! The worker's event loop, which owns all in-flight entries.
 //!
-//! Requests run as concurrent futures and handlers run as tasks. Both report back to the loop as events.
+//! The loop runs on the client's IO thread, with its requests as concurrent futures. Handlers run as tasks on the
+//! application's runtime. Both report back to the loop as events.
 
 mod events;
 mod policy;
@@ -20,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use weir_env::time::{Instant, sleep_until, timeout};
 use weir_env::{BoxFuture, TaskHandle};
@@ -31,6 +33,9 @@ pub(super) struct Runner {
     client: Client,
     config: Config,
     handler: Handler,
+    handler_runtime: Handle,
+    /// When a handler last started or finished, or the handlers' runtime last responded.
+    last_progress: Instant,
     stop: watch::Receiver<Stop>,
     /// The entries that were read without receipts.
     jobs: BTreeMap<EntryId, Job>,
@@ -132,6 +137,7 @@ impl Runner {
         client: Client,
         config: Config,
         handler: Handler,
+        handler_runtime: Handle,
         stop: watch::Receiver<Stop>,
     ) -> Runner {
         let now = Instant::now();
@@ -141,6 +147,8 @@ impl Runner {
             client,
             config,
             handler,
+            handler_runtime,
+            last_progress: now,
             stop,
             jobs: BTreeMap::new(),
             receipts: Receipts::default(),
@@ -173,6 +181,7 @@ impl Runner {
 
     pub(super) async fn run(mut self) -> Result<WorkDone, Error> {
         loop {
+            self.wait_for_stuck_runtime().await;
             let now = Instant::now();
             let stop = *self.stop.borrow_and_update();
             if stop == Stop::Now || self.is_out_of_time(now) {
@@ -211,6 +220,22 @@ impl Runner {
             Some(error) => Err(error),
             None => Ok(self.done),
         }
+    }
+
+    /// A blocked runtime cannot enforce the handler timeout. After that time the loop therefore waits for the runtime,
+    /// so that the leases expire and other workers get the jobs.
+    async fn wait_for_stuck_runtime(&mut self) {
+        let limit = self.config.handler_timeout;
+        if self.running > 0 && limit.is_some_and(|limit| self.last_progress.elapsed() > limit) {
+            let probe = self.spawn_on_handler_runtime(Box::pin(async {}));
+            probe.join().await;
+            self.last_progress = Instant::now();
+        }
+    }
+
+    fn spawn_on_handler_runtime(&self, task: BoxFuture<'static, ()>) -> TaskHandle {
+        let _runtime = self.handler_runtime.enter();
+        self.client.env().spawn.spawn("weir-client handler", task)
     }
 
     /// Returns `true` if another member may own the partition by now.
@@ -451,7 +476,8 @@ impl Runner {
             let _ = ends.send(End { id, took: began.elapsed(), failure, receipt, requests });
         };
         self.running += 1;
-        self.client.env().spawn.spawn("weir-client handler", Box::pin(task))
+        self.last_progress = Instant::now();
+        self.spawn_on_handler_runtime(Box::pin(task))
     }
 
     /// Reports a handler's result, and makes room for the next handler.
@@ -461,6 +487,7 @@ impl Runner {
     }
 
     fn ended(&mut self, end: End) {
+        self.last_progress = Instant::now();
         if let Some(receipt) = end.receipt {
             return self.attempt_ended(receipt, end);
         }

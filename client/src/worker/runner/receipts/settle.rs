@@ -10,8 +10,7 @@ use weir_env::time::Instant;
 impl Receipts {
     /// Finishes a job without running it again, if this worker's success at the previous attempt came too late.
     ///
-    /// A handler that blocks the runtime for longer than `ACKWAIT` loses its job to the worker's own blocked `XTAKE`.
-    /// Running it again would have the same result every time.
+    /// A process that is paused for longer than `ACKWAIT` can lose its job to its own blocked `XTAKE`.
     pub(super) fn reuse_success(&mut self, id: EntryId) {
         let Some(number) = self.successes.get_mut(&id) else { return };
         let next = self.held.range(receipts_of(id)).find_map(|(receipt, (attempt, stage))| {
