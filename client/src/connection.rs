@@ -8,7 +8,7 @@ use crate::command::Args;
 use crate::error::{Error, ServerError, shortened};
 use crate::options::Options;
 use crate::tls::Secure;
-use crate::topology::is_standby;
+use crate::topology::{is_client_port, is_read_only_map, is_standby};
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -151,7 +151,7 @@ impl Connection {
         &self.addr
     }
 
-    /// Returns `true` if the handshake reached the plain port of a standby.
+    /// Returns `true` if the handshake reached a standby that the slot map does not keep calls away from.
     pub(crate) fn was_standby(&self) -> bool {
         self.was_standby
     }
@@ -221,7 +221,11 @@ async fn greet(
         hello.push("SETNAME").push(name);
     }
     let mut reply = exchange(&mut resp, &hello, addr).await?;
-    let was_standby = is_standby(&reply);
+    let was_standby = if !options.discovers() && is_client_port(&reply) {
+        is_read_only_map(&exchange(&mut resp, Args::default().push("CLUSTER").push("SLOTS"), addr).await?)
+    } else {
+        is_standby(&reply)
+    };
     // Weir always supports HELLO. These replies come from other servers and proxies, whose capitalization varies.
     let lacks_hello = |reply: &Value| {
         let text = reply.error().map(|text| String::from_utf8_lossy(text).to_ascii_lowercase());

@@ -6,7 +6,7 @@ use crate::contacts::Contacts;
 use crate::error::Error;
 use crate::nodes::Nodes;
 use crate::options::Options;
-use crate::topology::{Topology, is_standalone, is_standby};
+use crate::topology::{Topology, is_client_port, is_read_only_map, is_standalone, is_standby};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
@@ -320,7 +320,12 @@ impl Router {
     async fn standalone(&self, connection: &Connection) -> Result<Topology, OpenError> {
         let mut map = Topology::single(connection.addr());
         if self.seeds.len() > 1 {
-            map.is_read_only = self.ask(connection, "HELLO").await?.is_some_and(|reply| is_standby(&reply));
+            let hello = self.ask(connection, "HELLO").await?.unwrap_or(Value::Null);
+            map.is_read_only = if is_client_port(&hello) {
+                self.ask(connection, "CLUSTER SLOTS").await?.is_some_and(|slots| is_read_only_map(&slots))
+            } else {
+                is_standby(&hello)
+            };
         }
         Ok(map)
     }

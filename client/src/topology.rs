@@ -153,11 +153,23 @@ fn is_marked_read_only(metadata: &Value) -> bool {
 
 /// Returns `true` if this reply to `HELLO` comes from the plain port of a standby.
 pub(crate) fn is_standby(hello: &Value) -> bool {
+    weir_reports(hello, "mode", "standalone") && weir_reports(hello, "role", "replica")
+}
+
+/// Returns `true` if this reply to `HELLO` comes from a client port of Weir. There, only the slot map shows a standby.
+pub(crate) fn is_client_port(hello: &Value) -> bool {
+    weir_reports(hello, "mode", "cluster")
+}
+
+/// Returns `true` if this reply to `CLUSTER SLOTS` comes from a read-only cluster.
+pub(crate) fn is_read_only_map(slots: &Value) -> bool {
+    Topology::parse(slots, "").is_some_and(|map| map.is_read_only)
+}
+
+fn weir_reports(hello: &Value, field: &str, text: &str) -> bool {
     let Value::Map(fields) = hello else { return false };
     let is = |value: &Value, text: &str| value.bytes().is_some_and(|bytes| bytes == text);
-    let has = |field, text| fields.iter().any(|(name, value)| is(name, field) && is(value, text));
-    has("mode", "standalone")
-        && has("role", "replica")
+    fields.iter().any(|(name, value)| is(name, field) && is(value, text))
         && fields.iter().any(|(name, _)| is(name, "weir_version"))
 }
 

@@ -1,7 +1,7 @@
 //! Switchovers, aborts and forced promotions, and how clients follow them.
 
 use super::*;
-use weir_client::Client;
+use weir_client::{Client, Options};
 
 #[tokio::test]
 async fn a_rust_client_with_seeds_of_both_clusters_loses_no_write_in_switchovers() {
@@ -49,11 +49,13 @@ async fn a_rust_client_on_plain_ports_reads_from_the_primary() {
 }
 
 #[tokio::test]
-async fn a_rust_client_on_plain_ports_does_not_fall_back_to_the_standby_until_it_is_promoted() {
+async fn a_rust_client_without_a_slot_map_does_not_fall_back_to_the_standby_until_it_is_promoted() {
     let Pair { mut east, west } = Pair::start("").await;
     let seeds = format!("127.0.0.1:{},127.0.0.1:{}", west.plain_port(0), east.plain_port(0));
     let open = async |database| Client::connect_url(&format!("redis://{seeds}/{database}")).await.unwrap();
-    let clients = [open(0).await, open(1).await];
+    let on_client_ports =
+        Client::connect_with([west.address(0), east.address(0)], Options::default().discovery(false));
+    let clients = [open(0).await, open(1).await, on_client_ports.await.unwrap()];
     east.kill(0).await.unwrap();
     for client in &clients {
         let read = tokio::time::timeout(std::time::Duration::from_secs(2), client.xlen("s")).await;
