@@ -18,7 +18,7 @@ pub struct StandbyStart {
     /// Lets a new standby give up its users and functions, and a cluster the writes that only it has: a replaced
     /// primary, or a standby whose primary has lost them.
     pub discard: bool,
-    /// Lets a cluster with several shards become the standby of one with a single shard.
+    /// Lets a cluster with several shards become the standby of one with a single shard. So does `discard`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_crossslot_errors: bool,
 }

@@ -140,7 +140,7 @@ pub enum Error {
         "the primary has one shard, and this cluster has several. After a switchover, a command, transaction \
          or script in database 0 of the plain port would fail with CROSSSLOT if its keys are in different \
          slots, and a forced promotion could keep half of one. Celery, RQ and arq send such commands. Run \
-         `weir rebalance --shards 1` here, or add --accept-crossslot-errors"
+         `weir rebalance --shards 1` here, or add --accept-crossslot-errors or --yes"
     )]
     CrossSlot,
     #[error("this cluster may have writes that the primary lacks: confirm that they are discarded")]

@@ -48,7 +48,9 @@ pub(crate) async fn start(context: &Context, request: &StandbyStart) -> Result<(
         return Err(Error::PairedElsewhere);
     }
     let is_new = role == Role::Detached || theirs.cluster_id != before.remote.cluster_id;
-    if is_new && theirs.shards.len() == 1 && mine.shards.len() > 1 && !request.accept_crossslot_errors {
+    // Every release of the CLI sends `--yes` as `discard`.
+    let accepts_split = request.accept_crossslot_errors || request.discard;
+    if is_new && theirs.shards.len() == 1 && mine.shards.len() > 1 && !accepts_split {
         return Err(Error::CrossSlot);
     }
     if role == Role::Detached && !request.discard && has_own_catalog(context, &user(&request.standby)) {

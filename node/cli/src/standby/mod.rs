@@ -29,6 +29,10 @@ const PEER_WAIT_MAX: Duration = Duration::from_secs(5);
 const TAKEN_OVER: &str =
     "the standby has taken over by force, so this cluster is read-only: see `weir standby status`";
 
+const SPLIT_WARNING: &str = "warning: this cluster splits a shard of the primary. If that is the primary's only shard, \
+    commands in database 0 with keys in different slots fail with CROSSSLOT after a switchover, and a forced promotion \
+    can keep half of one. Celery, RQ and arq send such commands. `weir rebalance --shards 1` here prevents both.";
+
 const START_HELP: &str = "Examples:
   weir standby start redis://:secret@east-1:7001 --url redis://:secret@west-1:7001
   weir standby start rediss://replicator@east-1:7443 --url rediss://admin@west-1:7443 --tls-ca-cert ca.pem
@@ -175,9 +179,15 @@ impl Pair<'_> {
                 );
                 request.discard = self.matches.get_flag("yes");
             }
+            Some(StandbyRole::Joining) => request.discard = self.matches.get_flag("yes"),
             Some(_) => {}
         }
         let status = self.ask(&["START", &serde_json::to_string(&request)?]).await?;
+        if matches!(role, None | Some(StandbyRole::Joining))
+            && status.as_ref().is_some_and(|status| status.split_shards == 1)
+        {
+            note(SPLIT_WARNING);
+        }
         if matches!(role, Some(StandbyRole::Primary | StandbyRole::Yielding)) {
             note(
                 "The addresses and logins of the link are updated. This command does not make a primary the standby.",

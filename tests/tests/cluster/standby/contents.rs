@@ -60,6 +60,14 @@ async fn a_standby_with_more_shards_needs_consent_and_says_what_it_cannot_keep_t
 }
 
 #[tokio::test]
+async fn yes_starts_a_standby_with_more_shards_and_warns() {
+    let Pair { east, west } = &Pair::with_shards([1, 3], "").await;
+    let follow = format!("standby start {} --yes", east.url(0));
+    assert_has(&run_weir(west, 0, &follow, 0).await.stderr, "CROSSSLOT");
+    assert_eq!(status(west).await["role"], "standby");
+}
+
+#[tokio::test]
 async fn a_swap_of_databases_with_equal_versions_reaches_a_standby_that_was_stopped() {
     let Pair { east, mut west } = Pair::with_shards([3, 3], "").await;
     fill(&east, 1, 100, "a").await;
