@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_cluster::map::ClusterMap;
-use weir_cluster::map::pairing::{Origin, Takeover};
+use weir_cluster::map::pairing::{Origin, Pairing, Takeover};
 use weir_shard::ShardHandle;
-use weir_stream::SlotRange;
 use weir_stream::transfer::{Arrival, Check, ClockStart, Mode, Provenance, SlotSet};
+use weir_stream::{Machine, SlotRange};
 
 /// Cluster time runs at most a tenth faster or slower than real time.
 const SLEW_DIVISOR: u64 = 10;
@@ -120,7 +120,9 @@ impl Progress {
                     progress
                         .provenance
                         .extend(details.provenance.iter().map(|(range, round)| (*range, (*round, shard.id))));
-                    progress.checks.extend(&details.checks);
+                    progress
+                        .checks
+                        .extend(details.checks.iter().filter(|(_, check)| check.is_verification()));
                     progress.primary_rolled_back |= details.primary_rolled_back;
                     progress.differences += details.differences;
                     progress.differs |= details.differs;
@@ -280,7 +282,7 @@ pub(crate) fn reports(context: &Context, shards: &[ShardId]) -> Vec<ShardReport>
 }
 
 /// Stores a shard's report. A rollback in the earlier report is carried over until the next round or a change
-/// of role, because a new leader learns of the rollback only when it reaches the primary.
+/// of role, because the new report may come from a replica that has not applied the record of it.
 fn store(reports: &mut BTreeMap<ShardId, ShardReport>, mut report: ShardReport) {
     let rounds_ms =
         |report: &ShardReport| report.details.provenance.iter().map(|(_, round)| round.received_ms).max();
@@ -292,7 +294,21 @@ fn store(reports: &mut BTreeMap<ShardId, ShardReport>, mut report: ShardReport) 
     reports.insert(report.shard, report);
 }
 
+/// Whether the shard has logged a rollback of the primary that neither a round nor the operator has resolved.
+fn has_logged_rollback(machine: &Machine, pairing: &Pairing) -> bool {
+    let mut slots = slots_of(machine.checks().iter().filter(|(_, check)| *check == Check::ROLLED_BACK));
+    if slots.is_empty() || machine.role().epoch != pairing.shard_role.epoch {
+        return false;
+    }
+    if pairing.origin == Origin::Discarded {
+        // Only the slots that were copied since the operator's decision count.
+        slots = slots.intersection(&slots_of(machine.arrivals().iter()));
+    }
+    slots.overlaps(&machine.owned_slots())
+}
+
 fn report(context: &Context, shard: &ShardHandle) -> ShardReport {
+    let pairing = context.pairing();
     let mut report = shard.machine(|machine| ShardReport {
         shard: shard.id(),
         role_epoch: machine.role().epoch,
@@ -304,6 +320,7 @@ fn report(context: &Context, shard: &ShardHandle) -> ShardReport {
         details: ReportDetails {
             provenance: machine.provenance().to_vec(),
             checks: machine.checks().to_vec(),
+            primary_rolled_back: has_logged_rollback(machine, &pairing),
             ..ReportDetails::default()
         },
     });
@@ -345,7 +362,7 @@ mod tests {
             store(&mut reports, next);
             reports[&ShardId(0)].details.primary_rolled_back
         };
-        assert!(is_still_reported(report(1, 100, false)), "a new leader has not reached the primary yet");
+        assert!(is_still_reported(report(1, 100, false)), "this replica lags");
         assert!(!is_still_reported(report(1, 101, false)));
         assert!(!is_still_reported(report(2, 100, false)));
     }

@@ -90,8 +90,10 @@ pub(crate) fn status(context: &Context) -> Option<StandbyStatus> {
             let by_layout =
                 heard.as_ref().map_or(0, |heard| split_shards(&heard.summary.shards, &own_shards));
             status.split_shards = by_layout.max(progress.split_shards()) as u32;
-            (status.received_bytes, status.error) =
-                (progress.received_bytes, status.error.or(progress.error));
+            status.received_bytes = progress.received_bytes;
+            // The remedy for a rollback begins with stopping the primary, so the broken link must not hide it.
+            status.error =
+                if progress.primary_rolled_back { progress.error } else { status.error.or(progress.error) };
         }
         (Role::Primary | Role::Yielding, Some(theirs)) => {
             status.lag_ms = theirs.arrived_ms.map(|arrived_ms| now_ms.saturating_sub(arrived_ms));

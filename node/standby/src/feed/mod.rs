@@ -18,7 +18,9 @@ use weir_cluster::map::pairing::{self, Pairing, Role};
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_shard::ShardHandle;
-use weir_stream::transfer::{Arrival, Inventory, InventoryPage, Mode, Provenance, RoundEnd, SlotSet};
+use weir_stream::transfer::{
+    Arrival, Check, HistoryStep, Inventory, InventoryPage, Mode, Provenance, RoundEnd, SlotSet,
+};
 use weir_stream::{Machine, Rule};
 
 /// The time between the starts of two rounds. `ROUND_BUSY` applies after a round with changes, `ROUND_IDLE`
@@ -95,8 +97,23 @@ impl Feed {
         let log = Log::open(context, &self.shard, pairing.shard_role.epoch, &self.slots).await?;
         let verifier = Verifier::new(context, &self.shard, &self.key);
         let mut session = Session { feed: self, puller, log, verifier, confirmed: self.oldest_arrival() };
+        let Err(error) = Box::pin(self.log_rounds(&mut session, &pairing)).await;
+        if error == Error::RolledBack && session.log.has_history {
+            // A forced promotion must know of the rollback even after a restart. If this write fails, the next attempt
+            // repeats it.
+            let step = HistoryStep::Checked { feed: session.log.number, check: Check::ROLLED_BACK };
+            let _ = session.log.record(step).await;
+        }
+        Err(error)
+    }
+
+    async fn log_rounds(
+        &self,
+        session: &mut Session<'_, '_>,
+        pairing: &Pairing,
+    ) -> Result<Infallible, Error> {
         let rules = self.shard.machine(Machine::rules);
-        let mut round = session.first_round(&pairing).await?;
+        let mut round = session.first_round(pairing).await?;
         loop {
             self.wait_for_round(&round, &session.verifier).await;
             // The primary learns this shard's format level only when a feed opens.

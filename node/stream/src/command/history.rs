@@ -102,6 +102,16 @@ pub struct Check {
     pub differs: bool,
 }
 
+impl Check {
+    /// Records that the primary has lost writes of these slots. Release 0.1.3 reads it as an ordinary difference.
+    pub const ROLLED_BACK: Check = Check { at_ms: 0, differs: true };
+
+    /// Whether contents were compared. `false` for [`Check::ROLLED_BACK`], also after a round has cleared it.
+    pub fn is_verification(&self) -> bool {
+        self.at_ms != Check::ROLLED_BACK.at_ms
+    }
+}
+
 /// Where the time of a promoted cluster starts, so that it continues the time of the old primary.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -82,9 +82,8 @@ async fn a_swap_of_databases_with_equal_versions_reaches_a_standby_that_was_stop
     script(&mut plain(&west, 0).await, swapped).await;
 }
 
-#[tokio::test]
-async fn a_standby_keeps_what_a_primary_has_lost_until_the_operator_gives_it_up() {
-    let Pair { mut east, mut west } = Pair::start("").await;
+/// Starts the primary from an older copy of its data, writes three keys there, and waits until both clusters report it.
+async fn roll_back(Pair { mut east, mut west }: Pair) -> Pair {
     script(&mut plain(&east, 0).await, "SET k old => OK").await;
     caught_up(&west).await;
     east.pause(0).unwrap();
@@ -105,12 +104,37 @@ async fn a_standby_keeps_what_a_primary_has_lost_until_the_operator_gives_it_up(
             .await;
         assert_has(&run_weir(cluster, 0, "standby status", 1).await.stdout, "has lost writes");
     }
+    Pair { east, west }
+}
+
+#[tokio::test]
+async fn a_restarted_standby_remembers_that_its_primary_has_lost_writes() {
+    let Pair { mut east, mut west } = Box::pin(roll_back(Pair::start("").await)).await;
+    east.kill(0).await.unwrap();
+    west.kill(0).await.unwrap();
+    west.start_node(0).await.unwrap();
+    wait_until("the loss is reported", async || status(&west).await["primary_rolled_back"] == true).await;
+    assert_has(&run_weir(&west, 0, "standby status", 1).await.stdout, "has lost writes");
+
+    // The old primary's later writes have versions that the standby has already seen.
+    west.operate(0, "standby promote --force").await.unwrap();
+    east.start_node(0).await.unwrap();
+    wait_for_role(&east, "replaced").await;
+    let path = east.dir.path().join("lost.rdb");
+    run_weir(&east, 0, &format!("export {} --unreplicated", path.display()), 0).await;
+    assert_has(&String::from_utf8_lossy(&std::fs::read(path).unwrap()), "other");
+}
+
+#[tokio::test]
+async fn a_standby_keeps_what_a_primary_has_lost_until_the_operator_gives_it_up() {
+    let Pair { east, west } = Box::pin(roll_back(Pair::start("").await)).await;
     let follow = format!("standby start {}", east.url(0));
     assert_has(&refusal(&west, &follow).await, "--yes");
     assert_has(&refusal(&west, "standby promote").await, "has lost writes");
     script(&mut plain(&west, 0).await, "MGET k {k}added => [new, new]").await;
     west.operate(0, &follow).await.unwrap();
     script(&mut plain(&west, 0).await, "MGET k {k}added {k}2 => [other, nil, x]").await;
+    wait_until("the report ends", async || status(&west).await["primary_rolled_back"] != true).await;
     run_weir(&west, 0, "standby verify", 0).await;
 }
 
