@@ -1,9 +1,11 @@
 //! Statistics of single groups and consumers, for callers that choose which of them to report.
 
-use super::stats::CHUNKS_OPENED;
+use super::stats::{CHUNKS_OPENED, distance_ms};
 use super::{AGES_MS, StreamSummary};
+use crate::cold::BlockRef;
 use crate::command::Key;
 use crate::stream::{Consumer, EntryStore, FlowStats, Group, PolicyStats, SelectionStats};
+use weir_types::EntryId;
 
 /// A borrowed consumer group. Its methods are O(1) unless they say otherwise.
 #[derive(Clone, Copy)]
@@ -72,8 +74,8 @@ impl<'a> GroupView<'a> {
         self.group.pending.len()
     }
 
-    /// A lower bound of the pending entries that are no longer in the stream. It is exact if entries were only trimmed,
-    /// not deleted from the middle. Replayed entries do not count. Costs one step per 64 of them, and one per replay.
+    /// The number of pending entries that were trimmed or deleted, and not replayed. Costs one step per 64 trimmed
+    /// entries, one per replay, and one per pending entry up to the highest deleted ID.
     pub fn pending_trimmed(&self) -> u64 {
         let in_stream = self.pending().saturating_sub(self.replayed());
         if self.entries.len == 0 {
@@ -81,7 +83,28 @@ impl<'a> GroupView<'a> {
         }
         let replayed = self.group.payloads().count_below(self.entries.first_id);
         let before_first = self.group.pending.count_below(self.entries.first_id);
-        before_first.saturating_sub(replayed).max(in_stream.saturating_sub(self.entries.len))
+        let gone = before_first.saturating_sub(replayed) + self.pending_deleted();
+        // A stream from an old RDB file does not know its highest deleted ID.
+        gone.max(in_stream.saturating_sub(self.entries.len))
+    }
+
+    /// The part of [`Self::pending_trimmed`] that lies after the stream's first entry. Visits each block at most once.
+    fn pending_deleted(&self) -> u64 {
+        let pending = self.group.pending.iter_from(self.entries.first_id).map(|(id, _)| id);
+        let mut pending = pending.take_while(|id| *id <= self.entries.max_deleted_id).peekable();
+        let mut count = 0;
+        while let Some(&first) = pending.peek() {
+            let block = self.entries.blocks_from(first).find(|block| block.last() >= first);
+            let last = block.map_or(EntryId::MAX, |block| block.last());
+            let mut live = block.into_iter().flat_map(BlockRef::entries).map(|entry| entry.id()).peekable();
+            while let Some(id) = pending.next_if(|id| *id <= last) {
+                while live.next_if(|other| *other < id).is_some() {}
+                if live.peek() != Some(&id) && self.group.payloads().block(id).is_none() {
+                    count += 1;
+                }
+            }
+        }
+        count
     }
 
     /// The number of pending entries older than each of [`AGES_MS`]. Costs one step per 64 old entries.
@@ -100,9 +123,9 @@ impl<'a> GroupView<'a> {
         self.group.counted_lag(self.entries, blocks_left)
     }
 
-    /// The time between its position and the stream's last ID.
+    /// The time between its position and the stream's last ID. At position `0-0`, it counts from the first entry.
     pub fn distance_ms(&self) -> u64 {
-        self.entries.last_id.ms.saturating_sub(self.group.position(self.entries).ms)
+        distance_ms(self.entries, self.group.position(self.entries))
     }
 
     /// Its consumers, by name.

@@ -2,7 +2,7 @@
 
 use crate::command::Key;
 use crate::machine::Machine;
-use crate::stream::{Consumer, Stream};
+use crate::stream::{Consumer, EntryStore, Stream};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
@@ -55,7 +55,7 @@ pub struct GroupStats {
     pub members: Vec<ConsumerStats>,
     /// The cursor.
     pub last_delivered_id: EntryId,
-    /// Milliseconds between the cursor and the newest id of the stream.
+    /// Milliseconds between the cursor and the newest id of the stream. The first entry stands in for a cursor of `0-0`.
     pub distance_ms: u64,
     /// The number of entries that were not delivered yet. They are counted if XINFO would report the lag as unknown.
     /// `None` if counting would take too long.
@@ -86,7 +86,7 @@ pub struct Ghosts {
     pub group: Key,
     /// Pending entries.
     pub pending: u64,
-    /// A lower bound on the number of dangling pending entries.
+    /// The number of dangling pending entries.
     pub gone: u64,
 }
 
@@ -137,6 +137,12 @@ pub(crate) fn stream_details(stream: &Stream, now_ms: u64, limit: usize) -> Stre
     stats_of(stream, now_ms, &mut Left { groups: limit, consumers: limit, blocks: BLOCKS_MAX })
 }
 
+/// The time by which a group at `position` trails the stream. `0-0` is not a time, but the start of the stream.
+pub(super) fn distance_ms(entries: &EntryStore, position: EntryId) -> u64 {
+    let from = if position == EntryId::MIN { entries.first_id } else { position };
+    if from == EntryId::MIN { 0 } else { entries.last_id.ms.saturating_sub(from.ms) }
+}
+
 fn stats_of(stream: &Stream, now_ms: u64, left: &mut Left) -> StreamStats {
     let entries = &stream.entries;
     let times_ms = AGES_MS.map(|age| now_ms.saturating_sub(age));
@@ -158,7 +164,7 @@ fn stats_of(stream: &Stream, now_ms: u64, left: &mut Left) -> StreamStats {
             pending_older: group.pending.delivered_by(times_ms, CHUNKS_OPENED),
             members,
             last_delivered_id: cursor,
-            distance_ms: entries.last_id.ms.saturating_sub(cursor.ms),
+            distance_ms: distance_ms(entries, cursor),
             lag: group.counted_lag(entries, &mut left.blocks),
             oldest_delivery_ms: group.pending.oldest_ms(),
         });

@@ -98,3 +98,36 @@ fn a_group_with_dangling_pending_entries_is_reported() {
     shard.run(xautoclaim("s", "g", "c", 0, "0", 9_000));
     assert_eq!(shard.machine.ghosts(), []);
 }
+
+#[test]
+fn pending_entries_that_were_deleted_count_as_trimmed() {
+    let trimmed = |shard: &Shard| {
+        let groups = shard.machine.stream_summaries().flat_map(|stream| stream.group_views());
+        groups.map(|group| group.pending_trimmed()).sum::<u64>()
+    };
+    for stream_node_max_entries in [1, 3, 100] {
+        let mut shard = Shard::new();
+        shard.run(Command::Configure(Settings { stream_node_max_entries, stream_node_max_bytes: 0 }));
+        fill(&mut shard, 12);
+        read(&mut shard, 12);
+        shard.run(xack("s", "g", "7-1 8-1 9-1 10-1"));
+        shard.run(xdel("s", "8-1"));
+        assert_eq!(trimmed(&shard), 0);
+        shard.run(xdel("s", "2-1 4-1 5-1 6-1 12-1"));
+        assert_eq!(trimmed(&shard), 5);
+        shard.run(xtrim("s", minid("3-0")));
+        assert_eq!(trimmed(&shard), 6);
+        shard.run(xack("s", "g", "5-1"));
+        assert_eq!(trimmed(&shard), 5);
+    }
+}
+
+#[test]
+fn the_distance_of_a_group_that_never_read_starts_at_the_first_entry() {
+    let mut shard = Shard::new();
+    shard.append("s", 5_000..=5_007, "f v");
+    shard.run(xgroup_create("s", "g", "0"));
+    assert_eq!(group(&shard).distance_ms, 7);
+    shard.run(xtrim("s", maxlen(0)));
+    assert_eq!(group(&shard).distance_ms, 0);
+}

@@ -170,7 +170,7 @@ fn backlog_metrics(page: &mut Page, labels: &Labels<'_>, backlog: Backlog) {
 }
 
 fn distance_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>) {
-    let help = "Time between the group's last delivered ID and the stream's newest ID.";
+    let help = "Time between the group's last delivered ID and the stream's newest ID. Before any delivery, it counts from the first entry.";
     page.gauge("weir_group_distance_ms", help, labels, group.distance_ms());
     page.gauge("weir_group_distance_seconds", help, labels, Duration::from_millis(group.distance_ms()));
 }
@@ -178,7 +178,7 @@ fn distance_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>) 
 fn pending_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, now_ms: u64) {
     let help = "Entries delivered to the group but not acknowledged.";
     page.gauge("weir_group_pending", help, labels, group.pending());
-    let help = "Pending entries that were trimmed from the stream and not replayed. May miss entries that XDEL removed.";
+    let help = "Pending entries that were trimmed or deleted from the stream, and not replayed.";
     page.gauge("weir_group_pending_trimmed", help, labels, group.pending_trimmed());
     for (age_ms, count) in AGES_MS.iter().zip(group.pending_older(now_ms)) {
         let seconds = age_ms / 1000;
