@@ -299,3 +299,22 @@ async fn concurrent_replays_deliver_each_letter_once_across_a_failover() -> Resu
 async fn a_hundred_thousand_letters_are_replayed() -> Result<()> {
     replay_twice_at_once(100_000).await
 }
+
+#[tokio::test]
+async fn a_missing_queue_is_an_error_but_a_queue_without_letters_is_not() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    write(c, "SELECT 1; XGROUP CREATE s g 0 MKSTREAM; XGROUP POLICY s g MAXDELIVER 1 DEADLETTER failed")
+        .await;
+    write(c, "SELECT 2; XGROUP CREATE bare g 0 MKSTREAM").await;
+    for action in ["replay --yes", "purge --all --yes"] {
+        for key in ["failed --db 1", "{bare}:dead --db 2", "chosen-by-a-worker --db 2"] {
+            let output = dlq(&cluster, &format!("{action} {key}"), 0).await;
+            assert!(output.contains("No dead letters match"), "{key}: {output}");
+        }
+        for key in ["failed", "other --db 1", "{bare}:dead --db 1", "{s}:dead --db 2"] {
+            let output = dlq(&cluster, &format!("{action} {key}"), 1).await;
+            assert!(output.contains("does not exist in database"), "{key}: {output}");
+        }
+    }
+}

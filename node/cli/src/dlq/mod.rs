@@ -4,6 +4,7 @@ mod all;
 mod change;
 mod list;
 mod patience;
+mod sources;
 mod stream;
 
 use crate::flags::{self, InvalidValue, option, switch};
@@ -38,7 +39,7 @@ the user may not run XGROUP REPLAY, or below format level 8.
 
 If the letters do not fit in memory, the command waits for the workers to finish replayed jobs.
 Each letter is delivered and deleted in one step, so the command is safe to interrupt and repeat.
-It exits with 1 if any selected letter could not be replayed.";
+It exits with 1 if any selected letter could not be replayed, or if the database has no such queue.";
 
 const PURGE_HELP: &str = "Examples:
   weir dlq purge '{orders}:dead' --id 1700000000000-0
@@ -124,6 +125,9 @@ pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Resul
     let range: String = [bound("from", "from"), bound("to", "up to")].into_iter().flatten().collect();
     if subcommand != "list" && !range.is_empty() {
         note(&format!("Selecting letters{range}."));
+    }
+    if subcommand != "list" {
+        letters.require_queue().await?;
     }
     match subcommand {
         "list" => list::run(&mut letters, matches).await.map(drop),

@@ -1,5 +1,6 @@
 //! The dead-letter stream and the filter that the flags name.
 
+use super::sources;
 use crate::endpoint::Endpoint;
 use crate::link::Link;
 use crate::progress::{Meter, PROGRESS_AFTER};
@@ -24,6 +25,7 @@ pub(super) struct DeadLetters {
     pub(super) database: u8,
     pub(super) filter: Filter,
     contents: ContentFilter,
+    endpoint: Endpoint,
 }
 
 impl DeadLetters {
@@ -46,8 +48,26 @@ impl DeadLetters {
             bail!("--error is empty: pass a part of the error text");
         }
         let contents = ContentFilter::new(name("ordering-key"), name("error"));
-        let link = Link::connect(endpoint, database, "weir-dlq", PERMISSIONS).await?;
-        Ok(DeadLetters { link, key: name("key").unwrap_or_default(), database, filter, contents })
+        let link = Link::connect(endpoint.clone(), database, "weir-dlq", PERMISSIONS).await?;
+        Ok(DeadLetters { link, key: name("key").unwrap_or_default(), database, filter, contents, endpoint })
+    }
+
+    /// Fails if the key does not exist and no queue would create it. Passes if that cannot be checked, as for a user
+    /// who may not list streams.
+    pub(super) async fn require_queue(&mut self) -> anyhow::Result<()> {
+        if !self.link.client.exists([&self.key]).await.is_ok_and(|count| count == 0) {
+            return Ok(());
+        }
+        let search = Box::pin(sources::may_exist(self.endpoint.clone(), &mut self.link, &self.key));
+        if search.await.unwrap_or(true) {
+            return Ok(());
+        }
+        bail!(
+            "{} does not exist in database {}, and no stream that you may read there sends dead letters to it: \
+             check the key and --db with `weir dlq list`",
+            key_name(&self.key),
+            self.database
+        )
     }
 
     /// `activity` names the pass in its progress.
