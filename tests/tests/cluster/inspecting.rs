@@ -197,3 +197,17 @@ async fn plans_show_times_and_rates_as_understood() {
         assert!(output.to_string().contains(expected), "weir {command}: {output}");
     }
 }
+
+#[tokio::test]
+async fn tail_follows_a_stream_that_is_created_again_with_lower_ids() -> Result<()> {
+    let cluster = start(1, PLAIN).await;
+    let mut c = plain(&cluster, 0).await;
+    write(&mut c, "XADD s 9-0 n old").await;
+    let tail = cluster.spawn_weir(0, "tail s")?;
+    wait_for("the old entry", async || tail.stdout().ok().filter(|text| text.ends_with("old\n"))).await;
+    write(&mut c, "DEL s; XADD s 1-0 n new").await;
+    let printed =
+        wait_for("the new entry", async || tail.stdout().ok().filter(|text| text.ends_with("new\n"))).await;
+    assert_eq!(first_words(&printed), "9-0 1-0");
+    Ok(())
+}

@@ -97,10 +97,18 @@ impl Tail {
             (None, None) => EntryId::MIN,
         };
         let end = if self.follow { EntryId::MAX } else { last.unwrap_or_default() };
+        // `--from` may name an ID that the stream has not reached yet.
+        let mut was_reached = last.is_some_and(|last| after <= last);
         while after < end {
             let entries = self.retry(|| self.page_after(after)).await?;
             if entries.is_empty() && !self.follow {
                 break;
+            }
+            if !entries.is_empty() {
+                was_reached = true;
+            } else if was_reached && self.has_restarted(after).await {
+                note(&format!("{} was deleted or reset: following it from its start", key_name(&self.key)));
+                (after, was_reached) = (EntryId::MIN, false);
             }
             let wanted = entries.iter().take_while(|entry| entry.id <= end);
             let lines = wanted
@@ -114,9 +122,17 @@ impl Tail {
         Ok(())
     }
 
+    /// Whether the stream is gone, or its last ID has fallen below one that it had `reached`.
+    async fn has_restarted(&self, reached: EntryId) -> bool {
+        match self.client.xinfo_stream(&self.key).await {
+            Ok(info) => info.last_id < reached,
+            Err(error) => is_missing(&error),
+        }
+    }
+
     async fn check_exists(&self) -> anyhow::Result<()> {
         let info = self.client.xinfo_stream(&self.key).await;
-        if info.is_err_and(|error| error.server().is_some_and(|error| error.message() == "no such key")) {
+        if info.is_err_and(|error| is_missing(&error)) {
             let key = key_name(&self.key);
             if !self.follow {
                 bail!("{key} does not exist: check --db, or list the streams with `weir streams`");
@@ -179,6 +195,10 @@ impl Tail {
             _ => error.into(),
         }
     }
+}
+
+fn is_missing(error: &Error) -> bool {
+    error.server().is_some_and(|error| error.message() == "no such key")
 }
 
 /// Saturates at `0-0`, which no entry has.
