@@ -46,6 +46,9 @@ pub(crate) struct TimersOf {
     db: u8,
     #[serde(default)]
     from_ms: u64,
+    /// The number of timers to leave out, so that a page can start among those of one millisecond.
+    #[serde(default)]
+    skip: u32,
     /// The token of a timer to return in more detail.
     expand: Option<Name>,
     count: Option<usize>,
@@ -77,12 +80,15 @@ pub(crate) async fn timers(
         due_ms,
         repeat,
     };
+    let skip = of.skip as usize;
     let mut with_repeat = true;
     // XSCHEDULE LIST has no limit on bytes, so the list is requested again with a higher count while it is small.
     let (mut timers, mut step): (Vec<Timer>, _) = (Vec::new(), usize::from(total > 0));
     let mut more = total > 0;
     while step > timers.len() {
-        link.send(&repair::Timer::command(&of.key, of.from_ms, step, with_repeat).into_words()).await?;
+        link.send(&repair::Timer::command(&of.key, of.from_ms, skip + step, with_repeat).into_words())
+            .await?;
+        link.skip_items(skip).await?;
         let bytes_max = if timers.is_empty() { usize::MAX } else { PAGE_BYTES };
         let reply = link.receive_within(bytes_max).await;
         if with_repeat && reply.as_ref().is_err_and(|error| error.kind.is_unsupported()) {
@@ -95,5 +101,6 @@ pub(crate) async fn timers(
         more = timers.len() == step;
         step = if more { (step * 10).min(count).min(PAGE_BYTES / largest.max(1)) } else { 0 };
     }
-    Ok(Json(json!({ "timers": timers, "total": total, "more": more && (timers.len() as u64) < total })))
+    more &= total > (skip + timers.len()) as u64;
+    Ok(Json(json!({ "timers": timers, "total": total, "more": more })))
 }

@@ -1,7 +1,7 @@
 //! Sends commands over an in-process connection.
 
 use crate::error::ApiError;
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
 use std::time::Duration;
 use tokio::io::DuplexStream;
 use weir_resp::{Connection, ErrorKind, Value};
@@ -63,6 +63,28 @@ impl Link {
 
     pub(crate) async fn receive(&mut self) -> Result<Value, ApiError> {
         self.receive_within(usize::MAX).await?.ok_or_else(ApiError::unexpected_reply)
+    }
+
+    /// If the next reply is an array, discards its first `count` items as they arrive. The rest remains the next reply.
+    pub(crate) async fn skip_items(&mut self, count: usize) -> Result<(), ApiError> {
+        let end = loop {
+            match self.0.input.iter().position(|byte| *byte == b'\n') {
+                Some(at) => break at + 1,
+                None => self.0.fill().await.map_err(|_| closed())?,
+            }
+        };
+        let header = std::str::from_utf8(&self.0.input[..end]).ok().and_then(|line| line.strip_prefix('*'));
+        let Some(length) = header.and_then(|text| text.trim_end().parse::<usize>().ok()) else {
+            return Ok(());
+        };
+        self.0.input.advance(end);
+        for _ in 0..count.min(length) {
+            self.receive().await?;
+        }
+        let mut rest = BytesMut::from(format!("*{}\r\n", length.saturating_sub(count)).as_bytes());
+        rest.extend_from_slice(&self.0.input);
+        self.0.input = rest;
+        Ok(())
     }
 
     /// Returns `None` for a reply that is much longer than `bytes_max`. The link is then unusable.

@@ -8,10 +8,7 @@ import { PAGE } from "./paging.js";
 import { Payload } from "./payload.js";
 import { cancelTimer } from "./repairs.js";
 import { REFRESH_MS } from "./streams.js";
-import { Card, Dialog, Facts, Failure, Loading, Name, Notice, Table } from "./widgets.js";
-
-/** The most timers in a reply. */
-const LISTED_MAX = 200;
+import { Card, Dialog, Facts, Failure, Loading, Name, Table } from "./widgets.js";
 
 async function list(request) {
   const reply = await get("timers", request);
@@ -21,10 +18,9 @@ async function list(request) {
 export const useTimerCount = (at, changes) => usePoll("timers", REFRESH_MS, () => list({ ...at, count: 1 }), changes).data?.total;
 
 /** A list starts at a time, so a page also has to `skip` the timers of that millisecond that earlier pages showed. */
-function nextPage(timers, hasRoom) {
-  const ms = timers.at(-1).due_ms;
-  const skip = timers.filter((timer) => timer.due_ms === ms).length;
-  return hasRoom && skip + PAGE < LISTED_MAX ? { from_ms: ms, skip } : { from_ms: ms + 1, skip: 0, hasGap: true };
+function nextPage({ from_ms, skip }, rows) {
+  const ms = rows.at(-1).due_ms;
+  return { from_ms: ms, skip: (ms === from_ms ? skip : 0) + rows.filter((timer) => timer.due_ms === ms).length };
 }
 
 function TimerDialog({ request, timer, nowMs, onClose }) {
@@ -41,11 +37,11 @@ function TimerDialog({ request, timer, nowMs, onClose }) {
 export function Timers({ at, page: { nowMs, changes, act } }) {
   const [pages, setPages] = useState([]);
   const [opened, open] = useState();
-  const { from_ms = 0, skip = 0, hasGap } = pages.at(-1) ?? {};
-  const request = { ...at, from_ms, count: skip + PAGE + 1 };
+  const { from_ms = 0, skip = 0 } = pages.at(-1) ?? {};
+  const request = { ...at, from_ms, skip, count: PAGE + 1 };
   const poll = usePoll(JSON.stringify(request), REFRESH_MS, () => list(request), changes);
   const { timers, more } = poll.data ?? {};
-  const rows = timers?.slice(skip, skip + PAGE);
+  const rows = timers?.slice(0, PAGE);
   const hasNext = more || timers?.length === request.count;
   const columns = [
     { title: "Token", kind: "id", cell: (timer) => html`<button class="link" onClick=${() => open(timer)}><${Name} text=${timer.token} /></button>` },
@@ -57,7 +53,6 @@ export function Timers({ at, page: { nowMs, changes, act } }) {
   ];
   return html`
     <${Card} title="Scheduled jobs" tools=${html`<button onClick=${() => act(cancelTimer(at))}>Cancel by token…</button>`}>
-      ${hasGap && html`<${Notice} tone="plain">Further jobs that are due at ${dateTime(from_ms - 1)} may have been left out. <code>weir timers</code> lists them.<//>`}
       ${!rows ? html`<${Loading} poll=${poll} />` : html`
         <${Failure} error=${poll.error} />
         <${Table} stacks columns=${columns} rows=${rows} rowKey=${({ token }) => token} empty=${pages.length > 0 ? "There are no more." : "No job is scheduled."} />`}
@@ -65,7 +60,7 @@ export function Timers({ at, page: { nowMs, changes, act } }) {
         <span class="hint">Earliest first. These timers belong to the whole stream. Keys and filters apply once a job is due.</span>
         ${(hasNext || pages.length > 0) && html`
           <button disabled=${pages.length === 0} onClick=${() => setPages(pages.slice(0, -1))}>Previous</button>
-          <button disabled=${!hasNext} onClick=${() => setPages([...pages, nextPage(timers.slice(0, skip + PAGE), rows.length > 0)])}>Next</button>`}
+          <button disabled=${!hasNext} onClick=${() => setPages([...pages, nextPage(request, rows)])}>Next</button>`}
       </footer>
     <//>
     ${opened && html`<${TimerDialog} request=${request} timer=${opened} nowMs=${nowMs} onClose=${() => open(null)} />`}`;

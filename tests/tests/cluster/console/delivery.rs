@@ -123,3 +123,17 @@ async fn letters_are_selected_by_contents_and_replayed_without_their_source_entr
     assert_eq!(http.post("actions/give-back", &give_back["request"]).await.ok()["affected"], 1);
     script(c, read).await;
 }
+
+#[tokio::test]
+async fn pages_reach_every_timer_of_one_millisecond() {
+    let cluster = start(1, PLAIN).await;
+    let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
+    let add = |n| format!("XSCHEDULE ADD s t{n} AT 9000000000000 n {}", "x".repeat(200));
+    write(c, &Vec::from_iter((0..500).map(add)).join(";")).await;
+    for (skip, tokens, more) in
+        [(300, json!(["t300", "t301"]), true), (498, json!(["t498", "t499"]), false), (600, json!([]), false)]
+    {
+        let page = http.get(&format!("timers?key=s&from_ms=9000000000000&skip={skip}&count=2")).await.ok();
+        assert_eq!((column(&page["timers"], "token"), &page["more"]), (tokens, &json!(more)));
+    }
+}
