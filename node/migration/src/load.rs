@@ -34,6 +34,7 @@ impl From<Error> for String {
 pub fn step(step: Step) -> Result<LoadStep, String> {
     Ok(match step {
         Step::Open { pause_expiry } => LoadStep::Open { pause_expiry },
+        Step::OpenFor(streams) => LoadStep::OpenFor(streams),
         Step::Follow(following) => LoadStep::Follow(following),
         Step::Stage(bytes) => LoadStep::Stage(transfer::decode(&bytes).map_err(Error::MalformedFragments)?),
         Step::Merge { replace } => LoadStep::Merge { replace },

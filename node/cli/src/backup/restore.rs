@@ -138,7 +138,8 @@ impl Restore<'_> {
             let keys = count(plan.comparison.different, "existing key");
             anyhow!("nothing was changed: the restore would overwrite {keys}; pass --replace, or select others with --keys")
         })?;
-        let options = LoadOptions { ignored, ..LoadOptions::new(existing) };
+        let options =
+            LoadOptions { ignored, streams: plan.comparison.streams.clone(), ..LoadOptions::new(existing) };
         if dry_run {
             return if json {
                 print_json(&serde_json::json!({ "done": false, "plan": plan }))

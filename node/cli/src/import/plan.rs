@@ -55,8 +55,9 @@ pub(super) async fn run(
         warn_of_other_keys(&plan.comparison, target).await?;
     }
     let following = replication.as_ref().map(|replication| replication.following(request, &plan.report));
+    let streams = plan.comparison.streams.clone();
     let mut loader =
-        Loader::open(target, LoadOptions { existing, following, ignored: request.ignored }).await?;
+        Loader::open(target, LoadOptions { existing, following, ignored: request.ignored, streams }).await?;
     if !plan.libraries.is_empty() {
         plan.report.functions.load(target).await?;
     }

@@ -13,14 +13,18 @@ use tokio::sync::{mpsc, oneshot};
 use weir_env::Env;
 use weir_migration::digest::{Aspect, Digest, Hasher, Lifetime};
 use weir_stream::Database;
-use weir_stream::transfer::{Change, Fragment, Initial};
+use weir_stream::transfer::{Change, Fragment, Initial, StreamNames};
 
 const EXAMPLES_MAX: usize = 20;
 /// What expires this soon is not compared: the cluster may remove it during the request.
 const HORIZON_MS: u64 = 2000;
 
 /// Compares each pushed key with the cluster's key of the same name, and changes nothing.
-pub(crate) struct Check(Lanes<oneshot::Sender<Comparison>>);
+pub(crate) struct Check {
+    lanes: Lanes<oneshot::Sender<Comparison>>,
+    /// The hashes of the streams' names, until there are too many for [`StreamNames`].
+    streams: Vec<[u8; 4]>,
+}
 
 /// Counts of the source's keys.
 #[derive(Debug, Default, Serialize)]
@@ -38,6 +42,9 @@ pub(crate) struct Comparison {
     /// The streams that are left for the caller to [count](Comparison::count), with the aspects in which they differ.
     #[serde(skip)]
     pub(crate) deferred: BTreeMap<(Database, Bytes), Vec<Aspect>>,
+    /// All streams of the source, unless there are too many.
+    #[serde(skip)]
+    pub(crate) streams: Option<StreamNames>,
 }
 
 /// Decides from the differences of a stream whether it goes to [`Comparison::deferred`].
@@ -70,12 +77,14 @@ impl Check {
                 Matcher { defer, ..Matcher::new(shard, target.keys_in(shard).await? == 0, ignored) };
             workers.push((matcher, target.link(Prefer::LeaderOf(shard))));
         }
-        Ok(Check(Lanes::new(layout, workers, compare)))
+        Ok(Check { lanes: Lanes::new(layout, workers, compare), streams: Vec::new() })
     }
 
     pub(crate) async fn finish(mut self) -> Result<Comparison> {
-        let mut total = Comparison::default();
-        for part in self.0.ask(|_, reply| reply).await? {
+        self.streams.sort_unstable();
+        let mut total =
+            Comparison { streams: StreamNames::new(self.streams.as_flattened()), ..Comparison::default() };
+        for part in self.lanes.ask(|_, reply| reply).await? {
             total.missing += part.missing;
             total.expired += part.expired;
             total.identical += part.identical;
@@ -95,7 +104,12 @@ impl Check {
 
 impl Sink for Check {
     async fn push(&mut self, fragment: Fragment) -> Result<()> {
-        self.0.push(fragment).await
+        if matches!(fragment.changes.first(), Some(Change::Create(_, Initial::Stream)))
+            && self.streams.len() <= StreamNames::LEN_MAX
+        {
+            self.streams.push(StreamNames::hash(fragment.database(), &fragment.key));
+        }
+        self.lanes.push(fragment).await
     }
 }
 

@@ -18,7 +18,7 @@ use weir_env::time::{Instant, timeout};
 use weir_migration::digest::Aspect;
 use weir_resp::Value;
 use weir_stream::Database;
-use weir_stream::transfer::{self, Following, Fragment, LOAD_IDLE_MS_MAX};
+use weir_stream::transfer::{self, Following, Fragment, LOAD_IDLE_MS_MAX, StreamNames};
 
 const KEEP_ALIVE: Duration = Duration::from_millis(LOAD_IDLE_MS_MAX / 6);
 /// The most keys that one request looks up.
@@ -34,11 +34,13 @@ pub(crate) struct LoadOptions {
     pub(crate) following: Option<Following>,
     /// What [`Existing::Keep`] does not compare.
     pub(crate) ignored: &'static [Aspect],
+    /// The streams that will be written. Without them, all dead letters wait for the end of the load.
+    pub(crate) streams: Option<StreamNames>,
 }
 
 impl LoadOptions {
     pub(crate) fn new(existing: Existing) -> LoadOptions {
-        LoadOptions { existing, following: None, ignored: Aspect::VOLATILE }
+        LoadOptions { existing, following: None, ignored: Aspect::VOLATILE, streams: None }
     }
 }
 
@@ -84,6 +86,7 @@ impl Loader {
         let id = weir_env::Env::system().rng.u64() >> 1;
         let follows = options.following.is_some();
         let following = options.following.clone().filter(|_| target.level().has(Feature::Corrections));
+        let streams = options.streams.as_ref().filter(|_| !follows && target.level().has(Feature::Level9));
         let mut opening = target.shards().iter().map(async |&shard| {
             target.end_later(&end_command(shard, id));
             let mut worker = Worker {
@@ -97,9 +100,10 @@ impl Loader {
                 has_staged: false,
                 loaded: Loaded::default(),
             };
-            let slots = match &following {
-                Some(following) => worker.follow(following).await?,
-                None => worker.step("OPEN", follows.then_some(&b"PAUSEEXPIRY"[..])).await?,
+            let slots = match (&following, streams) {
+                (Some(following), _) => worker.follow(following).await?,
+                (None, Some(streams)) => worker.step("OPEN", [&b"STREAMS"[..], streams.as_bytes()]).await?,
+                (None, None) => worker.step("OPEN", follows.then_some(&b"PAUSEEXPIRY"[..])).await?,
             };
             anyhow::Ok((worker, slots))
         });

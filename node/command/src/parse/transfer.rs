@@ -6,7 +6,7 @@ use crate::request::transfer::{ExportCall, LoadCall, Step};
 use crate::request::weir::WeirCall;
 use bytes::Bytes;
 use weir_stream::Database;
-use weir_stream::transfer::Following;
+use weir_stream::transfer::{Following, StreamNames};
 
 /// The most keys of one DIGEST or VERSIONS.
 const KEYS_MAX: usize = 16 << 10;
@@ -59,6 +59,10 @@ fn step(verb: &[u8], args: &[Bytes]) -> Parsed<Step> {
     Ok(match (verb, args) {
         (b"open", []) => Step::Open { pause_expiry: false },
         (b"open", [option]) if is(option, "PAUSEEXPIRY") => Step::Open { pause_expiry: true },
+        (b"open", [option, hashes]) if is(option, "STREAMS") => match StreamNames::new(hashes) {
+            Some(streams) => Step::OpenFor(streams),
+            None => return Err(SYNTAX.into()),
+        },
         (b"follow", [source, name, databases @ ..]) if databases.len() <= Database::COUNT.into() => {
             Step::Follow(Following {
                 source: label(source)?,

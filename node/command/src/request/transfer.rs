@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use weir_stream::Database;
-use weir_stream::transfer::Following;
+use weir_stream::transfer::{Following, StreamNames};
 
 /// `WEIR LOAD`, for one shard.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,6 +38,8 @@ pub enum Step {
     Run(Vec<(Option<u64>, Vec<Bytes>)>),
     /// FOLLOW.
     Follow(Following),
+    /// OPEN STREAMS.
+    OpenFor(StreamNames),
 }
 
 /// `WEIR EXPORT`.

@@ -96,7 +96,7 @@ pub use streams::{
     ReadLimits, Refs, Trim, TrimTo, Xadd, Xclaim, Xnack, Xreadgroup,
 };
 pub use strings::{Bounded, CommonPart, Increment, IncrementWithin, Set, SetCondition, SetMany, StringEdit};
-pub use transfer::{Attempt, Following, Handover, LoadStep, Transfer};
+pub use transfer::{Attempt, Following, Handover, LoadStep, StreamNames, Transfer};
 
 pub(crate) use delivery::sets_policy;
 pub(crate) use facts::{database_wide, divisible, simple};

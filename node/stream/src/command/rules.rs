@@ -119,6 +119,8 @@ pub enum Rule {
     ScriptsCheckBeforeExpiry,
     /// A group counts the jobs that were deleted before it finished them.
     CountsLostJobs,
+    /// A load can name the streams that it writes, and only those wait for it. Before, it stopped all dead letters.
+    LoadsNameStreams,
 }
 
 impl Rule {
@@ -156,6 +158,7 @@ impl Rule {
             | Rule::AckedTrimPassesHeld
             | Rule::ExactSkipped
             | Rule::ScriptsCheckBeforeExpiry
+            | Rule::LoadsNameStreams
             | Rule::CountsLostJobs => Rules::Level9,
         }
     }

@@ -87,6 +87,44 @@ pub enum LoadStep {
     /// As step 0, it opens the load like `Open`, but pauses expiry only in the followed databases. As a later
     /// step, it replaces the list of those databases. Needs format level 7.
     Follow(Following),
+    /// As `Open` without a pause, for a load that writes no other streams than these. The dead letters and timers of
+    /// other streams do not wait for it. Needs format level 9.
+    OpenFor(StreamNames),
+}
+
+/// A set of streams, as the ascending [hashes](StreamNames::hash) of their names. A collision only makes another
+/// stream wait for a load. The encoding is part of format level 9.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamNames(bytes::Bytes);
+
+impl StreamNames {
+    /// The most streams in a set.
+    pub const LEN_MAX: usize = 1 << 18;
+
+    /// The CRC-32C of the database's number and the key, big-endian.
+    pub fn hash(database: Database, key: &[u8]) -> [u8; 4] {
+        static CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
+        let mut digest = CRC.digest();
+        digest.update(&[database.number()]);
+        digest.update(key);
+        digest.finalize().to_be_bytes()
+    }
+
+    /// Takes concatenated hashes. Returns `None` if they are incomplete, out of order or too many.
+    pub fn new(bytes: &[u8]) -> Option<StreamNames> {
+        let (hashes, rest) = bytes.as_chunks::<4>();
+        let is_valid = rest.is_empty() && hashes.len() <= Self::LEN_MAX && hashes.is_sorted();
+        is_valid.then(|| StreamNames(bytes::Bytes::copy_from_slice(bytes)))
+    }
+
+    /// The concatenated hashes.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub(crate) fn contains(&self, database: Database, key: &[u8]) -> bool {
+        self.as_bytes().as_chunks::<4>().0.binary_search(&Self::hash(database, key)).is_ok()
+    }
 }
 
 /// An import that follows its source. The order of fields is part of format level 7.
@@ -110,6 +148,7 @@ impl Transfer {
             }
             Self::Standby(StandbyStep::Stage { .. } | StandbyStep::History(_)) => Format::Level8,
             Self::Load { step: LoadStep::Follow(_), .. } | Self::Standby(_) => Format::Corrections,
+            Self::Load { step: LoadStep::OpenFor(_), .. } => Format::Level9,
             Self::InheritRules(rules) => rules.format(),
             Self::FlushAll => Format::Databases,
             Self::Found

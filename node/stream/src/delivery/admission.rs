@@ -119,14 +119,14 @@ impl Machine {
 
     /// Returns the database, stream and name of each group that has entries to admit.
     pub fn groups_to_admit(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
-        self.streams_on(Agenda::Admissions).filter(|(.., stream)| !self.awaits_restore(stream)).flat_map(
-            |(database, key, stream)| {
+        self.streams_on(Agenda::Admissions)
+            .filter(|(database, key, stream)| !self.is_held_by_restore(*database, key, stream))
+            .flat_map(|(database, key, stream)| {
                 let groups = stream.index_groups().filter(|(_, group)| {
                     group.index().is_some_and(Flow::needs_fields) || group.needs_admission(&stream.entries)
                 });
                 groups.map(move |(name, _)| (database, key, name))
-            },
-        )
+            })
     }
 
     /// Returns the next entries to admit for a group of the selected database, and a reply with their

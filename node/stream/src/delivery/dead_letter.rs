@@ -54,19 +54,26 @@ impl Group {
 }
 
 impl Machine {
-    /// Whether any group has dead letters to move now. This is false during a restore, which may still
-    /// replace the dead-letter stream.
+    /// Whether any group has dead letters to move. They may have to wait for a restore.
     pub fn has_letters(&self) -> bool {
         self.keyspace.in_use().any(|(_, keys)| keys.next_ms(Agenda::Policies) == Some(0))
-            && !self.is_restoring()
             && !self.is_read_only()
     }
 
-    /// The database, stream and name of each group that has entries for its dead-letter stream.
+    /// Whether a restore may still replace the stream or the group's dead-letter stream, which would duplicate or lose
+    /// a letter.
+    fn letters_await_restore(&self, database: Database, key: &Key, group: &Group) -> bool {
+        group.target().into_iter().chain([key]).any(|key| self.transfers.restores(database, key))
+    }
+
+    /// The database, stream and name of each group that can move entries to its dead-letter stream.
     pub fn groups_with_letters(&self) -> impl Iterator<Item = (Database, &Key, &Bytes)> {
-        self.streams_due_on(Agenda::Policies, 0).flat_map(|(database, key, stream)| {
+        self.streams_due_on(Agenda::Policies, 0).flat_map(move |(database, key, stream)| {
             let groups = stream.delivery.iter().flat_map(|delivery| delivery.groups.letters.iter());
-            groups.map(move |(group, ())| (database, key, group))
+            groups.filter_map(move |(name, ())| {
+                let waits = self.letters_await_restore(database, key, stream.groups.get(name)?);
+                (!waits).then_some((database, key, name))
+            })
         })
     }
 
@@ -82,6 +89,9 @@ impl Machine {
             return Ok(None);
         };
         let database = self.keyspace.selected();
+        if self.letters_await_restore(database, key, group) {
+            return Ok(None);
+        }
         if target == key {
             return Err("the stream was renamed to its own dead-letter stream");
         }

@@ -45,6 +45,11 @@ impl Machine {
         stream.version == 0 && self.is_restoring()
     }
 
+    /// As [`Machine::awaits_restore`], but false for an unchanged stream that only an earlier restore has loaded.
+    pub(super) fn is_held_by_restore(&self, database: Database, key: &Key, stream: &Stream) -> bool {
+        self.awaits_restore(stream) && self.transfers.restores(database, key)
+    }
+
     /// As [`Machine::due_sweeps`], for the streams that `accepts` selects.
     pub fn due_sweeps_in(
         &self,
@@ -57,7 +62,10 @@ impl Machine {
             let served =
                 keys.due_on(Agenda::Sweeps, now_ms).filter(move |key| is_served(database.slot_of(key), key));
             let sweeps = served.filter_map(move |key| {
-                let stream = keys.get(key)?.stream().filter(|stream| !self.awaits_restore(stream))?;
+                let stream = keys
+                    .get(key)?
+                    .stream()
+                    .filter(|stream| !self.is_held_by_restore(database, key, stream))?;
                 let mut groups = stream.due_groups(now_ms).filter_map(|name| stream.groups.get(name));
                 let checks_consumers = groups.any(|group| group.checks_consumers(now_ms));
                 Some(DueSweep { database, key: key.clone(), checks_consumers })

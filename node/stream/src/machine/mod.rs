@@ -228,6 +228,6 @@ impl Machine {
 
     /// Whether a load is open, other than an import that follows its source for an unlimited time.
     pub(crate) fn is_restoring(&self) -> bool {
-        self.transfers.loads.values().any(|load| load.pause == Pause::Nowhere)
+        self.transfers.loads.values().any(|load| matches!(load.pause, Pause::Nowhere | Pause::Streams(_)))
     }
 }

@@ -1,7 +1,7 @@
 //! A shard's replicated state of migrations and loads. The order of fields and variants is part of format level 3.
 
 use super::standby::Standby;
-use crate::command::{Following, Mode};
+use crate::command::{Following, Mode, StreamNames};
 use crate::keyspace::{Databases, Garbage};
 use crate::values::Stats;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
@@ -75,12 +75,14 @@ pub(crate) enum Pause {
     Nowhere,
     Everywhere,
     In(Following),
+    /// As `Nowhere`, for a load that has named its streams.
+    Streams(StreamNames),
 }
 
 impl Pause {
     fn covers(&self, database: Database) -> bool {
         match self {
-            Pause::Nowhere => false,
+            Pause::Nowhere | Pause::Streams(_) => false,
             Pause::Everywhere => true,
             Pause::In(following) => following.databases.contains(&database),
         }
@@ -89,7 +91,7 @@ impl Pause {
     /// Whether two loads could apply each write of one source twice. Only a following import pauses expiry.
     pub(crate) fn conflicts_with(&self, other: &Pause) -> bool {
         match (self, other) {
-            (Pause::Nowhere, _) | (_, Pause::Nowhere) => false,
+            (Pause::Nowhere | Pause::Streams(_), _) | (_, Pause::Nowhere | Pause::Streams(_)) => false,
             (Pause::Everywhere, _) | (_, Pause::Everywhere) => true,
             (Pause::In(ours), Pause::In(theirs)) => {
                 ours.source == theirs.source && ours.databases.iter().any(|database| other.covers(*database))
@@ -116,6 +118,15 @@ impl Transfers {
             .chain(self.incoming.values_mut().map(|incoming| &mut incoming.keys))
             .chain(self.loads.values_mut().map(|load| &mut load.keys))
             .chain(self.standby.is_some().then_some(&mut self.staged))
+    }
+
+    /// Whether a running restore has written this stream, or may still write it.
+    pub(crate) fn restores(&self, database: Database, key: &[u8]) -> bool {
+        self.loads.values().any(|load| match &load.pause {
+            Pause::Nowhere => true,
+            Pause::Streams(streams) => streams.contains(database, key),
+            Pause::Everywhere | Pause::In(_) => false,
+        })
     }
 
     pub(crate) fn pauses_expiry_in(&self, database: Database) -> bool {
@@ -164,5 +175,8 @@ mod tests {
             Following { source: "s".into(), name: "n".into(), databases: [Database::ZERO].into() };
         let pauses = [Pause::Nowhere, Pause::Everywhere, Pause::In(following)];
         assert_eq!(postcard::to_allocvec(&pauses).unwrap(), [0, 1, 2, 1, b's', 1, b'n', 1, 0]);
+        // The check value of CRC-32C for 32 zero bytes.
+        let streams = StreamNames::new(&StreamNames::hash(Database::ZERO, &[0; 31])).unwrap();
+        assert_eq!(postcard::to_allocvec(&Pause::Streams(streams)).unwrap(), [3, 4, 0x8a, 0x91, 0x36, 0xaa]);
     }
 }

@@ -37,7 +37,7 @@ impl Machine {
     /// which pauses expiry in all databases.
     pub fn followed(&self) -> impl Iterator<Item = Option<&Following>> {
         self.transfers.loads.values().filter_map(|load| match &load.pause {
-            Pause::Nowhere => None,
+            Pause::Nowhere | Pause::Streams(_) => None,
             Pause::Everywhere => Some(None),
             Pause::In(following) => Some(Some(following)),
         })
@@ -72,7 +72,7 @@ impl Machine {
         sequence: u64,
         step: &LoadStep,
     ) -> Result<Reply, Refusal> {
-        let opens = matches!(step, LoadStep::Open { .. } | LoadStep::Follow(_));
+        let opens = matches!(step, LoadStep::Open { .. } | LoadStep::OpenFor(_) | LoadStep::Follow(_));
         let mut load = match self.transfers.loads.get(&id) {
             Some(load) => load.clone(),
             None if opens && self.is_migrating() => {
@@ -95,7 +95,10 @@ impl Machine {
         }
         if sequence == load.next {
             match step {
-                LoadStep::Open { pause_expiry: false } => load.pause = Pause::Nowhere,
+                LoadStep::OpenFor(streams) if self.rules.has(Rule::LoadsNameStreams) => {
+                    load.pause = Pause::Streams(streams.clone())
+                }
+                LoadStep::Open { pause_expiry: false } | LoadStep::OpenFor(_) => load.pause = Pause::Nowhere,
                 LoadStep::Open { pause_expiry: true } => {
                     load.pause = self.admit_pause(Pause::Everywhere, None)?
                 }
@@ -116,7 +119,7 @@ impl Machine {
             load.next += 1;
         }
         let reply = match step {
-            LoadStep::Open { .. } | LoadStep::Follow(_) => self.owned.to_reply(),
+            LoadStep::Open { .. } | LoadStep::OpenFor(_) | LoadStep::Follow(_) => self.owned.to_reply(),
             LoadStep::Stage(_) | LoadStep::Merge { .. } => Reply::Ok,
             LoadStep::Run(_) => {
                 let errors = load.errors.1.iter().filter(|_| load.errors.0 == sequence);

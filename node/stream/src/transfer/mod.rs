@@ -30,7 +30,8 @@ pub use crate::command::fragment::{
 };
 pub use crate::command::history::{Check, ClockStart, History, HistoryStep, Mark, Point, Provenance};
 pub use crate::command::{
-    Arrival, Attempt, Following, Handover, LoadStep, Mode, RoundEnd, ShardRole, StandbyStep, Transfer,
+    Arrival, Attempt, Following, Handover, LoadStep, Mode, RoundEnd, ShardRole, StandbyStep, StreamNames,
+    Transfer,
 };
 pub use crate::machine::standby::Section;
 pub use crate::machine::transfers::Slice;

@@ -97,7 +97,7 @@ frozen! {
     StandbyStep: SetRole Inherit Open Apply Stage History;
     HistoryStep: BeginEpoch EndEpoch Checked StartClock Inherit;
     Mode: Writable Following Fenced;
-    LoadStep: Open Stage Merge Run Follow;
+    LoadStep: Open Stage Merge Run Follow OpenFor;
     Change: Create Header Delete Fields Members Scores Remove Elements ListRun RemoveListRuns Block
         RemoveBlocks Stream Deduplication Remember Forget Group RemoveGroup Consumers RemoveConsumers Pending
         RemovePending Database RetainBytes Policy Timers RemoveTimers RetainUnacked Ledger Finished Skipped

@@ -118,6 +118,7 @@ impl Transfer {
             Self::Stage { fragments, .. } | Self::Load { step: LoadStep::Stage(fragments), .. } => {
                 Cost::new(fragments.iter().map(Fragment::bytes).sum(), !fragments.is_empty())
             }
+            Self::Load { step: LoadStep::OpenFor(streams), .. } => Cost::new(streams.as_bytes().len(), false),
             // Changes that only remove data must reach a standby whose disk is full.
             Self::Standby(StandbyStep::Apply { fragments, .. }) => {
                 Cost::new(fragments.iter().map(Fragment::bytes).sum(), fragments.iter().any(Fragment::grows))

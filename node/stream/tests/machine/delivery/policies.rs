@@ -181,6 +181,24 @@ fn a_restored_stream_waits_for_the_end_of_its_load() {
 }
 
 #[test]
+fn a_load_delays_only_the_dead_letters_of_its_own_streams() {
+    use weir_stream::transfer::{LoadStep, StreamNames, Transfer};
+    for (database, loaded, moved) in [(0, "other", 1), (1, DEAD, 1), (0, DEAD, 0), (0, "s", 0)] {
+        let mut shard = delivered(1, policy(0, &[0], 1));
+        shard.run(Command::switch_rules(Rules::Level9));
+        let hash = StreamNames::hash(Database::new(database).unwrap(), loaded.as_bytes());
+        let step = LoadStep::OpenFor(StreamNames::new(&hash).unwrap());
+        shard.run(Command::Transfer(Transfer::Load { id: 7, sequence: 0, step }));
+        shard.run(nack(NackMode::Fail, "1-0"));
+        shard.machine = through_a_snapshot(&shard.machine, 4096);
+        assert_eq!(shard.letter_commands().len(), moved, "{loaded} in database {database}");
+        shard.run(Command::Transfer(Transfer::EndLoad { id: 7 }));
+        shard.lead(0);
+        assert_eq!(letters(&shard).len(), 1);
+    }
+}
+
+#[test]
 fn an_entry_stays_pending_while_its_append_fails() {
     let mut shard = delivered(1, policy(0, &[0], 1));
     shard.run(nack(NackMode::Fail, "1-0"));
