@@ -94,8 +94,8 @@ pub(crate) async fn run(matches: &ArgMatches) -> Result<()> {
     let target = Target::connect(matches).await?;
     note(
         "An RDB file has no users, settings, cached scripts, retention, timers or group policies. It also lacks \
-         receipts, error texts, and the payloads that groups hold for replayed dead letters. The result lists the \
-         affected keys.",
+         receipts and error texts. Retries, replayed dead letters and jobs that others overtook become pending \
+         entries, which consumers must claim. The result lists the affected keys.",
     );
     let unreplicated = matches.get_flag("unreplicated");
     let (written, cut) = target.guard(export(&target, path, &name, format, unreplicated)).await?;

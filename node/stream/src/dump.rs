@@ -7,6 +7,8 @@ pub use crate::rdb::{
     default_deduplication, dump_functions, load_functions, open_payload, put_id, put_node, put_number,
     put_raw_id, put_string, put_time_ms, types,
 };
+#[doc(hidden)]
+pub use crate::rdb::{Flattener, RELEASED_OWNER};
 
 use crate::machine::Machine;
 use crate::rdb::decode_value;

@@ -221,3 +221,38 @@ async fn an_unknown_version_is_refused_before_connecting() {
     let output = running.finish().await.expect("it ends");
     assert!(output.code == Some(2) && output.stderr.contains("9 to 15"), "{output}");
 }
+
+#[tokio::test]
+async fn an_export_and_a_dump_have_exactly_the_unfinished_jobs() {
+    let (source, target) = tokio::join!(start(1, PLAIN), start(1, PLAIN));
+    let (from, to) = (&mut plain(&source, 0).await, &mut plain(&target, 0).await);
+    script(from, "XGROUP CREATE s g 0 MKSTREAM => OK\nXGROUP POLICY s g ACKWAIT 1h KEYFIELD k => OK").await;
+    for (n, key) in (1..).zip("xaaybaz".chars()) {
+        ask(from, &format!("XADD s {n}-1 k {key}")).await;
+    }
+    ask(from, "XREADGROUP GROUP g ann STREAMS s >").await;
+    // 2-1 is running, 3-1 and 6-1 wait for it, and 5-1 is finished. Only the group has the others.
+    let jobs = "XACK s g 1-1 4-1 5-1 7-1 => 4
+                XDEL s 1-1 4-1 7-1 => 3
+                XGROUP REPLAY s g 1-1 k x => 1
+                XGROUP REPLAY s g 4-1 k y => 1
+                XGROUP REPLAY s g 7-1 k z => 1";
+    script(from, jobs).await;
+    let unfinished = "XLEN s => 7
+        XREADGROUP GROUP g bob STREAMS s > => nil
+        XAUTOCLAIM s g bob 3600000 0 => [0-0, [[1-1, [k, x]], [3-1, [k, a]], [4-1, [k, y]], [6-1, [k, a]], [7-1, [k, z]]], []]
+        XPENDING s g => [6, 1-1, 7-1, [[ann, 1], [bob, 5]]]
+        DEL s => 1";
+    for version in [9, 11, 15] {
+        let file = format!("{}/{version}.rdb", source.dir.path().display());
+        expect(&source, &format!("export {file} --rdb-version {version}"), 0, &["XAUTOCLAIM"]).await;
+        expect(&target, &format!("import {file}"), 0, &[]).await;
+        script(to, unfinished).await;
+    }
+    script(
+        from,
+        "EVAL return(redis.call('RESTORE',KEYS[1],0,redis.call('DUMP',KEYS[1]),'REPLACE')) 1 s => OK",
+    )
+    .await;
+    script(from, unfinished).await;
+}

@@ -73,13 +73,13 @@ impl Loss {
             Loss::GroupPolicies => "XGROUP POLICY is gone: entries stay pending until they are claimed",
             Loss::Timers => "the waiting entries of XSCHEDULE are gone",
             Loss::RetainUnacked => "RETAIN-UNACKED is gone: acknowledged entries stay in the stream",
-            Loss::KeyOrder => "entries that were delivered ahead of an undelivered one are delivered again",
+            Loss::KeyOrder => {
+                "undelivered entries that others overtook are pending: claim them with XAUTOCLAIM"
+            }
             Loss::Pauses => "paused groups and keys are resumed",
             Loss::Priorities => "PRIORITYFIELD is gone: urgent entries wait for all earlier ones",
             Loss::Filters => "FILTER is gone: groups also receive the entries that do not match",
-            Loss::ReplayedEntries => {
-                "held payloads are gone: replayed entries that have left the stream are lost"
-            }
+            Loss::ReplayedEntries => "replayed entries are pending, and back in the stream for all readers",
             Loss::Receipts => "the receipts of XTAKE are stale; unfinished jobs stay pending",
             Loss::ErrorTexts => "the error texts of pending entries are gone",
         }

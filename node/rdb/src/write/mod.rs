@@ -190,10 +190,13 @@ impl<W: Write> Writer<W> {
     }
 
     fn end_key(&mut self) -> io::Result<()> {
-        let Some(key) = self.key.take() else { return Ok(()) };
+        let Some(mut key) = self.key.take() else { return Ok(()) };
         let is_empty = !matches!(key.value, Value::String(_) | Value::Stream(_))
             && self.spool.count(Section::Items) == 0;
         if !is_empty && !has_passed(key.deadline_ms, self.now_ms) {
+            if let Value::Stream(stream) = &mut key.value {
+                stream.flatten(&mut self.spool)?;
+            }
             self.write_key(&key)?;
             self.written.keys += 1;
         }

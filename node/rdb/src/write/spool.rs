@@ -86,6 +86,8 @@ impl Spool {
             Some(file) => file,
             none => none.insert(tempfile::tempfile_in(&self.directory)?),
         };
+        // A replay moves the position.
+        file.seek(SeekFrom::End(0))?;
         let mut file = io::BufWriter::new(file);
         for contents in self.sections.values_mut().filter(|contents| !contents.memory.is_empty()) {
             let bytes = std::mem::take(&mut contents.memory);

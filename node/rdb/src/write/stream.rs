@@ -1,4 +1,5 @@
-//! Writes a stream. Entries, pending lists and records are spooled; groups, consumers and released IDs stay in memory.
+//! Writes a stream. Entries, pending lists and records are spooled; groups, consumers, released and queued IDs,
+//! and replayed entries stay in memory.
 
 use super::loss::Loss;
 use super::output::{Output, malformed};
@@ -11,12 +12,10 @@ use weir_stream::EntryId;
 use weir_stream::delivery::{FlowRecord, FlowTable, JobRow};
 use weir_stream::dump::types::StreamForm;
 use weir_stream::dump::{
-    BackLengths, default_deduplication, put_id, put_node, put_number, put_raw_id, put_string, put_time_ms,
+    BackLengths, Flattener, RELEASED_OWNER, default_deduplication, put_id, put_node, put_number, put_raw_id,
+    put_string, put_time_ms,
 };
 use weir_stream::transfer::{Change, ConsumerInfo, Deduplication, EntryBlock, PendingEntry, StreamInfo};
-
-/// Owns the released entries in versions that require an owner. They are idle since 1970, so any claim takes them.
-const RELEASED_OWNER: &[u8] = b"weir-released";
 
 pub(super) struct Stream {
     pub(super) form: StreamForm,
@@ -39,6 +38,9 @@ pub(super) struct Stream {
     has_priorities: bool,
     has_filters: bool,
     job_losses: BTreeSet<Loss>,
+    flattener: Flattener,
+    /// The number of nodes, if replayed entries have to be merged into the spooled ones.
+    merged_nodes: Option<u64>,
 }
 
 struct Group {
@@ -60,9 +62,10 @@ impl Stream {
             13 => StreamForm::Producers,
             14.. => StreamForm::Released,
         };
+        let back_lengths = if format.version >= 14 { BackLengths::Minimal } else { BackLengths::Padded };
         Stream {
             form,
-            back_lengths: if format.version >= 14 { BackLengths::Minimal } else { BackLengths::Padded },
+            back_lengths,
             for_valkey: format.valkey,
             len: 0,
             first_id: EntryId::MIN,
@@ -80,6 +83,8 @@ impl Stream {
             has_priorities: false,
             has_filters: false,
             job_losses: BTreeSet::new(),
+            flattener: Flattener::new(back_lengths),
+            merged_nodes: None,
         }
     }
 
@@ -95,21 +100,35 @@ impl Stream {
             // A timer without fields has fired, and only its token is remembered.
             Change::Timers(timers) => self.has_timers |= timers.iter().any(|timer| !timer.fields.is_empty()),
             Change::Series(_) => self.has_timers = true,
-            Change::Flow { record, .. } => match record {
-                FlowRecord::State { state, .. } => self.has_pauses |= state.paused_until_ms > 0,
-                FlowRecord::Keys(keys) => self.has_pauses |= keys.iter().any(|key| key.paused_until_ms > 0),
-                FlowRecord::Lanes(keys) => self.has_pauses |= keys.iter().any(|key| key.paused_until_ms > 0),
-                FlowRecord::Rows { table, .. } => {
-                    self.has_queued |= matches!(table, FlowTable::Queued | FlowTable::RankedQueued)
+            Change::Flow { group, record } => {
+                self.flattener.add_flow(group, record);
+                match record {
+                    FlowRecord::State { state, .. } => self.has_pauses |= state.paused_until_ms > 0,
+                    FlowRecord::Keys(keys) => {
+                        self.has_pauses |= keys.iter().any(|key| key.paused_until_ms > 0)
+                    }
+                    FlowRecord::Lanes(keys) => {
+                        self.has_pauses |= keys.iter().any(|key| key.paused_until_ms > 0)
+                    }
+                    FlowRecord::Rows { table, .. } => {
+                        self.has_queued |= matches!(table, FlowTable::Queued | FlowTable::RankedQueued)
+                    }
+                    FlowRecord::Scheduler(state) => {
+                        self.has_priorities |= state.selection.priority_field.is_some();
+                        self.has_filters |= state.selection.filter.is_some();
+                    }
+                    FlowRecord::Deferred(_) => self.has_queued = true,
+                    FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
                 }
-                FlowRecord::Scheduler(state) => {
-                    self.has_priorities |= state.selection.priority_field.is_some();
-                    self.has_filters |= state.selection.filter.is_some();
+            }
+            Change::Jobs { rows, .. } => {
+                for row in rows {
+                    self.job_losses.extend(job_loss(row));
+                    if let JobRow::Payload(id, Some(fields)) = row {
+                        self.flattener.add_replayed(*id, fields.clone());
+                    }
                 }
-                FlowRecord::Deferred(_) => self.has_queued = true,
-                FlowRecord::RemoveKeys(_) | FlowRecord::Remove => {}
-            },
-            Change::Jobs { rows, .. } => self.job_losses.extend(rows.iter().filter_map(job_loss)),
+            }
             Change::Deduplication(settings) => self.deduplication = *settings,
             Change::Remember { producer, records } => {
                 let next = self.producers.len();
@@ -155,6 +174,42 @@ impl Stream {
         Ok(())
     }
 
+    /// Accounts for the replayed entries, and makes the overtaken ones pending. Call it after the last change.
+    pub(super) fn flatten(&mut self, spool: &mut Spool) -> io::Result<()> {
+        if !self.has_queued && !self.job_losses.contains(&Loss::ReplayedEntries) {
+            return Ok(());
+        }
+        let flat = self.merge_nodes(spool, |_| Ok(()))?;
+        self.merged_nodes = (flat.entries != self.len).then_some(flat.nodes);
+        (self.len, self.first_id) = (flat.entries, flat.first_id.unwrap_or(EntryId::MIN));
+        self.is_ambiguous |= flat.is_ambiguous;
+        for (name, group) in &mut self.groups {
+            if let Some((cursor, overtaken)) = flat.overtaken(name) {
+                group.last_delivered_id = cursor;
+                group.add_overtaken(overtaken, spool)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes all nodes, with the replayed entries, to `take`.
+    fn merge_nodes(
+        &self,
+        spool: &Spool,
+        mut take: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<Flattener> {
+        let mut flat = self.flattener.clone();
+        spool.replay(Section::Items, |nodes| {
+            let mut merged = Vec::new();
+            flat.put_nodes(&mut merged, nodes).map_err(|_| malformed("a block is damaged"))?;
+            take(&merged)
+        })?;
+        let mut rest = Vec::new();
+        flat.finish(&mut rest);
+        take(&rest)?;
+        Ok(flat)
+    }
+
     pub(super) fn losses(&self) -> impl Iterator<Item = Loss> + use<> {
         let StreamInfo { max_deleted_id, entries_added, retain_entries, retain_s, .. } = self.info;
         let lacks = |form| self.form < form;
@@ -188,7 +243,12 @@ impl Stream {
     pub(super) fn write(&self, spool: &Spool, output: &mut Output<impl Write>) -> io::Result<()> {
         // Redis refuses counters that contradict each other.
         let entries_added = self.info.entries_added.clamp(self.len, i64::MAX as u64);
-        output.section(spool, Section::Items)?;
+        if let Some(count) = self.merged_nodes {
+            output.put(|out| put_number(out, count))?;
+            self.merge_nodes(spool, |nodes| output.put(|out| out.extend_from_slice(nodes)))?;
+        } else {
+            output.section(spool, Section::Items)?;
+        }
         output.put(|out| {
             put_number(out, self.len);
             put_id(out, self.info.last_id);
@@ -241,6 +301,25 @@ fn job_loss(row: &JobRow) -> Option<Loss> {
 }
 
 impl Group {
+    /// Releases those of `ids` that are not pending yet. Redis refuses a file in which an ID is pending twice.
+    fn add_overtaken(&mut self, mut ids: BTreeSet<EntryId>, spool: &mut Spool) -> io::Result<()> {
+        for (_, id) in &self.released {
+            ids.remove(id);
+        }
+        for number in self.consumers.keys() {
+            spool.replay(Section::Owned(self.index, *number), |owned| {
+                for raw in owned.as_chunks::<16>().0 {
+                    let id = u128::from_be_bytes(*raw);
+                    ids.remove(&EntryId::new((id >> 64) as u64, id as u64));
+                }
+                Ok(())
+            })?;
+        }
+        ids.into_iter().try_for_each(|id| {
+            self.add_pending(&PendingEntry { id, owner: None, delivered_ms: u64::MAX, deliveries: 0 }, spool)
+        })
+    }
+
     fn add_pending(&mut self, entry: &PendingEntry, spool: &mut Spool) -> io::Result<()> {
         match entry.owner {
             Some(owner) if !self.consumers.contains_key(&owner) => {

@@ -109,7 +109,7 @@ impl IdList {
     }
 
     /// The IDs of a chunk. They ascend strictly, whatever the bytes are.
-    fn decode(first: EntryId, mut steps: &[u8]) -> impl Iterator<Item = EntryId> + '_ {
+    pub(crate) fn decode(first: EntryId, mut steps: &[u8]) -> impl Iterator<Item = EntryId> + '_ {
         let (mut step, mut repeats) = ((0, 0), 0);
         let ids = successors(Some(first), move |id| {
             if repeats == 0 {

@@ -5,15 +5,15 @@
 
 use super::primitives::Reader;
 use super::{DumpError, Input, put_time_ms};
-use crate::stream::Stream;
+use crate::stream::{Group, Stream};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 const MARKER: &[u8] = b"weir-active-times";
 
 /// Appends the times, unless each equals the consumer's seen time, which is what a reader assumes without them.
-pub(super) fn put(out: &mut Vec<u8>, stream: &Stream) {
-    let consumers = || stream.groups.iter().flat_map(|(_, group)| group.consumers.iter());
+pub(super) fn put(out: &mut Vec<u8>, groups: &[Group]) {
+    let consumers = || groups.iter().flat_map(|group| group.consumers.iter());
     if consumers().any(|(_, consumer)| consumer.active_ms != Some(consumer.seen_ms)) {
         out.extend_from_slice(MARKER);
         consumers().for_each(|(_, consumer)| put_time_ms(out, consumer.active_ms));

@@ -22,10 +22,12 @@
 mod active_times;
 mod collections;
 mod decode;
+mod flatten;
 mod functions;
 mod hashes;
 mod listpack;
 mod load;
+mod nodes;
 mod primitives;
 mod save;
 mod streams;
@@ -33,10 +35,11 @@ pub mod types;
 mod ziplist;
 
 pub use decode::{Dialect, Part, Visitor, decode};
+pub use flatten::{Flattener, RELEASED_OWNER};
 pub use functions::{dump_functions, load_functions};
 pub use listpack::BackLengths;
+pub use nodes::put_node;
 pub use primitives::{Input, put_id, put_number, put_raw_id, put_string, put_time_ms};
-pub use save::put_node;
 pub use streams::default_deduplication;
 
 pub(crate) use listpack::fit_listpack;

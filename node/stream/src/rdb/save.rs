@@ -1,15 +1,12 @@
 //! Encodes values as DUMP payloads.
 
-use super::listpack::Listpack;
-use super::streams::MASTER_FIELDS;
+use super::flatten::{Flattener, RELEASED_OWNER};
 use super::types::{
     HASH, HASH_ENDING, LIST, SET, SORTED_SET, STREAM_2, STREAM_4, STREAM_5, STRING, StreamForm,
 };
 use super::{BackLengths, active_times, put_footer, put_id, put_number, put_raw_id, put_string, put_time_ms};
 use crate::cold::{Load, PieceRef, Scanner, Unreadable};
-use crate::command::fragment::EntryBlock;
-use crate::containers::{Block, EntryView};
-use crate::stream::{Group, Idempotence, Stream};
+use crate::stream::{Group, Idempotence, Nack, Stream};
 use crate::values::{Collection, Value};
 use alloc::vec::Vec;
 use weir_types::EntryId;
@@ -29,9 +26,6 @@ pub(super) fn payload(value: &Value, load: Load<'_>) -> Result<Vec<u8>, Unreadab
             let (form, kind, version) = form_of(stream);
             out.push(kind);
             put_stream(&mut out, stream, form, load)?;
-            if form < StreamForm::Activity {
-                active_times::put(&mut out, stream);
-            }
             version
         }
         Value::Hash(hash) => {
@@ -99,24 +93,41 @@ fn put_stream(
     load: Load<'_>,
 ) -> Result<(), Unreadable> {
     let (entries, mut scanner) = (&stream.entries, Scanner::default());
+    let mut flattener = Flattener::new(BackLengths::Padded);
+    for (name, group) in stream.groups.iter() {
+        flattener.add_group(name, group);
+    }
+    let count_start = out.len();
     put_number(out, entries.blocks());
+    let count_end = out.len();
     for block in entries.pieces().flat_map(PieceRef::blocks) {
         let block = block.load(&mut |extent| scanner.read_with(extent, load)).ok_or(Unreadable)?;
-        put_block(out, &block, BackLengths::Padded);
+        flattener.put_block(out, &block);
     }
-    put_number(out, entries.len);
+    flattener.finish(out);
+    if flattener.nodes != entries.blocks() {
+        let mut count = Vec::new();
+        put_number(&mut count, flattener.nodes);
+        out.splice(count_start..count_end, count);
+    }
+    put_number(out, flattener.entries);
     put_id(out, entries.last_id);
-    put_id(out, entries.first_id);
+    put_id(out, flattener.first_id.unwrap_or(entries.first_id));
     put_id(out, entries.max_deleted_id);
-    put_number(out, entries.entries_added);
+    put_number(out, entries.entries_added.max(flattener.entries));
     put_number(out, stream.groups.len() as u64);
+    let mut groups = Vec::new();
     for (name, group) in stream.groups.iter() {
         put_string(out, name);
-        let (cursor, entries_read) = group.portable_cursor(entries);
-        put_id(out, cursor);
+        let group = flat_group(name, group, stream, &flattener);
+        put_id(out, group.last_delivered_id);
         // Redis rejects an `entries-read` above the number of entries ever added.
-        put_number(out, entries_read.map_or(NOT_KNOWN, |read| read.min(entries.entries_added)));
-        put_group(out, group, form);
+        put_number(out, group.entries_read.map_or(NOT_KNOWN, |read| read.min(entries.entries_added)));
+        put_group(out, &group, form);
+        groups.push(group);
+    }
+    if form < StreamForm::Activity {
+        active_times::put(out, &groups);
     }
     if form >= StreamForm::Producers {
         let default = Idempotence::default();
@@ -125,45 +136,19 @@ fn put_stream(
     Ok(())
 }
 
-/// Appends a block as one node of a stream. Returns whether its bytes depend on `style`, or `None` if it is malformed.
-pub fn put_node(out: &mut Vec<u8>, block: &EntryBlock, style: BackLengths) -> Option<bool> {
-    Some(put_block(out, &block.unpack()?, style))
-}
-
-/// Appends a block's live entries. Deleted ones are omitted.
-fn put_block(out: &mut Vec<u8>, block: &Block, style: BackLengths) -> bool {
-    let master = block.first_live().unwrap_or(block.first);
-    let mut list = Listpack::new(block.bytes.len() * 2, style);
-    list.push_int(block.live.into());
-    list.push_int(0);
-    let names = block.names();
-    list.push_int(names.len() as i64);
-    names.iter().for_each(|name| list.push_str(name));
-    list.push_int(0);
-    for entry in block.iter().filter(|entry| !entry.deleted) {
-        put_entry(&mut list, master, &entry);
+/// The group with the cursor and the pending list that Redis needs to deliver exactly its unfinished entries.
+fn flat_group(name: &[u8], group: &Group, stream: &Stream, flattener: &Flattener) -> Group {
+    let (last_delivered_id, entries_read) = group.portable_cursor(&stream.entries);
+    let mut flat = Group { last_delivered_id, entries_read, flow: None, jobs: None, ..group.clone() };
+    if let Some((cursor, overtaken)) = flattener.overtaken(name) {
+        flat.last_delivered_id = cursor;
+        // An owner keeps the payload loadable in servers without XNACK.
+        let owner = flat.see(RELEASED_OWNER, 0);
+        for id in overtaken.into_iter().filter(|id| group.pending.get(*id).is_none()) {
+            flat.set_pending(id, Nack { owner, delivered_ms: 0, deliveries: 0 });
+        }
     }
-    let mut key = Vec::with_capacity(16);
-    put_raw_id(&mut key, master);
-    put_string(out, &key);
-    let depends_on_style = list.depends_on_style;
-    put_string(out, &list.finish());
-    depends_on_style
-}
-
-fn put_entry(list: &mut Listpack, master: EntryId, entry: &EntryView<'_>) {
-    let (shared, fields) = (entry.has_names_of_block(), entry.fields() as i64);
-    list.push_int(if shared { MASTER_FIELDS } else { 0 });
-    list.push_int(entry.id.ms.wrapping_sub(master.ms) as i64);
-    list.push_int(entry.id.seq.wrapping_sub(master.seq) as i64);
-    if shared {
-        entry.strings().skip(1).step_by(2).for_each(|value| list.push_str(value));
-        list.push_int(fields + 3);
-    } else {
-        list.push_int(fields);
-        entry.strings().for_each(|string| list.push_str(string));
-        list.push_int(2 * fields + 4);
-    }
+    flat
 }
 
 fn put_group(out: &mut Vec<u8>, group: &Group, form: StreamForm) {

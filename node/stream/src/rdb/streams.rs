@@ -69,7 +69,7 @@ fn entries(form: StreamForm, from: &mut impl Input, to: &mut impl Visitor) -> Re
     Ok(counters)
 }
 
-fn node(
+pub(super) fn node(
     master: EntryId,
     listpack: &[u8],
     counters: &mut EntryStore,

@@ -38,7 +38,8 @@ async fn an_undelivered_entry_counts_only_as_lag_and_survives_dump_and_reset() {
          XCLAIM s g bob 0 2-1 FORCE => []
          XNACK s g SILENT IDS 1 2-1 FORCE => 0
          EVAL return(redis.call('RESTORE',KEYS[2],0,redis.call('DUMP',KEYS[1]))) 2 s {s}copy => OK
-         XREADGROUP GROUP g ann STREAMS {s}copy > => [[{s}copy, [[2-1, [k, a]], [3-1, [k, b]], [4-1, [k, a]]]]]",
+         XREADGROUP GROUP g ann STREAMS {s}copy > => [[{s}copy, [[4-1, [k, a]]]]]
+         XREADGROUP GROUP g weir-released STREAMS {s}copy 0 => [[{s}copy, [[2-1, [k, a]]]]]",
     )
     .await;
     wait_metric(&cluster, "weir_group_queued_entries", &[], |queued| queued == 2.0).await;

@@ -106,7 +106,8 @@ async fn copy_rename_and_move_keep_priorities_and_filters_and_dump_does_not() {
                   EVAL return(redis.call('RESTORE',KEYS[2],0,redis.call('DUMP',KEYS[1]))) 2 s {s}dumped => OK
                   RENAME s {s}renamed => OK";
     script(client, copies).await;
-    assert_eq!(read(client, "{s}dumped", "g", 9).await, ["1-1", "2-1", "3-1", "4-1"]);
+    assert_eq!(read(client, "{s}dumped", "g", 9).await, ["4-1"]);
+    script(client, "XAUTOCLAIM {s}dumped g bob 3600000 0 JUSTID => [0-0, [1-1], []]").await;
     for (database, key) in [(0, "{s}copied"), (0, "{s}renamed"), (1, "{s}moved")] {
         script(client, &format!("SELECT {database} => OK\nXADD {key} 5-1 t b p 1 => 5-1")).await;
         // The one delivery before the copy has used up the ratio.

@@ -111,3 +111,17 @@ async fn a_backup_an_import_and_a_standby_carry_the_state_of_a_shortage() -> Res
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn an_export_does_not_take_deferred_entries_for_finished() -> Result<()> {
+    let (source, target) = (short_node().await, single_node(2).await);
+    let dir = source.dir.path().display();
+    weir(&source, &format!("export {dir}/out.rdb")).await?;
+    weir(&target, &format!("import {dir}/out.rdb --yes")).await?;
+    let connection = &mut plain(&target, 0, 0).await;
+    for queue in QUEUES {
+        let reply = ask_value(connection, &format!("XREADGROUP GROUP g cy STREAMS {TAG}{queue} >")).await;
+        assert_eq!(reply.items()[0].items()[1].items().len(), JOBS, "{queue}");
+    }
+    Ok(())
+}

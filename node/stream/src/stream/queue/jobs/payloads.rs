@@ -22,6 +22,10 @@ impl Payloads {
         self.0.get(&id).map(|block| &**block)
     }
 
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = &Block> {
+        self.0.iter().map(|(_, block)| &**block)
+    }
+
     pub(crate) fn count_below(&self, id: EntryId) -> u64 {
         self.0.iter().take_while(|(held, _)| **held < id).count() as u64
     }
