@@ -22,4 +22,5 @@ mod service;
 mod uploader;
 
 pub use context::{Context, Metrics};
+pub use metadata::cluster_settings;
 pub use service::Archiver;

@@ -1,4 +1,4 @@
-//! A backup: all keys, users and functions at one moment.
+//! A backup: all keys, users, functions and cluster settings at one moment.
 //!
 //! ```text
 //! backups/<id>/part-000000 ...   the keys, as fragments
@@ -9,6 +9,7 @@
 
 use crate::object::Kind;
 use crate::parts::{self, PART_BYTES, Part};
+use crate::settings::{self, Settings};
 use crate::{Error, Fault, Listed, Store, time};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -101,11 +102,21 @@ impl Writer {
 
     /// Completes the backup. Returns once it is durable.
     pub async fn finish(&mut self, catalog: Catalog) -> Result<Manifest, Error> {
+        self.finish_with_settings(catalog, &Settings::new()).await
+    }
+
+    /// As [`Writer::finish`], and also stores the cluster's settings.
+    pub async fn finish_with_settings(
+        &mut self,
+        catalog: Catalog,
+        settings: &Settings,
+    ) -> Result<Manifest, Error> {
         if !self.pending.is_empty() {
             self.parts.push(std::mem::take(&mut self.pending)).await?;
         }
         let manifest = Manifest { parts: self.parts.finish().await?, catalog, ..self.manifest.clone() };
-        self.store.write(&format!("{DIRECTORY}/{}/{MANIFEST}", self.id), Kind::Manifest, &manifest).await?;
+        let name = format!("{DIRECTORY}/{}/{MANIFEST}", self.id);
+        settings::write(&self.store, &name, Kind::Manifest, &manifest, settings).await?;
         Ok(manifest)
     }
 
@@ -203,6 +214,11 @@ impl Backup {
         let manifest: Manifest = store.read(&name, Kind::Manifest).await?;
         parts::check_sizes(&self.directory, &manifest.parts, &self.objects)?;
         Ok(manifest)
+    }
+
+    /// Reads the cluster's settings. Backups of releases up to 0.1.3 have none.
+    pub async fn settings(&self, store: &Store) -> Result<Settings, Error> {
+        settings::read(store, &self.manifest_name(), Kind::Manifest).await
     }
 
     /// Reads and checks all keys in constant memory, and passes them to `visit` in chunks.

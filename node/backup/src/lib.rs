@@ -17,6 +17,7 @@ pub mod object;
 pub mod parts;
 pub mod prune;
 mod s3;
+mod settings;
 mod store;
 pub mod time;
 
@@ -25,4 +26,5 @@ mod tests;
 
 pub use error::{Error, Fault};
 pub use location::Location;
+pub use settings::Settings;
 pub use store::{Listed, Store};

@@ -11,6 +11,9 @@
 //! 40  body: the contents, compressed with zstd
 //! ```
 //!
+//! The body may start with an *annex* in a skippable frame of zstd. The checksum covers it, and releases up to 0.1.3
+//! ignore it.
+//!
 //! Integers are little-endian, and checksums are XXH3-64.
 
 use crate::Fault;
@@ -22,6 +25,8 @@ use twox_hash::XxHash3_64;
 const MAGIC: &[u8; 6] = b"WEIRBK";
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 40;
+/// Starts a skippable frame. The length of its data follows as a `u32`.
+const ANNEX_MAGIC: &[u8] = &[0x50, 0x2a, 0x4d, 0x18];
 const ZSTD_LEVEL: i32 = 1;
 /// Objects are usually a few MiB. One holds at least a whole string or log entry, which this exceeds.
 pub(crate) const OBJECT_BYTES_MAX: u64 = 4 << 30;
@@ -57,8 +62,15 @@ pub enum Kind {
 
 /// Compresses `contents` and adds the header.
 pub fn seal(kind: Kind, contents: &[u8]) -> Vec<u8> {
-    let body =
+    seal_with_annex(kind, contents, &[])
+}
+
+pub(crate) fn seal_with_annex(kind: Kind, contents: &[u8], annex: &[u8]) -> Vec<u8> {
+    let mut body =
         zstd::bulk::compress(contents, ZSTD_LEVEL).expect("the level is valid and the output unbounded");
+    if !annex.is_empty() {
+        body = [ANNEX_MAGIC, &(annex.len() as u32).to_le_bytes()[..], annex, &body[..]].concat();
+    }
     let mut object = Vec::with_capacity(HEADER_BYTES + body.len());
     object.extend(MAGIC);
     object.extend([VERSION, kind as u8]);
@@ -107,6 +119,12 @@ pub fn open(kind: Kind, object: &[u8]) -> Result<Vec<u8>, Fault> {
         .ok_or_else(|| Fault::damaged("wrong length"))
 }
 
+/// The annex of a successfully opened object, if it has one.
+pub(crate) fn annex(object: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = object[HEADER_BYTES..].strip_prefix(ANNEX_MAGIC)?.split_first_chunk::<4>()?;
+    rest.get(..u32::from_le_bytes(*length) as usize)
+}
+
 /// The checksum that identifies a sealed or successfully opened object.
 pub(crate) fn checksum(object: &[u8]) -> u64 {
     field(object, 32)
@@ -151,6 +169,14 @@ mod tests {
         }
         assert!(matches!(open(Kind::Keys, &[&object[..], b"x"].concat()), Err(Fault::Damaged(_))));
         assert!(matches!(open(Kind::Base, &object), Err(Fault::Damaged(_))));
+    }
+
+    #[test]
+    fn an_annex_leaves_the_contents_as_they_are() {
+        let object = seal_with_annex(Kind::Manifest, b"contents", b"more");
+        assert_eq!(open(Kind::Manifest, &object), Ok(b"contents".to_vec()));
+        assert_eq!(annex(&object), Some(&b"more"[..]));
+        assert_eq!(annex(&seal(Kind::Manifest, b"contents")), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use super::spill::Spill;
 use super::{Base, Segment};
 use crate::backup::Catalog;
 use crate::object::Kind;
+use crate::settings::{self, Settings};
 use crate::{Error, Fault, Store, parts, time};
 use futures_util::{StreamExt, stream};
 use weir_stream::transfer::{Fragment, Slice, SlotSet};
@@ -77,6 +78,12 @@ impl RestorePoint {
     /// The users and functions.
     pub async fn catalog(&self, store: &Store) -> Result<Catalog, Error> {
         read_catalog(store, self.catalog_ms.ok_or_else(|| Fault::Missing.of("archive/catalog"))?).await
+    }
+
+    /// The cluster's settings. Releases up to 0.1.3 archived none.
+    pub async fn settings(&self, store: &Store) -> Result<Settings, Error> {
+        let at_ms = self.catalog_ms.ok_or_else(|| Fault::Missing.of("archive/catalog"))?;
+        settings::read(store, &Name::Catalog(at_ms).to_string(), Kind::Catalog).await
     }
 
     /// Passes all keys to `visit` in chunks, with the time that their deadlines go by. That differs from `at_ms` in the

@@ -5,6 +5,7 @@ use super::{Base, DIRECTORY, Segment};
 use crate::backup::Catalog;
 use crate::object::{self, Kind};
 use crate::parts::{self, PART_BYTES};
+use crate::settings::{self, Settings};
 use crate::{Error, Store};
 use std::collections::BTreeSet;
 use tokio::sync::oneshot;
@@ -148,7 +149,18 @@ impl Writer {
 
     /// Stores the users and functions as of a time.
     pub async fn put_catalog(&self, at_ms: u64, catalog: &Catalog) -> Result<(), Error> {
-        self.store.write(&Name::Catalog(at_ms).to_string(), Kind::Catalog, &(at_ms, catalog)).await
+        self.put_catalog_with_settings(at_ms, catalog, &Settings::new()).await
+    }
+
+    /// As [`Writer::put_catalog`], and also stores the cluster's settings.
+    pub async fn put_catalog_with_settings(
+        &self,
+        at_ms: u64,
+        catalog: &Catalog,
+        settings: &Settings,
+    ) -> Result<(), Error> {
+        let name = Name::Catalog(at_ms).to_string();
+        settings::write(&self.store, &name, Kind::Catalog, &(at_ms, catalog), settings).await
     }
 
     /// Records which shards exist at a time. Shards from `next_shard` on are newer than the caller's knowledge.

@@ -1,21 +1,40 @@
-//! Restores users and function libraries.
+//! Restores users, function libraries and cluster settings.
 
-use crate::terminal::printable;
+use crate::connection::Failure;
+use crate::terminal::{note, printable};
 use crate::transfer::Target;
 use anyhow::{Context, Result};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use weir_backup::Settings;
 use weir_backup::backup::Catalog;
 use weir_resp::Value;
 
-/// The values of `--users` and `--functions`.
+/// The values of `--users`, `--functions` and `--settings`.
 pub(super) const MODES: [&str; 3] = ["skip", "add", "replace"];
 const NAMES_SHOWN_MAX: usize = 10;
 
 /// Definitions by name.
 type Definitions = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// What a restore does with the users, or with the libraries. Nothing is ever deleted.
+/// Reads the settings that a backup carries. Returns `None`, with a note, if the node is too old or refuses the user.
+pub(super) async fn cluster_settings(target: &Target) -> Result<Option<Settings>> {
+    match target.call(&["WEIR", "BACKUP", "SETTINGS"]).await {
+        Ok(reply) => {
+            let json = reply.bytes().context("unexpected reply to WEIR BACKUP SETTINGS")?;
+            Ok(Some(serde_json::from_slice(json)?))
+        }
+        Err(error) if error.downcast_ref::<Failure>().is_some_and(|failure| !failure.is_transient()) => {
+            note(&format!(
+                "cluster settings are left out, because they need nodes of 0.1.4 or later and +weir: {error}"
+            ));
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// What a restore does with the users, the libraries or the settings. Nothing is ever deleted.
 #[derive(Default, Serialize)]
 pub(super) struct Changes {
     added: Vec<String>,
@@ -66,6 +85,28 @@ impl Changes {
             .filter_map(|one| Some((field(one, "library_name")?, field(one, "library_code")?)));
         let stored = catalog.libraries.iter().map(|(name, code)| (name.clone().into_bytes(), code.to_vec()));
         Ok(Changes::new(stored.collect(), &present.collect(), mode))
+    }
+
+    pub(super) async fn of_settings(target: &Target, stored: &Settings, mode: &str) -> Result<Changes> {
+        let definitions = |settings: Settings| -> Definitions {
+            settings.into_iter().map(|(name, value)| (name.into_bytes(), value.into_bytes())).collect()
+        };
+        let present = cluster_settings(target).await?;
+        let mode = if present.is_some() { mode } else { "skip" };
+        Ok(Changes::new(definitions(stored.clone()), &definitions(present.unwrap_or_default()), mode))
+    }
+
+    pub(super) async fn set_settings(&self, target: &Target) -> Result<()> {
+        if self.writes.is_empty() {
+            return Ok(());
+        }
+        let mut command = vec![&b"WEIR"[..], b"BACKUP", b"SETTINGS"];
+        command.extend(self.writes.iter().flat_map(|(name, value)| [&name[..], &value[..]]));
+        let set = target.call(&command).await;
+        set.map_err(|error| {
+            anyhow::anyhow!("cannot restore the settings: {error}; --settings skip leaves them out")
+        })?;
+        Ok(())
     }
 
     pub(super) async fn load_libraries(&self, target: &Target) -> Result<()> {

@@ -1,5 +1,6 @@
 //! `weir backup create`.
 
+use super::catalog::cluster_settings;
 use super::destination::{self, count};
 use crate::terminal::{note, print, print_json};
 use crate::transfer::{Exporter, Target, Throughput, starts_key};
@@ -8,7 +9,7 @@ use anyhow::{Result, ensure};
 use clap::{ArgMatches, Command};
 use indicatif::HumanBytes;
 use weir_backup::backup::{Catalog, Manifest, Writer};
-use weir_backup::{Store, time};
+use weir_backup::{Settings, Store, time};
 use weir_env::Env;
 use weir_env::time::{Duration, timeout};
 
@@ -21,8 +22,9 @@ const HELP: &str = "Examples:
   weir backup create /var/backups/weir
   weir backup create s3://bucket/weir --url redis://db1:7001
 
-Copies all databases, users and functions as of one moment, while the cluster keeps serving. This command writes the
-files, so a folder is on this machine. A destination holds any number of backups of one cluster.";
+Copies all databases, users, functions and cluster settings as of one moment, while the cluster keeps serving.
+This command writes the files, so a folder is on this machine.
+A destination holds any number of backups of one cluster.";
 
 pub(super) fn command() -> Command {
     Command::new("create")
@@ -40,12 +42,13 @@ pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
     note(destination::LEFT_OUT);
     let mut started = None;
     let written = target.guard(async {
+        let settings = cluster_settings(&target).await?.unwrap_or_default();
         let exporter = Exporter::open(&target).await?;
         let at_ms = exporter.cut().shards.iter().map(|shard| shard.time_ms).max().unwrap_or(0);
         let log_ms = exporter.log_ms().unwrap_or(at_ms);
         let random = env.rng.u64() as u16;
         let writer = Writer::start_with_log_time(&store, target.cluster_id(), at_ms, log_ms, random).await?;
-        copy(exporter, started.insert(writer)).await
+        copy(exporter, started.insert(writer), &settings).await
     });
     let (id, manifest) = match Box::pin(written).await {
         Ok(written) => written,
@@ -81,7 +84,7 @@ pub(super) async fn run(matches: &ArgMatches) -> Result<()> {
     ))
 }
 
-async fn copy(exporter: Exporter, writer: &mut Writer) -> Result<(String, Manifest)> {
+async fn copy(exporter: Exporter, writer: &mut Writer, settings: &Settings) -> Result<(String, Manifest)> {
     let cut = exporter.cut();
     let catalog = Catalog {
         users: cut.users.iter().map(|(name, user)| (name.clone(), user.describe())).collect(),
@@ -103,5 +106,5 @@ async fn copy(exporter: Exporter, writer: &mut Writer) -> Result<(String, Manife
         );
     }
     exporter.finish().await;
-    Ok((writer.id().to_owned(), writer.finish(catalog).await?))
+    Ok((writer.id().to_owned(), writer.finish_with_settings(catalog, settings).await?))
 }

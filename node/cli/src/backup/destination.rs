@@ -9,7 +9,7 @@ use weir_backup::{Error, Location, Store};
 use weir_env::Env;
 
 /// Printed before data is copied to or from a destination.
-pub(super) const LEFT_OUT: &str = "Not included: settings and cached scripts.";
+pub(super) const LEFT_OUT: &str = "Not included: the settings of single nodes, and cached scripts.";
 
 pub(super) fn argument(name: &'static str) -> Arg {
     Arg::new("destination")

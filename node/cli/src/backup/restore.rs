@@ -29,7 +29,11 @@ changes until the whole source has been checked. Keys that are not in the source
 run it again: keys that are already identical are skipped.
 
 A full restore into another cluster adds missing users and functions. Otherwise they are skipped by default.
+If that cluster has no keys, the restore also adds the cluster settings, such as plain-database.
 A restore from the archive needs enough memory for the largest shard.";
+
+const SETTINGS_HELP: &str = "Whether to add missing cluster settings, or also replace existing ones \
+    [default: add in a full restore into another cluster without keys, otherwise skip]";
 
 pub(super) fn command() -> Command {
     let mode = |name, help| {
@@ -58,6 +62,7 @@ pub(super) fn command() -> Command {
             ),
             mode("users", "Whether to add missing users, or also replace existing ones"),
             mode("functions", "Whether to add missing libraries, or also replace existing ones"),
+            flags::option("settings", "MODE", SETTINGS_HELP).value_parser(MODES),
             flags::dry_run(),
             flags::yes(),
             flags::json(),
@@ -76,6 +81,7 @@ struct Plan {
     expiring: expiry::Report,
     users: Changes,
     functions: Changes,
+    settings: Changes,
 }
 
 struct Restore<'a> {
@@ -150,6 +156,8 @@ impl Restore<'_> {
         // Off this thread, so that Ctrl-C is noticed during the question.
         self.store.compute(move || Ok(confirm("Restore?", yes))).await??;
 
+        // Before the keys, because a repeated restore no longer finds the cluster empty.
+        plan.settings.set_settings(self.target).await?;
         plan.functions.load_libraries(self.target).await?;
         // The meter also counts the log that is replayed and the keys that are left out.
         let is_exact = plan.backup.is_some() && !self.source.is_partial();
@@ -193,6 +201,13 @@ impl Restore<'_> {
         if compares("functions") {
             functions = Changes::of_libraries(self.target, &source.catalog, mode("functions")).await?;
         }
+        let mut settings = Changes::default();
+        if compares("settings") && !source.settings.is_empty() {
+            // A new plain-database would hide the keys that the cluster's applications are using.
+            let is_safe = self.matches.contains_id("settings") || self.target.key_count().await? == 0;
+            let mode = if is_safe { mode("settings") } else { "skip" };
+            settings = Changes::of_settings(self.target, &source.settings, mode).await?;
+        }
         let (comparison, backup) = (check.finish().await?, source.backup_id().map(str::to_owned));
         Ok((
             Plan {
@@ -204,6 +219,7 @@ impl Restore<'_> {
                 expiring,
                 users,
                 functions,
+                settings,
             },
             weight,
         ))
@@ -250,6 +266,7 @@ impl Plan {
         lines.extend((more > 0).then(|| format!("  and {} more", HumanCount(more))));
         lines.extend(self.users.describe("Users", "--users"));
         lines.extend(self.functions.describe("Function libraries", "--functions"));
+        lines.extend(self.settings.describe("Settings", "--settings"));
         lines.push(destination::LEFT_OUT.to_owned());
         if self.expiring.keys > 0 {
             lines.push(format!("\n{}", self.expiring.describe(keep)));

@@ -7,7 +7,7 @@ use clap::ArgMatches;
 use std::cell::RefCell;
 use weir_backup::archive::{Overview, RestorePoint};
 use weir_backup::backup::{Backup, Catalog, Manifest};
-use weir_backup::{Error, Store, time};
+use weir_backup::{Error, Settings, Store, time};
 use weir_stream::Database;
 use weir_stream::glob::fits_key;
 use weir_stream::transfer::Fragment;
@@ -30,6 +30,7 @@ pub(super) struct Source {
     pub(super) at_ms: u64,
     pub(super) cluster_id: Option<String>,
     pub(super) catalog: Catalog,
+    pub(super) settings: Settings,
 }
 
 enum Origin {
@@ -60,9 +61,13 @@ impl Source {
             }
             Origin::Archive(point) => (point.at_ms, store.owner().await?, point.catalog(&store).await?),
         };
+        let settings = match &origin {
+            Origin::Backup(backup, _) => backup.settings(&store).await?,
+            Origin::Archive(point) => point.settings(&store).await?,
+        };
         let patterns = matches.get_many("keys").into_iter().flatten().cloned().collect();
         let database = matches.get_one("database").copied().and_then(Database::new);
-        Ok(Source { store, origin, patterns, database, cache: None, at_ms, cluster_id, catalog })
+        Ok(Source { store, origin, patterns, database, cache: None, at_ms, cluster_id, catalog, settings })
     }
 
     /// The ID of the backup, or `None` for the archive.

@@ -22,6 +22,10 @@ pub(crate) fn backup(args: &[Bytes]) -> Parsed {
                 .filter(|ms| *ms >= BASE_INTERVAL_MS_MIN);
             start(url, Some(ms.ok_or("ERR the base interval must be at least 1000 ms")?))?
         }
+        [word, pairs @ ..] if is(word, "SETTINGS") && pairs.len().is_multiple_of(2) => {
+            let pairs = pairs.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone()));
+            return call(WeirCall::BackupSettings(pairs.collect()));
+        }
         _ => return Err(SYNTAX.into()),
     }))
 }

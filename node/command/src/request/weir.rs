@@ -37,6 +37,8 @@ pub enum WeirCall {
     Streams(Box<StreamQuery>),
     /// STANDBY.
     Standby(StandbyCall),
+    /// BACKUP SETTINGS, with the names and values to restore.
+    BackupSettings(Vec<(Bytes, Bytes)>),
 }
 
 /// A form of `WEIR STANDBY`.

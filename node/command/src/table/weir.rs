@@ -25,8 +25,8 @@ const WEIR: &[Row] = &[
         "weir|backup",
         -3,
         crate::parse::backup::backup,
-        "Starts, stops or inspects the continuous archive.",
-        "START url [BASEINTERVAL milliseconds] | STOP | STATUS",
+        "Starts, stops or inspects the continuous archive, or reads or restores cluster settings.",
+        "START url [BASEINTERVAL milliseconds] | STOP | STATUS | SETTINGS [name value [name value ...]]",
     ),
     admin(
         "weir|drain",

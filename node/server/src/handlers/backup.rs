@@ -1,12 +1,18 @@
-//! `WEIR BACKUP`, which controls the continuous archive.
+//! `WEIR BACKUP`, which controls the continuous archive and restores settings.
 
+use super::config;
 use crate::control::error::ChangeError;
 use crate::node::Node;
+use bytes::Bytes;
+use std::sync::Arc;
 use weir_admin::{ArchiveStatus, Status, Warning};
+use weir_cluster::level::Feature;
 use weir_cluster::map::archive::ArchiveChange;
 use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_command::request::weir::BackupCall;
+use weir_config::settings::{Scope, Settings};
 use weir_env::time::Instant;
+use weir_stream::Reply;
 
 /// Why `WEIR BACKUP` failed. The text is the complete error reply.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +52,23 @@ pub(super) async fn execute(node: &Node, call: BackupCall) -> Result<Option<Arch
         }
     }
     Ok(node.archiver.status())
+}
+
+/// Changes settings for all nodes, as CONFIG SET does on a plain port. It refuses those of a single node, and the password.
+pub(super) async fn restore_settings(node: &Arc<Node>, pairs: &[(Bytes, Bytes)]) -> Reply {
+    if pairs.is_empty() {
+        return Reply::Ok;
+    }
+    if let Err(why) = node.topology.map().level().require(Feature::OneServer) {
+        return weir_command::error(format!("ERR {why}"));
+    }
+    for (name, _) in pairs {
+        let name = name.escape_ascii().to_string();
+        if !Settings::SCOPES.contains(&(name.as_str(), Scope::Cluster)) {
+            return weir_command::error(format!("ERR '{name}' is not a setting of the whole cluster"));
+        }
+    }
+    config::set(node, pairs, true).await
 }
 
 async fn change(

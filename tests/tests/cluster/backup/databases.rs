@@ -3,7 +3,7 @@
 use super::archive::moment;
 use super::{cluster, contents, populate, run, run_json};
 use weir_harness::connection::Connection;
-use weir_harness::testing::{ask, assert_has, plain, script};
+use weir_harness::testing::{ask, assert_has, connect, plain, script, start};
 
 /// The databases that get a key of each type.
 const FULL: [u8; 3] = [0, 1, 15];
@@ -76,4 +76,28 @@ async fn the_archive_has_every_database_in_its_bases_and_logs() {
     run(&new, &format!("restore {dest} --at {before} --yes"), 0).await;
     assert_eq!(all_contents(&mut to).await, expected);
     script(&mut to, "SELECT 9 => OK\nGET in-base => v").await;
+}
+
+#[tokio::test]
+async fn a_restore_brings_back_the_plain_database_unless_that_would_hide_keys() {
+    let old = start(1, "--shards 1 --plain-port {plain-port} --plain-database 1").await;
+    let dir = old.dir.path().display();
+    script(&mut plain(&old, 0).await, "SET job 1 => OK").await;
+    run(&old, &format!("create {dir}/copy"), 0).await;
+    run(&old, &format!("start {dir}/archive"), 0).await;
+    run(&old, "stop", 0).await;
+    for source in ["copy", "archive"] {
+        let new = cluster(1, 1).await;
+        run(&new, &format!("restore {dir}/{source} --yes"), 0).await;
+        script(&mut plain(&new, 0).await, "GET job => 1").await;
+    }
+
+    let used = cluster(1, 1).await;
+    script(&mut plain(&used, 0).await, "SET mine 1 => OK").await;
+    assert_has(&run(&used, &format!("restore {dir}/copy --yes"), 0).await.stderr, "skip plain-database");
+    script(&mut plain(&used, 0).await, "GET mine => 1").await;
+    run(&used, &format!("restore {dir}/copy --settings replace --yes"), 0).await;
+    script(&mut plain(&used, 0).await, "GET job => 1").await;
+    let refusal = ask(&mut connect(&used, 0).await, "WEIR BACKUP SETTINGS requirepass x").await;
+    assert_has(&refusal, "not a setting of the whole cluster");
 }

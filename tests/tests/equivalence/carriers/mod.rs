@@ -11,7 +11,8 @@ use state::{State, check_behavior, populate};
 use weir_harness::process::Cluster;
 use weir_harness::testing::{TestCluster, ask, http_get, start};
 
-const NOT_IN_BACKUPS: [&str; 2] = ["scripts", "settings"];
+const NOT_IN_BACKUPS: [&str; 1] = ["scripts"];
+const NOT_IN_STANDBYS: [&str; 2] = ["scripts", "settings"];
 const NOT_IN_EXPORTS: [&str; 3] = ["scripts", "settings", "users"];
 
 async fn single_node(shards: u32) -> TestCluster {
@@ -132,7 +133,7 @@ async fn a_standby_carries_everything_in_its_first_copy_and_in_later_rounds() ->
         weir(&standby, "standby verify").await?;
         weir(&standby, "standby promote").await?;
         let copy = State::capture(&standby, 0).await;
-        let mut differences = state.compare_cluster(&copy, "a standby", &NOT_IN_BACKUPS, &output);
+        let mut differences = state.compare_cluster(&copy, "a standby", &NOT_IN_STANDBYS, &output);
         state.compare_keys(&copy, "a standby", &mut differences);
         differences.assert_none();
         check_behavior(&standby, 0).await;
