@@ -185,7 +185,7 @@ impl Stream {
         self.is_ambiguous |= flat.is_ambiguous;
         for (name, group) in &mut self.groups {
             if let Some((cursor, overtaken)) = flat.overtaken(name) {
-                group.last_delivered_id = cursor;
+                group.last_delivered_id = group.last_delivered_id.max(cursor);
                 group.add_overtaken(overtaken, spool)?;
             }
         }

@@ -29,6 +29,10 @@ pub(super) async fn execute(node: &Arc<Node>, call: WeirCall) -> Reply {
         WeirCall::Standby(call) => {
             standby::execute(node, call).await.map_or_else(error_reply, |status| json(&status))
         }
+        WeirCall::BackupSettings(pairs) => match backup::restore_settings(node, &pairs).await {
+            Reply::Ok => json(&weir_archiver::cluster_settings(&node.topology.view())),
+            refused => refused,
+        },
         WeirCall::Backup(call) => {
             backup::execute(node, call).await.map_or_else(error_reply, |status| json(&status))
         }

@@ -124,11 +124,10 @@ impl Flattener {
         self.put_replayed(out, EntryId::MAX);
     }
 
-    /// After [`Flattener::finish`], returns a group's cursor and its overtaken entries, or `None` if it has none.
+    /// After [`Flattener::finish`], returns the lowest cursor that an indexed group may have, and its overtaken entries.
     pub fn overtaken(&self, group: &[u8]) -> Option<(EntryId, BTreeSet<EntryId>)> {
         let backlog = self.backlogs.get(group)?;
-        let ids: BTreeSet<EntryId> = backlog.undelivered.range(..backlog.cursor).copied().collect();
-        (!ids.is_empty()).then_some((backlog.cursor, ids))
+        Some((backlog.cursor, backlog.undelivered.range(..backlog.cursor).copied().collect()))
     }
 
     fn put_replayed(&mut self, out: &mut Vec<u8>, last: EntryId) {
@@ -154,7 +153,7 @@ impl Flattener {
         self.entries += u64::from(block.live);
         self.first_id = self.first_id.or_else(|| block.first_live());
         for Backlog { admitted, undelivered, cursor } in self.backlogs.values_mut() {
-            if undelivered.first().is_some_and(|first| *first < block.last) {
+            if !undelivered.is_empty() {
                 let live = block.iter().filter(|entry| !entry.deleted).map(|entry| entry.id);
                 let passed = live.take_while(|id| *id <= *admitted).filter(|id| !undelivered.contains(id));
                 *cursor = passed.max().unwrap_or(*cursor);

@@ -141,10 +141,10 @@ fn flat_group(name: &[u8], group: &Group, stream: &Stream, flattener: &Flattener
     let (last_delivered_id, entries_read) = group.portable_cursor(&stream.entries);
     let mut flat = Group { last_delivered_id, entries_read, flow: None, jobs: None, ..group.clone() };
     if let Some((cursor, overtaken)) = flattener.overtaken(name) {
-        flat.last_delivered_id = cursor;
-        // An owner keeps the payload loadable in servers without XNACK.
-        let owner = flat.see(RELEASED_OWNER, 0);
+        flat.last_delivered_id = last_delivered_id.max(cursor);
         for id in overtaken.into_iter().filter(|id| group.pending.get(*id).is_none()) {
+            // An owner keeps the payload loadable in servers without XNACK.
+            let owner = flat.see(RELEASED_OWNER, 0);
             flat.set_pending(id, Nack { owner, delivered_ms: 0, deliveries: 0 });
         }
     }
