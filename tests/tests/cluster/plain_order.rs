@@ -4,7 +4,7 @@
 
 use weir_harness::connection::Connection;
 use weir_harness::testing::{
-    PLAIN, TestCluster, ask, ask_until, assert_has, key_led_by, plain, receive, start,
+    PLAIN, TestCluster, ask, ask_until, assert_has, call, connect, key_led_by, plain, receive, start,
 };
 
 const REFUSED: &str = "-TRYAGAIN not executed, because an earlier write";
@@ -51,6 +51,27 @@ async fn a_worker_finds_the_data_that_was_pipelined_ahead_of_its_job() {
     let commands = format!("INCR {there}0; LPUSH {here}jobs j");
     let all = replies(&mut send(&cluster, &commands).await, &commands).await;
     assert!(all[0].starts_with("-ERR") && all[1] == "1", "{all:?}");
+}
+
+#[tokio::test]
+async fn writes_keep_their_order_while_a_long_script_holds_one_slot() {
+    const SLOW: &str = "redis.call('GET', 'a') for i = 1, 1e7 do end return redis.call('INCR', '{a}runs')";
+    let cluster = start(1, &format!("{PLAIN} --shards 1 --busy-reply-threshold 60000")).await;
+    let (mut runner, mut worker) = (connect(&cluster, 0).await, plain(&cluster, 0).await);
+    // A write to `a` makes the script run again with a hold. On the cluster port, that covers only the slot of `a`.
+    let script = async { assert_eq!(call(&mut runner, &["EVAL", SLOW, "1", "a"]).await, "1") };
+    let jobs = async {
+        let mut n = 0;
+        while ask(&mut worker, "EXISTS {a}runs").await == "0" {
+            n += 1;
+            let commands = format!("MSET a {n} b old; SET b new; LPUSH jobs {n}");
+            let mut producer = send(&cluster, &commands).await;
+            assert_eq!(ask(&mut worker, "BRPOP jobs 0").await, format!("[jobs, {n}]"));
+            assert_eq!(ask(&mut worker, "MGET a b").await, format!("[{n}, new]"));
+            replies(&mut producer, &commands).await;
+        }
+    };
+    tokio::join!(script, jobs);
 }
 
 #[tokio::test]

@@ -47,7 +47,7 @@ pub struct Backlog {
     /// overflow does not close the connection, because that could discard the reply to that read.
     reserve: OnceLock<Arc<Reserve>>,
     /// Whether all replies are sent in one message. If so, [`Backlog::take`] frees no memory.
-    batched: bool,
+    pub(crate) batched: bool,
 }
 
 impl Backlog {

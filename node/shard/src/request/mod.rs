@@ -268,6 +268,11 @@ impl AnswerSender {
         self.sender.is_closed()
     }
 
+    /// Identifies the request's forwarded call, if that has several commands. It is unique while `self` exists.
+    pub(crate) fn forwarded_call(&self) -> Option<usize> {
+        self.backlog.as_ref().filter(|backlog| backlog.batched).map(|backlog| Arc::as_ptr(backlog).addr())
+    }
+
     /// Whether the reply has to pass through a node that has gone silent.
     pub(crate) fn is_silent(&self) -> bool {
         self.presence.as_ref().is_some_and(|presence| presence.is_silent())

@@ -1,7 +1,7 @@
 //! Holds back writes to the keys of a long script, so that conflicting writes cannot force it to run again
 //! forever.
 
-use crate::request::Submission;
+use crate::request::{AnswerSender, Submission};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -37,6 +37,8 @@ pub(crate) struct Holds {
 #[derive(Default)]
 pub(crate) struct Held {
     pub(crate) waiting: Vec<Submission>,
+    /// The forwarded calls that have a write in `waiting`.
+    calls: BTreeSet<usize>,
     /// Writes to check again because a hold has ended, in their original order. Some may have to wait for
     /// another hold.
     freed: VecDeque<Submission>,
@@ -45,6 +47,23 @@ pub(crate) struct Held {
 }
 
 impl Held {
+    /// Whether `submission` must wait, either for a hold or for an earlier write that is still set aside.
+    ///
+    /// The writes of a forwarded call keep their order across slots, because the plain port relies on that if there is
+    /// only one shard. If a hold has ended since the last refresh, its writes have to be released first.
+    pub(crate) fn stops(&self, holds: &Holds, submission: &Submission) -> bool {
+        holds.stops(&submission.command)
+            || !self.waiting.is_empty()
+                && (self.seen != holds.ended.load(Ordering::Acquire)
+                    || call_of(submission).is_some_and(|call| self.calls.contains(&call)))
+    }
+
+    /// Sets `submission` aside until a hold ends.
+    pub(crate) fn push(&mut self, submission: Submission) {
+        self.calls.extend(call_of(&submission));
+        self.waiting.push(submission);
+    }
+
     /// Returns the next released write. It must be handled before any write that is still in the queue.
     pub(crate) fn next(&mut self, holds: &Holds) -> Option<Submission> {
         self.refresh(holds);
@@ -60,12 +79,17 @@ impl Held {
         let ended = holds.ended.load(Ordering::Acquire);
         if self.seen != ended {
             self.seen = ended;
+            self.calls.clear();
             // Writes that were released earlier and not taken yet are newer than the waiting ones, so they
             // stay behind them.
             let waiting = std::mem::take(&mut self.waiting).into_iter();
             self.freed = waiting.chain(std::mem::take(&mut self.freed)).collect();
         }
     }
+}
+
+fn call_of(submission: &Submission) -> Option<usize> {
+    submission.sender.as_ref().and_then(AnswerSender::forwarded_call)
 }
 
 impl Holds {
@@ -82,9 +106,9 @@ impl Holds {
         if let Some(at) = held.iter().position(|other| other == scope) {
             held.swap_remove(at);
         }
-        drop(held);
-        self.count.fetch_sub(1, Ordering::Release);
+        // In this order and under the lock, so that whoever finds the hold gone also sees that one has ended.
         self.ended.fetch_add(1, Ordering::Release);
+        self.count.fetch_sub(1, Ordering::Release);
     }
 
     /// Whether key expiry must wait. It must while a script runs again that expiry could overtake every time.

@@ -302,8 +302,8 @@ impl Batcher {
 
     /// Adds a command to the batch, or sets it aside if it must wait for a long script.
     fn take(&mut self, submission: Submission) {
-        if self.core.holds.stops(&submission.command) {
-            return self.carried.held.waiting.push(submission);
+        if self.carried.held.stops(&self.core.holds, &submission) {
+            return self.carried.held.push(submission);
         }
         self.carried.bytes += submission.weight();
         self.carried.gathered.push(submission);
