@@ -106,6 +106,16 @@ impl State {
         self.peers.as_ref().is_some_and(|peers| !peers.contains(&peer))
     }
 
+    /// The offsets of the peers' fresh readings, or of all readings if the fresh ones and this node are no majority.
+    fn peer_offsets_us(&self, now: Duration) -> impl Iterator<Item = i64> {
+        let fresh = self.heard.values().filter(|heard| heard.is_fresh(now)).count();
+        let is_minority = (fresh + 1) * 2 <= self.nodes;
+        self.heard
+            .values()
+            .filter(move |heard| is_minority || heard.is_fresh(now))
+            .map(|heard| heard.offset_us)
+    }
+
     /// Returns the clock offset that the cluster follows: the median of the fresh readings and `own_us`. It
     /// picks an earlier reading where needed, so that a minority of all `nodes` can never move the result
     /// forward. Without fresh readings from a majority, it returns the earliest reading of any age.
@@ -311,11 +321,7 @@ impl StampClock {
         let state = self.state.lock();
         let expected_us = state.held_back.map(|held| held.gap_at(now_us)).filter(|gap_us| *gap_us > 0)?;
         // A node that is down does not hold up the correction.
-        let mono = self.clock.mono();
-        let fresh = state.heard.values().filter(|heard| heard.is_fresh(mono)).count();
-        let counted =
-            state.heard.values().filter(|heard| heard.is_fresh(mono) || (fresh + 1) * 2 <= state.nodes);
-        let latest_us = counted.map(|heard| heard.offset_us).fold(own_us, i64::max) + self.mono_us();
+        let latest_us = state.peer_offsets_us(self.clock.mono()).fold(own_us, i64::max) + self.mono_us();
         let correction_us = if self.is_known() { expected_us - (latest_us - now_us).max(0) } else { 0 };
         Some((correction_us.max(0) / 1000).unsigned_abs())
     }
@@ -373,8 +379,7 @@ impl StampClock {
         }
         let mut state = self.state.lock();
         self.advance(&mut state, false);
-        let fresh = state.heard.values().filter(|heard| heard.is_fresh(state.at));
-        let mut walls: Vec<i64> = fresh.map(|heard| heard.offset_us).chain([self.own_us()]).collect();
+        let mut walls: Vec<i64> = state.peer_offsets_us(state.at).chain([self.own_us()]).collect();
         walls.sort_unstable();
         let cluster_us = state.value_us - state.at.as_micros() as i64;
         (cluster_us - cluster_us.clamp(walls[(walls.len() - 1) / 2], walls[walls.len() / 2])) / 1000

@@ -262,7 +262,7 @@ fn a_late_announcement_changes_nothing_even_after_a_promotion() {
 #[test]
 fn the_offset_shows_a_corrected_step_but_not_one_wrong_clock() {
     let (clock, hands) = follower(3);
-    for off_ms in [&[HOUR_MS, 0, 0][..], &[0, HOUR_MS]] {
+    for off_ms in [&[HOUR_MS, 0, 0][..], &[HOUR_MS], &[0, HOUR_MS]] {
         run(&clock, &hands, off_ms, 0, 10);
         assert_eq!(clock.time_offset_ms(), 0);
     }
