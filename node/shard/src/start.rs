@@ -17,6 +17,7 @@ use crate::scripts::round::ScriptRounds;
 use crate::scripts::settlement::Settlement;
 use crate::scripts::speculation::Trials;
 use crate::state::Core;
+use crate::state::capture::MARKER;
 use crate::storage::tiering;
 use crate::write::applier::Applier;
 use crate::write::batcher::Batcher;
@@ -30,7 +31,7 @@ use weir_cluster::ShardId;
 use weir_cluster::clock::StampClock;
 use weir_env::Env;
 use weir_raft::{Group, GroupOptions, NodeId, Peers, RaftTimings};
-use weir_stream::{Settings, SlotRange};
+use weir_stream::{Batch, Settings, SlotRange};
 
 /// The options for starting a replica.
 pub struct ShardOptions {
@@ -114,6 +115,7 @@ pub async fn start_above(
     // Start this task before the group, because replaying the log also produces values to free.
     let freeing = background::free_garbage(garbage_queue, options.env.spawn.clone(), core.metrics.clone());
     options.env.spawn.spawn("shard-garbage", Box::pin(freeing));
+    let last_index = options.log.state().last.map_or(0, |last| last.index);
     let group = GroupOptions {
         id: options.id.group(),
         me: options.me,
@@ -128,6 +130,7 @@ pub async fn start_above(
     };
     let group = Group::start_above(group, floor).await?;
     core.attach(group.status());
+    note_unapplied_time(&core, &group, last_index).await;
     let (writes, submissions) = mpsc::unbounded_channel();
     let (reads, requests) = mpsc::unbounded_channel();
     let spawn = &options.env.spawn;
@@ -227,4 +230,23 @@ pub async fn start_above(
         tickets: AtomicU64::new(1),
         freshness,
     })))
+}
+
+/// Passes the log's last timestamp to the cluster clock if its entry will be applied only after an election. Otherwise
+/// the clock could jump at that point, and end the locks that other shards have granted since the restart.
+async fn note_unapplied_time(core: &Core, group: &Group, last_index: u64) {
+    for index in (core.applied.capture.index() + 1..=last_index).rev() {
+        let Some(mut entries) = group.read_committed(index - 1, index, 1).await else { return };
+        let Some((_, Some(payload))) = entries.pop() else { continue };
+        // An entry that cannot be decoded is reported when it is applied.
+        let Ok(batch) = Batch::decode_shared(&payload) else { return };
+        if batch != MARKER {
+            let state = core.lock();
+            // If the entry was applied meanwhile, a promotion may have outdated its timestamp.
+            if core.applied.capture.index() < index {
+                core.note_time(&state.machine, batch.stamp.now_ms);
+            }
+            return;
+        }
+    }
 }

@@ -239,3 +239,36 @@ async fn a_full_restart_keeps_the_idle_time_of_a_cluster_that_is_ahead_of_its_cl
     wait_until("time runs without a write", async || clocks.call("PTTL lock").await != left_ms.to_string())
         .await;
 }
+
+#[tokio::test]
+async fn the_first_locks_after_a_full_restart_last_although_only_one_entry_has_the_time() {
+    let mut clocks = Clocks::start(3).await;
+    clocks.set(&[0, 1, 2], 1);
+    sleep(OBSERVATION).await;
+    for node in 0..3 {
+        clocks.wait_for_offset(node, 0).await;
+    }
+    // No later write stores the fact that this one is committed.
+    clocks.call("SET a v").await;
+    clocks.set(&[0, 1, 2], 0);
+    for node in 0..3 {
+        clocks.wait_for_offset(node, 1).await;
+    }
+    for node in 0..3 {
+        clocks.cluster.kill(node).await.unwrap();
+    }
+    for node in 0..3 {
+        clocks.cluster.spawn(node).unwrap();
+    }
+    let addresses = clocks.cluster.addresses();
+    let lock = async |key: &str| {
+        let (mut client, command) =
+            (ClusterClient::new(&addresses, PATIENCE), words(&format!("SET {key} held EX 1800")));
+        client.insist(&command[1], &command, PATIENCE).await.unwrap();
+    };
+    tokio::join!(lock("{a}lock"), lock("{b}lock"), lock("{c}lock"));
+    clocks.reaches(1).await;
+    for key in KEYS {
+        assert_eq!(clocks.call(&format!("GET {{{key}}}lock")).await, "held");
+    }
+}

@@ -29,6 +29,8 @@ impl Group {
 
     /// The entries after `after`, up to the applied index `last`: at least one, and about `bytes_max` at most. Raft's own
     /// entries have no payload. Returns `None` if the first has been purged or the log has failed.
+    ///
+    /// If `last` is beyond the applied index, the result can include entries that will never be committed.
     pub async fn read_committed(
         &self,
         after: u64,
