@@ -15,8 +15,6 @@ use weir_stream::Machine;
 
 /// A shard is small if its scan takes at most this many steps: a few milliseconds.
 const SMALL_STEPS_MAX: u64 = 10_000;
-/// Pending entries that a scan covers in one step.
-const PENDING_PER_STEP: u64 = 64;
 /// Results are reused for this multiple of their cost, which limits scans to 2% of one core.
 const REUSE_FACTOR: u32 = 50;
 const REUSE_MAX: Duration = Duration::from_secs(300);
@@ -98,7 +96,7 @@ impl Shared {
 
 fn is_small(shard: &ShardHandle) -> bool {
     let stats = shard.machine(Machine::stats);
-    let steps = stats.keys + stats.groups + stats.consumers + stats.pending / PENDING_PER_STEP;
+    let steps = stats.keys + stats.groups + stats.consumers + stats.pending;
     stats.streams == 0 || steps <= SMALL_STEPS_MAX
 }
 

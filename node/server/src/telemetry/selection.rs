@@ -46,9 +46,19 @@ pub(crate) struct Selection {
 pub(crate) struct ListedStream {
     pub(crate) database: Database,
     pub(crate) key: Key,
-    /// The names of its listed groups, each with its listed consumers.
-    pub(crate) groups: Vec<(Key, Vec<Key>)>,
+    pub(crate) groups: Vec<ListedGroup>,
 }
+
+#[derive(Debug)]
+pub(crate) struct ListedGroup {
+    pub(crate) name: Key,
+    pub(crate) consumers: Vec<Key>,
+    /// Counting these can visit every pending entry, which is too slow for each scrape.
+    pub(crate) pending_trimmed: u64,
+}
+
+/// The non-zero results of [`GroupView::pending_trimmed`], by database, stream and group.
+type Trimmed<'a> = BTreeMap<(Database, &'a [u8], &'a [u8]), u64>;
 
 /// The highest value of a measure.
 #[derive(Debug, Clone, Copy, Default)]
@@ -83,7 +93,8 @@ impl Selection {
                 .find(|(_, one)| list.missing(one) != [false; 3])
                 .map_or(0, |(value, _)| *value),
         });
-        Selection { streams: list.into_names(), lag: scan.lag, pending_trimmed: scan.pending_trimmed, maxima }
+        let pending_trimmed = scan.trimmed.values().sum();
+        Selection { streams: list.into_names(&scan.trimmed), lag: scan.lag, pending_trimmed, maxima }
     }
 
     pub(crate) fn maximum(&self, measure: Measure) -> Maximum {
@@ -104,14 +115,14 @@ struct Scan<'a> {
     now_ms: u64,
     rankings: [Ranking<Candidate<'a>>; MEASURES],
     lag: u64,
-    pending_trimmed: u64,
+    trimmed: Trimmed<'a>,
 }
 
 impl<'a> Scan<'a> {
     fn new(now_ms: u64, limit: usize) -> Self {
         // One more than can be listed, which gives the maximum of those that are not.
         let rankings = std::array::from_fn(|_| Ranking::new(limit.saturating_add(1)));
-        Scan { now_ms, rankings, lag: 0, pending_trimmed: 0 }
+        Scan { now_ms, rankings, lag: 0, trimmed: Trimmed::new() }
     }
 
     fn add_stream(&mut self, database: Database, stream: StreamSummary<'a>) {
@@ -141,7 +152,9 @@ impl<'a> Scan<'a> {
             return;
         }
         let (now_ms, trimmed) = (self.now_ms, group.pending_trimmed());
-        self.pending_trimmed += trimmed;
+        if trimmed > 0 {
+            self.trimmed.insert((candidate.database, candidate.stream.key(), group.name()), trimmed);
+        }
         self.rank(Measure::Pending, group.pending(), candidate);
         self.rank(Measure::PendingTrimmed, trimmed, candidate);
         let oldest_ms = group.oldest_delivery_ms().map_or(0, |at| now_ms.saturating_sub(at));
@@ -264,11 +277,14 @@ impl<'a> List<'a> {
         }
     }
 
-    fn into_names(self) -> Vec<ListedStream> {
+    fn into_names(self, trimmed: &Trimmed<'a>) -> Vec<ListedStream> {
         let owned = |name: &[u8]| Key::copy_from_slice(name);
         let streams = self.streams.into_iter().map(|((database, key), (_, groups))| {
-            let groups =
-                groups.into_iter().map(|(name, all)| (owned(name), all.into_iter().map(owned).collect()));
+            let groups = groups.into_iter().map(|(name, all)| ListedGroup {
+                name: owned(name),
+                consumers: all.into_iter().map(owned).collect(),
+                pending_trimmed: trimmed.get(&(database, key, name)).copied().unwrap_or(0),
+            });
             ListedStream { database, key: owned(key), groups: groups.collect() }
         });
         streams.collect()

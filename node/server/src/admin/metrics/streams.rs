@@ -1,8 +1,8 @@
-//! Metrics of single streams, groups and consumers. The selection may be old, but the values are current.
+//! Metrics of single streams, groups and consumers. Only the selection and `pending_trimmed` may be old.
 
 use super::label::NameLabel;
 use super::page::{Labels, Page};
-use crate::telemetry::selection::Selection;
+use crate::telemetry::selection::{ListedGroup, Selection};
 use std::time::Duration;
 use weir_stream::delivery::{FlowStats, PolicyStats, SelectionStats};
 use weir_stream::{AGES_MS, ConsumerView, Database, GroupView, Machine, StreamSummary};
@@ -47,7 +47,7 @@ pub(super) fn metrics(
             backlog_metrics(page, &unnamed.after(&labels), backlog);
         }
 
-        for (name, consumers) in &selected.groups {
+        for ListedGroup { name, consumers, pending_trimmed } in &selected.groups {
             let Some(group) = stream.group_view(name) else { continue };
             let name = NameLabel::new("group", name);
             let labels = name.after(&labels);
@@ -57,7 +57,7 @@ pub(super) fn metrics(
             let (all, ready) = (lag_max.saturating_add(group.pending()), group.ready(lag_max, now_ms));
             backlog_metrics(page, &labels, Backlog { lag, all, ready, running: group.running() });
             distance_metrics(page, &labels, group);
-            pending_metrics(page, &labels, group, now_ms);
+            pending_metrics(page, &labels, group, *pending_trimmed, now_ms);
             if let Some(stats) = group.policy_stats() {
                 policy_metrics(page, &labels, stats);
                 job_metrics(page, &labels, group, lag_max);
@@ -175,11 +175,11 @@ fn distance_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>) 
     page.gauge("weir_group_distance_seconds", help, labels, Duration::from_millis(group.distance_ms()));
 }
 
-fn pending_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, now_ms: u64) {
+fn pending_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, trimmed: u64, now_ms: u64) {
     let help = "Entries delivered to the group but not acknowledged.";
     page.gauge("weir_group_pending", help, labels, group.pending());
     let help = "Pending entries that were trimmed or deleted from the stream, and not replayed.";
-    page.gauge("weir_group_pending_trimmed", help, labels, group.pending_trimmed());
+    page.gauge("weir_group_pending_trimmed", help, labels, trimmed.min(group.pending()));
     for (age_ms, count) in AGES_MS.iter().zip(group.pending_older(now_ms)) {
         let seconds = age_ms / 1000;
         let mut labels = labels.to_vec();
