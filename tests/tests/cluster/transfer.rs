@@ -92,7 +92,12 @@ async fn a_load_runs_only_writes_once_and_only_for_administrators() {
     script(&mut admin, steps).await;
     assert!(!ask(&mut admin, "SLOWLOG GET 100").await.contains("LOAD"));
     assert_eq!(ask(&mut admin, "AUTH some any").await, "OK");
-    for command in ["WEIR LOAD COUNT 0", "WEIR EXPORT OPEN", "WEIR BACKUP START file:///nowhere"] {
+    for command in [
+        "WEIR LOAD COUNT 0",
+        "WEIR EXPORT OPEN",
+        "WEIR BACKUP START file:///nowhere",
+        "WEIR BACKUP SETTINGS plain-database 1",
+    ] {
         assert!(ask(&mut admin, command).await.starts_with("-NOPERM"), "{command}");
     }
 }

@@ -26,7 +26,7 @@ pub(super) async fn cluster_settings(target: &Target) -> Result<Option<Settings>
         }
         Err(error) if error.downcast_ref::<Failure>().is_some_and(|failure| !failure.is_transient()) => {
             note(&format!(
-                "cluster settings are left out, because they need nodes of 0.1.4 or later and +weir: {error}"
+                "cluster settings are left out, because they need nodes of 0.1.4 or later and +weir ~*: {error}"
             ));
             Ok(None)
         }

@@ -188,7 +188,8 @@ impl CompiledSelector {
         // These commands can read or write any key without naming it, so they need access to all keys.
         let copies_keys = || match row.name {
             "weir|export" | "weir|load" => true,
-            "weir|backup" => has_action(b"START"),
+            // A new `plain-database` changes which keys every application sees.
+            "weir|backup" => has_action(b"START") || has_action(b"SETTINGS"),
             "weir|standby" => !has_action(b"STATUS"),
             _ => false,
         };
