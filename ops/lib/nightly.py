@@ -59,7 +59,7 @@ def steps(first_seed: int) -> list[Step]:
              "just compat-failovers", "just client-lives", "just drill replica-reads"),
         step("libraries", 30, "Java and Go libraries through failovers, on Weir and on Redis", "just drill libraries"),
         step("sentinels", 30, "Sentinel clients leave a dead, a frozen and an isolated node", "just drill sentinels"),
-        step("frameworks", 20, "job frameworks through failovers", "just drill frameworks --jobs 1000", "just drill bullmq-drain"),
+        step("frameworks", 30, "job frameworks through failovers", "just drill frameworks --jobs 1000", "just drill bullmq-drain"),
         step("chaos", 25, "real processes under network, disk and clock faults",
              "just chaos --rounds 30 --seed $RANDOM --json target/chaos.json",
              "just chaos --nodes 5 --rounds 10 --seed $RANDOM",
