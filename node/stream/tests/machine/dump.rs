@@ -346,10 +346,37 @@ fn damaged_payloads_are_rejected_or_harmless() {
     assert!(taken > 1000 && refused > 1000, "{taken} taken, {refused} refused");
 }
 
+/// Removes the undelivered jobs that DUMP made pending from a reply of XPENDING, or their owner from a list of consumers.
+fn remove_overtaken(reply: &mut Reply) {
+    let Reply::Array(rows) = reply else { return };
+    let owner = Reply::Bulk(key("weir-released"));
+    rows.retain(|row| match row {
+        Reply::Array(pending) => pending[1] != owner || pending[3] != Reply::Int(0),
+        Reply::Map(consumer) => consumer[0].1 != owner,
+        _ => true,
+    });
+}
+
+/// Whether `after` has the entries of `before` and more, all of which are in one of the `pending` lists.
+fn adds_only_replays(before: &Reply, after: &Reply, pending: &[Reply]) -> bool {
+    let ids = |reply: &Reply| match reply {
+        Reply::Entries(entries) => Vec::from_iter(entries.iter().map(|entry| entry.id)),
+        _ => Vec::new(),
+    };
+    let is_pending = |id: EntryId| {
+        let is_its_row = |row: &Reply| matches!(row, Reply::Array(row) if row[0] == Reply::Id(id));
+        pending.iter().any(|list| matches!(list, Reply::Array(rows) if rows.iter().any(is_its_row)))
+    };
+    let before = ids(before);
+    let (kept, added): (Vec<_>, Vec<_>) = ids(after).into_iter().partition(|id| before.contains(id));
+    kept == before && !added.is_empty() && added.into_iter().all(is_pending)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
-    /// A payload holds everything, except a group's counter that is above the number of all entries.
+    /// A payload holds everything, except a group's counter that is above the number of all entries. It adds overtaken
+    /// jobs to the pending list, and replayed jobs to the stream.
     #[test]
     fn dump_and_restore_round_trip(steps in any_workload(|command| prop::collection::vec(command, 1..200))) {
         let mut machine = Machine::new();
@@ -369,7 +396,12 @@ proptest! {
             let ask = |machine: &Machine| asked.clone().map(|query| machine.query_as_logged(1000, &query));
             let before = ask(&machine);
             machine.apply(Stamp { now_ms: 500 }, &restore, false);
-            prop_assert_eq!(ask(&machine), before);
+            let [entries, mut g, mut h, mut consumers] = ask(&machine);
+            for rows in [&mut g, &mut h, &mut consumers] {
+                remove_overtaken(rows);
+            }
+            prop_assert_eq!(&[g, h, consumers], &before[1..]);
+            prop_assert!(entries == before[0] || adds_only_replays(&before[0], &entries, &before[1..3]));
             // The names of a run's first entry may have gone with it, so that it is written anew once.
             let again = dump(&machine, &name).unwrap();
             let value = load_dump(&again).unwrap();
