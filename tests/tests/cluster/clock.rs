@@ -230,6 +230,11 @@ async fn a_full_restart_keeps_the_idle_time_of_a_cluster_that_is_ahead_of_its_cl
         }
         sum
     };
+    // A new cluster logs a few entries of its own, which must not be mistaken for those that record the time.
+    wait_until("two seconds have passed", async || {
+        clocks.call("PTTL lock").await.parse::<i64>().unwrap() < 598_000
+    })
+    .await;
     let before = applied(&clocks).await;
     wait_until("the idle shard logs its time", async || applied(&clocks).await >= before + 3.0).await;
     clocks.cluster.kill(0).await.unwrap();
