@@ -72,6 +72,8 @@ calls! {
     Blocked = 24,
     /// Asks a node that has forwarded commands whether it still waits for their replies.
     Presence = 25,
+    /// Fences a forwarded call whose reply was lost, and returns its outcome.
+    Inquiry = 26,
 }
 
 impl Rpc {

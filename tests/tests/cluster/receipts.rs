@@ -17,9 +17,20 @@ async fn connect(cluster: &Cluster, node: usize) -> Connection {
 
 #[tokio::test]
 async fn pops_pushes_and_scripts_happen_once_through_a_kill_of_the_leader() {
-    let mut cluster = start(3, SETTINGS).await;
+    kill_the_leader_under_load(3).await;
+}
+
+#[tokio::test]
+async fn nodes_without_a_replica_recover_their_replies_too() {
+    kill_the_leader_under_load(5).await;
+}
+
+/// The clients are spread over all other nodes. The shard has three replicas.
+async fn kill_the_leader_under_load(nodes: usize) {
+    let mut cluster = start(nodes as u16, SETTINGS).await;
     let leader = leader_of(&cluster, "any").await;
-    let front = (leader + 1) % 3;
+    let node_of = |client: usize| (leader + 1 + client % (nodes - 1)) % nodes;
+    let front = node_of(2);
     let mut parked = connect(&cluster, front).await;
     parked.send(&words("BRPOP idle 0")).await.unwrap();
     let blocked = async || metric(&cluster, leader, "weir_waiters", &[]).await.filter(|n| *n == 1.0);
@@ -31,7 +42,7 @@ async fn pops_pushes_and_scripts_happen_once_through_a_kill_of_the_leader() {
     let mut clients = tokio::task::JoinSet::new();
     for client in 0..24 {
         let (mut connection, progress, stopped) =
-            (connect(&cluster, front).await, progress.clone(), stopped.clone());
+            (connect(&cluster, node_of(client)).await, progress.clone(), stopped.clone());
         clients.spawn(async move {
             for n in (0..).take_while(|_| !*stopped.borrow()) {
                 assert_eq!(ask(&mut connection, &format!("RPUSH q{client} {n} {n}")).await, "2");

@@ -196,6 +196,10 @@ impl RpcHandler {
                 let forwarder = self.forwarder.get().ok_or(CallError::ServiceNotStarted)?;
                 forwarder.serve_blocked(&payload).map_err(CallError::service)
             }
+            (Rpc::Inquiry, _) if from.verified => {
+                let forwarder = self.forwarder.get().ok_or(CallError::ServiceNotStarted)?;
+                Box::pin(forwarder.serve_inquiry(&payload)).await.map_err(CallError::service)
+            }
             (Rpc::Presence, _) if from.verified => {
                 Ok(self.forwarder.get().ok_or(CallError::ServiceNotStarted)?.probes.session(from.node))
             }

@@ -1,4 +1,5 @@
-//! The task that frees expired deduplication records, so that an idle stream does not keep them.
+//! The task that frees expired deduplication records, so that an idle stream does not keep them. It also frees what
+//! the replica remembers of old forwarded calls.
 
 use crate::planted;
 use crate::request::{Answer, Submission, submit};
@@ -29,6 +30,8 @@ pub(crate) async fn expire_records(
                 continue;
             }
         }
+        core.receipts.sweep();
+        core.fences.sweep(core.status.term());
         time::sleep_until(group.next_tick(CHECK_EVERY)).await;
     }
 }

@@ -155,6 +155,10 @@ impl ShardHandle {
     ) -> Pending {
         let touches = |slots: &SlotSet| command.find_slot(|slot| slots.contains(slot)).is_some();
         let (mut sender, ticket, pending) = self.begin_request(park, backlog, touches);
+        if !self.pass_fence(tag, &mut sender) {
+            sender.send(Answer::Moved);
+            return pending;
+        }
         sender.presence = presence;
         let cost = command.cost();
         if cost.consumes {
@@ -267,7 +271,11 @@ impl ShardHandle {
     ) -> Pending {
         let (sender, receiver) = oneshot::channel();
         let pass = self.0.core.gate.pass(|slots| reach.meets_any(slots));
-        let sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
+        let mut sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
+        if !self.pass_fence(tag, &mut sender) {
+            sender.send(Answer::Moved);
+            return Pending { receiver, parked: None, backlog };
+        }
         let queues = self.0.queues.read();
         let Some(queues) = queues.as_ref().filter(|_| mode == ReadMode::Follower || self.serves(tag)) else {
             sender.send(Answer::Moved);

@@ -183,6 +183,8 @@ pub(crate) struct AnswerSender {
     reading: Option<Box<(Reading, mpsc::WeakUnboundedSender<Long>)>>,
     /// Makes a migration of the command's slot wait until the reply is sent.
     _pass: Option<Pass>,
+    /// Makes a fence of the forwarded call wait until the reply is sent.
+    _running: Option<Arc<()>>,
     /// The forwarded writes that get a receipt when the command is logged.
     pub(crate) marks: Vec<Mark>,
     /// The lease of the node that forwarded the request, if the request may take data.
@@ -198,6 +200,7 @@ impl AnswerSender {
             backlog,
             reading: None,
             _pass: None,
+            _running: None,
             marks: Vec::new(),
             presence: None,
             reserve_bytes_max: 0,
@@ -214,6 +217,10 @@ impl AnswerSender {
 
     pub(crate) fn with_pass(self, pass: Option<Pass>) -> Self {
         Self { _pass: pass, ..self }
+    }
+
+    pub(crate) fn hold_running(&mut self, token: Arc<()>) {
+        self._running = Some(token);
     }
 
     pub(crate) fn with_marks(self, marks: impl IntoIterator<Item = Mark>) -> Self {

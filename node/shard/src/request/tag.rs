@@ -6,6 +6,8 @@ use weir_stream::Reply;
 use weir_stream::receipt::{ReplySource, RequestId};
 
 /// A script's reply cannot be derived from its writes, so it is logged with them, up to this size.
+pub(crate) const LOGGED_REPLY_BYTES_MAX: usize = 4 << 20;
+/// A larger reply takes a pipelined command out of the script queue, and pauses the scripts behind a script.
 pub(crate) const SCRIPT_REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// Converts a script's reply to and from its logged form.
@@ -31,9 +33,32 @@ pub struct Tag {
 /// A tag, and how the forwarding node can derive the reply. The batcher turns it into a receipt.
 pub(crate) type Mark = (Tag, ReplySource);
 
+/// From the lowest bit up, a request's sequence number holds its position in its call, this flag, and the call's number.
+const BLOCKS: u64 = Tag::CALL_COMMANDS_MAX as u64;
+
+/// The number of the call that `request` is part of.
+pub(crate) fn call_of(request: RequestId) -> u64 {
+    request.sequence / (2 * BLOCKS)
+}
+
+/// Whether `request` is a blocking command.
+pub(crate) fn is_blocking(request: RequestId) -> bool {
+    request.sequence & BLOCKS != 0
+}
+
 impl Tag {
+    /// The most commands in a tagged call.
+    #[doc(hidden)]
+    pub const CALL_COMMANDS_MAX: usize = 1 << 12;
+
+    /// The ID of the first command in a call. An origin makes one call at a time, with ascending numbers.
+    #[doc(hidden)]
+    pub fn first_request(origin: u64, call: u64, blocks: bool) -> RequestId {
+        RequestId { origin, sequence: (2 * call + u64::from(blocks)) * BLOCKS }
+    }
+
     pub(crate) fn of_script(self, reply: &Reply) -> Mark {
-        let fits = reply.size().wire_bytes() <= SCRIPT_REPLY_BYTES_MAX;
+        let fits = reply.size().wire_bytes() <= LOGGED_REPLY_BYTES_MAX;
         (self, ReplySource::Script(fits.then(|| (self.codec.encode)(reply.clone()))))
     }
 }

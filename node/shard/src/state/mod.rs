@@ -6,8 +6,10 @@
 pub(crate) mod alarm;
 mod applied;
 pub(crate) mod capture;
+pub(crate) mod fences;
 pub(crate) mod holds;
 pub(crate) mod in_flight;
+mod last_calls;
 pub(crate) mod lineage;
 mod node;
 pub(crate) mod planted_replies;
@@ -25,6 +27,7 @@ use crate::request::Answer;
 use crate::request::gate::Gate;
 use crate::state::alarm::Alarms;
 use crate::state::applied::Applied;
+use crate::state::fences::Fences;
 use crate::state::holds::Holds;
 use crate::state::lineage::Lineage;
 use crate::state::node::NodeContext;
@@ -57,6 +60,7 @@ pub(crate) struct Core {
     pub(crate) proposals: Proposals,
     /// The writes that this node has forwarded to the leader and watches for in its own log.
     pub(crate) receipts: Receipts,
+    pub(crate) fences: Fences,
     /// The keys on which writes must wait for a long script.
     pub(crate) holds: Holds,
     /// Pauses commands on the slots that a migration is about to hand over.
@@ -158,6 +162,7 @@ impl Core {
             }),
             proposals: Proposals::default(),
             receipts: Receipts::default(),
+            fences: Fences::default(),
             holds: Holds::default(),
             gate: Gate::default(),
             applied: Applied::new(),
@@ -219,7 +224,7 @@ impl Core {
     /// queues are closed.
     pub(crate) fn release(&self) {
         self.metrics.unknown.add(self.proposals.in_flight().abandon() as u64);
-        self.receipts.abandon();
+        self.receipts.abandon(u64::MAX, u64::MAX);
         let mut state = self.lock();
         state.waiters.redirect_all();
         let machine = std::mem::take(&mut state.machine);

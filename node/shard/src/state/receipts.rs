@@ -3,12 +3,16 @@
 //! The forwarding node registers the write here and sends it with a [`Tag`]. The leader logs a tagged write only in the
 //! tag's term, and only together with a [`Receipt`]. The replica therefore either applies the receipt, which yields the
 //! reply, or applies an entry of a later term first, which proves that the write has not happened and never will.
+//!
+//! Every replica can also report the outcome to a node whose own replica cannot, or that has none.
 
 use crate::planted;
-use crate::request::tag::Tag;
+use crate::request::tag::{Tag, is_blocking};
 use crate::request::{Answer, AnswerSender};
+use crate::state::last_calls::{Found, LastCalls};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use weir_env::time::Instant;
 use weir_stream::receipt::{Receipt, ReplySource, RequestId};
 use weir_stream::{Batch, Cause, Command, Refusal, Reply};
 
@@ -22,6 +26,7 @@ struct Table {
     expected: BTreeMap<RequestId, Expected>,
     /// The term of the last applied entry.
     applied_term: u64,
+    last_calls: LastCalls,
 }
 
 struct Expected {
@@ -53,26 +58,53 @@ impl Receipts {
         self.0.lock().expected.remove(&request);
     }
 
-    /// The receipts in `batch` that this node waits for, by ascending position.
-    pub(crate) fn awaited<'a>(&self, batch: &'a Batch) -> Vec<&'a Receipt> {
-        let Some(Command::Receipts(receipts)) = batch.commands.last() else { return Vec::new() };
-        if planted::ignores_receipts() {
-            return Vec::new();
+    /// The receipts in `batch`, by ascending position.
+    pub(crate) fn of(batch: &Batch) -> &[Receipt] {
+        match batch.commands.last() {
+            Some(Command::Receipts(receipts)) if !planted::ignores_receipts() => receipts.as_slice(),
+            _ => &[],
         }
-        let table = self.0.lock();
-        receipts.iter().filter(|receipt| table.expected.contains_key(&receipt.request)).collect()
     }
 
     /// Completes the forwarded write of `receipt`, whose command was applied at `index` with the result
     /// `reply`.
     pub(crate) fn settle(&self, receipt: &Receipt, reply: &Reply, index: u64) {
         let mut table = self.0.lock();
+        if is_final(is_blocking(receipt.request), &receipt.reply, reply) {
+            table.last_calls.record(receipt, reply, index);
+        }
         let Some(expected) = table.expected.get(&receipt.request) else { return };
-        if let Some(answer) = expected.answer(&receipt.reply, reply, index)
+        if is_final(expected.blocks, &receipt.reply, reply)
             && let Some(expected) = table.expected.remove(&receipt.request)
         {
-            expected.sender.send(answer);
+            expected.sender.send(answer(expected.tag, &receipt.reply, reply, index));
         }
+    }
+
+    /// Whether all entries of `term` that will ever be committed are applied.
+    pub(crate) fn is_past(&self, term: u64) -> bool {
+        self.0.lock().applied_term > term
+    }
+
+    /// The outcomes of a call of which nothing more can be applied. See `ShardHandle::fence_call`.
+    pub(crate) fn outcomes(&self, first: Tag, count: usize, floor: u64) -> Option<Vec<Answer>> {
+        let table = self.0.lock();
+        let results = match table.last_calls.find(first.request, first.term, floor) {
+            Found::Results(results) => results,
+            Found::Discarded => return Some((0..count).map(|_| Answer::Unknown).collect()),
+            Found::Gap => return None,
+        };
+        let mut all: Vec<Answer> = (0..count).map(|_| Answer::Moved).collect();
+        for kept in results {
+            let position = kept.request.sequence.checked_sub(first.request.sequence)?;
+            *all.get_mut(position as usize)? = answer(first, &kept.source, &kept.reply, kept.index);
+        }
+        Some(all)
+    }
+
+    /// Drops the results that nobody has asked for in time.
+    pub(crate) fn sweep(&self) {
+        self.0.lock().last_calls.sweep(Instant::now());
     }
 
     /// Records that an entry of `term` was applied. Writes that were tagged with an earlier term can no
@@ -88,40 +120,43 @@ impl Receipts {
     }
 
     /// Gives up on all writes, whose outcome becomes unknown. Call it when the replica installs a snapshot or
-    /// stops, because it may then miss receipts.
-    pub(crate) fn abandon(&self) {
-        self.0.lock().expected.clear();
+    /// stops, because it then misses the receipts up to `term` and `index`.
+    pub(crate) fn abandon(&self, term: u64, index: u64) {
+        let mut table = self.0.lock();
+        table.expected.clear();
+        table.last_calls.skip_to(term, index);
     }
 }
 
-impl Expected {
-    /// Returns the outcome for the client, or `None` if the command had no effect and the leader may log it
-    /// again.
-    fn answer(&self, source: &ReplySource, reply: &Reply, index: u64) -> Option<Answer> {
-        let reply = match (source, reply) {
-            (ReplySource::Script(_), Reply::NilArray) => return None,
-            (_, Reply::NilArray | Reply::NilBulk) if self.blocks => return None,
-            // A woken client stays blocked if its key has another type.
-            (_, Reply::Error(Refusal::Known(Cause::WrongType))) if self.blocks => {
-                return None;
-            }
-            (ReplySource::Script(logged), Reply::Ok) => logged.as_deref().and_then(self.tag.codec.decode),
-            (ReplySource::FirstPart(entries_max), Reply::Streams(streams))
-                if streams.iter().any(|(_, entries)| entries.len() as u64 >= *entries_max) =>
-            {
-                None
-            }
-            (ReplySource::Incomplete, _) => None,
-            _ => Some(reply.clone()),
-        };
-        Some(reply.map_or(Answer::Unknown, |reply| Answer::Reply { reply, index }))
+/// Returns `false` if the command had no effect and the leader may log it again.
+fn is_final(blocks: bool, source: &ReplySource, reply: &Reply) -> bool {
+    match (source, reply) {
+        (ReplySource::Script(_), Reply::NilArray) => false,
+        // A woken client stays blocked if its key has another type.
+        (_, Reply::NilArray | Reply::NilBulk | Reply::Error(Refusal::Known(Cause::WrongType))) => !blocks,
+        _ => true,
     }
+}
+
+/// Turns the final result of a logged command into the outcome for its client.
+fn answer(tag: Tag, source: &ReplySource, reply: &Reply, index: u64) -> Answer {
+    let reply = match (source, reply) {
+        (ReplySource::Script(logged), Reply::Ok) => logged.as_deref().and_then(tag.codec.decode),
+        (ReplySource::FirstPart(entries_max), Reply::Streams(streams))
+            if streams.iter().any(|(_, entries)| entries.len() as u64 >= *entries_max) =>
+        {
+            None
+        }
+        (ReplySource::Incomplete, _) => None,
+        _ => Some(reply.clone()),
+    };
+    reply.map_or(Answer::Unknown, |reply| Answer::Reply { reply, index })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::request::tag::{ReplyCodec, SCRIPT_REPLY_BYTES_MAX};
+    use crate::request::tag::{LOGGED_REPLY_BYTES_MAX, ReplyCodec};
     use bytes::Bytes;
     use tokio::sync::oneshot;
     use weir_stream::{Entries, EntryId};
@@ -166,7 +201,7 @@ mod tests {
     #[test]
     fn a_forwarded_script_gets_its_logged_reply_once_its_writes_are_applied() {
         let small = TAG.of_script(&Reply::Int(1)).1;
-        let large = TAG.of_script(&Reply::Bulk(vec![0; SCRIPT_REPLY_BYTES_MAX].into())).1;
+        let large = TAG.of_script(&Reply::Bulk(vec![0; LOGGED_REPLY_BYTES_MAX].into())).1;
         assert!(matches!(outcome(false, &[(small.clone(), Reply::NilArray)]), Answer::Moved));
         assert_eq!(replied(outcome(false, &[(small, Reply::Ok)])), Reply::Bulk("encoded".into()));
         assert!(matches!(outcome(false, &[(large, Reply::Ok)]), Answer::Unknown));

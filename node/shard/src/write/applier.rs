@@ -11,6 +11,7 @@ use crate::request::{Answer, Waiting};
 use crate::services::EventSink;
 use crate::state::capture::MARKER;
 use crate::state::lineage::Predictions;
+use crate::state::receipts::Receipts;
 use crate::state::{Core, State, planted_replies};
 use crate::storage::snapshots;
 use crate::storage::tiering::Tiering;
@@ -112,7 +113,7 @@ impl StateMachine for Applier {
         }
         let machine = snapshots::finish(sink).map_err(|error| error.to_string())?;
         self.core.metrics.installs.inc();
-        self.core.receipts.abandon();
+        self.core.receipts.abandon(at.term, at.index);
         let mut state = self.core.lock();
         self.core.status.update_initialized(&machine);
         self.core.note_time(&machine, machine.clock_floor_ms());
@@ -172,7 +173,7 @@ impl Applier {
         let bugs = ApplyBugs { proposed_here: !waiting.is_empty() };
         let stamp = bugs.stamp(&self.core.clock, &batch);
         let mut waiting = waiting.into_iter();
-        let mut receipts = self.core.receipts.awaited(&batch).into_iter().peekable();
+        let mut receipts = Receipts::of(&batch).iter().peekable();
         let mut state = locked.unwrap_or_else(|| self.core.lock());
         state.lineage.enter(own_nonce);
         self.core.note_time(&state.machine, batch.stamp.now_ms);

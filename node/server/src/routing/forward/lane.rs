@@ -196,6 +196,7 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
     // Time spent waiting for a leader counts from here.
     let mut since = Instant::now();
     let mut place = None;
+    let mut overdue_rounds = 0;
     loop {
         // Skip commands whose connection no longer waits for the reply.
         left.retain(|item| !item.done.is_closed());
@@ -210,7 +211,14 @@ async fn settle(forwarder: &Arc<Forwarder>, mut left: Vec<Item>) {
             return;
         }
         let answered = rounds.iter().any(|round| round.answered);
-        if rounds.iter().any(|round| round.begun) {
+        // A write that times out whenever it is sent must not be sent forever.
+        let is_timed = |item: &Item| !item.work.is_read() && item.work.blocks_until().is_none();
+        if began.elapsed().as_millis() >= u128::from(forwarder.router.config.write_timeout_ms)
+            && rounds.iter().any(|round| round.left.iter().any(is_timed))
+        {
+            overdue_rounds += 1;
+        }
+        if overdue_rounds < 2 && rounds.iter().any(|round| round.begun) {
             // A command may have been blocked for a long time before its leader was lost. That was no wait for a leader.
             since += began.elapsed();
         }

@@ -7,6 +7,7 @@
 //! * [`order`]: keeps the order in a call that mixes writes, reads and scripts.
 //! * [`presence`]: keeps jobs from going to a node that has gone silent.
 //! * [`recovery`]: finds the outcome of writes whose reply was lost.
+//! * [`inquiry`]: asks other replicas for that outcome.
 //! * [`resolve`]: keeps the position of a blocking XREAD across leader changes.
 //! * This file: [`Forwarder`], which makes one call to one shard, and serves the calls of other nodes.
 //!
@@ -17,6 +18,7 @@
 mod blocked;
 mod capacity;
 mod error;
+mod inquiry;
 pub(crate) mod lane;
 mod order;
 mod planted;
@@ -54,6 +56,8 @@ use wire::{Outcome, Request, Trailer};
 
 /// The timeout of a forwarded call exceeds the longest time that the leader may take by this much.
 const MARGIN: Duration = Duration::from_secs(1);
+/// The least time for recovering a lost reply. The call may have used up its timeout while this node was frozen.
+const RECOVERY_MIN: Duration = Duration::from_secs(2);
 /// The timeout for a command that blocks forever, since a timer needs a finite value. A dead peer is noticed long before.
 const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// How long a call waits at the leader for a migration's handover, before the caller routes it again.
@@ -367,6 +371,7 @@ impl Forwarder {
             Ok(bytes) => match self.memory.holding(2 * bytes.len(), || Outcome::decode(&bytes)) {
                 Ok((outcomes, trailer)) if outcomes.len() == work.len() => {
                     reflected = trailer.reflected;
+                    recovery.note_reflected(reflected);
                     for (job, calls) in work.iter().flat_map(Forwarded::scripts).zip(trailer.script_calls) {
                         self.scripts.recorder().report(job, calls);
                     }
@@ -401,7 +406,9 @@ impl Forwarder {
             Err(error) => {
                 tracing::info!(%error, leader, "no reply to forwarded commands");
                 self.probes.note_lost_call(leader);
-                let until = (Instant::now() + write_timeout).min(now + limit);
+                let left = (now + limit).saturating_duration_since(Instant::now()).max(RECOVERY_MIN);
+                let until =
+                    Instant::now() + if longest.is_some() { write_timeout } else { left.min(write_timeout) };
                 let mut all = Vec::with_capacity(work.len());
                 for (position, work) in work.iter().enumerate() {
                     if planted::resends_unanswered_write(work) {
@@ -512,8 +519,11 @@ impl Forwarder {
         presence: Option<&Arc<Presence>>,
     ) -> Vec<Tried> {
         let mut all = match self.router.shards.get(shard) {
-            // A tracked call need not be refused, because its caller can take an oversized reply from its own replica.
-            Some(shard) if tracking.is_none() && capacity::first_is_oversized(&shard, &work) => {
+            // A caller with a replica can take an oversized reply from there.
+            Some(shard)
+                if tracking.is_none_or(|tracking| tracking.lacks_replica)
+                    && capacity::first_is_oversized(&shard, &work) =>
+            {
                 let refused = Answer::Reply { reply: weir_command::error(capacity::OVERSIZED), index: 0 };
                 std::iter::once(Tried::Answered(refused))
                     .chain(work[1..].iter().map(|_| Tried::Moved))

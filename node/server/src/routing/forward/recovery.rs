@@ -1,9 +1,12 @@
-//! Recovers the replies to forwarded writes from this node's replica when the leader dies. See ADR 0035.
+//! Recovers the replies to forwarded writes from this node's replica or by an inquiry, whichever is first. See ADR 0035.
 
+use super::inquiry::Inquiry;
 use super::order::{Order, Path};
 use super::wire::REPLY_CODEC;
 use super::{Forwarded, Forwarder, Tried};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
@@ -14,10 +17,14 @@ use weir_shard::{Expectation, Tag};
 use weir_stream::Command;
 use weir_stream::receipt::RequestId;
 
-/// Issues the IDs of this process's forwarded writes.
+/// Issues the IDs of this process's forwarded writes. Each call in flight has an origin of its own, so replicas
+/// need to remember only the last call of each origin.
 pub(crate) struct RequestIds {
-    origin: u64,
-    next: AtomicU64,
+    next_origin: AtomicU64,
+    /// The origins that are not in use, each with the number of its next call.
+    idle: Mutex<Vec<(u64, u64)>>,
+    /// For each shard, a term and an index that the leader of that term has reported as applied.
+    floors: Mutex<BTreeMap<ShardId, (u64, u64)>>,
 }
 
 impl RequestIds {
@@ -25,7 +32,7 @@ impl RequestIds {
     pub(crate) fn new(run_id: &str) -> RequestIds {
         let digits = run_id.chars().filter_map(|digit| digit.to_digit(16));
         let origin = digits.fold(0, |origin, digit| origin << 4 | u64::from(digit));
-        RequestIds { origin, next: AtomicU64::new(0) }
+        RequestIds { next_origin: AtomicU64::new(origin), idle: Mutex::default(), floors: Mutex::default() }
     }
 }
 
@@ -34,6 +41,9 @@ impl RequestIds {
 pub(super) struct Tracking {
     first: RequestId,
     term: u64,
+    /// Whether the caller has no replica that watches for the receipts. `Request` encodes it.
+    #[serde(skip)]
+    pub(super) lacks_replica: bool,
 }
 
 impl Tracking {
@@ -48,12 +58,28 @@ impl Tracking {
     }
 }
 
-/// Watches this node's replica for the receipts of one call's writes.
-#[derive(Default)]
-pub(super) struct Recovery {
+/// Finds the outcome of one call's writes.
+pub(super) struct Recovery<'a> {
+    forwarder: &'a Forwarder,
     pub(super) tracking: Option<Tracking>,
-    /// The expected receipt of each command, if it has one.
+    /// The call's origin and number.
+    call: Option<(u64, u64)>,
+    /// Whether each command gets a receipt.
+    has_receipt: Vec<bool>,
+    /// The receipts that this node's replica watches for, by position.
     expectations: Vec<Option<Expectation>>,
+    /// Set if all nodes serve inquiries.
+    inquiry: Option<Inquiry>,
+    /// The results of the inquiry that are not used yet. Empty until it has succeeded.
+    reported: Vec<Option<Tried>>,
+}
+
+impl Drop for Recovery<'_> {
+    fn drop(&mut self) {
+        if let Some((origin, call)) = self.call {
+            self.forwarder.request_ids.idle.lock().push((origin, call + 1));
+        }
+    }
 }
 
 /// Whether the outcome of `work` is recovered from a receipt. The steps of migrations and loads are not: they are safe to
@@ -62,40 +88,83 @@ fn is_recovered(work: &Forwarded) -> bool {
     !work.is_read() && !matches!(work, Forwarded::Write(Command::Transfer(_), _))
 }
 
-impl Recovery {
-    /// Registers the writes of `work` with the local replica. Does nothing unless that replica exists and follows `leader`.
+impl<'a> Recovery<'a> {
+    /// Gives the commands of `work` their IDs, and registers them with the local replica if that follows `leader`.
     pub(super) fn prepare(
-        forwarder: &Forwarder,
+        forwarder: &'a Forwarder,
         leader: NodeId,
         shard: ShardId,
         work: &[Forwarded],
-    ) -> Recovery {
-        let router = &forwarder.router;
-        if !work.iter().any(is_recovered) || !router.topology.map().level().has(Feature::Receipts) {
-            return Recovery::default();
+    ) -> Self {
+        let (router, ids) = (&forwarder.router, &forwarder.request_ids);
+        let mut recovery = Recovery {
+            forwarder,
+            tracking: None,
+            call: None,
+            has_receipt: Vec::new(),
+            expectations: Vec::new(),
+            inquiry: None,
+            reported: Vec::new(),
+        };
+        let level = router.topology.map().level();
+        if !work.iter().any(is_recovered)
+            || !level.has(Feature::Receipts)
+            || work.len() > Tag::CALL_COMMANDS_MAX
+        {
+            return recovery;
         }
-        let Some(replica) = router.shards.get(shard) else { return Recovery::default() };
-        let status = replica.group().status();
-        let term = match &*status.borrow() {
-            status if status.leader == Some(leader) && status.stopped.is_none() => status.term,
-            _ => return Recovery::default(),
+        let following = router.shards.get(shard).and_then(|replica| {
+            let receiver = replica.group().status();
+            let status = receiver.borrow();
+            (status.leader == Some(leader) && status.stopped.is_none()).then_some((replica, status.term))
+        });
+        let (term, floor) = match &following {
+            Some((replica, term)) => (*term, replica.reflected_index()),
+            None if level.has(Feature::Level9) => {
+                let term = router.topology.view().leadership(shard).term;
+                let known = ids.floors.lock().get(&shard).copied();
+                (term, known.filter(|known| known.0 == term).map_or(0, |known| known.1))
+            }
+            None => return recovery,
         };
-        let ids = &forwarder.request_ids;
-        let sequence = ids.next.fetch_add(work.len() as u64, Ordering::Relaxed);
-        let tracking = Tracking { first: RequestId { origin: ids.origin, sequence }, term };
-        let backlog = forwarder.backlog(work.len());
+        let idle = ids.idle.lock().pop();
+        let (origin, call) = idle.unwrap_or_else(|| (ids.next_origin.fetch_add(1, Ordering::Relaxed), 0));
+        // A blocking command runs alone.
+        let first = Tag::first_request(origin, call, matches!(work, [Forwarded::Write(_, Some(_))]));
+        let tracking = Tracking { first, term, lacks_replica: following.is_none() };
         let order = Order::of(work);
-        let expect = |(position, work): (usize, &Forwarded)| {
-            let blocks = work.blocks_until().is_some();
-            // A read between writes needs a receipt too, because it cannot be repeated once the later writes are applied.
-            (is_recovered(work) || matches!(order.path(position), Path::Pipelined(_)))
-                .then(|| replica.expect(tracking.tag(position), blocks, backlog.clone()))
-        };
-        Recovery { tracking: Some(tracking), expectations: work.iter().enumerate().map(expect).collect() }
+        // A read between writes needs a receipt too, because it cannot be repeated once the later writes are applied.
+        recovery.has_receipt = (0..work.len())
+            .map(|at| is_recovered(&work[at]) || matches!(order.path(at), Path::Pipelined(_)))
+            .collect();
+        if let Some((replica, _)) = following {
+            let backlog = forwarder.backlog(work.len());
+            let expect = |at: usize| {
+                replica.expect(tracking.tag(at), work[at].blocks_until().is_some(), backlog.clone())
+            };
+            recovery.expectations =
+                (0..work.len()).map(|at| recovery.expects(at).then(|| expect(at))).collect();
+        }
+        let inquiry = Inquiry { shard, first, count: work.len() as u16, term, floor };
+        recovery.inquiry = level.has(Feature::Level9).then_some(inquiry);
+        recovery.tracking = Some(tracking);
+        recovery.call = Some((origin, call));
+        recovery
+    }
+
+    /// Remembers the index in the leader's reply, since later calls can only be logged after it.
+    pub(super) fn note_reflected(&self, reflected: Option<u64>) {
+        if self.expectations.is_empty()
+            && let (Some(inquiry), Some(index)) = (self.inquiry, reflected)
+        {
+            let mut floors = self.forwarder.request_ids.floors.lock();
+            let floor = floors.entry(inquiry.shard).or_default();
+            *floor = (inquiry.term, index).max(*floor);
+        }
     }
 
     pub(super) fn expects(&self, position: usize) -> bool {
-        matches!(self.expectations.get(position), Some(Some(_)))
+        self.has_receipt.get(position) == Some(&true)
     }
 
     /// Like [`Recovery::outcome`], but a read whose reply cannot be recovered is retried.
@@ -106,14 +175,32 @@ impl Recovery {
         }
     }
 
-    /// The outcome of the write at `position`. It is unknown if the local replica has not shown it by `until`.
+    /// The outcome of the write at `position`. It is unknown if no replica has shown it by `until`.
     pub(super) async fn outcome(&mut self, position: usize, until: Instant) -> Tried {
-        let Some(Some(expectation)) = self.expectations.get_mut(position) else {
+        if !self.expects(position) {
             return Tried::Answered(Answer::Unknown);
-        };
-        match timeout_at(until, expectation.outcome()).await.unwrap_or(Answer::Unknown) {
-            Answer::Moved => Tried::Moved,
-            answer => Tried::Answered(answer),
         }
+        let expectation = self.expectations.get_mut(position).and_then(Option::take);
+        let (forwarder, inquiry, reported) = (self.forwarder, self.inquiry, &mut self.reported);
+        let local = async move { known(Tried::from(expectation?.outcome().await)) };
+        let remote = async move {
+            if reported.is_empty() {
+                *reported = Box::pin(forwarder.inquire(inquiry?)).await.into_iter().map(known).collect();
+            }
+            reported.get_mut(position)?.take()
+        };
+        let first_known = async move {
+            tokio::select! {
+                biased;
+                Some(tried) = local => tried,
+                Some(tried) = remote => tried,
+                else => Tried::Answered(Answer::Unknown),
+            }
+        };
+        timeout_at(until, Box::pin(first_known)).await.unwrap_or(Tried::Answered(Answer::Unknown))
     }
+}
+
+fn known(tried: Tried) -> Option<Tried> {
+    (!matches!(tried, Tried::Answered(Answer::Unknown))).then_some(tried)
 }

@@ -213,14 +213,20 @@ impl Request {
     }
 
     pub(in crate::routing::forward) fn encode(&self) -> Bytes {
-        self.tracking.map_or_else(|| encode(self), |tracking| encode(&(self, tracking)))
+        self.tracking
+            .map_or_else(|| encode(self), |tracking| encode(&(self, tracking, tracking.lacks_replica)))
     }
 
     pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<Request, ForwardError> {
-        let (request, rest) = decode_start(bytes)?;
-        let tracking =
-            (!rest.is_empty()).then(|| postcard::from_bytes(rest).map_err(ForwardError::Malformed));
-        Ok(Request { tracking: tracking.transpose()?, ..request })
+        let (request, rest) = decode_start::<Request>(bytes)?;
+        if rest.is_empty() {
+            return Ok(request);
+        }
+        let (mut tracking, rest) =
+            postcard::take_from_bytes::<Tracking>(rest).map_err(ForwardError::Malformed)?;
+        // Versions before 0.1.4 neither send nor read this byte.
+        tracking.lacks_replica = rest.first() == Some(&1);
+        Ok(request.with_tracking(Some(tracking)))
     }
 }
 
