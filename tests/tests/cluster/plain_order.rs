@@ -4,7 +4,8 @@
 
 use weir_harness::connection::Connection;
 use weir_harness::testing::{
-    PLAIN, TestCluster, ask, ask_until, assert_has, call, connect, key_led_by, plain, receive, start,
+    PLAIN, TestCluster, ask, ask_until, assert_has, call, connect, http_get, key_led_by, plain, receive,
+    start,
 };
 
 const REFUSED: &str = "-TRYAGAIN not executed, because an earlier write";
@@ -113,4 +114,36 @@ async fn with_the_setting_off_a_push_does_not_depend_on_earlier_writes() {
     cluster.pause(1).unwrap();
     let commands = format!("SET {there}job data; LPUSH {here}q j");
     assert_eq!(replies(&mut send(&cluster, &commands).await, &commands).await[1], "1");
+}
+
+#[tokio::test]
+async fn the_pushes_of_a_pipeline_share_their_wait_and_keep_their_order() {
+    const JOBS: usize = 300;
+    let (cluster, here, there) = start_cluster(30_000).await;
+    let log_entries = async || {
+        let (_, page) = http_get(cluster.port(0) + 20_000, "/metrics").await;
+        let lines = page.lines().filter(|line| line.starts_with("weir_raft_applied_index"));
+        lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum::<f64>()
+    };
+    let jobs = (0..JOBS).map(|n| format!("INCR {there}n; RPUSH {here}q {n}; LPOP {here}q"));
+    let commands = jobs.collect::<Vec<_>>().join("; ");
+    let before = log_entries().await;
+    let all = replies(&mut send(&cluster, &commands).await, &commands).await;
+    for (n, job) in all.chunks(3).enumerate() {
+        assert_eq!(job.join(" "), format!("{} 1 {n}", n + 1));
+    }
+    let entries = log_entries().await - before;
+    assert!(entries < JOBS as f64 / 2.0, "{entries} log entries");
+}
+
+#[tokio::test]
+async fn a_failed_write_does_not_stop_the_pushes_ahead_of_it() {
+    let (mut cluster, here, there) = start_cluster(2000).await;
+    let healthy = key_led_by(&cluster, 2).await;
+    ask_until(&mut plain(&cluster, 0).await, &format!("SET {healthy} v"), |reply| reply == "OK").await;
+    cluster.pause(1).unwrap();
+    let commands = format!("SET {healthy} a; LPUSH {here}q a; SET {there} b; LPUSH {here}q b");
+    let all = replies(&mut send(&cluster, &commands).await, &commands).await;
+    assert_eq!(all[1], "1", "{all:?}");
+    assert_has(&all[3], REFUSED);
 }

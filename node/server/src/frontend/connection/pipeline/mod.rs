@@ -22,7 +22,7 @@ use mixed::Sequence;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use weir_stream::Reply;
+use weir_stream::{Reply, Slot};
 
 /// An idle connection keeps capacity for this many commands, which is enough for most clients that pipeline.
 const IDLE_CAPACITY: usize = 16;
@@ -34,6 +34,8 @@ pub(super) struct Pipeline {
     /// The class of all commands in flight together. It is never `Class::Local`.
     class: Class,
     sequence: Sequence,
+    /// The slot of the ordered commands that wait in the forwarding queue for writes to other slots.
+    waiting_slot: Option<Slot>,
     /// How many commands have started, not counting those of `Class::Local`.
     started_count: u64,
 }
@@ -79,6 +81,7 @@ impl Pipeline {
     /// Lets a command of any class start. The pipeline must be empty.
     pub(super) fn set_idle(&mut self) {
         self.class = Class::Idle;
+        self.waiting_slot = None;
     }
 
     /// A counter that grows whenever a command starts that is not of `Class::Local`.

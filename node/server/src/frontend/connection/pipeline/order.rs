@@ -1,8 +1,9 @@
 //! Keeps a consumer from seeing a job before the data that its producer pipelined ahead of it. See ADR 0032.
 //!
 //! On the plain port, scripts, transactions and commands that can wake a consumer are *ordered*: they take effect after the
-//! connection's earlier writes. A shard provides that within one slot. Otherwise the connection holds the command until the
-//! pipeline is empty, so none of its timeouts has started.
+//! connection's earlier writes. A shard provides that within one slot. Otherwise the command waits before any of its timeouts
+//! has started. Plain writes to one slot wait in the forwarding queue, where they can share that wait. The connection holds
+//! any other command until the pipeline is empty.
 //!
 //! If a write fails, the ordered commands behind it are refused: by the connection if they have not started, and by the
 //! forwarding queue if they wait there.
@@ -16,12 +17,13 @@ use crate::frontend::connection::prepare::Prepared;
 use crate::frontend::connection::prepare::databases::one_shard;
 use crate::node::Node;
 use crate::planted;
+use crate::routing::forward::lane::stages::Dependence;
 use crate::session::Session;
 use weir_command::request::pubsub::PubSubCall;
 use weir_command::table::Row;
 use weir_command::{Control, Request};
 use weir_script::Reach;
-use weir_stream::{Command, Element, Impact};
+use weir_stream::{Command, Element, Impact, Slot};
 
 impl Pipeline {
     /// Whether `command` is ordered, and could take effect before a write in flight if it started now.
@@ -38,6 +40,39 @@ impl Pipeline {
         !continues_run
             && is_ordered(node, session, command)
             && reach(node, session, command).is_none_or(|own| self.sequence.reach != Some(own))
+            && !self.may_wait_in_lane(node, session, command)
+    }
+
+    /// Whether the forwarding queue can hold `command` back. That is limited to one slot, because a run of one command over
+    /// many slots would take a stage for each.
+    fn may_wait_in_lane(&self, node: &Node, session: &Session, command: &Prepared) -> bool {
+        self.class == Class::Writes
+            && matches!(command.request, Request::Write(_, None))
+            && (self.waiting_slot.is_none() || self.waiting_slot == command.slot)
+            && session.forwards
+            && !one_shard(node, session)
+    }
+
+    /// Records and returns how a request depends on the writes in flight. It must precede [`Pipeline::extend_sequence`].
+    pub(crate) fn note_dependence(
+        &mut self,
+        node: &Node,
+        session: &Session,
+        row: &Row,
+        request: &ShardRequest,
+        slot: Slot,
+    ) -> Dependence {
+        if !is_ordered_request(node, session, row, request) {
+            return Dependence::None;
+        }
+        if self.class != Class::Writes
+            || self.sequence.name == Some(row.name)
+            || self.sequence.reach == Some(reach_of(node, session, slot))
+        {
+            return Dependence::Follows;
+        }
+        self.waiting_slot = Some(slot);
+        Dependence::Waits
     }
 }
 
@@ -53,7 +88,7 @@ pub(crate) fn is_ordered(node: &Node, session: &Session, command: &Prepared) -> 
 }
 
 /// Like [`is_ordered`], for the request that the command `row` has become.
-pub(crate) fn is_ordered_request(node: &Node, session: &Session, row: &Row, request: &ShardRequest) -> bool {
+fn is_ordered_request(node: &Node, session: &Session, row: &Row, request: &ShardRequest) -> bool {
     keeps_order(node, session)
         && match request {
             ShardRequest::Write(write, _) => row.name == "exec" || may_wake(write),

@@ -4,6 +4,7 @@ use super::outcome::{Done, Unsettled, redirect_reply, settle, settle_forwarded};
 use crate::client::{Client, Kind};
 use crate::node::Node;
 use crate::routing::forward::lane::Lane;
+use crate::routing::forward::lane::stages::Dependence;
 use crate::routing::forward::{Forwarded, Wait};
 use crate::routing::router::Access;
 use std::sync::Arc;
@@ -147,7 +148,11 @@ pub(crate) async fn send(
 async fn forward(node: Arc<Node>, slot: Slot, request: ShardRequest, bytes: usize) -> Done {
     let writes = request.access() == Access::Write;
     let lane = Lane::open(&node.forwarder);
-    settle_forwarded(lane.send(request.into_forwarded(&node), slot, bytes, false).await.ok(), slot, writes)
+    settle_forwarded(
+        lane.send(request.into_forwarded(&node), slot, bytes, Dependence::None).await.ok(),
+        slot,
+        writes,
+    )
 }
 
 /// Continues a blocking XREAD at the new owner of its slot. After a redirect, the client would repeat `$` and miss the

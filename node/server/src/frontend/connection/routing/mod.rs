@@ -7,7 +7,6 @@ pub(super) mod scripts;
 use super::pipeline::class::Class;
 use super::pipeline::finish::Finish;
 use super::pipeline::in_flight::{CallInfo, Stage};
-use super::pipeline::order::is_ordered_request;
 use super::pipeline::outcome::redirect_reply;
 use super::pipeline::request::{ShardRequest, send};
 use super::prepare::memory;
@@ -46,6 +45,7 @@ impl Connection {
         };
         let class = if blocks || !watched.is_empty() { Class::Alone } else { class_of(&self.node, &request) };
         let tracked = caching::begin_tracking(&self.node, &mut self.session, &mut self.output, &request);
+        let dependence = self.pipeline.note_dependence(&self.node, &self.session, row, &request, slot);
         let class = self.pipeline.extend_sequence(&self.node, &self.session, row.name, &request, class, slot);
         let (stage, class) = match &self.lane {
             Some(lane) => {
@@ -53,8 +53,7 @@ impl Connection {
                 if blocks {
                     self.session.client.update(|state| state.forwarded = Some(slot));
                 }
-                let is_ordered = is_ordered_request(&self.node, &self.session, row, &request);
-                let ended = lane.send(request.into_forwarded(&self.node), slot, bytes, is_ordered);
+                let ended = lane.send(request.into_forwarded(&self.node), slot, bytes, dependence);
                 (Stage::Lane { ended, slot, writes }, class)
             }
             None => match self.node.router.route_now(slot, request.access()) {

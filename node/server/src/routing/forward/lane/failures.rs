@@ -1,7 +1,8 @@
 //! Refuses the ordered commands that wait in a lane when a write fails. A new leader would otherwise apply a push without
 //! the data that was written ahead of it.
 
-use super::{Item, Usage};
+use super::stages::Dependence;
+use super::{BATCH_COMMANDS_MAX, Item, Usage};
 use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,10 +14,13 @@ pub(crate) const BEHIND_FAILED_WRITE: &str =
     "TRYAGAIN not executed, because an earlier write of this connection failed or has an unknown outcome";
 
 /// Accompanies the result of a failed write, and is dropped when the connection takes that result.
-pub(crate) struct Failure(Arc<Usage>);
+pub(crate) struct Failure {
+    usage: Arc<Usage>,
+    number: u64,
+}
 
 impl Failure {
-    /// Counts a failure if `item` is a write that the cluster could not serve, or whose outcome is unknown. An error that
+    /// Records a failure if `item` is a write that the cluster could not serve, or whose outcome is unknown. An error that
     /// a single Redis also gives, such as WRONGTYPE, does not stop a pipeline.
     pub(super) fn of(item: &Item, answer: &Answer) -> Option<Failure> {
         let has_failed = match answer {
@@ -30,20 +34,33 @@ impl Failure {
         if !has_failed || item.work.is_read() {
             return None;
         }
-        item.share.0.failures.fetch_add(1, Ordering::Relaxed);
-        Some(Failure(item.share.0.clone()))
+        let mut failures = item.share.0.failures.lock();
+        failures.insert(item.number);
+        // A command needs only the last failure before it, and only the rest of its own batch can overtake it.
+        if failures.len() > BATCH_COMMANDS_MAX + 1 {
+            failures.pop_first();
+        }
+        Some(Failure { usage: item.share.0.clone(), number: item.number })
     }
 }
 
 impl Drop for Failure {
     fn drop(&mut self) {
-        self.0.failures_taken.fetch_add(1, Ordering::Relaxed);
+        self.usage.taken_failure.fetch_max(self.number, Ordering::Relaxed);
     }
 }
 
-/// Whether `item` is ordered, and was queued before its connection knew of a write that has failed.
+/// Whether `item` is ordered, and was queued before its connection knew of an earlier write that has failed.
 pub(super) fn is_behind(item: &Item) -> bool {
-    item.failures_known.is_some_and(|known| item.share.0.failures.load(Ordering::Relaxed) > known)
+    item.dependence != Dependence::None
+        && item
+            .share
+            .0
+            .failures
+            .lock()
+            .range(..item.number)
+            .next_back()
+            .is_some_and(|failed| *failed > item.known_failure)
 }
 
 /// Removes the commands that are behind a failed write from `items`, and replies to them.
