@@ -248,9 +248,12 @@ fn is_abandoned(submission: &Submission) -> bool {
         && submission.sender.as_ref().is_none_or(|sender| sender.is_closed())
 }
 
-/// Whether `submission` is a blocking command whose node has gone silent since it was submitted or woken.
+/// Whether the node of `submission` has gone silent since it was submitted or woken. A write that shares its call with other
+/// commands does not count, because later ones may already have run.
 fn is_for_silent_node(submission: &Submission) -> bool {
-    submission.park.is_some() && submission.sender.as_ref().is_some_and(|sender| sender.is_silent())
+    submission.sender.as_ref().is_some_and(|sender| {
+        (submission.park.is_some() || sender.forwarded_call().is_none()) && sender.is_silent()
+    })
 }
 
 /// Disposes of a command that is left out of the batch. A woken client returns to its position, and any other has to send

@@ -48,6 +48,8 @@ pub struct Backlog {
     reserve: OnceLock<Arc<Reserve>>,
     /// Whether all replies are sent in one message. If so, [`Backlog::take`] frees no memory.
     pub(crate) batched: bool,
+    /// Set once a request of a forwarded call has been returned because its node was silent.
+    withdrawn: AtomicBool,
 }
 
 impl Backlog {
@@ -61,6 +63,7 @@ impl Backlog {
             overflowed: false.into(),
             reserve: OnceLock::new(),
             batched: false,
+            withdrawn: false.into(),
         }
     }
 
@@ -134,6 +137,11 @@ impl Backlog {
 
     pub(crate) fn reply_limit(&self) -> ReplyLimit {
         reply_limit(self.max)
+    }
+
+    /// Whether a request must be returned because its node `is_silent`, or was for an earlier request of the call.
+    pub(crate) fn withdraws(&self, is_silent: bool) -> bool {
+        self.withdrawn.fetch_or(is_silent, Ordering::Relaxed) || is_silent
     }
 
     /// Defers further reads until the backlog has drained.

@@ -161,7 +161,10 @@ impl Trials {
         let (mut group, mut output) = (Group::new(reach, left, trial.now_ms()), Output::default());
         let room_before = trial.memory_room().unwrap_or(0);
         while let Some(mut request) = group.left.pop_front() {
-            if until.is_some() && request.must_return() || is_abandoned(&request) {
+            if until.is_some() && request.must_return()
+                || is_abandoned(&request)
+                || request.sender.is_withdrawn()
+            {
                 request.give_back();
                 continue;
             }

@@ -4,7 +4,7 @@
 //! reply also names a *session*, which changes when the node restarts or loses a call to this leader. Commands from an earlier
 //! session may be waiting on a dead connection, so they are sent back.
 
-use super::{Forwarded, Forwarder, is_writing_script};
+use super::{Forwarded, Forwarder, RequestIds, is_writing_script};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -35,6 +35,8 @@ pub(crate) struct Probes {
 
 struct Caller {
     presence: Arc<Presence>,
+    /// The first origin of the request IDs of the process that holds the lease, if it has named itself.
+    origin: Option<u64>,
     last_used: Instant,
 }
 
@@ -57,13 +59,24 @@ impl Probes {
 
     /// Renews the lease of `node`. For a new session, it revokes the lease and grants another. Returns whether blocked clients
     /// are affected.
-    fn renew(&self, node: NodeId, until: Instant, is_new_session: bool) -> bool {
+    fn renew(&self, node: NodeId, session: &[u8], until: Instant, is_new_session: bool) -> bool {
         let mut callers = self.callers.lock();
         let Some(caller) = callers.get_mut(&node) else { return false };
         if is_new_session {
             std::mem::take(&mut caller.presence).revoke();
         }
+        let parts = std::str::from_utf8(session).ok().and_then(|session| session.split_once('-'));
+        caller.origin = parts.map(|(run_id, _)| RequestIds::first_origin(run_id));
         caller.presence.renew(until)
+    }
+
+    /// Whether the lease of `node` belongs to another process than the one whose request IDs have `origin`.
+    fn is_other_process(&self, node: NodeId, origin: u64) -> bool {
+        self.callers
+            .lock()
+            .get(&node)
+            .and_then(|caller| caller.origin)
+            .is_some_and(|first| origin.wrapping_sub(first) >= RequestIds::ORIGINS_MAX)
     }
 
     /// Removes `node` if no command has used its lease for [`IDLE_MAX`], and returns whether it did.
@@ -84,9 +97,13 @@ impl Probes {
 impl Forwarder {
     /// Returns the lease of `node`, or `None` if `work` needs none. A request may have been under way for any length of time,
     /// so if the lease is not valid, this waits for a probe, for up to the write timeout.
+    ///
+    /// A request whose ID has the `origin` of another process gets a revoked lease. That process is either dead, or so new that
+    /// it has not been probed, in which case it sends the request again.
     pub(super) async fn await_presence(
         self: &Arc<Self>,
         node: NodeId,
+        origin: Option<u64>,
         work: &[Forwarded],
     ) -> Option<Arc<Presence>> {
         if !work.iter().any(may_take_data) {
@@ -98,6 +115,11 @@ impl Forwarder {
                 Duration::from_millis(self.router.config.write_timeout_ms) + slack(&self.router.peers, node);
             let _ = Box::pin(timeout(limit, presence.settled())).await;
         }
+        if origin.is_some_and(|origin| self.probes.is_other_process(node, origin)) {
+            let revoked = Presence::default();
+            revoked.revoke();
+            return Some(Arc::new(revoked));
+        }
         Some(presence)
     }
 
@@ -106,7 +128,7 @@ impl Forwarder {
         let caller = callers.entry(node).or_insert_with(|| {
             let task = keep_probing(Arc::downgrade(self), self.router.peers.clone(), node);
             self.env.spawn.spawn("presence probe", Box::pin(task));
-            Caller { presence: Arc::default(), last_used: now }
+            Caller { presence: Arc::default(), origin: None, last_used: now }
         });
         caller.last_used = now;
         caller.presence.clone()
@@ -124,10 +146,12 @@ async fn keep_probing(weak: Weak<Forwarder>, peers: Peers, node: NodeId) {
         let was_away = std::mem::replace(&mut last_failed, reply.is_none());
         if let Some(session) = reply {
             let is_new_session = known_session.as_ref().map_or(was_away, |known| *known != session);
-            known_session = Some(session);
+            known_session = Some(session.clone());
             // A node that was away gets until the next probe to cancel the commands of clients that have left meanwhile.
             let is_ready = is_new_session || !was_away;
-            if is_ready && forwarder.probes.renew(node, sent + LEASE + slack(&peers, node), is_new_session) {
+            if is_ready
+                && forwarder.probes.renew(node, &session, sent + LEASE + slack(&peers, node), is_new_session)
+            {
                 forwarder.router.shards.all().iter().for_each(ShardHandle::review_waiters);
             }
         }
@@ -169,4 +193,23 @@ fn may_take_data(work: &Forwarded) -> bool {
         );
     });
     takes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_request_cannot_use_the_lease_of_a_restarted_node() {
+        let (leader, now) = (Probes::new("0"), Instant::now());
+        leader.callers.lock().insert(2, Caller { presence: Arc::default(), origin: None, last_used: now });
+        let is_refused = |run_id: &str| leader.is_other_process(2, RequestIds::first_origin(run_id) + 7);
+        leader.renew(2, &Probes::new("a1a1a1a1a1a1a1a1").session(1), now, false);
+        assert!(!is_refused("a1a1a1a1a1a1a1a1"));
+        leader.renew(2, &Probes::new("b2b2b2b2b2b2b2b2").session(1), now, true);
+        assert!(is_refused("a1a1a1a1a1a1a1a1") && !is_refused("b2b2b2b2b2b2b2b2"));
+        // After a rollback, the node has no sessions.
+        leader.renew(2, b"", now, true);
+        assert!(!is_refused("c3c3c3c3c3c3c3c3"));
+    }
 }
