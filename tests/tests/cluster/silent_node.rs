@@ -104,3 +104,25 @@ async fn late_requests_of_a_frozen_node_take_nothing() {
     cluster.kill(frozen).await.unwrap();
     script(&mut producer, "RPOP q => job").await;
 }
+
+#[tokio::test]
+async fn scripts_that_were_queued_when_their_node_froze_take_nothing() {
+    let mut cluster = start(3, &format!("{SETTINGS} --busy-reply-threshold 60000")).await;
+    let leader = leader_of(&cluster, "q").await;
+    let frozen = (leader + 1) % 3;
+    let (mut producer, mut spinner) = (plain(&cluster, leader).await, plain(&cluster, leader).await);
+    let mut worker = plain(&cluster, frozen).await;
+    ask(&mut worker, "RPOP q").await;
+    spinner.send(&["EVAL", "while true do end", "1", "q"]).await.unwrap();
+    sleep(Duration::from_millis(300)).await;
+    worker.send(&words("EVAL return(redis.call('RPOP',KEYS[1])) 1 q")).await.unwrap();
+    sleep(Duration::from_millis(300)).await;
+    cluster.pause(frozen).unwrap();
+    sleep(SILENCE).await;
+    script(&mut producer, "LPUSH q job => 1").await;
+    let mut operator = weir_harness::testing::connect(&cluster, leader).await;
+    script_eventually(&mut operator, "SCRIPT KILL => OK").await;
+    assert_has(&receive(&mut spinner).await, "killed");
+    // This script runs after the worker's.
+    script(&mut producer, "EVAL return(redis.call('LLEN',KEYS[1])) 1 q => 1").await;
+}

@@ -235,13 +235,13 @@ impl ShardHandle {
     /// Submits a script like [`ShardHandle::script`]. With [`ReadMode::Follower`], a follower may run the
     /// script, which then must not write.
     pub fn script_in(&self, mode: ReadMode, call: Runnable, backlog: Option<Arc<Backlog>>) -> Pending {
-        self.submit_task(mode, call.reach(), Pipelined::Script(call), false, backlog, None)
+        self.submit_task(mode, call.reach(), Pipelined::Script(call), false, backlog, (None, None))
     }
 
     /// Submits a script like [`ShardHandle::script`]. A script that another node has forwarded has a `tag`,
     /// as in [`ShardHandle::write_tagged`].
     pub fn script_tagged(&self, call: Runnable, backlog: Option<Arc<Backlog>>, tag: Option<Tag>) -> Pending {
-        self.submit_task(ReadMode::Leader, call.reach(), Pipelined::Script(call), false, backlog, tag)
+        self.submit_task(ReadMode::Leader, call.reach(), Pipelined::Script(call), false, backlog, (tag, None))
     }
 
     /// Submits one command of a pipeline that mixes writes, reads and scripts.
@@ -256,7 +256,22 @@ impl ShardHandle {
         backlog: Arc<Backlog>,
         tag: Option<Tag>,
     ) -> Pending {
-        self.submit_task(ReadMode::Leader, reach, task, true, Some(backlog), tag)
+        self.submit_task(ReadMode::Leader, reach, task, true, Some(backlog), (tag, None))
+    }
+
+    /// Like [`ShardHandle::pipelined`] or, without `is_pipelined`, [`ShardHandle::script_tagged`]. The task is returned if
+    /// `presence` shows that the forwarding node is silent when its turn comes.
+    #[doc(hidden)]
+    pub fn task_forwarded(
+        &self,
+        task: Pipelined,
+        reach: Reach,
+        is_pipelined: bool,
+        backlog: Option<Arc<Backlog>>,
+        tag: Option<Tag>,
+        presence: Option<Arc<Presence>>,
+    ) -> Pending {
+        self.submit_task(ReadMode::Leader, reach, task, is_pipelined, backlog, (tag, presence))
     }
 
     /// Checks leadership and the queue limits, and puts a script or a pipelined command on the script queue.
@@ -267,11 +282,12 @@ impl ShardHandle {
         task: Pipelined,
         pipelined: bool,
         backlog: Option<Arc<Backlog>>,
-        tag: Option<Tag>,
+        (tag, presence): (Option<Tag>, Option<Arc<Presence>>),
     ) -> Pending {
         let (sender, receiver) = oneshot::channel();
         let pass = self.0.core.gate.pass(|slots| reach.meets_any(slots));
         let mut sender = AnswerSender::new(sender, backlog.clone()).with_pass(pass);
+        sender.presence = presence;
         if !self.pass_fence(tag, &mut sender) {
             sender.send(Answer::Moved);
             return Pending { receiver, parked: None, backlog };

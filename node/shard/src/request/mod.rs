@@ -285,6 +285,13 @@ impl AnswerSender {
         self.presence.as_ref().is_some_and(|presence| presence.is_silent())
     }
 
+    /// Like [`Self::is_silent`], but stays true for the rest of the call, which can then be sent again in order.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        let Some(presence) = &self.presence else { return false };
+        let is_silent = presence.is_silent();
+        self.backlog.as_ref().map_or(is_silent, |backlog| backlog.withdraws(is_silent))
+    }
+
     /// Whether the node that forwarded the request has restarted or lost its connection since.
     pub(crate) fn is_revoked(&self) -> bool {
         self.presence.as_ref().is_some_and(|presence| presence.is_revoked())

@@ -5,12 +5,15 @@
 
 pub(crate) mod failures;
 mod scripts;
+pub(crate) mod stages;
 
 use super::resolve::is_unresolved;
 use super::{Attempt, Forwarded, Forwarder, RETRY_PAUSE, Tried};
 use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
+use parking_lot::Mutex;
+use stages::Dependence;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -42,8 +45,9 @@ pub(crate) struct Item {
     bytes: usize,
     /// Its position among all commands of the lane.
     number: u64,
-    /// For an ordered command, how many failed writes its connection knew of when it queued the command.
-    failures_known: Option<u64>,
+    dependence: Dependence,
+    /// The number of the last failed write that its connection knew of when it queued the command.
+    known_failure: u64,
     share: Share,
     done: oneshot::Sender<Ended>,
 }
@@ -86,10 +90,10 @@ struct Usage {
     reply_taken: Notify,
     last_sent: AtomicU64,
     last_ended: AtomicU64,
-    /// Writes that have failed.
-    failures: AtomicU64,
-    /// Failed writes whose result the connection has taken.
-    failures_taken: AtomicU64,
+    /// The numbers of the latest writes that have failed.
+    failures: Mutex<BTreeSet<u64>>,
+    /// The number of the last failed write whose result the connection has taken.
+    taken_failure: AtomicU64,
 }
 
 /// Waits while the client has too many unread replies. It does not wait if one of them follows a command in `items`: the
@@ -147,21 +151,20 @@ impl Lane {
     }
 
     /// Queues a command of size `bytes`. The caller limits the queue with `pipeline-commands-max` and [`Lane::has_room`].
-    /// A command that `is_ordered` is refused if a write fails while it waits.
     pub(crate) fn send(
         &self,
         work: Forwarded,
         slot: Slot,
         bytes: usize,
-        is_ordered: bool,
+        dependence: Dependence,
     ) -> oneshot::Receiver<Ended> {
         let (done, ended) = oneshot::channel();
         self.usage.command_bytes.fetch_add(bytes, Ordering::Relaxed);
         let share = Share(self.usage.clone(), bytes);
         let number = self.usage.last_sent.fetch_add(1, Ordering::Relaxed) + 1;
-        let failures_known = is_ordered.then(|| self.usage.failures_taken.load(Ordering::Relaxed));
+        let known_failure = self.usage.taken_failure.load(Ordering::Relaxed);
         // If the task has exited, the item is dropped, and the receiver reports that.
-        let _ = self.queue.send(Item { work, slot, bytes, number, failures_known, share, done });
+        let _ = self.queue.send(Item { work, slot, bytes, number, dependence, known_failure, share, done });
         ended
     }
 
@@ -187,7 +190,12 @@ async fn run(forwarder: Arc<Forwarder>, mut queue: mpsc::UnboundedReceiver<Item>
             (batch, taken) = scripts::run(&forwarder, &leader, batch, &mut queue).await;
             await_reader(&batch).await;
         }
-        settle(&forwarder, batch).await;
+        while !batch.is_empty() {
+            let rest = stages::split(&mut batch);
+            settle(&forwarder, batch).await;
+            batch = rest;
+            await_reader(&batch).await;
+        }
     }
 }
 

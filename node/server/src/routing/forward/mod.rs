@@ -280,7 +280,16 @@ impl Forwarder {
                 Forwarded::Write(..) | Forwarded::Read(..) | Forwarded::Script(_)
                     if let (Path::Pipelined(reach), Some(backlog)) = (order.path(position), &backlog) =>
                 {
-                    let pipelined = |task| shard.pipelined(task, reach, backlog.clone(), tag(position));
+                    let pipelined = |task| {
+                        shard.task_forwarded(
+                            task,
+                            reach,
+                            true,
+                            Some(backlog.clone()),
+                            tag(position),
+                            presence.cloned(),
+                        )
+                    };
                     work.into_task().map(pipelined).map_or(Started::Left, Started::Pending)
                 }
                 Forwarded::Write(command, wait) => Started::Pending(shard.write_forwarded(
@@ -295,7 +304,15 @@ impl Forwarder {
                     Started::Pending(read)
                 }
                 Forwarded::Script(call) => {
-                    Started::Pending(shard.script_tagged(call, backlog.clone(), tag(position)))
+                    let (reach, task) = (call.reach(), Pipelined::Script(call));
+                    Started::Pending(shard.task_forwarded(
+                        task,
+                        reach,
+                        false,
+                        backlog.clone(),
+                        tag(position),
+                        presence.cloned(),
+                    ))
                 }
                 Forwarded::Replicas { index, wanted, until } => {
                     Started::Replicas(Box::pin(wait_replicas(shard, index, wanted, until)))
@@ -445,7 +462,8 @@ impl Forwarder {
         let request = Request::decode(payload)?;
         let tracking = request.tracking;
         let (shard, work) = request.into_work(Instant::now(), self, caller_full)?;
-        let presence = self.await_presence(from, &work).await;
+        let presence =
+            self.await_presence(from, tracking.map(|tracking| tracking.tag(0).request.origin), &work).await;
         let reflected = self.router.shards.get(shard).map(|shard| shard.reflected_index());
         let shown = if is_monitored { &work[..] } else { &[] };
         let recordings: Vec<Recording> = shown

@@ -28,6 +28,14 @@ pub(crate) struct RequestIds {
 }
 
 impl RequestIds {
+    /// The origins of a process lie within this distance above its first. Leaders rely on that to recognize its requests.
+    pub(super) const ORIGINS_MAX: u64 = 1 << 32;
+
+    /// The first origin of the process with `run_id`.
+    pub(super) fn first_origin(run_id: &str) -> u64 {
+        RequestIds::new(run_id).next_origin.into_inner()
+    }
+
     /// `run_id` is the random hexadecimal ID of this process.
     pub(crate) fn new(run_id: &str) -> RequestIds {
         let digits = run_id.chars().filter_map(|digit| digit.to_digit(16));
