@@ -8,13 +8,16 @@
 //!
 //! Nodes announce cluster time to each other, so one that starts continues from its peers' time (`announced.rs`).
 //! When a standby is promoted, its clock restarts from the old primary's time (`start.rs`).
+//! A jump of the monotonic clock is checked with a peer (`gap.rs`).
 
 mod announced;
+mod gap;
 mod start;
 mod step;
 
 pub use announced::AnnouncedTime;
 
+use gap::{GAP_MIN, Gap};
 use parking_lot::Mutex;
 use start::HeldBack;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use step::{STEP_US_MIN, StepDetector};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use weir_env::Clock;
 use weir_raft::NodeId;
 use weir_stream::transfer::ClockStart;
@@ -57,6 +60,9 @@ pub struct StampClock {
     /// Whether enough of the peers' clocks are known for this node to issue timestamps.
     known: AtomicBool,
     became_known: Notify,
+    /// There is no gap before this monotonic time, which lets [`StampClock::is_running`] avoid the lock.
+    runs_until_ms: AtomicU64,
+    gap_ended: watch::Sender<()>,
     /// The latest timestamp seen in a replicated log or adopted from a peer, which is a lower bound for cluster time.
     floor_ms: AtomicU64,
     /// The epoch of the last [`ClockStart`]. It changes only under the lock of `state`.
@@ -74,6 +80,7 @@ struct State {
     start: ClockStart,
     held_back: Option<HeldBack>,
     steps: StepDetector,
+    gap: Gap,
     /// The start and end of the most recent forward steps, in Unix milliseconds.
     stepped: Vec<(u64, u64)>,
     /// The number of clocks that count, including this node's.
@@ -163,6 +170,7 @@ impl StampClock {
             start: ClockStart::default(),
             held_back: None,
             steps: StepDetector::new(),
+            gap: Gap::default(),
             stepped: Vec::new(),
             nodes: peers + 1,
             peers: None,
@@ -175,6 +183,8 @@ impl StampClock {
             skew_us_max: micros_of(skew_ms_max),
             known: AtomicBool::new(peers == 0),
             became_known: Notify::new(),
+            runs_until_ms: AtomicU64::new(0),
+            gap_ended: watch::channel(()).0,
             floor_ms: AtomicU64::new(0),
             start_epoch: AtomicU64::new(0),
             state: Mutex::new(state),
@@ -235,6 +245,7 @@ impl StampClock {
         if state.heard.len() == peers.len() {
             self.set_known();
         }
+        state.gap.has_witness &= !peers.is_empty();
         (state.nodes, state.peers) = (peers.len() + 1, Some(peers));
     }
 
@@ -357,6 +368,61 @@ impl StampClock {
         }
     }
 
+    /// Whether cluster time is known, and does not stand still for an unconfirmed gap in the monotonic clock.
+    #[doc(hidden)]
+    pub fn is_running(&self) -> bool {
+        if !self.is_known() {
+            return false;
+        }
+        let mono = self.clock.mono();
+        if (mono.as_millis() as u64) < self.runs_until_ms.load(Ordering::Relaxed) {
+            return true;
+        }
+        let mut state = self.state.lock();
+        let last = state.at;
+        !state.gap.is_unconfirmed(last, mono)
+    }
+
+    /// Changes whenever the clock runs again after a gap.
+    #[doc(hidden)]
+    pub fn gap_ended(&self) -> watch::Receiver<()> {
+        self.gap_ended.subscribe()
+    }
+
+    /// Ends a gap with a peer's reply to a call that was `sent` at that monotonic time. Unlike a request, which may have
+    /// waited throughout a pause, a reply gives an upper bound for the peer's time. A peer without a `time` may have been
+    /// paused too, so the gap is then believed.
+    #[doc(hidden)]
+    pub fn heard_reply(&self, peer: NodeId, time: Option<AnnouncedTime>, sent: Duration) {
+        let mut state = self.state.lock();
+        if state.ignores(peer) || !state.settled {
+            return;
+        }
+        state.gap.has_witness = true;
+        if state.gap.noticed_at.is_none_or(|noticed_at| sent < noticed_at) {
+            return;
+        }
+        let mono = self.clock.mono();
+        if let Some(time) = time.filter(|time| time.start.epoch == state.start.epoch) {
+            let peer_us = micros_of(time.time_ms);
+            let ahead_us = state.value_us + sent.saturating_sub(state.at).as_micros() as i64 - peer_us;
+            if ahead_us > self.tolerance_us() {
+                tracing::warn!(
+                    ahead_ms = ahead_us / 1000,
+                    "monotonic clock ran ahead; continuing from a peer's cluster time"
+                );
+                (state.at, state.value_us) = (mono, state.value_us.max(peer_us));
+                state.steps.forget();
+            }
+        }
+        self.advance_to(&mut state, mono, false);
+    }
+
+    /// How far the tolerated skew of their wall clocks can set the cluster times of two nodes apart.
+    fn tolerance_us(&self) -> i64 {
+        self.skew_us_max.saturating_mul(2).max(STEP_US_MIN)
+    }
+
     fn set_known(&self) {
         if !self.known.swap(true, Ordering::AcqRel) {
             self.became_known.notify_waiters();
@@ -394,7 +460,7 @@ impl StampClock {
         let mut state = self.state.lock();
         let time_ms = self.advance(&mut state, false);
         let offset_us = state.value_us - self.target_us(&state, self.own_us(), state.at);
-        state.settled.then_some(AnnouncedTime {
+        (state.settled && state.gap.noticed_at.is_none()).then_some(AnnouncedTime {
             time_ms,
             offset_us,
             start: state.start,
@@ -418,7 +484,7 @@ impl StampClock {
         }
         if self.is_known() || state.has_stamped {
             self.advance(&mut state, false);
-            if !self.should_catch_up(&state, &time) {
+            if state.gap.noticed_at.is_some() || !self.should_catch_up(&state, &time) {
                 return;
             }
             self.saw(time.time_ms);
@@ -443,8 +509,7 @@ impl StampClock {
     /// ignores a difference that the tolerated skew of the two wall clocks explains.
     fn should_catch_up(&self, state: &State, time: &AnnouncedTime) -> bool {
         let (peer_us, wall_us) = (micros_of(time.time_ms), self.target_us(state, self.own_us(), state.at));
-        let tolerance_us = self.skew_us_max.saturating_mul(2).max(STEP_US_MIN);
-        let exceeds_skew = peer_us - state.value_us.min(wall_us) > tolerance_us;
+        let exceeds_skew = peer_us - state.value_us.min(wall_us) > self.tolerance_us();
         peer_us > state.value_us && (exceeds_skew || (time.differs_from_wall() && !state.has_stamped))
     }
 
@@ -507,6 +572,18 @@ impl StampClock {
     /// Brings `state` up to the present, and returns cluster time.
     fn advance(&self, state: &mut State, stamp: bool) -> u64 {
         let mono = self.clock.mono();
+        if state.gap.is_unconfirmed(state.at, mono) {
+            state.has_stamped |= stamp;
+            return ((state.value_us / 1000) as u64).max(self.floor_ms.load(Ordering::Relaxed));
+        }
+        self.advance_to(state, mono, stamp)
+    }
+
+    fn advance_to(&self, state: &mut State, mono: Duration, stamp: bool) -> u64 {
+        self.runs_until_ms.store((mono + GAP_MIN).as_millis() as u64, Ordering::Relaxed);
+        if state.gap.noticed_at.take().is_some() {
+            self.gap_ended.send_replace(());
+        }
         let own_us = self.own_us();
         let wall_us = self.target_us(state, own_us, mono);
         let target_us =

@@ -490,3 +490,41 @@ fn a_majority_of_one_shard_starts_at_its_earliest_clock() {
     assert!(clock.is_known());
     assert_eq!(clock.stamp_ms(), NOW_MS);
 }
+
+#[test]
+fn a_gap_in_the_monotonic_clock_counts_only_as_far_as_a_peer_confirms_it() {
+    // A pause, a jump of both clocks, and a jump of the monotonic clock alone.
+    for (real_ms, wall_ms) in [(HOUR_MS, HOUR_MS), (0, HOUR_MS), (0, 0)] {
+        let ((clock, hands), (peer, peer_hands)) = (follower(3), follower(3));
+        let (before_ms, late, late_sent) = (clock.stamp_ms(), peer.announce(), hands.mono());
+        clock.heard_reply(1, late, late_sent);
+        hands.pass(HOUR_MS);
+        hands.set(before_ms + wall_ms);
+        peer_hands.pass(real_ms);
+        assert!(!clock.is_running() && clock.announce().is_none());
+        clock.heard_reply(1, late, late_sent);
+        assert_eq!((clock.is_running(), clock.stamp_ms()), (false, before_ms));
+
+        let ended = clock.gap_ended();
+        clock.heard(1, Reading::Measured(peer_hands.wall_ms()));
+        clock.heard_reply(1, peer.announce(), hands.mono());
+        assert!(clock.is_running() && ended.has_changed().unwrap());
+        assert_eq!(clock.stamp_ms(), before_ms + real_ms);
+    }
+}
+
+#[test]
+fn a_gap_counts_if_the_peers_were_paused_too_or_do_not_reply() {
+    for replies in [true, false] {
+        let (clock, hands) = follower(3);
+        clock.heard_reply(1, None, hands.mono());
+        hands.pass(HOUR_MS);
+        assert!(!clock.is_running());
+        match replies {
+            true => clock.heard_reply(1, None, hands.mono()),
+            false => hands.pass(2_000),
+        }
+        assert!(clock.is_running());
+        assert_eq!(clock.stamp_ms(), hands.wall_ms());
+    }
+}

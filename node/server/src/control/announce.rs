@@ -310,6 +310,7 @@ impl Announcer {
                 _ => Reading::AtLeast(message.announcement.wall_ms),
             },
         );
+        self.clock.heard_reply(to, message.time, sent);
         message.apply(&self.topology, to);
         Ok(())
     }

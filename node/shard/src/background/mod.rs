@@ -160,7 +160,7 @@ pub(crate) async fn follow_leadership(
     slots: Vec<SlotRange>,
     settings: Settings,
 ) {
-    let mut led = false;
+    let (mut led, mut gap_ended) = (false, core.clock.gap_ended());
     loop {
         status.borrow_and_update();
         let leads = core.may_propose();
@@ -188,8 +188,13 @@ pub(crate) async fn follow_leadership(
         }
         let changed = async {
             tokio::select! {
+                biased;
                 changed = status.changed() => changed.is_ok(),
                 () = core.clock.known(), if !core.clock.is_known() => true,
+                Ok(()) = gap_ended.changed() => {
+                    core.alarms.ring_all();
+                    true
+                }
             }
         };
         if !changed.await {
