@@ -338,4 +338,26 @@ mod system {
         let used = entries().await - before;
         assert!(used < 40.0, "{used} log entries");
     }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    #[ignore = "system: run by `just test-system`"]
+    async fn a_write_that_waits_for_space_gets_busy() {
+        let mut cluster = prepare(1, "--shards 1 --write-timeout-ms 1000 --wal-segment-bytes 1048576");
+        let _mount = Mount::new(cluster.data(0), 64 * MIB);
+        let conditions = weir_harness::slow::Conditions::attach(&mut cluster).await.expect("attached");
+        cluster.start_all().await.expect("ready");
+        conditions.set_sync_ms(120_000);
+        let (mut c, value) = (connect(&cluster, 0).await, random_text(2 * MIB));
+        for _ in 0..32 {
+            let reply = show(&c.call(&["SET", "a", &value], PATIENCE / 2).await.expect("a reply"));
+            assert!(reply.starts_with("-UNKNOWN") || reply.starts_with("-BUSY"), "{reply}");
+            if metric(&cluster, 0, "weir_disk_wait_seconds_total", &[]).await >= Some(1.0)
+                && reply.starts_with("-BUSY")
+            {
+                return;
+            }
+        }
+        panic!("no write waited for space");
+    }
 }

@@ -1,6 +1,6 @@
 //! Applies back-pressure to a shard's writes when disk space is short.
 //!
-//! A batch waits while log compaction frees space. Commands are rejected only if compaction cannot help.
+//! A batch waits while log compaction frees space. Commands get `OOM` only if compaction cannot help.
 //! Commands that add data are rejected first, then those that finish jobs (`disk_reserve.rs`), and the
 //! others only if there is no room even for their log entry.
 
@@ -11,7 +11,7 @@ use crate::write::disk_reserve::{Allowance, Step};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use weir_env::time::{Instant, timeout};
+use weir_env::time::{Instant, sleep_until, timeout};
 use weir_raft::{Group, GroupStatus, NodeId};
 use weir_store::SpaceNeed;
 use weir_stream::Command;
@@ -20,12 +20,20 @@ use weir_stream::transfer::Transfer;
 /// How often the voters are checked for changes.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
+/// Reserves disk space for `batch`, if that needs no waiting.
+pub(crate) fn try_admit(core: &Core, group: &Group, batch: &[Submission]) -> bool {
+    batch.is_empty() || (!core.node.space_low() && group.try_reserve(weight(batch.iter())))
+}
+
 /// Waits until disk space is reserved for `batch`. Commands for which there is no room are rejected and
-/// removed from it.
-pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission>) {
-    if batch.is_empty() || (!core.node.space_low() && group.try_reserve(weight(batch.iter()))) {
-        return;
-    }
+/// removed from it. Returns `false` if nothing is reserved by `deadline`.
+pub(crate) async fn admit(
+    core: &Core,
+    group: &Group,
+    batch: &mut Vec<Submission>,
+    deadline: Option<Instant>,
+) -> bool {
+    let mut is_in_time = true;
     let (mut allowance, mut writes) = (Allowance::new(core), Vec::new());
     for mut write in batch.drain(..) {
         match allowance.grant(&mut write) {
@@ -35,7 +43,9 @@ pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission
     }
     while let Some(greatest) = writes.iter().map(|(_, need)| *need).max() {
         let bytes = weight(writes.iter().map(|(write, _)| write));
-        if reserve(core, group, bytes, greatest).await {
+        let reserved = reserve(core, group, bytes, greatest, deadline).await;
+        is_in_time = reserved.is_some();
+        if reserved != Some(false) {
             break;
         }
         let mut refuse_from = |bytes_min: u64| {
@@ -53,20 +63,28 @@ pub(crate) async fn admit(core: &Core, group: &Group, batch: &mut Vec<Submission
         }
     }
     batch.extend(writes.into_iter().map(|(write, _)| write));
+    is_in_time
 }
 
 fn weight<'a>(writes: impl Iterator<Item = &'a Submission>) -> u64 {
     writes.map(|write| write.weight() as u64).sum()
 }
 
-/// Waits for disk space. Returns `false` if compaction cannot provide it.
-async fn reserve(core: &Core, group: &Group, bytes: u64, need: SpaceNeed) -> bool {
+/// Waits for disk space. Returns whether compaction could provide it, or `None` at `deadline`.
+async fn reserve(
+    core: &Core,
+    group: &Group,
+    bytes: u64,
+    need: SpaceNeed,
+    deadline: Option<Instant>,
+) -> Option<bool> {
     let (started, mut status) = (Instant::now(), group.status());
     let admitted = tokio::select! {
         biased;
         // After a loss of leadership, stop waiting. The batcher then redirects the commands.
-        _ = status.wait_for(|status| !status.is_leader) => true,
-        admitted = group.reserve_for(bytes, need) => admitted,
+        _ = status.wait_for(|status| !status.is_leader) => Some(true),
+        admitted = group.reserve_for(bytes, need) => Some(admitted),
+        () = sleep_until(deadline.unwrap_or(started)), if deadline.is_some() => None,
     };
     core.metrics.disk_wait_us.add(started.elapsed().as_micros() as u64);
     admitted

@@ -20,7 +20,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use weir_env::time::{Instant, sleep_until};
+use weir_env::time::{Instant, sleep_until, timeout};
 use weir_raft::{Group, Nonce, ProposeError};
 
 /// A batch with this many commands is proposed without waiting for the batches in flight to commit.
@@ -41,6 +41,8 @@ const BATCHES_PER_ROUND_TRIP: u32 = 16;
 const SPACING_MIN: Duration = Duration::from_millis(1);
 /// How often that interval is recomputed from the measured round trip.
 const SPACING_REFRESH: Duration = Duration::from_millis(100);
+/// Compaction counts as stuck once successive batches have waited this long for it in vain.
+const COMPACTION_STUCK: Duration = Duration::from_secs(60);
 
 /// The task that proposes all of a replica's batches.
 pub(crate) struct Batcher {
@@ -79,6 +81,8 @@ pub(crate) struct Carried {
     spacing: Option<(Option<Duration>, Instant)>,
     /// When the next batch may be proposed on a slow link. `None` on a fast network.
     next_due: Option<Instant>,
+    /// How long batches have waited for disk space since the last one was admitted.
+    space_wait: Duration,
 }
 
 /// When the gathered commands may be proposed.
@@ -97,7 +101,11 @@ impl Batcher {
             if self.reply_to_empty_polls().await {
                 continue;
             }
-            admission::admit(&self.core, &self.group, &mut self.carried.gathered).await;
+            if !admission::try_admit(&self.core, &self.group, &self.carried.gathered) {
+                self.await_space().await;
+            } else if !self.carried.gathered.is_empty() {
+                self.carried.space_wait = Duration::ZERO;
+            }
             let _not_paused = proposing.lock().await;
             self.propose().await;
         }
@@ -160,7 +168,37 @@ impl Batcher {
         true
     }
 
-    /// Rejects the commands and scripts that are queued behind a proposal that has timed out. Otherwise they would wait
+    /// Waits for disk space for the gathered commands. After the write timeout, it rejects them and those behind them.
+    ///
+    /// If compaction is stuck, the commands that add no data keep waiting instead. The store eventually lets them use the
+    /// headroom for snapshots, and a deletion may be the only way to recover.
+    async fn await_space(&mut self) {
+        let (core, group) = (self.core.clone(), self.group.clone());
+        let limit = self.write_timeout + group.commit_allowance();
+        if admission::admit(&core, &group, &mut self.carried.gathered, Some(Instant::now() + limit)).await {
+            self.carried.space_wait = Duration::ZERO;
+            return;
+        }
+        self.carried.space_wait += limit;
+        let is_stuck = self.carried.space_wait >= COMPACTION_STUCK;
+        let keeps_waiting =
+            |write: &mut Submission| write.woken || (is_stuck && !write.command.cost().grows());
+        let mut kept: Vec<Submission> = self.carried.gathered.extract_if(.., keeps_waiting).collect();
+        {
+            let mut admitted = pin!(admission::admit(&core, &group, &mut kept, None));
+            loop {
+                self.scripts.queue.refresh();
+                self.reject_queued();
+                if timeout(limit, admitted.as_mut()).await.is_ok() {
+                    break;
+                }
+            }
+        }
+        kept.append(&mut self.carried.gathered);
+        self.carried.gathered = kept;
+    }
+
+    /// Rejects the commands and scripts that are queued behind a batch that has timed out. Otherwise they would wait
     /// for another write timeout for every few batches ahead of them. Woken clients keep their place.
     fn reject_queued(&mut self) {
         let Carried { gathered, held, .. } = &mut self.carried;
