@@ -20,7 +20,7 @@ x-node: &node
     timeout: 10s
     start_period: 1m
   restart: unless-stopped
-  stop_grace_period: 15s
+  stop_grace_period: 30s
   mem_limit: 2g
   ulimits:
     nofile: 65536

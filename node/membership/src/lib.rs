@@ -18,6 +18,8 @@
 pub mod contacts;
 mod context;
 mod coordinator;
+#[doc(hidden)]
+pub mod departure;
 mod draft;
 #[cfg(test)]
 mod fixtures;

@@ -2,6 +2,7 @@
 
 use crate::context::{Cluster, Context, Handler};
 use crate::coordinator::Coordinator;
+use crate::departure;
 use crate::intake::Intake;
 use crate::messages::{Request, decode, encode};
 use crate::status::Reporter;
@@ -156,7 +157,8 @@ impl Service {
                 continue;
             }
             if edits.iter().any(|edit| matches!(edit, Edit::RemoveNode(_) | Edit::RemoveShard(_))) {
-                sleep(LINGER).await;
+                // Meanwhile the node hands out no jobs. Once removed, it can forward no more commands.
+                sleep(LINGER.max(departure::worker_grace(departure::latency(&self.cluster.peers)))).await;
             }
             // Fails on every node but the meta leader.
             if self.coordinator.conclude().await.is_err() {

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 use weir_harness::connection::{Connection, show, words};
+use weir_harness::process::{Cluster, name};
 use weir_harness::testing::{PLAIN, ask, ask_until, connect, key_led_by, plain, receive, start};
 use weir_resp::Value;
 
 const PATIENCE: Duration = Duration::from_secs(30);
+const JOBS: usize = 10_000;
 
 /// Sends `command` in pipelines of `depth` until the connection closes. Returns the number of successful replies.
 async fn repeat(mut connection: Connection, command: String, depth: usize) -> usize {
@@ -109,4 +111,49 @@ async fn a_blocked_xread_keeps_its_position_when_its_leader_stops_or_dies() {
             assert_eq!(receive(&mut reader).await, format!("[[{key}, [[2-1, [n, 2]]]]]"));
         }
     }
+}
+
+/// Starts workers on `node` that need five commands to record a job, and waits until they are busy.
+async fn start_recording_workers(cluster: &Cluster, node: usize) {
+    let mut c = plain(cluster, 0).await;
+    assert_eq!(ask(&mut c, &format!("LPUSH jobs{}", " job".repeat(JOBS))).await, JOBS.to_string());
+    for _ in 0..5 {
+        let mut worker = plain(cluster, node).await;
+        tokio::spawn(async move {
+            let job = ["BRPOP jobs 0", "INCR a", "INCR b", "INCR c", "INCR d", "INCR recorded"];
+            for command in job.into_iter().cycle() {
+                if matches!(worker.call(&words(command), PATIENCE).await, Err(_) | Ok(Value::Error(_))) {
+                    return;
+                }
+            }
+        });
+    }
+    ask_until(&mut c, "EXISTS recorded", |reply| reply == "1").await;
+}
+
+async fn assert_all_recorded(cluster: &Cluster) {
+    let mut c = plain(cluster, 0).await;
+    let left: usize = ask(&mut c, "LLEN jobs").await.parse().expect("a length");
+    assert_eq!(ask(&mut c, "GET recorded").await, (JOBS - left).to_string());
+}
+
+#[tokio::test]
+async fn workers_record_their_jobs_before_their_node_is_removed() {
+    let cluster = start(4, &format!("{PLAIN} --shards 1")).await;
+    start_recording_workers(&cluster, 3).await;
+    cluster.operate(0, &format!("node remove {}", name(3))).await.expect("removed");
+    assert_all_recorded(&cluster).await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn workers_record_their_jobs_before_a_stop_on_slow_links() {
+    use weir_harness::slow::{Conditions, Quality};
+    let mut cluster = weir_harness::testing::prepare(3, &format!("{PLAIN} --shards 1"));
+    let conditions = Conditions::attach(&mut cluster).await.expect("attached");
+    conditions.set_links(Quality { delay: Duration::from_millis(100), ..Quality::default() });
+    cluster.start_all().await.expect("ready");
+    start_recording_workers(&cluster, 2).await;
+    cluster.terminate(2).await.expect("a clean exit");
+    assert_all_recorded(&cluster).await;
 }

@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicU8, AtomicUsize};
 pub(crate) enum Phase {
     /// The plain port hands out no more jobs: it cancels blocked pops and group reads, and starts no new ones.
     NoJobs = 1,
-    /// The same holds on all ports, and a connection closes once it has answered all commands that it has received.
+    /// The node is stopping, and not just expecting its removal, so it cannot resume.
+    Stopping,
+    /// No port hands out jobs, and a connection closes once it has answered all commands that it has received.
     CloseIdle,
     /// No command starts, and a connection closes once it has answered those that have started.
     CloseAll,
@@ -31,6 +33,10 @@ pub(crate) struct Drain {
 impl Drain {
     pub(super) fn advance(&self, phase: Phase) {
         self.phase.fetch_max(phase as u8, SeqCst);
+    }
+
+    pub(super) fn resume(&self) {
+        let _ = self.phase.compare_exchange(Phase::NoJobs as u8, 0, SeqCst, SeqCst);
     }
 
     pub(crate) fn has_reached(&self, phase: Phase) -> bool {

@@ -191,6 +191,12 @@ impl Clients {
         self.registry.lock().open.values().for_each(|client| client.wake());
     }
 
+    /// Hands out jobs again, unless the node is stopping.
+    pub(crate) fn resume_jobs(&self) {
+        self.drain.resume();
+        self.registry.lock().open.values().for_each(|client| client.wake());
+    }
+
     /// Closes all connections, at shutdown.
     pub fn kill_all(&self) {
         let all: Vec<Arc<Client>> = self.registry.lock().open.values().cloned().collect();

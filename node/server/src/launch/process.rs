@@ -7,7 +7,7 @@ use weir_env::Env;
 use weir_env::hooks::Hooks;
 use weir_server::runtime::RunningNode;
 
-/// The time limit for a whole shutdown. Container runtimes kill the process after 10 s.
+/// The time limit for a whole shutdown on a LAN with fast disks. Container runtimes kill the process after 10 s.
 const STOP_MAX: Duration = Duration::from_millis(9500);
 /// How long the process then waits for remaining work, such as a read from a disk that hangs, before it exits anyway.
 const LEAVE_MAX: Duration = Duration::from_millis(100);
@@ -81,7 +81,8 @@ pub(super) async fn stop(nodes: &[&RunningNode]) -> anyhow::Result<()> {
         futures_util::future::join_all(nodes.iter().map(|node| node.drain())).await;
         futures_util::future::join_all(nodes.iter().map(|node| node.close())).await;
     };
-    if tokio::time::timeout(STOP_MAX, all).await.is_err() {
+    let allowance = nodes.iter().map(|node| node.shutdown_allowance()).max().unwrap_or_default();
+    if tokio::time::timeout(STOP_MAX + allowance, all).await.is_err() {
         tracing::warn!("shutdown timed out; acknowledged writes are unaffected");
     }
     Ok(())

@@ -4,6 +4,7 @@ use super::replicas::Replicas;
 use super::starter::Starter;
 use super::tasks::{Failure, Stop};
 use super::{peer_rpc::RpcHandler, watch, wiring};
+use crate::client::drain;
 use crate::control::{address, balance, map, settings};
 use crate::handlers::host::memory_limit;
 use crate::net::tls::Tls;
@@ -25,8 +26,9 @@ use weir_cluster::{Error, credentials};
 use weir_config::Config;
 use weir_config::settings::Settings;
 use weir_env::Env;
+use weir_env::time::timeout;
 use weir_membership::integrity::Witness;
-use weir_membership::{Context, Service, contacts};
+use weir_membership::{Context, Service, contacts, departure};
 use weir_raft::{Group, PeerIdentity, Peers, Registry};
 use weir_shard::{Shards, StreamCache};
 use weir_store::Wal;
@@ -298,6 +300,29 @@ fn stop_on_removal(node: &Node, stop: &Stop, mut removed: Receiver<bool>) {
     });
 }
 
+/// Hands out no jobs while the meta leader waits to remove this node, unless the removal is cancelled or overdue.
+async fn pause_jobs_before_removal(node: Arc<Node>) {
+    const OVERDUE_GRACES: u32 = 10;
+    loop {
+        await_removal_due(&node.topology, true).await;
+        node.clients.advance_drain(drain::Phase::NoJobs);
+        let limit = departure::worker_grace(departure::latency(&node.peers)) * OVERDUE_GRACES;
+        let _ = timeout(limit, await_removal_due(&node.topology, false)).await;
+        node.clients.resume_jobs();
+        await_removal_due(&node.topology, false).await;
+    }
+}
+
+/// Returns once this node's removal is due or done or, if `wanted` is false, once it is neither.
+async fn await_removal_due(topology: &Topology, wanted: bool) {
+    let mut changed = topology.changed();
+    let is_due = || {
+        let view = topology.view();
+        view.map.is_removed(view.me) || departure::is_removal_due(&view.map, view.me)
+    };
+    while is_due() != wanted && changed.changed().await.is_ok() {}
+}
+
 /// Opens the remaining services to peers and spawns their background tasks.
 fn start_services(node: &Arc<Node>, rpc: &RpcHandler, stop: &Stop) {
     let env = &node.env;
@@ -310,6 +335,7 @@ fn start_services(node: &Arc<Node>, rpc: &RpcHandler, stop: &Stop) {
     stop.run(env, "archiver", node.archiver.clone().run());
     stop.run(env, "standby", node.standby.clone().run());
     stop.run(env, "demotion", watch::demotion(node.clone()));
+    stop.run(env, "departure", pause_jobs_before_removal(node.clone()));
     stop.run(env, "announce", wiring::announcer(node).run());
     stop.run(env, "subscriptions", node.publisher.clone().follow_map());
     stop.run(env, "subscriber counts", node.publisher.clone().follow_counts());

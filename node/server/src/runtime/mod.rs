@@ -26,14 +26,14 @@ use weir_cluster::Error;
 use weir_config::Config;
 use weir_env::Env;
 use weir_env::time::{Instant, sleep, timeout};
+use weir_membership::departure;
 
 /// At shutdown, a shard takes a snapshot if the next start would otherwise have to apply more log than this.
 const START_LOG_BYTES: u64 = 16 << 20;
 /// The time limit for the snapshots at shutdown.
 const SAVE_MAX: Duration = Duration::from_millis(4500);
-/// How long workers can still use the node after it has stopped handing out jobs. Celery and RQ need several commands
-/// after a pop to record the job, and lose it if one of them fails.
-const WORKER_GRACE: Duration = Duration::from_secs(1);
+/// The round trips by which slow links and disks extend each of the next four limits.
+const STEP_ROUND_TRIPS: u32 = 4;
 /// The time limit for the leadership transfers at shutdown.
 const HANDOVER_MAX: Duration = Duration::from_millis(900);
 /// How long a connection may go on starting commands, so that it can finish its pipeline or transaction.
@@ -113,28 +113,39 @@ impl RunningNode {
     /// Stops the node cleanly. It takes the snapshots that shorten the next start, transfers its leadership, answers the
     /// commands in flight, closes the client connections, and flushes and closes the WAL.
     ///
-    /// This takes at most 9.4 s, or 4.9 s if there is little to save.
+    /// This takes at most 9.4 s, or 4.9 s if there is little to save. Slow links and disks add up to 16 s.
     pub async fn shutdown(&self) {
+        let latency = departure::latency(&self.node.peers);
         // The snapshots come before the transfers. Otherwise leadership could return to this node while it is saving.
         let groups = self.resources.registry.all();
         let saved = futures_util::future::join_all(groups.iter().map(|g| g.shorten_start(START_LOG_BYTES)));
         if timeout(SAVE_MAX, saved).await.is_err() {
             tracing::info!("shutdown snapshot timed out; the next start will replay the WAL");
         }
-        self.stop_workers().await;
-        if timeout(HANDOVER_MAX, self.hand_over()).await.is_err() {
+        self.stop_workers(latency).await;
+        if timeout(HANDOVER_MAX + latency * STEP_ROUND_TRIPS, self.hand_over()).await.is_err() {
             tracing::warn!("leadership transfer timed out for some shards");
         }
-        self.close_clients().await;
-        self.finish_forwarded().await;
+        self.close_clients(latency).await;
+        self.finish_forwarded(latency).await;
         self.close().await;
     }
 
     /// Answers the commands in flight and closes the client connections, while the node keeps serving its peers. When a
     /// whole cluster stops, drain all nodes before you close the first.
     pub async fn drain(&self) {
-        self.stop_workers().await;
-        self.close_clients().await;
+        let latency = departure::latency(&self.node.peers);
+        self.stop_workers(latency).await;
+        self.close_clients(latency).await;
+    }
+
+    /// How much longer a shutdown that begins now may take because of slow links and disks.
+    #[doc(hidden)]
+    pub fn shutdown_allowance(&self) -> Duration {
+        let latency = departure::latency(&self.node.peers);
+        let for_workers =
+            departure::worker_grace(latency).saturating_sub(departure::worker_grace(Duration::ZERO));
+        for_workers + latency * STEP_ROUND_TRIPS * 4
     }
 
     /// As [`RunningNode::shutdown`], but without snapshots, leadership transfers or [`RunningNode::drain`]. Use it when
@@ -143,21 +154,22 @@ impl RunningNode {
         self.resources.close(Some(&self.node), CLOSE_MAX).await;
     }
 
-    async fn stop_workers(&self) {
-        self.node.clients.advance_drain(Phase::NoJobs);
-        if self.node.clients.drain.has_workers() {
-            sleep(WORKER_GRACE).await;
+    async fn stop_workers(&self, latency: Duration) {
+        self.node.clients.advance_drain(Phase::Stopping);
+        // A removed node can serve its workers no longer. They had their time before the removal.
+        if self.node.clients.drain.has_workers() && self.check_fence().is_ok() {
+            sleep(departure::worker_grace(latency)).await;
         }
     }
 
-    async fn close_clients(&self) {
+    async fn close_clients(&self, latency: Duration) {
         let clients = &self.node.clients;
         self.resources.stop.draining.send_replace(true);
         // The ports close first, so that a client that reconnects at once reaches another node.
         sleep(DRAIN_POLL).await;
         for (phase, limit) in [(Phase::CloseIdle, PIPELINE_GRACE), (Phase::CloseAll, ANSWER_MAX)] {
             clients.advance_drain(phase);
-            wait_until(limit, || clients.drain.connections() == 0).await;
+            wait_until(limit + latency * STEP_ROUND_TRIPS, || clients.drain.connections() == 0).await;
         }
         let connections = clients.drain.connections();
         if connections > 0 {
@@ -169,14 +181,14 @@ impl RunningNode {
     }
 
     /// Answers other nodes for the shards that found no successor, such as those with a single replica.
-    async fn finish_forwarded(&self) {
+    async fn finish_forwarded(&self, latency: Duration) {
         self.node.clients.advance_drain(Phase::NoForwarded);
         let led = self.node.shards.led();
         if !led.is_empty() {
             let is_idle = || {
                 led.iter().map(|shard| shard.unanswered()).all(|left| left.commands == 0 && left.batches == 0)
             };
-            wait_until(FORWARDED_MAX, is_idle).await;
+            wait_until(FORWARDED_MAX + latency * STEP_ROUND_TRIPS, is_idle).await;
             sleep(REPLY_GRACE).await;
         }
     }

@@ -49,6 +49,11 @@ impl Takers {
         !self.is_halted
     }
 
+    /// Whether a taker was or is being cancelled. That cannot be undone if the node resumes, so the connection must close.
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.is_halted || self.cancel.is_some()
+    }
+
     /// Drives the cancellation of the taker in `pipeline`, if there is one and its time has come.
     pub(super) fn poll_cancel(
         &mut self,
@@ -57,7 +62,8 @@ impl Takers {
         client: &Client,
         pipeline: &Pipeline,
     ) {
-        if !refuses_takers(node, client) || !pipeline.iter().any(|call| is_taker(&call.info)) {
+        let cancels = self.cancel.is_some() || refuses_takers(node, client);
+        if !cancels || !pipeline.iter().any(|call| is_taker(&call.info)) {
             self.cancel = None;
             return;
         }

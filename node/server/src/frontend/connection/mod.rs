@@ -164,7 +164,7 @@ impl Connection {
             if !subscriptions::are_still_permitted(&self.node, &mut self.session) {
                 return Poll::Ready(());
             }
-            if self.node.clients.drain.has_reached(Phase::NoJobs) {
+            if self.node.clients.drain.has_reached(Phase::NoJobs) || self.takers.is_interrupted() {
                 self.follow_stop(cx);
             }
             let Ok(read) = self.read(cx) else { return Poll::Ready(()) };
@@ -191,7 +191,8 @@ impl Connection {
     fn follow_stop(&mut self, cx: &mut Context<'_>) {
         self.takers.poll_cancel(cx, &self.node, &self.session.client, &self.pipeline);
         let last_phase = if self.takers.is_halted { Phase::CloseIdle } else { Phase::CloseAll };
-        if self.node.clients.drain.has_reached(last_phase) {
+        let has_resumed = !self.node.clients.drain.has_reached(Phase::NoJobs);
+        if self.node.clients.drain.has_reached(last_phase) || (self.takers.is_halted && has_resumed) {
             self.held = None;
             self.session.closing = true;
         }
