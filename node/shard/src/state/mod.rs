@@ -238,7 +238,7 @@ impl Core {
     /// Whether this replica may propose: it is a ready leader with a quorum, it has not stopped, and it knows the cluster
     /// time, which a batch needs for its timestamp.
     pub(crate) fn may_propose(&self) -> bool {
-        self.clock.is_known() && !self.status.is_stopped() && self.status.is_ready_leader()
+        !self.status.is_stopped() && self.status.is_ready_leader() && self.clock.is_running()
     }
 
     /// Whether this replica accepts the commands of clients: it may propose, and the shard is initialized.
