@@ -104,7 +104,10 @@ impl Payloads {
 
     /// This replica's memory that cannot be evicted.
     pub(crate) fn pinned_bytes(&self) -> u64 {
-        let (evicts, stats) = (self.can_evict(), self.stats.lock());
+        Self::pinned_in(&self.stats.lock(), self.can_evict())
+    }
+
+    fn pinned_in(stats: &Stats, evicts: bool) -> u64 {
         stats.memory_bytes - if evicts { stats.sealed_bytes } else { 0 }
     }
 
@@ -112,7 +115,7 @@ impl Payloads {
     /// no limit.
     pub(crate) fn memory_limit(&self) -> Option<MemoryLimit> {
         let (bytes_max, evicts, stats) = (self.cache.maxmemory()?, self.can_evict(), self.stats.lock());
-        let own = stats.memory_bytes - if evicts { stats.sealed_bytes } else { 0 };
+        let own = Self::pinned_in(&stats, evicts);
         Some(MemoryLimit {
             bytes_max,
             bytes_elsewhere: self.cache.pinned_bytes(evicts).saturating_sub(own),
