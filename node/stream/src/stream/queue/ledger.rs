@@ -340,7 +340,7 @@ impl Stream {
     }
 
     /// A cursor for each group, at the start of `range`. There are none if the range is empty.
-    fn held_from(&self, (first, last): IdRange) -> Vec<Held<'_>> {
+    pub(super) fn held_from(&self, (first, last): IdRange) -> Vec<Held<'_>> {
         self.groups.iter().take_while(|_| first <= last).map(|(_, group)| Held::new(group, first)).collect()
     }
 

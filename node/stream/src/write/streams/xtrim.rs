@@ -18,9 +18,16 @@ impl Machine {
             return Ok(Reply::Int(0));
         }
         let (settings, rules) = (self.settings, self.rules);
-        let removed = self
-            .keyspace
-            .change_stream(key, |stream| stream.trim_as_asked(unit, trim, refs, &settings, rules));
+        let removed = self.keyspace.change_stream(key, |stream| {
+            let removed = stream.trim_as_asked(unit, trim, refs, &settings, rules);
+            let is_short = matches!(trim.to, TrimTo::MaxLen(max) if stream.entries.len <= max);
+            if removed > 0 || is_short || refs != Refs::Acked || !rules.has(Rule::AckedTrimPassesHeld) {
+                return removed;
+            }
+            // Clients take 0 to mean that nothing is left to remove.
+            stream.pass_held(trim);
+            stream.trim_as_asked(unit, trim, refs, &settings, rules)
+        });
         let removed = removed.unwrap_or(0);
         if removed > 0 {
             unit.event(EventClass::Stream, "xtrim", key);

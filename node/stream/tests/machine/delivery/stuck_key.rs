@@ -182,9 +182,16 @@ fn an_acked_trim_continues_after_more_waiting_jobs_than_one_command_examines() {
 
     // More groups lower the limit.
     (0..7).for_each(|n| _ = shard.run(xgroup_create("s", &n.to_string(), "$")));
-    assert_eq!(shard.run(trim.clone()), "0");
+    assert_eq!(shard.evicted().run(trim), "500", "XTRIM returns 0 only if it can remove nothing");
+    assert_eq!(shard.evicted().run(acked(xtrim("s", minid("20011")))), "10");
+    assert_eq!(shard.evicted().run(acked(xtrim("s", minid("19000")))), "0");
+
+    let add = acked(xadd_trimmed("s", "*", "k other", Some(maxlen(100))));
+    shard.run(add.clone());
+    assert_eq!(shard.length(), 20_501);
     shard.machine = through_a_snapshot(&shard.machine, 999);
-    assert_eq!(shard.run(trim), "500");
+    shard.run(add);
+    assert_eq!(shard.length(), 20_002);
 }
 
 #[test]

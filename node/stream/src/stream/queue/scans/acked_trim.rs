@@ -3,8 +3,9 @@
 use super::before;
 use crate::command::{Trim, TrimTo};
 use crate::containers::CowMap;
-use crate::stream::Stream;
+use crate::stream::{Stream, ids_after};
 use alloc::vec::Vec;
+use core::ops::ControlFlow;
 use weir_types::EntryId;
 
 /// One trim examines this many entries divided by the number of groups, but at least [`LOOKS_MIN`].
@@ -100,6 +101,26 @@ impl Stream {
             self.delivery_mut().scans.trim = Some(scan);
         }
         free
+    }
+
+    /// Moves the scan over all held entries that come next, so that the following trim removes an entry if it can.
+    /// It merges sorted lists, which is much cheaper than the trim's search for each entry.
+    pub(crate) fn pass_held(&mut self, trim: &Trim) {
+        // A trim that stops at its limit without a result has stored its position.
+        let Some(mut scan) = self.take_trim_scan() else { return };
+        let (first, last) = ids_after(scan.checked, self.slowest_cursor());
+        let mut groups = self.held_from((first.max(self.entries.first_id), last));
+        self.entries.walk(first, last, |entry| {
+            let id = entry.id();
+            let holder = groups.iter_mut().position(|group| group.needs(id));
+            let Some(holder) = holder.filter(|_| trim.covers(id)) else { return ControlFlow::Break(()) };
+            // The same group probably holds the next entry too.
+            groups.swap(0, holder);
+            scan.checked = id;
+            ControlFlow::Continue(())
+        });
+        drop(groups);
+        self.delivery_mut().scans.trim = Some(scan);
     }
 
     /// Advances `checked`, adds to `free`, and returns the number of held entries passed. An approximate trim enters
