@@ -246,6 +246,33 @@ async fn a_full_restart_keeps_the_idle_time_of_a_cluster_that_is_ahead_of_its_cl
 }
 
 #[tokio::test]
+async fn a_step_on_an_idle_shard_refills_no_rate_after_a_restart() {
+    const READ: &str = "XREADGROUP GROUP g c STREAMS {b}s >";
+    let mut clocks = Clocks::start(1).await;
+    let setup = "XGROUP CREATE {b}s g 0 MKSTREAM => OK
+        XGROUP POLICY {b}s g RATE 1 5400000 => OK
+        XADD {b}s 1-1 f v => 1-1
+        XADD {b}s 2-1 f v => 2-1";
+    let mut client = connect(&clocks.cluster, 0).await;
+    script(&mut client, setup).await;
+    assert_has(&ask(&mut client, READ).await, "1-1");
+    assert_eq!(ask(&mut client, "XACK {b}s g 1-1").await, "1");
+    // Let the entries of a new cluster pass.
+    sleep(OBSERVATION).await;
+    let applied = async || metric(&clocks.cluster, 0, "weir_raft_applied_index", &["0"]).await;
+    let before = applied().await;
+    clocks.set(&[0], 1);
+    wait_until("the idle shard logs the step", async || applied().await > before).await;
+
+    // Only the hour of downtime counts toward the window of 90 minutes.
+    clocks.cluster.kill(0).await.unwrap();
+    clocks.set(&[0], 2);
+    clocks.cluster.start_all().await.unwrap();
+    clocks.reaches(2).await;
+    assert_eq!(ask(&mut connect(&clocks.cluster, 0).await, READ).await, "nil");
+}
+
+#[tokio::test]
 async fn the_first_locks_after_a_full_restart_last_although_only_one_entry_has_the_time() {
     let mut clocks = Clocks::start(3).await;
     clocks.set(&[0, 1, 2], 1);

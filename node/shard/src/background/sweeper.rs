@@ -49,16 +49,19 @@ pub(crate) async fn run(core: Arc<Core>, writes: mpsc::WeakUnboundedSender<Submi
     }
 }
 
-/// Whether a restart of all nodes would delay this shard's expiry and timers by the time for which it has been idle.
-/// While cluster time is ahead of the wall clocks, such a restart can recover it only from the logs.
+/// Whether a restart would lose what this node knows about the time.
+///
+/// While cluster time is ahead of the wall clocks, a restart of all nodes can recover it only from the logs. And a
+/// restarted leader would take a clock step that is not in the log for elapsed time, which refills rates.
 fn must_log_time(core: &Core) -> bool {
-    let (has_deadlines, logged_ms) = {
+    let (has_expiry, has_sweeps, logged_ms) = {
         let machine = &core.lock().machine;
-        (machine.next_due_ms().is_some() || machine.next_sweep_ms().is_some(), machine.last_stamp_ms())
+        (machine.next_due_ms().is_some(), machine.next_sweep_ms().is_some(), machine.last_stamp_ms())
     };
-    has_deadlines
+    let has_stepped = || has_sweeps && !core.clock.steps_between(logged_ms, core.clock.now_ms()).is_empty();
+    (has_expiry || has_sweeps)
         && core.clock.now_ms().saturating_sub(logged_ms) > UNLOGGED_MS_MAX
-        && core.clock.time_offset_ms() > UNLOGGED_MS_MAX as i64
+        && (core.clock.time_offset_ms() > UNLOGGED_MS_MAX as i64 || has_stepped())
         && !core.node.space_low()
         && core.node.services().is_some_and(|services| !services.topology.map().pairing.is_read_only())
 }
