@@ -17,8 +17,8 @@ const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// A node stops collecting for a monitor on another node that has not asked for this long.
 const REMOTE_LEASE: Duration = Duration::from_secs(5);
-/// The most bytes of lines that are queued for a monitor on another node. Further lines are dropped.
-const REMOTE_BYTES_MAX: usize = 8 << 20;
+/// A monitor on another node takes about this many bytes of lines at a time.
+const PAGE_BYTES: usize = 8 << 20;
 
 /// The clients that have sent MONITOR. Lines are queued in their inboxes, and a client that reads too slowly is
 /// disconnected.
@@ -36,6 +36,7 @@ pub struct Monitors {
 struct Remote {
     lines: Vec<Bytes>,
     bytes: usize,
+    has_overflowed: bool,
     expires: Instant,
 }
 
@@ -50,13 +51,26 @@ impl Monitors {
         self.clients.lock().contains_key(&id)
     }
 
-    /// Returns the lines that were collected for a client of another node, and renews its lease.
-    pub(crate) fn take_for(&self, node: NodeId, client: u64) -> Vec<Bytes> {
+    /// Returns the oldest lines that were collected for a client of another node, and renews its lease. Returns `None`
+    /// if the client has fallen so far behind that lines are missing.
+    pub(crate) fn take_for(&self, node: NodeId, client: u64) -> Option<Vec<Bytes>> {
         let mut remote = self.remote.lock();
-        let renewed = Remote { lines: Vec::new(), bytes: 0, expires: Instant::now() + REMOTE_LEASE };
-        let collected = remote.insert((node, client), renewed);
+        let (mut lines, mut bytes, has_overflowed): (Vec<Bytes>, usize, bool) = remote
+            .remove(&(node, client))
+            .map(|old| (old.lines, old.bytes, old.has_overflowed))
+            .unwrap_or_default();
+        let (left_bytes, mut count) = (bytes.saturating_sub(PAGE_BYTES), 0);
+        while bytes > left_bytes {
+            bytes -= lines[count].len();
+            count += 1;
+        }
+        let expires = Instant::now() + REMOTE_LEASE;
+        remote.insert(
+            (node, client),
+            Remote { lines: lines.split_off(count), bytes, has_overflowed: false, expires },
+        );
         self.remote_count.store(remote.len(), Relaxed);
-        collected.map(|collected| collected.lines).unwrap_or_default()
+        (!has_overflowed).then_some(lines)
     }
 
     /// Shows all calls to `client` from now on.
@@ -90,7 +104,8 @@ impl Monitors {
         self.remote_count.store(remote.len(), Relaxed);
         for remote in remote.values_mut() {
             for line in lines {
-                if remote.bytes < REMOTE_BYTES_MAX {
+                remote.has_overflowed |= remote.bytes >= max.max(PAGE_BYTES);
+                if !remote.has_overflowed {
                     remote.bytes += line.len();
                     remote.lines.push(line.clone());
                 }
@@ -139,6 +154,17 @@ fn quote(arg: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_monitor_on_another_node_gets_every_line_or_learns_of_the_gap() {
+        let (monitors, lines) = (Monitors::default(), vec![Bytes::from(vec![b'x'; 1 << 20]); 20]);
+        let take = || monitors.take_for(2, 7).map(|lines| lines.len());
+        assert_eq!(take(), Some(0));
+        monitors.show_all(&lines, 32 << 20);
+        assert_eq!([take(), take(), take(), take()], [8, 8, 4, 0].map(Some));
+        monitors.show_all(&lines, 16 << 20);
+        assert_eq!(take(), None);
+    }
 
     #[test]
     fn a_line_quotes_its_arguments() {

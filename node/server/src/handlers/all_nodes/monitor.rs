@@ -32,8 +32,17 @@ async fn follow(node: Weak<Node>, client: Arc<Client>) {
         if !node.observe.monitors.has(client.id) {
             return;
         }
-        let replies = responses.into_iter().filter_map(|(_, response)| response.into_reply());
-        let mut lines: Vec<Bytes> = replies.flat_map(merge::items).map(|line| merge::bytes(&line)).collect();
+        let replies = Vec::from_iter(responses.into_iter().filter_map(|(_, response)| response.into_reply()));
+        if replies.contains(&Reply::NilBulk) {
+            tracing::warn!(
+                client = client.id,
+                "disconnecting a monitor that exceeds pubsub-output-buffer-limit on a peer"
+            );
+            client.kill();
+            return;
+        }
+        let mut lines: Vec<Bytes> =
+            replies.into_iter().flat_map(merge::items).map(|line| merge::bytes(&line)).collect();
         // Each line starts with its time, in a fixed number of digits.
         lines.sort_by_key(|line| line.slice(..line.iter().position(|byte| *byte == b' ').unwrap_or(0)));
         for line in lines {

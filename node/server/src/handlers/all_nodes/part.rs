@@ -68,9 +68,10 @@ pub(super) async fn execute(node: &Arc<Node>, from: NodeId, request: Request) ->
         Request::Save => diagnostics::later(node, ObserveCall::Save).await,
         Request::BackgroundSave => diagnostics::save_in_background(node),
         Request::PlainPort => plain_port::url(node).map_or(Reply::NilBulk, |url| Reply::Bulk(url.into())),
-        Request::Monitor(client) => {
-            Reply::Array(observe.monitors.take_for(from, client).into_iter().map(Reply::Bulk).collect())
-        }
+        Request::Monitor(client) => match observe.monitors.take_for(from, client) {
+            Some(lines) => Reply::Array(lines.into_iter().map(Reply::Bulk).collect()),
+            None => Reply::NilBulk,
+        },
     };
     Response::Reply(reply.into())
 }

@@ -53,7 +53,8 @@ pub(super) enum Request {
     AclLogReset,
     Save,
     BackgroundSave,
-    /// Takes the MONITOR lines for this client of the caller, and keeps collecting them for a while.
+    /// Takes the MONITOR lines for this client of the caller, and keeps collecting them for a while. The reply is nil
+    /// after an overflow.
     Monitor(u64),
     PlainPort,
 }
