@@ -88,7 +88,14 @@ async fn the_plain_port_shows_no_error_no_reordering_and_every_key_while_slots_m
             assert_eq!(ask(&mut counter, "KEYS *").await.matches('{').count(), 3);
         }
     };
-    tokio::join!(moves, writes, counts);
+    let statistics = async {
+        let mut client = plain(&cluster, 2).await;
+        while !done.get() {
+            let info = ask(&mut client, "INFO stats keyspace").await;
+            assert!(info.contains("db0:keys=3,") || info.matches("_not_counted:0").count() < 2, "{info}");
+        }
+    };
+    tokio::join!(moves, writes, counts, statistics);
 }
 
 #[tokio::test]

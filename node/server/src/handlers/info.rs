@@ -62,7 +62,7 @@ pub(super) fn needs_statistics(wanted: &[Bytes]) -> bool {
     SECTIONS.iter().any(|(name, by_default, _)| shows(name) && is_wanted(wanted, name, *by_default))
 }
 
-fn is_wanted(wanted: &[Bytes], section: &str, by_default: bool) -> bool {
+pub(super) fn is_wanted(wanted: &[Bytes], section: &str, by_default: bool) -> bool {
     let named = |name: &str| wanted.iter().any(|w| w.eq_ignore_ascii_case(name.as_bytes()));
     named("all")
         || named("everything")
@@ -342,7 +342,8 @@ fn stats(node: &Node, out: &mut Fields) {
     if out.whole {
         let map = node.topology.map();
         out.put("nodes_not_counted", map.nodes.len().saturating_sub(statistics.nodes));
-        out.put("shards_not_counted", statistics.shards_missing(&map));
+        let in_handover = usize::from(statistics.overlaps_handover(&map));
+        out.put("shards_not_counted", statistics.shards_missing(&map) + in_handover);
     }
 }
 

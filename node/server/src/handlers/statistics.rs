@@ -8,6 +8,8 @@ use weir_cluster::ShardId;
 use weir_cluster::map::ClusterMap;
 use weir_command::request::pubsub::SubscriptionKind;
 use weir_shard::ShardHandle;
+use weir_stream::transfer::SlotSet;
+use weir_stream::{SLOT_COUNT, SlotRange};
 
 /// Up to this many names of a kind are compared between nodes, so that a channel with subscribers on two nodes counts
 /// once. A node with more reports only their number.
@@ -50,7 +52,13 @@ struct Replica {
     applied: u64,
     /// By database number, without empty databases.
     databases: Vec<(u8, KeyCounts)>,
+    /// The slots that those counts cover. Peers send them separately, and only from format level 9.
+    #[serde(skip)]
+    slots: Option<SlotSet>,
 }
+
+/// The slots of each replica in a [`Statistics`], in the order of their shards.
+pub(super) type CountedSlots = Vec<Vec<SlotRange>>;
 
 /// Keys, keys with a TTL, and hashes that have fields with a TTL.
 pub(super) type KeyCounts = [u64; 3];
@@ -147,6 +155,35 @@ impl Statistics {
         all
     }
 
+    pub(super) fn slots(&self) -> CountedSlots {
+        self.replicas
+            .values()
+            .map(|replica| replica.slots.clone().unwrap_or_default().ranges().to_vec())
+            .collect()
+    }
+
+    pub(super) fn with_slots(mut self, slots: CountedSlots) -> Statistics {
+        for (replica, ranges) in self.replicas.values_mut().zip(slots) {
+            replica.slots = Some(SlotSet::new(ranges));
+        }
+        self
+    }
+
+    /// Whether all shards have reported their slots, but a handover left some out or had them counted twice.
+    pub(super) fn overlaps_handover(&self, map: &ClusterMap) -> bool {
+        let (mut covered, mut count) = (SlotSet::default(), 0);
+        for shard in map.shards.iter() {
+            match self.replicas.get(&shard.id).and_then(|replica| replica.slots.as_ref()) {
+                Some(slots) => (covered, count) = (covered.with(slots), count + slots.len()),
+                None if shard.slots.is_empty() => {}
+                None => return false,
+            }
+        }
+        let is_exact = covered.is_all() && count == usize::from(SLOT_COUNT);
+        // The shards of a new cluster have no slots yet.
+        !is_exact && (count > 0 || map.migration().is_some())
+    }
+
     /// The number of shards for which no replica has reported.
     pub(super) fn shards_missing(&self, map: &ClusterMap) -> usize {
         map.shards.iter().filter(|shard| !self.replicas.contains_key(&shard.id)).count()
@@ -156,14 +193,15 @@ impl Statistics {
 impl Replica {
     fn of(shard: &ShardHandle) -> Replica {
         let applied = shard.applied();
-        let databases = shard.machine(|machine| {
+        shard.machine(|machine| {
             let used = machine.stats_by_database().filter(|(_, stats)| stats.keys > 0);
-            used.map(|(database, stats)| {
-                (database.number(), [stats.keys, stats.ending, stats.ending_in_part])
-            })
-            .collect()
-        });
-        Replica { applied, databases }
+            let databases = used
+                .map(|(database, stats)| {
+                    (database.number(), [stats.keys, stats.ending, stats.ending_in_part])
+                })
+                .collect();
+            Replica { applied, databases, slots: Some(machine.owned_slots()) }
+        })
     }
 }
 

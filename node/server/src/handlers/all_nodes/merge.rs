@@ -38,7 +38,10 @@ pub(super) fn replies(request: &Request, replies: Vec<Reply>, slowlog_max_len: u
         Request::PlainPort => {
             Reply::Array(replies.into_iter().filter(|url| *url != Reply::NilBulk).collect())
         }
-        Request::Statistics | Request::FindScripts { .. } | Request::Monitor(_) => Reply::Array(replies),
+        Request::Statistics
+        | Request::StatisticsWithSlots
+        | Request::FindScripts { .. }
+        | Request::Monitor(_) => Reply::Array(replies),
     }
 }
 

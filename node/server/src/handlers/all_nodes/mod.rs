@@ -21,17 +21,21 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use request::{Request, Response};
 use std::sync::Arc;
+use weir_cluster::level::Feature;
 use weir_cluster::rpc::Rpc;
 use weir_command::request::client::ClientCall;
 use weir_command::request::diagnostics::ObserveCall;
 use weir_command::{Control, error};
 use weir_env::BoxFuture;
-use weir_env::time::{Duration, timeout};
+use weir_env::time::{Duration, Instant, sleep, timeout};
 use weir_raft::NodeId;
 use weir_stream::Reply;
 
 /// How long a peer may take to reply on a fast network.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long INFO waits for the end of a slot handover, during which no shard counts the moving keys.
+const HANDOVER_WAIT: Duration = Duration::from_secs(1);
+const HANDOVER_POLL: Duration = Duration::from_millis(20);
 
 /// Whether `call` covers all nodes when it arrives on the plain port.
 pub(crate) fn covers(call: &Control) -> bool {
@@ -85,13 +89,29 @@ pub(super) async fn plain_ports(node: &Arc<Node>) -> Reply {
 async fn info(node: Arc<Node>, sections: Vec<Bytes>, caller: Caller) -> Reply {
     let mut total = Statistics::default();
     if info::needs_statistics(&sections) {
-        for response in everywhere(&node, &Request::Statistics).await {
-            if let Response::Statistics(statistics) = response {
-                total.add(*statistics);
-            }
+        let (counts_keys, until) =
+            (info::is_wanted(&sections, "Keyspace", true), Instant::now() + HANDOVER_WAIT);
+        total = sum_statistics(&node).await;
+        while counts_keys && total.overlaps_handover(&node.topology.map()) && Instant::now() < until {
+            sleep(HANDOVER_POLL).await;
+            total = sum_statistics(&node).await;
         }
     }
     Reply::text(info::render(&node, &sections, true, caller, total))
+}
+
+async fn sum_statistics(node: &Arc<Node>) -> Statistics {
+    let has_slots = node.topology.map().level().has(Feature::Level9);
+    let request = if has_slots { Request::StatisticsWithSlots } else { Request::Statistics };
+    let mut total = Statistics::default();
+    for response in everywhere(node, &request).await {
+        match response {
+            Response::Statistics(statistics) => total.add(*statistics),
+            Response::StatisticsWithSlots(statistics, slots) => total.add(statistics.with_slots(slots)),
+            Response::Reply(_) => {}
+        }
+    }
+    total
 }
 
 async fn kill_clients(node: Arc<Node>, request: Request, here: Reply, by_address: bool) -> Reply {

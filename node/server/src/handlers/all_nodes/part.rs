@@ -28,6 +28,11 @@ pub(super) async fn execute(node: &Arc<Node>, from: NodeId, request: Request) ->
     let (observe, now, is_own) = (&node.observe, node.env.clock.mono(), from == node.number());
     let reply = match request {
         Request::Statistics => return Response::Statistics(Box::new(Statistics::for_sum(node))),
+        Request::StatisticsWithSlots => {
+            let statistics = Statistics::for_sum(node);
+            let slots = statistics.slots();
+            return Response::StatisticsWithSlots(Box::new(statistics), slots);
+        }
         Request::ResetStatistics => config::reset_statistics(node),
         Request::Channels(kind, pattern) => Question::Names(kind, pattern).answer(&node.pubsub),
         Request::Subscribers(kind, names) => Question::Listeners(kind, names).answer(&node.pubsub),

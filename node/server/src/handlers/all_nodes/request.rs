@@ -2,7 +2,7 @@
 
 use crate::client::IDS_PER_NODE;
 use crate::handlers::diagnostics::SAVE_MAX;
-use crate::handlers::statistics::Statistics;
+use crate::handlers::statistics::{CountedSlots, Statistics};
 use crate::routing::forward::wire::Value;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -57,12 +57,15 @@ pub(super) enum Request {
     /// after an overflow.
     Monitor(u64),
     PlainPort,
+    /// From format level 9.
+    StatisticsWithSlots,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
     Reply(Value),
     Statistics(Box<Statistics>),
+    StatisticsWithSlots(Box<Statistics>, CountedSlots),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -163,7 +166,7 @@ impl Response {
     pub(super) fn into_reply(self) -> Option<Reply> {
         match self {
             Response::Reply(value) => Some(value.into()),
-            Response::Statistics(_) => None,
+            Response::Statistics(_) | Response::StatisticsWithSlots(..) => None,
         }
     }
 }
