@@ -1,7 +1,7 @@
-//! The thread on which a client's workers read, renew and acknowledge entries.
+//! The thread on which a client's workers read, renew and acknowledge entries, and its topic members send heartbeats.
 //!
 //! It has its own runtime and connections, so a handler that blocks the application's runtime costs no lease. It starts
-//! with the first worker, and exits after the last one.
+//! with the first worker or member, and exits after the last one.
 
 use crate::router::Router;
 use futures_util::FutureExt;

@@ -18,12 +18,15 @@ use crate::error::Error;
 use crate::reply::Streams;
 use crate::worker::{Delivery, Handler, HandlerError, WorkDone, Worker, WorkerBuilder};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
+use weir_env::TaskHandle;
 use weir_env::time::{Instant, sleep, timeout};
 
 /// The placeholder consumer that owns released partitions.
@@ -91,6 +94,9 @@ impl TopicConsumerBuilder {
     /// rebalancing causes no duplicates. When a member crashes, its partitions move after the lease
     /// expires, and its unacknowledged entries are redelivered.
     ///
+    /// A member keeps its partitions while a handler blocks the runtime, up to the workers'
+    /// [handler timeout](WorkerBuilder::handler_timeout).
+    ///
     /// # Errors
     ///
     /// Returns [`Error::Invalid`] if the member name is empty or the reserved name `:nobody`. Also
@@ -116,11 +122,15 @@ impl TopicConsumerBuilder {
         let (ended, end) = oneshot::channel();
         let (valid, valid_until) = watch::channel(Instant::now());
         let env = client.env().clone();
-        let member = Member {
+        let (router, io_thread) = (client.inner.clone(), client.io_thread.clone());
+        let mut member = Member {
             client,
             owners,
             settings: self,
             handler,
+            handler_runtime: Handle::current(),
+            handler_timeout: None,
+            probe: None,
             partitions: BTreeMap::new(),
             leaving: BTreeMap::new(),
             valid,
@@ -129,8 +139,12 @@ impl TopicConsumerBuilder {
             done: WorkDone::default(),
             fatal: None,
         };
+        let work = io_thread.run(router, move |router| {
+            member.client.inner = router;
+            member.run(stopping).boxed()
+        });
         let task = async move {
-            let _ = ended.send(member.run(stopping).await);
+            let _ = ended.send(work.await.unwrap_or(Err(Error::Closed)));
         };
         env.spawn.spawn("weir-client topic member", Box::pin(task));
         Ok(TopicConsumer { owned, stop, end })
@@ -176,6 +190,11 @@ struct Member {
     owners: String,
     settings: TopicConsumerBuilder,
     handler: Handler,
+    handler_runtime: Handle,
+    /// The workers' handler timeout, once one has started.
+    handler_timeout: Option<Duration>,
+    /// An empty task on the handlers' runtime, and when it was spawned.
+    probe: Option<(TaskHandle, Instant)>,
     /// The partitions being processed.
     partitions: BTreeMap<u32, Worker>,
     /// The partitions being drained before they are released.
@@ -192,6 +211,7 @@ impl Member {
     async fn run(mut self, mut stopping: watch::Receiver<bool>) -> Result<WorkDone, Error> {
         let beat = self.settings.lease / 5;
         let has_left = loop {
+            self.wait_for_stuck_runtime().await;
             let stop = *stopping.borrow_and_update();
             let owns_nothing = match self.beat(stop).await {
                 Ok(owns_nothing) => owns_nothing,
@@ -229,6 +249,21 @@ impl Member {
         match self.fatal {
             Some(error) => Err(error),
             None => Ok(self.done),
+        }
+    }
+
+    /// Waits for the handlers' runtime once it has been blocked for the handler timeout, so that the partitions move to
+    /// other members.
+    async fn wait_for_stuck_runtime(&mut self) {
+        let Some(limit) = self.handler_timeout else { return };
+        let due = self.probe.take_if(|(task, spawned)| task.is_finished() || spawned.elapsed() > limit);
+        if let Some((task, _)) = due {
+            task.join().await;
+        }
+        if self.probe.is_none() {
+            let _runtime = self.handler_runtime.enter();
+            let task = self.client.env().spawn.spawn("weir-client probe", Box::pin(async {}));
+            self.probe = Some((task, Instant::now()));
         }
     }
 
@@ -319,7 +354,8 @@ impl Member {
             (self.settings.configure)(builder).start(self.settings.start).lease(self.settings.lease);
         builder.config.exclusive = true;
         builder.config.valid_until = Some(self.valid_until.clone());
-        let worker = builder.run_boxed(self.handler.clone()).await?;
+        self.handler_timeout = builder.config.handler_timeout;
+        let worker = builder.run_boxed(self.handler.clone(), self.handler_runtime.clone()).await?;
         self.partitions.insert(partition, worker);
         self.client.options().observer.partition_gained(&self.settings.topic.name, partition);
         tracing::info!(target: "weir_client", topic = %self.settings.topic.name, partition, "acquired partition");

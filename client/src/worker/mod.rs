@@ -309,10 +309,14 @@ impl WorkerBuilder {
             let run = handler(delivery);
             Box::pin(async move { run.await.map_err(HandlerError::new) })
         });
-        self.run_boxed(handler).await
+        self.run_boxed(handler, Handle::current()).await
     }
 
-    pub(crate) async fn run_boxed(mut self, handler: Handler) -> Result<Worker, Error> {
+    pub(crate) async fn run_boxed(
+        mut self,
+        handler: Handler,
+        handler_runtime: Handle,
+    ) -> Result<Worker, Error> {
         let config = &mut self.config;
         let crosses =
             config.dead_letters.as_ref().is_some_and(|dead| key_slot(dead) != key_slot(&config.stream));
@@ -330,7 +334,6 @@ impl WorkerBuilder {
         let (ended, end) = oneshot::channel();
         let env = self.client.env().clone();
         let WorkerBuilder { client: Client { inner: router, io_thread }, config } = self;
-        let handler_runtime = Handle::current();
         let work = io_thread.clone().run(router, move |inner| {
             let client = Client { inner, io_thread };
             runner::Runner::new(client, config, handler, handler_runtime, stopping).run().boxed()

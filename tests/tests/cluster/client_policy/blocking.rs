@@ -69,3 +69,52 @@ async fn a_worker_stops_renewing_when_its_runtime_shuts_down() -> Outcome {
     assert_eq!(first_entry(&client, DEAD).await.get_str("dead-reason"), Some("ack-timeout"));
     Ok(())
 }
+
+#[tokio::test]
+async fn a_member_keeps_its_partition_while_its_handler_blocks() -> Outcome {
+    const LEASE: Duration = Duration::from_secs(4);
+    let (_cluster, client) = setup(None).await;
+    let topic = client.topic("t", 1).await?;
+    topic.producer().append("k", [("n", "1")]).await?;
+    let (handled, mut deliveries) = tokio::sync::mpsc::unbounded_channel();
+    let handler = move |job: Delivery| {
+        std::thread::sleep(LEASE);
+        std::future::ready(handled.send(job.deliveries))
+    };
+    let member = topic.consumer("g", "m").lease(LEASE).run(handler).await?;
+    assert_eq!(deliveries.recv().await, Some(1));
+    let done = member.stop().await?;
+    assert_eq!((done.acknowledged, done.claimed), (1, 0));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_member_that_stays_blocked_past_the_handler_timeout_loses_its_partition() -> Outcome {
+    const LEASE: Duration = Duration::from_secs(2);
+    let (cluster, client) = setup(None).await;
+    let topic = client.topic("t", 1).await?;
+    topic.producer().append("k", [("n", "1")]).await?;
+    let (addresses, (unblock, blocked)) = (cluster.addresses(), mpsc::channel::<()>());
+    let (exit, exited) = tokio::sync::oneshot::channel::<()>();
+    let (started, mut starts) = tokio::sync::mpsc::unbounded_channel::<()>();
+    let blocked = Mutex::new(blocked);
+    let handler = move |_: Delivery| {
+        let _ = started.send(());
+        std::future::ready(blocked.lock().expect("not poisoned").recv())
+    };
+    let program = spawn_blocking(move || -> Outcome {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let client = runtime.block_on(Client::connect(addresses))?;
+        let member = runtime.block_on(client.topic("t", 1))?.consumer("g", "a").lease(LEASE);
+        let _member =
+            runtime.block_on(member.workers(|worker| worker.handler_timeout(100 * MS)).run(handler))?;
+        let _ = runtime.block_on(exited);
+        Ok(())
+    });
+    assert_eq!(starts.recv().await, Some(()));
+    let succeed = |_: Delivery| std::future::ready(Ok::<(), String>(()));
+    let other = topic.consumer("g", "b").lease(LEASE).run(succeed).await?;
+    wait_until("the partition moves", async || !other.owned().is_empty()).await;
+    drop((unblock, exit));
+    program.await?
+}
