@@ -14,7 +14,7 @@ import { usePage } from "./page.js";
 import { Policy } from "./policy.js";
 import { pause, publish, resume } from "./repairs.js";
 import { recordSample } from "./stream.js";
-import { REFRESH_MS } from "./streams.js";
+import { REFRESH_MS, isDefaultDeadKey } from "./streams.js";
 import { Timers, useTimerCount } from "./timers.js";
 import { Chip, Failure, Loading, Name, NameLink, Notice, SearchForm, Tabs, link } from "./widgets.js";
 
@@ -41,7 +41,7 @@ async function load(at, name) {
   }
   const rules = await loadRules({ ...at, group: name });
   // Without a DEADLETTER, the Rust worker writes the letters itself, to one of these keys.
-  const byWorker = stream.dead_letters?.find(({ key }) => key === `{${at.key}}:dead` || key === `${at.key}:dead`);
+  const byWorker = stream.dead_letters?.find(({ key }) => isDefaultDeadKey(at.key, key));
   const deadKey = rules.policy?.dead_letter ?? byWorker?.key;
   return { ...row, ...rules, deadKey, now_ms: stream.now_ms, cost_us: stream.cost_us, samples: await recordSample(at, stream, row) };
 }
@@ -52,14 +52,16 @@ function countJobs({ lag, pending, policy }, workers) {
   return { waiting: lag, running: Math.max(0, pending - retrying), retrying };
 }
 
-function Charts({ samples }) {
+function Charts({ samples, policy }) {
   const values = (field) => samples.map((sample) => sample[field]);
   const delivered = ({ entries_added: added, lag, lost, filtered }) => added - lag - lost - filtered;
+  // Only a policy counts the entries that leave in other ways.
+  const orTrimmed = policy ? "" : " or trimmed";
   const perSecond = {
     Added: rates(samples, ({ entries_added: added }) => added),
-    Delivered: rates(samples, delivered),
-    Acknowledged: rates(samples, (sample) => delivered(sample) - sample.pending - sample.dead_lettered - sample.dropped),
-    "Dead or lost": rates(samples, ({ dead_lettered: dead, dropped, lost }) => dead + dropped + lost),
+    [`Delivered${orTrimmed}`]: rates(samples, delivered),
+    [`Acknowledged${orTrimmed}`]: rates(samples, (sample) => delivered(sample) - sample.pending - sample.dead_lettered - sample.dropped),
+    ...(policy && { "Dead or lost": rates(samples, ({ dead_lettered: dead, dropped, lost }) => dead + dropped + lost) }),
   };
   return html`
     <div class="columns">
@@ -136,7 +138,7 @@ export function GroupPage({ params }) {
     keys: html`<${Keys} of=${of} group=${group} page=${page} />`,
     consumers: html`<${Consumers} of=${of} poll=${consumers} page=${page} />`,
     policy: html`<${Policy} of=${of} group=${group} page=${page} />`,
-    charts: html`<${Charts} samples=${group.samples} />`,
+    charts: html`<${Charts} policy=${group.policy} samples=${group.samples} />`,
   };
   // The default is chosen once, so that the page does not change under the cursor.
   firstTab.current ??= STATES.find((state) => group.counts[state] > 0) ?? "waiting";

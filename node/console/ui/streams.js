@@ -16,9 +16,15 @@ const DATABASES = [...Array(16).keys()];
 
 const streamId = (stream) => `${stream.db}/${stream.key}`;
 
-/** A stream's dead letters, as a link to each stream that holds some. A stream without groups produces none. */
-export const deadLetters = ({ db, group_count: groups, dead_letters: targets }) =>
-  targets?.map(({ key, length }, at) => html`${at > 0 && " + "}<a class="dead" title="In ${key}" href=${link("stream", { db, key, letters: 1 })}>${number(length)}</a>`) ?? (groups > 0 ? "0" : "–");
+/** Whether `key` is the default dead-letter stream of `source`. */
+export const isDefaultDeadKey = (source, key) => key === `{${source}}:dead` || key === `${source}:dead`;
+
+/**
+ * A stream's dead letters, as a link to each stream that holds some. A stream without groups produces none.
+ * The length of a stream with another name than the default is an upper bound, because other sources may share it.
+ */
+export const deadLetters = ({ db, key: source, group_count: groups, dead_letters: targets }) =>
+  targets?.map(({ key, length }, at) => html`${at > 0 && " + "}${!isDefaultDeadKey(source, key) && "≤ "}<a class="dead" title="All letters in ${key}" href=${link("stream", { db, key, letters: 1 })}>${number(length)}</a>`) ?? (groups > 0 ? "0" : "–");
 
 /** Links to the group with the largest backlog. */
 const groups = ({ db, key, key_bytes, groups: [first], group_count: count }) => first && html`
