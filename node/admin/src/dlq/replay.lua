@@ -98,7 +98,7 @@ if info then
     policy, retention = read_policy(group), open_retention(source, stream, groups, now_ms, saved_plan)
     last_id = stream['last-generated-id']
     skips_appends = is_before(last_id, cursor) and ms_of(cursor) >= now_ms
-    if policy and not all_groups then has_replay, lacks_memory = probe_replay() end
+    if policy then has_replay, lacks_memory = probe_replay() end
     -- Letters are unfinished work too.
     if source == dead then retention.protect('0-1') end
 end
@@ -141,7 +141,10 @@ local function decide(id)
     if has_error_text(entry, letter, length) then length = length - 2 end
     local has_original = may_retry and is_original(entry, letter, length)
     local replay
-    if may_retry and not entry then
+    if all_groups and not (has_original and retention.keeps(source_id)) then
+        -- The flag asks for an append.
+        replay = nil
+    elseif may_retry and not entry then
         replay = replay_command(source_id, letter, length)
     elseif has_original and not (lacks_memory and retention.keeps(source_id)) then
         -- No later trim can remove a copy. A retry of the original, however, needs no memory.
