@@ -9,6 +9,7 @@ use anyhow::Context;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use indicatif::{HumanBytes, HumanCount};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use weir_admin::{Name, StreamList, StreamOrder, StreamQuery, StreamRow};
 use weir_resp::encode_command;
@@ -172,17 +173,22 @@ fn page(list: &StreamList, with_groups: bool) -> String {
     sections.join("\n\n")
 }
 
+/// One row per dead-letter stream, so that the letters of a shared one are counted once.
 fn dead_letters(streams: &[StreamRow]) -> String {
     let mut table = Table::new(&["STREAM", ">DB", ">DEAD LETTERS", "IN"]);
-    for row in streams {
-        for target in &row.dead_letters {
-            table.row([
-                name(&row.key, row.key_bytes),
-                row.db.to_string(),
-                count(target.length),
-                name(&target.key, None),
-            ]);
-        }
+    let pairs = || streams.iter().flat_map(|row| row.dead_letters.iter().map(move |target| (row, target)));
+    let mut sources = BTreeMap::<_, u64>::new();
+    for (row, target) in pairs() {
+        *sources.entry((row.db, &target.key)).or_default() += 1;
+    }
+    for (row, target) in pairs() {
+        let first = name(&row.key, row.key_bytes);
+        let names = match sources.remove(&(row.db, &target.key)) {
+            None => continue,
+            Some(1) => first,
+            Some(all) => format!("{first} and {} more", count(all - 1)),
+        };
+        table.row([names, row.db.to_string(), count(target.length), name(&target.key, None)]);
     }
     table.to_string()
 }
@@ -239,6 +245,17 @@ fn age(ms: Option<u64>) -> String {
 mod tests {
     use super::*;
     use weir_stream::glob::fits_key;
+
+    #[test]
+    fn a_shared_dead_letter_stream_is_counted_once() {
+        let row = |key: &str| StreamRow {
+            key: Name(key.into()),
+            dead_letters: vec![weir_admin::DeadLetterStream { key: Name(b"dead".to_vec()), length: 7 }],
+            ..StreamRow::default()
+        };
+        let table = dead_letters(&[row("a"), row("b")]);
+        assert!(table.contains("a and 1 more") && table.matches('7').count() == 1, "{table}");
+    }
 
     #[test]
     fn a_pattern_matches_keys_as_they_are_printed() {

@@ -318,3 +318,15 @@ async fn a_missing_queue_is_an_error_but_a_queue_without_letters_is_not() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_missing_queue_is_an_error_among_more_streams_than_a_listing_has() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    for batch in 0..20 {
+        write(c, &Vec::from_iter((0..501).map(|n| format!("XADD {{m}}{batch}:{n} * n 0"))).join(";")).await;
+    }
+    write(c, "XGROUP CREATE z[1] g 0 MKSTREAM").await;
+    dlq(&cluster, "replay {z[1]}:dead --yes", 0).await;
+    assert!(dlq(&cluster, "replay {typo}:dead --yes", 1).await.contains("does not exist in database"));
+}

@@ -43,6 +43,9 @@ pub(super) struct Changes {
     skipped: Vec<String>,
     #[serde(skip)]
     writes: Vec<(Vec<u8>, Vec<u8>)>,
+    /// How to restore the skipped ones, if no mode can.
+    #[serde(skip)]
+    remedy: Option<String>,
 }
 
 impl Changes {
@@ -91,9 +94,22 @@ impl Changes {
         let definitions = |settings: Settings| -> Definitions {
             settings.into_iter().map(|(name, value)| (name.into_bytes(), value.into_bytes())).collect()
         };
-        let present = cluster_settings(target).await?;
-        let mode = if present.is_some() { mode } else { "skip" };
-        Ok(Changes::new(definitions(stored.clone()), &definitions(present.unwrap_or_default()), mode))
+        Ok(match cluster_settings(target).await? {
+            Some(present) => Changes::new(definitions(stored.clone()), &definitions(present), mode),
+            None => Changes::of_manual_settings(stored),
+        })
+    }
+
+    fn of_manual_settings(stored: &Settings) -> Changes {
+        let commands: Vec<String> = stored
+            .iter()
+            .map(|(name, value)| format!("CONFIG SET {} {value:?}", printable(name.as_bytes())))
+            .collect();
+        Changes {
+            skipped: stored.keys().map(|name| printable(name.as_bytes())).collect(),
+            remedy: Some(format!("to restore them, run on a plain port: {}", commands.join("; "))),
+            ..Changes::default()
+        }
     }
 
     pub(super) async fn set_settings(&self, target: &Target) -> Result<()> {
@@ -145,7 +161,10 @@ impl Changes {
 
     /// One line of a plan, unless all are as in the source. `flag` is the one that chooses the mode.
     pub(super) fn describe(&self, title: &str, flag: &str) -> Option<String> {
-        let hint = format!(" ({flag} replace restores them)");
+        let hint = match &self.remedy {
+            Some(remedy) => format!(" ({remedy})"),
+            None => format!(" ({flag} replace restores them)"),
+        };
         let parts =
             [("add", &self.added, ""), ("replace", &self.replaced, ""), ("skip", &self.skipped, &*hint)];
         let part = |(verb, names, hint): (&str, &Vec<String>, &str)| {
@@ -155,5 +174,17 @@ impl Changes {
         };
         let parts: Vec<String> = parts.into_iter().filter_map(part).collect();
         (!parts.is_empty()).then(|| format!("{title}: {}", parts.join("; ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_that_no_mode_can_restore_come_with_their_commands() {
+        let stored = Settings::from([("plain-database".to_owned(), "1".to_owned())]);
+        let line = Changes::of_manual_settings(&stored).describe("Settings", "--settings").unwrap();
+        assert!(line.contains(r#"CONFIG SET plain-database "1""#) && !line.contains("--settings"), "{line}");
     }
 }

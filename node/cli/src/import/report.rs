@@ -18,6 +18,7 @@ pub(super) const AUX_FORMAT: &str = "weir-format";
 /// An [`Event::Aux`] that says what the copy of a source lacks.
 pub(super) const AUX_OMISSION: &str = "weir-omission";
 const DEAD_LETTERS_APART: &str = "its DEADLETTER key is in another slot of database 0: use --map-db with a numbered database, or change the policy";
+const UNCLAIMED: &str = "has retries, replays or overtaken jobs that are pending for no worker: set a policy with ACKWAIT, or run XAUTOCLAIM";
 /// The most keys that each list names. The counts are always complete.
 const LISTED_MAX: usize = 1000;
 /// The most keys that the text names for each reason.
@@ -50,6 +51,8 @@ struct State {
     key: Option<Counts>,
     /// The database of that key, and its destination.
     database: (u64, Database),
+    /// The name of that key, if it has pending entries that no worker holds.
+    unclaimed: Option<Vec<u8>>,
     /// The first database that has keys and is not imported.
     other_database: Option<u64>,
     source: Source,
@@ -253,7 +256,13 @@ impl Report {
             Change::Block(block) => key.entries += u64::from(block.live),
             Change::Group { .. } => key.groups += 1,
             Change::Consumers { consumers, .. } => key.consumers += consumers.len() as u64,
-            Change::Pending { entries, .. } => key.pending += entries.len() as u64,
+            Change::Pending { entries, .. } => {
+                key.pending += entries.len() as u64;
+                // In a format that needs an owner, they are idle since 1970.
+                if entries.iter().any(|entry| entry.owner.is_none() || entry.delivered_ms == 0) {
+                    self.state.unclaimed = Some(name.to_vec());
+                }
+            }
             Change::Timers(timers) => {
                 key.timers += timers.iter().filter(|timer| !timer.fields.is_empty()).count() as u64
             }
@@ -275,7 +284,11 @@ impl Report {
 
     /// Adds the last key to the totals.
     pub(super) fn end_key(&mut self) {
+        let unclaimed = self.state.unclaimed.take();
         let Some(key) = self.state.key.take() else { return };
+        if unclaimed.is_some() && key.policies < key.groups {
+            self.notes.add(UNCLAIMED, unclaimed.as_deref());
+        }
         let (source, destination) = self.state.database;
         self.databases.entry(source).or_insert(DatabaseKeys { destination, keys: 0 }).keys += key.keys;
         let totals = &mut self.totals;

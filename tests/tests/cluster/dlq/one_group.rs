@@ -124,3 +124,27 @@ async fn letters_show_their_error_and_are_selected_by_it_and_by_key() {
     assert_has(&dlq(&cluster, "purge {s}:dead --error= --yes", 1).await, "--error is empty");
     assert_has(&dlq(&cluster, "purge {s}:dead --key b --yes", 0).await, "Deleted 1 dead letter ");
 }
+
+#[tokio::test]
+async fn a_retry_outlasts_a_trim_with_all_groups_too() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    dead_letter(c, "s", "{s}:dead", 1).await;
+    assert_eq!(replay(&cluster, "{s}:dead --all-groups").await, json!({"retried": 1}));
+    script(c, "XTRIM s MAXLEN 0 => 1\nXREADGROUP GROUP g c STREAMS s > => [[s, [[1-0, [n, 1]]]]]").await;
+}
+
+#[tokio::test]
+async fn an_import_names_the_streams_whose_jobs_must_be_claimed() {
+    let (cluster, empty) = (start(1, PLAIN).await, start(1, PLAIN).await);
+    let c = &mut plain(&cluster, 0).await;
+    write(c, &format!("{GROUP} KEYFIELD k; XADD s 1-0 k a; XADD s 2-0 k a; XADD s 3-0 k b")).await;
+    // The second job that is taken overtakes 2-0.
+    for is_overtaken in [false, true] {
+        take(c).await;
+        let file = format!("{}/{is_overtaken}.rdb", cluster.dir.path().display());
+        run_weir(&cluster, 0, &format!("export {file}"), 0).await;
+        let output = run_weir(&empty, 0, &format!("import {file} --dry-run --json"), 0).await;
+        assert_eq!(output.stdout.contains("XAUTOCLAIM"), is_overtaken, "{output}");
+    }
+}
