@@ -248,11 +248,11 @@ fn is_abandoned(submission: &Submission) -> bool {
         && submission.sender.as_ref().is_none_or(|sender| sender.is_closed())
 }
 
-/// Whether the node of `submission` has gone silent since it was submitted or woken. A write that shares its call with other
-/// commands does not count, because later ones may already have run.
+/// Whether the node of `submission` has gone silent since it was submitted or woken. This then also holds for the rest
+/// of its call, which must not overtake it.
 fn is_for_silent_node(submission: &Submission) -> bool {
     submission.sender.as_ref().is_some_and(|sender| {
-        (submission.park.is_some() || sender.forwarded_call().is_none()) && sender.is_silent()
+        if submission.park.is_some() { sender.is_silent() } else { sender.is_withdrawn() }
     })
 }
 
@@ -325,5 +325,32 @@ impl FedKeys {
             let state = core.lock();
             at_risk.into_iter().all(|key| state.waiters.if_awaited(key).is_none())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::backlog::Backlog;
+    use crate::request::AnswerSender;
+    use crate::request::presence::Presence;
+    use std::sync::Arc;
+    use tokio::sync::oneshot;
+    use weir_env::time::{Duration, Instant};
+
+    #[test]
+    fn a_lapsed_lease_withdraws_the_rest_of_a_call_even_if_it_is_renewed() {
+        let presence = Arc::new(Presence::default());
+        let is_withdrawn = |call: &Arc<Backlog>| {
+            let mut sender = AnswerSender::new(oneshot::channel().0, Some(call.clone()));
+            sender.presence = Some(presence.clone());
+            let mut write = Submission::internal(Command::Flush, oneshot::channel().0);
+            write.sender = Some(sender);
+            is_for_silent_node(&write)
+        };
+        let [call, retry] = [(); 2].map(|()| Arc::new(Backlog::batched(1 << 20)));
+        assert!(is_withdrawn(&call));
+        presence.renew(Instant::now() + Duration::from_secs(1000));
+        assert!(is_withdrawn(&call) && !is_withdrawn(&retry));
     }
 }
