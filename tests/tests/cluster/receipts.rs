@@ -1,8 +1,8 @@
-//! Writes that the plain port has forwarded to a leader that dies.
+//! Writes that the plain port has forwarded to a leader, and whose replies may be lost.
 
 use weir_harness::connection::{Connection, words};
 use weir_harness::process::Cluster;
-use weir_harness::testing::{ask, leader_of, metric, plain, receive, script, start, wait_for};
+use weir_harness::testing::{ask, leader_of, metric, plain, receive, script, start, wait_for, wait_until};
 
 /// Long elections let a slow machine finish a failover within the time for which commands are held.
 const SETTINGS: &str =
@@ -82,4 +82,39 @@ async fn a_blocking_read_that_is_shorter_than_a_failover_gets_no_error() {
         script(&mut worker, "XREADGROUP GROUP g c BLOCK 10 STREAMS s > => nil"),
         script(&mut reader, "XREAD BLOCK 10 STREAMS s 0 => nil"),
     );
+}
+
+/// The term does not end, so only the leader's fence can prove that the pop has not happened.
+#[tokio::test]
+async fn a_blocked_pop_continues_after_the_leader_has_dropped_its_frozen_node() {
+    let mut cluster = start(3, SETTINGS).await;
+    let leader = leader_of(&cluster, "q").await;
+    let front = (leader + 1) % 3;
+    let (mut worker, mut producer) = (plain(&cluster, front).await, plain(&cluster, leader).await);
+    worker.send(&words("BRPOP q 0")).await.unwrap();
+    wait_until("the pop blocks", async || metric(&cluster, leader, "weir_waiters", &[]).await == Some(1.0))
+        .await;
+    cluster.pause(front).unwrap();
+    wait_until("it is dropped", async || metric(&cluster, leader, "weir_waiters", &[]).await == Some(0.0))
+        .await;
+    script(&mut producer, "LPUSH q a b => 2").await;
+    cluster.resume(front).unwrap();
+    assert_eq!(receive(&mut worker).await, "[q, a]");
+    script(&mut producer, "LRANGE q 0 -1 => [b]").await;
+}
+
+#[tokio::test]
+async fn forwarded_empty_polls_need_no_log_entries() {
+    let cluster = start(4, SETTINGS).await;
+    let leader = leader_of(&cluster, "s").await;
+    script(&mut plain(&cluster, leader).await, "XGROUP CREATE s g 0 MKSTREAM => OK").await;
+    let applied = async || metric(&cluster, leader, "weir_raft_applied_index", &["0"]).await.unwrap();
+    for node in 0..4 {
+        let (mut worker, before) = (plain(&cluster, node).await, applied().await);
+        for _ in 0..200 {
+            script(&mut worker, "XREADGROUP GROUP g c STREAMS s > => nil").await;
+        }
+        // The consumer's idle time is logged once per second.
+        assert!(applied().await - before < 100.0, "node {node}");
+    }
 }

@@ -3,6 +3,7 @@
 use crate::blocking::{Waiter, WaiterKind};
 use crate::request::{Answer, Submission};
 use crate::state::{Core, State};
+use weir_cluster::level::Feature;
 use weir_stream::{Command, Reply};
 
 /// Blocks the client immediately if its command would find nothing when applied. Otherwise returns the
@@ -25,11 +26,16 @@ pub(crate) fn block(core: &Core, submission: Submission) -> Option<Submission> {
 
 /// Whether all of `batch` are non-blocking group reads that would find nothing at the end of the log.
 pub(crate) fn all_empty(core: &Core, batch: &[Submission]) -> bool {
-    // A forwarded poll must be logged. If its reply is lost, the forwarding node looks for its receipt in the
-    // log.
-    let is_local = |one: &Submission| one.sender.as_ref().is_some_and(|sender| sender.marks.is_empty());
+    // If the reply to a forwarded poll is lost, an inquiry finds no receipt and the poll is sent again. That is not
+    // possible once later commands of its call have run.
+    let needs_no_receipt = |one: &Submission| {
+        one.sender.as_ref().is_some_and(|sender| {
+            sender.marks.is_empty()
+                || sender.forwarded_call().is_none() && core.node.level().has(Feature::Level9)
+        })
+    };
     let is_poll =
-        |one: &Submission| one.park.is_none() && one.command.group_read().is_some() && is_local(one);
+        |one: &Submission| one.park.is_none() && one.command.group_read().is_some() && needs_no_receipt(one);
     if batch.is_empty() || !batch.iter().all(is_poll) {
         return false;
     }
