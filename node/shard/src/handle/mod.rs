@@ -316,6 +316,7 @@ impl ShardHandle {
                 discards: 0,
                 overtaken: false,
                 pauses_expiry: false,
+                took_data: false,
             });
         } else {
             self.0.core.metrics.busy.inc();

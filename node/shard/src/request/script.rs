@@ -26,6 +26,8 @@ pub(crate) struct ScriptRequest {
     pub(crate) overtaken: bool,
     /// Whether expiry has to wait for that run too.
     pub(crate) pauses_expiry: bool,
+    /// Whether its last run popped, moved, delivered or deleted data, so that its reply may hold a job.
+    pub(crate) took_data: bool,
 }
 
 impl ScriptRequest {

@@ -5,9 +5,11 @@ use bytes::Bytes;
 use weir_stream::Reply;
 use weir_stream::receipt::{ReplySource, RequestId};
 
-/// A script's reply cannot be derived from its writes, so it is logged with them, up to this size.
+/// A script's reply cannot be derived from its writes, so it is logged with them. This is the limit if the script
+/// has taken data.
 pub(crate) const LOGGED_REPLY_BYTES_MAX: usize = 4 << 20;
-/// A larger reply takes a pipelined command out of the script queue, and pauses the scripts behind a script.
+/// The limit for other scripts. A larger reply also takes a pipelined command out of the script queue, and pauses
+/// the scripts behind a script.
 pub(crate) const SCRIPT_REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// Converts a script's reply to and from its logged form.
@@ -57,8 +59,9 @@ impl Tag {
         RequestId { origin, sequence: (2 * call + u64::from(blocks)) * BLOCKS }
     }
 
-    pub(crate) fn of_script(self, reply: &Reply) -> Mark {
-        let fits = reply.size().wire_bytes() <= LOGGED_REPLY_BYTES_MAX;
+    pub(crate) fn of_script(self, reply: &Reply, took_data: bool) -> Mark {
+        let bytes_max = if took_data { LOGGED_REPLY_BYTES_MAX } else { SCRIPT_REPLY_BYTES_MAX };
+        let fits = reply.size().wire_bytes() <= bytes_max;
         (self, ReplySource::Script(fits.then(|| (self.codec.encode)(reply.clone()))))
     }
 }

@@ -19,7 +19,7 @@ use weir_env::time::{Duration, Instant};
 use weir_script::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use weir_script::{Host, Reach, Usage};
 use weir_stream::cold::{Access, Unreadable};
-use weir_stream::{Cause, Command, Lookups, Machine, Refusal, Reply, Trial, Tried};
+use weir_stream::{Cause, Command, ListEdit, Lookups, Machine, Refusal, Reply, Trial, Tried};
 
 /// A script that takes more instructions than this is run again, alone, so that others do not wait for it.
 const SHORT_STEPS: u64 = STEPS_PER_SECOND / 500;
@@ -195,9 +195,10 @@ impl Trials {
                 Ok((reply, published)) if !group.declined && may_follow() => {
                     // The reply may be the only copy of its values, after a pop or after the script has read
                     // and then deleted them.
-                    if trial.writes_since(mark).any(|write| write.cost().consumes)
-                        || trial.machine().stats().data_bytes() < data_bytes
-                    {
+                    let is_only_copy = trial.writes_since(mark).any(|write| write.cost().consumes)
+                        || trial.machine().stats().data_bytes() < data_bytes;
+                    request.took_data = is_only_copy || trial.writes_since(mark).any(moves_elements);
+                    if is_only_copy {
                         request.sender.allow_reserve(&self.core.payloads.cache);
                     }
                     if request.is_script() {
@@ -348,7 +349,10 @@ impl Group {
 
     /// Takes the group's writes as one command, together with the marks for its receipts.
     pub(crate) fn take_command(&mut self) -> (Command, Vec<Mark>) {
-        let marks = self.ran.iter().filter_map(|(request, reply)| Some(request.tag?.of_script(reply)));
+        let marks = self
+            .ran
+            .iter()
+            .filter_map(|(request, reply)| Some(request.tag?.of_script(reply, request.took_data)));
         (std::mem::take(&mut self.tried).into_command(self.now_ms), marks.collect())
     }
 
@@ -368,6 +372,10 @@ impl Group {
         };
         self.ran.into_iter().map(again).chain(self.left).collect()
     }
+}
+
+fn moves_elements(write: &Command) -> bool {
+    matches!(write.bare(), Command::EditList { edit: ListEdit::Move { .. } | ListEdit::MoveMany { .. }, .. })
 }
 
 /// Whether the request can be skipped because its client has disconnected. A write still runs, as it does on

@@ -200,11 +200,18 @@ mod tests {
 
     #[test]
     fn a_forwarded_script_gets_its_logged_reply_once_its_writes_are_applied() {
-        let small = TAG.of_script(&Reply::Int(1)).1;
-        let large = TAG.of_script(&Reply::Bulk(vec![0; LOGGED_REPLY_BYTES_MAX].into())).1;
+        let small = TAG.of_script(&Reply::Int(1), false).1;
+        let large = TAG.of_script(&Reply::Bulk(vec![0; LOGGED_REPLY_BYTES_MAX].into()), true).1;
         assert!(matches!(outcome(false, &[(small.clone(), Reply::NilArray)]), Answer::Moved));
         assert_eq!(replied(outcome(false, &[(small, Reply::Ok)])), Reply::Bulk("encoded".into()));
         assert!(matches!(outcome(false, &[(large, Reply::Ok)]), Answer::Unknown));
+    }
+
+    #[test]
+    fn a_large_reply_is_logged_only_if_the_script_took_data() {
+        let reply = Reply::Bulk(vec![0; 1 << 20].into());
+        assert!(matches!(TAG.of_script(&reply, true).1, ReplySource::Script(Some(_))));
+        assert!(matches!(TAG.of_script(&reply, false).1, ReplySource::Script(None)));
     }
 
     #[test]
