@@ -176,7 +176,10 @@ impl Batcher {
         let (core, group) = (self.core.clone(), self.group.clone());
         let limit = self.write_timeout + group.commit_allowance();
         if admission::admit(&core, &group, &mut self.carried.gathered, Some(Instant::now() + limit)).await {
-            self.carried.space_wait = Duration::ZERO;
+            // A batch that was refused as a whole is no sign that compaction works.
+            if !self.carried.gathered.is_empty() {
+                self.carried.space_wait = Duration::ZERO;
+            }
             return;
         }
         self.carried.space_wait += limit;
