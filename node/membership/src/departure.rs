@@ -12,6 +12,12 @@ const WORKER_ROUND_TRIPS: u32 = 16;
 /// Keeps a stop within the 30 s that systemd and Kubernetes are configured to allow.
 const LATENCY_MAX: Duration = Duration::from_millis(500);
 
+/// How long a connection may go on starting commands, so that it can finish its pipeline or transaction.
+pub const PIPELINE_GRACE: Duration = Duration::from_millis(250);
+/// How long a node that is about to be removed then has to answer them.
+const ANSWER_GRACE: Duration = Duration::from_millis(750);
+const ANSWER_ROUND_TRIPS: u32 = 4;
+
 /// The extra latency of links and disks for which a departure allows.
 pub fn latency(peers: &Peers) -> Duration {
     peers.extra_latency().min(LATENCY_MAX)
@@ -20,6 +26,11 @@ pub fn latency(peers: &Peers) -> Duration {
 /// How long workers can still use a node after it has stopped handing out jobs.
 pub fn worker_grace(latency: Duration) -> Duration {
     WORKER_GRACE + latency * WORKER_ROUND_TRIPS
+}
+
+/// How long a node stays a member once its removal is due.
+pub(crate) fn removal_delay(latency: Duration) -> Duration {
+    worker_grace(latency) + PIPELINE_GRACE + ANSWER_GRACE + latency * ANSWER_ROUND_TRIPS
 }
 
 /// Whether `node` is being removed, and has no replicas left.

@@ -157,3 +157,26 @@ async fn workers_record_their_jobs_before_a_stop_on_slow_links() {
     cluster.terminate(2).await.expect("a clean exit");
     assert_all_recorded(&cluster).await;
 }
+
+#[tokio::test]
+async fn a_node_answers_every_write_before_its_removal_even_right_after_another() {
+    let cluster = start(5, &format!("{PLAIN} --shards 1")).await;
+    for node in [3, 4] {
+        cluster.operate(0, &format!("node drain {}", name(node))).await.expect("drained");
+    }
+    let mut producers = Vec::new();
+    for depth in 1..=10 {
+        producers.push(tokio::spawn(repeat(plain(&cluster, 3).await, "INCR n".to_owned(), depth)));
+    }
+    let mut c = plain(&cluster, 0).await;
+    let plan = ask(&mut c, &format!("WEIR REMOVE {}", name(4))).await;
+    assert!(!plan.starts_with('-'), "{plan}");
+    // The second removal becomes due near the end of the wait for the first.
+    tokio::time::sleep(Duration::from_millis(1500)).await;
+    cluster.operate(0, &format!("node remove {}", name(3))).await.expect("removed");
+    let mut answered = 0;
+    for producer in producers {
+        answered += producer.await.expect("a producer");
+    }
+    assert_eq!(ask(&mut c, "GET n").await, answered.to_string());
+}

@@ -24,6 +24,8 @@ pub(crate) enum Phase {
 pub(crate) struct Drain {
     /// 0 until the node begins to stop.
     phase: AtomicU8,
+    /// Before a removal, the plain port stops starting commands as in this phase, but keeps its connections open.
+    plain_phase: AtomicU8,
     /// The open connections, except those to the Sentinel port.
     connections: AtomicUsize,
     /// The open connections to the plain port that have sent a blocking pop or group read.
@@ -35,7 +37,16 @@ impl Drain {
         self.phase.fetch_max(phase as u8, SeqCst);
     }
 
+    pub(super) fn advance_plain_port(&self, phase: Phase) {
+        self.plain_phase.fetch_max(phase as u8, SeqCst);
+    }
+
+    pub(crate) fn has_plain_port_reached(&self, phase: Phase) -> bool {
+        self.plain_phase.load(SeqCst) >= phase as u8
+    }
+
     pub(super) fn resume(&self) {
+        self.plain_phase.store(0, SeqCst);
         let _ = self.phase.compare_exchange(Phase::NoJobs as u8, 0, SeqCst, SeqCst);
     }
 

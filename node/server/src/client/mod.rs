@@ -191,6 +191,12 @@ impl Clients {
         self.registry.lock().open.values().for_each(|client| client.wake());
     }
 
+    /// Halts the connections to the plain port that `phase` would close. They close when the node stops or resumes.
+    pub(crate) fn halt_plain_port(&self, phase: Phase) {
+        self.drain.advance_plain_port(phase);
+        self.advance_drain(Phase::NoJobs);
+    }
+
     /// Hands out jobs again, unless the node is stopping.
     pub(crate) fn resume_jobs(&self) {
         self.drain.resume();

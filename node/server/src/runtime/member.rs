@@ -301,13 +301,21 @@ fn stop_on_removal(node: &Node, stop: &Stop, mut removed: Receiver<bool>) {
 }
 
 /// Hands out no jobs while the meta leader waits to remove this node, unless the removal is cancelled or overdue.
+/// After the workers' time, the plain port starts no more commands, because a removed node cannot learn their outcome.
 async fn pause_jobs_before_removal(node: Arc<Node>) {
-    const OVERDUE_GRACES: u32 = 10;
+    const OVERDUE_GRACES: u32 = 5;
     loop {
         await_removal_due(&node.topology, true).await;
         node.clients.advance_drain(drain::Phase::NoJobs);
-        let limit = departure::worker_grace(departure::latency(&node.peers)) * OVERDUE_GRACES;
-        let _ = timeout(limit, await_removal_due(&node.topology, false)).await;
+        let grace = departure::worker_grace(departure::latency(&node.peers));
+        for (wait, phase) in
+            [(grace, drain::Phase::CloseIdle), (departure::PIPELINE_GRACE, drain::Phase::CloseAll)]
+        {
+            if timeout(wait, await_removal_due(&node.topology, false)).await.is_err() {
+                node.clients.halt_plain_port(phase);
+            }
+        }
+        let _ = timeout(grace * OVERDUE_GRACES, await_removal_due(&node.topology, false)).await;
         node.clients.resume_jobs();
         await_removal_due(&node.topology, false).await;
     }

@@ -32,12 +32,10 @@ use weir_membership::departure;
 const START_LOG_BYTES: u64 = 16 << 20;
 /// The time limit for the snapshots at shutdown.
 const SAVE_MAX: Duration = Duration::from_millis(4500);
-/// The round trips by which slow links and disks extend each of the next four limits.
+/// The round trips by which slow links and disks extend each of the four steps after the workers have stopped.
 const STEP_ROUND_TRIPS: u32 = 4;
 /// The time limit for the leadership transfers at shutdown.
 const HANDOVER_MAX: Duration = Duration::from_millis(900);
-/// How long a connection may go on starting commands, so that it can finish its pipeline or transaction.
-const PIPELINE_GRACE: Duration = Duration::from_millis(250);
 /// The time limit for answering the commands that have started by then.
 const ANSWER_MAX: Duration = Duration::from_millis(1750);
 /// The time limit for the writes that other nodes have forwarded to a shard that this node still leads.
@@ -167,7 +165,7 @@ impl RunningNode {
         self.resources.stop.draining.send_replace(true);
         // The ports close first, so that a client that reconnects at once reaches another node.
         sleep(DRAIN_POLL).await;
-        for (phase, limit) in [(Phase::CloseIdle, PIPELINE_GRACE), (Phase::CloseAll, ANSWER_MAX)] {
+        for (phase, limit) in [(Phase::CloseIdle, departure::PIPELINE_GRACE), (Phase::CloseAll, ANSWER_MAX)] {
             clients.advance_drain(phase);
             wait_until(limit + latency * STEP_ROUND_TRIPS, || clients.drain.connections() == 0).await;
         }

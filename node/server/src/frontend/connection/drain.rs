@@ -32,7 +32,7 @@ const DISCARD_BYTES: usize = 4096;
 pub(super) struct Takers {
     /// The connection counts as a worker in [`crate::client::drain::Drain`].
     pub(super) is_worker: bool,
-    /// A taker was left without a reply, so no later command may start.
+    /// A taker was left without a reply, or the node is about to be removed, so no later command may start.
     pub(super) is_halted: bool,
     /// Unblocks the taker in flight. It never completes.
     cancel: Option<BoxFuture<'static, ()>>,

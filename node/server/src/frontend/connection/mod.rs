@@ -190,6 +190,11 @@ impl Connection {
     /// Applies the current phase of a planned stop.
     fn follow_stop(&mut self, cx: &mut Context<'_>) {
         self.takers.poll_cancel(cx, &self.node, &self.session.client, &self.pipeline);
+        if self.session.client.kind == Kind::Whole && !self.session.is_tool {
+            let is_idle = self.input.is_between_commands() && self.session.transaction.is_none();
+            let phase = if is_idle && self.pipeline.is_empty() { Phase::CloseIdle } else { Phase::CloseAll };
+            self.takers.is_halted |= self.node.clients.drain.has_plain_port_reached(phase);
+        }
         let last_phase = if self.takers.is_halted { Phase::CloseIdle } else { Phase::CloseAll };
         let has_resumed = !self.node.clients.drain.has_reached(Phase::NoJobs);
         if self.node.clients.drain.has_reached(last_phase) || (self.takers.is_halted && has_resumed) {
