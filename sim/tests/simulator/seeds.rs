@@ -72,6 +72,11 @@ fn nothing_is_popped_for_a_silent_node() {
 }
 
 #[test]
+fn a_removed_node_redirects_its_clients_in_time() {
+    passes("remove", "8..12");
+}
+
+#[test]
 fn a_cluster_survives_partitions() {
     passes("partition", "1..2");
 }

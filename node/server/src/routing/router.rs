@@ -12,6 +12,7 @@ use std::time::Duration;
 use weir_cluster::topology::Topology;
 use weir_config::Config;
 use weir_env::time::{Instant, sleep, timeout_at};
+use weir_membership::departure::is_removal_due;
 use weir_raft::Peers;
 use weir_shard::{ShardHandle, Shards};
 use weir_stream::Slot;
@@ -108,7 +109,10 @@ impl Router {
         if arrived.is_some_and(|local| local.serving() && local.machine(|machine| machine.owns(slot))) {
             return None;
         }
-        let leader = view.live_leader(shard.id).filter(|leader| leader.number != view.me)?;
+        // Peers do not reply to a removed node, so it would wait for a live leader in vain.
+        let is_leaving = || view.map.is_removed(view.me) || is_removal_due(&view.map, view.me);
+        let leader = view.live_leader(shard.id).or_else(|| view.leader(shard.id).filter(|_| is_leaving()));
+        let leader = leader.filter(|leader| leader.number != view.me)?;
         Some(Err(Redirect::Moved {
             node: leader.number,
             slot,
