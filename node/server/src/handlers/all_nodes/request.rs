@@ -158,7 +158,12 @@ impl Request {
 
     /// How long the work itself may take.
     pub(super) fn duration_max(&self) -> Duration {
-        if matches!(self, Request::Save) { SAVE_MAX } else { Duration::ZERO }
+        match self {
+            Request::Save => SAVE_MAX,
+            // A page can have megabytes, and is lost if it comes too late. The other peers' leases must outlast this wait.
+            Request::Monitor(_) => Duration::from_secs(3),
+            _ => Duration::ZERO,
+        }
     }
 }
 
