@@ -48,6 +48,7 @@ pub(crate) struct Spares {
 
 #[derive(Debug, Default)]
 struct Inner {
+    /// Never held during I/O once the WAL is open, because async tasks take it.
     state: Mutex<State>,
     idle: Condvar,
 }
@@ -265,8 +266,9 @@ impl Spares {
         if let Some(spare) = next.and_then(|next| state.ready.remove(next)) {
             return Ok(spare);
         }
+        drop(state);
         loop {
-            let path = state.fresh_path(dir);
+            let path = self.lock().fresh_path(dir);
             match make(disk, &path, capacity) {
                 Ok(()) => return Ok(Spare { path, len: capacity, is_recycled: false }),
                 Err(e) if is_no_space(&e) && capacity > least => capacity = (capacity / 2).max(least),
@@ -324,4 +326,23 @@ fn make(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<()> {
         let _ = disk.remove_file(path);
     }
     made
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fault_disk::FaultDisk;
+    use std::time::Duration;
+
+    #[test]
+    fn the_state_is_readable_while_the_allocation_of_a_segment_hangs() {
+        let (disk, spares) = (FaultDisk::default(), Spares::default());
+        std::thread::scope(|scope| {
+            let _hang = disk.hang();
+            scope.spawn(|| spares.take(&disk, Path::new("/wal"), 4096, 4096).unwrap());
+            while spares.inner.state.try_lock_for(Duration::from_secs(30)).expect("unlocked").next_id == 0 {
+                std::thread::yield_now();
+            }
+        });
+    }
 }

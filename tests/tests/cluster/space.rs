@@ -349,12 +349,15 @@ mod system {
         cluster.start_all().await.expect("ready");
         conditions.set_sync_ms(120_000);
         let (mut c, value) = (connect(&cluster, 0).await, random_text(2 * MIB));
-        // These writes need more than the volume has, and no compaction can finish.
-        let mut reply = String::new();
         for _ in 0..32 {
-            reply = show(&c.call(&["SET", "a", &value], PATIENCE / 2).await.expect("a reply"));
+            let reply = show(&c.call(&["SET", "a", &value], PATIENCE / 2).await.expect("a reply"));
             assert!(reply.starts_with("-UNKNOWN") || reply.starts_with("-BUSY"), "{reply}");
+            if metric(&cluster, 0, "weir_disk_wait_seconds_total", &[]).await >= Some(1.0)
+                && reply.starts_with("-BUSY")
+            {
+                return;
+            }
         }
-        assert!(reply.starts_with("-BUSY"), "{reply}");
+        panic!("no write waited for space");
     }
 }

@@ -157,6 +157,11 @@ impl FaultDisk {
         Self { world: Arc::new(Mutex::new(self.world.lock().clone())) }
     }
 
+    /// Blocks every operation until the result is dropped.
+    pub(crate) fn hang(&self) -> impl Drop {
+        self.world.lock()
+    }
+
     pub(crate) fn ops(&self) -> u64 {
         self.world.lock().ops
     }

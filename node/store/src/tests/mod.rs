@@ -1,7 +1,7 @@
 mod block_files;
 mod crash;
 mod damage;
-mod fault_disk;
+pub(crate) mod fault_disk;
 mod groups;
 mod owner;
 mod space;
