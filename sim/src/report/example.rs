@@ -13,6 +13,8 @@ pub(crate) enum Example {
     OneMachine,
     /// A cluster stretched over three regions, compared with a cluster and its standby.
     Standby,
+    /// Three nodes lose power at once: which writes WAIT and WAITAOF save.
+    Wait,
 }
 
 impl Example {
@@ -23,6 +25,7 @@ impl Example {
             Self::Variants => include_str!("../../examples/variants.toml"),
             Self::OneMachine => include_str!("../../examples/one-machine.toml"),
             Self::Standby => include_str!("../../examples/standby.toml"),
+            Self::Wait => include_str!("../../examples/wait.toml"),
         }
     }
 }
