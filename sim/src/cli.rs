@@ -45,7 +45,7 @@ enum Command {
     /// List the scenarios.
     #[command(after_help = "Example:\n  weir-sim list")]
     List,
-    /// Run one seed of a scenario and print any violated invariants.
+    /// Run one seed of a scenario, and print a short timeline and any violated invariants.
     #[command(after_help = "Examples:
   weir-sim run failover --seed 7 --trace
   weir-sim run power_loss --seed 1 --break fsync")]

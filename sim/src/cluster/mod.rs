@@ -264,6 +264,7 @@ impl Cluster {
                     self.leading.insert(group, (term, me));
                     let name = &self.world.nodes[index].name;
                     self.world.trace.line(name, format_args!("leads shard {group} in term {term}"));
+                    self.world.trace.event(format!("{name} leads shard {group}"));
                 }
             }
         }

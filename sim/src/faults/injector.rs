@@ -262,6 +262,12 @@ impl Injector {
             self.recorder.disturbed(now, end + AFTERMATH_OF_LOSS);
         }
         let done = self.carry_out(fault, now, end, cluster);
+        // The world records a crash when it happens, which can be later.
+        if done
+            && !matches!(fault, Fault::Crash { .. } | Fault::KillAll { .. } | Fault::PowerLossOfAll { .. })
+        {
+            cluster.world.trace.event(format!("fault: {}", fault.name()));
+        }
         if !done {
             cluster.world.trace.line("world", "nobody to strike");
         } else if !matches!(fault, Fault::Crash { how, .. } if !how.is_at_once())

@@ -125,6 +125,7 @@ mod tests {
         let verdict = Verdict {
             violations: vec![violation],
             lines,
+            overview: String::new(),
             digest: 0,
             simulated: Duration::ZERO,
             real: Duration::ZERO,

@@ -27,7 +27,7 @@ use crate::{
         one_lease_holder, replicas_converge, settings_converge, surface,
     },
     operator::Operator,
-    runner::{Options, Verdict},
+    runner::{Options, Verdict, overview},
     scenarios::{Scenario, plan::Plan},
     workload::{self, GROUPS, Phase, Stage, client::Client, keys_of_every_shard, recorder::Recorder},
     world::{
@@ -68,6 +68,7 @@ pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
     let verdict = Verdict {
         violations,
         lines: trace.lines(),
+        overview: run.overview.clone(),
         digest: trace.digest(),
         simulated: run.cluster.world.now(),
         real: Duration::ZERO,
@@ -94,6 +95,7 @@ struct Run {
     health: Health,
     healed_in: Option<Duration>,
     counts: (usize, usize, usize),
+    overview: String,
 }
 
 impl Run {
@@ -190,6 +192,7 @@ impl Run {
             health: Health::default(),
             healed_in: None,
             counts: (0, 0, 0),
+            overview: String::new(),
         }
     }
 
@@ -465,6 +468,7 @@ impl Run {
     fn judge(&mut self, failure: Option<Violation>) -> (Vec<Violation>, usize) {
         self.counts = self.stage.recorder.answered();
         let (history, scratch, mut found) = self.stage.recorder.close();
+        self.overview = overview::render(&self.cluster.world.trace.events(), &history.ops);
         found.extend(failure);
         // A run that ended early has no final state to check the history against.
         if history.last.len() == history.keys.len() {

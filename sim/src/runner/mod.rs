@@ -11,6 +11,7 @@ mod failure;
 mod full_cluster;
 pub(crate) mod invariant_table;
 pub(crate) mod meta;
+mod overview;
 pub(crate) mod planted;
 mod raft;
 pub(crate) mod shrink;

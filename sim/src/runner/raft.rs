@@ -79,6 +79,7 @@ pub(super) fn run(seed: u64, bug: Option<Bug>, options: Options, weak: bool) -> 
     Verdict {
         violations: super::sentences(crate::invariants::RAFT_GROUP, run.world.now(), violations),
         lines: trace.lines(),
+        overview: String::new(),
         digest: trace.digest(),
         simulated: run.world.now(),
         real: Duration::ZERO,

@@ -18,10 +18,10 @@ use crate::{
 /// Output options of a single run.
 #[derive(clap::Args)]
 pub(crate) struct Output {
-    /// Print the timeline of requests, faults and elections to stderr.
+    /// Print the full timeline, with every request, to stderr instead of the short one.
     #[arg(long)]
     trace: bool,
-    /// Write the timeline to this file.
+    /// Write the full timeline to this file.
     #[arg(long, value_name = "FILE")]
     trace_file: Option<PathBuf>,
     /// Print node logs at this level and above; `debug` includes Raft steps.
@@ -147,6 +147,10 @@ fn finish(verdict: &Verdict, scenario: Scenario, seed: u64, replay: &str, output
     if output.json {
         println!("{}", serde_json::to_string(&subprocess::RunResult::of(verdict)).unwrap_or_default());
     } else {
+        // Scripts read the summary from stdout, so the short timeline goes to stderr.
+        if !output.trace {
+            eprint!("{}", verdict.overview);
+        }
         verdict.print(scenario, seed, replay);
     }
     if verdict.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(1) }

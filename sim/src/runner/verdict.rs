@@ -13,6 +13,8 @@ pub(crate) struct Verdict {
     pub(crate) violations: Vec<Violation>,
     /// The timeline.
     pub(crate) lines: Vec<String>,
+    /// The short timeline. It is empty for a scenario without a plan.
+    pub(crate) overview: String,
     /// Digest of the timeline.
     pub(crate) digest: u64,
     /// Simulated time that passed.

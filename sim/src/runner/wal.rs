@@ -67,6 +67,7 @@ pub(super) fn run(seed: u64, bug: Option<Bug>, options: Options) -> Verdict {
     Verdict {
         violations: super::sentences(crate::invariants::LOG, world.now(), model.violations.clone()),
         lines: trace.lines(),
+        overview: String::new(),
         digest: trace.digest(),
         simulated: world.now(),
         real: Duration::ZERO,

@@ -261,6 +261,7 @@ impl World {
             if let Some(end) = end {
                 let node = &mut self.nodes[index];
                 self.trace.line(&node.name, format_args!("software ended: {end}"));
+                self.trace.event(format!("{} exits", node.name));
                 // Drop the remaining tasks, as the exit of a real process would.
                 self.sim.crash(node.name.as_str());
                 node.disk.process_died();
@@ -291,6 +292,7 @@ impl World {
     pub(crate) fn kill(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         self.trace.line(&node.name, "killed");
+        self.trace.event(format!("{} is killed", node.name));
         self.sim.crash(node.name.as_str());
         node.disk.process_died();
         node.power = Power::Killed;
@@ -304,6 +306,7 @@ impl World {
         node.power = Power::Off;
         self.grid.set(&name, Power::Off);
         self.trace.line(&name, "power off");
+        self.trace.event(format!("{name} loses power"));
         self.set_links();
         self.sim.crash(name.as_str());
         self.nodes[index].disk.power_lost();
@@ -324,6 +327,7 @@ impl World {
         let name = node.name.clone();
         node.starts += 1;
         self.trace.line(&name, format_args!("start {}", node.starts));
+        self.trace.event(format!("{name} starts"));
         node.power = Power::On;
         node.controls.thaw(0);
         self.grid.set(&name, Power::On);

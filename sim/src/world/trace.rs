@@ -21,10 +21,18 @@ struct Inner {
     /// Simulated time, moved by the world before each step.
     now: Duration,
     lines: Vec<String>,
+    events: Vec<Event>,
     echo: bool,
     /// Whether lines are discarded, because nothing will read them.
     forgets: bool,
     traffic: Traffic,
+}
+
+/// A fault, start or election in the short timeline of a run. Events are not part of the digest.
+#[derive(Clone)]
+pub(crate) struct Event {
+    pub(crate) at: Duration,
+    pub(crate) text: String,
 }
 
 /// Running digest of everything sent over the simulated network.
@@ -80,6 +88,20 @@ impl Trace {
             eprintln!("{line}");
         }
         inner.lines.push(line);
+    }
+
+    /// Adds an event to the short timeline.
+    pub(crate) fn event(&self, text: String) {
+        let mut inner = lock(&self.0);
+        if !inner.forgets {
+            let at = inner.now;
+            inner.events.push(Event { at, text });
+        }
+    }
+
+    /// All events so far, oldest first.
+    pub(crate) fn events(&self) -> Vec<Event> {
+        lock(&self.0).events.clone()
     }
 
     /// Accounts for bytes sent from one address to another.

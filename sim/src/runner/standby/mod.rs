@@ -68,6 +68,7 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, options: Options) -> Verdict {
     let verdict = Verdict {
         violations,
         lines: trace.lines(),
+        overview: String::new(),
         digest: trace.digest(),
         simulated: run.cluster.world.now(),
         real: Duration::ZERO,
