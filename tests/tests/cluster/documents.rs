@@ -18,6 +18,7 @@ use terminal::Terminal;
 use weir_harness::process::weir_binary;
 
 const README: &str = "README.md";
+const README_PROGRAM: &str = "client/examples/survivor.rs";
 const DEPLOYMENT: &str = "docs/deployment.md";
 
 fn blocks(page: &str) -> Vec<Block> {
@@ -56,14 +57,15 @@ async fn the_readme_program_handles_every_entry() {
 }
 
 #[test]
-fn the_readme_program_is_the_survivor_example() {
-    let example = read("client/examples/survivor.rs");
-    let code = &example[example.find("\nuse ").expect("an import") + 1..];
+fn the_readme_quotes_the_survivor_example() {
+    let example = read(README_PROGRAM);
+    let without_spaces = |code: &str| code.split_whitespace().collect::<String>();
     let programs = blocks(README).into_iter().filter_map(|block| match block {
         Block::Program(text) => Some(text),
         _ => None,
     });
-    assert_eq!(programs.collect::<Vec<_>>(), [code]);
+    let quoted = programs.map(|code| without_spaces(&example).contains(&without_spaces(&code)));
+    assert_eq!(quoted.collect::<Vec<_>>(), [true]);
 }
 
 /// The test command cannot run inside itself, so CI has to run it.
@@ -82,6 +84,6 @@ mod system {
     #[ignore = "system: run by `just test-system`"]
     async fn the_readme_commands_print_the_output_shown() {
         let terminal = follow(README, Tools::Installed).await;
-        assert_eq!(terminal.call(&["XLEN jobs"]).await, ["1"]);
+        assert_eq!(terminal.call(&["XLEN outbox"]).await, ["1"]);
     }
 }

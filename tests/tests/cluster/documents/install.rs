@@ -2,10 +2,10 @@
 //!
 //! The git URL serves the last commit, not the working tree. Set `CARGO_TARGET_DIR` to reuse builds between runs.
 
-use super::markdown::root;
+use super::markdown::{read, root};
 use super::steps::{Block, BuildStep, Kind};
 use super::terminal::{Terminal, quote};
-use super::{README, blocks};
+use super::{README, README_PROGRAM, blocks};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
@@ -25,7 +25,7 @@ async fn the_readme_installs_a_working_server_simulator_and_client() {
             Block::Dependencies(text) => {
                 workspace.write("app/Cargo.toml", &format!("{PACKAGE}{}", with_url(&text)))
             }
-            Block::Program(text) => workspace.write("app/src/main.rs", &text),
+            Block::Program(_) => workspace.write("app/src/main.rs", &read(README_PROGRAM)),
             Block::File { .. } | Block::Worker => {}
         }
     }
@@ -50,6 +50,8 @@ async fn the_readme_installs_a_working_server_simulator_and_client() {
             }
             // See `ci_runs_the_test_command_of_the_readme`.
             BuildStep::Test => {}
+            // A report is too slow without optimization. `sim/tests/simulator/report.rs` checks what WAIT saves.
+            BuildStep::Report => {}
         }
     }
     assert!(servers > 0 && simulations > 0, "the README must install and run both programs");

@@ -15,13 +15,13 @@ pub(super) enum Block {
     Session(Vec<Command>),
     /// `console` with the `weir-queue` command, which `tests/clients/queues/test_examples.py` runs.
     Worker,
-    /// `sh`: commands that need a build of their own. Their output is not shown.
+    /// `sh`, or `console` with `weir-sim`: commands that need a build of their own. Their output is not compared.
     Build(Vec<BuildStep>),
     /// `toml` or `python` that starts with `# NAME.toml` or `# NAME.py`: a file on the reader's computer.
     File { path: String, text: String },
     /// `toml` that starts with `[dependencies]`.
     Dependencies(String),
-    /// `rust`: a complete program.
+    /// `rust`: an excerpt of an example program.
     Program(String),
 }
 
@@ -57,6 +57,7 @@ pub(super) enum BuildStep {
     InstallServer(String),
     InstallSimulator(String),
     Simulate(String),
+    Report,
     Test,
 }
 
@@ -74,6 +75,10 @@ fn block(Fence { language, text }: Fence) -> Result<Block> {
     let first = text.lines().next().context("an empty block")?;
     Ok(match language.as_str() {
         "console" if text.contains("$ weir-queue ") => Block::Worker,
+        "console" if first.starts_with("$ weir-sim ") => {
+            let commands = text.lines().filter_map(|line| line.strip_prefix("$ "));
+            Block::Build(commands.map(build_step).collect::<Result<_>>()?)
+        }
         "console" => Block::Session(session(&text)?),
         "sh" => Block::Build(text.lines().map(build_step).collect::<Result<_>>()?),
         "toml" | "python"
@@ -129,6 +134,7 @@ fn build_step(line: &str) -> Result<BuildStep> {
         _ if installs && line.ends_with("server") => BuildStep::InstallServer(line.to_owned()),
         _ if installs && line.ends_with("weir-sim") => BuildStep::InstallSimulator(line.to_owned()),
         _ if line.starts_with("weir-sim run ") => BuildStep::Simulate(line.to_owned()),
+        _ if line.starts_with("weir-sim report ") => BuildStep::Report,
         _ => bail!("no test runs this command: {line}"),
     })
 }

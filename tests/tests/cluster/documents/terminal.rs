@@ -15,6 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 pub(super) struct Terminal {
     /// Declared first, so that they are killed before their directory is removed.
     servers: Vec<Process>,
+    /// `weir dev`, which the reader stops before starting separate nodes.
+    dev: Option<Process>,
     /// The `export` commands so far.
     exports: Vec<String>,
     dir: TempDir,
@@ -31,6 +33,7 @@ impl Terminal {
         let dir = tempfile::tempdir().expect("a temporary directory");
         Terminal {
             servers: Vec::new(),
+            dev: None,
             exports: Vec::new(),
             dir,
             port: free_ports(3),
@@ -44,9 +47,12 @@ impl Terminal {
         for command in commands {
             match command.kind {
                 Kind::Server => self.start_server(command).await,
-                Kind::Job => self.start_job(command),
+                Kind::Job => self.start_job(command).await,
                 Kind::Kill => self.kill_job(command).await,
                 Kind::Export => self.exports.push(self.localize(&command.line)),
+                Kind::Tool if command.output.concat().starts_with("(error) MOVED ") => {
+                    self.expect_redirect(command).await
+                }
                 Kind::Tool | Kind::Operator | Kind::Program => self.run_client(command).await,
                 Kind::Administration => panic!("this test does not run `{}`", command.line),
             }
@@ -76,7 +82,20 @@ impl Terminal {
         Connection::open(&format!("127.0.0.1:{}", self.port - 1), TIMEOUT).await.expect("a connection")
     }
 
-    fn start_job(&mut self, command: &Command) {
+    /// Waits for the redirect shown, because a new cluster may still be moving leaders to their preferred nodes.
+    async fn expect_redirect(&self, command: &Command) {
+        let request = command.line.strip_prefix("redis-cli -p 7001 ").expect("a request to the first node");
+        let shown = self.localize(command.output[0].trim_start_matches("(error) "));
+        let address = format!("127.0.0.1:{}", self.port);
+        let mut connection = Connection::open(&address, TIMEOUT).await.expect("a connection");
+        ask_until(&mut connection, request, |reply| reply.contains(&shown)).await;
+    }
+
+    async fn start_job(&mut self, command: &Command) {
+        if let Some(mut dev) = self.dev.take() {
+            dev.signal(Signal::Kill).expect("a running server");
+            dev.wait_exit(TIMEOUT).await.expect("an exit");
+        }
         let line = self.localize(command.line.trim_end_matches('&'));
         self.servers.push(self.spawn(&line, "shell.log"));
     }
@@ -94,13 +113,13 @@ impl Terminal {
     }
 
     async fn start_server(&mut self, command: &Command) {
-        assert!(self.servers.is_empty(), "the page starts a second server");
+        assert!(self.dev.is_none() && self.servers.is_empty(), "the page starts a second server");
         let line = format!("{} --port {}", command.line.replace(RUN_SERVER, "weir"), self.port);
         let mut server = self.spawn(&line, "server.log");
         server.wait_ready(TIMEOUT).await.unwrap_or_else(|error| panic!("`{}`: {error}", command.line));
         let output = server.output();
         command.assert_output(output.lines().rfind(|line| line.starts_with("ready ")).unwrap_or(&output));
-        self.servers.push(server);
+        self.dev = Some(server);
     }
 
     async fn run_client(&self, command: &Command) {
