@@ -108,10 +108,10 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
         "XSCHEDULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         &[
             "ADD <key> <token> [REPLACE] <IN ms|AT unix-time-ms> <field> <value> [<field> <value> ...]",
-            "    Append an entry when the time comes. Returns 1, or 0 if the token is already known.",
+            "    Append an entry after a delay or at a given time. Returns 1, or 0 if the token is already known.",
             "    REPLACE moves or re-arms the timer of a known token. IN also takes a unit, as in 30s.",
             "ADD <key> <token> [REPLACE] <EVERY ms|CRON expression [TZ zone]> <field> <value> ...",
-            "    Append the entry again and again, until CANCEL. CRON has five fields, and defaults to UTC.",
+            "    Append the entry repeatedly, until CANCEL. CRON has five fields, and defaults to UTC.",
             "CANCEL <key> <token>",
             "    Remove a timer that has not fired, and free the token. Returns 1 or 0.",
             "LIST <key> [FROM <unix-time-ms>] [COUNT <count>] [WITHREPEAT]",

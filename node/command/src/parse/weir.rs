@@ -130,7 +130,7 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "LOAD <action> <shard> [<arg> ...]",
             "    Compare and write keys in bulk, for `weir import` and `weir backup restore`.",
             "EXPORT <action> [<arg> ...]",
-            "    Read a consistent cut of all shards, for `weir export` and `weir backup create`.",
+            "    Read a consistent snapshot of all shards, for `weir export` and `weir backup create`.",
             "VERIFY",
             "    Compare the checksums of all replicas.",
             "PEERPORT",

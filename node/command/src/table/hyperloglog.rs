@@ -25,7 +25,7 @@ pub(super) const ROWS: &[Row] = &[
         HYPERLOGLOG,
         "2.8.9",
         "O(1) for each key",
-        "Adds the elements of other HyperLogLogs to one.",
+        "Stores the union of HyperLogLogs in the destination, keeping its own elements.",
         "destkey [sourcekey [sourcekey ...]]",
     ),
 ];

@@ -39,7 +39,7 @@ const WEIR: &[Row] = &[
         SERVER,
         REDIS_VERSION,
         "O(1) for each chunk",
-        "Reads a consistent cut of all shards.",
+        "Reads a consistent snapshot of all shards.",
         "action [argument [argument ...]]",
     ),
     admin(

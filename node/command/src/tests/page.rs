@@ -99,8 +99,8 @@ fn support(name: &str, group: &str, refusals: &[&str]) -> String {
     };
     let why = row.summary.trim_end_matches('.').split_once(": ");
     match (why, is_listed(refusals, name)) {
-        (Some(("Refused" | "Not supported", why)), _) => format!("returns an error: {why}"),
-        _ if row.summary.starts_with("Refused") => format!("returns an error; see {told}"),
+        (Some(("Not supported", why)), _) => format!("returns an error: {why}"),
+        _ if row.summary.starts_with("Not supported") => format!("returns an error; see {told}"),
         (_, true) => format!("yes, with restrictions; see {told}"),
         (_, false) => "yes".to_owned(),
     }

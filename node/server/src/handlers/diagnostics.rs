@@ -114,7 +114,7 @@ async fn debug(args: &[Bytes]) -> Reply {
             [
                 "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
                 "SLEEP <seconds>",
-                "    Let this connection wait. Others do not notice.",
+                "    Pause this connection. Other connections are not affected.",
                 "HELP",
                 "    Print this help.",
             ]
