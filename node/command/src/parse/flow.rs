@@ -13,7 +13,7 @@ pub(crate) fn pause(args: &[Bytes]) -> Parsed {
         match option {
             [word, arg] if is(word, "KEY") && value.is_none() => value = Some(arg.clone()),
             [word, arg] if is(word, "FOR") && for_ms.is_none() => for_ms = Some(period("FOR", arg)?),
-            _ => return Err("ERR syntax error, use XGROUP PAUSE key group [KEY value] [FOR ms]".into()),
+            _ => return Err(SYNTAX.into()),
         }
     }
     let command = DeliveryCommand::Pause { key: args[2].clone(), group: args[3].clone(), value, for_ms };
@@ -24,7 +24,7 @@ pub(crate) fn resume(args: &[Bytes]) -> Parsed {
     let value = match &args[4..] {
         [] => None,
         [word, value] if is(word, "KEY") => Some(value.clone()),
-        _ => return Err("ERR syntax error, use XGROUP RESUME key group [KEY value]".into()),
+        _ => return Err(SYNTAX.into()),
     };
     let command = DeliveryCommand::Resume { key: args[2].clone(), group: args[3].clone(), value };
     Ok(Request::write(Command::Delivery(Box::new(command))))
@@ -52,11 +52,7 @@ pub(crate) fn keys(args: &[Bytes]) -> Parsed {
                 is_blocked_first = true;
                 rest
             }
-            _ => {
-                return Err(
-                    "ERR syntax error, use XINFO KEYS key group [KEY value] [BLOCKED] [COUNT n]".into()
-                );
-            }
+            _ => return Err(SYNTAX.into()),
         };
     }
     let count = Some(count.unwrap_or(KEYS_LISTED_DEFAULT)).filter(|count| *count > 0).unwrap_or(u64::MAX);

@@ -8,9 +8,6 @@ use weir_stream::delivery::{
 };
 use weir_stream::{Command, GroupReadId, Query, Xreadgroup};
 
-const TAKE_USAGE: &str = "ERR syntax error, use XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t]";
-const SETTLE_USAGE: &str = "ERR syntax error, use XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|RENEW [DELAY ms] \
-                            [ERROR text] RECEIPTS n receipt ...";
 const BAD_RECEIPT: &str =
     "ERR invalid receipt: pass the receipt that XTAKE returned, which has the form id:fence";
 const ACTIONS: [(&str, SettleAction); 5] = [
@@ -32,7 +29,7 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
             }
             [word, arg] if is(word, "BLOCK") && block.is_none() => block = Some(Block(timeout_ms(arg)?)),
             [word, arg] if is(word, "TOKEN") && token.is_none() => token = Some(arg.clone()),
-            _ => return Err(TAKE_USAGE.into()),
+            _ => return Err(SYNTAX.into()),
         }
     }
     if token.as_ref().is_some_and(|token| !(1..=TOKEN_BYTES_MAX).contains(&token.len())) {
@@ -64,9 +61,8 @@ pub fn names_guard(args: &[Bytes]) -> bool {
 
 fn settle_arguments(args: &[Bytes]) -> Parsed<Xsettle> {
     let guard = args.get(3).is_some_and(|arg| is(arg, "GUARD"));
-    let (word, mut rest) =
-        args.get(3 + usize::from(guard)..).and_then(<[_]>::split_first).ok_or(SETTLE_USAGE)?;
-    let (_, action) = ACTIONS.into_iter().find(|(name, _)| is(word, name)).ok_or(SETTLE_USAGE)?;
+    let (word, mut rest) = args.get(3 + usize::from(guard)..).and_then(<[_]>::split_first).ok_or(SYNTAX)?;
+    let (_, action) = ACTIONS.into_iter().find(|(name, _)| is(word, name)).ok_or(SYNTAX)?;
     let (mut delay_ms, mut error) = (None, None);
     let receipts = loop {
         match rest {
@@ -75,7 +71,7 @@ fn settle_arguments(args: &[Bytes]) -> Parsed<Xsettle> {
             }
             [word, arg, ..] if is(word, "ERROR") && error.is_none() => error = Some(truncated(arg)),
             [word, count, listed @ ..] if is(word, "RECEIPTS") => break receipts(count, listed, guard)?,
-            _ => return Err(SETTLE_USAGE.into()),
+            _ => return Err(SYNTAX.into()),
         }
         rest = &rest[2..];
     };
@@ -111,7 +107,7 @@ fn truncated(text: &Bytes) -> Bytes {
 pub(crate) fn replay(args: &[Bytes]) -> Parsed {
     let (id, fields) = (id(&args[4])?, args[5..].to_vec());
     if fields.len() % 2 == 1 {
-        return Err("ERR syntax error, use XGROUP REPLAY key group id field value [field value ...]".into());
+        return Err(SYNTAX.into());
     }
     if id == EntryId::MIN {
         return Err(BAD_ID.into());

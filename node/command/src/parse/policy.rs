@@ -93,6 +93,12 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
     Ok(Request::write(Command::Delivery(Box::new(command))))
 }
 
+/// Whether the first mistake in an XGROUP POLICY is a word that is not an option.
+pub(crate) fn fails_at_unknown_option(args: &[Bytes]) -> bool {
+    let unknown = options(args).find(|at| !OPTIONS.iter().any(|name| is(&args[*at], name)));
+    unknown.is_some_and(|at| xgroup(&args[..at]).is_ok())
+}
+
 /// The positions of the options of an XGROUP POLICY.
 pub(crate) fn options(args: &[Bytes]) -> impl Iterator<Item = usize> {
     let next = |at: &usize| match args.get(*at)? {

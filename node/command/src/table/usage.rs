@@ -1,12 +1,10 @@
 //! Adds the usage to the argument errors of Weir's own commands. The errors of Redis' commands keep their exact texts.
 
 use super::Row;
-use crate::errors::Refused;
+use crate::errors::{Refused, wrong_arity};
 use crate::facts;
-use crate::parse::{NOT_AN_INTEGER, SYNTAX, is, text};
+use crate::parse::{NOT_AN_INTEGER, SYNTAX, is, policy, text};
 use bytes::Bytes;
-
-const WRONG_ARITY: &str = "ERR wrong number of arguments";
 
 /// Extends `refused`, which is the error for `args`. Programs match on the beginning of an error, so text is appended.
 #[cold]
@@ -15,25 +13,41 @@ pub(super) fn explain(row: &Row, args: &[Bytes], refused: Refused) -> Refused {
     if !shows_usage(row, args, error) {
         return refused;
     }
-    let cause = error.trim_end_matches('.');
-    let cause = match omitted_name(row, args) {
+    let omission = omitted_name(row, args);
+    if let Some(usage) = brief_usage(row).filter(|_| error == SYNTAX) {
+        let hint = omission.map(|omission| format!("; {omission}")).unwrap_or_default();
+        return Refused::from(format!("{SYNTAX}, use {usage}{hint}"));
+    }
+    let cause = match omission {
         // The supposed option is the value of a valid one.
-        Some(omission) if cause.starts_with("ERR unknown option") => format!("ERR {omission}"),
+        Some(omission) if row.name == "xgroup|policy" && policy::fails_at_unknown_option(args) => {
+            format!("ERR {omission}")
+        }
         Some(omission) => format!("{error}; {omission}"),
-        None if has_usage(error) => return refused,
-        None => cause.to_owned(),
+        None => error.trim_end_matches('.').to_owned(),
     };
-    Refused::from(if has_usage(error) { cause } else { format!("{cause}. Usage: {}", usage(row)) })
+    Refused::from(format!("{cause}. Usage: {}", usage(row)))
 }
 
-fn has_usage(error: &str) -> bool {
-    error.starts_with("ERR syntax error, use ")
+/// The usage in the syntax errors that were released with one. Clients recognize that of XINFO KEYS.
+fn brief_usage(row: &Row) -> Option<&'static str> {
+    Some(match row.name {
+        "xgroup|pause" => "XGROUP PAUSE key group [KEY value] [FOR ms]",
+        "xgroup|replay" => "XGROUP REPLAY key group id field value [field value ...]",
+        "xgroup|resume" => "XGROUP RESUME key group [KEY value]",
+        "xinfo|keys" => "XINFO KEYS key group [KEY value] [BLOCKED] [COUNT n]",
+        "xsettle" => {
+            "XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|RENEW [DELAY ms] [ERROR text] RECEIPTS n receipt ..."
+        }
+        "xtake" => "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t]",
+        _ => return None,
+    })
 }
 
 fn shows_usage(row: &Row, args: &[Bytes], error: &str) -> bool {
     match row.name.split('|').next() {
         // The other errors name their remedy, and the command line shows them to users who never typed the command.
-        Some("weir") => [SYNTAX, NOT_AN_INTEGER, WRONG_ARITY].iter().any(|vague| error.starts_with(vague)),
+        Some("weir") => error == SYNTAX || error == NOT_AN_INTEGER || wrong_arity(row.name).0 == error,
         // This is a command of Redis, apart from the retention options.
         Some("xcfgset") => {
             let is_retention = |arg: &Bytes| arg.get(..6).is_some_and(|start| is(start, "RETAIN"));

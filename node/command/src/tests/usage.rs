@@ -45,6 +45,22 @@ fn an_error_names_an_omitted_argument_and_shows_the_usage() {
 }
 
 #[test]
+fn released_syntax_errors_keep_their_own_usage() {
+    for (command, rest) in [
+        ("XGROUP PAUSE", "x"),
+        ("XGROUP RESUME", "x"),
+        ("XGROUP REPLAY", "1-1 a b c"),
+        ("XINFO KEYS", "x"),
+        ("XSETTLE", "x RECEIPTS 1 1-0:1"),
+        ("XTAKE", "c x"),
+    ] {
+        let error = refused(&format!("{command} q g {rest}"));
+        assert!(error.starts_with(&format!("ERR syntax error, use {command} key group ")), "{error}");
+        assert!(!error.contains("Usage"), "{error}");
+    }
+}
+
+#[test]
 fn only_the_commands_that_redis_lacks_show_their_usage() {
     for row in table::rows().iter().flat_map(|row| row.subs.iter().chain([*row])) {
         if let Err(refused) = table::parse(&words(&row.name.replace('|', " "))) {
