@@ -42,6 +42,17 @@ impl Router {
         Call::new(self, unit, limits).run().await
     }
 
+    /// Like [`Router::run`], but also returns the kind of the error reply that ended the call.
+    pub(crate) async fn run_with_rejection(
+        self: &Arc<Self>,
+        unit: &Unit,
+        limits: Limits,
+    ) -> (Result<Vec<Value>, Error>, Option<ErrorKind>) {
+        let mut call = Call::new(self, unit, limits);
+        let result = call.run().await;
+        (result, call.rejection)
+    }
+
     /// Like [`Router::run`], but uses dedicated connections, and returns the one on which the unit succeeded.
     pub(crate) async fn run_dedicated(self: &Arc<Self>, unit: &Unit, limits: Limits) -> Result<Lent, Error> {
         let mut call = Call { keep_connection: true, ..Call::new(self, unit, limits) };
@@ -58,6 +69,8 @@ struct Call<'a> {
     attempts: u32,
     /// The failure of an earlier attempt that may have been applied.
     doubtful: Option<String>,
+    /// The kind of the error reply that ended the call.
+    rejection: Option<ErrorKind>,
     /// The `EVAL` that replaces the unit after `NOSCRIPT`.
     by_source: Option<Bytes>,
     keep_connection: bool,
@@ -82,6 +95,7 @@ impl<'a> Call<'a> {
             started: Instant::now(),
             attempts: 0,
             doubtful: None,
+            rejection: None,
             by_source: None,
             keep_connection: false,
             kept: None,
@@ -122,6 +136,7 @@ impl<'a> Call<'a> {
                         continue;
                     }
                     Verdict::Final => {
+                        self.rejection = values.last().and_then(ErrorKind::of_value);
                         let values = self.finish(values)?;
                         // ASK redirects only this command, so the slot map is not updated for it.
                         if let Some(slot) = slot
@@ -145,6 +160,7 @@ impl<'a> Call<'a> {
                         format!("{at} redirected to {addr}")
                     }
                     Verdict::Later(why) => {
+                        self.inner.options.observer.rejected_transiently(&ErrorKind::of(&why));
                         self.inner.ask_for_map();
                         // Without a new slot map, nothing else leads away from an isolated node.
                         avoid = (!self.inner.options.discovers()).then(|| at.clone());

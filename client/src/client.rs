@@ -9,7 +9,7 @@ use crate::reply::FromValue;
 use crate::router::Router;
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 use weir_env::{BoxFuture, Env, time::Instant};
-use weir_resp::Value;
+use weir_resp::{ErrorKind, Value};
 
 /// A handle to a cluster.
 ///
@@ -129,9 +129,12 @@ impl Client {
 
     /// Runs one unit within `timeout`.
     pub(crate) async fn run(&self, unit: &Unit, timeout: Duration) -> Result<Vec<Value>, Error> {
-        let deadline = Instant::now() + timeout + unit.block.unwrap_or_default();
-        self.inner.run(unit, Limits { deadline, not_after: None }).await
+        self.inner.run(unit, limits(unit, timeout)).await
     }
+}
+
+fn limits(unit: &Unit, timeout: Duration) -> Limits {
+    Limits { deadline: Instant::now() + timeout + unit.block.unwrap_or_default(), not_after: None }
 }
 
 impl std::fmt::Debug for Client {
@@ -157,18 +160,34 @@ impl<T> Call<T> {
     }
 }
 
+impl<T: FromValue + Send + 'static> Call<T> {
+    /// Runs the call, and also returns the kind of the error reply that ended it. For Weir's own tools.
+    ///
+    /// If an earlier attempt may have been applied, the error is [`Error::Unknown`], which has that reply only as text.
+    #[doc(hidden)]
+    pub fn with_rejection(self) -> BoxFuture<'static, (Result<T, Error>, Option<ErrorKind>)> {
+        Box::pin(self.send())
+    }
+
+    async fn send(self) -> (Result<T, Error>, Option<ErrorKind>) {
+        let Call { client, cmd, timeout, .. } = self;
+        let unit = cmd.unit();
+        let limits = limits(&unit, timeout.unwrap_or(client.inner.options.timeout));
+        let (result, rejection) = client.inner.run_with_rejection(&unit, limits).await;
+        let decoded = result.and_then(|mut values| {
+            let value = values.pop().unwrap_or(Value::Null);
+            T::from_value(value).map_err(|got| Error::unexpected(cmd.name, &got))
+        });
+        (decoded, rejection)
+    }
+}
+
 impl<T: FromValue + Send + 'static> IntoFuture for Call<T> {
     type Output = Result<T, Error>;
     type IntoFuture = BoxFuture<'static, Result<T, Error>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            let Call { client, cmd, timeout, .. } = self;
-            let timeout = timeout.unwrap_or(client.inner.options.timeout);
-            let mut values = client.run(&cmd.unit(), timeout).await?;
-            let value = values.pop().unwrap_or(Value::Null);
-            T::from_value(value).map_err(|got| Error::unexpected(cmd.name, &got))
-        })
+        Box::pin(async move { self.send().await.0 })
     }
 }
 

@@ -158,18 +158,6 @@ impl Error {
         }
     }
 
-    /// Returns `true` if `XGROUP CREATE` failed because the group exists.
-    ///
-    /// If an earlier attempt lost its reply, the error is [`Error::Unknown`] and quotes the last reply. The group exists
-    /// either way.
-    pub(crate) fn is_group_exists(&self) -> bool {
-        match self {
-            Error::Server(error) => error.kind() == ErrorKind::GroupExists,
-            Error::Unknown { why } => ErrorKind::GroupExists.is_quoted_in(why),
-            _ => false,
-        }
-    }
-
     pub(crate) fn unexpected(command: &str, got: &Value) -> Error {
         Error::UnexpectedReply { command: command.to_owned(), got: shortened(got) }
     }

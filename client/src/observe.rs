@@ -2,6 +2,7 @@
 
 use crate::{EntryId, Error};
 use std::time::Duration;
+use weir_resp::ErrorKind;
 
 /// Callbacks for collecting metrics and traces.
 ///
@@ -37,6 +38,9 @@ pub trait Observer: Send + Sync {
     fn redirected(&self, command: &str, to: &str) {}
     /// Called when a call is about to be retried after a delay of `pause`.
     fn retried(&self, command: &str, why: &str, pause: Duration) {}
+    /// Called when an attempt gets an error reply that the client retries. For Weir's own tools.
+    #[doc(hidden)]
+    fn rejected_transiently(&self, kind: &ErrorKind) {}
     /// Called when the slot map has been fetched.
     fn map_refreshed(&self, nodes: usize) {}
     /// Called when a producer's batch completes. `entries` counts the successful appends.

@@ -5,6 +5,7 @@ use crate::client::{Call, Client};
 use crate::command::Cmd;
 use crate::error::Error;
 use std::time::Duration;
+use weir_resp::ErrorKind;
 
 /// The position at which a consumer group or reader starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +78,14 @@ impl Client {
     pub(crate) async fn ensure_group(&self, key: &[u8], group: &[u8], options: &[&str]) -> Result<(), Error> {
         let create = |cmd: Cmd| {
             let cmd = options.iter().fold(cmd.key(key).arg(group), |cmd, option| cmd.arg(*option));
-            self.call::<()>(cmd.idempotent())
+            let call = self.call::<()>(cmd.idempotent()).with_rejection();
+            async move {
+                match call.await {
+                    // It does not matter whether an attempt whose reply was lost has created the group.
+                    (_, Some(ErrorKind::GroupExists)) => Ok(()),
+                    (result, _) => result,
+                }
+            }
         };
         let mut created = create(Cmd::write("XGROUP CREATE")).await;
         if created.as_ref().is_err_and(Error::is_full) {
@@ -90,10 +98,7 @@ impl Client {
                 result => created = result,
             }
         }
-        match created {
-            Err(error) if error.is_group_exists() => Ok(()),
-            other => other,
-        }
+        created
     }
 
     /// Sets the position of a group. Pending entries are not affected.

@@ -120,6 +120,19 @@ async fn a_write_without_an_answer_is_unknown_and_sent_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_the_last_reply_shows_that_a_group_exists() {
+    for (last, exists) in [("-BUSYGROUP it exists|", true), ("-ERR a key named BUSYGROUP is wrong|", false)] {
+        let world = World::default();
+        let count = Arc::new(AtomicUsize::new(0));
+        world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), move |_| {
+            if count.fetch_add(1, Ordering::Relaxed) == 0 { Act::Close } else { say(last) }
+        });
+        let created = client(&world).await.ensure_group(b"foo", b"g", &["0"]).await;
+        assert_eq!(created.map_err(|error| error.fate()), if exists { Ok(()) } else { Err(Fate::Unknown) });
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_read_without_an_answer_is_sent_again() {
     for act in [|| Act::Close, || Act::Ignore, || say("-UNKNOWN x|")] {
         let world = World::default();

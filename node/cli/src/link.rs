@@ -22,6 +22,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct CallError {
     /// `Other` unless the server sent an error reply.
     pub(crate) kind: ErrorKind,
+    /// The error reply to the last attempt. Unlike `kind`, it is also set if an earlier attempt may have been applied.
+    rejection: Option<ErrorKind>,
     /// The text for the operator, with a remedy where one is known.
     message: String,
 }
@@ -49,6 +51,11 @@ impl Link {
             crate::database::connect(endpoint.clone(), database, options.observer(read_only.observer()))
                 .await?;
         Ok(Link { client, database, endpoint, read_only, permissions })
+    }
+
+    /// The kind of the reply that ended a failed call, even if the outcome of the call is unknown.
+    pub(crate) fn rejection(error: &anyhow::Error) -> Option<ErrorKind> {
+        error.downcast_ref::<CallError>()?.rejection.clone()
     }
 
     /// Fails if the cluster would reject the write `command` before applying it. Changes nothing.
@@ -84,20 +91,20 @@ impl Connection for Link {
             true if command.is_repeatable() => raw.is_idempotent(),
             true => raw,
         };
-        self.read_only.guard(raw.query()).await?.map_err(|error| {
+        let (result, rejection) = self.read_only.guard(raw.query::<Value>().with_rejection()).await?;
+        result.map_err(|error| {
             let (text, key) = (printable(error.to_string().as_bytes()), key_name(&command.keys[0]));
             let kind = error.server().map_or(ErrorKind::Other, |reply| ErrorKind::of(&reply.to_string()));
             let message = match kind {
                 ErrorKind::WrongType => format!("{key} is not a stream: `weir streams` lists the streams"),
                 ErrorKind::NoSuchKey => format!("{key} does not exist: check --db, or see `weir streams`"),
                 ErrorKind::NoPermission => format!("{text}: {}", self.permissions),
-                // After an attempt with an unknown outcome, the client's error only quotes the reply.
-                _ if ErrorKind::NoGroup.is_quoted_in(&text) => {
+                _ if rejection == Some(ErrorKind::NoGroup) => {
                     format!("{text}: check --db, or see `weir streams --groups`")
                 }
                 _ => text,
             };
-            CallError { kind, message }.into()
+            CallError { kind, rejection, message }.into()
         })
     }
 }

@@ -78,11 +78,6 @@ impl fmt::Display for NotPrimary {
 
 impl std::error::Error for NotPrimary {}
 
-/// Whether an error message quotes a `READONLY` reply. The client reports the reason of a retry only as text.
-pub(crate) fn is_read_only_error(text: &str) -> bool {
-    ErrorKind::ReadOnly.is_quoted_in(text)
-}
-
 /// Ends the client's retries after `READONLY` unless a switchover is in progress. It sends nothing until then.
 pub(crate) struct ReadOnlyWatch {
     session: Session,
@@ -92,8 +87,8 @@ pub(crate) struct ReadOnlyWatch {
 struct Refusals(Arc<Notify>);
 
 impl Observer for Refusals {
-    fn retried(&self, _command: &str, why: &str, _pause: Duration) {
-        if is_read_only_error(why) {
+    fn rejected_transiently(&self, kind: &ErrorKind) {
+        if *kind == ErrorKind::ReadOnly {
             self.0.notify_waiters();
         }
     }

@@ -113,7 +113,7 @@ pub(super) async fn create(target: &mut Target, matches: &ArgMatches) -> Result<
     match target.link.call(create).await {
         Err(error) if Link::error_kind(&error) == ErrorKind::GroupExists => return exists(),
         // The reply to the first attempt was lost, and the retry found the group.
-        Err(error) if ErrorKind::GroupExists.is_quoted_in(&error.to_string()) => {}
+        Err(error) if Link::rejection(&error) == Some(ErrorKind::GroupExists) => {}
         reply => drop(reply?),
     }
     report(true, &format!("Created {object}"), &[], None, matches)

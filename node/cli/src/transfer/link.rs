@@ -4,10 +4,11 @@ use crate::connection::{Connection, Connector, Failure};
 use crate::session::POLL;
 use crate::terminal::{note, printable};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use weir_admin::Status;
 use weir_env::time::{Instant, sleep, timeout};
-use weir_resp::{Value, encode_command};
+use weir_resp::{ErrorKind, Value, encode_command};
 
 /// For requests whose work is bounded by the size of a batch.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,6 +27,8 @@ pub(super) struct Route {
     pub(super) cluster_id: String,
     /// `--url`, then the members.
     pub(super) addresses: Vec<String>,
+    /// Whether any link got a `READONLY` reply that has not been explained to the operator yet.
+    pub(super) saw_read_only: AtomicBool,
 }
 
 /// The node that a link prefers, to save a hop. Any other node forwards its requests.
@@ -89,6 +92,9 @@ impl Link {
             None => self.connect().await?,
         };
         let reply = connection.request(&request.0, limit).await;
+        if matches!(reply, Err(Failure::Reply(ErrorKind::ReadOnly, _))) {
+            self.route.saw_read_only.store(true, Ordering::Relaxed);
+        }
         if !reply.as_ref().is_err_and(Failure::is_transient) {
             self.connection = Some(connection);
         }

@@ -3,7 +3,7 @@
 use super::link::{Link, Prefer, REQUEST_TIMEOUT, Request, Route, address_of};
 use crate::connection::Connector;
 use crate::endpoint::Endpoint;
-use crate::read_only::{NotPrimary, is_read_only_error};
+use crate::read_only::NotPrimary;
 use crate::session::{POLL, Session};
 use crate::terminal::key_name_in;
 use anyhow::{Context, Result, anyhow, ensure};
@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
@@ -66,7 +67,12 @@ impl Target {
         let connector = Connector::new(endpoint)?;
         let mut addresses = vec![connector.endpoint.address.clone()];
         addresses.extend(status.nodes.iter().map(|node| address_of(&connector, node).clone()));
-        let route = Arc::new(Route { connector, cluster_id: status.cluster_id, addresses });
+        let route = Arc::new(Route {
+            connector,
+            cluster_id: status.cluster_id,
+            addresses,
+            saw_read_only: false.into(),
+        });
         Ok(Target(Arc::new(Inner {
             link: Link::new(route.clone(), Prefer::Any).into(),
             route,
@@ -108,12 +114,14 @@ impl Target {
         }
     }
 
-    /// Replaces a `READONLY` error by its cause, if that is lasting.
+    /// After a `READONLY` reply, replaces `error` by the cause of that reply, if the cause is lasting.
     pub(crate) async fn explain_read_only(&self, error: anyhow::Error) -> anyhow::Error {
-        if !is_read_only_error(&error.to_string()) {
+        if !self.0.route.saw_read_only.load(Ordering::Relaxed) {
             return error;
         }
-        self.ensure_primary().await.err().filter(|cause| cause.is::<NotPrimary>()).unwrap_or(error)
+        let cause = self.ensure_primary().await.err().filter(|cause| cause.is::<NotPrimary>());
+        self.0.route.saw_read_only.store(false, Ordering::Relaxed);
+        cause.unwrap_or(error)
     }
 
     /// Runs `work` until it returns or the process is interrupted, then ends the loads and exports that are still open.

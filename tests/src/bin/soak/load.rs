@@ -80,6 +80,19 @@ impl Load {
     }
 }
 
+/// A command that was rejected or timed out.
+#[derive(Debug)]
+struct Failed {
+    kind: ErrorKind,
+    message: String,
+}
+
+impl std::fmt::Display for Failed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
 struct Worker {
     client: ClusterClient,
     pace: Interval,
@@ -100,7 +113,10 @@ impl Worker {
     /// Sends an idempotent command whose first argument is its key, retrying through failovers.
     async fn call(&mut self, command: &[&str]) -> Result<Value> {
         let reply = self.client.insist(command[1], command, COMMAND_TIMEOUT).await;
-        reply.map_err(|error| anyhow!("{} {}: {error}", command[0], command[1]))
+        reply.map_err(|error| {
+            let message = format!("{} {}: {error}", command[0], command[1]);
+            anyhow!(Failed { kind: ErrorKind::of(&error), message })
+        })
     }
 
     async fn write(&mut self, command: &[&str]) -> Result<()> {
@@ -125,7 +141,8 @@ async fn capped_stream(mut worker: Worker, key: String) -> Result<Verified> {
         let (id, value) = (format!("{last}-0"), payload(last, ENTRY_BYTES));
         match worker.write(&["XADD", &key, "MAXLEN", &maxlen, &id, "v", &value]).await {
             // An earlier attempt with an unknown outcome was applied.
-            Err(error) if ErrorKind::IdTooSmall.is_quoted_in(&error.to_string()) => {}
+            Err(error)
+                if matches!(error.downcast_ref(), Some(Failed { kind: ErrorKind::IdTooSmall, .. })) => {}
             result => result?,
         }
         // Every entry is read twice before it is trimmed.
