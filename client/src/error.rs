@@ -144,10 +144,7 @@ impl Error {
 
     /// Whether the server refused a command or a transaction for lack of memory or disk space.
     pub(crate) fn is_full(&self) -> bool {
-        self.server().is_some_and(|error| match error.kind() {
-            ErrorKind::TransactionAborted => ErrorKind::OutOfMemory.is_quoted_in(error.message()),
-            kind => kind == ErrorKind::OutOfMemory,
-        })
+        self.server().is_some_and(|error| ErrorKind::of_cause(&error.text) == ErrorKind::OutOfMemory)
     }
 
     /// Returns the server's error reply for [`Error::Server`] and [`Error::Auth`].

@@ -130,10 +130,15 @@ impl ErrorKind {
         reply.error().map(|text| Self::of(&String::from_utf8_lossy(text)))
     }
 
+    /// Like [`ErrorKind::of`], but classifies the cause of an `EXECABORT` that includes one in Redis' format.
+    #[doc(hidden)]
+    pub fn of_cause(reply: &str) -> ErrorKind {
+        Self::of(reply.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(reply))
+    }
+
     /// Whether `message` quotes a reply of this kind after other words.
     ///
-    /// This is only for the places where a released interface passes a reply on as part of a sentence, such as the
-    /// reason in the client's `Error::Unknown`. Use [`ErrorKind::of`] wherever the reply itself is available.
+    /// Kept only because it was released. Use [`ErrorKind::of`] on the reply itself.
     #[doc(hidden)]
     pub fn is_quoted_in(&self, message: &str) -> bool {
         let word_starts = std::iter::once(0).chain(message.match_indices(' ').map(|(at, _)| at + 1));
@@ -214,6 +219,18 @@ mod tests {
             assert_eq!(ErrorKind::of_value(&Value::Error(reply.into())), Some(kind), "{reply}");
         }
         assert_eq!(ErrorKind::of_value(&Value::Int(1)), None);
+    }
+
+    #[test]
+    fn an_aborted_transaction_has_the_kind_of_its_cause() {
+        for (reply, kind) in [
+            ("OOM disk full", OutOfMemory),
+            ("EXECABORT Transaction discarded because of: OOM disk full", OutOfMemory),
+            ("EXECABORT Transaction discarded because of: NOGROUP No such key 'an OOM key'", NoGroup),
+            ("EXECABORT Transaction discarded because of previous errors.", TransactionAborted),
+        ] {
+            assert_eq!(ErrorKind::of_cause(reply), kind, "{reply}");
+        }
     }
 
     #[test]

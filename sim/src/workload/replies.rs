@@ -28,7 +28,7 @@ pub(super) async fn conclude(me: &Worker, request: &str, fate: Fate) -> Option<V
 
 /// Whether a command got `OOM`, alone or as part of a transaction.
 pub(super) fn is_out_of_room(error: &str) -> bool {
-    ErrorKind::OutOfMemory.is_quoted_in(error)
+    ErrorKind::of_cause(error) == ErrorKind::OutOfMemory
 }
 
 /// Whether `error` is an `OOM` during a bad day. Reports it if the day does not fill the nodes.
