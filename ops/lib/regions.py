@@ -1,12 +1,7 @@
-"""A primary and its standby, with a slow link between them that counts its bytes and can be cut or held."""
+"""A primary and its standby, which reach each other through a proxy."""
 
-import asyncio
-import contextlib
-import dataclasses
 import json
-import math
 import os
-import random
 import signal
 import threading
 import time
@@ -18,103 +13,21 @@ from local_cluster import PLAIN, TLS
 from redis import Redis
 
 from lib.driver import Failure
+from lib.proxy import Proxy
 from lib.testbed import Cluster, kill, wait_until
 
 NODES = 3
 # The nodes have no TLS port, so its number is free.
 SENTINEL = TLS
-CHUNK_BYTES = 1 << 20
-CHUNKS_IN_FLIGHT_MAX = 64
-
-
-@dataclasses.dataclass(eq=False)
-class Gate:
-    """Limits the bytes that pass in one direction of one connection."""
-
-    allowed_bytes: float = math.inf
-
-    async def take(self, bytes_max: int) -> int:
-        while not (count := int(min(self.allowed_bytes, bytes_max))):
-            await asyncio.sleep(0.002)
-        self.allowed_bytes -= count
-        return count
-
-
-class Link:
-    """TCP proxies that delay each direction by half the round trip. While the link is cut, they are silent."""
-
-    def __init__(self, round_trip_ms: float) -> None:
-        self.delay = round_trip_ms / 2000
-        self.bytes = 0
-        self.is_cut = False
-        self.gates: list[Gate] = []
-        self.loop = asyncio.new_event_loop()
-        self.servers: list[asyncio.Server] = []
-        threading.Thread(target=self.loop.run_forever, daemon=True).start()
-
-    def expose(self, port: int) -> str:
-        """Returns the address at which the other region reaches the port."""
-
-        async def connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with contextlib.suppress(OSError), contextlib.closing(writer):
-                far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port, limit=CHUNK_BYTES)
-                await asyncio.gather(self.forward(reader, far_writer), self.forward(far_reader, writer))
-
-        listen = asyncio.start_server(connect, "127.0.0.1", 0, limit=CHUNK_BYTES)
-        self.servers.append(asyncio.run_coroutine_threadsafe(listen, self.loop).result())
-        return f"127.0.0.1:{self.servers[-1].sockets[0].getsockname()[1]}"
-
-    def hold_and_release(self, hold_seconds: float, release_seconds: float) -> None:
-        """Holds a random half of the directions of all connections, and then releases their bytes in random parts."""
-
-        async def run() -> None:
-            held = random.sample(self.gates, (len(self.gates) + 1) // 2)
-            for gate in held:
-                gate.allowed_bytes = 0
-            await asyncio.sleep(hold_seconds)
-            end = time.monotonic() + release_seconds
-            while held and time.monotonic() < end:
-                random.choice(held).allowed_bytes += 1 << random.randrange(17)
-                await asyncio.sleep(random.uniform(0, 0.015))
-            for gate in held:
-                gate.allowed_bytes = math.inf
-
-        asyncio.run_coroutine_threadsafe(run(), self.loop).result()
-
-    async def forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        chunks: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(CHUNKS_IN_FLIGHT_MAX)
-        gate = Gate()
-        self.gates.append(gate)
-
-        async def deliver() -> None:
-            while (chunk := await chunks.get())[1]:
-                await asyncio.sleep(chunk[0] - time.monotonic())
-                rest = chunk[1]
-                while rest and not writer.is_closing():
-                    count = await gate.take(len(rest))
-                    self.bytes += count
-                    writer.write(rest[:count])
-                    rest = rest[count:]
-
-        delivery, is_broken = asyncio.create_task(deliver()), False
-        with contextlib.closing(writer):
-            with contextlib.suppress(OSError):
-                while data := await reader.read(CHUNK_BYTES):
-                    is_broken |= self.is_cut
-                    if not is_broken:
-                        await chunks.put((time.monotonic() + self.delay, data))
-            await chunks.put((0, b""))
-            await delivery
-        self.gates.remove(gate)
 
 
 class Region(Cluster):
     """Three nodes with plain and Sentinel ports."""
 
-    def __init__(self, weir: Path, directory: Path, link: Link) -> None:
+    def __init__(self, weir: Path, directory: Path, link: Proxy) -> None:
         directory.mkdir()
         super().__init__(weir, directory, NODES, plain_ports=True)
-        self.far_addresses = [link.expose(self.port(number)) for number in range(1, NODES + 1)]
+        self.far_addresses = [f"127.0.0.1:{link.expose(self.port(number))}" for number in range(1, NODES + 1)]
         self.sentinels = [self.port(number) + SENTINEL for number in range(1, NODES + 1)]
 
     def spawn(self, number: int, *flags: str, launcher: Sequence[str] = ()) -> None:

@@ -1,14 +1,11 @@
 """URLs, credentials, TLS and lost replies, in each package."""
 
+import asyncio
 import contextlib
-import select
-import socket
-import socketserver
-import threading
-import time
 
 import pytest
 import trustme
+from lib.proxy import Filter, Proxy
 from lib.testbed import Cluster
 from local_cluster import PLAIN, TLS
 from programs import once_per_package, until
@@ -23,24 +20,30 @@ def lossy_proxy(port, markers, delivery_seconds=0):
     Replies with jobs are delayed by `delivery_seconds`.
     """
 
-    class Relay(socketserver.BaseRequestHandler):
-        def handle(self):
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as server:
-                while data := (source := select.select([self.request, server], [], [])[0][0]).recv(1 << 20):
-                    time.sleep(delivery_seconds if b"\nreceipt\r" in data else 0)
-                    (server if source is self.request else self.request).sendall(data)
-                    if source is self.request and (marker := next((one for one in markers if one in data), None)):
-                        markers.remove(marker)
-                        # This reply comes after all those that are to be lost.
-                        server.sendall(b"ECHO barrier\r\n")
-                        any(b"barrier" in line for line in server.makefile("rb"))
-                        return
+    class LoseReplies(Filter):
+        is_losing, lost = False, b""
 
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as proxy:
-        proxy.daemon_threads = True
-        threading.Thread(target=proxy.serve_forever, args=[0.02], daemon=True).start()
-        yield f"redis://127.0.0.1:{proxy.server_address[1]}/1"
-        proxy.shutdown()
+        async def request(self, data: bytes) -> bytes:
+            if self.is_losing:
+                return b""
+            if marker := next((one for one in markers if one in data), None):
+                markers.remove(marker)
+                self.is_losing = True
+                # This reply comes after all those that are to be lost.
+                return data + b"ECHO barrier\r\n"
+            return data
+
+        async def reply(self, data: bytes) -> bytes:
+            if not self.is_losing:
+                await asyncio.sleep(delivery_seconds if b"\nreceipt\r" in data else 0)
+                return data
+            self.lost += data
+            if b"barrier" in self.lost:
+                raise ConnectionAbortedError
+            return b""
+
+    with contextlib.closing(Proxy()) as proxy:
+        yield f"redis://127.0.0.1:{proxy.expose(port, LoseReplies)}/1"
 
 
 def test_lost_replies_cost_no_attempt_and_repeat_no_write(app, cluster, db):

@@ -9,7 +9,8 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from lib.regions import NODES, SENTINEL, Link, Region
+from lib.proxy import Proxy
+from lib.regions import NODES, SENTINEL, Region
 from local_cluster import PLAIN
 from programs import Programs, until
 from queue_drill import Drill
@@ -74,7 +75,7 @@ class Workload:
 
 def test_counters_stay_exact_and_keys_in_order(weir, tmp_path, pytestconfig):
     with ThreadPoolExecutor() as pool, contextlib.ExitStack() as stack:
-        link = Link(20)
+        link = Proxy(20)
         east, west = (stack.enter_context(contextlib.closing(Region(weir, tmp_path / name, link))) for name in "ew")
         # The drill's faults aim at the slot of its stream `jobs`.
         drill = Drill.start(east, "")
