@@ -1,4 +1,4 @@
-"""Local servers for drills and benchmarks: a Weir cluster whose members can change, and Redis."""
+"""Local servers for tests, drills and benchmarks: a Weir cluster whose members can change, and Redis."""
 
 import contextlib
 import os
@@ -63,10 +63,13 @@ class Cluster:
     def members(self, count: int) -> str:
         return ",".join(f"n{number}={self.address(number)}" for number in range(1, count + 1))
 
-    def bootstrap(self, count: int, shards: int | None) -> None:
+    def bootstrap(self, count: int, shards: int | None, *flags: str, launcher: Sequence[str] = ()) -> list[Node]:
+        """Starts a new cluster, and returns its nodes once it is healthy."""
+        layout = ["--cluster", self.members(count), *(["--shards", str(shards)] if shards else [])]
         for number in range(1, count + 1):
-            self.spawn(number, "--cluster", self.members(count), *(["--shards", str(shards)] if shards else []))
+            self.spawn(number, *layout, *flags, launcher=launcher)
         self.wait_healthy()
+        return list(self.running.values())
 
     def join(self, number: int, *flags: str) -> None:
         self.spawn(number, "--join", self.address(max(self.running)), *flags)
