@@ -2,7 +2,7 @@
 //!
 //! [`process`] starts, pauses and kills nodes on [`ports`] reserved for them. [`connection`] and [`client`] talk to
 //! them, [`operator`] runs commands such as `weir status`, and [`disk`] wipes and restores their data.
-//! A [`proxy`] delays or loses their traffic, and a [`gate`] holds it.
+//! A [`proxy`] delays, changes or loses their traffic, and a [`gate`] holds it.
 //! [`testing`] wraps these in short calls that panic on failure; start there to write a test.
 
 #![forbid(unsafe_code)]

@@ -4,10 +4,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use weir_client::{Add, Client, Entry, EntryId, Error, Options, Script, Tls, Value};
 use weir_harness::certificates::{Authority, Good};
+use weir_harness::proxy::{Filter, serve_filtered};
 use weir_harness::testing::{PLAIN, TestCluster, ask, ask_value, connect, leader_of, prepare, start};
 
 type Outcome = anyhow::Result<()>;
@@ -32,38 +32,38 @@ impl LossyProxy {
     ) -> LossyProxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
-        let proxy = LossyProxy { address, losses: Arc::default() };
-        let losses = proxy.losses.clone();
-        let contains = |bytes: &[u8], text| String::from_utf8_lossy(bytes).contains(text);
-        tokio::spawn(async move {
-            while let Ok((mut client, _)) = listener.accept().await {
-                let mut server = TcpStream::connect(&target).await.expect("the node runs");
-                let (losses, meanwhile) = (losses.clone(), meanwhile.clone());
-                tokio::spawn(async move {
-                    let (mut up, mut down, mut armed) = (vec![0; 1 << 16], vec![0; 1 << 16], false);
-                    let take =
-                        || losses.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1));
-                    loop {
-                        tokio::select! {
-                            read = client.read(&mut up) => {
-                                let Ok(len @ 1..) = read else { return };
-                                armed = contains(&up[..len], request);
-                                let _ = server.write_all(&up[..len]).await;
-                            }
-                            read = server.read(&mut down) => {
-                                let Ok(len @ 1..) = read else { return };
-                                if armed && contains(&down[..len], reply) && take().is_ok() {
-                                    meanwhile().await;
-                                    return;
-                                }
-                                let _ = client.write_all(&down[..len]).await;
-                            }
-                        }
-                    }
-                });
-            }
-        });
-        proxy
+        let losses = Arc::new(AtomicUsize::new(0));
+        let filter = LoseReplies { request, reply, is_armed: false, losses: losses.clone(), meanwhile };
+        tokio::spawn(serve_filtered(listener, target.parse().expect("an address"), filter));
+        LossyProxy { address, losses }
+    }
+}
+
+#[derive(Clone)]
+struct LoseReplies<M> {
+    request: &'static str,
+    reply: &'static str,
+    /// Whether the client's last chunk contained `request`.
+    is_armed: bool,
+    losses: Arc<AtomicUsize>,
+    meanwhile: M,
+}
+
+impl<F: Future + Send, M: Fn() -> F + Clone + Send + 'static> Filter for LoseReplies<M> {
+    fn request(&mut self, chunk: &[u8]) {
+        self.is_armed = String::from_utf8_lossy(chunk).contains(self.request);
+    }
+
+    async fn reply(&mut self, chunk: Vec<u8>) -> Option<Vec<u8>> {
+        let is_lost = self.is_armed
+            && String::from_utf8_lossy(&chunk).contains(self.reply)
+            && self.losses.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok();
+        if !is_lost {
+            return Some(chunk);
+        }
+        let meanwhile = (self.meanwhile)();
+        meanwhile.await;
+        None
     }
 }
 

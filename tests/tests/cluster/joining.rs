@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::path::Path;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
+use tokio::time::Instant;
 use weir_harness::certificates::{Authority, Good};
 use weir_harness::ports::free_ports;
+use weir_harness::proxy::{Action, serve};
 use weir_harness::testing::{
     TestCluster, ask, ask_until, connect, leader_of, prepare, script, start, wait_for, wait_until,
 };
@@ -110,14 +112,10 @@ async fn with_replace_only_an_authorized_init_creates_the_cluster() {
 async fn a_cluster_bootstraps_behind_a_port_mapping() {
     let outside = free_ports(1);
     let mut cluster = prepare(2, SMALL);
-    let (mapping, inside) = (TcpListener::bind(("127.0.0.1", outside)).await.unwrap(), cluster.address(0));
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = mapping.accept().await {
-            if let Ok(mut node) = TcpStream::connect(&inside).await {
-                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut node).await });
-            }
-        }
-    });
+    let mapping = TcpListener::bind(("127.0.0.1", outside)).await.unwrap();
+    let inside = cluster.address(0).parse().unwrap();
+    let rules = || [|_: usize| Action::DeliverAt(Instant::now()); 2];
+    tokio::spawn(async move { serve(&mapping, inside, 64, rules).await });
     let list = format!("--cluster n1=127.0.0.1:{outside},n2={}", cluster.address(1));
     cluster.set_arguments(0, &list);
     assert!(refusal(&mut cluster, 0).await.ends_with(&format!("add --advertise-port {outside}")));

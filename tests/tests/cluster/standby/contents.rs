@@ -1,8 +1,7 @@
 //! A standby equals a state that its primary had, or says that it does not.
 
 use super::*;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use weir_harness::proxy::{Filter, serve_filtered};
 
 const SMALL_BATCHES: &str = "--batch-bytes-max 4096";
 
@@ -180,32 +179,34 @@ const KINDS: &[&str] = &[
 ];
 
 /// Passes the primary's replies on, with one wrong byte in each marked value while `is_armed`.
-async fn corrupt(listener: TcpListener, primary: String, is_armed: Arc<AtomicBool>) {
-    // 4000000000000 as a varint.
-    let number: &[u8] = &[0x80, 0x80, 0xd1, 0x94, 0xb5, 0x74];
-    let marks = [b"WRONG".to_vec(), number.to_vec(), 1234.5f64.to_le_bytes().to_vec()];
-    let mut connections = JoinSet::new();
-    loop {
-        let (mut from_standby, mut to_standby) = listener.accept().await.unwrap().0.into_split();
-        let (replies, mut to_primary) = TcpStream::connect(&primary).await.unwrap().into_split();
-        let (mut replies, marks, is_armed) = (BufReader::new(replies), marks.clone(), is_armed.clone());
-        connections.spawn(async move { tokio::io::copy(&mut from_standby, &mut to_primary).await.map(drop) });
-        connections.spawn(async move {
-            let mut line = String::new();
-            while replies.read_line(&mut line).await? > 0 {
-                let length =
-                    line.strip_prefix('$').map_or(0, |length| length.trim().parse::<usize>().unwrap() + 2);
-                let mut body = vec![0; length];
-                replies.read_exact(&mut body).await?;
-                for mark in marks.iter().filter(|_| is_armed.load(Relaxed)) {
-                    while let Some(at) = body.windows(mark.len()).position(|window| window == mark) {
-                        body[at] ^= 1;
-                    }
+#[derive(Clone)]
+struct Corrupt {
+    is_armed: Arc<AtomicBool>,
+    /// An incomplete line or bulk string waits here, because a mark may span two chunks.
+    pending: Vec<u8>,
+}
+
+impl Filter for Corrupt {
+    async fn reply(&mut self, chunk: Vec<u8>) -> Option<Vec<u8>> {
+        // 4000000000000 as a varint.
+        let number: &[u8] = &[0x80, 0x80, 0xd1, 0x94, 0xb5, 0x74];
+        let marks = [b"WRONG".to_vec(), number.to_vec(), 1234.5f64.to_le_bytes().to_vec()];
+        self.pending.extend(chunk);
+        let mut complete = Vec::new();
+        while let Some(newline) = self.pending.iter().position(|&byte| byte == b'\n') {
+            let start = newline + 1;
+            let line = std::str::from_utf8(&self.pending[..start]).unwrap();
+            let length =
+                line.strip_prefix('$').map_or(0, |length| length.trim().parse::<usize>().unwrap() + 2);
+            let Some(body) = self.pending.get_mut(start..start + length) else { break };
+            for mark in marks.iter().filter(|_| self.is_armed.load(Relaxed)) {
+                while let Some(at) = body.windows(mark.len()).position(|window| window == mark) {
+                    body[at] ^= 1;
                 }
-                to_standby.write_all(&[std::mem::take(&mut line).as_bytes(), &body].concat()).await?;
             }
-            Ok(())
-        });
+            complete.extend(self.pending.drain(..start + length));
+        }
+        Some(complete)
     }
 }
 
@@ -228,7 +229,8 @@ async fn corrupted_pair(arguments: &str) -> (Pair, JoinSet<()>, Vec<String>) {
     let (listener, is_armed) =
         (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(AtomicBool::new(true)));
     let (address, mut proxy) = (listener.local_addr().unwrap(), JoinSet::new());
-    proxy.spawn(corrupt(listener, pair.east.address(0), is_armed.clone()));
+    let filter = Corrupt { is_armed: is_armed.clone(), pending: Vec::new() };
+    proxy.spawn(serve_filtered(listener, pair.east.address(0).parse().unwrap(), filter));
     let follow =
         format!("standby start redis://{address} --advertise {} --no-discovery", pair.west.address(0));
     run_weir(&pair.west, 0, &follow, 0).await;
