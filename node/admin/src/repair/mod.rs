@@ -10,6 +10,7 @@ mod flow;
 mod give_back;
 mod job;
 mod key_query;
+mod origins;
 mod pending;
 mod search;
 mod settings;
@@ -18,12 +19,13 @@ mod timers;
 pub use change::{Change, Repair};
 #[doc(hidden)]
 pub use check::Obstacle;
-pub use flow::{Flow, KeyState, Origins};
+pub use flow::{Flow, KeyState};
 pub use give_back::{GiveBack, GivenBack};
 #[doc(hidden)]
 pub use job::JobState;
 #[doc(hidden)]
 pub use key_query::{KeyList, KeyQuery};
+pub use origins::Origins;
 pub use pending::{Pending, PendingFilter};
 pub use search::{Pair, Search};
 pub use settings::{POLICY, RETENTION, Setting, Settings};

@@ -1,7 +1,7 @@
 //! Runs the checks within a node, for the console.
 
 use super::collect::Inspector;
-use super::facts::Gap;
+use super::gap::Gap;
 use super::report::{Report, Severity};
 use super::{STALE_AFTER, checks, judge};
 use weir_admin::Name;

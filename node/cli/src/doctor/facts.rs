@@ -1,10 +1,9 @@
 //! The inputs of the checks.
 
+use super::gap::{Fact, Gap};
 use super::usage::{Size, Usage};
-use crate::connection::Failure;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,48 +12,7 @@ use weir_admin::repair::{Flow, KeyState};
 use weir_admin::{DeadLetterStream, GroupRow, GroupWork, Name, Resources, Status, StreamRow, StreamTotals};
 use weir_client::{ConsumerInfo, Entry, EntryId, GroupInfo, PendingEntry};
 use weir_config::address::{is_loopback, parse_bind};
-use weir_resp::ErrorKind;
 use weir_stream::delivery::{Filter, Rate};
-
-/// Why a fact is unknown.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Gap {
-    pub(super) reason: String,
-    /// `Other` unless it comes from an error reply.
-    pub(super) kind: ErrorKind,
-}
-
-impl Gap {
-    pub(super) fn new(reason: impl Into<String>) -> Gap {
-        Gap { reason: reason.into(), kind: ErrorKind::Other }
-    }
-}
-
-pub(super) type Fact<T> = Result<T, Gap>;
-
-impl From<&Gap> for Gap {
-    fn from(gap: &Gap) -> Gap {
-        gap.clone()
-    }
-}
-
-impl From<Failure> for Gap {
-    fn from(failure: Failure) -> Gap {
-        let mut reason = failure.to_string();
-        let kind = if let Failure::Reply(kind, _) = failure { kind } else { ErrorKind::Other };
-        // The message ends with the advice to grant `+weir`, which would let a monitoring user remove nodes.
-        if kind == ErrorKind::NoPermission && ErrorKind::denied_command(&reason) == Some("weir|status") {
-            reason.push_str("|status");
-        }
-        Gap { reason, kind }
-    }
-}
-
-impl fmt::Display for Gap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.reason)
-    }
-}
 
 pub(super) type Fields = BTreeMap<String, String>;
 

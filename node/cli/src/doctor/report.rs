@@ -1,6 +1,6 @@
 //! The result of `weir doctor`, which `--json` prints. Later releases may add fields and codes.
 
-use super::facts::Gap;
+use super::gap::Gap;
 use crate::terminal::key_name;
 use serde::Serialize;
 use std::cmp::Reverse;

@@ -1,6 +1,6 @@
 //! Compares the size of streams with the memory and the volumes of nodes.
 
-use super::facts::{Fact, Gap};
+use super::gap::{Fact, Gap};
 use indicatif::HumanBytes;
 use std::fmt;
 use weir_admin::{Resources, StreamRow};

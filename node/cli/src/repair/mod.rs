@@ -2,6 +2,7 @@
 
 mod ack;
 mod change;
+mod commands;
 mod find;
 mod give_back;
 mod group;
@@ -14,7 +15,7 @@ mod show;
 mod syntax;
 mod target;
 
-pub(crate) use syntax::commands;
+pub(crate) use commands::commands;
 
 use clap::ArgMatches;
 use target::Target;

@@ -1,8 +1,7 @@
 //! The progress of slot migrations and of the removal of shards.
 
-use super::operations::election;
 use super::report::MigrationProgress;
-use super::survey::Survey;
+use super::survey::{Survey, election};
 use crate::resharding::slot_move;
 use weir_admin::{Progress, Task};
 use weir_cluster::ShardId;

@@ -1,7 +1,7 @@
 //! The progress of running operations, and what each is waiting for.
 
 use super::migrations;
-use super::survey::Survey;
+use super::survey::{Survey, election};
 use weir_admin::{Progress, Step, Task};
 use weir_cluster::ShardId;
 use weir_cluster::ids::META;
@@ -80,19 +80,6 @@ fn obstacle(survey: &Survey, group: GroupId) -> Option<String> {
             .is_disk_full(node)
             .then(|| format!("disk space on {name}: enlarge its volume, or run `weir node drain {name}`"))
     })
-}
-
-/// If the group has no leader, describes the election that the operation is waiting for, with a remedy.
-pub(super) fn election(survey: &Survey, group: GroupId, whose: &str) -> Option<String> {
-    if survey.leader(group).is_some() {
-        return None;
-    }
-    let map = &survey.map;
-    let down = map.nodes.iter().filter(|node| map.holds(node.number, group) && !survey.is_up(node.number));
-    let down: Vec<_> = down.map(|node| node.name.as_str()).collect();
-    let remedy =
-        if down.is_empty() { "check the network".to_owned() } else { format!("start {}", down.join(", ")) };
-    Some(format!("{whose} voters to elect a leader: {remedy}"))
 }
 
 fn copy_stage(survey: &Survey, group: GroupId, node: NodeId) -> (u8, String) {

@@ -116,3 +116,16 @@ impl Survey {
         !self.is_map_stale() && self.map.groups().all(settled)
     }
 }
+
+/// If the group has no leader, describes the election that the operation is waiting for, with a remedy.
+pub(super) fn election(survey: &Survey, group: GroupId, whose: &str) -> Option<String> {
+    if survey.leader(group).is_some() {
+        return None;
+    }
+    let map = &survey.map;
+    let down = map.nodes.iter().filter(|node| map.holds(node.number, group) && !survey.is_up(node.number));
+    let down: Vec<_> = down.map(|node| node.name.as_str()).collect();
+    let remedy =
+        if down.is_empty() { "check the network".to_owned() } else { format!("start {}", down.join(", ")) };
+    Some(format!("{whose} voters to elect a leader: {remedy}"))
+}

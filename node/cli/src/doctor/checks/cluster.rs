@@ -3,7 +3,8 @@
 use super::configuration::warning_if_exposed;
 use super::stream::{UNBOUNDED_SHARE, is_untrimmed};
 use super::{Check, Verdict, check};
-use crate::doctor::facts::{Cluster, Context, Fact, Node};
+use crate::doctor::facts::{Cluster, Context, Node};
+use crate::doctor::gap::Fact;
 use crate::doctor::report::Case;
 use crate::doctor::report::Severity::{Note, Warning};
 use crate::doctor::usage::{Size, Usage};

@@ -2,7 +2,8 @@
 
 use super::text::span;
 use super::{Check, Verdict, check};
-use crate::doctor::facts::{Context, Fact, Gap, Node, SlowCommand};
+use crate::doctor::facts::{Context, Node, SlowCommand};
+use crate::doctor::gap::{Fact, Gap};
 use crate::doctor::report::Case;
 use crate::doctor::report::Severity::{Note, Warning};
 use crate::terminal::key_name;

@@ -2,7 +2,8 @@
 
 use super::text::span;
 use super::{Check, Verdict, check};
-use crate::doctor::facts::{Context, Fact, Node};
+use crate::doctor::facts::{Context, Node};
+use crate::doctor::gap::Fact;
 use crate::doctor::report::Case;
 use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::size::{MAXMEMORY_PERCENT_MAX, volume_bytes};

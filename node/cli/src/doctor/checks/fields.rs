@@ -2,7 +2,8 @@
 
 use super::text::argument;
 use super::{Check, Verdict, check};
-use crate::doctor::facts::{Context, Fact, Group, PolicyFields};
+use crate::doctor::facts::{Context, Group, PolicyFields};
+use crate::doctor::gap::Fact;
 use crate::doctor::report::Severity::{Note, Warning};
 use crate::terminal::key_name;
 use bytes::Bytes;

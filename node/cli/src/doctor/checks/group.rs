@@ -2,7 +2,8 @@
 
 use super::text::{argument, in_database, span};
 use super::{Check, Verdict, check};
-use crate::doctor::facts::{Context, Fact, Group, LAG_MIN};
+use crate::doctor::facts::{Context, Group, LAG_MIN};
+use crate::doctor::gap::Fact;
 use crate::doctor::report::Case;
 use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::terminal::key_name;

@@ -17,7 +17,8 @@ mod units;
 pub(super) use cluster::KEYSPACE_CODES;
 pub(super) use configuration::CHECKS as CONFIGURATION;
 
-use super::facts::{Cluster, Context, Fact, Gap, Group, Node, Stream};
+use super::facts::{Cluster, Context, Group, Node, Stream};
+use super::gap::{Fact, Gap};
 use super::report::{Case, Report, Subject};
 use weir_admin::StreamRow;
 

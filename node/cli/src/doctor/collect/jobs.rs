@@ -2,7 +2,8 @@
 
 use super::Inspector;
 use super::listing::LAG_INTERVAL;
-use crate::doctor::facts::{Fact, Gap, Letter, Progress};
+use crate::doctor::facts::{Letter, Progress};
+use crate::doctor::gap::{Fact, Gap};
 use weir_admin::{GroupRow, StreamReport, StreamRow};
 use weir_client::Entry;
 use weir_env::time::sleep;

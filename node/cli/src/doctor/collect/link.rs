@@ -1,7 +1,8 @@
 //! A connection whose failures become gaps in the facts.
 
 use crate::connection::{Connection, Connector, Failure};
-use crate::doctor::facts::{Fact, Fields, Gap, parse_info};
+use crate::doctor::facts::{Fields, parse_info};
+use crate::doctor::gap::{Fact, Gap};
 use bytes::Bytes;
 use std::time::Duration;
 use weir_client::FromValue;

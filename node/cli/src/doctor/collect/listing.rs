@@ -1,7 +1,8 @@
 //! Picks the streams to inspect, with a fixed number of `WEIR STREAMS` calls.
 
 use super::Inspector;
-use crate::doctor::facts::{Fact, Gap, Keyspace, LAG_MIN, TagUse};
+use crate::doctor::facts::{Keyspace, LAG_MIN, TagUse};
+use crate::doctor::gap::{Fact, Gap};
 use crate::doctor::usage::Size;
 use bytes::Bytes;
 use std::cmp::Reverse;

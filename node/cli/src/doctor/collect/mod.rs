@@ -8,7 +8,8 @@ mod streams;
 
 pub(super) use listing::Listing;
 
-use super::facts::{Fact, Fields, Gap, lookup};
+use super::facts::{Fields, lookup};
+use super::gap::{Fact, Gap};
 use crate::connection::{Connection, Connector};
 use crate::endpoint::{Endpoint, bracket_ipv6};
 use link::Link;

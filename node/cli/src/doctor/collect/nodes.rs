@@ -3,7 +3,8 @@
 use super::Inspector;
 use super::link::Link;
 use crate::connection::{Connection, Connector};
-use crate::doctor::facts::{Fact, Fields, Gap, Node, SlowCommand, lookup};
+use crate::doctor::facts::{Fields, Node, SlowCommand, lookup};
+use crate::doctor::gap::{Fact, Gap};
 use crate::transfer::address_of;
 use bytes::Bytes;
 use futures_util::future::join_all;

@@ -2,7 +2,8 @@
 
 use super::Inspector;
 use super::jobs::progress;
-use crate::doctor::facts::{Fact, Gap, Group, PolicyFields, Rule, Stream, StreamDetails, Timer, lookup};
+use crate::doctor::facts::{Group, PolicyFields, Rule, Stream, StreamDetails, Timer, lookup};
+use crate::doctor::gap::{Fact, Gap};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
