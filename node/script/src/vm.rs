@@ -3,10 +3,9 @@
 //! Scripts get read-only views of the libraries, so one script cannot leave state for the next. `budget.rs` limits
 //! their time and memory.
 
-use crate::api::context::{Now, Running};
+use crate::api::context::{Now, Random, Running};
 use crate::api::declare::registered;
-use crate::api::random::Random;
-use crate::api::{libraries, redis};
+use crate::api::{json_config, libraries, redis};
 use crate::budget::{self, Budget, HEAP_BYTES_MAX, Reason, Resources, STEP, Usage};
 use crate::calls::Calls;
 use crate::convert::{TypeFields, from_lua};
@@ -289,7 +288,7 @@ impl Vm {
             calls,
             proto: Proto::Resp2,
             random: self.random,
-            json: libraries::JsonConfig::default(),
+            json: json_config::Config::default(),
             line: None,
         });
     }

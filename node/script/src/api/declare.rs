@@ -1,6 +1,6 @@
 //! `redis.register_function`, with which a library declares its functions while it is loaded.
 
-use super::redis::refuse;
+use super::binding::refuse;
 use crate::budget::{self, STEP};
 use crate::error::LoadError;
 use crate::source::is_name;

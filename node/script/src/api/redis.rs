@@ -1,5 +1,6 @@
 //! The Rust functions on which `prelude.lua` builds, including the `redis` table.
 
+use super::binding::{Failure, place, refuse};
 use super::context::Now;
 use super::declare::declare;
 use super::random::random;
@@ -7,33 +8,17 @@ use crate::budget::{self, Reason};
 use crate::calls::{BadCall, row_of};
 use crate::convert::{argument, arguments, failure, to_lua};
 use crate::native;
-use crate::source::{FUNCTION, SCRIPT, sha1_hex};
+use crate::source::sha1_hex;
 use crate::tape;
 use crate::values::Values;
 use bytes::Bytes;
-use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, Result, Table, Value, Variadic};
+use mlua::{Error, Lua, Result, Table, Value, Variadic};
 use weir_command::facts::REDIS_VERSION;
 use weir_resp::Proto;
 use weir_stream::Reply;
 
-/// An error that a script sees as a table with the field `err`.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Failure(String);
-
-pub(crate) fn refuse<T>(text: impl Into<String>) -> Result<T> {
-    let text = text.into();
-    // The text lives until the error is garbage-collected, and the collector does not know its size.
-    budget::retain(text.len().saturating_sub(ERROR_BYTES_FREE))?;
-    Err(Error::external(Failure(text)))
-}
-
-/// Error texts up to this length are not charged to the budget.
-const ERROR_BYTES_FREE: usize = 256;
 /// `redis.log` truncates longer lines.
 const LOG_LINE_BYTES_MAX: usize = 4096;
-/// Stack levels searched for the script's position. Every past tail call counts as a level.
-const LEVELS_MAX: usize = 1000;
 
 const ONE_ARGUMENT: &str = "ERR Please specify at least one argument for this redis lib call";
 const BAD_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
@@ -268,49 +253,7 @@ fn explain(lua: &Lua, e: Value) -> Result<Value> {
     }
 }
 
-/// Adds a function whose errors begin with the line that called it, as those of Lua's own libraries.
-pub(crate) fn add<A: FromLuaMulti, R: IntoLuaMulti>(
-    lua: &Lua,
-    table: &Table,
-    name: &str,
-    function: impl Fn(&Lua, A) -> Result<R> + Send + 'static,
-) -> Result<()> {
-    let placed = move |lua: &Lua, args: A| {
-        function(lua, args).map_err(|e| match e {
-            Error::RuntimeError(text) => {
-                let (name, line) = place(lua);
-                Error::runtime(format!("{name}:{line}: {text}"))
-            }
-            other => other,
-        })
-    };
-    table.raw_set(name, lua.create_function(placed)?)
-}
-
-/// As [`add`], for a function with any number of arguments or results.
-pub(crate) fn add_variadic<R: IntoLuaMulti>(
-    lua: &Lua,
-    table: &Table,
-    name: &str,
-    function: impl Fn(&Lua, Values) -> Result<R> + Send + 'static,
-) -> Result<()> {
-    add(lua, table, name, function)?;
-    table.raw_set(name, native::variadic(lua, table.raw_get(name)?)?)
-}
-
 /// The line of the script that is being run.
 fn line(lua: &Lua) -> usize {
     place(lua).1
-}
-
-/// The chunk name of the running script or function, and its current line.
-fn place(lua: &Lua) -> (&'static str, usize) {
-    let place = |level| {
-        lua.inspect_stack(level, |debug| {
-            let source = debug.source().short_src;
-            let name = [SCRIPT, FUNCTION].into_iter().find(|name| source.as_deref() == Some(*name));
-            name.zip(debug.current_line())
-        })
-    };
-    (0..LEVELS_MAX).map_while(place).flatten().next().unwrap_or((SCRIPT, 1))
 }

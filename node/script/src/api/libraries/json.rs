@@ -1,7 +1,8 @@
 //! `cjson`: the library's table, and values to JSON.
 
-use super::json_settings::{self, Config, Instance, InvalidNumbers};
+use super::json_settings::{self, Instance};
 use super::{ARRAY_METATABLE, add, add_variadic, bad_argument, json_text, lua_type, string, whole};
+use crate::api::json_config::{Config, InvalidNumbers};
 use crate::budget::{self, STEP};
 use crate::values::Values;
 use mlua::{Error, Lua, Result, Table, Value, Variadic};

@@ -1,7 +1,8 @@
-//! The settings of `cjson`, and the functions that change them.
+//! The functions that change the settings of `cjson`.
 
 use super::{add_variadic, bad_argument, number, string};
 use crate::api::context::Now;
+use crate::api::json_config::{Config, InvalidNumbers};
 use crate::values::Values;
 use mlua::{IntoLua, Lua, Result, Table, Value, Variadic};
 use parking_lot::Mutex;
@@ -10,54 +11,6 @@ use std::sync::Arc;
 
 /// The largest value of an integer setting.
 const INTEGER_MAX: usize = i32::MAX as usize;
-
-/// The `cjson` settings that a script can change.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Config {
-    /// Significant digits of a number.
-    pub(super) precision: usize,
-    pub(super) encode_depth_max: usize,
-    pub(super) decode_depth_max: usize,
-    /// Arrays with too many holes become objects instead of errors.
-    pub(super) sparse_is_object: bool,
-    /// An array has too many holes if its length exceeds this multiple of its number of elements, and also exceeds
-    /// `sparse_safe`.
-    pub(super) sparse_ratio: usize,
-    /// An array up to this length may have any number of holes.
-    pub(super) sparse_safe: usize,
-    pub(super) encode_invalid_numbers: InvalidNumbers,
-    /// Accept NaN, infinity, hexadecimal, a plus sign and leading zeros.
-    pub(super) decode_invalid_numbers: bool,
-    /// Mark decoded arrays, so that empty ones are encoded as `[]` again.
-    pub(super) mark_arrays: bool,
-    /// Only an allocation strategy, with no effect on results. Scripts can read it back.
-    keep_buffer: bool,
-}
-
-/// How NaN and infinity are encoded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum InvalidNumbers {
-    Refused,
-    Written,
-    Null,
-}
-
-impl Default for Config {
-    fn default() -> Config {
-        Config {
-            precision: 14,
-            encode_depth_max: 1000,
-            decode_depth_max: 1000,
-            sparse_is_object: false,
-            sparse_ratio: 2,
-            sparse_safe: 10,
-            encode_invalid_numbers: InvalidNumbers::Refused,
-            decode_invalid_numbers: true,
-            mark_arrays: false,
-            keep_buffer: true,
-        }
-    }
-}
 
 /// Where a `cjson` table keeps its settings.
 #[derive(Clone)]

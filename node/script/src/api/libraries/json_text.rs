@@ -1,7 +1,7 @@
 //! Decodes JSON into Lua values.
 
 use super::ARRAY_METATABLE;
-use super::json_settings::Config;
+use crate::api::json_config::Config;
 use crate::budget::{self, STEP};
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 

@@ -7,10 +7,8 @@ mod json_text;
 mod msgpack;
 mod packing;
 
-pub(crate) use json_settings::Config as JsonConfig;
-
+use super::binding::{add, add_variadic};
 use super::context::Now;
-use super::redis::{add, add_variadic};
 use crate::values::Values;
 use json_settings::Instance;
 use mlua::{BorrowedBytes, Error, Lua, Result, Table, Value};
