@@ -6,6 +6,8 @@ use weir_config::descriptors::Budget;
 use weir_env::Env;
 use x509_parser::parse_x509_certificate;
 
+/// This program's version.
+pub const WEIR_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// A container's memory limit, in cgroup v2 and v1.
 const CGROUP_LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
 /// Identifies the machine: all its containers read the same value.
@@ -23,6 +25,11 @@ pub(super) fn memory_total(env: &Env) -> Option<u64> {
 /// The resident memory of this process.
 pub(super) fn memory_resident(env: &Env) -> Option<u64> {
     read_size(env, "/proc/self/status", "VmRSS:")
+}
+
+/// The resident memory of this process, if the operating system reports it.
+pub fn resident_bytes(node: &Node) -> Option<u64> {
+    memory_resident(&node.env)
 }
 
 fn read_size(env: &Env, path: &str, field: &str) -> Option<u64> {

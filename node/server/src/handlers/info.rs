@@ -3,6 +3,8 @@
 
 pub use super::statistics::totals;
 
+pub use super::host::{WEIR_VERSION, resident_bytes};
+
 use super::cluster::{Caller, Replication};
 use super::host;
 use super::statistics::Statistics;
@@ -16,9 +18,6 @@ use weir_command::request::pubsub::SubscriptionKind;
 use weir_shard::ShardHandle;
 use weir_standby::LinkState;
 use weir_stream::{Machine, Reply};
-
-/// This program's version.
-pub const WEIR_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 type Section = fn(&Node, &mut Fields);
 
@@ -255,11 +254,6 @@ fn human(bytes: u64) -> String {
         Some((unit, name)) => format!("{:.2}{name}", bytes as f64 / *unit as f64),
         None => format!("{bytes}B"),
     }
-}
-
-/// The resident memory of this process, if the operating system reports it.
-pub fn resident_bytes(node: &Node) -> Option<u64> {
-    super::host::memory_resident(&node.env)
 }
 
 /// The user and system CPU time of this process, in seconds.

@@ -14,6 +14,7 @@ mod flush;
 mod functions;
 pub(crate) mod host;
 pub mod info;
+pub(crate) mod membership;
 pub(crate) mod plain_port;
 pub(crate) mod primary;
 mod scan;

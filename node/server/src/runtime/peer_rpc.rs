@@ -4,7 +4,7 @@ use crate::client::drain::Phase;
 use crate::control::announce;
 use crate::control::metadata::has_map;
 use crate::handlers::all_nodes;
-use crate::handlers::weir::reporter;
+use crate::handlers::membership::reporter;
 use crate::messaging::Publisher;
 use crate::node::Node;
 use crate::routing::forward::Forwarder;

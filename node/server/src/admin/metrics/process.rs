@@ -2,7 +2,7 @@
 
 use super::page::{Labels, Page};
 use crate::handlers::info;
-use crate::handlers::weir::memory_limit;
+use crate::handlers::membership::memory_limit;
 use crate::node::Node;
 use std::time::Duration;
 

@@ -1,7 +1,9 @@
 //! CLUSTER NODES: one line per address. A client port is a *master* with all its slots if its node leads any shard or
 //! has a replica port. Otherwise it is a *slave* of the leader of the node's lowest shard.
 
-use super::roles::{Caller, Endpoint, Roles};
+pub use super::roles::{is_master, master_of};
+
+use super::roles::{Caller, Endpoint, Roles, lowest_replica};
 use weir_cluster::map::{NodeEntry, ShardEntry};
 use weir_cluster::topology::View;
 use weir_raft::NodeId;
@@ -61,19 +63,6 @@ fn range_text(range: SlotRange) -> String {
     }
 }
 
-/// Whether the line of `node` says master: it leads a shard, has no replica of any, or has a replica port.
-pub fn is_master(view: &View, node: NodeId) -> bool {
-    view.led_by(node).next().is_some() || lowest_replica(view, node).is_none()
-}
-
-/// The node that the line of `node` names as its master.
-pub fn master_of(view: &View, node: NodeId) -> Option<NodeId> {
-    if is_master(view, node) {
-        return None;
-    }
-    view.leadership(lowest_replica(view, node)?.id).leader
-}
-
 /// The shard that represents a node in replies that have room for only one: the lowest that it leads, or else the
 /// lowest that it follows.
 pub fn shard_of(view: &View, node: NodeId) -> Option<&ShardEntry> {
@@ -89,16 +78,6 @@ pub fn shard_hex(view: &View, node: NodeId) -> String {
 /// The configuration epoch of a node, which is the Raft term of the shard that represents it.
 pub fn config_epoch(view: &View, node: NodeId) -> u64 {
     shard_of(view, node).map_or(0, |s| view.leadership(s.id).term)
-}
-
-/// The lowest shard that the node's client port follows. A replica port takes over that role, unless the node is down:
-/// Lettuce sends SCAN and KEYS to every master, even a failed one without slots.
-fn lowest_replica(view: &View, node: NodeId) -> Option<&ShardEntry> {
-    view.map
-        .shards
-        .iter()
-        .find(|s| s.replicas.contains(&node))
-        .filter(|_| view.replica_ports(node).is_none() || !view.reachable(node))
 }
 
 /// All slots that a node leads, as few ranges as possible, in order.

@@ -4,7 +4,7 @@
 
 use super::{bulk, error, integer, slot_number};
 use crate::handlers::error_reply;
-use crate::handlers::weir::{operate, reporter};
+use crate::handlers::membership::{operate, reporter};
 use crate::node::Node;
 use bytes::Bytes;
 use std::collections::BTreeSet;

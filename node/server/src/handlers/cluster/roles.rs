@@ -2,9 +2,8 @@
 //!
 //! A node leads some shards and follows others, but a Redis address has one role. A node with a replica port has two
 //! addresses, each with its own ID: the client port is always a master, and the replica port is a replica of one other
-//! master. Any other node has one address for both roles; `lines` picks one where a reply has room for no more.
+//! master. Any other node has one address for both roles; [`is_master`] picks one where a reply has room for no more.
 
-use super::lines;
 use crate::client::{Client, Kind};
 use std::collections::BTreeMap;
 use weir_cluster::map::{NodeEntry, ShardEntry};
@@ -122,14 +121,14 @@ impl<'v> Roles<'v> {
     }
 
     pub(crate) fn is_master(&self, endpoint: &Endpoint<'_>) -> bool {
-        !endpoint.is_replica_port && lines::is_master(self.view, endpoint.node.number)
+        !endpoint.is_replica_port && is_master(self.view, endpoint.node.number)
     }
 
     /// The master that `endpoint` is a replica of, if it is one and that is known.
     pub(crate) fn master_of(&self, endpoint: &Endpoint<'_>) -> Option<Endpoint<'v>> {
         let master = match endpoint.is_replica_port {
             true => self.masters.get(&endpoint.node.number).copied(),
-            false => lines::master_of(self.view, endpoint.node.number),
+            false => master_of(self.view, endpoint.node.number),
         };
         Some(self.client_port(self.view.map.node(master?)?))
     }
@@ -182,4 +181,27 @@ fn assign_masters(view: &View) -> BTreeMap<NodeId, NodeId> {
         masters.extend(master.map(|master| (node.number, master)));
     }
     masters
+}
+
+/// Whether the line of `node` says master: it leads a shard, has no replica of any, or has a replica port.
+pub fn is_master(view: &View, node: NodeId) -> bool {
+    view.led_by(node).next().is_some() || lowest_replica(view, node).is_none()
+}
+
+/// The node that the line of `node` names as its master.
+pub fn master_of(view: &View, node: NodeId) -> Option<NodeId> {
+    if is_master(view, node) {
+        return None;
+    }
+    view.leadership(lowest_replica(view, node)?.id).leader
+}
+
+/// The lowest shard that the node's client port follows. A replica port takes over that role, unless the node is down:
+/// Lettuce sends SCAN and KEYS to every master, even a failed one without slots.
+pub(super) fn lowest_replica(view: &View, node: NodeId) -> Option<&ShardEntry> {
+    view.map
+        .shards
+        .iter()
+        .find(|s| s.replicas.contains(&node))
+        .filter(|_| view.replica_ports(node).is_none() || !view.reachable(node))
 }

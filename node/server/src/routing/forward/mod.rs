@@ -35,7 +35,7 @@ use super::router::Router;
 use bytes::Bytes;
 use error::ForwardError;
 use order::{Order, Path};
-use recovery::{Recovery, Tracking};
+use recovery::Recovery;
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::ShardId;
@@ -52,7 +52,7 @@ use weir_shard::memory::{BUFFERS_FULL, ClientMemory, REPLY_BYTES_MIN, charged};
 use weir_shard::{Answer, Park, Pending, Pipelined, Presence, ReadMode, ShardHandle, Unblock};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Cause, Command, Op, Query, Refusal, Reply};
-use wire::{Outcome, Request, Trailer};
+use wire::{Outcome, Request, Tracking, Trailer};
 
 /// The timeout of a forwarded call exceeds the longest time that the leader may take by this much.
 const MARGIN: Duration = Duration::from_secs(1);

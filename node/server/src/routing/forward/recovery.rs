@@ -2,10 +2,9 @@
 
 use super::inquiry::Inquiry;
 use super::order::{Order, Path};
-use super::wire::REPLY_CODEC;
+use super::wire::Tracking;
 use super::{Forwarded, Forwarder, Tried};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use weir_cluster::ShardId;
@@ -15,7 +14,6 @@ use weir_raft::NodeId;
 use weir_shard::Answer;
 use weir_shard::{Expectation, Tag};
 use weir_stream::Command;
-use weir_stream::receipt::RequestId;
 
 /// Issues the IDs of this process's forwarded writes. Each call in flight has an origin of its own, so replicas
 /// need to remember only the last call of each origin.
@@ -41,28 +39,6 @@ impl RequestIds {
         let digits = run_id.chars().filter_map(|digit| digit.to_digit(16));
         let origin = digits.fold(0, |origin, digit| origin << 4 | u64::from(digit));
         RequestIds { next_origin: AtomicU64::new(origin), idle: Mutex::default(), floors: Mutex::default() }
-    }
-}
-
-/// Asks the leader to log receipts for the writes of one call, whose commands have consecutive IDs.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Tracking {
-    first: RequestId,
-    term: u64,
-    /// Whether the caller has no replica that watches for the receipts. `Request` encodes it.
-    #[serde(skip)]
-    pub(super) lacks_replica: bool,
-}
-
-impl Tracking {
-    /// The tracking for the rest of the call after `count` commands.
-    pub(super) fn skip(self, count: usize) -> Tracking {
-        let sequence = self.first.sequence.wrapping_add(count as u64);
-        Tracking { first: RequestId { sequence, ..self.first }, ..self }
-    }
-
-    pub(super) fn tag(self, position: usize) -> Tag {
-        Tag { request: self.skip(position).first, term: self.term, codec: &REPLY_CODEC }
     }
 }
 

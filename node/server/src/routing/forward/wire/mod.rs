@@ -3,10 +3,12 @@
 
 mod reply;
 mod request;
+mod tracking;
 
 pub(crate) use reply::Value;
 pub(super) use reply::{Outcome, REPLY_CODEC, Trailer, replace_lines};
 pub(super) use request::Request;
+pub(super) use tracking::Tracking;
 
 use super::error::ForwardError;
 use bytes::Bytes;

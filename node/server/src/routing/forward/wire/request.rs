@@ -1,8 +1,8 @@
 //! Forwarded work as it is sent to a shard's leader.
 
+use super::tracking::Tracking;
 use super::{decode_start, encode};
 use crate::routing::forward::error::ForwardError;
-use crate::routing::forward::recovery::Tracking;
 use crate::routing::forward::{Forwarded, Forwarder, Wait};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
