@@ -3,7 +3,6 @@
 //! [`Connection::receive`] checks and parses it, [`Connection::start_or_hold`] waits until it may overlap the commands in
 //! flight, and [`Connection::start`] passes it to a shard or to a handler on this node.
 
-use super::Connection;
 use super::libraries::adapter;
 use super::monitored::is_monitored;
 use super::pipeline::class::Class;
@@ -12,11 +11,13 @@ use super::pipeline::finish::Finish;
 use super::pipeline::in_flight::{CallInfo, Stage};
 use super::pipeline::order::is_ordered;
 use super::pipeline::outcome::{Done, redirect_reply};
+use super::pipeline::prepared::Prepared;
 use super::pipeline::request::ShardRequest;
-use super::prepare::{self, Prepared};
+use super::prepare;
 use super::routing::follower_reads;
 use super::transaction::exec::{self, Target};
-use super::transaction::{self, cross_slot, queue};
+use super::transaction::{cross_slot, queue};
+use super::{Connection, transaction_state};
 use super::{OUTPUT_PAUSE_BYTES, caching, subscriptions};
 use crate::handlers::cluster::Caller;
 use crate::handlers::{all_nodes, client, dispatch};
@@ -51,7 +52,7 @@ impl Connection {
         let (row, slot) = match prepare::admit(&self.node, &mut self.session, found, &args) {
             Ok(admitted) => admitted,
             Err(reply) => {
-                transaction::mark_broken(&mut self.session);
+                transaction_state::mark_broken(&mut self.session);
                 return self.reject(name, reply);
             }
         };
@@ -133,7 +134,7 @@ impl Connection {
         let exec_must_wait = command.row.name == "exec"
             && pipeline.class() != Class::Idle
             && (cross_slot::must_check_watched(session)
-                || transaction::has_scripts(session)
+                || transaction_state::has_scripts(session)
                 || follower_reads::may_exec_on_follower(session));
         let class = command.class(node.config.command_part_max);
         (class.may_join(pipeline.class()) || pipeline.may_mix(node, session, command, class))
@@ -144,7 +145,7 @@ impl Connection {
     /// Refuses a command that had to take effect after a write that has failed. EXEC also ends its transaction.
     fn refuse_behind_failed_write(&mut self, command: &Prepared) {
         if matches!(command.request, Request::Control(Control::Exec)) {
-            transaction::end(&mut self.session);
+            transaction_state::end(&mut self.session);
             self.session.unwatch();
         }
         self.reject(command.row.name, error(BEHIND_FAILED_WRITE));
@@ -154,7 +155,7 @@ impl Connection {
     /// waited for a leader instead, the connection of a busy client would never close.
     fn refuse_while_dismissed(&mut self, command: &Prepared) {
         if matches!(command.request, Request::Control(Control::Exec)) {
-            transaction::end(&mut self.session);
+            transaction_state::end(&mut self.session);
         }
         self.node.metrics.cluster_down.inc();
         self.reject(command.row.name, redirect_reply(&NO_LEADER, &self.session.client));
@@ -238,14 +239,14 @@ impl Connection {
     fn start_control(&mut self, row: &'static Row, control: Control, slot: Option<Slot>) {
         match control {
             Control::Multi => {
-                let reply = transaction::multi(&mut self.session);
+                let reply = transaction_state::multi(&mut self.session);
                 self.reply(row.name, reply);
             }
             Control::Discard => {
-                let reply = transaction::discard(&mut self.session);
+                let reply = transaction_state::discard(&mut self.session);
                 self.reply(row.name, reply);
             }
-            Control::Exec => match transaction::end(&mut self.session) {
+            Control::Exec => match transaction_state::end(&mut self.session) {
                 None => self.reply(row.name, error("ERR EXEC without MULTI")),
                 Some(long) if exec::is_long(&long) => in_place(|| self.start_exec(row, long)),
                 Some(transaction) => self.start_exec(row, transaction),

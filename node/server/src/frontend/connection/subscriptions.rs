@@ -4,7 +4,7 @@ use super::OUTPUT_PAUSE_BYTES;
 use super::output::Output;
 use super::pipeline::Pipeline;
 use super::pipeline::deferred::Started;
-use super::pipeline::in_flight::InFlight;
+use super::pipeline::in_flight::{InFlight, take_messages};
 use super::pipeline::outcome::redirect_reply;
 use crate::client::Kind;
 use crate::node::Node;
@@ -176,11 +176,6 @@ pub(super) fn run(node: &Arc<Node>, session: &mut Session, call: PubSubCall) -> 
         PubSubCall::Publish(message) => Reply::Int(node.publisher.publish(&message) as i64),
         PubSubCall::Tell(question) => question.answer(&node.pubsub),
     })
-}
-
-/// Removes and returns the messages that have arrived for the client and have not been sent.
-pub(super) fn take_messages(session: &Session) -> Vec<Reply> {
-    std::iter::from_fn(|| session.client.inbox.take()).map(|delivery| delivery.reply()).collect()
 }
 
 fn subscribe(node: &Node, session: &mut Session, kind: SubscriptionKind, names: Vec<Bytes>) -> Reply {

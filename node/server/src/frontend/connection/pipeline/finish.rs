@@ -1,7 +1,6 @@
 //! Converts a shard's reply into the reply that the client gets.
 
 use super::deferred::Started;
-use crate::frontend::connection::transaction::cross_slot::Crossed;
 use crate::node::Node;
 use crate::session::Session;
 use std::sync::Arc;
@@ -9,6 +8,8 @@ use weir_command::error;
 use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::late::Late;
 use weir_stream::{Cause, Refusal, Reply};
+
+pub(crate) const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 
 /// The conversion that a shard's reply needs.
 pub(crate) enum Finish {
@@ -70,9 +71,35 @@ pub(crate) fn aborted_for_memory() -> Reply {
     error(format!("EXECABORT Transaction discarded because of: {OUT_OF_MEMORY}"))
 }
 
+/// Chooses EXEC's reply once the current versions of the watched keys are known.
+pub(crate) struct Crossed {
+    /// The versions that WATCH recorded.
+    pub(crate) versions: Vec<u64>,
+    /// A command was refused when it was queued.
+    pub(crate) broken: bool,
+    /// The CROSSSLOT error, which is the reply if no watched key has changed.
+    pub(crate) crossed: Reply,
+}
+
+impl Crossed {
+    /// Returns EXEC's reply. `found` is the shard's reply with the current versions.
+    pub(crate) fn reply(self, found: Reply) -> Reply {
+        let Reply::Array(found) = found else { return found };
+        let same =
+            |(reply, known): (&Reply, &u64)| matches!(reply, Reply::Int(n) if n.unsigned_abs() == *known);
+        let unchanged = found.len() == self.versions.len() && found.iter().zip(&self.versions).all(same);
+        match (unchanged, self.broken) {
+            (true, _) => self.crossed,
+            (false, true) => error(ABORTED),
+            (false, false) => Reply::NilArray,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::routing::redirect::Redirect;
 
     #[test]
     fn known_replies_keep_their_position_in_a_transaction() {
@@ -81,5 +108,18 @@ mod tests {
         let merged = |sources, reply| merge_replies(sources, reply, |_, _| Reply::None);
         assert_eq!(merged(sources, answers), Reply::Array(vec![Reply::Int(1), Reply::Ok, Reply::Int(2)]));
         assert_eq!(merged(vec![ReplySource::Logged], error("ERR x")), error("ERR x"));
+    }
+
+    #[test]
+    fn a_changed_watched_key_takes_precedence_over_the_cross_slot_error() {
+        let answer = |broken, found: Vec<Reply>| {
+            Crossed { versions: vec![3, 4], broken, crossed: error(Redirect::CrossSlot.to_string()) }
+                .reply(Reply::Array(found))
+        };
+        let same = || vec![Reply::Int(3), Reply::Int(4)];
+        let crossed = error(Redirect::CrossSlot.to_string());
+        assert_eq!((answer(false, same()), answer(true, same())), (crossed.clone(), crossed));
+        assert_eq!(answer(false, vec![Reply::Int(3), Reply::Int(5)]), Reply::NilArray);
+        assert_eq!(answer(true, vec![Reply::Int(9), Reply::Int(4)]), error(ABORTED));
     }
 }

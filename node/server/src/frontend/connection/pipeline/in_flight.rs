@@ -4,7 +4,6 @@ use super::deferred::{Started, complete};
 use super::finish::{Finish, ReplySource, merge_replies};
 use super::outcome::{Done, Unsettled, settle, settle_forwarded};
 use super::request::{ShardRequest, redirect_to_leader, resume, send};
-use crate::frontend::connection::subscriptions::take_messages;
 use crate::node::Node;
 use crate::routing::forward::lane::Ended;
 use crate::routing::router::Access;
@@ -252,4 +251,9 @@ impl InFlight {
         self.stage = Stage::Future(Box::pin(task));
         None
     }
+}
+
+/// Removes and returns the messages that have arrived for the client and have not been sent.
+pub(crate) fn take_messages(session: &Session) -> Vec<Reply> {
+    std::iter::from_fn(|| session.client.inbox.take()).map(|delivery| delivery.reply()).collect()
 }

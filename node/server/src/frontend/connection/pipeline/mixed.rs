@@ -5,9 +5,9 @@
 
 use super::Pipeline;
 use super::class::Class;
+use super::prepared::Prepared;
 use super::request::ShardRequest;
-use crate::frontend::connection::prepare::Prepared;
-use crate::frontend::connection::prepare::databases::one_shard;
+use crate::frontend::connection::reach::one_shard;
 use crate::node::Node;
 use crate::session::Session;
 use weir_cluster::level::Feature;

@@ -12,6 +12,7 @@ pub(super) mod in_flight;
 mod mixed;
 pub(super) mod order;
 pub(super) mod outcome;
+pub(super) mod prepared;
 pub(super) mod request;
 
 use crate::node::Node;

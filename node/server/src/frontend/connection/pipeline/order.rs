@@ -11,10 +11,10 @@
 use super::Pipeline;
 use super::class::Class;
 use super::mixed::reach_of;
+use super::prepared::Prepared;
 use super::request::ShardRequest;
 use crate::client::Kind;
-use crate::frontend::connection::prepare::Prepared;
-use crate::frontend::connection::prepare::databases::one_shard;
+use crate::frontend::connection::reach::one_shard;
 use crate::node::Node;
 use crate::planted;
 use crate::routing::forward::lane::stages::Dependence;

@@ -11,17 +11,6 @@ use weir_command::table::{Keys, PUBSUB, Row};
 use weir_command::{Control, Refused, Request, Standalone, error, parse_as};
 use weir_stream::{Database, Reply, Slot};
 
-/// Whether the connection forwards its commands, and the cluster's format level supports numbered databases.
-pub(crate) fn has_databases(node: &Node, session: &Session) -> bool {
-    session.forwards && node.topology.map().level().has(Feature::Databases)
-}
-
-/// Whether the connection forwards its commands, and the cluster has only one shard. The keys of a command may then be in
-/// different slots.
-pub(crate) fn one_shard(node: &Node, session: &Session) -> bool {
-    session.forwards && node.topology.map().shards.len() == 1
-}
-
 /// Parses a command as a standalone Redis would if the connection forwards its commands, and as Redis Cluster otherwise.
 pub(super) fn parse_in_database(
     node: &Node,

@@ -8,12 +8,12 @@
 //!
 //! A guarded transaction is not checked here. It may use the reserve, which only its leader accounts for.
 
-use super::Prepared;
-use super::databases::one_shard;
 use crate::frontend::connection::input::Input;
 use crate::frontend::connection::pipeline::Pipeline;
 use crate::frontend::connection::pipeline::class::Class;
-use crate::frontend::connection::transaction::has_scripts;
+use crate::frontend::connection::pipeline::prepared::Prepared;
+use crate::frontend::connection::reach::one_shard;
+use crate::frontend::connection::transaction_state::has_scripts;
 use crate::node::Node;
 use crate::session::{Queued, Session};
 use tokio::sync::oneshot::{self, error::TryRecvError};

@@ -4,64 +4,22 @@ pub(super) mod databases;
 pub(super) mod memory;
 pub(super) mod permissions;
 
-use super::pipeline::class::Class;
 use super::pipeline::outcome::redirect_reply;
-use super::transaction::{self, imports};
+use super::pipeline::prepared::Prepared;
+use super::reach::one_shard;
+use super::transaction_state::abort_if_exec;
 use super::{monitored, subscriptions};
 use crate::node::Node;
 use crate::routing::redirect::Redirect;
 use crate::session::{Origin, Session};
 use bytes::Bytes;
-use databases::{home_slot, one_shard, parse_in_database, slot_without_keys};
+use databases::{cross_slot_error, home_slot, parse_in_database, slot_without_keys};
 use weir_cluster::level::Feature;
 use weir_command::late::Late;
-use weir_command::request::pubsub::PubSubCall;
 use weir_command::table::{Keys, PUBSUB, Row};
-use weir_command::{Control, Refused, Request, error, table};
-use weir_shard::chunked;
+use weir_command::{Refused, Request, error, table};
 use weir_stream::delivery::DEAD_LETTER_CROSS_SLOT;
-use weir_stream::{Format, Query, Reply, Slot, key_slot};
-
-/// A command that has been checked and parsed, and has not started yet.
-pub(super) struct Prepared {
-    pub(super) row: &'static Row,
-    pub(super) request: Request,
-    pub(super) slot: Option<Slot>,
-    /// The size of the command, which counts against the limits of the queues that it waits in.
-    pub(super) bytes: usize,
-    /// Set if the arguments are invalid. `request` then reads the key, to decide which error to report.
-    pub(super) late: Option<Box<Late>>,
-    /// Set for a blocking command, whose permissions are checked again if users change.
-    pub(super) origin: Option<Box<Origin>>,
-    /// All arguments, for SLOWLOG and MONITOR.
-    pub(super) args: Vec<Bytes>,
-}
-
-impl Prepared {
-    /// Wraps a command inside MULTI. Its `request` is a placeholder, because it is parsed only when it is queued.
-    pub(super) fn for_queue(row: &'static Row, args: Vec<Bytes>, slot: Option<Slot>) -> Prepared {
-        Prepared { row, request: Request::Ready(Reply::None), slot, bytes: 0, late: None, origin: None, args }
-    }
-
-    /// Which commands this one may overlap. `part_max` is `command-part-max`.
-    pub(super) fn class(&self, part_max: usize) -> Class {
-        match &self.request {
-            Request::Write(_, Some(_)) | Request::Read(_, Some(_)) => Class::Alone,
-            Request::Write(command, None) if chunked::is_long(command, part_max) => Class::Alone,
-            Request::Write(..) | Request::Control(Control::Exec) => Class::Writes,
-            // This is WATCH. A later EXEC needs the versions that it returns.
-            Request::Read(Query::Versions { .. }, _) => Class::Alone,
-            Request::Read(..) => Class::Reads,
-            Request::Script(_) => Class::Scripts,
-            Request::Ready(_) => Class::Local,
-            Request::Control(Control::PubSub(PubSubCall::Publish(_))) => Class::Publishes,
-            // Earlier replies must be encoded before the protocol changes or the connection closes.
-            Request::Control(Control::Hello { .. } | Control::Reset | Control::Quit) => Class::Alone,
-            Request::Control(call) if call.looks_at_state() => Class::Alone,
-            Request::Control(_) => Class::Local,
-        }
-    }
-}
+use weir_stream::{Command, Database, Format, Reply, Slot, key_slot};
 
 /// Runs the checks that precede parsing, and returns the command's table row and slot.
 /// `found` is the row of the first argument, before subcommands are resolved.
@@ -71,11 +29,10 @@ pub(super) fn admit(
     found: Option<&'static Row>,
     args: &[Bytes],
 ) -> Result<(&'static Row, Option<Slot>), Reply> {
-    let row = table::resolve_found(found, args)
-        .map_err(|refused| transaction::abort_if_exec(session, args, refused))?;
+    let row = table::resolve_found(found, args).map_err(|refused| abort_if_exec(session, args, refused))?;
     session.client.update(|state| state.command = row.name);
     permissions::check_command(node, session, row, args)
-        .map_err(|refused| transaction::abort_if_exec(session, args, refused))?;
+        .map_err(|refused| abort_if_exec(session, args, refused))?;
     let slot = match home_slot(session, row) {
         Some(home) => Some(home),
         // The plain port does not route channels.
@@ -99,7 +56,7 @@ pub(super) fn prepare(
     slot: Option<Slot>,
 ) -> Result<Prepared, Reply> {
     if row.name == "watch" {
-        transaction::check_watch(node, session, slot, args.len() - 1)?;
+        check_watch(node, session, slot, args.len() - 1)?;
     }
     let parsed = parse(node, session, row, &args).and_then(|request| session.fieldsets.resolve(request));
     let (request, late) = match parsed {
@@ -114,7 +71,7 @@ pub(super) fn prepare(
     let slot = slot.or_else(|| slot_without_keys(&request));
     let bytes = args.iter().map(Bytes::len).sum();
     let bytes = match &request {
-        Request::Write(command, _) => imports::size(command).max(bytes),
+        Request::Write(command, _) => hash_edit_size(command).max(bytes),
         _ => bytes,
     };
     let blocks = matches!(&request, Request::Write(_, Some(_)) | Request::Read(_, Some(_)));
@@ -146,6 +103,30 @@ pub(super) fn check_level(node: &Node, request: &Request) -> Result<(), Reply> {
         format => {
             node.topology.map().level().require_format(format).map_err(|why| error(format!("ERR {why}")))
         }
+    }
+}
+
+/// Checks a WATCH. All watched keys are compared in one log entry, so they must share a slot.
+fn check_watch(node: &Node, session: &Session, slot: Option<Slot>, keys: usize) -> Result<(), Reply> {
+    if session.transaction.is_some() {
+        return Err(error("ERR WATCH inside MULTI is not allowed"));
+    }
+    if !one_shard(node, session) && session.watched_slot().is_some_and(|watched| Some(watched) != slot) {
+        return Err(cross_slot_error(session, session.database != Database::ZERO));
+    }
+    if session.watched.len() + session.watched_elsewhere.len() + keys
+        > node.settings.multi_commands_max.size()
+    {
+        return Err(error("ERR too many watched keys (multi-commands-max)"));
+    }
+    Ok(())
+}
+
+/// The size of the change if `command` edits a hash, and otherwise 0.
+pub(super) fn hash_edit_size(command: &Command) -> usize {
+    match command {
+        Command::EditHash { edit, .. } => edit.weight(),
+        _ => 0,
     }
 }
 

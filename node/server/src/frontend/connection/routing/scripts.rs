@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::frontend::connection::pipeline::outcome::Done;
 use crate::frontend::connection::pipeline::request::{ShardRequest, send};
-use crate::frontend::connection::prepare::databases::{has_databases, one_shard};
+use crate::frontend::connection::reach::{has_databases, one_shard};
 use crate::node::Node;
 use crate::routing::router::Access;
 use crate::session::Session;

@@ -1,17 +1,18 @@
 //! EXEC: turns the queued commands into one request to a shard, and records where each reply will come from.
 
+use super::cross_slot;
 use super::guard::GuardCheck;
 use super::imports::Imports;
 use super::metadata_changes::{self, DeferredChanges};
-use super::{ABORTED, cross_slot};
 use crate::frontend::connection::libraries::adapter;
 use crate::frontend::connection::monitored::MonitorQueue;
 use crate::frontend::connection::pipeline::class::Class;
 use crate::frontend::connection::pipeline::deferred::{Started, covers_all_nodes};
-use crate::frontend::connection::pipeline::finish::{Finish, ReplySource, aborted_for_memory};
+use crate::frontend::connection::pipeline::finish::{ABORTED, Finish, ReplySource, aborted_for_memory};
 use crate::frontend::connection::pipeline::request::ShardRequest;
-use crate::frontend::connection::prepare::databases::{cross_slot_error, one_shard};
+use crate::frontend::connection::prepare::databases::cross_slot_error;
 use crate::frontend::connection::prepare::permissions;
+use crate::frontend::connection::reach::one_shard;
 use crate::frontend::connection::routing::{follower_reads, scripts};
 use crate::frontend::connection::subscriptions;
 use crate::handlers::cluster::Caller;

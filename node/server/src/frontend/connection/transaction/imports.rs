@@ -1,6 +1,7 @@
 //! HIMPORT inside a transaction. A field set that is prepared there applies to the later imports of that transaction. The
 //! connection keeps it only if the transaction commits.
 
+use crate::frontend::connection::prepare::hash_edit_size;
 use crate::session::{Origin, Queued};
 use bytes::Bytes;
 use weir_command::request::import::Fieldsets;
@@ -41,20 +42,12 @@ impl Imports {
 
     fn bounded(&mut self, command: Command, args: &[Bytes]) -> Queued {
         let sent: usize = args.iter().map(Bytes::len).sum();
-        let more = size(&command).saturating_sub(sent);
+        let more = hash_edit_size(&command).saturating_sub(sent);
         if self.bytes + more > self.bytes_max {
             return Queued::Ready(error("ERR the transaction imports too much (client-query-buffer-limit)"));
         }
         self.bytes += more;
         Queued::Op(Op::Command(command))
-    }
-}
-
-/// The size of the change if `command` edits a hash, and otherwise 0.
-pub(crate) fn size(command: &Command) -> usize {
-    match command {
-        Command::EditHash { edit, .. } => edit.weight(),
-        _ => 0,
     }
 }
 

@@ -1,9 +1,11 @@
 //! Queues the commands between MULTI and EXEC.
 
 use crate::frontend::connection::pipeline::outcome::redirect_reply;
-use crate::frontend::connection::prepare::databases::{has_databases, not_in_transaction, slot_without_keys};
+use crate::frontend::connection::prepare::databases::{not_in_transaction, slot_without_keys};
 use crate::frontend::connection::prepare::{self, permissions};
+use crate::frontend::connection::reach::has_databases;
 use crate::frontend::connection::routing::follower_reads::queued_access;
+use crate::frontend::connection::transaction_state::mark_broken;
 use crate::node::Node;
 use crate::session::{Origin, Queued, Session};
 use bytes::Bytes;
@@ -32,7 +34,7 @@ pub(crate) fn add(
     let Err(reply) = try_add(node, session, row, args, slot, out_of_memory) else {
         return Reply::Simple("QUEUED");
     };
-    super::mark_broken(session);
+    mark_broken(session);
     reply
 }
 
