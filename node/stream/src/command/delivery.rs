@@ -2,9 +2,9 @@
 
 use super::{
     Command, Cron, DeferralStep, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Placement,
-    PolicyOption, PolicyUpdate, Quota, Repeat, Rules, SelectionChange,
+    PolicyChange, PolicyOption, PolicyUpdate, Quota, Repeat, Rules, SelectionChange,
 };
-use alloc::vec::Vec;
+use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use weir_types::EntryId;
@@ -113,25 +113,6 @@ macro_rules! sets_policy {
     };
 }
 pub(crate) use sets_policy;
-
-/// The options of XGROUP POLICY. `None` keeps a value.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PolicyChange {
-    /// RESET: start from the defaults. Without other options, remove the policy.
-    pub reset: bool,
-    /// ACKWAIT.
-    pub ack_wait_ms: Option<u64>,
-    /// BACKOFF.
-    pub backoff_ms: Option<Vec<u64>>,
-    /// MAXDELIVER.
-    pub max_deliver: Option<u64>,
-    /// DEADLETTER.
-    pub dead_letter: Option<Key>,
-    /// MAXPENDING.
-    pub max_pending: Option<u64>,
-    /// CONSUMERTTL.
-    pub consumer_ttl_ms: Option<u64>,
-}
 
 /// An exhausted entry. It includes the entry's contents, because apply cannot read them from a cold block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -362,6 +343,20 @@ impl DeliveryQuery {
 }
 
 impl Command {
+    /// The command that permanently switches a shard to [`Rules::Corrected`].
+    pub fn correct_rules() -> Command {
+        Command::Delivery(Box::new(DeliveryCommand::CorrectRules))
+    }
+
+    /// The command that permanently switches a shard to `rules`, in the oldest format that can express it.
+    #[doc(hidden)]
+    pub fn switch_rules(rules: Rules) -> Command {
+        match rules {
+            Rules::Corrected => Command::correct_rules(),
+            _ => Command::Delivery(Box::new(DeliveryCommand::SwitchRules(rules))),
+        }
+    }
+
     /// Sets the first firing time of each recurring CRON timer within the command, as computed by `first`.
     pub fn plan_series(&mut self, first: &dyn Fn(&Cron) -> Option<u64>) {
         self.edit_leaves(&mut |leaf| {

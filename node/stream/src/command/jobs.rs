@@ -1,6 +1,6 @@
 //! XTAKE, XSETTLE and their stored records. The order of variants and fields is part of format level 8.
 
-use super::{Command, Element, Key, Op, Quota, Xreadgroup};
+use super::{Command, Key, Op, Quota, Xreadgroup};
 use crate::containers::Tuple;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -103,29 +103,6 @@ impl Command {
             Command::Xsettle(settle) if settle.guard => Some(settle),
             _ => None,
         }
-    }
-
-    /// Whether the command is a *commit*: a transaction or script with a guard.
-    #[doc(hidden)]
-    pub fn is_guarded(&self) -> bool {
-        let mut is_guarded = false;
-        self.walk(&mut |element, _| {
-            is_guarded |= matches!(element, Element::Command(Command::Xsettle(settle)) if settle.guard)
-        });
-        is_guarded
-    }
-
-    /// Whether the command may add data on a full node, because a queue needs it to drain. It is then a commit, or adds
-    /// nothing but dead letters and replayed entries.
-    #[doc(hidden)]
-    pub fn finishes_work(&self) -> bool {
-        let (mut moves_jobs, mut adds_other_data) = (false, false);
-        self.walk(&mut |element, _| match element {
-            Element::Command(Command::Delivery(command)) if command.moves_jobs() => moves_jobs = true,
-            Element::Command(other) => adds_other_data |= other.own_cost().grows(),
-            Element::Query(_) | Element::Answer(_) => {}
-        });
-        moves_jobs && !adds_other_data || self.is_guarded()
     }
 
     /// Fits the error text of each XSETTLE within the command into the bytes that `room` returns, if any. It keeps the

@@ -18,6 +18,7 @@
 mod bits;
 mod blocking;
 mod codec;
+mod cost;
 mod databases;
 mod deferral;
 mod delivery;
@@ -52,14 +53,15 @@ mod transfer;
 pub use bits::{BitEdit, BitField, BitOperation, BitQuery, BitRange, FieldAction, Overflow};
 pub use blocking::Awaited;
 pub use codec::DecodeError;
+pub use cost::{Cost, Growth};
 pub use databases::{Condition, ScanPage};
 pub use deferral::{Bookmark, DeferralStep, DeferredRecord, LaneName};
 pub use delivery::{
-    BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, Letter, Policy, PolicyChange, PolicyState,
-    TOKEN_BYTES_MAX, TimerRecord, UnackedScan,
+    BACKOFF_STEPS_MAX, DeliveryCommand, DeliveryQuery, Letter, Policy, PolicyState, TOKEN_BYTES_MAX,
+    TimerRecord, UnackedScan,
 };
 pub use expiry::{ExpireCondition, ExpireWhen, KeepUntil};
-pub use facts::{Added, Context, Cost, Element, Growth, Impact, ImpactVisitor};
+pub use facts::{Added, Context, Element, Impact, ImpactVisitor};
 pub use flow::{
     Cron, FlowRecord, FlowState, FlowTable, KeyRecord, LIMIT_MAX, Limits, LimitsChange, Occurrence, Rate,
     Repeat,
@@ -73,7 +75,7 @@ pub use jobs::{
 };
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};
-pub use policy::PolicyOption;
+pub use policy::{PolicyChange, PolicyOption};
 pub use query::Query;
 pub use quota::Quota;
 pub use repack::Repack;

@@ -1,9 +1,9 @@
-//! The options of XGROUP POLICY.
+//! The options of XGROUP POLICY. The order of variants and fields in the stored types is permanent.
 //!
 //! To add an option, append a [`PolicyOption`], and handle it in [`PolicyOption::format`] and [`PolicyUpdate::of`].
 
 use super::format::newest;
-use super::{Filter, Format, Key, LimitsChange, PolicyChange, Rate, SelectionChange};
+use super::{Filter, Format, Key, LimitsChange, Rate, SelectionChange};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -54,6 +54,25 @@ impl PolicyOption {
     pub(super) fn key(&self) -> Option<&Key> {
         if let Self::DeadLetter(target) = self { Some(target) } else { None }
     }
+}
+
+/// The options of XGROUP POLICY. `None` keeps a value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyChange {
+    /// RESET: start from the defaults. Without other options, remove the policy.
+    pub reset: bool,
+    /// ACKWAIT.
+    pub ack_wait_ms: Option<u64>,
+    /// BACKOFF.
+    pub backoff_ms: Option<Vec<u64>>,
+    /// MAXDELIVER.
+    pub max_deliver: Option<u64>,
+    /// DEADLETTER.
+    pub dead_letter: Option<Key>,
+    /// MAXPENDING.
+    pub max_pending: Option<u64>,
+    /// CONSUMERTTL.
+    pub consumer_ttl_ms: Option<u64>,
 }
 
 /// All that one XGROUP POLICY changes, whichever variant it was logged as. It is not stored.

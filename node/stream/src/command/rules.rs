@@ -3,8 +3,7 @@
 //! To correct the outcome of a command, add a [`Rule`], give it the rules of the unreleased format level in
 //! [`Rule::since`], and branch on [`Rules::has`]. Keep the old branch, because older log entries replay through it.
 
-use super::{Command, DeliveryCommand, Format};
-use alloc::boxed::Box;
+use super::Format;
 use serde::{Deserialize, Serialize};
 
 /// The rules by which a shard applies its log. They are replicated state, so every entry replays as it first ran.
@@ -194,22 +193,6 @@ impl Rules {
         match self {
             Rules::Original | Rules::Corrected | Rules::Level8 => Format::Level8,
             Rules::Level9 => Format::Level9,
-        }
-    }
-}
-
-impl Command {
-    /// The command that permanently switches a shard to [`Rules::Corrected`].
-    pub fn correct_rules() -> Command {
-        Command::Delivery(Box::new(DeliveryCommand::CorrectRules))
-    }
-
-    /// The command that permanently switches a shard to `rules`, in the oldest format that can express it.
-    #[doc(hidden)]
-    pub fn switch_rules(rules: Rules) -> Command {
-        match rules {
-            Rules::Corrected => Command::correct_rules(),
-            _ => Command::Delivery(Box::new(DeliveryCommand::SwitchRules(rules))),
         }
     }
 }

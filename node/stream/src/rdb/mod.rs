@@ -28,17 +28,19 @@ mod hashes;
 mod listpack;
 mod load;
 mod nodes;
+mod parts;
 mod primitives;
 mod save;
 mod streams;
 pub mod types;
 mod ziplist;
 
-pub use decode::{Dialect, Part, Visitor, decode};
+pub use decode::decode;
 pub use flatten::{Flattener, RELEASED_OWNER};
 pub use functions::{dump_functions, load_functions};
 pub use listpack::BackLengths;
 pub use nodes::put_node;
+pub use parts::{Dialect, Part, Visitor};
 pub use primitives::{Input, put_id, put_number, put_raw_id, put_string, put_time_ms};
 pub use streams::default_deduplication;
 

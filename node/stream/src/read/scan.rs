@@ -3,9 +3,8 @@
 //! Keys and members are returned in an order that depends only on their names. A cursor is a *position* in that
 //! order, so it means the same on every node, whatever is added or removed between calls.
 
-use super::sets::bulk;
 use crate::machine::Machine;
-use crate::reply::{Reply, int};
+use crate::reply::{Reply, bulk, int};
 use crate::values::Item;
 use alloc::vec::Vec;
 use weir_types::{SLOT_COUNT, key_slot};

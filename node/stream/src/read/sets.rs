@@ -4,15 +4,11 @@ use super::scan::scan_members;
 use crate::base::{Draw, glob};
 use crate::command::{Combine, Key, SetQuery};
 use crate::machine::Machine;
-use crate::reply::{Refusal, Reply, ReplyMeter, int};
+use crate::reply::{Refusal, Reply, ReplyMeter, bulk, int};
 use crate::values::{Collection, SetValue};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{borrow::Cow, string::ToString, vec, vec::Vec};
 use bytes::Bytes;
-
-pub(super) fn bulk(member: &[u8]) -> Reply {
-    Reply::Bulk(Bytes::copy_from_slice(member))
-}
 
 impl Machine {
     pub(crate) fn read_sets(

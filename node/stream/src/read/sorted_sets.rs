@@ -1,11 +1,11 @@
 //! The read commands for sorted sets.
 
 use super::scan::scan_members;
-use super::sets::{bulk, scanned};
+use super::sets::scanned;
 use crate::base::glob;
 use crate::command::{Key, SortedSetQuery};
 use crate::machine::Machine;
-use crate::reply::{Refusal, Reply, ReplyMeter, int};
+use crate::reply::{Refusal, Reply, ReplyMeter, bulk, int};
 use crate::values::SortedSet;
 use alloc::vec;
 use bytes::Bytes;

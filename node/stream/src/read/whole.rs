@@ -1,11 +1,10 @@
 //! KEYS, SCAN and RANDOMKEY in a database that one shard holds. Keys that are due are left out.
 
-use super::sets::bulk;
 use super::{cursor_position, short_cursor};
 use crate::base::{Draw, glob};
 use crate::command::ScanPage;
 use crate::machine::Machine;
-use crate::reply::{ELEMENT_BYTES, Reply, ReplyMeter};
+use crate::reply::{ELEMENT_BYTES, Reply, ReplyMeter, bulk};
 use crate::values::Item;
 use alloc::{string::ToString, vec};
 use weir_types::SLOT_COUNT;

@@ -105,6 +105,10 @@ pub(crate) fn int(count: u64) -> Reply {
     Reply::Int(i64::try_from(count).unwrap_or(i64::MAX))
 }
 
+pub(crate) fn bulk(member: &[u8]) -> Reply {
+    Reply::Bulk(Bytes::copy_from_slice(member))
+}
+
 pub(crate) fn ready(answer: &ReadyAnswer) -> Reply {
     match answer {
         ReadyAnswer::Simple(text) if &text[..] == b"OK" => Reply::Ok,

@@ -10,7 +10,6 @@
 
 mod batch;
 
-use super::EXHAUSTED;
 use crate::containers::{CowMap, Debris, Iter, Start, differences, unshared};
 use alloc::{collections::BinaryHeap, vec::Vec};
 use core::cmp::{Ordering, Reverse};
@@ -28,6 +27,9 @@ const MERGED_MAX: usize = 48;
 
 /// The owner of released rows.
 pub(crate) const NOBODY: u32 = u32::MAX;
+
+/// The lowest place of an exhausted row.
+pub(crate) const EXHAUSTED: u64 = 1 << 62;
 
 /// The state of one pending entry. Redis calls this a NACK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

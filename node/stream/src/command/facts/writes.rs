@@ -4,12 +4,12 @@
 //! `InDatabase` and `Transfer` is in exactly one class.
 
 use super::cost::FIXED_BYTES;
-use super::{Added, Context, Cost, Growth, Impact, ImpactVisitor};
+use super::{Added, Context, Impact, ImpactVisitor};
 use crate::command::keys::Inner;
 use crate::command::{
-    AddId, BitEdit, Command, Condition, DeliveryCommand, ExpireWhen, Format, GroupChange, HYPERLOGLOG_BYTES,
-    HyperLogLogEdit, Key, Keys, ListEdit, SetEdit, SetMany, SettleAction, SortedSetEdit, Trim, TrimTo,
-    sets_policy,
+    AddId, BitEdit, Command, Condition, Cost, DeliveryCommand, ExpireWhen, Format, GroupChange, Growth,
+    HYPERLOGLOG_BYTES, HyperLogLogEdit, Key, Keys, ListEdit, SetEdit, SetMany, SettleAction, SortedSetEdit,
+    Trim, TrimTo, sets_policy,
 };
 use alloc::boxed::Box;
 use bytes::Bytes;

@@ -30,7 +30,7 @@ pub(super) use index::GroupFacts;
 pub(crate) use jobs::{Jobs, Payloads, RowPosition, Verdict, job_changes};
 pub(crate) use ledger::Ledger;
 pub(crate) use ranges::{IdRange, NO_IDS, ids_after};
-pub(crate) use retry::{Cause, Claim, EXHAUSTED, due_ms, is_parked};
+pub(crate) use retry::{Cause, Claim, due_ms, is_parked};
 pub(crate) use scans::Scans;
 pub(crate) use timers::{TimerDebris, Timers};
 

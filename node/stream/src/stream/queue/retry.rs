@@ -13,12 +13,10 @@
 //! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
 
 use crate::command::{NackMode, Rule, Rules, SettleAction, Xnack};
-use crate::stream::{DELIVERIES_MAX, EntryStore, Group, NOBODY, Nack};
+use crate::stream::{DELIVERIES_MAX, EXHAUSTED, EntryStore, Group, NOBODY, Nack};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// The lowest place of an exhausted row.
-pub(crate) const EXHAUSTED: u64 = 1 << 62;
 const TIME_SHIFT: u32 = 20;
 const WITHIN_MS: u64 = (1 << TIME_SHIFT) - 1;
 const CAUSE: u64 = 3;

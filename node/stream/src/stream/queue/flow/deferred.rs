@@ -3,7 +3,7 @@
 //! The group knows their IDs, so it can always tell them from finished entries. Of their lanes it keeps only one
 //! [`Bookmark`] each. Invariant: every deferred entry below `unplaced_from` is covered by the bookmark of its lane.
 
-use super::records::batch;
+use super::paging::batch;
 use crate::command::{Bookmark, DeferredRecord, LaneName};
 use crate::containers::{CowMap, IdList, Order, Start};
 use bytes::Bytes;

@@ -2,8 +2,7 @@
 
 use super::batch::Started;
 use super::gate::Gate;
-use super::key::Lane;
-use super::summary::Offer;
+use super::key::{Lane, Offer};
 use super::tag::{Level, Stage, Tag, id_of};
 use super::turns::{Demand, Reader, Rooms};
 use super::{Flow, FlowDebris};

@@ -236,3 +236,17 @@ impl Counts {
         self.0.into_iter().map(u64::from).sum()
     }
 }
+
+/// What a ready lane would deliver. Each level has a ring for each kind, because the limits of the whole group can allow
+/// one and not another.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Offer {
+    New,
+    /// A new entry of a key that has failed entries.
+    NewAfterFailure,
+    Retry,
+}
+
+impl Offer {
+    pub(super) const ALL: [Offer; 3] = [Offer::New, Offer::NewAfterFailure, Offer::Retry];
+}

@@ -9,8 +9,8 @@
 //! - It has no priorities and no filter, so each key has exactly one lane. Its records have no place for a level.
 
 use super::Flow;
+use super::key::Offer;
 use super::rates::TURNS_PER_MS;
-use super::summary::Offer;
 use super::tag::{Level, Tag};
 use crate::command::{KeyLanes, KeyRecord, LaneRecord, PRIORITY_DEFAULT, SchedulerState};
 use alloc::{vec, vec::Vec};

@@ -13,7 +13,7 @@
 //! | `rates` | everything that depends on time |
 //! | `batch` | starts and finishes the entries of one command, with shortcuts for the common cases |
 //! | `bulk` | changes to a large part of the index |
-//! | `records`, `report`, `ready` | serialization and statistics |
+//! | `records`, `paging`, `report`, `ready` | serialization and statistics |
 //! | `keys` | moves entries between stages, and keeps the derived state consistent |
 //! | `gate`, `summary` | what one key may deliver, and which keys are ready |
 //! | `key`, `name`, `tag` | the state of one key and of one entry |
@@ -31,6 +31,7 @@ mod key;
 mod keys;
 mod level7;
 mod name;
+mod paging;
 mod placement;
 mod rates;
 mod ready;

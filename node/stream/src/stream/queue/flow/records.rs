@@ -3,6 +3,7 @@
 use super::deferred::DeferredPosition;
 use super::key::{KeyState, Lane};
 use super::name::hash;
+use super::paging::batch;
 use super::tag::{KEY_END, Level, Tag, UNKNOWN, id_of};
 use super::{Flow, level7};
 use crate::command::{FILTER_PATTERNS_MAX, FlowRecord, FlowTable, KeyLanes, LaneRecord};
@@ -21,8 +22,6 @@ const TABLES: [FlowTable; 5] = [
 ];
 const TABLES_OF_LEVEL_7: [FlowTable; 4] =
     [FlowTable::Queued, FlowTable::Started, FlowTable::GroupUsage, FlowTable::KeyUsage];
-/// The most keys or rows in a record.
-const ELEMENTS_MAX: usize = 256;
 
 /// The position of the next flow control record in a snapshot.
 #[derive(Clone)]
@@ -54,10 +53,6 @@ fn packed(table: FlowTable, mut rows: Vec<Tuple>) -> Bytes {
     let mut bytes = Vec::new();
     pack(&mut bytes, [0; 3], &rows);
     bytes.into()
-}
-
-pub(super) fn batch<T>(elements: &mut dyn Iterator<Item = T>) -> Option<Vec<T>> {
-    Some(Vec::from_iter(elements.take(ELEMENTS_MAX))).filter(|batch| !batch.is_empty())
 }
 
 /// The records that turn the flow control of `old` into that of `new`.

@@ -1,7 +1,7 @@
 //! Indexes and totals over all ordering keys of a group. They are derived from the keys.
 
 use super::gate::Gate;
-use super::key::{KeyState, Lane};
+use super::key::{KeyState, Lane, Offer};
 use super::level7;
 use super::tag::{Level, Stage};
 use crate::command::PRIORITIES;
@@ -11,20 +11,6 @@ use alloc::vec::Vec;
 /// The ready lanes of one priority level, the least busy first. A row is a lane's *rank*: (1 + its
 /// entries in flight, its turn, its key).
 pub(super) type Ring = TupleSet;
-
-/// What a ready lane would deliver. Each level has a ring for each kind, because the limits of the whole group can allow
-/// one and not another.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Offer {
-    New,
-    /// A new entry of a key that has failed entries.
-    NewAfterFailure,
-    Retry,
-}
-
-impl Offer {
-    pub(super) const ALL: [Offer; 3] = [Offer::New, Offer::NewAfterFailure, Offer::Retry];
-}
 
 const RINGS: usize = Offer::ALL.len() * PRIORITIES;
 

@@ -10,8 +10,7 @@
 use super::Flow;
 use super::batch::Started;
 use super::gate::Gate;
-use super::key::{KeyState, Lane};
-use super::summary::Offer;
+use super::key::{KeyState, Lane, Offer};
 use super::tag::{Level, Stage, Tag, id_of};
 use crate::command::{PRIORITIES, Rules};
 use crate::containers::Tuple;
