@@ -9,6 +9,7 @@ use weir_stream::Database;
 use super::{
     Scenario,
     builder::{Builder, GROW, SHRINK, light_crowd, name},
+    outages,
     plan::Plan,
     replace, reshard, restore, retries,
 };
@@ -134,7 +135,7 @@ fn fail(script: &mut Builder) {
     if script.chance(0.3) {
         return script.arm(restore::LOAD);
     }
-    let fault = retries::outage(script.rng, SHARDS);
+    let fault = outages::outage(script.rng, SHARDS);
     script.push(Action::Inject(fault));
 }
 

@@ -5,7 +5,7 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use super::{builder::Builder, plan::Plan, retries};
+use super::{builder::Builder, outages, plan::Plan};
 use crate::{
     cluster::Limits,
     operator::script::Action,
@@ -32,7 +32,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     add(&mut script, day, 0);
     for _ in 0..*pick(script.rng, &[0, 1, 1, 2]) {
         script.sleep(0..800);
-        let fault = retries::outage(script.rng, script.plan.shards);
+        let fault = outages::outage(script.rng, script.plan.shards);
         script.push(Action::Inject(fault));
     }
     script.push(Action::Converge);

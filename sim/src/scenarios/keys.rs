@@ -5,7 +5,7 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use super::{all_features, bad_day, builder::Builder, plan::Plan, reshard, retries};
+use super::{all_features, bad_day, builder::Builder, outages, plan::Plan, reshard};
 use crate::{
     faults::{Fault, Who},
     operator::script::Action,
@@ -56,7 +56,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
 
 fn fail(script: &mut Builder, outages: u32) {
     for _ in 0..outages {
-        let fault = retries::outage(script.rng, 1);
+        let fault = outages::outage(script.rng, 1);
         script.push(Action::Inject(fault));
         script.sleep(200..600);
     }

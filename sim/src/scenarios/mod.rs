@@ -24,6 +24,7 @@ mod leadership_transfer;
 mod leases;
 mod mixed;
 mod nack;
+mod outages;
 mod overload;
 mod partial_network;
 mod partition;

@@ -4,7 +4,7 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use super::{bad_day, builder::Builder, plan::Plan, reshard, retries};
+use super::{bad_day, builder::Builder, outages, plan::Plan, reshard};
 use crate::{
     faults::{Crash, Fault, Who},
     operator::script::Action,
@@ -46,5 +46,5 @@ fn outage(rng: &mut StdRng) -> Fault {
     if rng.random_bool(0.25) {
         return Fault::Crash { who: Who::Leader(0), how: Crash::Kill, down_ms: rng.random_range(50..600) };
     }
-    retries::outage(rng, 1)
+    outages::outage(rng, 1)
 }

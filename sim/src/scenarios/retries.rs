@@ -4,12 +4,12 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use super::{bad_day, builder::Builder, plan::Plan, reshard};
+use super::{bad_day, builder::Builder, outages, plan::Plan, reshard};
 use crate::{
-    faults::{Crash, Cut, Fault, Who},
+    faults::{Fault, Who},
     operator::script::Action,
     workload::Crowd,
-    world::{Loss, pick},
+    world::pick,
 };
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
@@ -37,7 +37,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         reshard::move_slots(&mut script);
     } else {
         for _ in 0..*pick(script.rng, &[1, 1, 2]) {
-            let fault = outage(script.rng, 1);
+            let fault = outages::outage(script.rng, 1);
             script.push(Action::Inject(fault));
             script.sleep(200..600);
         }
@@ -55,25 +55,5 @@ pub(super) fn jump_clocks(script: &mut Builder) {
         (script.founder(), script.rng.random_range(-8000..8000) / pick(script.rng, &[1, 20]));
     for node in first..first + script.rng.random_range(1..=3) {
         script.push(Action::Inject(Fault::ClockJump { who: Who::Node(node % 3), skew_ms }));
-    }
-}
-
-/// A short fault in a cluster of three nodes.
-pub(super) fn outage(rng: &mut StdRng, shards: u32) -> Fault {
-    let shard = rng.random_range(0..shards);
-    let (who, ms) = (Who::draw(rng, 3, shards), rng.random_range(50..600));
-    let changes = rng.random_range(0..16);
-    let how =
-        *pick(rng, &[Crash::Kill, Crash::Power, Crash::KillAtChange(changes), Crash::PowerAtChange(changes)]);
-    match rng.random_range(0..12u32) {
-        0..4 => Fault::Crash { who, how, down_ms: ms },
-        4 | 5 => Fault::PowerLossOfAll { down_ms: (0..3).map(|_| rng.random_range(20..300)).collect() },
-        6..9 => {
-            let how = Loss::draw(rng);
-            Fault::Cut { cut: Cut::draw(rng, how, 3, shards), how, ms: ms + 200 }
-        }
-        9 => Fault::Pause { who, ms },
-        10 => Fault::Transfer { shard },
-        _ => Fault::InterruptedInstall { shard, behind_ms: ms + 400, then_ms: ms / 4, how, down_ms: 50 },
     }
 }

@@ -1,5 +1,7 @@
 //! What goes wrong in a round, and how it is done.
 
+pub use super::world::rng_of;
+
 use super::holds;
 use super::membership::Change;
 use super::network::Link;
@@ -8,7 +10,7 @@ use super::world::World;
 use crate::faults;
 use anyhow::Result;
 use clap::ValueEnum;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 use std::fmt;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -167,11 +169,6 @@ pub fn of_round(seed: u64, round: u64, kinds: &[Fault]) -> Fault {
     let count = kinds.len() as u64;
     kinds.shuffle(&mut rng_of(seed, u64::MAX - round / count));
     kinds[usize::try_from(round % count).expect("few kinds")]
-}
-
-/// The random numbers of a round.
-pub fn rng_of(seed: u64, round: u64) -> StdRng {
-    StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ round)
 }
 
 /// Does the fault; what it changes on links, disks and clocks is undone by [`World::heal`]. Says what was done to whom.

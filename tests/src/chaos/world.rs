@@ -5,7 +5,7 @@ use super::proxy::{Proxies, Weather};
 use super::sandbox;
 use crate::linearizability::log::Log;
 use anyhow::{Context, Result, anyhow, ensure};
-use rand::{Rng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -126,7 +126,7 @@ impl World {
             shards: Vec::new(),
             calls: Log::default(),
         };
-        world.choose_disks(&mut super::fault::rng_of(plan.seed, u64::MAX));
+        world.choose_disks(&mut rng_of(plan.seed, u64::MAX));
         world.cluster.start_all().await?;
         world.shards = world.balanced().await?;
         Ok(world)
@@ -303,4 +303,9 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// The random numbers of a round.
+pub fn rng_of(seed: u64, round: u64) -> StdRng {
+    StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ round)
 }

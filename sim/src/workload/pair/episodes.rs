@@ -32,6 +32,9 @@ const MARKERS: [&str; 3] = ["{a}marker", "{b}marker", "{c}marker"];
 /// For a command that must not take effect after the operator has moved on.
 const TIMEOUT_LONG: Duration = Duration::from_secs(20);
 
+/// The nodes of a cluster read each other's clocks once a second.
+const CLOCKS_KNOWN_WITHIN: Duration = Duration::from_millis(1200);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Episode {
     SwitchOver,
@@ -73,7 +76,41 @@ impl Episode {
 }
 
 impl Operator<'_> {
-    pub(super) async fn play(&mut self, episode: Episode, standby: usize) -> Result<(), OperatorError> {
+    /// Does what must precede the clients' first writes. Returns the episodes of the run.
+    pub(super) async fn prepare(&mut self) -> Result<Vec<Episode>, OperatorError> {
+        let episodes = Episode::draw(&mut self.both.rng, self.pair.regions[0].shards);
+        if episodes.contains(&Episode::SwapTwins) {
+            self.create_twins().await?;
+        }
+        tokens::create_jobs(&mut self.both.clients[0]).await;
+        for side in [0, 1] {
+            self.change_password(side).await?;
+        }
+        if self.pair.clocks.starts_ahead {
+            self.disrupt(Some(Disruption::ClocksCorrected)).await;
+            sleep(CLOCKS_KNOWN_WITHIN).await;
+            self.disrupt(None).await;
+        }
+        Ok(episodes)
+    }
+
+    pub(super) async fn run(&mut self, episodes: &[Episode]) -> Result<(), OperatorError> {
+        self.both.rest(800).await;
+        self.follow(1).await;
+        for episode in episodes {
+            self.both.rest(700).await;
+            let standby = self.wait_for_roles().await;
+            self.pair
+                .trace
+                .line("world", format_args!("operator: {episode:?}, cluster {standby} is the standby"));
+            self.play(*episode, standby).await?;
+        }
+        self.both.rest(700).await;
+        self.wait_for_roles().await;
+        Ok(())
+    }
+
+    async fn play(&mut self, episode: Episode, standby: usize) -> Result<(), OperatorError> {
         match episode {
             Episode::SwitchOver => self.switch_over(standby, false).await,
             Episode::AbortSwitchover => self.switch_over(standby, true).await,
@@ -148,7 +185,7 @@ impl Operator<'_> {
     }
 
     /// Writes the first keys of two shards, which therefore get the same versions, and moves them to one shard.
-    pub(super) async fn create_twins(&mut self) -> Result<(), OperatorError> {
+    async fn create_twins(&mut self) -> Result<(), OperatorError> {
         let mut client = self.client_of(0);
         for database in TWINS {
             client.set_database(database);

@@ -1,4 +1,4 @@
-//! Pairs the clusters, goes through a few [`episodes`](super::episodes), and has the standby verified.
+//! The operator's commands, from which the [`episodes`](super::episodes) are built.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use weir_cluster::map::pairing::Role;
 use weir_resp::Value;
 use weir_stream::SLOT_COUNT;
 
-use super::{Both, Disruption, LINK_USERS, OperatorError, Pair, episodes::Episode, tokens};
+use super::{Both, Disruption, LINK_USERS, OperatorError, Pair};
 use crate::{
     invariants::verification_finds_nothing,
     workload::{client::Client, command, words},
@@ -20,8 +20,6 @@ use crate::{
 pub(super) const POLL: Duration = Duration::from_millis(50);
 /// `standby start` takes several round trips between the regions.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The nodes of a cluster read each other's clocks once a second.
-const CLOCKS_KNOWN_WITHIN: Duration = Duration::from_millis(1200);
 
 pub(super) struct Operator<'a> {
     pub(super) pair: &'a Pair,
@@ -42,40 +40,6 @@ impl<'a> Operator<'a> {
         let mut both = pair.both(1, 0);
         both.clients.iter_mut().for_each(|client| client.patience = TIMEOUT);
         Self { pair, both, passwords: Default::default() }
-    }
-
-    /// Does what must precede the clients' first writes. Returns the episodes of the run.
-    pub(super) async fn prepare(&mut self) -> Result<Vec<Episode>, OperatorError> {
-        let episodes = Episode::draw(&mut self.both.rng, self.pair.regions[0].shards);
-        if episodes.contains(&Episode::SwapTwins) {
-            self.create_twins().await?;
-        }
-        tokens::create_jobs(&mut self.both.clients[0]).await;
-        for side in [0, 1] {
-            self.change_password(side).await?;
-        }
-        if self.pair.clocks.starts_ahead {
-            self.disrupt(Some(Disruption::ClocksCorrected)).await;
-            sleep(CLOCKS_KNOWN_WITHIN).await;
-            self.disrupt(None).await;
-        }
-        Ok(episodes)
-    }
-
-    pub(super) async fn run(&mut self, episodes: &[Episode]) -> Result<(), OperatorError> {
-        self.both.rest(800).await;
-        self.follow(1).await;
-        for episode in episodes {
-            self.both.rest(700).await;
-            let standby = self.wait_for_roles().await;
-            self.pair
-                .trace
-                .line("world", format_args!("operator: {episode:?}, cluster {standby} is the standby"));
-            self.play(*episode, standby).await?;
-        }
-        self.both.rest(700).await;
-        self.wait_for_roles().await;
-        Ok(())
     }
 
     /// Runs `WEIR STANDBY VERIFY` on either cluster until all slots have been compared.
