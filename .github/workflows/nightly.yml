@@ -15,17 +15,17 @@ jobs:
       # Tests mount volumes and create namespaces.
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - name: Cache the released binaries for the upgrade tests
-        uses: actions/cache@v4
+        uses: actions/cache@v5
         with:
           path: target/tmp/weir-*
           key: releases-${{ hashFiles('tests/tests/cluster/upgrade/rolling.rs') }}
       - run: just nightly ${{ github.event.schedule == '17 9 * * 0' && '--only coverage' || '' }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: results
