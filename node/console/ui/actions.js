@@ -95,8 +95,9 @@ const CONTINUE_AFTER_MS = 1000;
 
 function ActionForm({ action, onChange, onClose }) {
   const { target } = action;
+  /** @type {State<{ busy?: boolean, error?: Error, outcome?: Reply }>} */
   const [{ busy, error, outcome }, setState] = useState({});
-  const form = useRef();
+  const form = /** @type {Ref<HTMLFormElement>} */ (useRef());
   async function send(request) {
     setState({ busy: true });
     try {
@@ -125,9 +126,9 @@ function ActionForm({ action, onChange, onClose }) {
     preview();
   }
   useEffect(() => void ((action.inputs && !action.optional) || preview()), []);
-  useEffect(() => void ((outcome || error) && form.current.lastElementChild.scrollIntoView({ block: "nearest" })), [outcome, error]);
+  useEffect(() => void ((outcome || error) && form.current.lastElementChild?.scrollIntoView({ block: "nearest" })), [outcome, error]);
   // A button that is replaced loses the keyboard focus.
-  useEffect(() => void (form.current.contains(document.activeElement) || form.current.querySelector("footer button").focus({ preventScroll: true })), [outcome, error]);
+  useEffect(() => void (form.current.contains(document.activeElement) || form.current.querySelector("footer")?.querySelector("button")?.focus({ preventScroll: true })), [outcome, error]);
   const subjects = [
     ["Database", String(target.db)],
     ["Stream", target.key],

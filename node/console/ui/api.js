@@ -20,9 +20,11 @@ export const queryString = (params) =>
   new URLSearchParams(Object.entries(params).filter(([, value]) => value != null)).toString();
 
 async function send(method, path, body) {
+  /** @type {Record<string, string>} */
   const headers = {};
   if (hasToken()) headers.authorization = `Bearer ${localStorage.getItem(TOKEN)}`;
   if (body) headers["content-type"] = "application/json";
+  /** @type {RequestInit} */
   const options = { method, headers, body: body && JSON.stringify(body), credentials: "omit" };
   const response = await fetch(`../api/v1/${path}`, { ...options, signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
     const outcome = body?.confirm ? " The action may have been applied; check before you repeat it." : "";
@@ -64,9 +66,10 @@ export async function download(params, fileName) {
  * During a reload and after an error, the last data stays.
  */
 export function usePoll(key, everyMs, load, version) {
+  /** @type {State<{ key?: unknown, data?: Reply, error?: Error & { code?: string } }>} */
   const [state, setState] = useState({});
   const [round, setRound] = useState(0);
-  const latest = useRef();
+  const latest = /** @type {Ref<{ load: (previous: Reply) => Promise<Reply>, data: Reply }>} */ (useRef());
   latest.current = { load, data: state.key === key ? state.data : undefined };
   useEffect(() => {
     if (key === null) return;

@@ -87,6 +87,7 @@ function Console({ session, onLogout }) {
 
 function App() {
   // Undefined until the server has said whether a login is needed, and null if it is.
+  /** @type {State<Reply>} */
   const [session, setSession] = useState();
   const first = usePoll(session === undefined ? "session" : null, STATUS_MS, async () => {
     setSession(await get("session").catch((error) => (error.code === "unauthenticated" ? null : Promise.reject(error))));
@@ -101,4 +102,4 @@ function App() {
   return html`<main>${first.error && html`<${Notice} tone="bad">${first.error.message}<//>`}</main>`;
 }
 
-render(html`<${App} />`, document.getElementById("app"));
+render(html`<${App} />`, /** @type {HTMLElement} */ (document.getElementById("app")));

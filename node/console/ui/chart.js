@@ -37,11 +37,13 @@ export const rates = (samples, counter) =>
     return perSecond >= 0 ? perSecond : null;
   });
 
+/** @returns {[number, number]} */
 function timeRange(times) {
   const last = times.at(-1) ?? Date.now() / 1000;
   return [Math.min(times[0] ?? last, last - WINDOW_S), last];
 }
 
+/** @returns {uPlot.Options} */
 function options(labels, width) {
   const color = (name) => () => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`);
   const axis = { stroke: color("muted"), grid: { stroke: color("line"), width: 1 }, ticks: { show: false }, font: "11px system-ui" };
@@ -65,7 +67,7 @@ function options(labels, width) {
 
 /** `series` maps each label to one value per sample. The legend shows the values under the cursor, or the latest. */
 export function Chart({ title, samples, series }) {
-  const [element, plot, legend] = [useRef(), useRef(), useRef()];
+  const [element, plot, legend] = /** @type {[Ref<HTMLElement>, Ref<uPlot>, Ref<HTMLElement>]} */ ([useRef(), useRef(), useRef()]);
   const labels = Object.keys(series);
   function showValues({ data, cursor }) {
     legend.current?.querySelectorAll("b").forEach((value, at) => (value.textContent = rate(data[at + 1]?.at(cursor.idx ?? -1))));

@@ -46,7 +46,7 @@ export const entryColumns = (open) => [
 ];
 
 /** The page that ends at `max`, or starts at `min`. Before the first entry, that is the oldest page. */
-async function loadPage(at, { min, max }) {
+async function loadPage(at, /** @type {{ min?: string, max?: string }} */ { min, max }) {
   const page = min ? null : await get("entries", { ...at, max, count: PAGE });
   if (page && (page.entries.length > 0 || !max)) return { entries: page.entries, older: page.next, newer: Boolean(max) };
   const { entries, next } = await get("entries", { ...at, min, count: PAGE, oldest_first: true });

@@ -20,13 +20,17 @@ export function bytes(value) {
 
 export function duration(ms) {
   if (ms == null) return NONE;
-  const [size, unit] = [[86_400_000, "days"], [3_600_000, "h"], [60_000, "min"]].find(([size]) => ms >= 2 * size) ?? [1000, "s"];
+  /** @type {[number, string][]} */
+  const units = [[86_400_000, "days"], [3_600_000, "h"], [60_000, "min"]];
+  const [size, unit] = units.find(([size]) => ms >= 2 * size) ?? [1000, "s"];
   return ms < 1000 ? "< 1 s" : `${number(Math.floor(ms / size))} ${unit}`;
 }
 
 /** A configured time, in the largest unit that keeps it exact. */
 export function setting(ms) {
-  const [size, unit] = [[3_600_000, "h"], [60_000, "min"], [1000, "s"]].find(([size]) => ms > 0 && ms % size === 0) ?? [1, "ms"];
+  /** @type {[number, string][]} */
+  const units = [[3_600_000, "h"], [60_000, "min"], [1000, "s"]];
+  const [size, unit] = units.find(([size]) => ms > 0 && ms % size === 0) ?? [1, "ms"];
   return `${number(ms / size)} ${unit}`;
 }
 

@@ -121,6 +121,7 @@ export function GroupPage({ params }) {
   const summary = useSummary(letters, page.changes);
   const consumers = useConsumers(of, page.changes);
   const scheduled = useTimerCount(at, page.changes);
+  /** @type {Ref<string | undefined>} */
   const firstTab = useRef();
   const title = html`<${Title} at=${at} of=${of} group=${poll.data} page=${page} />`;
   if (!poll.data) return html`${title}<${Loading} poll=${poll} />`;

@@ -31,6 +31,7 @@ const LastError = ({ text }) => text && html`
 
 /** Shows the preview of `action` at once, so that one click confirms it. A new `version` of the job gets a new preview. */
 function useRerun(action, version, page) {
+  /** @type {State<{ busy?: boolean, result?: Reply, error?: Error }>} */
   const [{ busy, result, error }, setState] = useState({});
   // A job that fails again can be retried again.
   useEffect(() => void (action && setState({})), [version]);

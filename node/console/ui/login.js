@@ -5,6 +5,7 @@ import { html, useState } from "./libraries.js";
 import { Notice } from "./widgets.js";
 
 export function Login({ onLogin }) {
+  /** @type {State<Error | undefined>} */
   const [error, setError] = useState();
   function submit(event) {
     event.preventDefault();

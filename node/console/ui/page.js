@@ -5,6 +5,7 @@ import { html, useState } from "./libraries.js";
 import { link } from "./widgets.js";
 
 export function usePage(name, params) {
+  /** @type {State<Record<string, unknown> | null | undefined>} */
   const [action, setAction] = useState();
   const [changes, setChanges] = useState(0);
   const changed = () => setChanges((count) => count + 1);

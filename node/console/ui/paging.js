@@ -12,6 +12,7 @@ export const PAGE = 15;
  */
 export function usePages(route, field, request, changes, total) {
   const name = JSON.stringify(request);
+  /** @type {State<{ name?: string, starts?: string[], seeks?: boolean }>} */
   const [position, setPosition] = useState({});
   // `starts` has the first ID of each page after the first. While `seeks` is set, parts without a match are skipped.
   const { starts = [], seeks = false } = position.name === name ? position : {};
@@ -43,7 +44,7 @@ export function usePages(route, field, request, changes, total) {
 
 /** A selection outlives its rows until `key` changes: otherwise a refresh could turn "Purge 1" into "Purge all". */
 function useSelection(key) {
-  const [state, setState] = useState({});
+  const [state, setState] = useState(/** @type {{ key?: string, ids: string[] }} */ ({ ids: [] }));
   const ids = state.key === key ? state.ids : [];
   const toggle = (id) => setState({ key, ids: ids.includes(id) ? ids.filter((other) => other !== id) : [...ids, id] });
   const cell = ({ id, source_id: job = id }) => html`<input type="checkbox" aria-label="Select ${job}" checked=${ids.includes(id)} onChange=${() => toggle(id)} />`;

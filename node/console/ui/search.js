@@ -11,8 +11,13 @@ const PAGE = 25;
 /** Earlier matches leave the table. */
 const ROWS_MAX = 500;
 
+/**
+ * @typedef {{ find: string, first?: string, next: string | null, max?: string, entries: Reply[], examined: number, found: number,
+ *   wanted: number, error?: Error | null }} Progress
+ */
+
 /** By the times in the IDs. */
-function fraction({ first, next, max }) {
+function fraction(/** @type {Reply} */ { first, next, max }) {
   const [start, now, end] = [first, next, max].map(parseFloat);
   return (now - start) / (end - start) || 0;
 }
@@ -29,6 +34,7 @@ const advance = (search, part) => ({
 
 export function Search({ at, open }) {
   // It runs while more matches are `wanted`.
+  /** @type {State<Progress | undefined>} */
   const [search, setSearch] = useState();
   useEffect(() => {
     if (!search?.wanted) return;

@@ -67,7 +67,9 @@ export function StreamPage({ params }) {
   const hasLetters = params.letters !== undefined || stream?.hasLetters;
   const summary = useSummary(hasLetters ? at : null, changes);
   const scheduled = useTimerCount(at, changes);
+  /** @type {State<string | null | undefined>} */
   const [openedId, open] = useState();
+  /** @type {Ref<string | undefined>} */
   const firstTab = useRef();
   const title = html`
     <div class="title">

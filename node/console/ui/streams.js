@@ -51,6 +51,7 @@ async function load(request, previous) {
 
 function Search({ value, onChange }) {
   const [text, setText] = useState(value);
+  /** @type {Ref<number | undefined>} */
   const timer = useRef();
   useEffect(() => setText(value), [value]);
   useEffect(() => () => clearTimeout(timer.current), []);

@@ -35,7 +35,8 @@ function TimerDialog({ request, timer, nowMs, onClose }) {
 }
 
 export function Timers({ at, page: { nowMs, changes, act } }) {
-  const [pages, setPages] = useState([]);
+  const [pages, setPages] = useState(/** @type {{ from_ms: number, skip: number }[]} */ ([]));
+  /** @type {State<Reply>} */
   const [opened, open] = useState();
   const { from_ms = 0, skip = 0 } = pages.at(-1) ?? {};
   const request = { ...at, from_ms, skip, count: PAGE + 1 };

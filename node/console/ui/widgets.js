@@ -64,7 +64,7 @@ export const Chip = ({ label, text, href }) => html`
 
 /** Calls `onSearch` with the text on Enter, and with null when the text is cleared. */
 export function SearchForm({ label, value = "", onSearch }) {
-  const input = useRef();
+  const input = /** @type {Ref<HTMLInputElement>} */ (useRef());
   useLayoutEffect(() => void (input.current.value = value), [value]);
   function submit(event) {
     event.preventDefault();
@@ -91,6 +91,7 @@ async function writeClipboard(text) {
 }
 
 export function Copy({ text, what }) {
+  /** @type {State<string | undefined>} */
   const [result, setResult] = useState();
   async function copy() {
     setResult((await writeClipboard(text)) ? "Copied" : "Blocked by the browser");
@@ -109,7 +110,7 @@ export const Meter = ({ fraction, children }) => html`
  * A column is `{ title, cell(row), kind }`, or false. `kind` holds CSS classes: `num` aligns right, and `wide` hides on narrow
  * screens. There, a table that `stacks` shows each row as a block, in which a `fact` has its title as a label.
  */
-export function Table({ columns: all, rows, rowKey, rowClass = () => "", stacks, empty }) {
+export function Table({ columns: all, rows, rowKey, rowClass = /** @type {(row: Reply) => string} */ (() => ""), stacks, empty }) {
   const columns = all.filter(Boolean);
   if (rows.length === 0) return html`<p class="empty">${empty}</p>`;
   return html`
@@ -127,9 +128,9 @@ export function Table({ columns: all, rows, rowKey, rowClass = () => "", stacks,
 }
 
 export function Dialog({ title, kind, tools, onClose, children }) {
-  const element = useRef();
+  const element = /** @type {Ref<HTMLDialogElement>} */ (useRef());
   useLayoutEffect(() => {
-    const opener = document.activeElement;
+    const opener = /** @type {HTMLElement | null} */ (document.activeElement);
     element.current.showModal();
     // Browsers restore the focus when a dialog is closed, but not when it is removed.
     return () => queueMicrotask(() => opener?.focus({ preventScroll: true }));
