@@ -16,7 +16,7 @@ use weir_server::{
     runtime::{RunningNode, start_node},
 };
 
-use super::pair::states::Recorder;
+use super::states::Recorder;
 
 /// Why a node's process exited with an error. The text is what the `weir` binary would print.
 #[derive(Debug, thiserror::Error)]

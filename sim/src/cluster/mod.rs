@@ -6,6 +6,8 @@ pub(crate) mod liveness;
 mod machine;
 pub(crate) mod membership;
 mod pair;
+mod states;
+mod steps;
 mod transfers;
 
 use std::{collections::BTreeMap, path::Path, rc::Rc, sync::Arc, time::Duration};
@@ -21,7 +23,7 @@ use weir_shard::ShardHandle;
 use self::machine::Machine;
 pub(crate) use self::{
     config::{ClusterConfig, Layout, Limits},
-    pair::states::Recording,
+    states::Recording,
 };
 use crate::{
     invariants::{

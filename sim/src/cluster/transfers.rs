@@ -11,7 +11,7 @@ use weir_stream::{
 
 use super::{
     Cluster,
-    membership::{Event, Step},
+    steps::{Event, Step},
 };
 use crate::invariants::{Evidence, one_owner_per_slot};
 

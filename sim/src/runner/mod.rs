@@ -13,6 +13,7 @@ pub(crate) mod invariant_table;
 pub(crate) mod meta;
 mod overview;
 pub(crate) mod planted;
+mod print;
 mod raft;
 pub(crate) mod shrink;
 pub(crate) mod single;

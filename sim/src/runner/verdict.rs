@@ -1,11 +1,10 @@
 //! The result of one run.
 
-use std::{io::IsTerminal, time::Duration};
+use std::time::Duration;
 
 use weir_checker::check::Violation;
 
-use super::failure::failure;
-use crate::{faults::coverage::Coverage, scenarios::Scenario};
+use crate::faults::coverage::Coverage;
 
 /// The outcome of a run.
 pub(crate) struct Verdict {
@@ -27,28 +26,4 @@ pub(crate) struct Verdict {
     pub(crate) coverage: Coverage,
     /// How long it took, after the faults, until every key was written again.
     pub(crate) healed: Option<Duration>,
-}
-
-impl Verdict {
-    pub(crate) fn print(&self, scenario: Scenario, seed: u64, replay: &str) {
-        if !self.violations.is_empty() {
-            print!("{}", failure(self));
-        }
-        println!(
-            "{} seed {seed}: {}; {}; digest {:016x}; {:.1} simulated s",
-            scenario.name(),
-            if self.violations.is_empty() { "clean" } else { "VIOLATED" },
-            self.summary,
-            self.digest,
-            self.simulated.as_secs_f64(),
-        );
-        // The real time goes to stderr, so that a seed always prints the same bytes on stdout.
-        if std::io::stderr().is_terminal() {
-            let (simulated, real) = (self.simulated.as_secs_f64(), self.real.as_secs_f64());
-            eprintln!("took {real:.2} s ({:.0} simulated seconds per second)", simulated / real.max(1e-6));
-        }
-        if !self.violations.is_empty() {
-            println!("replay: {replay}");
-        }
-    }
 }

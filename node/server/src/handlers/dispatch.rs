@@ -1,9 +1,9 @@
 //! Selects the handler for a control command, and handles the connection handshake.
 
 use super::cluster::Caller;
+use super::cluster::scope::Scope;
 use super::flush::{LEADS_NOTHING, flush};
 use super::plain_port::{self, NO_CLUSTER};
-use super::scope::Scope;
 use super::wait::Wait;
 use super::{acl, bulk, client, cluster, config, diagnostics, functions, info, scan, scripts, weir};
 use crate::client::Kind;

@@ -18,7 +18,6 @@ pub(crate) mod membership;
 pub(crate) mod plain_port;
 pub(crate) mod primary;
 mod scan;
-mod scope;
 pub(crate) mod scripts;
 mod standby;
 mod statistics;

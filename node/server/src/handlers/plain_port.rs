@@ -1,8 +1,8 @@
 //! Commands without keys on the plain port. The cluster appears there as one server, so they cover the shards of all
 //! nodes.
 
+use super::cluster::scope::{Scope, read_replica};
 use super::flush::{FlushError, combined_outcome, is_read_only, no_leader};
-use super::scope::{Scope, read_replica};
 use crate::node::Node;
 use crate::routing::forward::{Forwarded, Tried};
 use crate::routing::redirect::NO_LEADER;

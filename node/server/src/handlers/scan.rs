@@ -4,8 +4,8 @@
 //! every node and after a change of leaders. Shards have no slots in common. Their results are merged into one range of
 //! that ordering, which ends at the lowest position where a shard stopped.
 
+use super::cluster::scope::Scope;
 use super::plain_port::read_shards;
-use super::scope::Scope;
 use crate::node::Node;
 use bytes::Bytes;
 use std::sync::Arc;

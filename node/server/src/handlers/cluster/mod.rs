@@ -4,6 +4,7 @@
 //! * `migration`: MIGRATION.
 //! * `replication`: the role in INFO, ROLE and HELLO.
 //! * `roles`: the addresses of each node and their roles, on which the others build.
+//! * `scope`: the shards that a read without keys covers, which follow from the role.
 //! * `shards` and [`slots`]: SHARDS and SLOTS.
 //!
 //! Everything except the key counts is computed from one [`crate::topology::View`], so nodes with the same view give
@@ -13,6 +14,7 @@ pub mod lines;
 mod migration;
 mod replication;
 mod roles;
+pub(super) mod scope;
 mod shards;
 mod slot_stats;
 pub mod slots;
@@ -21,10 +23,10 @@ pub(crate) use replication::Replication;
 pub(crate) use roles::{Caller, Roles};
 
 use super::bulk;
-use super::scope::{Scope, read_replica};
 use crate::control::announce::report_replicas;
 use crate::node::Node;
 use bytes::Bytes;
+use scope::{Scope, read_replica};
 use std::sync::Arc;
 use weir_cluster::map::ShardEntry;
 use weir_cluster::topology::View;

@@ -156,7 +156,7 @@ fn digest_of(key: &Key, changes: Vec<Change>) -> u64 {
         hasher.write(&encode(&[Fragment { key: key.clone(), changes: vec![part] }]));
         hasher.finish()
     };
-    changes.into_iter().flat_map(super::parts_of).map(hash).fold(0, u64::wrapping_add)
+    changes.into_iter().flat_map(parts_of).map(hash).fold(0, u64::wrapping_add)
 }
 
 fn kind_of(change: &Change) -> Option<&'static str> {
@@ -177,4 +177,12 @@ fn kind_of(change: &Change) -> Option<&'static str> {
         Change::Finished(_) => "finished ranges",
         _ => return None,
     })
+}
+
+/// Splits a change into parts that can be compared. The order in which a sorted set is sent depends on its history.
+pub(super) fn parts_of(change: Change) -> Vec<Change> {
+    match change {
+        Change::Scores(scores) => scores.into_iter().map(|score| Change::Scores(vec![score])).collect(),
+        other => vec![other],
+    }
 }

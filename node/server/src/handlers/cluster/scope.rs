@@ -1,6 +1,6 @@
 //! The shards that a read without keys, such as SCAN or DBSIZE, covers on a connection.
 
-use super::cluster::{Caller, Roles};
+use super::roles::{Caller, Roles};
 use crate::node::Node;
 use crate::routing::forward::Forwarded;
 use crate::routing::redirect::NO_LEADER;
@@ -11,7 +11,7 @@ use weir_shard::{Answer, ReadMode};
 use weir_stream::{Query, Reply};
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     /// On a master: the shards that this node leads.
     Led,
     /// On the plain port.
@@ -21,7 +21,7 @@ pub(super) enum Scope {
 }
 
 impl Scope {
-    pub(super) fn of(node: &Node, is_plain_port: bool, caller: Caller) -> Scope {
+    pub(crate) fn of(node: &Node, is_plain_port: bool, caller: Caller) -> Scope {
         if is_plain_port {
             return Scope::All;
         }
@@ -37,7 +37,7 @@ impl Scope {
 
 /// Reads from the local replica. Asks the leader if that is missing or behind, because a read without keys cannot be
 /// redirected.
-pub(super) async fn read_replica(node: &Node, id: ShardId, query: &Query) -> Result<Reply, Reply> {
+pub(crate) async fn read_replica(node: &Node, id: ShardId, query: &Query) -> Result<Reply, Reply> {
     let until = Instant::now() + node.router.hold_max();
     let is_voter = node.topology.map().shard(id).is_some_and(|shard| shard.replicas.contains(&node.number()));
     if let Some(shard) = node.shards.get(id).filter(|shard| is_voter && !shard.serving()) {

@@ -1,17 +1,12 @@
 //! A second cluster in the same world, which can become the standby of the first.
 
-pub(super) mod states;
-
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use weir_cluster::{ShardId, map::ClusterMap};
 use weir_shard::ShardHandle;
-use weir_stream::{
-    Database, Key,
-    transfer::{Change, SlotSet},
-};
+use weir_stream::{Database, Key, transfer::SlotSet};
 
-use super::{Cluster, ClusterConfig, Machine, PORT};
+use super::{Cluster, ClusterConfig, Machine, PORT, states::parts_of};
 use crate::world::disk::SimDisk;
 
 /// The checks number the groups of the second cluster from here.
@@ -101,13 +96,5 @@ impl Cluster {
         // Terms and indexes will be used again.
         (self.leaders, self.states, self.watermarks) = Default::default();
         (self.leading, self.configured, self.hashed) = Default::default();
-    }
-}
-
-/// Splits a change into parts that can be compared. The order in which a sorted set is sent depends on its history.
-fn parts_of(change: Change) -> Vec<Change> {
-    match change {
-        Change::Scores(scores) => scores.into_iter().map(|score| Change::Scores(vec![score])).collect(),
-        other => vec![other],
     }
 }
