@@ -13,6 +13,7 @@ use weir_resp::Value;
 /// The values of `--users`, `--functions` and `--settings`.
 pub(super) const MODES: [&str; 3] = ["skip", "add", "replace"];
 const NAMES_SHOWN_MAX: usize = 10;
+const PLAIN_DATABASE: &str = "plain-database";
 
 /// Definitions by name.
 type Definitions = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -46,6 +47,9 @@ pub(super) struct Changes {
     /// How to restore the skipped ones, if no mode can.
     #[serde(skip)]
     remedy: Option<String>,
+    /// A consequence that the names alone do not show.
+    #[serde(skip)]
+    warning: Option<&'static str>,
 }
 
 impl Changes {
@@ -91,13 +95,29 @@ impl Changes {
     }
 
     pub(super) async fn of_settings(target: &Target, stored: &Settings, mode: &str) -> Result<Changes> {
+        Ok(match cluster_settings(target).await? {
+            Some(present) => Changes::between_settings(stored.clone(), present, mode),
+            None => Changes::of_manual_settings(stored),
+        })
+    }
+
+    fn between_settings(stored: Settings, present: Settings, mode: &str) -> Changes {
+        let database =
+            |settings: &Settings| settings.get(PLAIN_DATABASE).filter(|value| *value != "0").cloned();
+        let differs = database(&stored) != database(&present);
         let definitions = |settings: Settings| -> Definitions {
             settings.into_iter().map(|(name, value)| (name.into_bytes(), value.into_bytes())).collect()
         };
-        Ok(match cluster_settings(target).await? {
-            Some(present) => Changes::new(definitions(stored.clone()), &definitions(present), mode),
-            None => Changes::of_manual_settings(stored),
-        })
+        let changes = Changes::new(definitions(stored), &definitions(present), mode);
+        let warning = match changes.writes.iter().any(|(name, _)| name == PLAIN_DATABASE.as_bytes()) {
+            true => {
+                "plain-database changes, so database 0 of the plain port will not show any keys that it has now"
+            }
+            false => {
+                "plain-database differs from the backup's, so database 0 of the plain port will not show the keys that it had there"
+            }
+        };
+        Changes { warning: differs.then_some(warning), ..changes }
     }
 
     fn of_manual_settings(stored: &Settings) -> Changes {
@@ -172,7 +192,8 @@ impl Changes {
             let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
             (!names.is_empty()).then(|| format!("{verb} {}{more}{hint}", shown.join(", ")))
         };
-        let parts: Vec<String> = parts.into_iter().filter_map(part).collect();
+        let parts: Vec<String> =
+            parts.into_iter().filter_map(part).chain(self.warning.map(str::to_owned)).collect();
         (!parts.is_empty()).then(|| format!("{title}: {}", parts.join("; ")))
     }
 }
@@ -180,6 +201,19 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_plan_says_which_keys_another_plain_database_hides() {
+        let plan = |database: &str, mode| {
+            let stored = Settings::from([(PLAIN_DATABASE.to_owned(), database.to_owned())]);
+            Changes::between_settings(stored, Settings::new(), mode)
+                .describe("Settings", "--settings")
+                .unwrap()
+        };
+        assert!(plan("1", "add").ends_with("any keys that it has now"));
+        assert!(plan("1", "skip").ends_with("the keys that it had there"));
+        assert_eq!(plan("0", "add"), "Settings: add plain-database");
+    }
 
     #[test]
     fn settings_that_no_mode_can_restore_come_with_their_commands() {

@@ -31,7 +31,7 @@ const TAKEN_OVER: &str =
 
 const SPLIT_WARNING: &str = "warning: this cluster splits a shard of the primary. If that is the primary's only shard, \
     commands in database 0 with keys in different slots fail with CROSSSLOT after a switchover, and a forced promotion \
-    can keep half of one. Celery, RQ and arq send such commands. `weir rebalance --shards 1` here prevents both.";
+    can keep half of one. Celery, RQ and arq send such commands. In that case, run `weir rebalance --shards 1` here.";
 
 const START_HELP: &str = "Examples:
   weir standby start redis://:secret@east-1:7001 --url redis://:secret@west-1:7001
