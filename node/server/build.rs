@@ -1,4 +1,5 @@
 //! Passes the options that make the release binary smaller, if the linker and the system support them.
+//! Also tells the program its optimization level.
 
 use std::env::var;
 use std::process::Command;
@@ -10,6 +11,7 @@ const PACK: &str = "-Wl,-z,pack-relative-relocs";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-env=BUILD_OPT_LEVEL={}", var("OPT_LEVEL").unwrap_or_default());
     let is = |name, value: &str| var(name).is_ok_and(|actual| actual == value);
     // Folded functions would confuse a profiler.
     if !is("PROFILE", "release") || !is("DEBUG", "false") {

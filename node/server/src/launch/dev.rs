@@ -165,7 +165,13 @@ async fn run_dev(configs: Vec<Config>, dir: &Path, temporary: bool, hooks: &Hook
             false => format!("data is kept in {}", dir.display()),
         };
         let ready = format!("ready {} nodes on {host}, client ports {}", nodes.len(), shown.join(", "));
-        announce(&format!("{ready}\n{hints}\n  stop: Ctrl-C ({data})"));
+        let note = match env!("BUILD_OPT_LEVEL") {
+            "0" | "1" => {
+                "\n  note: this build is too slow for benchmarks; use `cargo run --release -- dev` for those"
+            }
+            _ => "",
+        };
+        announce(&format!("{ready}\n{hints}\n  stop: Ctrl-C ({data}){note}"));
         let histories = nodes.iter().map(|node| weir_server::admin::record_history(node.node()));
         futures_util::future::select_all(histories).await;
         std::future::pending::<()>().await;

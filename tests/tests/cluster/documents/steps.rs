@@ -5,7 +5,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 pub(super) const TEST_COMMAND: &str = "cargo test --workspace";
 pub(super) const RUN_PROGRAM: &str = "cargo run -q --";
-pub(super) const RUN_SERVER: &str = "cargo run --release --";
+pub(super) const RUN_SERVER: &str = "cargo run --profile quick --";
 pub(super) const KILL_JOB: &str = "kill -9 %";
 pub(super) const WORKSTATION: &str = "workstation";
 pub(super) const NODES: &[&str] = &["n1", "n2", "n3"];
