@@ -20,11 +20,8 @@ type Definitions = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// Reads the settings that a backup carries. Returns `None`, with a note, if the node is too old or refuses the user.
 pub(super) async fn cluster_settings(target: &Target) -> Result<Option<Settings>> {
-    match target.call(&["WEIR", "BACKUP", "SETTINGS"]).await {
-        Ok(reply) => {
-            let json = reply.bytes().context("unexpected reply to WEIR BACKUP SETTINGS")?;
-            Ok(Some(serde_json::from_slice(json)?))
-        }
+    match read_settings(target).await {
+        Ok(settings) => Ok(Some(settings)),
         Err(error) if error.downcast_ref::<Failure>().is_some_and(|failure| !failure.is_transient()) => {
             note(&format!(
                 "cluster settings are left out, because they need nodes of 0.1.4 or later and +weir ~*: {error}"
@@ -33,6 +30,11 @@ pub(super) async fn cluster_settings(target: &Target) -> Result<Option<Settings>
         }
         Err(error) => Err(error),
     }
+}
+
+async fn read_settings(target: &Target) -> Result<Settings> {
+    let reply = target.call(&["WEIR", "BACKUP", "SETTINGS"]).await?;
+    Ok(serde_json::from_slice(reply.bytes().context("unexpected reply to WEIR BACKUP SETTINGS")?)?)
 }
 
 /// What a restore does with the users, the libraries or the settings. Nothing is ever deleted.
@@ -95,7 +97,12 @@ impl Changes {
     }
 
     pub(super) async fn of_settings(target: &Target, stored: &Settings, mode: &str) -> Result<Changes> {
-        Ok(match cluster_settings(target).await? {
+        let present = match stored.is_empty() {
+            // Only the warning needs them, so a refusal is not worth a note.
+            true => Some(read_settings(target).await.unwrap_or_default()),
+            false => cluster_settings(target).await?,
+        };
+        Ok(match present {
             Some(present) => Changes::between_settings(stored.clone(), present, mode),
             None => Changes::of_manual_settings(stored),
         })
@@ -114,7 +121,7 @@ impl Changes {
                 "plain-database changes, so database 0 of the plain port will not show any keys that it has now"
             }
             false => {
-                "plain-database differs from the backup's, so database 0 of the plain port will not show the keys that it had there"
+                "the backup does not have this cluster's plain-database, so database 0 of the plain port may not show the restored keys"
             }
         };
         Changes { warning: differs.then_some(warning), ..changes }
@@ -211,7 +218,9 @@ mod tests {
                 .unwrap()
         };
         assert!(plan("1", "add").ends_with("any keys that it has now"));
-        assert!(plan("1", "skip").ends_with("the keys that it had there"));
+        assert!(plan("1", "skip").ends_with("may not show the restored keys"));
+        let present = Settings::from([(PLAIN_DATABASE.to_owned(), "1".to_owned())]);
+        assert!(Changes::between_settings(Settings::new(), present, "add").warning.is_some());
         assert_eq!(plan("0", "add"), "Settings: add plain-database");
     }
 

@@ -202,9 +202,11 @@ impl Restore<'_> {
             functions = Changes::of_libraries(self.target, &source.catalog, mode("functions")).await?;
         }
         let mut settings = Changes::default();
-        if compares("settings") && !source.settings.is_empty() {
+        if compares("settings") {
             // A new plain-database would hide the keys that the cluster's applications are using.
-            let is_safe = self.matches.contains_id("settings") || self.target.key_count().await? == 0;
+            let is_safe = source.settings.is_empty()
+                || self.matches.contains_id("settings")
+                || self.target.key_count().await? == 0;
             let mode = if is_safe { mode("settings") } else { "skip" };
             settings = Changes::of_settings(self.target, &source.settings, mode).await?;
         }
