@@ -327,22 +327,3 @@ fn make(disk: &dyn Disk, path: &Path, capacity: u64) -> io::Result<()> {
     }
     made
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::tests::fault_disk::FaultDisk;
-    use std::time::Duration;
-
-    #[test]
-    fn the_state_is_readable_while_the_allocation_of_a_segment_hangs() {
-        let (disk, spares) = (FaultDisk::default(), Spares::default());
-        std::thread::scope(|scope| {
-            let _hang = disk.hang();
-            scope.spawn(|| spares.take(&disk, Path::new("/wal"), 4096, 4096).unwrap());
-            while spares.inner.state.try_lock_for(Duration::from_secs(30)).expect("unlocked").next_id == 0 {
-                std::thread::yield_now();
-            }
-        });
-    }
-}

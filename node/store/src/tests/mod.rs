@@ -1,7 +1,7 @@
 mod block_files;
 mod crash;
 mod damage;
-pub(crate) mod fault_disk;
+mod fault_disk;
 mod groups;
 mod owner;
 mod space;

@@ -1,6 +1,7 @@
 //! A disk that fills up.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use weir_env::{Disk, OpenMode};
@@ -297,4 +298,18 @@ async fn two_snapshots_may_be_finished_at_once() {
         received.await.unwrap().unwrap();
         assert_eq!(store.list().await.unwrap().iter().map(|info| info.at).collect::<Vec<_>>(), [newest]);
     }
+}
+
+#[test]
+fn spares_can_be_counted_while_the_allocation_of_a_segment_hangs() {
+    let (disk, spares) = (FaultDisk::default(), Spares::default());
+    let (counted, count) = std::sync::mpsc::channel();
+    std::thread::scope(|scope| {
+        let _hang = disk.hang();
+        scope.spawn(|| spares.take(&disk, Path::new(DIR), 4096, 4096).unwrap());
+        // Lets the allocation reach the disk. The test passes if it takes longer.
+        std::thread::park_timeout(Duration::from_millis(200));
+        scope.spawn(|| counted.send(spares.count()));
+        assert_eq!(count.recv_timeout(Duration::from_secs(30)), Ok(0));
+    });
 }
