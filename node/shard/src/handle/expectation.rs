@@ -7,6 +7,7 @@ use crate::payloads;
 use crate::request::tag::Tag;
 use crate::request::{Answer, AnswerSender, submit};
 use crate::state::Core;
+use crate::state::receipts::Expected;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use weir_env::time::{Duration, sleep};
@@ -16,19 +17,32 @@ use weir_stream::receipt::RequestId;
 /// How often a fence checks whether the commands of its call have ended.
 const FENCE_POLL: Duration = Duration::from_millis(20);
 
-/// A forwarded write whose receipt the replica watches for. Dropping it stops the watching.
+/// A forwarded call whose receipts the replica watches for. Dropping it stops the watching.
 pub struct Expectation {
     core: Arc<Core>,
     request: RequestId,
-    receiver: oneshot::Receiver<Answer>,
+    /// The position whose outcome was last asked for, and its channel.
+    watched: Option<(usize, oneshot::Receiver<Answer>)>,
 }
 
 impl ShardHandle {
     /// Registers a write before it is sent to the leader with `tag`. `backlog` bounds the replies of one call.
     pub fn expect(&self, tag: Tag, blocks: bool, backlog: Option<Arc<Backlog>>) -> Expectation {
-        let (core, (sender, receiver)) = (self.0.core.clone(), oneshot::channel());
-        core.receipts.expect(tag, blocks, AnswerSender::new(sender, backlog), || core.status.is_stopped());
-        Expectation { core, request: tag.request, receiver }
+        self.expect_call(tag, 1, blocks, backlog)
+    }
+
+    /// Like [`Self::expect`], for `count` commands with consecutive IDs.
+    #[doc(hidden)]
+    pub fn expect_call(
+        &self,
+        first: Tag,
+        count: usize,
+        blocks: bool,
+        backlog: Option<Arc<Backlog>>,
+    ) -> Expectation {
+        let core = self.0.core.clone();
+        core.receipts.expect(Expected::new(first, count, blocks, backlog), || core.status.is_stopped());
+        Expectation { core, request: first.request, watched: None }
     }
 
     /// Makes sure that no more of a forwarded call can be applied, and returns the outcomes of its `count` commands.
@@ -80,10 +94,19 @@ impl Expectation {
     /// Waits until the log shows the reply, or that the write was not applied ([`Answer::Moved`]). Without a receipt,
     /// that takes until another leader is elected.
     pub async fn outcome(&mut self) -> Answer {
+        self.outcome_at(0).await
+    }
+
+    /// Like [`Self::outcome`], for the command at `position` in the call.
+    #[doc(hidden)]
+    pub async fn outcome_at(&mut self, position: usize) -> Answer {
+        self.watched.take_if(|(watched, receiver)| *watched != position || receiver.is_terminated());
+        let (_, receiver) =
+            self.watched.get_or_insert_with(|| (position, self.core.receipts.watch(self.request, position)));
         loop {
-            match payloads::complete((&mut self.receiver).await.unwrap_or(Answer::Unknown)) {
+            match payloads::complete((&mut *receiver).await.unwrap_or(Answer::Unknown)) {
                 Ok(answer) => return answer,
-                Err(from_disk) => self.receiver = from_disk,
+                Err(from_disk) => *receiver = from_disk,
             }
         }
     }

@@ -74,7 +74,9 @@ impl LastCalls {
         }
         if number > call.number {
             self.bytes -= call.bytes;
-            *call = Call { number, ..Call::default() };
+            // Successive calls tend to have the same size.
+            let results = Vec::with_capacity(call.results.len());
+            *call = Call { number, results, ..Call::default() };
         }
         call.index = index;
         let logged = if let ReplySource::Script(logged) = &receipt.reply { logged.as_deref() } else { None };

@@ -6,12 +6,15 @@
 //!
 //! Every replica can also report the outcome to a node whose own replica cannot, or that has none.
 
+use crate::memory::backlog::Backlog;
 use crate::planted;
+use crate::request::Answer;
 use crate::request::tag::{Tag, is_blocking};
-use crate::request::{Answer, AnswerSender};
 use crate::state::last_calls::{Found, LastCalls};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::oneshot;
 use weir_env::time::Instant;
 use weir_stream::receipt::{Receipt, ReplySource, RequestId};
 use weir_stream::{Batch, Cause, Command, Refusal, Reply};
@@ -23,39 +26,98 @@ pub(crate) struct Receipts(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
+    /// By the ID of each call's first command.
     expected: BTreeMap<RequestId, Expected>,
     /// The term of the last applied entry.
     applied_term: u64,
     last_calls: LastCalls,
 }
 
-struct Expected {
+/// One forwarded call.
+pub(crate) struct Expected {
+    /// The tag of its first command.
     tag: Tag,
-    /// Whether the command can block. A nil result is then not final, because the leader may log the command
+    /// Whether it is a command that can block. A nil result is then not final, because the leader may log the command
     /// again.
     blocks: bool,
-    sender: AnswerSender,
+    /// Bounds the replies in `outcomes`.
+    backlog: Option<Arc<Backlog>>,
+    outcomes: Vec<Outcome>,
 }
 
-impl Receipts {
-    /// Registers a write, unless the replica has stopped.
-    pub(crate) fn expect(
-        &self,
-        tag: Tag,
-        blocks: bool,
-        sender: AnswerSender,
-        is_stopped: impl FnOnce() -> bool,
-    ) {
-        let mut table = self.0.lock();
-        if tag.term < table.applied_term {
-            sender.send(Answer::Moved);
-        } else if !is_stopped() {
-            table.expected.insert(tag.request, Expected { tag, blocks, sender });
+/// The outcome of one command. A reply is rarely lost, so a channel is created only when somebody waits.
+enum Outcome {
+    Open(Option<oneshot::Sender<Answer>>),
+    Known(Answer),
+    Taken,
+}
+
+impl Outcome {
+    /// The first answer wins.
+    fn complete(&mut self, answer: Answer) {
+        let Outcome::Open(waiter) = self else { return };
+        *self = match waiter.take() {
+            Some(waiter) => waiter.send(answer).map_or_else(Outcome::Known, |()| Outcome::Taken),
+            None => Outcome::Known(answer),
+        };
+    }
+}
+
+impl Expected {
+    pub(crate) fn new(tag: Tag, count: usize, blocks: bool, backlog: Option<Arc<Backlog>>) -> Expected {
+        Expected { tag, blocks, backlog, outcomes: (0..count).map(|_| Outcome::Open(None)).collect() }
+    }
+
+    /// Does nothing if `receipt` belongs to another call.
+    fn settle(&mut self, receipt: &Receipt, reply: &Reply, index: u64) {
+        let first = self.tag.request;
+        if receipt.request.origin == first.origin
+            && let Some(position) = receipt.request.sequence.checked_sub(first.sequence)
+            && let Some(outcome) = self.outcomes.get_mut(position as usize)
+            && is_final(self.blocks, &receipt.reply, reply)
+        {
+            outcome.complete(match (answer(self.tag, &receipt.reply, reply, index), &self.backlog) {
+                (Answer::Reply { reply, .. }, Some(backlog)) if !backlog.admit(&reply, 0) => Answer::Unknown,
+                (answer, _) => answer,
+            });
         }
     }
 
-    pub(crate) fn cancel(&self, request: RequestId) {
-        self.0.lock().expected.remove(&request);
+    fn complete_rest(&mut self, answer: fn() -> Answer) {
+        self.outcomes.iter_mut().for_each(|outcome| outcome.complete(answer()));
+    }
+}
+
+impl Receipts {
+    /// Registers a call until it is cancelled.
+    pub(crate) fn expect(&self, mut call: Expected, is_stopped: impl FnOnce() -> bool) {
+        let mut table = self.0.lock();
+        if call.tag.term < table.applied_term {
+            call.complete_rest(|| Answer::Moved);
+        } else if is_stopped() {
+            call.complete_rest(|| Answer::Unknown);
+        }
+        table.expected.insert(call.tag.request, call);
+    }
+
+    pub(crate) fn cancel(&self, first: RequestId) {
+        // The replies are freed after the lock is released.
+        let _call = self.0.lock().expected.remove(&first);
+    }
+
+    /// Returns a channel for the outcome of the command at `position` in the call that starts with `first`.
+    pub(crate) fn watch(&self, first: RequestId, position: usize) -> oneshot::Receiver<Answer> {
+        let (sender, receiver) = oneshot::channel();
+        let mut table = self.0.lock();
+        if let Some(outcome) = table.expected.get_mut(&first).and_then(|call| call.outcomes.get_mut(position))
+        {
+            match std::mem::replace(outcome, Outcome::Taken) {
+                Outcome::Open(_) => *outcome = Outcome::Open(Some(sender)),
+                Outcome::Known(answer) => _ = sender.send(answer),
+                Outcome::Taken => {}
+            }
+        }
+        receiver
     }
 
     /// The receipts in `batch`, by ascending position.
@@ -73,11 +135,8 @@ impl Receipts {
         if is_final(is_blocking(receipt.request), &receipt.reply, reply) {
             table.last_calls.record(receipt, reply, index);
         }
-        let Some(expected) = table.expected.get(&receipt.request) else { return };
-        if is_final(expected.blocks, &receipt.reply, reply)
-            && let Some(expected) = table.expected.remove(&receipt.request)
-        {
-            expected.sender.send(answer(expected.tag, &receipt.reply, reply, index));
+        if let Some((_, call)) = table.expected.range_mut(..=receipt.request).next_back() {
+            call.settle(receipt, reply, index);
         }
     }
 
@@ -113,8 +172,8 @@ impl Receipts {
         let mut table = self.0.lock();
         if term > table.applied_term {
             table.applied_term = term;
-            for (_, expected) in table.expected.extract_if(.., |_, expected| expected.tag.term < term) {
-                expected.sender.send(Answer::Moved);
+            for call in table.expected.values_mut().filter(|call| call.tag.term < term) {
+                call.complete_rest(|| Answer::Moved);
             }
         }
     }
@@ -123,7 +182,7 @@ impl Receipts {
     /// stops, because it then misses the receipts up to `term` and `index`.
     pub(crate) fn abandon(&self, term: u64, index: u64) {
         let mut table = self.0.lock();
-        table.expected.clear();
+        table.expected.values_mut().for_each(|call| call.complete_rest(|| Answer::Unknown));
         table.last_calls.skip_to(term, index);
     }
 }
@@ -158,7 +217,6 @@ mod tests {
     use super::*;
     use crate::request::tag::{LOGGED_REPLY_BYTES_MAX, ReplyCodec};
     use bytes::Bytes;
-    use tokio::sync::oneshot;
     use weir_stream::{Entries, EntryId};
 
     static CODEC: ReplyCodec = ReplyCodec {
@@ -169,8 +227,9 @@ mod tests {
 
     /// Registers a write of term 5, applies `logged`, and then an entry of term 6.
     fn outcome(blocks: bool, logged: &[(ReplySource, Reply)]) -> Answer {
-        let (receipts, (sender, mut receiver)) = (Receipts::default(), oneshot::channel());
-        receipts.0.lock().expected.insert(TAG.request, Expected { tag: TAG, blocks, sender: sender.into() });
+        let receipts = Receipts::default();
+        receipts.expect(Expected::new(TAG, 1, blocks, None), || false);
+        let mut receiver = receipts.watch(TAG.request, 0);
         for (source, reply) in logged {
             receipts.reach_term(5);
             receipts.settle(&Receipt { command: 0, request: TAG.request, reply: source.clone() }, reply, 9);
@@ -187,6 +246,22 @@ mod tests {
     #[test]
     fn a_write_without_a_receipt_in_its_term_was_not_applied() {
         assert!(matches!(outcome(false, &[]), Answer::Moved));
+    }
+
+    #[test]
+    fn a_call_keeps_its_own_outcomes_through_a_snapshot_and_a_later_term() {
+        let receipts = Receipts::default();
+        receipts.expect(Expected::new(TAG, 2, false, None), || false);
+        for (origin, sequence) in [(1, 1), (1, 4), (2, 2), (1, 3)] {
+            let receipt =
+                Receipt { command: 0, request: RequestId { origin, sequence }, reply: ReplySource::Command };
+            receipts.settle(&receipt, &Reply::Int(sequence as i64), 9);
+        }
+        receipts.abandon(5, 20);
+        receipts.reach_term(6);
+        let outcome = |position| receipts.watch(TAG.request, position).try_recv().unwrap();
+        assert!(matches!(outcome(0), Answer::Unknown));
+        assert_eq!(replied(outcome(1)), Reply::Int(3));
     }
 
     #[test]

@@ -90,6 +90,8 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// The position of [`Command::Xadd`].
     const XADD: u8 = 0;
+    /// The position of [`Command::InDatabase`].
+    const IN_DATABASE: u8 = 43;
     /// The most list elements to reserve in advance, so that a damaged length cannot cause a huge allocation.
     const RESERVED_MAX: usize = 4096;
 
@@ -99,6 +101,12 @@ impl<'a> Reader<'a> {
     }
 
     fn command(&mut self) -> Option<Command> {
+        let Some((&Self::IN_DATABASE, rest)) = self.rest.split_first() else { return self.bare_command() };
+        self.rest = rest;
+        Some(Command::InDatabase { database: self.value()?, command: Box::new(self.bare_command()?) })
+    }
+
+    fn bare_command(&mut self) -> Option<Command> {
         let Some((&Self::XADD, rest)) = self.rest.split_first() else { return self.value() };
         self.rest = rest;
         let (key, (no_mkstream, trim, id)) = (self.bytes()?, self.value()?);

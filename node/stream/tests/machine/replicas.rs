@@ -113,3 +113,14 @@ fn a_machine_can_be_handed_to_other_threads() {
     sent::<Garbage>();
     sent::<Outcome>();
 }
+
+#[test]
+fn an_append_in_another_database_is_decoded_without_copying() {
+    let (database, command) = (Database::new(1).unwrap(), Box::new(xadd("s", "1-1", "f v")));
+    let batch =
+        Batch { stamp: Stamp { now_ms: 1 }, commands: vec![Command::InDatabase { database, command }] };
+    let encoded = bytes::Bytes::from(batch.encode());
+    let decoded = Batch::decode_shared(&encoded).unwrap();
+    assert_eq!(decoded, batch);
+    assert!(!encoded.is_unique());
+}

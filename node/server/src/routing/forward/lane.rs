@@ -181,6 +181,7 @@ async fn run(forwarder: Arc<Forwarder>, mut queue: mpsc::UnboundedReceiver<Item>
         let mut batch = vec![first];
         await_reader(&batch).await;
         let most = if batch[0].work.is_read() { BATCH_READS_MAX } else { BATCH_COMMANDS_MAX };
+        batch.reserve(queue.len().min(most));
         while batch.len() < most && bytes < BATCH_BYTES {
             let Ok(next) = queue.try_recv() else { break };
             bytes += next.bytes;

@@ -50,8 +50,8 @@ pub(super) struct Recovery<'a> {
     call: Option<(u64, u64)>,
     /// Whether each command gets a receipt.
     has_receipt: Vec<bool>,
-    /// The receipts that this node's replica watches for, by position.
-    expectations: Vec<Option<Expectation>>,
+    /// Set if this node's replica watches for the receipts.
+    expectation: Option<Expectation>,
     /// Set if all nodes serve inquiries.
     inquiry: Option<Inquiry>,
     /// The results of the inquiry that are not used yet. Empty until it has succeeded.
@@ -86,7 +86,7 @@ impl<'a> Recovery<'a> {
             tracking: None,
             call: None,
             has_receipt: Vec::new(),
-            expectations: Vec::new(),
+            expectation: None,
             inquiry: None,
             reported: Vec::new(),
         };
@@ -114,7 +114,8 @@ impl<'a> Recovery<'a> {
         let idle = ids.idle.lock().pop();
         let (origin, call) = idle.unwrap_or_else(|| (ids.next_origin.fetch_add(1, Ordering::Relaxed), 0));
         // A blocking command runs alone.
-        let first = Tag::first_request(origin, call, matches!(work, [Forwarded::Write(_, Some(_))]));
+        let blocks = matches!(work, [Forwarded::Write(_, Some(_))]);
+        let first = Tag::first_request(origin, call, blocks);
         let tracking = Tracking { first, term, lacks_replica: following.is_none() };
         let order = Order::of(work);
         // A read between writes needs a receipt too, because it cannot be repeated once the later writes are applied.
@@ -123,11 +124,7 @@ impl<'a> Recovery<'a> {
             .collect();
         if let Some((replica, _)) = following {
             let backlog = forwarder.backlog(work.len());
-            let expect = |at: usize| {
-                replica.expect(tracking.tag(at), work[at].blocks_until().is_some(), backlog.clone())
-            };
-            recovery.expectations =
-                (0..work.len()).map(|at| recovery.expects(at).then(|| expect(at))).collect();
+            recovery.expectation = Some(replica.expect_call(tracking.tag(0), work.len(), blocks, backlog));
         }
         let inquiry = Inquiry { shard, first, count: work.len() as u16, term, floor };
         recovery.inquiry = level.has(Feature::Level9).then_some(inquiry);
@@ -138,7 +135,7 @@ impl<'a> Recovery<'a> {
 
     /// Remembers the index in the leader's reply, since later calls can only be logged after it.
     pub(super) fn note_reflected(&self, reflected: Option<u64>) {
-        if self.expectations.is_empty()
+        if self.expectation.is_none()
             && let (Some(inquiry), Some(index)) = (self.inquiry, reflected)
         {
             let mut floors = self.forwarder.request_ids.floors.lock();
@@ -164,9 +161,9 @@ impl<'a> Recovery<'a> {
         if !self.expects(position) {
             return Tried::Answered(Answer::Unknown);
         }
-        let expectation = self.expectations.get_mut(position).and_then(Option::take);
+        let expectation = self.expectation.as_mut();
         let (forwarder, inquiry, reported) = (self.forwarder, self.inquiry, &mut self.reported);
-        let local = async move { known(Tried::from(expectation?.outcome().await)) };
+        let local = async move { known(Tried::from(expectation?.outcome_at(position).await)) };
         let remote = async move {
             if reported.is_empty() {
                 *reported = Box::pin(forwarder.inquire(inquiry?)).await.into_iter().map(known).collect();

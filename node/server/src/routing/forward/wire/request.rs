@@ -6,6 +6,7 @@ use crate::routing::forward::error::ForwardError;
 use crate::routing::forward::{Forwarded, Forwarder, Wait};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::ShardId;
@@ -16,9 +17,9 @@ use weir_stream::{Command, Condition, Database, Op, Query};
 
 /// The commands of one call to one shard, in order.
 #[derive(Serialize, Deserialize)]
-pub(in crate::routing::forward) struct Request {
+pub(in crate::routing::forward) struct Request<'a> {
     shard: ShardId,
-    jobs: Vec<Encoded>,
+    jobs: Vec<Encoded<'a>>,
     /// If present, it is encoded after the other fields. That needs format level 4.
     #[serde(skip)]
     pub(in crate::routing::forward) tracking: Option<Tracking>,
@@ -26,8 +27,8 @@ pub(in crate::routing::forward) struct Request {
 
 /// The wire form of a [`Forwarded`]. Variant positions are permanent.
 #[derive(Serialize, Deserialize)]
-enum Encoded {
-    Write(Command, Option<Within>),
+enum Encoded<'a> {
+    Write(Cow<'a, Command>, Option<Within>),
     Read(Query, Option<Within>),
     Replicas {
         index: u64,
@@ -86,22 +87,22 @@ struct Within {
     waiter: u64,
 }
 
-impl Request {
+impl<'a> Request<'a> {
     /// Builds the request for `work`. With `by_digest`, scripts are sent as their SHA-1 instead of their text.
     pub(in crate::routing::forward) fn of(
         shard: ShardId,
-        work: &[Forwarded],
+        work: &'a [Forwarded],
         now: Instant,
         by_digest: bool,
-    ) -> Request {
+    ) -> Self {
         let ms = |until: Option<Instant>| {
             until.map(|until| {
                 u64::try_from(until.saturating_duration_since(now).as_millis()).unwrap_or(u64::MAX)
             })
         };
         let within = |wait: Wait| Within { ms: ms(wait.until), waiter: wait.waiter };
-        let job = |work: &Forwarded| match work {
-            Forwarded::Write(command, wait) => Encoded::Write(command.clone(), wait.map(within)),
+        let job = |work: &'a Forwarded| match work {
+            Forwarded::Write(command, wait) => Encoded::Write(Cow::Borrowed(command), wait.map(within)),
             Forwarded::Read(query, wait) => Encoded::Read(query.clone(), wait.map(within)),
             Forwarded::Replicas { index, wanted, until } => {
                 Encoded::Replicas { index: *index, wanted: *wanted as u64, ms: ms(*until) }
@@ -138,7 +139,7 @@ impl Request {
         Request { shard, jobs: work.iter().map(job).collect(), tracking: None }
     }
 
-    pub(in crate::routing::forward) fn with_tracking(self, tracking: Option<Tracking>) -> Request {
+    pub(in crate::routing::forward) fn with_tracking(self, tracking: Option<Tracking>) -> Self {
         Request { tracking, ..self }
     }
 
@@ -155,7 +156,7 @@ impl Request {
         let until = |ms: Option<u64>| ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
         let wait = |within: Within| Wait { until: until(within.ms), waiter: within.waiter };
         let work =
-            |job| -> Result<Forwarded, ForwardError> {
+            |job: Encoded<'_>| -> Result<Forwarded, ForwardError> {
                 Ok(match job {
                     Encoded::Script(script) => {
                         Forwarded::Script(Runnable::Script(script.into_job(None, None, forwarder, full)?))
@@ -197,7 +198,9 @@ impl Request {
                         let exec = weir_script::Exec { watched: exec.watched, steps, reach: exec.reach };
                         Forwarded::Script(Runnable::Exec(Arc::new(exec)))
                     }
-                    Encoded::Write(command, within) => Forwarded::Write(command, within.map(wait)),
+                    Encoded::Write(command, within) => {
+                        Forwarded::Write(command.into_owned(), within.map(wait))
+                    }
                     Encoded::Read(query, within) => Forwarded::Read(query, within.map(wait)),
                     Encoded::Replicas { index, wanted, ms } => {
                         Forwarded::Replicas { index, wanted: wanted as usize, until: until(ms) }
@@ -209,7 +212,11 @@ impl Request {
                     }
                 })
             };
-        Ok((self.shard, self.jobs.into_iter().map(work).collect::<Result<_, _>>()?))
+        let mut all = Vec::with_capacity(self.jobs.len());
+        for job in self.jobs {
+            all.push(work(job)?);
+        }
+        Ok((self.shard, all))
     }
 
     pub(in crate::routing::forward) fn encode(&self) -> Bytes {
@@ -217,8 +224,8 @@ impl Request {
             .map_or_else(|| encode(self), |tracking| encode(&(self, tracking, tracking.lacks_replica)))
     }
 
-    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<Request, ForwardError> {
-        let (request, rest) = decode_start::<Request>(bytes)?;
+    pub(in crate::routing::forward) fn decode(bytes: &[u8]) -> Result<Self, ForwardError> {
+        let (request, rest) = decode_start::<Self>(bytes)?;
         if rest.is_empty() {
             return Ok(request);
         }
