@@ -447,7 +447,7 @@ impl Hasher {
             }
             JobRow::Settled(row, true) => self.put(Aspect::Idempotence, [group, b"SETTLED"], row),
             JobRow::Expiry(row, true) => self.put(Aspect::Idempotence, [group, b"EXPIRY"], row),
-            JobRow::Quota(_) | JobRow::Losses(_) => {}
+            JobRow::Quota(_) | JobRow::Losses(_) | JobRow::Suspect(..) => {}
             JobRow::Header(None)
             | JobRow::Lease(_, None)
             | JobRow::Error(_, None)

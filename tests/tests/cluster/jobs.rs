@@ -184,3 +184,30 @@ async fn exec(client: &mut Connection, commands: &[&str]) -> String {
     }
     ask(client, "EXEC").await
 }
+
+#[tokio::test]
+async fn a_blocked_take_without_suspects_leaves_them_to_others_and_wakes_for_a_retry() {
+    let cluster = start(1, ONE_SHARD).await;
+    let mut client = connect(&cluster, 0).await;
+    let (mut busy, mut idle) = (connect(&cluster, 0).await, plain(&cluster, 0).await);
+    let is_blocked = async |count: f64| metric(&cluster, 0, "weir_waiters", &[]).await == Some(count);
+    for option in ["BACKOFF 0", "PRIORITYFIELD p"] {
+        create_queue(&mut client).await;
+        assert_eq!(ask(&mut client, &format!("XGROUP POLICY {{j}} g {option}")).await, "OK");
+        new_job(&mut client).await;
+        new_job(&mut client).await;
+        busy.send(&words("XTAKE {j} g busy COUNT 9 BLOCK 0 SUSPECTS 0")).await.unwrap();
+        wait_until("the first take blocks", async || is_blocked(1.0).await).await;
+        idle.send(&words("XTAKE {j} g idle COUNT 9 BLOCK 0 SUSPECTS 1")).await.unwrap();
+        wait_until("the second take blocks", async || is_blocked(2.0).await).await;
+
+        script(&mut client, "XGROUP DELCONSUMER {j} g ann => 2").await;
+        let job = receive(&mut idle).await;
+        assert!(job.ends_with("suspect, 1]]") && job.matches("receipt").count() == 1, "{job}");
+        let receipt = job.split(", ").nth(3).unwrap();
+        ask(&mut client, &format!("XSETTLE {{j}} g FAIL DELAY 20 RECEIPTS 1 {receipt}")).await;
+        let job = receive(&mut busy).await;
+        assert!(job.ends_with("suspect, 0]]") && job.matches("receipt").count() == 1, "{job}");
+        script(&mut client, "DEL {j} => 1").await;
+    }
+}

@@ -19,7 +19,7 @@ const ACTIONS: [(&str, SettleAction); 5] = [
 ];
 
 pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
-    let (mut count, mut block, mut token) = (None, None, None);
+    let (mut count, mut block, mut token, mut suspects) = (None, None, None, None);
     for option in args[4..].chunks(2) {
         match option {
             [word, arg] if is(word, "COUNT") && count.is_none() => {
@@ -29,6 +29,9 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
             }
             [word, arg] if is(word, "BLOCK") && block.is_none() => block = Some(Block(timeout_ms(arg)?)),
             [word, arg] if is(word, "TOKEN") && token.is_none() => token = Some(arg.clone()),
+            [word, arg] if is(word, "SUSPECTS") && suspects.is_none() => {
+                suspects = Some(unsigned(arg).ok_or("ERR SUSPECTS must be 0 or a positive integer")?);
+            }
             _ => return Err(SYNTAX.into()),
         }
     }
@@ -43,7 +46,12 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
         keys: vec![(args[1].clone(), GroupReadId::New)],
         woken: false,
     };
-    Ok(Request::Write(Command::Xtake(Box::new(Xtake { read, token, max_size: None })), block))
+    let take = Box::new(Xtake { read, token, max_size: None });
+    let command = match suspects {
+        Some(suspects) => Command::XtakeWithin { take, suspects },
+        None => Command::Xtake(take),
+    };
+    Ok(Request::Write(command, block))
 }
 
 pub(crate) fn xsettle(args: &[Bytes]) -> Parsed {

@@ -39,7 +39,7 @@ fn brief_usage(row: &Row) -> Option<&'static str> {
         "xsettle" => {
             "XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|RENEW [DELAY ms] [ERROR text] RECEIPTS n receipt ..."
         }
-        "xtake" => "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t]",
+        "xtake" => "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t] [SUSPECTS n]",
         _ => return None,
     })
 }

@@ -294,7 +294,9 @@ fn job_loss(row: &JobRow) -> Option<Loss> {
     match row {
         // JITTER is part of the policy, and a token only has a meaning while its receipts are live.
         JobRow::Header(_) | JobRow::LastTake(..) | JobRow::Quota(_) | JobRow::Losses(_) => None,
-        JobRow::Lease(..) | JobRow::Settled(..) | JobRow::Expiry(..) => Some(Loss::Receipts),
+        JobRow::Lease(..) | JobRow::Suspect(..) | JobRow::Settled(..) | JobRow::Expiry(..) => {
+            Some(Loss::Receipts)
+        }
         JobRow::Error(..) => Some(Loss::ErrorTexts),
         JobRow::Payload(..) => Some(Loss::ReplayedEntries),
     }

@@ -84,7 +84,7 @@ impl WaiterKind {
     /// Identifies an XTAKE with TOKEN.
     fn take_token(&self) -> Option<TakeToken> {
         let WaiterKind::Taker(command) = self else { return None };
-        let Command::Xtake(take) = command.inner() else { return None };
+        let (take, _) = command.job_take()?;
         let names = [take.token.as_ref()?, &take.read.consumer, &take.read.group];
         Some((names.map(Bytes::clone), awaited(command).next()?))
     }

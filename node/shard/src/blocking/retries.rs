@@ -32,8 +32,7 @@ impl RetryTimes {
 impl Waiters {
     /// Records when the next retry is due for the clients that still wait for `awaited` on `key`.
     pub(crate) fn watch_retries(&mut self, machine: &Machine, key: &AwaitedKey, awaited: &Awaited) {
-        if let Awaited::Entries { group, .. } = awaited
-            && let Some(at_ms) = machine.next_retry_ms(key.0, &key.1, group)
+        if let Some(at_ms) = machine.awaited_retry_ms(key.0, &key.1, awaited)
             && self.by_key.contains_key(key)
         {
             self.retries.insert(key, at_ms);

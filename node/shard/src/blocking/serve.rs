@@ -83,7 +83,7 @@ impl Waiters {
     /// Replies with an error to each XREADGROUP on `key` whose stream or group is gone, before it can be created again.
     pub(crate) fn fail_orphans(&mut self, machine: &Machine, now_ms: u64, key: &AwaitedKey) {
         for awaited in self.awaited_at(key) {
-            if matches!(awaited, Awaited::Entries { .. })
+            if matches!(awaited, Awaited::Entries { .. } | Awaited::OrdinaryEntries(_))
                 && let Ready::Gone(reply) = machine.in_database(key.0).ready(now_ms, &key.1, &awaited)
             {
                 self.reply_to_each(key, awaited, &reply);

@@ -1,6 +1,6 @@
 //! Rewrites consumer groups for a standby at format level 7 or 8.
 //!
-//! Quotas and counters of level 9 are left out. For level 7, so are receipts and error texts, because the Rust worker creates
+//! Quotas, counters and marks of suspects are left out. For level 7, so are receipts and error texts, because the Rust worker creates
 //! them unasked. The pending entries are still sent, so no job is lost. Any other state of a higher level stops the feed.
 
 use crate::error::Error;
@@ -64,6 +64,7 @@ fn is_dispensable(row: &JobRow) -> bool {
         | JobRow::Settled(..)
         | JobRow::Expiry(..)
         | JobRow::Quota(_)
+        | JobRow::Suspect(..)
         | JobRow::Losses(_) => true,
     }
 }

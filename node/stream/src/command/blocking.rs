@@ -17,6 +17,9 @@ pub enum Awaited {
     Elements(u64),
     /// A member of a sorted set.
     Member,
+    /// Entries for this group, apart from suspects.
+    #[doc(hidden)]
+    OrdinaryEntries(Bytes),
 }
 
 impl Awaited {
@@ -26,6 +29,7 @@ impl Awaited {
             Awaited::Entries { claim_min_idle_ms, .. } => {
                 kind == Added::Entries || kind == Added::Released && claim_min_idle_ms.is_some()
             }
+            Awaited::OrdinaryEntries(_) => kind == Added::Entries,
             Awaited::Elements(_) => kind == Added::Elements,
             Awaited::Member => kind == Added::Members,
         }
@@ -41,6 +45,9 @@ impl Command {
             }
             Command::EditList { .. } => Some(Awaited::Elements(1)),
             Command::EditSortedSet { .. } => Some(Awaited::Member),
+            Command::XtakeWithin { take, suspects: 0 } => {
+                Some(Awaited::OrdinaryEntries(take.read.group.clone()))
+            }
             _ => self.group_read().map(|(read, claim_min_idle_ms)| {
                 let group = read.group.clone();
                 Awaited::Entries { group, claim_min_idle_ms }
@@ -53,7 +60,7 @@ impl Command {
         let at_most = |count: Option<u64>| count.filter(|count| *count > 0).unwrap_or(u64::MAX);
         match self.inner() {
             Command::Xreadgroup(read) => at_most(read.count),
-            Command::Xtake(take) => at_most(take.read.count),
+            Command::Xtake(take) | Command::XtakeWithin { take, .. } => at_most(take.read.count),
             Command::XreadgroupWithin { read, limits, .. } => {
                 at_most(read.count).min(at_most(limits.max_count))
             }

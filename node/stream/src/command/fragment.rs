@@ -405,10 +405,10 @@ pub(crate) const ELEMENT_WEIGHT: usize = 128;
 const ELEMENT_BYTES: usize = 24;
 
 impl JobRow {
-    /// Whether this is a row of level 9 that a copy can lack without any effect on its jobs. Such rows come last in their
+    /// Whether this is a row of level 9 that a copy can lack without losing or repeating a job. Such rows come last in their
     /// group, so that leaving them out does not regroup the others.
     fn is_advisory(&self) -> bool {
-        matches!(self, JobRow::Quota(_) | JobRow::Losses(_))
+        matches!(self, JobRow::Quota(_) | JobRow::Losses(_) | JobRow::Suspect(..))
     }
 }
 

@@ -96,6 +96,16 @@ pub struct Xsettle {
 }
 
 impl Command {
+    /// If this is an XTAKE, returns its arguments and its SUSPECTS.
+    #[doc(hidden)]
+    pub fn job_take(&self) -> Option<(&Xtake, Option<u64>)> {
+        match self.inner() {
+            Command::Xtake(take) => Some((&**take, None)),
+            Command::XtakeWithin { take, suspects } => Some((&**take, Some(*suspects))),
+            _ => None,
+        }
+    }
+
     /// If this is an XSETTLE with GUARD, returns its arguments.
     #[doc(hidden)]
     pub fn guard(&self) -> Option<&Xsettle> {
@@ -200,6 +210,8 @@ pub enum JobRow {
     Quota(Option<Quota>),
     /// The entries that the group has lost. Needs format level 9.
     Losses(Losses),
+    /// Whether a leased entry was a suspect when it was taken. Needs format level 9.
+    Suspect(EntryId, bool),
 }
 
 impl JobRow {

@@ -266,6 +266,9 @@ pub enum Command {
     /// Replaces sparse blocks of a stream with dense ones. Needs format level 9.
     #[doc(hidden)]
     Repack(Box<Repack>),
+    /// XTAKE with SUSPECTS. Needs format level 9.
+    #[doc(hidden)]
+    XtakeWithin { take: Box<Xtake>, suspects: u64 },
 }
 
 impl Command {
@@ -274,7 +277,7 @@ impl Command {
     pub fn group_read(&self) -> Option<(&Xreadgroup, Option<u64>)> {
         match self.inner() {
             Command::Xreadgroup(read) => Some((read, None)),
-            Command::Xtake(take) => Some((&take.read, None)),
+            Command::Xtake(take) | Command::XtakeWithin { take, .. } => Some((&take.read, None)),
             Command::XreadgroupWithin { read, claim_min_idle_ms, .. } => Some((read, *claim_min_idle_ms)),
             _ => None,
         }
@@ -292,7 +295,7 @@ impl Command {
     pub fn woken(mut self) -> Command {
         match self.inner_mut() {
             Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => read.woken = true,
-            Command::Xtake(take) => take.read.woken = true,
+            Command::Xtake(take) | Command::XtakeWithin { take, .. } => take.read.woken = true,
             _ => {}
         }
         self

@@ -118,6 +118,9 @@ pub enum Rule {
     ScriptsCheckBeforeExpiry,
     /// A group counts the jobs that were deleted before it finished them.
     CountsLostJobs,
+    /// XTAKE has SUSPECTS, a suspect stays one through SILENT, and a job that dies of an expired lease gets a `dead-error`
+    /// that says so. Before, SILENT counted as a reported failure, and the letter had only an earlier attempt's text.
+    Suspects,
     /// A load can name the streams that it writes, and only those wait for it. Before, it stopped all dead letters.
     LoadsNameStreams,
 }
@@ -156,6 +159,7 @@ impl Rule {
             | Rule::RepackSparseBlocks
             | Rule::AckedTrimPassesHeld
             | Rule::ExactSkipped
+            | Rule::Suspects
             | Rule::ScriptsCheckBeforeExpiry
             | Rule::LoadsNameStreams
             | Rule::CountsLostJobs => Rules::Level9,

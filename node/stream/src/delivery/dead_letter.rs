@@ -4,7 +4,7 @@ use crate::command::{AddId, Command, DeliveryCommand, Key, Letter, Refs, Rule, X
 use crate::keyspace::Agenda;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Refusal, Reply, int};
-use crate::stream::{Cause, EXHAUSTED, Group};
+use crate::stream::{Cause, EXHAUSTED, Group, is_suspect};
 use alloc::{boxed::Box, string::ToString, vec::Vec};
 use bytes::Bytes;
 use weir_types::{Database, EntryId};
@@ -14,6 +14,9 @@ use weir_types::{Database, EntryId};
 const ORIGIN: [&str; 5] = ["dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"];
 /// The field with the last error text. It precedes [`ORIGIN`], because released readers match the last five fields.
 const ERROR: &str = "dead-error";
+/// The start of that field if the last attempt had no result. Both texts are part of format level 9.
+const LEASE_EXPIRED: &[u8] = b"LeaseExpired: the worker crashed or stalled or lost its connection";
+const LAST_REPORTED: &[u8] = b"\nLast reported error: ";
 /// The bounds of one log entry. It holds at least one letter.
 const LETTERS_MAX: usize = 512;
 const BYTES_MAX: usize = 256 << 10;
@@ -147,7 +150,11 @@ impl Machine {
             }
             let mut fields = own_fields(letter).to_vec();
             if self.rules.has(Rule::JobReceipts) {
-                add_error(&mut fields, letter, group.error_of(letter.id));
+                let reported = group.error_of(letter.id);
+                let has_expired =
+                    self.rules.has(Rule::Suspects) && is_suspect(letter.place) && group.has_issued_receipts();
+                let expired = has_expired.then(|| lease_expired(reported));
+                add_error(&mut fields, letter, expired.as_ref().or(reported));
             }
             fields.extend(origin_fields(letter, key, name, row.deliveries));
             let add = Xadd { key: target.clone(), no_mkstream: false, trim: None, id: AddId::Auto, fields };
@@ -173,6 +180,13 @@ fn own_fields(letter: &Letter) -> &[Bytes] {
     match letter.fields.split_last_chunk::<{ 2 * ORIGIN.len() }>() {
         Some((own, last)) if last.iter().step_by(2).eq(ORIGIN.iter()) => own,
         _ => &letter.fields,
+    }
+}
+
+fn lease_expired(reported: Option<&Bytes>) -> Bytes {
+    match reported {
+        Some(text) => [LEASE_EXPIRED, LAST_REPORTED, &text[..]].concat().into(),
+        None => Bytes::from_static(LEASE_EXPIRED),
     }
 }
 

@@ -22,7 +22,8 @@ impl GroupView<'_> {
         let (group, lag) = (self.group, if self.is_index_clogged() { 0 } else { lag });
         let (new, parked) =
             group.index().map_or((lag, 0), |flow| flow.count_ready(lag, group.room_after_failure()));
-        let due = group.offered_retries(now_ms, None).take(ROWS_MAX).filter(|id| group.may_redeliver(*id));
+        let due =
+            group.offered_retries(now_ms, None, None).take(ROWS_MAX).filter(|id| group.may_redeliver(*id));
         new.min(group.room()).saturating_add(parked + due.count() as u64).min(group.room_for_retries())
     }
 

@@ -39,16 +39,35 @@ impl Machine {
         }
         let count = match awaited {
             Awaited::Entries { group, claim_min_idle_ms } => {
-                match self.count_deliverable(now_ms, key, group, *claim_min_idle_ms) {
-                    Ok(count) => count,
-                    Err(refusal) => return Ready::Gone(Reply::Error(refusal)),
-                }
+                self.count_deliverable(now_ms, key, group, *claim_min_idle_ms, None)
             }
+            Awaited::OrdinaryEntries(group) => self.count_deliverable(now_ms, key, group, None, Some(0)),
             // A key of another type counts as missing.
-            Awaited::Elements(wanted) => self.members::<List>(key) / wanted.max(&1),
-            Awaited::Member => self.members::<SortedSet>(key),
+            Awaited::Elements(wanted) => Ok(self.members::<List>(key) / wanted.max(&1)),
+            Awaited::Member => Ok(self.members::<SortedSet>(key)),
         };
-        if count == 0 { Ready::Nothing } else { Ready::For(count) }
+        match count {
+            Ok(0) => Ready::Nothing,
+            Ok(count) => Ready::For(count),
+            Err(refusal) => Ready::Gone(Reply::Error(refusal)),
+        }
+    }
+
+    /// When a command that is blocked on `key` can next get a retry, in Unix milliseconds.
+    #[doc(hidden)]
+    pub fn awaited_retry_ms(&self, database: Database, key: &Key, awaited: &Awaited) -> Option<u64> {
+        match awaited {
+            Awaited::Entries { group, .. } => self.next_retry_ms(database, key, group),
+            Awaited::OrdinaryEntries(group) => self
+                .keyspace
+                .database(database)?
+                .get(key)?
+                .stream()?
+                .groups
+                .get(group)?
+                .next_ordinary_retry_ms(),
+            Awaited::Elements(_) | Awaited::Member => None,
+        }
     }
 
     fn members<T: Typed>(&self, key: &Key) -> u64 {
@@ -62,11 +81,12 @@ impl Machine {
         key: &Key,
         group: &[u8],
         claim: Option<u64>,
+        suspects: Option<u64>,
     ) -> Result<u64, Refusal> {
         let stream = self.keyspace.stream(key)?;
         let found = stream.and_then(|stream| Some((&stream.entries, stream.groups.get(group)?)));
         let (entries, group) = found.ok_or_else(|| Refusal::no_group_to_read(key, group))?;
-        Ok(group.deliverable(entries, now_ms, claim, Ready::ENOUGH))
+        Ok(group.deliverable_to(None, entries, now_ms, claim, suspects, Ready::ENOUGH))
     }
 
     /// When a blocked reader with CLAIM `min_idle_ms` will find a pending entry, in Unix milliseconds.
@@ -100,11 +120,11 @@ impl Machine {
         let keys = self.keyspace.database(database).filter(|keys| keys.stats().retries > 0)?;
         let stream = keys.get(key)?.stream()?;
         let group = stream.groups.get(group)?;
-        let number = match group.due_retries(now_ms, None).next() {
+        let number = match group.due_retries(now_ms, None, None).next() {
             Some(id) => *group.timed_out.get(&id)?,
             None => group.next_grace()?.0,
         };
-        if group.deliverable_to(Some(number), &stream.entries, now_ms, *claim_min_idle_ms, 1) > 0 {
+        if group.deliverable_to(Some(number), &stream.entries, now_ms, *claim_min_idle_ms, None, 1) > 0 {
             return None;
         }
         group.names.get(&number).zip(group.next_offer_ms(number))

@@ -12,11 +12,14 @@ impl Machine {
             |key: &Key| self.keyspace.database(database).is_none_or(|keys| keys.get(key).is_none());
         let finds_nothing = match command.group_read() {
             Some((read, claim)) => {
+                let take = command.job_take();
+                let suspects = take.and_then(|(_, suspects)| suspects);
                 self.rules.has(Rule::UnloggedEmptyPolls)
                     && !read.woken
-                    && !matches!(command.inner(), Command::Xtake(take) if !self.is_new_take(database, take))
+                    && take.is_none_or(|(take, _)| self.is_new_take(database, take))
+                    && (suspects.is_none() || self.rules.has(Rule::Suspects))
                     && read.keys.iter().all(|(key, from)| {
-                        from.is_new() && self.is_idle_group(now_ms, (database, key), read, claim)
+                        from.is_new() && self.is_idle_group(now_ms, (database, key), read, claim, suspects)
                     })
             }
             None => is_pop(command.inner()) && command.awaited_keys().all(is_absent),
@@ -44,6 +47,7 @@ impl Machine {
         (database, key): (Database, &Key),
         read: &Xreadgroup,
         claim: Option<u64>,
+        suspects: Option<u64>,
     ) -> bool {
         let Some(stream) = self.keyspace.database(database).and_then(|keys| keys.get(key)?.stream()) else {
             return false;
@@ -51,7 +55,7 @@ impl Machine {
         let Some(group) = stream.groups.get(&read.group) else { return false };
         let Some(consumer) = group.consumers.get(&read.consumer) else { return false };
         let ttl_ms = group.policy().map_or(0, |policy| policy.consumer_ttl_ms);
-        group.deliverable(&stream.entries, now_ms, claim, 1) == 0
+        group.deliverable_to(None, &stream.entries, now_ms, claim, suspects, 1) == 0
             && group.next_timeout_ms().is_none_or(|at_ms| at_ms > now_ms)
             && group.flow.as_ref().and_then(|flow| flow.next_sweep_ms()).is_none_or(|at_ms| at_ms > now_ms)
             && (ttl_ms == 0 || now_ms.saturating_sub(consumer.seen_ms) < self.rules.unlogged_polls_ms(ttl_ms))

@@ -51,6 +51,7 @@ impl Machine {
             | Command::Xreadgroup(_)
             | Command::XreadgroupWithin { .. }
             | Command::Xtake(_)
+            | Command::XtakeWithin { .. }
             | Command::Xsettle(_)
             | Command::Xack { .. }
             | Command::Xackdel { .. }

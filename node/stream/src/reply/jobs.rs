@@ -16,6 +16,8 @@ pub(crate) struct JobHead {
     pub(crate) attempt: u64,
     pub(crate) lease_ms: u64,
     pub(crate) error: Option<Bytes>,
+    /// `None` without SUSPECTS.
+    pub(crate) is_suspect: Option<bool>,
 }
 
 /// Returns a map for each entry of `list` that has a head. The list must have no cold entries.
@@ -27,7 +29,7 @@ pub(super) fn job_maps(mut list: Entries, heads: Vec<Option<JobHead>>) -> Reply 
     let mut text = BytesMut::with_capacity(heads.len() * RECEIPT_BYTES);
     let mut jobs = Vec::with_capacity(heads.len());
     jobs.extend(list.iter().zip(heads).filter_map(|(entry, head)| {
-        let JobHead { receipt, attempt, lease_ms, error } = head?;
+        let JobHead { receipt, attempt, lease_ms, error, is_suspect } = head?;
         write!(text, "{receipt}").ok()?;
         let pairs = [
             ("id", Reply::Id(entry.id)),
@@ -37,7 +39,9 @@ pub(super) fn job_maps(mut list: Entries, heads: Vec<Option<JobHead>>) -> Reply 
             ("error", error.map_or(Reply::NilBulk, Reply::Bulk)),
             ("fields", Reply::Array(entry.fields?.map(bulk).collect())),
         ];
-        Some(Reply::Map(pairs.map(|(name, value)| (Reply::Bulk(name.into()), value)).into()))
+        let pairs =
+            pairs.into_iter().chain(is_suspect.map(|is_suspect| ("suspect", Reply::Int(is_suspect.into()))));
+        Some(Reply::Map(pairs.map(|(name, value)| (Reply::Bulk(name.into()), value)).collect()))
     }));
     Reply::Array(jobs)
 }

@@ -17,7 +17,7 @@ pub use queue::{Bookkeeping, FlowStats, PolicyStats, SelectionStats};
 pub(crate) use entry_store::{Blocks, EntryStore, is_within};
 pub(crate) use group::{Consumer, Group};
 pub(crate) use idempotence::{Idempotence, Producer, ProducerDebris, Producers, Record};
-pub(crate) use pending::{DELIVERIES_MAX, EXHAUSTED, NOBODY, Nack, PendingDebris, one_more};
+pub(crate) use pending::{DELIVERIES_MAX, EXHAUSTED, NOBODY, Nack, PendingDebris, is_suspect, one_more};
 pub(crate) use queue::{
     Cause, Claim, DeferredLanes, Fields, Flow, FlowDebris, FlowPosition, IdRange, Jobs, KEY_BYTES, KeyOrder,
     KeyReport, Ledger, NO_IDS, Payloads, ROW_BYTES, Reader, RowPosition, Scans, TimerDebris, Timers, Verdict,

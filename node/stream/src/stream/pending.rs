@@ -9,11 +9,15 @@
 //! their *place*. That is the order of release or, under a policy, the order of their retries (`queue/retry.rs`).
 
 mod batch;
+mod places;
+
+pub(crate) use places::is_suspect;
 
 use crate::containers::{CowMap, Debris, Iter, Start, differences, unshared};
 use alloc::{collections::BinaryHeap, vec::Vec};
 use core::cmp::{Ordering, Reverse};
 use core::mem;
+use places::{ByPlace, Places};
 use smallvec::SmallVec;
 use triomphe::Arc;
 use weir_types::EntryId;
@@ -78,7 +82,7 @@ pub(crate) struct PendingList {
     /// The oldest delivery time and the key of each chunk.
     by_age: CowMap<(u64, EntryId), ()>,
     /// The IDs of the released rows, by place.
-    released: CowMap<u64, EntryId>,
+    released: Places,
     /// The number of released rows that have no attempts left. Their places start at [`EXHAUSTED`].
     exhausted: u64,
     len: u64,
@@ -382,7 +386,7 @@ impl PendingList {
         OldestFirst {
             list: self,
             latest_ms,
-            released: self.released.iter(),
+            released: self.released.iter_from(0),
             unopened: self.by_age.iter(),
             next: None,
             opened: BinaryHeap::new(),
@@ -391,18 +395,17 @@ impl PendingList {
 
     /// As [`PendingList::oldest_first`], without the released rows.
     pub(crate) fn oldest_owned_first(&self, latest_ms: Option<u64>) -> OldestFirst<'_> {
-        static NONE: CowMap<u64, EntryId> = CowMap::EMPTY;
-        OldestFirst { released: NONE.iter(), ..self.oldest_first(latest_ms) }
+        OldestFirst { released: ByPlace::default(), ..self.oldest_first(latest_ms) }
     }
 
     /// The released rows from `place` on, with their places.
-    pub(crate) fn released_from(&self, place: u64) -> impl Iterator<Item = (u64, EntryId)> + '_ {
-        self.released.iter_from(Start::At(&place)).map(|(place, id)| (*place, *id))
+    pub(crate) fn released_from(&self, place: u64) -> ByPlace<'_> {
+        self.released.iter_from(place)
     }
 
     /// The highest occupied place that is not above `place`.
     pub(crate) fn last_place_up_to(&self, place: u64) -> Option<u64> {
-        self.released.floor(&place).map(|(place, _)| *place)
+        self.released.floor(place)
     }
 
     /// The number of released rows that have no attempts left.
@@ -412,12 +415,12 @@ impl PendingList {
 
     /// The place for the next row that is released, which is after all others.
     pub(crate) fn next_release(&self) -> u64 {
-        self.released.last().map_or(1, |(last, _)| last.saturating_add(1))
+        self.released.floor(u64::MAX).map_or(1, |last| last.saturating_add(1))
     }
 
     /// The released row at this place.
     pub(crate) fn released_at(&self, place: u64) -> Option<EntryId> {
-        self.released.get(&place).copied()
+        self.released.get(place)
     }
 
     /// Iterates over the rows that differ from those in `old`. A row that was removed is `None`.
@@ -570,11 +573,11 @@ impl PendingList {
     }
 
     fn occupy(&mut self, place: u64, id: EntryId) {
-        self.exhausted += u64::from(self.released.insert(place, id).is_none() && place >= EXHAUSTED);
+        self.exhausted += u64::from(self.released.set(place, Some(id)).is_none() && place >= EXHAUSTED);
     }
 
     fn vacate(&mut self, place: u64) {
-        self.exhausted -= u64::from(self.released.remove(&place).is_some() && place >= EXHAUSTED);
+        self.exhausted -= u64::from(self.released.set(place, None).is_some() && place >= EXHAUSTED);
     }
 
     fn move_age(&mut self, key: EntryId, from: u64, to: u64) {
@@ -656,7 +659,7 @@ pub(crate) struct PendingDebris {
     chunks: Debris<EntryId, Arc<Chunk>>,
     by_owner: Debris<(u32, EntryId), u32>,
     by_age: Debris<(u64, EntryId), ()>,
-    released: Debris<u64, EntryId>,
+    released: [Debris<u64, EntryId>; 2],
 }
 
 impl PendingDebris {
@@ -665,7 +668,7 @@ impl PendingDebris {
         self.chunks.drop_slice(budget, drop)
             || self.by_owner.drop_slice(budget, drop)
             || self.by_age.drop_slice(budget, drop)
-            || self.released.drop_slice(budget, drop)
+            || self.released.iter_mut().any(|map| map.drop_slice(budget, drop))
     }
 }
 
@@ -673,7 +676,7 @@ impl PendingDebris {
 pub(crate) struct OldestFirst<'a> {
     list: &'a PendingList,
     latest_ms: Option<u64>,
-    released: Iter<'a, u64, EntryId>,
+    released: ByPlace<'a>,
     unopened: Iter<'a, (u64, EntryId), ()>,
     /// The oldest delivery time and the key of the next chunk to read. No row in that chunk sorts before this pair.
     next: Option<(u64, EntryId)>,
@@ -686,7 +689,7 @@ impl Iterator for OldestFirst<'_> {
 
     fn next(&mut self) -> Option<(EntryId, Nack)> {
         if let Some((_, id)) = self.released.next() {
-            return Some((*id, self.list.get(*id)?));
+            return Some((id, self.list.get(id)?));
         }
         loop {
             if self.next.is_none() {

@@ -207,6 +207,7 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
                 let applied =
                     group.keeping_jobs(|group| entries.iter().try_for_each(|one| put_pending(group, one)));
                 (group.timed_out, group.flow) = kept;
+                group.note_causes(entries.iter().map(|one| one.id));
                 applied
             });
         }

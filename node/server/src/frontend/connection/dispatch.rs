@@ -110,7 +110,12 @@ impl Connection {
     /// If `command` is a blocking XTAKE that waits only for earlier writes, returns its non-blocking form. That can share
     /// their log entry, so a worker settles and takes in one round of replication.
     fn without_blocking(&self, command: &Prepared) -> Option<Prepared> {
-        let Prepared { row, request: Request::Write(take @ Command::Xtake(_), Some(_)), args, .. } = command
+        let Prepared {
+            row,
+            request: Request::Write(take @ (Command::Xtake(_) | Command::XtakeWithin { .. }), Some(_)),
+            args,
+            ..
+        } = command
         else {
             return None;
         };

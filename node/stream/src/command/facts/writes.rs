@@ -52,6 +52,7 @@ macro_rules! bulk {
             | Command::Xreadgroup { .. }
             | Command::XreadgroupWithin { .. }
             | Command::Xtake { .. }
+            | Command::XtakeWithin { .. }
             | Command::Xautoclaim { .. }
             | Command::Del { .. }
             | Command::SetMany { .. }
@@ -116,7 +117,9 @@ impl Command {
             Command::Xreadgroup(read) => Inner::GroupRead(read.keys.iter()),
             Command::Xclaim(claim) => Inner::One(&claim.key),
             Command::Xnack(nack) => Inner::One(&nack.key),
-            Command::Xtake(take) => Inner::GroupRead(take.read.keys.iter()),
+            Command::Xtake(take) | Command::XtakeWithin { take, .. } => {
+                Inner::GroupRead(take.read.keys.iter())
+            }
             Command::Xsettle(settle) => Inner::One(&settle.key),
             Command::XreadgroupWithin { read, .. } => Inner::GroupRead(read.keys.iter()),
             Command::WithRefs { command, .. }
@@ -176,7 +179,7 @@ impl Command {
         match self {
             Command::Delivery(command) => command.format(),
             Command::Xtake(_) | Command::Xsettle(_) => Format::Level8,
-            Command::Repack(_) => Format::Level9,
+            Command::Repack(_) | Command::XtakeWithin { .. } => Format::Level9,
             Command::RetainBytes { .. } => Format::ColdStreams,
             Command::WithSettings { .. } => Format::StreamSettings,
             Command::InDatabase { .. }
@@ -267,7 +270,7 @@ impl Command {
                 let mixes_history = delivers && read.keys.iter().any(|(_, from)| !from.is_new());
                 Cost { deliveries: delivers.into(), mixes_history, ..cost }
             }
-            Command::Xtake(take) => {
+            Command::Xtake(take) | Command::XtakeWithin { take, .. } => {
                 let names = [&take.read.group, &take.read.consumer].into_iter().chain(&take.token);
                 Cost { deliveries: 1, ..Cost::plain(strings(names)).consuming(true) }
             }
@@ -463,6 +466,7 @@ impl Command {
             | Command::Xgroup { .. }
             | Command::Xreadgroup(..)
             | Command::Xtake(_)
+            | Command::XtakeWithin { .. }
             | Command::Xclaim(..)
             | Command::Xautoclaim { .. }
             | Command::Del { .. }

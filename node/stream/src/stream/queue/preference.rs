@@ -4,7 +4,8 @@
 //! attempts.
 
 use super::retry::due_ms;
-use crate::stream::Group;
+use crate::stream::{Group, is_suspect};
+use core::iter::from_fn;
 use weir_types::EntryId;
 
 /// The grace period if no other consumer has been seen recently. It is long enough for a consumer that is blocked in
@@ -15,13 +16,14 @@ const PASSED_OVER_MAX: usize = 4096;
 
 impl Group {
     /// The retries that `consumer` can get now, the earliest first. `None` stands for a new consumer. Under the original
-    /// rules their entries may be gone.
+    /// rules their entries may be gone. `suspects` limits the number of suspects among them.
     pub(crate) fn due_retries(
         &self,
         now_ms: u64,
         consumer: Option<u32>,
+        suspects: Option<u64>,
     ) -> impl Iterator<Item = EntryId> + '_ {
-        self.offered_retries(now_ms, consumer)
+        self.offered_retries(now_ms, consumer, suspects)
             .take(usize::try_from(self.room_for_retries()).unwrap_or(usize::MAX))
     }
 
@@ -30,30 +32,47 @@ impl Group {
         &self,
         now_ms: u64,
         consumer: Option<u32>,
+        mut suspects: Option<u64>,
     ) -> impl Iterator<Item = EntryId> + '_ {
-        let mut passed_over = 0;
-        let due = self.retries_for(consumer).take_while(move |retry| {
-            passed_over += usize::from(retry.offered_ms > now_ms);
-            retry.due_ms <= now_ms && passed_over <= PASSED_OVER_MAX
-        });
-        due.filter(move |retry| retry.offered_ms <= now_ms).map(|retry| retry.id)
+        let mut rows = self.policy.as_ref().map(|_| self.pending.released_from(0));
+        let (mut retry_of, mut passed_over) = (self.schedule_for(consumer), 0);
+        from_fn(move || {
+            let rows = rows.as_mut()?;
+            loop {
+                // Only suspects have a grace period. A read without a limit on them gives up the search here.
+                if suspects == Some(0) || passed_over > PASSED_OVER_MAX {
+                    suspects?;
+                    rows.skip_suspects();
+                }
+                let (place, id) = rows.next()?;
+                let retry = retry_of((place, id)).filter(|retry| retry.due_ms <= now_ms)?;
+                if retry.offered_ms <= now_ms {
+                    suspects = suspects.map(|left| left - u64::from(is_suspect(place)));
+                    return Some(id);
+                }
+                passed_over += 1;
+            }
+        })
     }
 
     /// When `consumer` can first get a retry, in Unix milliseconds.
     pub(crate) fn next_offer_ms(&self, consumer: u32) -> Option<u64> {
         let parked = self.next_grace().map(|(_, until_ms)| until_ms);
-        self.retries_for(Some(consumer))
+        self.policy
+            .iter()
+            .flat_map(|_| self.pending.released_from(0))
+            .map_while(self.schedule_for(Some(consumer)))
             .take(PASSED_OVER_MAX)
             .map(|retry| retry.offered_ms)
             .chain(parked)
             .min()
     }
 
-    /// The waiting entries, in the order in which they are due.
-    fn retries_for(&self, consumer: Option<u32>) -> impl Iterator<Item = Retry> + '_ {
+    /// Returns a function from the place and ID of a released row to its times, or to `None` if it is exhausted.
+    fn schedule_for(&self, consumer: Option<u32>) -> impl FnMut((u64, EntryId)) -> Option<Retry> + '_ {
         let wait_ms = self.policy().map_or(0, |policy| policy.ack_wait_ms);
         let mut others_seen_ms = None;
-        self.policy.iter().flat_map(|_| self.pending.released_from(0)).map_while(move |(place, id)| {
+        move |(place, id): (u64, EntryId)| {
             let due_ms = due_ms(place)?;
             let failed = consumer.filter(|number| self.timed_out.get(&id) == Some(number));
             let seen_ms =
@@ -64,8 +83,8 @@ impl Group {
                 Some(seen_ms) if seen_ms.saturating_add(wait_ms.saturating_mul(2)) >= due_ms => wait_ms,
                 Some(_) => wait_ms.min(SHORT_GRACE_MS),
             };
-            Some(Retry { id, due_ms, offered_ms: due_ms.saturating_add(grace_ms) })
-        })
+            Some(Retry { due_ms, offered_ms: due_ms.saturating_add(grace_ms) })
+        }
     }
 
     /// When any consumer but this one was last seen.
@@ -75,7 +94,6 @@ impl Group {
 }
 
 struct Retry {
-    id: EntryId,
     due_ms: u64,
     /// The time from which the reading consumer can get the retry, after any grace period.
     offered_ms: u64,

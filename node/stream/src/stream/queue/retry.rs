@@ -11,6 +11,8 @@
 //! ```
 //!
 //! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
+//!
+//! A row whose cause is a timeout or the removal of its consumer is a *suspect*: its job may have crashed its worker.
 
 use crate::command::{NackMode, Rule, Rules, SettleAction, Xnack};
 use crate::stream::{DELIVERIES_MAX, EXHAUSTED, EntryStore, Group, NOBODY, Nack};
@@ -85,16 +87,17 @@ impl Group {
     }
 
     /// Parks up to `limit` of the retries that `consumer` could get now, so that they take their turns with the new
-    /// entries.
+    /// entries. `suspects` is as in [`Group::due_retries`].
     pub(crate) fn park_due_retries(
         &mut self,
         entries: &EntryStore,
         consumer: u32,
+        suspects: Option<u64>,
         now_ms: u64,
         limit: usize,
     ) {
         let wait_ms = self.policy().map_or(0, |policy| policy.ack_wait_ms);
-        for id in Vec::from_iter(self.offered_retries(now_ms, Some(consumer)).take(limit)) {
+        for id in Vec::from_iter(self.offered_retries(now_ms, Some(consumer), suspects).take(limit)) {
             let failed = self.timed_out.get(&id).copied().filter(|failed| *failed != consumer);
             let due_ms = self.pending.get(id).and_then(|row| due_ms(row.delivered_ms));
             if self.drop_if_gone(entries, id) {
@@ -131,6 +134,14 @@ impl Group {
         self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
         let (place, _) = self.pending.released_from(0).next()?;
         due_ms(place).into_iter().chain(self.next_grace().map(|(_, until_ms)| until_ms)).min()
+    }
+
+    /// Like [`Group::next_retry_ms`], for a reader that takes no suspects.
+    pub(crate) fn next_ordinary_retry_ms(&self) -> Option<u64> {
+        self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
+        let mut rows = self.pending.released_from(0);
+        rows.skip_suspects();
+        due_ms(rows.next()?.0)
     }
 
     /// When the oldest delivery times out.
@@ -231,7 +242,7 @@ impl Group {
         let at_once = nack.mode == NackMode::Silent && rules.has(Rule::SilentNackSkipsBackoff);
         let due_ms = if at_once { now_ms } else { self.retry_ms(id, attempt, now_ms) };
         let (deliveries, cause) = match (nack.retry_count, nack.mode) {
-            (None, NackMode::Silent) => (attempt.saturating_sub(1), Cause::Nack),
+            (None, NackMode::Silent) => (attempt.saturating_sub(1), self.silent_cause(id)),
             (None, NackMode::Fatal) => (attempt, Cause::Fatal),
             _ => (attempt, Cause::Nack),
         };
@@ -252,7 +263,7 @@ impl Group {
     ) {
         let is_scheduled = row.is_released() && (delay_ms.is_none() || row.delivered_ms >= EXHAUSTED);
         let (deliveries, cause, due_ms) = match action {
-            SettleAction::Silent => (row.deliveries.saturating_sub(1), Cause::Nack, now_ms),
+            SettleAction::Silent => (row.deliveries.saturating_sub(1), self.silent_cause(id), now_ms),
             SettleAction::Fatal => (row.deliveries, Cause::Fatal, now_ms),
             _ if is_scheduled => return,
             _ => (row.deliveries, Cause::Nack, self.retry_ms(id, row.deliveries, now_ms)),
@@ -262,6 +273,11 @@ impl Group {
         } else if !self.drop_if_gone(entries, id) {
             self.requeue(id, deliveries, cause, delay_ms.map_or(due_ms, |ms| after(now_ms, ms)), now_ms);
         }
+    }
+
+    /// The cause after an attempt that does not count, and so leaves a suspect a suspect. Call it before the lease ends.
+    fn silent_cause(&self, id: EntryId) -> Cause {
+        if self.was_taken_as_suspect(id) { Cause::Timeout } else { Cause::Nack }
     }
 
     fn release_without_policy(&mut self, id: EntryId, deliveries: u64, cause: Cause) {

@@ -12,12 +12,12 @@ impl Machine {
         self.group(&nack.key, &nack.group)?;
         let rules = self.rules;
         let released = self.change_group(&nack.key, &nack.group, |entries, group| {
-            nack.ids.iter().for_each(|id| group.end_lease(*id));
             let is_released = |id: &&EntryId| match group.policy {
                 Some(_) => group.nack(entries, nack, **id, unit.now_ms, rules),
                 None => release(entries, group, nack, **id),
             };
             let released = nack.ids.iter().filter(is_released).count() as u64;
+            nack.ids.iter().for_each(|id| group.end_lease(*id));
             if nack.force {
                 group.admit_open_block(entries, unit.now_ms);
             }

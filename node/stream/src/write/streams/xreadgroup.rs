@@ -6,7 +6,7 @@ use crate::command::{GroupReadId, Key, ReadLimits, Rule, Rules, Xreadgroup};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, Refusal, Reply};
-use crate::stream::{Claim, EntryStore, Group, Nack, Payloads, Reader, ids_after, one_more};
+use crate::stream::{Claim, EntryStore, Group, Nack, Payloads, Reader, ids_after, is_suspect, one_more};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use weir_types::EntryId;
@@ -19,6 +19,17 @@ const VANISHED_MAX: usize = 4096;
 const PARKED_MAX: usize = 4096;
 /// The maximum number of timed-out deliveries that one read releases. The leader's sweeps release the rest.
 pub(super) const RELEASED_MAX: usize = 1024;
+
+/// The options that decide which pending entries a read delivers.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ReadOptions {
+    /// The minimum idle time of CLAIM, in milliseconds.
+    pub(super) claim: Option<u64>,
+    /// SUSPECTS.
+    pub(super) suspects: Option<u64>,
+    /// Whether to call [`Group::mark_suspect`] for each suspect that is delivered.
+    pub(super) marks_suspects: bool,
+}
 
 impl Machine {
     /// Reads from each stream in turn, after checking that all of them have the group.
@@ -42,8 +53,9 @@ impl Machine {
             }
             // Once a key is read with an ID instead of `>`, CLAIM no longer applies to it or to any later key.
             claim = claim.filter(|_| history_after(*from).is_none());
+            let options = ReadOptions { claim, ..ReadOptions::default() };
             let settles = self.release_overdue(unit, key, &read.group);
-            if read.woken && self.has_nothing(unit.now_ms, key, read, *from, claim) {
+            if read.woken && self.has_nothing(unit.now_ms, key, read, *from, options) {
                 continue;
             }
             self.notify_new_consumer(unit, key, &read.group, &read.consumer);
@@ -56,7 +68,7 @@ impl Machine {
                             group,
                             (unit, self.rules),
                             read,
-                            claim,
+                            options,
                             &mut budget,
                             read.noack.then_some(&mut acked),
                         ),
@@ -109,12 +121,13 @@ impl Machine {
         key: &[u8],
         read: &Xreadgroup,
         from: GroupReadId,
-        claim: Option<u64>,
+        options: ReadOptions,
     ) -> bool {
         let Ok((stream, group)) = self.group(key, &read.group) else { return false };
         let consumer = group.consumers.get(&read.consumer).map(|consumer| consumer.number);
         history_after(from).is_none()
-            && group.deliverable_to(consumer, &stream.entries, now_ms, claim, 1) == 0
+            && group.deliverable_to(consumer, &stream.entries, now_ms, options.claim, options.suspects, 1)
+                == 0
     }
 }
 
@@ -151,33 +164,26 @@ impl Group {
         rows.flatten()
     }
 
-    /// How many entries a read with `>` would find. Counting stops soon after `enough`.
-    pub(crate) fn deliverable(
-        &self,
-        entries: &EntryStore,
-        now_ms: u64,
-        claim: Option<u64>,
-        enough: u64,
-    ) -> u64 {
-        self.deliverable_to(None, entries, now_ms, claim, enough)
-    }
-
-    /// Like [`Group::deliverable`], but leaves out the retries that should go to a consumer other than `consumer`.
+    /// How many entries a read with `>` would find, given its CLAIM and SUSPECTS. Leaves out the retries that should go to
+    /// a consumer other than `consumer`. Counting stops soon after `enough`.
     pub(crate) fn deliverable_to(
         &self,
         consumer: Option<u32>,
         entries: &EntryStore,
         now_ms: u64,
         claim: Option<u64>,
+        suspects: Option<u64>,
         enough: u64,
     ) -> u64 {
         let claimable =
             claim.into_iter().flat_map(|min_idle_ms| self.claimable(entries, now_ms, min_idle_ms));
-        let pending =
-            self.due_retries(now_ms, consumer).chain(claimable.map(|(id, _)| id)).take(enough as usize);
+        let pending = self
+            .due_retries(now_ms, consumer, suspects)
+            .chain(claimable.map(|(id, _)| id))
+            .take(enough as usize);
         let new = match self.reads_at_cursor() {
             true => entries.count_after(self.last_delivered_id, enough).min(self.room()),
-            false => self.startable(consumer.map(|consumer| Reader { consumer, now_ms })),
+            false => self.startable(consumer.map(|consumer| Reader { consumer, now_ms }), suspects),
         };
         (pending.count() as u64 + new).min(self.allowance())
     }
@@ -201,7 +207,7 @@ pub(super) fn deliver(
     group: &mut Group,
     (unit, rules): (&Unit, Rules),
     read: &Xreadgroup,
-    claim: Option<u64>,
+    ReadOptions { claim, suspects, marks_suspects }: ReadOptions,
     budget: &mut Budget,
     ids: Option<&mut Vec<EntryId>>,
 ) -> Option<Entries> {
@@ -212,6 +218,8 @@ pub(super) fn deliver(
         rules,
         owner,
         left: count_max(read),
+        suspects,
+        marks_suspects,
         list: Entries::new(),
         gained: 0,
         any: false,
@@ -226,7 +234,13 @@ pub(super) fn deliver(
         delivery.claim(entries, group, min_idle_ms, budget);
     }
     if group.schedules_retries() {
-        group.park_due_retries(entries, owner, unit.now_ms, PARKED_MAX);
+        if suspects != Some(0) {
+            group.park_due_retries(entries, owner, None, unit.now_ms, PARKED_MAX);
+        }
+        // Suspects must not use up the limit ahead of the retries that this read can deliver.
+        if suspects.is_some() {
+            group.park_due_retries(entries, owner, Some(0), unit.now_ms, PARKED_MAX);
+        }
     } else if group.policy.is_some() {
         delivery.retry(entries, group, budget);
     }
@@ -253,6 +267,9 @@ struct Delivery<'a> {
     owner: u32,
     /// How many more entries the read may deliver.
     left: u64,
+    /// How many of them may be suspects, if that is limited.
+    suspects: Option<u64>,
+    marks_suspects: bool,
     list: Entries,
     /// The number of pending entries that the consumer has gained through this read.
     gained: u64,
@@ -317,7 +334,7 @@ impl Delivery<'_> {
         let (now_ms, payloads) = (self.unit.now_ms, self.payloads);
         let (mut due, mut gone, mut parked) = (Vec::new(), Vec::new(), Vec::new());
         let room = group.room_for_retries();
-        for id in group.offered_retries(now_ms, Some(self.owner)) {
+        for id in group.offered_retries(now_ms, Some(self.owner), self.suspects) {
             let is_full = self.left == 0 || budget.is_spent() || (due.len() + gone.len()) as u64 == room;
             if is_full || gone.len() + parked.len() == VANISHED_MAX {
                 break;
@@ -362,7 +379,7 @@ impl Delivery<'_> {
         let (mut started, mut taken, mut unmeasured, mut piece_bytes) =
             (Vec::new(), Vec::new(), Vec::new(), 0u64);
         while self.left > 0 && !budget.is_spent() {
-            group.start_batch(reader, self.rules, &mut started, |id| {
+            group.start_batch(reader, self.rules, &mut self.suspects, &mut started, |id| {
                 self.left -= 1;
                 budget.spend_count();
                 if budget.counts_bytes() {
@@ -414,7 +431,8 @@ impl Delivery<'_> {
         is_retry: bool,
         assign: impl FnOnce(&mut Group, EntryId, Nack) -> bool,
     ) -> Option<u64> {
-        let before = is_retry.then(|| group.pending.get(id)).flatten().map(|row| row.deliveries);
+        let released = is_retry.then(|| group.pending.get(id)).flatten();
+        let before = released.map(|row| row.deliveries);
         group.count(|state| &mut state.redelivered, before.is_some().into());
         let row = Nack {
             owner: self.owner,
@@ -427,6 +445,9 @@ impl Delivery<'_> {
             group.flow.iter_mut().for_each(|flow| flow.row_changed(id, None));
         } else {
             self.gained += u64::from(assign(group, id, row));
+        }
+        if self.marks_suspects && released.is_some_and(|row| is_suspect(row.delivered_ms)) {
+            group.mark_suspect(id);
         }
         self.any = true;
         before

@@ -1,7 +1,7 @@
 //! XTAKE: delivers what XREADGROUP with `>` would, and issues a receipt for each entry.
 
-use super::xreadgroup::deliver;
-use crate::command::{GroupReadId, Key, ReadLimits, Rules, Xtake};
+use super::xreadgroup::{ReadOptions, deliver};
+use crate::command::{GroupReadId, Key, ReadLimits, Rule, Rules, Xtake};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, JobHead, Refusal, Reply};
@@ -10,20 +10,30 @@ use alloc::vec::Vec;
 
 const NO_ACKWAIT: &str = "ERR XTAKE needs a group with ACKWAIT, which is the length of a lease: set it with \
                           XGROUP POLICY key group ACKWAIT 30s";
+const NOT_UPGRADED: &str = "TRYAGAIN the shard has not switched to format level 9 yet";
 
 impl Machine {
-    pub(crate) fn xtake(&mut self, unit: &mut Unit, take: &Xtake) -> Result<Reply, Refusal> {
+    pub(crate) fn xtake(
+        &mut self,
+        unit: &mut Unit,
+        take: &Xtake,
+        suspects: Option<u64>,
+    ) -> Result<Reply, Refusal> {
         self.require_receipts()?;
+        if suspects.is_some() && !self.rules.has(Rule::Suspects) {
+            return Err(Refusal::Text(NOT_UPGRADED.into()));
+        }
         let read = &take.read;
         let [(key, _)] = &read.keys[..] else { return Ok(Reply::NilArray) };
         let lease_ms =
             self.group(key, &read.group)?.1.lease_ms().ok_or_else(|| Refusal::Text(NO_ACKWAIT.into()))?;
-        let list = self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take));
+        let list = self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take, suspects));
         let Some(list) = list.filter(|list| !list.is_empty()) else { return Ok(Reply::NilArray) };
         let (_, group) = self.group(key, &read.group)?;
         Ok(list.into_jobs(|id| {
             let (receipt, attempt) = (group.receipt_of(id)?, group.pending.get(id)?.deliveries);
-            Some(JobHead { receipt, attempt, lease_ms, error: group.error_of(id).cloned() })
+            let is_suspect = suspects.map(|_| group.was_taken_as_suspect(id));
+            Some(JobHead { receipt, attempt, lease_ms, error: group.error_of(id).cloned(), is_suspect })
         }))
     }
 
@@ -46,16 +56,24 @@ impl Machine {
         })?
     }
 
-    fn take_new(&mut self, unit: &mut Unit, key: &Key, take: &Xtake) -> Option<Entries> {
+    fn take_new(
+        &mut self,
+        unit: &mut Unit,
+        key: &Key,
+        take: &Xtake,
+        suspects: Option<u64>,
+    ) -> Option<Entries> {
+        let options = ReadOptions { claim: None, suspects, marks_suspects: self.rules.has(Rule::Suspects) };
         let read = &take.read;
         self.release_overdue(unit, key, &read.group);
-        if read.woken && self.has_nothing(unit.now_ms, key, read, GroupReadId::New, None) {
+        if read.woken && self.has_nothing(unit.now_ms, key, read, GroupReadId::New, options) {
             return None;
         }
         self.notify_new_consumer(unit, key, &read.group, &read.consumer);
         let rules = self.rules;
-        let list = self
-            .change_group(key, &read.group, |entries, group| deliver_jobs(entries, group, unit, take, rules));
+        let list = self.change_group(key, &read.group, |entries, group| {
+            deliver_jobs(entries, group, unit, take, options, rules)
+        });
         self.settle_groups(unit, key, &[]);
         list?
     }
@@ -66,11 +84,12 @@ fn deliver_jobs(
     group: &mut Group,
     unit: &Unit,
     take: &Xtake,
+    options: ReadOptions,
     rules: Rules,
 ) -> Option<Entries> {
     let (mut budget, mut ids) =
         (Budget::new(ReadLimits { max_count: None, max_size: take.max_size }), Vec::new());
-    let mut list = deliver(entries, group, (unit, rules), &take.read, None, &mut budget, Some(&mut ids))?;
+    let mut list = deliver(entries, group, (unit, rules), &take.read, options, &mut budget, Some(&mut ids))?;
     ids.sort_unstable();
     list.sort_by_id();
     let consumer = group.consumers.get(&take.read.consumer)?.number;

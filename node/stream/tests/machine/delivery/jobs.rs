@@ -8,6 +8,7 @@ mod quotas;
 pub(crate) mod random;
 mod receipts;
 mod replays;
+mod suspects;
 
 use super::{ack_wait, command, set_options, set_policy, values};
 use crate::support::*;
@@ -21,6 +22,14 @@ const BACKOFF_MS: u64 = 1000;
 pub(super) fn xtake(group: &str, consumer: &str, count: u64, token: Option<&str>) -> Command {
     let read = Xreadgroup { count: Some(count), ..xreadgroup_call(group, consumer, "s", ">") };
     Command::Xtake(Box::new(Xtake { read, token: token.map(key), max_size: None }))
+}
+
+/// Adds SUSPECTS to an XTAKE.
+pub(super) fn with_suspects(take: Command, suspects: Option<u64>) -> Command {
+    match (take, suspects) {
+        (Command::Xtake(take), Some(suspects)) => Command::XtakeWithin { take, suspects },
+        (take, _) => take,
+    }
 }
 
 /// The arguments of an XSETTLE without options, in the group `g` of `s`.

@@ -168,6 +168,7 @@ impl Group {
                     Some(held) => flow.identify(*id, &flow.place(held.strings()), now_ms, &mut deferred),
                     None => flow.identify(*id, placed, now_ms, &mut deferred),
                 }
+                flow.note_cause(*id, self.pending.get(*id));
             }
             if flow.unknown[Stage::Queued as usize] == 0 && deferred.is_empty() {
                 flow.readmit(placed, now_ms);

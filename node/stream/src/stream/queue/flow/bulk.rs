@@ -41,7 +41,7 @@ impl Flow {
     pub(crate) fn into_debris(self) -> FlowDebris {
         let bytes = self.memory_bytes();
         let tables = [self.queued, self.started, self.group_usage, self.key_usage, self.grace];
-        let sets = tables.into_iter().chain([self.by_tag]).chain(self.summary.into_sets());
+        let sets = tables.into_iter().chain([self.by_tag, self.ordinary]).chain(self.summary.into_sets());
         FlowDebris {
             keys: self.keys.into_debris(),
             names: self.by_name.into_debris(),
@@ -140,7 +140,10 @@ impl Flow {
             flow.insert_key(number, KeyState::new(old.name.get(), old.hash, Vec::from_iter(lanes).into()));
             flow.update_key(number, |key| (key.paused_until_ms, key.used) = (old.paused_until_ms, old.used));
         }
-        entries.into_iter().for_each(|(id, tag)| _ = flow.set_tag(id, tag, true));
+        for (id, tag) in entries {
+            flow.set_tag(id, tag, true);
+            flow.set_suspect(id, tag, self.is_suspect(id, tag));
+        }
         flow
     }
 
@@ -174,6 +177,7 @@ impl Flow {
                 Revision::Keep => {}
                 Revision::Replace(new) => {
                     new.set_readiness(self.gate_of(number, new).readiness());
+                    new.set_fallbacks(self.gate_of(number, new).fallbacks(&self.ordinary));
                     summary.update(number, &standing(old, number, key), &standing(self, number, new));
                 }
                 Revision::Remove => {

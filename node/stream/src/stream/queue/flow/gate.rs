@@ -1,6 +1,6 @@
 //! Decides which entries one ordering key may deliver, given its pause, PERKEY and KEYRATE.
 
-use super::key::{Counts, KeyState, Lane};
+use super::key::{Counts, KeyState, Lane, Offer};
 use super::tag::{Stage, Tag};
 use crate::command::{Limits, PRIORITIES};
 use crate::containers::TupleSet;
@@ -89,6 +89,29 @@ impl<'a> Gate<'a> {
         } else {
             self.first_in(lane, stage)
         }
+    }
+
+    /// Like [`Gate::head`] for a retry, but among the rows of `ordinary`. Returns `None` if that retry must wait for a suspect.
+    pub(super) fn ordinary_retry(&self, lane: &Lane, ordinary: &TupleSet) -> Option<(EntryId, Tag)> {
+        let lends_turn = self.is_ordered() || lane.count(Stage::Parked) == 0;
+        let lanes = self.key.lanes.iter().filter(|other| lends_turn || other.level == lane.level);
+        let firsts = lanes.filter_map(|other| {
+            let tag = Tag { key: self.number, level: other.level, stage: Stage::Parked };
+            let [found, ms, seq] = ordinary.ceiling(tag.row(EntryId::MIN))?;
+            (found == tag.encode()).then_some((EntryId::new(ms, seq), tag))
+        });
+        firsts.min_by_key(|(id, _)| *id).filter(|(id, _)| self.may_retry(*id))
+    }
+
+    /// The [`Lane::fallback`] of each lane, in their order. Uses the readiness that is cached in them.
+    pub(super) fn fallbacks(&self, ordinary: &TupleSet) -> [Option<Offer>; PRIORITIES] {
+        core::array::from_fn(|at| {
+            let lane = self.key.lanes.get(at).filter(|lane| lane.next == Some(Stage::Parked))?;
+            if self.ordinary_retry(lane, ordinary).is_some() {
+                return Some(Offer::Retry);
+            }
+            (self.room() > 0 && lane.count(Stage::Queued) > 0).then(|| self.counts.first_offer())
+        })
     }
 
     /// The number of queued entries that PERKEY allows to be delivered now.

@@ -8,7 +8,7 @@ use super::turns::{Demand, Reader, Rooms};
 use super::{Flow, FlowDebris};
 use crate::command::{Limits, Rule, Rules, Selection};
 use crate::stream::queue::retry::is_parked;
-use crate::stream::{EntryStore, Group, Nack};
+use crate::stream::{EntryStore, Group, Nack, is_suspect};
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
 use core::iter::from_fn;
@@ -49,6 +49,17 @@ impl Flow {
         self.end_grace(id);
         let from = self.tag_of(id);
         self.retag(id, from, Some(Tag { stage, ..from.unwrap_or(UNKNOWN_IN_FLIGHT) }));
+        self.note_cause(id, row);
+    }
+
+    /// Derives from its pending row whether a parked entry is a suspect.
+    #[inline]
+    pub(super) fn note_cause(&mut self, id: EntryId, row: Option<Nack>) {
+        if let Some(row) = row.filter(|row| stage_of(*row) == Stage::Parked)
+            && let Some(tag) = self.tag_of(id)
+        {
+            self.set_suspect(id, tag, is_suspect(row.delivered_ms));
+        }
     }
 
     /// Keeps a parked retry from the consumer at which it timed out until `until_ms`.
@@ -121,6 +132,13 @@ impl Flow {
 impl Group {
     pub(crate) fn key_field(&self) -> Option<&Bytes> {
         self.flow.as_ref()?.state.limits.key_field.as_ref()
+    }
+
+    /// Calls [`Flow::note_cause`] for entries whose tags or pending rows were restored. Either can arrive without the other.
+    pub(crate) fn note_causes(&mut self, ids: impl Iterator<Item = EntryId>) {
+        if let Some(flow) = self.flow.as_deref_mut() {
+            ids.for_each(|id| flow.note_cause(id, self.pending.get(id)));
+        }
     }
 
     pub(crate) fn has_filter(&self) -> bool {
@@ -224,11 +242,12 @@ impl Group {
         }
     }
 
-    fn rooms(&self) -> Rooms {
+    fn rooms(&self, suspects: Option<u64>) -> Rooms {
         Rooms {
             new: self.room(),
             new_after_failure: self.room_after_failure(),
             retries: self.room_for_retries(),
+            skips_suspects: suspects == Some(0),
         }
     }
 
@@ -239,11 +258,12 @@ impl Group {
         })
     }
 
-    /// Whether the index has an entry to deliver, apart from the limits that hold back all keys alike.
+    /// Whether the index has an entry to deliver, apart from the limits that hold back all keys alike. Suspects do not
+    /// count, because workers may be passing over them.
     pub(crate) fn has_ready_keys(&self) -> bool {
         let Some(flow) = self.index().filter(|flow| !flow.has_started_without_key()) else { return false };
         let is_offered =
-            |offer| Level::ALL.into_iter().any(|level| flow.summary.ring(level, offer).len() > 0);
+            |offer| Level::ALL.into_iter().any(|level| flow.rings(level, offer, true).next().is_some());
         is_offered(Offer::New)
             || is_offered(Offer::Retry)
             || is_offered(Offer::NewAfterFailure) && self.room_after_failure() > 0
@@ -278,20 +298,22 @@ impl Group {
     /// As [`Group::grace_of`], for the entry whose turn it is.
     pub(crate) fn next_grace(&self) -> Option<(u32, u64)> {
         self.index().filter(|flow| flow.grace.len() > 0)?;
-        self.grace_of(self.with_demand(None, self.rooms(), |flow, demand| flow.choose(&demand))??.id)
+        self.grace_of(self.with_demand(None, self.rooms(None), |flow, demand| flow.choose(&demand))??.id)
     }
 
     /// Takes queued entries and parked retries in their turn, and counts their deliveries. After each one, `wants_more`
     /// decides whether to go on. Adds them to `started` in ID order, with whether each is a retry. The caller then sets
-    /// their pending rows with [`Group::assign`], and calls again until this adds nothing.
+    /// their pending rows with [`Group::assign`], and calls again until this adds nothing. Each suspect is subtracted from
+    /// `suspects`.
     pub(crate) fn start_batch(
         &mut self,
         reader: Reader,
         rules: Rules,
+        suspects: &mut Option<u64>,
         started: &mut Vec<(EntryId, bool)>,
         mut wants_more: impl FnMut(EntryId) -> bool,
     ) -> Option<()> {
-        let mut rooms = self.rooms();
+        let mut rooms = self.rooms(*suspects);
         let chosen = if self.index().is_none() {
             let id = self.flow.as_deref_mut().filter(|_| rooms.new > 0)?.take_unindexed()?;
             self.count_delivery(id, reader.now_ms, rules);
@@ -304,6 +326,12 @@ impl Group {
                 |flow: &Flow, demand: Demand<'_>| flow.choose(&Demand { busy_lanes_keep_turns, ..demand });
             while let Some(choice) = self.with_demand(Some(reader), rooms, choose)? {
                 let flow = self.flow.as_deref_mut()?;
+                if let Some(left) = suspects.as_mut()
+                    && flow.is_suspect(choice.id, choice.tag)
+                {
+                    *left -= 1;
+                    rooms.skips_suspects = *left == 0;
+                }
                 flow.start(&mut batch, &choice, reader.now_ms, rules);
                 rooms.spend(choice.tag.stage == Stage::Queued, flow.allowance());
                 if !wants_more(choice.id) || flow.is_level7() {
@@ -323,11 +351,11 @@ impl Group {
     }
 
     /// Estimates how many entries [`Group::start_batch`] could start. The estimate is 0 only if there are none.
-    pub(crate) fn startable(&self, reader: Option<Reader>) -> u64 {
+    pub(crate) fn startable(&self, reader: Option<Reader>, suspects: Option<u64>) -> u64 {
         match self.index() {
-            Some(_) => {
-                self.with_demand(reader, self.rooms(), |flow, demand| flow.startable(&demand)).unwrap_or(0)
-            }
+            Some(_) => self
+                .with_demand(reader, self.rooms(suspects), |flow, demand| flow.startable(&demand))
+                .unwrap_or(0),
             None => self.queued().min(self.room()),
         }
     }

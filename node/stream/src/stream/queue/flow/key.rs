@@ -45,11 +45,21 @@ pub(super) struct Lane {
     pub(super) head: ShortId,
     /// The stage of the entry that the lane can deliver next, or `None` if it is not ready.
     pub(super) next: Option<Stage>,
+    /// What the lane offers to a reader that takes no suspects. Valid only while `next` is a retry.
+    pub(super) fallback: Option<Offer>,
 }
 
 impl Lane {
     pub(super) fn new(level: Level, turn: u64) -> Lane {
-        Lane { level, turn, passed: 0, counts: [0; STAGES.len()], head: ShortId::NONE, next: None }
+        Lane {
+            level,
+            turn,
+            passed: 0,
+            counts: [0; STAGES.len()],
+            head: ShortId::NONE,
+            next: None,
+            fallback: None,
+        }
     }
 
     pub(super) fn count(&self, stage: Stage) -> u64 {
@@ -230,6 +240,11 @@ impl Counts {
     /// Whether many pending entries have failed, and are not in flight again.
     pub(super) fn is_failing(self) -> bool {
         self.of(Stage::Released) + self.of(Stage::Parked) >= Quota::FAILING_KEY_ENTRIES
+    }
+
+    /// The kind of offer that the key's queued entries make.
+    pub(super) fn first_offer(self) -> Offer {
+        if self.is_failing() { Offer::NewAfterFailure } else { Offer::New }
     }
 
     pub(super) fn total(self) -> u64 {

@@ -124,6 +124,12 @@ impl Flow {
     ) -> bool {
         removed.inspect(|(_, tag)| self.count_rows(*tag, -1));
         added.inspect(|(_, tag)| self.count_rows(*tag, 1));
+        if let Some((id, tag)) = removed.filter(|(_, tag)| tag.stage == Stage::Parked) {
+            self.ordinary.remove(tag.row(id));
+        }
+        if let Some((id, tag)) = added.filter(|(_, tag)| tag.stage == Stage::Parked) {
+            self.ordinary.insert(tag.row(id));
+        }
         let (ranking, limits, by_tag) = (self.ranking(), &self.state.limits, &mut self.by_tag);
         let Some(key) = self.keys.get_mut(number) else {
             removed.map(|(id, tag)| by_tag.remove(tag.row(id)));
@@ -142,11 +148,30 @@ impl Flow {
         self.key_bytes += key.heap_bytes();
         let counts = key.counts();
         key.set_readiness(Gate::with_counts(number, key, counts, limits, by_tag).readiness());
+        if counts.of(Stage::Parked) > 0 {
+            key.set_fallbacks(
+                Gate::with_counts(number, key, counts, limits, by_tag).fallbacks(&self.ordinary),
+            );
+        }
         let after = Standing::of(&Gate::with_counts(number, key, counts, limits, by_tag), ranking);
         let is_unused = counts.total() == 0 && !key.has_restrictions();
         self.summary.update(number, &before, &after);
         self.track_running_keys();
         is_unused
+    }
+
+    /// Whether a tracked entry is a parked suspect.
+    #[inline]
+    pub(super) fn is_suspect(&self, id: EntryId, tag: Tag) -> bool {
+        tag.stage == Stage::Parked && self.ordinary.ceiling(tag.row(id)) != Some(tag.row(id))
+    }
+
+    /// Records whether an entry is a suspect, if it is parked. An entry with a new tag counts as ordinary until this is called.
+    #[inline]
+    pub(super) fn set_suspect(&mut self, id: EntryId, tag: Tag, is_suspect: bool) {
+        if tag.stage == Stage::Parked && self.ordinary.set(tag.row(id), !is_suspect) {
+            self.update_key(tag.key, |_| {});
+        }
     }
 
     /// Creates [`super::Summary::running`] if it has become necessary.

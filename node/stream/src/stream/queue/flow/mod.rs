@@ -81,6 +81,9 @@ pub(crate) struct Flow {
     /// The tracked entries that their keys do not hold themselves, as (tag, ID). The entries of a lane in one stage are
     /// therefore adjacent, in ID order.
     by_tag: TupleSet,
+    /// The rows of `by_tag` that are parked and are not suspects. The pending list has their causes. The estimate for a
+    /// released row covers their memory.
+    ordinary: TupleSet,
     /// Finds a key by the hash of its name.
     by_name: HashIndex,
     summary: Summary,

@@ -169,6 +169,9 @@ impl Group {
                     unpack([0; 3], rows)
                         .try_for_each(|row| self.flow.as_mut()?.restore_row(*table, row, present))?;
                 }
+                if matches!(table, FlowTable::Started | FlowTable::RankedStarted) {
+                    self.note_causes(unpack([0; 3], added).map(id_of));
+                }
             }
             FlowRecord::Deferred(record) => {
                 self.flow.as_mut().filter(|flow| !flow.is_level7())?.deferred.restore(record)?

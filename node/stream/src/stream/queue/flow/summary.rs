@@ -12,7 +12,9 @@ use alloc::vec::Vec;
 /// entries in flight, its turn, its key).
 pub(super) type Ring = TupleSet;
 
-const RINGS: usize = Offer::ALL.len() * PRIORITIES;
+/// The index of the first ring of [fallbacks](Summary::fallback_ring).
+const FALLBACKS: usize = Offer::ALL.len() * PRIORITIES;
+const RINGS: usize = 2 * FALLBACKS;
 
 fn ring_of(level: Level, offer: Offer) -> usize {
     Offer::ALL.len() * level.index() + offer as usize
@@ -83,6 +85,8 @@ pub(super) struct Standing {
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Place {
     ring: u8,
+    /// A second ring that has the lane at the same rank.
+    fallback: Option<u8>,
     class: u32,
     turn: u64,
 }
@@ -96,7 +100,16 @@ impl Place {
             Ranking::Level7 => (level7::class(offer, class), lane.turn),
             Ranking::Constant => (1, 0),
         };
-        Place { ring: ring_of(lane.level, offer) as u8, class, turn }
+        let fallback = lane.fallback.filter(|_| offer == Offer::Retry);
+        let fallback = fallback.map(|other| (FALLBACKS + ring_of(lane.level, other)) as u8);
+        Place { ring: ring_of(lane.level, offer) as u8, fallback, class, turn }
+    }
+
+    /// The lane's place in each of its two rings.
+    #[inline]
+    fn split(self) -> [Option<Place>; 2] {
+        let own = Place { fallback: None, ..self };
+        [Some(own), self.fallback.map(|ring| Place { ring, ..own })]
     }
 
     fn rank(self, number: u64) -> Tuple {
@@ -119,7 +132,7 @@ impl Standing {
     }
 
     fn places(&self) -> impl Iterator<Item = Place> {
-        (0..PRIORITIES).filter_map(|level| self.place(level))
+        (0..PRIORITIES).filter_map(|level| self.place(level)).flat_map(Place::split).flatten()
     }
 
     /// Uses the readiness that is cached in the key's lanes.
@@ -130,8 +143,7 @@ impl Standing {
             if let Some(next) = lane.next {
                 let offer = match next {
                     Stage::Parked => Offer::Retry,
-                    _ if gate.counts.is_failing() => Offer::NewAfterFailure,
-                    _ => Offer::New,
+                    _ => gate.counts.first_offer(),
                 };
                 places[lane.level.index()] = Place::of(lane, offer, ranking);
                 ready |= 1 << lane.level.index();
@@ -158,12 +170,31 @@ impl KeyState {
     pub(super) fn set_readiness(&mut self, readiness: [Option<Stage>; PRIORITIES]) {
         self.lanes.iter_mut().zip(readiness).for_each(|(lane, next)| lane.next = next);
     }
+
+    /// Caches the result of [`Gate::fallbacks`].
+    pub(super) fn set_fallbacks(&mut self, fallbacks: [Option<Offer>; PRIORITIES]) {
+        self.lanes.iter_mut().zip(fallbacks).for_each(|(lane, offer)| lane.fallback = offer);
+    }
 }
 
 impl Summary {
     /// The lanes of `level` that make this offer.
     pub(super) fn ring(&self, level: Level, offer: Offer) -> &Ring {
         &self.rings[ring_of(level, offer)]
+    }
+
+    /// The lanes of `level` whose next entry is a retry, and which make this offer to a reader that takes no suspects.
+    pub(super) fn fallback_ring(&self, level: Level, offer: Offer) -> &Ring {
+        &self.rings[FALLBACKS + ring_of(level, offer)]
+    }
+
+    #[inline]
+    fn move_lane(&mut self, number: u64, before: Option<Place>, after: Option<Place>) {
+        if before != after {
+            // Insert first, so that a ring with one lane keeps its memory.
+            after.map(|place| self.rings[usize::from(place.ring)].insert(place.rank(number)));
+            before.map(|place| self.rings[usize::from(place.ring)].remove(place.rank(number)));
+        }
     }
 
     /// Updates the summary after the key `number` has changed.
@@ -173,12 +204,10 @@ impl Summary {
         while levels != 0 {
             let level = levels.trailing_zeros() as usize;
             levels &= levels - 1;
-            let (before, after) = (before.place(level), after.place(level));
-            if before != after {
-                // Insert first, so that a ring with one lane keeps its memory.
-                after.map(|place| self.rings[usize::from(place.ring)].insert(place.rank(number)));
-                before.map(|place| self.rings[usize::from(place.ring)].remove(place.rank(number)));
-            }
+            let before = before.place(level).map_or([None; 2], Place::split);
+            let after = after.place(level).map_or([None; 2], Place::split);
+            self.move_lane(number, before[0], after[0]);
+            self.move_lane(number, before[1], after[1]);
         }
         if before.paused_until_ms != after.paused_until_ms {
             self.pauses.remove([before.paused_until_ms, number, 0]);

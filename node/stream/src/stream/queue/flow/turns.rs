@@ -11,6 +11,7 @@ use super::Flow;
 use super::batch::Started;
 use super::gate::Gate;
 use super::key::{KeyState, Lane, Offer};
+use super::summary::Ring;
 use super::tag::{Level, Stage, Tag, id_of};
 use crate::command::{PRIORITIES, Rules};
 use crate::containers::Tuple;
@@ -41,6 +42,8 @@ pub(super) struct Rooms {
     pub(super) new: u64,
     pub(super) new_after_failure: u64,
     pub(super) retries: u64,
+    /// Whether the reader has no room for another suspect.
+    pub(super) skips_suspects: bool,
 }
 
 impl Rooms {
@@ -71,15 +74,19 @@ pub(super) struct Demand<'a> {
 
 impl Demand<'_> {
     /// The entry that the reader would get from a key's lane.
-    fn entry(&self, gate: &Gate<'_>, lane: &Lane) -> Option<(EntryId, Tag)> {
-        let retry =
-            (lane.next? == Stage::Parked && self.rooms.retries > 0).then(|| gate.head(lane, Stage::Parked));
+    fn entry(&self, flow: &Flow, gate: &Gate<'_>, lane: &Lane) -> Option<(EntryId, Tag)> {
+        let retry = (lane.next? == Stage::Parked && self.rooms.retries > 0).then(|| {
+            match self.rooms.skips_suspects {
+                true => gate.ordinary_retry(lane, &flow.ordinary),
+                false => gate.head(lane, Stage::Parked),
+            }
+        });
         match retry.flatten() {
             Some((id, _)) if self.is_withheld.is_some_and(|is_withheld| is_withheld(id)) => {}
             Some(retry) => return Some(retry),
             None => {}
         }
-        let offer = if gate.counts.is_failing() { Offer::NewAfterFailure } else { Offer::New };
+        let offer = gate.counts.first_offer();
         (self.rooms.of(offer) > 0 && gate.room() > 0).then(|| gate.head(lane, Stage::Queued))?
     }
 }
@@ -124,7 +131,7 @@ impl Flow {
         // ratio therefore also applies within the key.
         let gate = self.gate(number)?;
         let lanes = gate.key.lanes.iter().filter(|lane| lane.level >= level);
-        let offers = lanes.filter_map(|lane| Some((lane, demand.entry(&gate, lane)?)));
+        let offers = lanes.filter_map(|lane| Some((lane, demand.entry(self, &gate, lane)?)));
         let lane_ratio = ratio.min(u16::MAX.into());
         let (lane, (id, tag)) =
             by_ratio(offers, |(lane, _)| ratio > 0 && u64::from(lane.passed) >= lane_ratio)?;
@@ -133,10 +140,26 @@ impl Flow {
         Some(Choice { id, tag, level, lane, passes_level, passes_lane: is_ready_below(gate.key, lane) })
     }
 
+    /// The rings, apart from empty ones, with the lanes of `level` that make `offer` to a reader.
+    #[inline(always)]
+    pub(super) fn rings(
+        &self,
+        level: Level,
+        offer: Offer,
+        skips_suspects: bool,
+    ) -> impl Iterator<Item = &Ring> {
+        let own = (!skips_suspects || offer != Offer::Retry).then(|| self.summary.ring(level, offer));
+        let fallback = skips_suspects.then(|| self.summary.fallback_ring(level, offer));
+        own.into_iter().chain(fallback).filter(|ring| ring.len() > 0)
+    }
+
     /// Whether [`Flow::front`] finds a lane.
     #[inline(always)]
     fn has_front(&self, level: Level, demand: &Demand<'_>) -> bool {
-        let is_wanted = |offer| self.summary.ring(level, offer).len() > 0 && demand.rooms.of(offer) > 0;
+        let is_wanted = |offer| {
+            self.rings(level, offer, demand.rooms.skips_suspects).next().is_some()
+                && demand.rooms.of(offer) > 0
+        };
         is_wanted(Offer::New)
             || is_wanted(Offer::NewAfterFailure)
             || is_wanted(Offer::Retry) && self.least_busy(level, demand, 0).is_some()
@@ -163,11 +186,10 @@ impl Flow {
     #[inline]
     fn least_busy(&self, level: Level, demand: &Demand<'_>, class: u64) -> Option<Tuple> {
         let has_entry = |rank: &Tuple| {
-            self.gate(rank[2]).and_then(|gate| demand.entry(&gate, gate.key.lane(level)?)).is_some()
+            self.gate(rank[2]).and_then(|gate| demand.entry(self, &gate, gate.key.lane(level)?)).is_some()
         };
-        let first_of = |offer| {
-            let ring = self.summary.ring(level, offer);
-            if ring.len() == 0 || demand.rooms.of(offer) == 0 {
+        let first_in = |ring: &Ring, offer: Offer| {
+            if demand.rooms.of(offer) == 0 {
                 None
             } else if offer == Offer::Retry && demand.is_withheld.is_some() {
                 ring.iter_from([class, 0, 0]).take(SKIPPED_MAX).find(has_entry)
@@ -176,6 +198,11 @@ impl Flow {
             } else {
                 ring.ceiling([class, 0, 0])
             }
+        };
+        let first_of = |offer: Offer| {
+            self.rings(level, offer, demand.rooms.skips_suspects)
+                .filter_map(|ring| first_in(ring, offer))
+                .min()
         };
         Offer::ALL.into_iter().filter_map(first_of).min()
     }
@@ -217,12 +244,14 @@ impl Flow {
         if self.summary.totals.ready == 0 || demand.is_withheld.is_some() && self.choose(demand).is_none() {
             return 0;
         }
+        let skips_suspects = demand.rooms.skips_suspects;
         let entries = |offer: Offer| {
-            let rings = Level::ALL.map(|level| self.summary.ring(level, offer));
-            let ranks = rings.iter().filter(|ring| ring.len() > 0).flat_map(|ring| ring.iter());
+            let rings =
+                || Level::ALL.into_iter().flat_map(move |level| self.rings(level, offer, skips_suspects));
+            let ranks = rings().flat_map(|ring| ring.iter());
             let gates = ranks.take(LANES_COUNTED_MAX).filter_map(|rank| self.gate(rank[2]));
             let more = gates.map(|gate| (gate.room() + gate.counts.of(Stage::Parked)).saturating_sub(1));
-            (rings.iter().map(|ring| ring.len()).sum::<u64>() + more.sum::<u64>()).min(demand.rooms.of(offer))
+            (rings().map(|ring| ring.len()).sum::<u64>() + more.sum::<u64>()).min(demand.rooms.of(offer))
         };
         let new = (entries(Offer::New) + entries(Offer::NewAfterFailure)).min(demand.rooms.new);
         (new + entries(Offer::Retry)).min(demand.rooms.retries)

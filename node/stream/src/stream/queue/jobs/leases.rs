@@ -71,6 +71,20 @@ impl Group {
         }
     }
 
+    /// Whether XTAKE has ever delivered a job of the group.
+    pub(crate) fn has_issued_receipts(&self) -> bool {
+        self.jobs.as_ref().is_some_and(|jobs| jobs.header.last_fence > 0)
+    }
+
+    /// Records that XTAKE has just delivered a suspect. The mark ends with the lease.
+    pub(crate) fn mark_suspect(&mut self, id: EntryId) {
+        self.jobs.get_or_insert_default().suspects.insert(id, ());
+    }
+
+    pub(crate) fn was_taken_as_suspect(&self, id: EntryId) -> bool {
+        self.jobs.as_ref().is_some_and(|jobs| jobs.suspects.contains_key(&id))
+    }
+
     /// The receipt of an entry that XTAKE has just delivered.
     pub(crate) fn receipt_of(&self, id: EntryId) -> Option<JobReceipt> {
         Some(JobReceipt { id, fence: self.jobs.as_ref()?.leases.get(&id)?.fence })
@@ -162,7 +176,6 @@ impl Group {
         let (Some((lease, row)), Some(jobs)) = (self.live(receipt), &mut self.jobs) else {
             return if self.was_settled(receipt, settle.action) { Verdict::Repeat } else { Verdict::Stale };
         };
-        jobs.end_lease(receipt.id);
         jobs.settled.insert(&[receipt], settle, until_ms, jobs.quota.as_ref());
         if let Some(text) = settle.error.as_deref() {
             match &quota {
@@ -174,7 +187,10 @@ impl Group {
         }
         match settle.action {
             SettleAction::Done => _ = self.remove_pending(receipt.id),
-            action => self.end_attempt(entries, (receipt.id, row), action, settle.delay_ms, now_ms),
+            action => {
+                self.end_attempt(entries, (receipt.id, row), action, settle.delay_ms, now_ms);
+                self.end_lease(receipt.id);
+            }
         }
         self.see_number(lease.consumer, now_ms);
         self.drop_finished_take(lease.consumer);

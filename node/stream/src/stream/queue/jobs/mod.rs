@@ -37,6 +37,8 @@ use weir_types::EntryId;
 pub(crate) struct Jobs {
     header: JobsHeader,
     leases: CowMap<EntryId, Lease>,
+    /// The entries in `leases` that were suspects when they were taken. A pending row shows that only while it is released.
+    suspects: CowMap<EntryId, ()>,
     errors: Errors,
     quota: Option<Quota>,
     losses: Losses,
@@ -55,7 +57,7 @@ impl Jobs {
         const LEASE: usize = 40;
         const VALUE: usize = 80;
         let values = self.payloads.0.len() + self.last_takes.len();
-        let tables = size_of::<Jobs>() + self.leases.len() * LEASE + values * VALUE;
+        let tables = size_of::<Jobs>() + (self.leases.len() + self.suspects.len()) * LEASE + values * VALUE;
         tables as u64
             + self.take_bytes
             + self.payload_bytes
@@ -66,6 +68,7 @@ impl Jobs {
     /// Makes the entry's receipt stale.
     pub(crate) fn end_lease(&mut self, id: EntryId) {
         self.leases.remove(&id);
+        self.suspects.remove(&id);
     }
 
     /// Removes everything about an entry that has left the pending list.
@@ -78,7 +81,7 @@ impl Jobs {
     /// Removes all receipts, live and settled. Later fences are still higher than theirs.
     pub(crate) fn forget_receipts(&mut self) {
         self.take_bytes -= self.last_takes.iter().map(|(_, take)| take.bytes() as u64).sum::<u64>();
-        (self.leases, self.last_takes, self.settled) = Default::default();
+        (self.leases, self.suspects, self.last_takes, self.settled) = Default::default();
     }
 
     pub(crate) fn set_last_take(&mut self, consumer: u32, take: Option<LastTake>) {

@@ -21,7 +21,9 @@ pub(crate) struct RowPosition(usize, Tuple);
 fn key_of(row: &JobRow) -> Tuple {
     match row {
         JobRow::Header(_) | JobRow::Quota(_) | JobRow::Losses(_) => [0; 3],
-        JobRow::Lease(id, _) | JobRow::Error(id, _) | JobRow::Payload(id, _) => [id.ms, id.seq, 0],
+        JobRow::Lease(id, _) | JobRow::Error(id, _) | JobRow::Payload(id, _) | JobRow::Suspect(id, _) => {
+            [id.ms, id.seq, 0]
+        }
         JobRow::LastTake(consumer, _) => [u64::from(*consumer), 0, 0],
         JobRow::Settled(row, _) | JobRow::Expiry(row, _) => *row,
     }
@@ -58,6 +60,7 @@ impl Jobs {
             6 => Box::new(self.settled.by_expiry.iter_from(key).map(|row| JobRow::Expiry(row, true))),
             7 => Box::new(self.quota.into_iter().map(|quota| JobRow::Quota(Some(quota)))),
             8 => Box::new((self.losses.count > 0).then_some(JobRow::Losses(self.losses)).into_iter()),
+            9 => Box::new(self.suspects.iter_from(from).map(|(id, ())| JobRow::Suspect(*id, true))),
             _ => return None,
         })
     }
@@ -70,6 +73,7 @@ impl Jobs {
         let takes = self.last_takes.edits(old.map(|old| &old.last_takes));
         let settled = self.settled.by_fence.differences(old.map(|old| &old.settled.by_fence));
         let expiry = self.settled.by_expiry.differences(old.map(|old| &old.settled.by_expiry));
+        let suspects = self.suspects.edits(old.map(|old| &old.suspects));
         (leases.map(|(id, lease)| JobRow::Lease(id, lease.copied())))
             .chain(errors.map(|(id, text)| JobRow::Error(id, text.cloned())))
             .chain(payloads.map(|(id, block)| JobRow::Payload(id, block.map(|block| fields_of(block)))))
@@ -85,6 +89,7 @@ impl Jobs {
                 (old.map(|old| old.losses).unwrap_or_default() != self.losses)
                     .then_some(JobRow::Losses(self.losses)),
             )
+            .chain(suspects.map(|(id, mark)| JobRow::Suspect(id, mark.is_some())))
     }
 }
 
@@ -130,6 +135,7 @@ impl Group {
                 JobRow::Losses(losses) => jobs.losses = *losses,
                 JobRow::Header(None) => self.jobs = None,
                 JobRow::Lease(id, lease) => _ = jobs.leases.set(*id, *lease),
+                JobRow::Suspect(id, present) => _ = jobs.suspects.set(*id, present.then_some(())),
                 JobRow::Error(id, text) => jobs.errors.set(*id, text.as_deref()),
                 JobRow::Payload(id, fields) => jobs.set_payload(*id, fields.as_deref()),
                 JobRow::LastTake(consumer, take) => jobs.set_last_take(*consumer, take.clone()),

@@ -65,6 +65,7 @@ pub(super) fn any_queue_command() -> BoxedStrategy<Command> {
         30 => any_command(),
         8 => fields().prop_map(|fields| xadd("s", "*", fields)),
         15 => (consumer(), 1..4u64, token).prop_map(|(name, count, token)| xtake("g", name, count, token)),
+        5 => (consumer(), 0..2u64).prop_map(|(name, limit)| with_suspects(xtake("g", name, 3, None), Some(limit))),
         15 => any_settle(false),
         4 => (any_id(), fields()).prop_map(|(id, fields)| replay("g", &id.to_string(), fields)),
         1 => Just(Command::switch_rules(Rules::Level9)),

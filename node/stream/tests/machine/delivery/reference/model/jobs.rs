@@ -13,6 +13,7 @@ pub(crate) enum JobStep {
         consumer: Name,
         count: u64,
         token: Option<Name>,
+        suspects: Option<u64>,
     },
     Settle(Settle),
     /// XSETTLE GUARD and XADD in a transaction, which may end with a command that fails.
@@ -44,9 +45,36 @@ pub(crate) struct Jobs {
     tokens: BTreeMap<Name, (Name, Vec<Receipt>)>,
     pub(super) errors: BTreeMap<Id, Name>,
     pub(super) payloads: BTreeMap<Id, Entry>,
+    /// The attempts whose jobs were suspects.
+    suspects: Vec<Receipt>,
+    /// How many more suspects the current take may deliver, and those that it has delivered.
+    pub(super) suspects_left: Option<u64>,
+    started_suspects: Vec<Id>,
 }
 
 impl Jobs {
+    pub(super) fn skips(&self, row: &Row) -> bool {
+        row.is_suspect() && self.suspects_left == Some(0)
+    }
+
+    pub(super) fn start_suspect(&mut self, id: Id) {
+        self.suspects_left = self.suspects_left.map(|left| left - 1);
+        self.started_suspects.push(id);
+    }
+
+    pub(super) fn silent_reason(&self, receipt: Receipt) -> Name {
+        if self.suspects.contains(&receipt) { "ack-timeout" } else { "nack" }
+    }
+
+    pub(super) fn dead_error(&self, id: Id, has_expired: bool) -> Option<String> {
+        let reported = self.errors.get(&id);
+        if !has_expired || self.issued.is_empty() {
+            return reported.map(|error| error.to_string());
+        }
+        let rest = reported.map(|error| format!("\nLast reported error: {error}")).unwrap_or_default();
+        Some(format!("LeaseExpired: the worker crashed or stalled or lost its connection{rest}"))
+    }
+
     pub(super) fn make_stale(&mut self, id: Id) {
         self.live.retain(|receipt, _| receipt.0 != id);
     }
@@ -66,6 +94,7 @@ impl Jobs {
     fn issue(&mut self, id: Id, consumer: Name, now: u64) -> Receipt {
         let receipt = (id, self.issued.last().map_or(0, |last| last.1 + 1).max(now * 1024));
         self.issued.push(receipt);
+        self.suspects.extend(self.started_suspects.contains(&id).then_some(receipt));
         self.live.insert(receipt, consumer);
         receipt
     }
@@ -96,7 +125,7 @@ impl Group {
     }
 
     /// FAIL, FATAL or SILENT.
-    fn give_back(&mut self, id: Id, action: Name, delay: Option<u64>, now: u64) {
+    fn give_back(&mut self, receipt @ (id, _): Receipt, action: Name, delay: Option<u64>, now: u64) {
         let (row, has_policy) = (self.pending[&id].clone(), self.policy.is_some());
         let row = match (action, delay) {
             // The timeout has already counted as this attempt's failure.
@@ -104,7 +133,7 @@ impl Group {
             ("fail", _) if row.exhausted => return,
             ("fail", None) if has_policy => self.fail(id, "nack", now),
             ("fail", _) => self.release(id, row.deliveries, "nack", now),
-            ("silent", _) => self.release(id, row.deliveries - 1, "nack", now),
+            ("silent", _) => self.release(id, row.deliveries - 1, self.jobs.silent_reason(receipt), now),
             _ if has_policy => self.release(id, row.deliveries, "fatal", now),
             _ => self.release(id, FATAL, "nack", now),
         };
@@ -129,7 +158,9 @@ impl Group {
 impl Model {
     pub(super) fn job_command(&mut self, name: Name, step: &JobStep) -> String {
         match *step {
-            JobStep::Take { consumer, count, token } => self.take(name, consumer, count as usize, token),
+            JobStep::Take { consumer, count, token, suspects } => {
+                self.take(name, consumer, count as usize, token, suspects)
+            }
             JobStep::Settle(ref settle) => self.settle_receipts(name, settle),
             JobStep::Commit { ref guard, fails } => {
                 let error = self.groups.get_mut(name).unwrap().guard_error(guard, self.now);
@@ -144,7 +175,14 @@ impl Model {
         }
     }
 
-    fn take(&mut self, name: Name, consumer: Name, count: usize, token: Option<Name>) -> String {
+    fn take(
+        &mut self,
+        name: Name,
+        consumer: Name,
+        count: usize,
+        token: Option<Name>,
+        suspects: Option<u64>,
+    ) -> String {
         let (group, entries, now) = (self.groups.get_mut(name).unwrap(), &self.entries, self.now);
         let Some(lease) = group.lease() else {
             return "!ERR".into();
@@ -154,7 +192,9 @@ impl Model {
         receipts
             .retain(|receipt| group.jobs.entry(entries, receipt.0).is_some() && group.renew(*receipt, now));
         if receipts.is_empty() {
+            (group.jobs.suspects_left, group.jobs.started_suspects) = (suspects, Vec::new());
             let mut ids = group.read(&Vec::from_iter(entries.keys().copied()), consumer, count, false, now);
+            group.jobs.suspects_left = None;
             if ids.is_empty() {
                 return "nil-array".into();
             }
@@ -163,11 +203,13 @@ impl Model {
             group.jobs.tokens.extend(token.map(|token| (consumer, (token, receipts.clone()))));
         }
         list(receipts.into_iter().map(|(id, fence)| {
+            let is_suspect = flag(group.jobs.suspects.contains(&(id, fence)));
+            let mark = suspects.map(|_| format!(" suspect={is_suspect}")).unwrap_or_default();
             let (attempt, error) =
                 (group.pending[&id].deliveries, group.jobs.errors.get(&id).unwrap_or(&"nil"));
             let (fields, id) = (fields(group.jobs.entry(entries, id).unwrap().value), text(id));
             let head = format!("id={id} receipt={id}:{fence} attempt={attempt} lease={lease}");
-            format!("{{{head} error={error} fields=[{fields}]}}")
+            format!("{{{head} error={error} fields=[{fields}]{mark}}}")
         }))
     }
 
@@ -189,7 +231,7 @@ impl Model {
         group.jobs.errors.retain(|_, error| !error.is_empty());
         match settle.action {
             "done" => _ = self.ack(name, id),
-            action => group.give_back(id, action, settle.delay, now),
+            action => group.give_back(receipt, action, settle.delay, now),
         }
         "ok"
     }

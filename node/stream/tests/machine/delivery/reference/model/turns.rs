@@ -20,6 +20,9 @@ impl Group {
     pub(super) fn read_in_turns(&mut self, consumer: Name, count: usize, noack: bool, now: u64) -> Vec<Id> {
         let ack_wait = self.policy.as_ref().unwrap().ack_wait;
         for (id, before) in self.offered(consumer, now) {
+            if self.jobs.skips(&before) {
+                continue;
+            }
             let row = self.release(id, before.deliveries, before.reason, PARKED);
             row.timed_out_at = before.timed_out_at.filter(|failed| *failed != consumer);
             row.withheld_until = before.at + ack_wait;
@@ -38,8 +41,9 @@ impl Group {
     }
 
     /// The entries that a key's lane could deliver: its first parked retry, and then its first queued entry. If its
-    /// queued entries wait for PERKEY and it has no parked retry, it offers the first one of the key.
-    fn heads(&self, key: &Key, level: Level) -> Vec<Id> {
+    /// queued entries wait for PERKEY and it has no parked retry, it offers the first one of the key. The retries that
+    /// `is_skipped` accepts give way to the next ones.
+    fn heads(&self, key: &Key, level: Level, is_skipped: impl Fn(&Id) -> bool) -> Vec<Id> {
         let flow = &self.flow;
         let parked = flow.of(key, self.pending.keys().filter(|id| self.pending[id].at == PARKED));
         let queued = flow.of(key, &flow.queued);
@@ -49,14 +53,21 @@ impl Group {
             false => flow.level_of[id] == level,
         };
         let (new, has_room) = (queued.iter().copied().find(in_lane), self.has_room(key));
-        let inherited = parked.first().copied().filter(|_| new.is_some() && !has_room);
-        let retry = parked.iter().copied().find(in_lane).or(inherited).filter(|id| self.may_retry(*id));
+        let inherits = new.is_some() && !has_room && !parked.iter().any(in_lane);
+        let retry = parked
+            .iter()
+            .copied()
+            .find(|id| (inherits || in_lane(id)) && !is_skipped(id))
+            .filter(|id| self.may_retry(*id));
         retry.into_iter().chain(new.filter(|_| has_room)).collect()
     }
 
     /// Whether the key has a ready lane that is less urgent than `level`.
     pub(super) fn is_ready_below(&self, key: &Key, level: Level) -> bool {
-        self.flow.keys[key].lanes.keys().any(|lower| *lower > level && !self.heads(key, *lower).is_empty())
+        self.flow.keys[key]
+            .lanes
+            .keys()
+            .any(|lower| *lower > level && !self.heads(key, *lower, |_| false).is_empty())
     }
 
     fn offers(&self, consumer: Name, now: u64) -> Vec<Offer> {
@@ -65,11 +76,14 @@ impl Group {
                 .get(id)
                 .is_some_and(|row| row.timed_out_at == Some(consumer) && now < row.withheld_until)
         };
+        let is_skipped = |id: &Id| self.jobs.skips(&self.pending[id]);
         let mut offers = Vec::new();
         for (key, state) in &self.flow.keys {
             for &level in state.lanes.keys() {
-                let id =
-                    self.heads(key, level).into_iter().find(|id| !is_withheld(id) && self.may_start(*id));
+                let id = self
+                    .heads(key, level, is_skipped)
+                    .into_iter()
+                    .find(|id| !is_withheld(id) && self.may_start(*id));
                 offers.extend(id.map(|id| Offer { key: key.clone(), level, id }));
             }
         }
