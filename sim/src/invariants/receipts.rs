@@ -25,6 +25,8 @@ pub(crate) struct Attempt {
     pub(crate) number: u64,
     /// Error texts are numbers, each of which is used for one failure.
     pub(crate) error: Option<u64>,
+    /// `None` without SUSPECTS.
+    pub(crate) is_suspect: Option<bool>,
 }
 
 /// An XTAKE that got a reply.
@@ -32,6 +34,8 @@ pub(crate) struct Attempt {
 pub(crate) struct Take {
     pub(crate) step: usize,
     pub(crate) token: u64,
+    /// SUSPECTS. No earlier call with the token had a higher one.
+    pub(crate) suspects: Option<usize>,
     /// When the token was first sent. No receipt in the reply is older.
     pub(crate) first_sent_us: u64,
     pub(crate) sent_us: u64,
@@ -170,7 +174,7 @@ pub(super) mod examples {
     /// An attempt whose receipt was issued at `ms`.
     pub(crate) fn attempt(number: u64, ms: u64) -> Attempt {
         let receipt = JobReceipt { id: weir_stream::EntryId::new(number, 0), fence: ms * 1024 };
-        Attempt { job: Job { number, key: 0 }, receipt, number: 1, error: None }
+        Attempt { job: Job { number, key: 0 }, receipt, number: 1, error: None, is_suspect: None }
     }
 
     pub(crate) fn take(ms: u64, attempt: Attempt) -> Take {
@@ -178,6 +182,7 @@ pub(super) mod examples {
         Take {
             step: 0,
             token: ms,
+            suspects: None,
             first_sent_us: us,
             sent_us: us,
             received_us: us + 1,

@@ -8,7 +8,7 @@ use crate::{
         counters_are_exact, effects_keep_order, failures_are_recorded, fences_rise, guards_are_atomic,
         only_live_receipts_count, outputs_appear_once,
         receipts::{History, Outcome},
-        repeats_are_recognized,
+        repeats_are_recognized, suspects_are_limited,
     },
     workload::{
         Worker,
@@ -34,6 +34,7 @@ pub(super) async fn run(me: &mut Worker, pipeline: &Pipeline) {
         (fences_rise::NAME, fences_rise::check(history)),
         (only_live_receipts_count::NAME, only_live_receipts_count::check(history)),
         (failures_are_recorded::NAME, failures_are_recorded::check(history)),
+        (suspects_are_limited::NAME, suspects_are_limited::check(history)),
         (outputs_appear_once::NAME, outputs_appear_once::check(history)),
         (effects_keep_order::NAME, effects_keep_order::check(history)),
         (counters_are_exact::NAME, counters_are_exact::check(history)),
@@ -48,8 +49,10 @@ pub(super) async fn run(me: &mut Worker, pipeline: &Pipeline) {
 fn count_events(me: &Worker, history: &History) {
     let with_outcome = |outcome| history.requests.iter().filter(|request| request.outcome == outcome).count();
     let applied = || history.applied().map(|(_, request)| request);
+    let attempts = history.takes.iter().flat_map(|take| &take.attempts);
     for (event, count) in [
         ("pipeline outputs", history.stored.outputs.len()),
+        ("suspects", attempts.filter(|one| one.is_suspect == Some(true)).count()),
         ("stale receipts", with_outcome(Outcome::Stale)),
         ("repeated settlements", with_outcome(Outcome::Repeat)),
         ("aborted guards", with_outcome(Outcome::Aborted)),

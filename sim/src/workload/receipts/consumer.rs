@@ -6,6 +6,7 @@ use std::{rc::Rc, time::Duration};
 use rand::Rng;
 use tokio::time::sleep;
 use weir_checker::reply::Fate;
+use weir_stream::delivery::JOBS_MAX;
 use weir_stream::delivery::SettleAction::{self, Done, Fail, Fatal, Renew, Silent};
 
 use super::{
@@ -61,11 +62,14 @@ impl Consumer {
         let (pipeline, step, recorder) = (self.pipeline.clone(), self.step, self.me.stage.recorder.clone());
         let (prefix, token, first_sent_us) = (&pipeline.prefix, recorder.token(), recorder.now());
         let name = format!("{}.{}", self.me.name, self.generation);
+        let mut suspects: Option<usize> = *pick(self.me.client.rng(), &[None, Some(0), Some(1)]);
         loop {
             let rng = self.me.client.rng();
             let block = if rng.random_bool(0.8) { format!(" BLOCK {BLOCK_MS}") } else { String::new() };
             let count = rng.random_range(1..=4);
-            let line = format!("XTAKE {prefix}:{step} {GROUP} {name} COUNT {count}{block} TOKEN {token}");
+            let mut line = format!("XTAKE {prefix}:{step} {GROUP} {name} COUNT {count}{block} TOKEN {token}");
+            let limit = suspects.map(|limit| if self.me.stage.unlimited_suspects { JOBS_MAX } else { limit });
+            line.extend(limit.map(|limit| format!(" SUSPECTS {limit}")));
             self.set_patience(PATIENCE + Duration::from_millis(BLOCK_MS));
             let sent_us = recorder.now();
             let fate = self.me.client.attempt(prefix, &command(&line)).await;
@@ -82,12 +86,15 @@ impl Consumer {
             let take = Take {
                 step,
                 token,
+                suspects,
                 first_sent_us,
                 sent_us,
                 received_us: recorder.now(),
                 attempts: attempts.clone(),
             };
             pipeline.history.borrow_mut().takes.push(take);
+            // Suspects may be all that is left.
+            suspects = suspects.and(Some(1));
             if !attempts.is_empty() {
                 if !self.misbehaves(0.15) {
                     return attempts;

@@ -132,6 +132,7 @@ pub(super) fn attempts(reply: &Value) -> Option<Vec<Attempt>> {
             receipt: JobReceipt::parse(field(row, "receipt")?.bytes()?)?,
             number: count(field(row, "attempt")?)?,
             error: parse(field(row, "error")?),
+            is_suspect: field(row, "suspect").and_then(count).map(|mark| mark == 1),
         })
     };
     if reply.is_nil() { Some(Vec::new()) } else { reply.array()?.iter().map(attempt).collect() }
@@ -141,7 +142,9 @@ pub(super) fn letters(rows: &Value) -> Option<Vec<(Id, Letter)>> {
     entries(rows, |fields| {
         Some(Letter {
             job: job(fields)?,
-            error: field(fields, "dead-error").and_then(parse),
+            // After an expired lease, the reported error is the last word.
+            error: field(fields, "dead-error")
+                .and_then(|error| text(error)?.rsplit(' ').next()?.parse().ok()),
             stream: parse(field(fields, "dead-stream")?)?,
             original: id(field(fields, "dead-id")?)?,
         })
