@@ -1,4 +1,4 @@
-//! Processes a stream until Ctrl-C, with retries, dead letters, graceful shutdown and metrics.
+//! Processes a stream until Ctrl-C or SIGTERM, with retries, dead letters, graceful shutdown and metrics.
 //!
 //! The handler fails for entries that have a `fail` field.
 //!
@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
 use weir_client::{Client, EntryId, Error, Observer, Options};
 
 /// Counts successful and failed handler calls.
@@ -33,7 +34,8 @@ async fn main() -> Result<(), Error> {
     let numbers = Numbers::default();
     let options = Options::default().name("worker-example").observer(numbers.clone());
     let client = Client::connect_with([arg(0, "127.0.0.1:7001")], options).await?;
-    let worker = client
+    let mut terminate = signal(SignalKind::terminate()).expect("a signal handler");
+    let mut worker = client
         .worker(arg(1, "orders"), arg(2, "billing"), arg(3, "billing-1"))
         .concurrency(16)
         .lease(Duration::from_secs(10))
@@ -47,12 +49,20 @@ async fn main() -> Result<(), Error> {
             }
         })
         .await?;
-    tokio::signal::ctrl_c().await.ok();
+    tokio::select! {
+        _ = tokio::signal::ctrl_c() => {}
+        _ = terminate.recv() => {}
+        end = worker.ended() => {
+            eprintln!("the worker has failed: {end:?}");
+            std::process::exit(1);
+        }
+    }
     println!("{:?}", worker.stop_within(Duration::from_secs(30)).await?);
     println!(
         "{} succeeded, {} failed",
         numbers.0.0.load(Ordering::Relaxed),
         numbers.0.1.load(Ordering::Relaxed)
     );
-    Ok(())
+    // Returning from `main` would wait for any handler that blocks its thread.
+    std::process::exit(0)
 }

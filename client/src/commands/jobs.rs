@@ -66,6 +66,8 @@ pub struct TakenJob {
     pub lease: Duration,
     /// The last error text that an earlier attempt recorded. Invalid UTF-8 is replaced.
     pub error: Option<String>,
+    /// Whether the last counted attempt ended without a result. It is always `false` without [`XTake::suspects`].
+    pub is_suspect: bool,
 }
 
 impl FromValue for TakenJob {
@@ -76,6 +78,7 @@ impl FromValue for TakenJob {
             receipt: fields.get("receipt")?,
             attempt: fields.get("attempt")?,
             lease: Duration::from_millis(fields.get("lease")?),
+            is_suspect: fields.get::<Option<u64>>("suspect")? == Some(1),
             error: error_text(&mut fields)?,
         })
     }
@@ -92,6 +95,7 @@ pub struct XTake {
     cmd: Cmd,
     count: u64,
     token: Option<Bytes>,
+    suspects: Option<u64>,
 }
 
 impl XTake {
@@ -107,6 +111,14 @@ impl XTake {
         self
     }
 
+    /// Sets the maximum number of [suspects](TakenJob::is_suspect) among the jobs. It needs format level 9.
+    ///
+    /// A suspect may have crashed its last worker. The others keep their attempts, and wait for a later call.
+    pub fn suspects(mut self, jobs: u64) -> Self {
+        self.suspects = Some(jobs.min(i64::MAX as u64));
+        self
+    }
+
     /// Replaces the call's random token, so that a later call can recover the jobs after [`Error::Unknown`].
     ///
     /// Keep a token until a call returns jobs, and then choose a new one.
@@ -119,6 +131,9 @@ impl XTake {
         let mut cmd = self.cmd.arg("COUNT").int(self.count);
         if let Some(time) = cmd.block {
             cmd = cmd.arg("BLOCK").int(millis(time));
+        }
+        if let Some(jobs) = self.suspects {
+            cmd = cmd.arg("SUSPECTS").int(jobs);
         }
         cmd.arg("TOKEN").arg(self.token.unwrap_or_else(|| self.client.random_token())).idempotent()
     }
@@ -314,7 +329,7 @@ impl Client {
     /// format level 8. Returns [`Error::Unknown`] if no retry got a reply; see [`XTake::token`].
     pub fn xtake(&self, key: impl AsRef<[u8]>, group: impl AsRef<[u8]>, consumer: impl AsRef<[u8]>) -> XTake {
         let cmd = Cmd::write("XTAKE").key(key).arg(group).arg(consumer);
-        XTake { client: self.clone(), cmd, count: 1, token: None }
+        XTake { client: self.clone(), cmd, count: 1, token: None, suspects: None }
     }
 
     /// Finishes, fails or renews jobs, and returns one result per receipt. The call is retried after a lost reply.

@@ -38,7 +38,8 @@ pub(super) struct Requests {
     pub(super) on_error: Option<(Settle, Option<Duration>)>,
     /// Whether it has read its receipt, or has seen that its lease is lost. It may then succeed without doing its work.
     pub(super) depends_on_lease: bool,
-    closed: bool,
+    /// Whether the call already has a result.
+    pub(super) closed: bool,
 }
 
 impl Requests {

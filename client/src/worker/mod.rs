@@ -98,7 +98,8 @@ impl Client {
     ///
     /// If the policy has an `ack_wait`, the worker uses [`Client::xtake`] and [`Client::xsettle`]. A late handler then
     /// cannot affect a later attempt, the server records the text of a handler's error, and a handler can
-    /// [attach](Delivery::attach) writes that commit exactly once.
+    /// [attach](Delivery::attach) writes that commit exactly once. From format level 9, a process retries the jobs of a
+    /// crashed worker one at a time, so that only the job that causes the crash runs out of attempts.
     ///
     /// Below format level 8, or if the user may not run both commands, the worker uses `XREADGROUP`, `XACK` and `XNACK`
     /// instead, and tries again every minute. [`WorkerBuilder::require_receipts`] prevents that.
@@ -213,8 +214,11 @@ impl WorkerBuilder {
 
     /// Sets a time limit for the handler.
     ///
-    /// A handler that exceeds it is cancelled at its next `.await` and counts as failed. If handlers block the whole
-    /// runtime for this long, the worker stops renewing its leases. By default there is no limit.
+    /// A handler that exceeds it is cancelled at its next `.await` and counts as failed. If it blocks its thread, it fails
+    /// about a second later, and other entries start beside it. By default there is no limit.
+    ///
+    /// If handlers block the whole runtime for this long, the worker stops renewing its leases. After another minute,
+    /// [`Worker::ended`] returns [`Error::Invalid`].
     pub fn handler_timeout(mut self, timeout: Duration) -> Self {
         self.config.handler_timeout = Some(timeout);
         self
@@ -336,12 +340,11 @@ impl WorkerBuilder {
         let WorkerBuilder { client: Client { inner: router, io_thread }, config } = self;
         let work = io_thread.clone().run(router, move |inner| {
             let client = Client { inner, io_thread };
-            runner::Runner::new(client, config, handler, handler_runtime, stopping).run().boxed()
+            let runner = runner::Runner::new(client, config, handler, handler_runtime, stopping);
+            // The result must arrive even if the application's runtime is blocked.
+            runner.run().map(move |result| drop(ended.send(result))).boxed()
         });
-        let task = async move {
-            let _ = ended.send(work.await.unwrap_or(Err(Error::Closed)));
-        };
-        env.spawn.spawn("weir-client worker", Box::pin(task));
+        env.spawn.spawn("weir-client worker", Box::pin(work.map(drop)));
         Ok(Worker { stop, end })
     }
 }
@@ -479,6 +482,11 @@ mod tests {
     use crate::testing::{Act, World, say, slots};
     use parking_lot::Mutex;
 
+    const POLICY: &str = concat!(
+        "%9|+ackwait|:9000|+maxdeliver|:0|+maxpending|:0|+consumerttl|:0|",
+        "+waiting|:0|+exhausted|:0|+redelivered|:0|+dead-lettered|:0|+dropped|:0|"
+    );
+
     #[tokio::test]
     async fn the_defaults_are_what_the_documents_say() {
         let world = World::default();
@@ -535,10 +543,7 @@ mod tests {
             let world = World::default();
             world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), move |words| match words[0].as_str() {
                 "XGROUP" => say("+OK|"),
-                "XINFO" => say(concat!(
-                    "%9|+ackwait|:9000|+maxdeliver|:0|+maxpending|:0|+consumerttl|:0|",
-                    "+waiting|:0|+exhausted|:0|+redelivered|:0|+dead-lettered|:0|+dropped|:0|"
-                )),
+                "XINFO" => say(POLICY),
                 "XSETTLE" => say(rejection),
                 "XREADGROUP" => Act::Late(Duration::from_secs(1), "*0\r\n"),
                 _ => say("*0|"),
@@ -551,6 +556,48 @@ mod tests {
             assert_eq!((count("XSETTLE"), count("XTAKE")), (2, 0));
             assert!(count("XREADGROUP") > 80);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_without_suspects_is_asked_once_a_minute() {
+        for rejection in ["-ERR syntax error, use XTAKE key|", "-ERR XTAKE needs format level 9|"] {
+            let world = World::default();
+            world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), move |words| match words[0].as_str() {
+                "XGROUP" => say("+OK|"),
+                "XINFO" => say(POLICY),
+                "XSETTLE" => say("*1|+stale|"),
+                "XTAKE" if words.iter().any(|word| word == "SUSPECTS") => say(rejection),
+                "XTAKE" => Act::Late(Duration::from_secs(1), "*0\r\n"),
+                _ => say("*0|"),
+            });
+            let client = world.connect(&["a:1"]).await.unwrap();
+            let worker = client.worker("s", "g", "c").run(|_| async { Ok::<(), Error>(()) }).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(90)).await;
+            worker.stop().await.unwrap();
+            let count = |word| world.log().iter().filter(|line| line.contains(word)).count();
+            assert_eq!((count("SUSPECTS"), count("XREADGROUP")), (2, 0));
+            assert!(count("XTAKE") > 80);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_worker_fails_if_its_runtime_stays_blocked() {
+        let world = World::default();
+        world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), |words| match words[0].as_str() {
+            "XGROUP" => say("+OK|"),
+            "XREADGROUP" => say("*1|*2|$1|s|*1|*2|$3|1-1|*2|$1|n|$1|1|"),
+            _ => say("*0|"),
+        });
+        let client = world.connect(&["a:1"]).await.unwrap();
+        // No thread drives this runtime.
+        let blocked = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let handler: Handler =
+            Arc::new(|_: Delivery| std::future::pending::<Result<(), HandlerError>>().boxed());
+        let builder = client.worker("s", "g", "c").handler_timeout(Duration::from_secs(1));
+        let mut worker = builder.run_boxed(handler, blocked.handle().clone()).await.unwrap();
+        let end = tokio::time::timeout(Duration::from_secs(100), worker.ended()).await;
+        blocked.shutdown_background();
+        assert!(matches!(end, Ok(Err(Error::Invalid(_)))), "{end:?}");
     }
 
     // Uses real time: a paused clock never reaches the timeout while a task spins.

@@ -4,7 +4,7 @@ use super::{Config, Taken};
 use crate::client::Client;
 use crate::command::Cmd;
 use crate::commands::{Add, Trim};
-use crate::error::Error;
+use crate::error::{Error, Fate};
 use crate::{Entry, EntryId, Nack, PendingEntry, Policy};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,18 @@ const PENDING_PAGE: usize = 10_000;
 /// How much longer to wait than a read blocks, to detect an unresponsive node. Any entries that it delivered are later
 /// recovered by the read's token, or from the pending list.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Removes the consumer `ARGV[2]` if it still has delivery `ARGV[4]` of the entry `ARGV[3]`, so that a delayed call does
+/// nothing. It checks the policy, because without one the consumer's entries would be lost.
+const REMOVE_CRASHED: &str = "\
+local row = redis.call('XPENDING', KEYS[1], ARGV[1], ARGV[3], ARGV[3], 1, ARGV[2])[1]
+local policy = redis.call('XINFO', 'POLICY', KEYS[1], ARGV[1]) or {}
+for i = 1, #policy, 2 do
+  if policy[i] == 'ackwait' and policy[i + 1] > 0 and row and row[4] == tonumber(ARGV[4]) then
+    return redis.call('XGROUP', 'DELCONSUMER', KEYS[1], ARGV[1], ARGV[2])
+  end
+end
+return 0";
 
 /// Entries to release, each with the number of the delivery that failed, or `u64::MAX` if that is not known.
 pub(super) type Releases = BTreeMap<EntryId, u64>;
@@ -102,7 +114,12 @@ pub(super) async fn release_strays(
     let (count, mut more) = (PENDING_PAGE + held.len(), false);
     for owner in owners {
         let rows =
-            client.xpending_entries(&config.stream, &config.group, count as u64).consumer(owner).await?;
+            client.xpending_entries(&config.stream, &config.group, count as u64).consumer(&owner).await?;
+        if let Some(row) = rows.first().filter(|_| matches!(why, Nack::Fail) && held.is_empty())
+            && remove_crashed(&client, &config, row).await?
+        {
+            continue;
+        }
         more |= rows.len() == count;
         let strays: Vec<EntryId> =
             rows.into_iter().map(|row| row.id).filter(|id| !held.contains(id)).collect();
@@ -111,6 +128,24 @@ pub(super) async fn release_strays(
         }
     }
     Ok(more)
+}
+
+/// Releases all entries of the owner of `row` as suspects, whereas `XNACK` would report a result for them. Returns `false`
+/// if the group has no leases, or the user may not do that.
+async fn remove_crashed(client: &Client, config: &Config, row: &PendingEntry) -> Result<bool, Error> {
+    let cmd = Cmd::write("EVAL").arg(REMOVE_CRASHED).int(1).key(&config.stream).arg(&config.group);
+    let cmd = cmd.arg(&row.consumer).arg(row.id.to_string()).int(row.deliveries);
+    match client.call::<u64>(cmd).await {
+        Ok(released) => Ok(released > 0),
+        Err(error) if !error.is_full() && (error.is_passing() || error.fate() == Fate::Unknown) => Err(error),
+        Err(error) => {
+            tracing::warn!(
+                target: "weir_client", %error,
+                "cannot mark the jobs of the previous run as suspects; allow +eval +xgroup|delconsumer"
+            );
+            Ok(false)
+        }
+    }
 }
 
 /// Which pending entries to claim.

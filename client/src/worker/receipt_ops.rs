@@ -34,6 +34,11 @@ impl Settlement {
     pub(super) const DONE: Settlement = Settlement { action: Settle::Done, delay: None, error: None };
     pub(super) const RENEW: Settlement = Settlement { action: Settle::Renew, delay: None, error: None };
 
+    /// Returns a job that has not started.
+    pub(super) fn give_back(delay: Option<Duration>) -> Settlement {
+        Settlement { action: Settle::Silent, delay, error: None }
+    }
+
     pub(super) fn failure(action: Settle, delay: Option<Duration>, why: &str) -> Settlement {
         let text = &why.as_bytes()[..why.len().min(ERROR_BYTES_MAX)];
         Settlement { action, delay, error: Some(Bytes::copy_from_slice(text)) }

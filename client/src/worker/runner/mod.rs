@@ -4,6 +4,7 @@
 //! application's runtime. Both report back to the loop as events.
 
 mod events;
+mod handlers;
 mod policy;
 mod receipts;
 
@@ -13,17 +14,17 @@ use super::{Config, Delivery, Handler, Stop, Taken, WorkDone, receipt_ops};
 use crate::error::Error;
 use crate::{Entry, EntryId, Nack, Policy, Receipt, Settle};
 use crate::{client::Client, router::jittered};
+use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use handlers::Watchdog;
 use policy::Mode;
 use receipts::{ReceiptEvent, Receipts};
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use weir_env::time::{Instant, sleep_until, timeout};
+use weir_env::time::{Instant, sleep_until};
 use weir_env::{BoxFuture, TaskHandle};
 
 /// The maximum number of IDs in one `XACK`.
@@ -36,6 +37,7 @@ pub(super) struct Runner {
     handler_runtime: Handle,
     /// When a handler last started or finished, or the handlers' runtime last responded.
     last_progress: Instant,
+    watchdog: Watchdog,
     stop: watch::Receiver<Stop>,
     /// The entries that were read without receipts.
     jobs: BTreeMap<EntryId, Job>,
@@ -143,15 +145,17 @@ impl Runner {
         let now = Instant::now();
         let next_renewal = now + config.lease / 3;
         let next_sweep = now + config.lease / 4;
+        let receipts = Receipts::new(client.options().custom_env);
         Runner {
             client,
             config,
             handler,
             handler_runtime,
             last_progress: now,
+            watchdog: Watchdog::default(),
             stop,
             jobs: BTreeMap::new(),
-            receipts: Receipts::default(),
+            receipts,
             running: 0,
             received: 0,
             to_ack: BTreeSet::new(),
@@ -181,7 +185,10 @@ impl Runner {
 
     pub(super) async fn run(mut self) -> Result<WorkDone, Error> {
         loop {
-            self.wait_for_stuck_runtime().await;
+            if let Err(error) = self.wait_for_stuck_runtime().await {
+                self.failed(&error);
+                break;
+            }
             let now = Instant::now();
             let stop = *self.stop.borrow_and_update();
             if stop == Stop::Now || self.is_out_of_time(now) {
@@ -222,22 +229,6 @@ impl Runner {
         }
     }
 
-    /// A blocked runtime cannot enforce the handler timeout. After that time the loop therefore waits for the runtime,
-    /// so that the leases expire and other workers get the jobs.
-    async fn wait_for_stuck_runtime(&mut self) {
-        let limit = self.config.handler_timeout;
-        if self.running > 0 && limit.is_some_and(|limit| self.last_progress.elapsed() > limit) {
-            let probe = self.spawn_on_handler_runtime(Box::pin(async {}));
-            probe.join().await;
-            self.last_progress = Instant::now();
-        }
-    }
-
-    fn spawn_on_handler_runtime(&self, task: BoxFuture<'static, ()>) -> TaskHandle {
-        let _runtime = self.handler_runtime.enter();
-        self.client.env().spawn.spawn("weir-client handler", task)
-    }
-
     /// Returns `true` if another member may own the partition by now.
     fn is_out_of_time(&self, now: Instant) -> bool {
         self.config.valid_until.as_ref().is_some_and(|until| *until.borrow() <= now)
@@ -272,6 +263,7 @@ impl Runner {
 
     /// Starts all work that is due.
     fn begin(&mut self, now: Instant, stopping: bool) {
+        self.fail_stuck_handlers(now);
         self.acknowledge(now);
         self.release_failed(now, stopping);
         self.renew(now);
@@ -453,33 +445,6 @@ impl Runner {
         self.jobs.entry(id).and_modify(|job| job.state = State::Running(task));
     }
 
-    fn spawn_handler(&mut self, delivery: Delivery) -> TaskHandle {
-        let (id, receipt, requests) = (delivery.entry.id, delivery.receipt, delivery.requests.clone());
-        let (handler, ends) = (self.handler.clone(), self.ends.0.clone());
-        let limit = self.config.handler_timeout;
-        let task = async move {
-            let began = Instant::now();
-            let run = AssertUnwindSafe(async move { handler(delivery).await }).catch_unwind();
-            let outcome = match limit {
-                None => Some(run.await),
-                Some(limit) => timeout(limit, run).await.ok(),
-            };
-            let mut requests = requests.lock().close();
-            // A panic or a timeout is always an ordinary failure.
-            requests.on_error.take_if(|_| !matches!(outcome, Some(Ok(Err(_)))));
-            let failure = match outcome {
-                Some(Ok(Ok(()))) => None,
-                Some(Ok(Err(error))) => Some(error.message),
-                Some(Err(panic)) => Some(format!("panicked: {}", text_of(&*panic))),
-                None => Some(format!("not done within {:?}", limit.unwrap_or_default())),
-            };
-            let _ = ends.send(End { id, took: began.elapsed(), failure, receipt, requests });
-        };
-        self.running += 1;
-        self.last_progress = Instant::now();
-        self.spawn_on_handler_runtime(Box::pin(task))
-    }
-
     /// Reports a handler's result, and makes room for the next handler.
     fn free_slot(&mut self, end: &End) {
         self.client.options().observer.handled(&self.config.stream, end.id, end.took, end.failure.as_deref());
@@ -525,6 +490,9 @@ impl Runner {
         let mut sooner = |at: Instant| next = next.min(at);
         if !self.renewing {
             sooner(self.next_renewal);
+        }
+        if let Some(at) = self.watchdog.next_check {
+            sooner(at);
         }
         if let Some(at) = self.next_lease_timer() {
             sooner(at);
@@ -573,10 +541,4 @@ impl Job {
             ownership: Arc::default(),
         }
     }
-}
-
-/// Extracts the message from a panic payload.
-fn text_of(panic: &(dyn std::any::Any + Send)) -> &str {
-    let text = panic.downcast_ref::<&str>().copied();
-    text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("without a text")
 }

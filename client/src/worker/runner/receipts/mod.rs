@@ -8,9 +8,11 @@
 //! | `take` | decides whether to use receipts, takes jobs, and starts their handlers |
 //! | `leases` | renews leases, and reports their loss |
 //! | `settle` | sends the results of handlers |
+//! | `suspects` | decides when the process may hold a job whose last attempt had no result |
 
 mod leases;
 mod settle;
+mod suspects;
 mod take;
 
 use super::{End, Runner};
@@ -21,12 +23,14 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use suspects::{Permit, Suspects};
 use weir_env::TaskHandle;
 use weir_env::time::Instant;
 
 #[derive(Default)]
 pub(super) struct Receipts {
     support: Support,
+    suspects: Suspects,
     /// The attempts that wait for a handler, are being handled, or are committing their writes.
     held: BTreeMap<Receipt, (Attempt, Stage)>,
     /// The attempts whose results the server has yet to confirm.
@@ -63,6 +67,8 @@ struct Attempt {
     /// When the server last confirmed the lease.
     confirmed: Instant,
     ownership: Arc<Ownership>,
+    /// Set if the job is a suspect.
+    permit: Option<Arc<Permit>>,
 }
 
 enum Stage {
@@ -81,6 +87,12 @@ pub(super) enum ReceiptEvent {
 }
 
 impl Receipts {
+    /// Workers with a custom environment share no state, because a simulation has many processes and clocks in one.
+    pub(super) fn new(has_custom_env: bool) -> Receipts {
+        let suspects = if has_custom_env { Suspects::default() } else { Suspects::of_process() };
+        Receipts { suspects, ..Receipts::default() }
+    }
+
     pub(super) fn held_count(&self) -> usize {
         self.held.len()
     }

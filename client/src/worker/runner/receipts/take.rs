@@ -1,6 +1,8 @@
 //! Decides whether to use receipts, takes jobs, and starts their handlers.
 
+use super::suspects::{ALONE_FOR, Limit};
 use super::{Attempt, ReceiptEvent, Stage, Support, receipts_of};
+use crate::worker::receipt_ops::Settlement;
 use crate::worker::runner::policy::{CHECK_REJECTED_EVERY, Mode};
 use crate::worker::runner::{Job, Runner, State};
 use crate::worker::{Delivery, ops, receipt_ops};
@@ -20,6 +22,10 @@ impl Runner {
         if self.reading || self.jobs.values().any(Job::is_ready) {
             return;
         }
+        // Once the server has this result, the take can ask for the next suspect.
+        if self.receipts.finished.values().any(|(attempt, _)| attempt.permit.is_some()) {
+            return;
+        }
         self.reading = true;
         // A user may have the permission to take jobs, but not to settle them.
         if self.receipts.support != Support::Available {
@@ -29,7 +35,12 @@ impl Runner {
         let token = self.receipts.token.get_or_insert_with(|| self.client.random_token());
         let take =
             self.client.xtake(&self.config.stream, &self.config.group, &self.config.consumer).token(token);
-        let take = take.count(room as u64).block(self.block(now)).timeout(ops::READ_TIMEOUT);
+        let (take, block) = match self.receipts.suspects.limit(now) {
+            Limit::Unsupported => (take, self.block(now)),
+            Limit::One => (take.suspects(1), self.block(now)),
+            Limit::ZeroFor(time) => (take.suspects(0), self.block(now).min(time)),
+        };
+        let take = take.count(room as u64).block(block).timeout(ops::READ_TIMEOUT);
         self.request(async move { ReceiptEvent::Taken { sent: now, result: take.await } });
     }
 
@@ -56,7 +67,9 @@ impl Runner {
             }
             Err(error) => {
                 self.receipts.in_doubt |= error.fate() == Fate::Unknown;
-                self.take_failed(&error);
+                if !self.receipts.suspects.note_rejection(sent, &error) {
+                    self.take_failed(&error);
+                }
             }
         }
     }
@@ -107,12 +120,33 @@ impl Runner {
         {
             policy.ack_wait = policy.ack_wait.min(Some(job.lease));
         }
-        let attempt = Attempt { number: job.attempt, confirmed: now, ownership: Arc::default() };
+        let attempt =
+            Attempt { number: job.attempt, confirmed: now, ownership: Arc::default(), permit: None };
         // The lease began at some time after `sent`, and the reply may have been delayed ever since.
         attempt.ownership.set_overdue(now - sent >= job.lease);
         self.receipts.renew_by(sent + self.lease() / 3);
-        self.receipts.held.insert(job.receipt, (attempt, Stage::Ready(job)));
+        let (receipt, is_suspect) = (job.receipt, job.is_suspect);
+        self.receipts.held.insert(receipt, (attempt, Stage::Ready(job)));
         self.receipts.reuse_success(id);
+        if is_suspect {
+            self.admit_suspect(receipt, now);
+        }
+    }
+
+    /// Gives a suspect back if it may not run beside those that the process already holds.
+    fn admit_suspect(&mut self, receipt: Receipt, now: Instant) {
+        let Some((mut attempt, stage)) = self.receipts.held.remove(&receipt) else { return };
+        let is_last =
+            self.policy().and_then(|policy| policy.deliveries_max).is_some_and(|max| attempt.number >= max);
+        attempt.permit = self.receipts.suspects.admit(is_last, now);
+        if attempt.permit.is_some() {
+            self.receipts.held.insert(receipt, (attempt, stage));
+        } else {
+            // The delay lets the suspects with more attempts go first.
+            self.receipts
+                .finished
+                .insert(receipt, (attempt, Settlement::give_back(is_last.then_some(ALONE_FOR))));
+        }
     }
 
     pub(super) fn start_attempts(&mut self) {
@@ -141,6 +175,9 @@ impl Runner {
 
     fn start_attempt(&mut self, receipt: Receipt) {
         let Some((attempt, Stage::Ready(job))) = self.receipts.held.remove(&receipt) else { return };
+        if let Some(permit) = &attempt.permit {
+            permit.start(Instant::now());
+        }
         let task = self.spawn_handler(Delivery {
             stream: self.config.stream.clone(),
             entry: job.entry,

@@ -1,0 +1,130 @@
+//! Keeps suspects apart, so that a job that crashes the process does not use up the attempts of others.
+//!
+//! A crash ends the lease of every job that the process holds. A suspect therefore needs a [`Permit`] from the time it is
+//! taken until the server has its result.
+
+use crate::Error;
+use crate::worker::runner::policy::CHECK_REJECTED_EVERY;
+use parking_lot::Mutex;
+use std::sync::{Arc, LazyLock, OnceLock, Weak};
+use std::time::Duration;
+use weir_env::time::Instant;
+use weir_resp::ErrorKind;
+
+/// After a suspect has run for this long, the next may start beside it, unless either is on its last attempt.
+pub(super) const ALONE_FOR: Duration = Duration::from_secs(5);
+/// The bounds on how long a take without suspects blocks.
+const RECHECK_MIN: Duration = Duration::from_millis(5);
+const RECHECK_MAX: Duration = Duration::from_secs(1);
+
+type Permits = Arc<Mutex<Vec<Weak<Permit>>>>;
+
+/// The right to hold one suspect. Dropping it makes room for the next.
+pub(super) struct Permit {
+    is_last: bool,
+    taken: Instant,
+    started: OnceLock<Instant>,
+}
+
+impl Permit {
+    pub(super) fn start(&self, now: Instant) {
+        let _ = self.started.set(now);
+    }
+
+    fn excludes_others(&self, now: Instant) -> bool {
+        self.is_last || self.started.get().is_none_or(|started| now < *started + ALONE_FOR)
+    }
+}
+
+/// What the next `XTAKE` asks for.
+#[derive(Debug, PartialEq)]
+pub(super) enum Limit {
+    Unsupported,
+    One,
+    /// The take may block only for this long, because nothing interrupts it when there is room for a suspect again.
+    ZeroFor(Duration),
+}
+
+/// One worker's view of the suspects. The default shares them with no other worker.
+#[derive(Default)]
+pub(super) struct Suspects {
+    permits: Permits,
+    /// When the worker last had to give a suspect back.
+    refused: Option<Instant>,
+    /// When the server last rejected `SUSPECTS`.
+    rejected: Option<Instant>,
+}
+
+impl Suspects {
+    pub(super) fn of_process() -> Suspects {
+        static PERMITS: LazyLock<Permits> = LazyLock::new(Permits::default);
+        Suspects { permits: Arc::clone(&PERMITS), ..Suspects::default() }
+    }
+
+    pub(super) fn limit(&self, now: Instant) -> Limit {
+        if self.rejected.is_some_and(|at| now < at + CHECK_REJECTED_EVERY) {
+            return Limit::Unsupported;
+        }
+        let was_refused = self.refused.is_some_and(|at| now < at + RECHECK_MAX);
+        let held = Vec::from_iter(self.permits.lock().iter().filter_map(Weak::upgrade));
+        match held.iter().rfind(|permit| was_refused || permit.excludes_others(now)) {
+            // The wait grows with the suspect's age, so short suspects follow each other quickly.
+            Some(permit) => {
+                Limit::ZeroFor(now.saturating_duration_since(permit.taken).clamp(RECHECK_MIN, RECHECK_MAX))
+            }
+            None => Limit::One,
+        }
+    }
+
+    /// Returns `None` if the worker must give back the suspect that it has just taken.
+    pub(super) fn admit(&mut self, is_last: bool, now: Instant) -> Option<Arc<Permit>> {
+        let mut permits = self.permits.lock();
+        permits.retain(|permit| permit.strong_count() > 0);
+        if permits.iter().filter_map(Weak::upgrade).any(|other| is_last || other.excludes_others(now)) {
+            self.refused = Some(now);
+            return None;
+        }
+        let permit = Arc::new(Permit { is_last, taken: now, started: OnceLock::new() });
+        permits.push(Arc::downgrade(&permit));
+        Some(permit)
+    }
+
+    /// Returns whether a take that was `sent` at this time failed because the server lacks `SUSPECTS`. The next takes then
+    /// leave it out.
+    pub(super) fn note_rejection(&mut self, sent: Instant, error: &Error) -> bool {
+        let is_rejection = self.limit(sent) != Limit::Unsupported
+            && error.server().is_some_and(|reply| {
+                reply.kind() == ErrorKind::NeedsUpgrade || reply.message().starts_with("syntax error")
+            });
+        if is_rejection && self.rejected.replace(Instant::now()).is_none() {
+            tracing::warn!(
+                target: "weir_client", %error,
+                "a job that crashes this process can use up the attempts of others; upgrade the server, and run \
+                 `weir upgrade finalize`"
+            );
+        }
+        is_rejection
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_suspect_admits_the_next_unless_either_is_on_its_last_attempt() {
+        for (first_is_last, second_is_last) in [(false, false), (true, false), (false, true)] {
+            let (mut suspects, start) = (Suspects::default(), Instant::now());
+            let first = suspects.admit(first_is_last, start).unwrap();
+            first.start(start);
+            assert_eq!(suspects.limit(start), Limit::ZeroFor(RECHECK_MIN));
+            assert!(suspects.admit(false, start).is_none());
+
+            let later = start + ALONE_FOR;
+            assert_eq!(suspects.limit(later) == Limit::One, !first_is_last);
+            assert_eq!(suspects.admit(second_is_last, later).is_none(), first_is_last || second_is_last);
+            drop(first);
+            assert_eq!(suspects.limit(later), Limit::One);
+        }
+    }
+}
