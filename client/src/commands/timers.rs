@@ -75,16 +75,21 @@ pub struct Timer {
     pub fields: Vec<(Bytes, Bytes)>,
     /// The rule of a series. Always `None` without [`XScheduleList::with_recurrence`].
     pub recurrence: Option<Recurrence>,
+    /// Whether the series has `NOOVERLAP`. Always `false` without [`XScheduleList::with_recurrence`].
+    pub skips_overlap: bool,
 }
 
 impl FromValue for Timer {
     fn from_value(mut value: Value) -> Result<Self, Value> {
-        let recurrence = match &mut value {
-            Value::Array(parts) if parts.len() == 4 => FromValue::from_value(parts.remove(3))?,
-            _ => None,
+        let rule = match &mut value {
+            Value::Array(parts) if parts.len() == 4 => parts.remove(3),
+            _ => Value::Null,
         };
+        let skips_overlap = Fields::read(rule.clone())
+            .is_ok_and(|mut rule| rule.take("overlap").bytes().is_some_and(|mode| mode == "skip"));
+        let recurrence = FromValue::from_value(rule)?;
         let (token, due_ms, fields) = FromValue::from_value(value)?;
-        Ok(Timer { token, due_ms, fields, recurrence })
+        Ok(Timer { token, due_ms, fields, recurrence, skips_overlap })
     }
 }
 
@@ -338,6 +343,23 @@ impl Client {
         entry: impl Into<Add>,
     ) -> Call<()> {
         let cmd = Cmd::write("XSCHEDULE ADD").key(key).arg(token).arg("REPLACE");
+        self.call(with_series(cmd, recurrence, entry.into()))
+    }
+
+    /// Like [`Client::xschedule_replace_series`], but the series skips an occurrence while its previous entry is waiting,
+    /// running or retrying in any group (`NOOVERLAP`).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Server`] with code `ERR` below format level 9. See [`Client::xschedule_series`] for other errors.
+    pub fn xschedule_replace_series_no_overlap(
+        &self,
+        key: impl AsRef<[u8]>,
+        token: impl AsRef<[u8]>,
+        recurrence: &Recurrence,
+        entry: impl Into<Add>,
+    ) -> Call<()> {
+        let cmd = Cmd::write("XSCHEDULE ADD").key(key).arg(token).arg("REPLACE").arg("NOOVERLAP");
         self.call(with_series(cmd, recurrence, entry.into()))
     }
 

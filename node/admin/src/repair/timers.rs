@@ -15,7 +15,7 @@ pub struct Timer {
     pub token: Name,
     /// When it fires next, in Unix milliseconds.
     pub due_ms: u64,
-    /// The rule of a series, such as `every 10m` or `cron 30 2 * * * UTC`.
+    /// The rule of a series, such as `every 10m` or `cron 30 2 * * * UTC`. With NOOVERLAP, it also says why the series skips.
     pub repeat: Option<String>,
     /// The fields of its entry.
     pub fields: Vec<(Bytes, Bytes)>,
@@ -76,8 +76,19 @@ impl Timer {
 }
 
 fn rule(repeat: &Value) -> Option<String> {
-    Some(match number_in(repeat, "every") {
+    let mut rule = match number_in(repeat, "every") {
         Some(ms) => format!("every {}", duration_text(ms)),
         None => format!("cron {} {}", name_in(repeat, "cron")?, name_in(repeat, "tz")?),
-    })
+    };
+    if name_in(repeat, "overlap").is_some() {
+        rule.push_str(", no overlap");
+    }
+    if let Some((skipped, id)) = number_in(repeat, "skipped").zip(name_in(repeat, "entry")) {
+        let place = match name_in(repeat, "group") {
+            Some(group) => format!("is {} in {group}", name_in(repeat, "state")?),
+            None => "has no group".to_owned(),
+        };
+        rule += &format!(" ({skipped} skipped: {id} {place})");
+    }
+    Some(rule)
 }

@@ -8,6 +8,8 @@ use weir_stream::{Command, ExpireWhen, Query};
 
 /// The end of the year 9999. A time in microseconds is above it.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
+/// The options between the token and the time, in any order.
+const FLAGS: [&str; 2] = ["REPLACE", "NOOVERLAP"];
 
 enum When {
     Once(ExpireWhen),
@@ -23,8 +25,11 @@ pub(crate) fn add(args: &[Bytes]) -> Parsed {
     if !(1..=TOKEN_BYTES_MAX).contains(&token.len()) {
         return Err(format!("ERR the token must have 1 to {TOKEN_BYTES_MAX} bytes").into());
     }
-    let replace = rest.first().is_some_and(|word| is(word, "REPLACE"));
-    let (when, fields) = match &rest[usize::from(replace)..] {
+    let [replace, no_overlap] = FLAGS.map(|flag| {
+        let mut flags = rest.iter().take_while(|word| FLAGS.iter().any(|flag| is(word, flag)));
+        flags.any(|word| is(word, flag))
+    });
+    let (when, fields) = match &rest[usize::from(replace) + usize::from(no_overlap)..] {
         [word, delay, fields @ ..] if is(word, "IN") => (
             When::Once(ExpireWhen::In(
                 quantity("the time after IN", delay, Bare::Milliseconds, TIME_MS_MAX)? as i64,
@@ -54,9 +59,16 @@ pub(crate) fn add(args: &[Bytes]) -> Parsed {
             );
         }
     };
-    let is_replace = |word: Option<&Bytes>| word.is_some_and(|word| is(word, "REPLACE"));
-    if !fields.len().is_multiple_of(2) && (is_replace(fields.first()) || is_replace(fields.last())) {
-        return Err("ERR syntax error, REPLACE goes between the token and IN, AT, EVERY or CRON".into());
+    for flag in FLAGS {
+        let is_flag = |word: Option<&Bytes>| word.is_some_and(|word| is(word, flag));
+        if !fields.len().is_multiple_of(2) && (is_flag(fields.first()) || is_flag(fields.last())) {
+            return Err(
+                format!("ERR syntax error, {flag} goes between the token and IN, AT, EVERY or CRON").into()
+            );
+        }
+    }
+    if no_overlap && matches!(when, When::Once(_)) {
+        return Err("ERR NOOVERLAP needs EVERY or CRON, because a timer with IN or AT fires only once".into());
     }
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(wrong_arity("xschedule|add"));
@@ -70,6 +82,7 @@ pub(crate) fn add(args: &[Bytes]) -> Parsed {
     let (key, token, fields) = (key.clone(), token.clone(), fields.to_vec());
     write(match when {
         When::Series(repeat) => {
+            let repeat = if no_overlap { repeat.without_overlap() } else { repeat };
             DeliveryCommand::ScheduleSeries { key, token, repeat, first_ms: None, fields, replace }
         }
         When::Once(when) if replace => DeliveryCommand::Reschedule { key, token, when, fields },
@@ -110,8 +123,9 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "ADD <key> <token> [REPLACE] <IN ms|AT unix-time-ms> <field> <value> [<field> <value> ...]",
             "    Append an entry after a delay or at a given time. Returns 1, or 0 if the token is already known.",
             "    REPLACE moves or re-arms the timer of a known token. IN also takes a unit, as in 30s.",
-            "ADD <key> <token> [REPLACE] <EVERY ms|CRON expression [TZ zone]> <field> <value> ...",
+            "ADD <key> <token> [REPLACE] [NOOVERLAP] <EVERY ms|CRON expression [TZ zone]> <field> <value> ...",
             "    Append the entry repeatedly, until CANCEL. CRON has five fields, and defaults to UTC.",
+            "    NOOVERLAP skips an occurrence while the previous entry is unfinished.",
             "CANCEL <key> <token>",
             "    Remove a timer that has not fired, and free the token. Returns 1 or 0.",
             "LIST <key> [FROM <unix-time-ms>] [COUNT <count>] [WITHREPEAT]",

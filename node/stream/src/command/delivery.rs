@@ -1,7 +1,7 @@
 //! The commands, queries and stored records of format levels 6 to 9. The order of variants and fields is permanent.
 
 use super::{
-    Command, Cron, DeferralStep, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Placement,
+    Cadence, Command, Cron, DeferralStep, ExpireWhen, Format, Key, Keys, LimitsChange, Occurrence, Placement,
     PolicyChange, PolicyOption, PolicyUpdate, Quota, Repeat, Rules, SelectionChange,
 };
 use alloc::{boxed::Box, vec::Vec};
@@ -187,6 +187,7 @@ impl DeliveryCommand {
             | Self::RetainUnacked { .. }
             | Self::Sweep { .. }
             | Self::DeadLetter { .. } => Format::Delivery,
+            Self::ScheduleSeries { repeat: Repeat::Tracked(_), .. } => Format::Level9,
             Self::CorrectRules
             | Self::Reschedule { .. }
             | Self::Seen { .. }
@@ -361,8 +362,8 @@ impl Command {
     pub fn plan_series(&mut self, first: &dyn Fn(&Cron) -> Option<u64>) {
         self.edit_leaves(&mut |leaf| {
             if let Command::Delivery(command) = leaf
-                && let DeliveryCommand::ScheduleSeries { repeat: Repeat::Cron(cron), first_ms, .. } =
-                    &mut **command
+                && let DeliveryCommand::ScheduleSeries { repeat, first_ms, .. } = &mut **command
+                && let Cadence::Cron(cron) = repeat.cadence()
             {
                 *first_ms = first(cron);
             }

@@ -52,12 +52,85 @@ pub enum Repeat {
     Every(u64),
     /// CRON. Apply does not interpret it, because time zone rules differ between builds.
     Cron(Cron),
+    /// A series that has or had NOOVERLAP. Needs format level 9.
+    #[doc(hidden)]
+    Tracked(Box<TrackedSeries>),
+}
+
+/// A series that remembers its last entry. The order of fields is part of format level 9.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrackedSeries {
+    pub cadence: Cadence,
+    /// NOOVERLAP. A REPLACE can turn it off, but the series stays tracked, because the next one may turn it on again.
+    pub skips: bool,
+    /// The last entry that the series appended.
+    pub previous: Option<EntryId>,
+    /// The occurrences that it has skipped since.
+    pub skipped: u64,
+}
+
+/// The times of a series. Unlike a nested [`Repeat`], it cannot make a decoder recurse.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cadence<C = Cron> {
+    Every(u64),
+    Cron(C),
 }
 
 impl Repeat {
+    /// The same times with NOOVERLAP.
+    #[doc(hidden)]
+    pub fn without_overlap(&self) -> Repeat {
+        self.with_tracking(true, None, 0)
+    }
+
+    #[doc(hidden)]
+    pub fn cadence(&self) -> Cadence<&Cron> {
+        match self {
+            Repeat::Every(ms) => Cadence::Every(*ms),
+            Repeat::Cron(cron) => Cadence::Cron(cron),
+            Repeat::Tracked(series) => match &series.cadence {
+                Cadence::Every(ms) => Cadence::Every(*ms),
+                Cadence::Cron(cron) => Cadence::Cron(cron),
+            },
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn tracked(&self) -> Option<&TrackedSeries> {
+        if let Repeat::Tracked(series) = self { Some(&**series) } else { None }
+    }
+
+    /// Whether it has NOOVERLAP.
+    pub(crate) fn skips(&self) -> bool {
+        self.tracked().is_some_and(|series| series.skips)
+    }
+
+    /// This rule with the last entry of the series that it replaces.
+    pub(crate) fn replacing(&self, old: Option<&Repeat>) -> Repeat {
+        match old.and_then(Repeat::tracked) {
+            Some(old) => self.with_tracking(self.skips(), old.previous, old.skipped),
+            None => self.clone(),
+        }
+    }
+
+    fn with_tracking(&self, skips: bool, previous: Option<EntryId>, skipped: u64) -> Repeat {
+        let cadence = match self.cadence() {
+            Cadence::Every(ms) => Cadence::Every(ms),
+            Cadence::Cron(cron) => Cadence::Cron(cron.clone()),
+        };
+        Repeat::Tracked(Box::new(TrackedSeries { cadence, skips, previous, skipped }))
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Repeat>()
-            + if let Repeat::Cron(cron) = self { cron.expression.len() + cron.zone.len() } else { 0 }
+            + self.tracked().map_or(0, |_| size_of::<TrackedSeries>())
+            + if let Cadence::Cron(cron) = self.cadence() {
+                cron.expression.len() + cron.zone.len()
+            } else {
+                0
+            }
     }
 }
 

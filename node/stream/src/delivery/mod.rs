@@ -20,10 +20,10 @@ pub use crate::command::{
 };
 #[doc(hidden)]
 pub use crate::command::{
-    Bookmark, DeferralStep, DeferredRecord, ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX,
+    Bookmark, Cadence, DeferralStep, DeferredRecord, ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX,
     JobReceipt, JobRow, JobsHeader, KeyLanes, LaneName, LaneRecord, LastTake, Lease, Losses, PRIORITIES,
     PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement, PolicyOption, Quota, SchedulerState, Selection,
-    SelectionChange, SettleAction, Xsettle, Xtake,
+    SelectionChange, SettleAction, TrackedSeries, Xsettle, Xtake,
 };
 #[doc(hidden)]
 pub use crate::leader::{IndexAllowance, IndexForecast, IndexShortage};

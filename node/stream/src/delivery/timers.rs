@@ -1,6 +1,6 @@
 //! XSCHEDULE ADD and CANCEL.
 
-use crate::command::{ExpireWhen, Key, Repeat, Rule};
+use crate::command::{Cadence, ExpireWhen, Key, Repeat, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::Timers;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use weir_types::EntryId;
 
 const NEVER: &str = "ERR the CRON expression matches no future time: check its day and month";
+const NOT_UPGRADED: &str = "TRYAGAIN the shard is still switching to format level 9";
 
 impl Machine {
     pub(super) fn schedule(
@@ -51,19 +52,26 @@ impl Machine {
         replace: bool,
     ) -> Result<Reply, Refusal> {
         self.require_flow_control()?;
+        if repeat.tracked().is_some() && !self.rules.has(Rule::SeriesSkipOverlaps) {
+            return Err(Refusal::Text(NOT_UPGRADED.into()));
+        }
+        let timers = self.timers_at(key)?;
+        let old = timers.and_then(|timers| timers.repeat(token));
+        let repeat = repeat.replacing(old);
         // A REPLACE with the same rule keeps the next firing time, so that an application can safely send it
         // at each start.
-        let kept_ms = self
-            .timers_at(key)?
-            .filter(|timers| timers.repeat(token) == Some(repeat))
+        let kept_ms = timers
+            .filter(|_| old.map(Repeat::cadence) == Some(repeat.cadence()))
             .and_then(|timers| timers.due_ms(token));
-        let first_ms = kept_ms
-            .or_else(|| if let Repeat::Every(ms) = repeat { unit.now_ms.checked_add(*ms) } else { first_ms });
+        let first_ms = kept_ms.or_else(|| match repeat.cadence() {
+            Cadence::Every(ms) => unit.now_ms.checked_add(ms),
+            Cadence::Cron(_) => first_ms,
+        });
         let at_ms =
             first_ms.and_then(|ms| i64::try_from(ms).ok()).ok_or_else(|| Refusal::Text(NEVER.into()))?;
         let reply = self.schedule(unit, key, token, ExpireWhen::At(at_ms), fields, replace)?;
         if reply == Reply::Int(1) {
-            self.change_timers(key, |timers| timers.set_repeat(token, Some(repeat)));
+            self.change_timers(key, |timers| timers.set_repeat(token, Some(&repeat)));
         }
         Ok(reply)
     }

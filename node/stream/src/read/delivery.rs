@@ -1,10 +1,10 @@
 //! Reads of policies and timers: XINFO POLICY, XSCHEDULE LEN and XSCHEDULE LIST.
 
-use crate::command::{DeliveryQuery, Key, Limits, Rate, Repeat, Rule, Selection};
+use crate::command::{Cadence, DeliveryQuery, Key, Limits, Rate, Rule, Selection};
 use crate::machine::Machine;
 use crate::reply::{Refusal, Reply, ReplyMeter, int};
 use crate::stream::{KeyOrder, Stream, Timers};
-use alloc::{vec, vec::Vec};
+use alloc::{string::ToString, vec, vec::Vec};
 use bytes::Bytes;
 
 impl Machine {
@@ -91,13 +91,16 @@ impl Machine {
         with_repeat: bool,
         meter: &ReplyMeter,
     ) -> Result<Reply, Refusal> {
-        let Some(timers) = self.timers_at(key)? else { return Ok(Reply::Array(Vec::new())) };
+        let stream = self.keyspace.stream(key)?;
+        let Some((stream, timers)) = stream.zip(stream.and_then(Stream::timers)) else {
+            return Ok(Reply::Array(Vec::new()));
+        };
         let due = timers.waiting_from(from_ms);
         let rows =
             due.take(usize::try_from(count).unwrap_or(usize::MAX)).map_while(|(token, due_ms, fields)| {
                 let fields = Reply::Array(meter.bulks(fields));
                 let mut row = vec![meter.bulk(token).unwrap_or(Reply::None), int(due_ms), fields];
-                row.extend(with_repeat.then(|| show_repeat(timers.repeat(token))));
+                row.extend(with_repeat.then(|| show_repeat(stream, token, meter)));
                 meter.add(row.len() * size_of::<Reply>()).then_some(Reply::Array(row))
             });
         Ok(Reply::Array(rows.collect()))
@@ -134,11 +137,25 @@ fn show_selection(selection: &Selection) -> [(&'static str, Reply); 4] {
     ]
 }
 
-fn show_repeat(repeat: Option<&Repeat>) -> Reply {
+fn show_repeat(stream: &Stream, token: &[u8], meter: &ReplyMeter) -> Reply {
+    let Some(repeat) = stream.timers().and_then(|timers| timers.repeat(token)) else {
+        return Reply::NilArray;
+    };
     let text = |text: &str| Reply::Bulk(Bytes::copy_from_slice(text.as_bytes()));
-    match repeat {
-        None => Reply::NilArray,
-        Some(Repeat::Every(ms)) => map(vec![("every", int(*ms))]),
-        Some(Repeat::Cron(cron)) => map(vec![("cron", text(&cron.expression)), ("tz", text(&cron.zone))]),
+    let mut fields = match repeat.cadence() {
+        Cadence::Every(ms) => vec![("every", int(ms))],
+        Cadence::Cron(cron) => vec![("cron", text(&cron.expression)), ("tz", text(&cron.zone))],
+    };
+    fields.extend(repeat.skips().then(|| ("overlap", text("skip"))));
+    if let Some(series) = repeat.tracked().filter(|series| series.skipped > 0)
+        && let Some(hold) = stream.series_hold(token)
+    {
+        fields.extend([
+            ("skipped", int(series.skipped)),
+            ("entry", text(&hold.id.to_string())),
+            ("state", text(hold.state)),
+            ("group", hold.group.and_then(|name| meter.bulk(name)).unwrap_or(Reply::NilBulk)),
+        ]);
     }
+    map(fields)
 }

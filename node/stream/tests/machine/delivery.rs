@@ -6,6 +6,7 @@ mod flow;
 mod jobs;
 mod large_ids;
 mod large_index;
+mod overlap;
 mod policies;
 mod random;
 mod reference;

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use weir_stream::delivery::{
-    DeferralStep, DeferredRecord, DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobRow,
+    Cadence, DeferralStep, DeferredRecord, DeliveryCommand, DeliveryQuery, FlowRecord, FlowTable, JobRow,
     PolicyOption, Repeat, SettleAction,
 };
 use weir_stream::receipt::ReplySource;
@@ -43,7 +43,8 @@ frozen! {
     DeferredRecord: Ids Bookmarks UnplacedFrom;
     Rules: Original Corrected Level8 Level9;
     DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry;
-    Repeat: Every Cron;
+    Repeat: Every Cron Tracked;
+    Cadence: Every Cron;
     FlowRecord: State Keys Rows RemoveKeys Remove Scheduler Lanes Deferred;
     FlowTable: Queued Started GroupUsage KeyUsage RankedQueued RankedStarted Grace;
     ReplySource: Command FirstPart Script Incomplete;

@@ -99,6 +99,10 @@ async fn series_are_listed_replaced_and_cancelled() -> Outcome {
         assert!(client.xschedule_series("s", "t", &rule, entry).await?);
         assert!(!client.xschedule_series("s", "t", &Recurrence::Every(MS), entry).await?);
         let timer = client.xschedule_list("s").with_recurrence().await?.remove(0);
+        client.xschedule_replace_series_no_overlap("s", "t", &rule, entry).await?;
+        let replaced = client.xschedule_list("s").with_recurrence().await?.remove(0);
+        assert!(replaced.skips_overlap && !timer.skips_overlap);
+        assert_eq!((replaced.due_ms, &replaced.recurrence), (timer.due_ms, &timer.recurrence));
         assert_eq!((timer.recurrence, timer.fields), (Some(rule), vec![("tz".into(), "1".into())]));
         assert!(client.xschedule_cancel("s", "t").await?);
     }

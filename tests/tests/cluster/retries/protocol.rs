@@ -119,6 +119,9 @@ async fn bad_input(client: &mut Connection) {
          XSCHEDULE ADD s t IN 1 a 1 b => wrong number of arguments
          XSCHEDULE ADD s t IN 1 REPLACE a 1 => REPLACE goes between
          XSCHEDULE ADD s t IN 1 a 1 REPLACE => REPLACE goes between
+         XSCHEDULE ADD s t EVERY 1h NOOVERLAP a 1 => NOOVERLAP goes between
+         XSCHEDULE ADD s t NOOVERLAP IN 1 a 1 => NOOVERLAP needs EVERY or CRON
+         XSCHEDULE ADD s t NOOVERLAP NOOVERLAP REPLACE EVERY 1h a 1 => ERR
          XSCHEDULE ADD s t ON 1 a 1 => ERR
          XSCHEDULE ADD s t IN -1 a 1 => ERR
          XSCHEDULE ADD s t AT noon a 1 => ERR

@@ -2,9 +2,10 @@
 //! it is due. A *series* is a timer that repeats.
 
 mod fired;
+mod overlap;
 
 use crate::base::varint::{put_str, take_str};
-use crate::command::{Cron, Occurrence, Repeat, Settings, TimerRecord};
+use crate::command::{Cadence, Cron, Occurrence, Repeat, Settings, TimerRecord};
 use crate::containers::{CowMap, Debris, Run, Start, differences};
 use crate::stream::{Idempotence, Stream};
 use alloc::{sync::Arc, vec::Vec};
@@ -187,9 +188,9 @@ impl Timers {
     pub(crate) fn due_cron(&self, now_ms: u64, limit: usize) -> impl Iterator<Item = (&[u8], u64, &Cron)> {
         let first = self.waiting.iter().take(if self.series.is_empty() { 0 } else { limit });
         first.take_while(move |((at, _), ())| at.0 < now_ms).filter_map(|((at, token), ())| {
-            match self.repeat(token)? {
-                Repeat::Cron(cron) => Some((&token[..], at.0, cron)),
-                Repeat::Every(_) => None,
+            match self.repeat(token)?.cadence() {
+                Cadence::Cron(cron) => Some((&token[..], at.0, cron)),
+                Cadence::Every(_) => None,
             }
         })
     }
@@ -207,11 +208,11 @@ impl Timers {
     fn next_ms(&self, token: &[u8], now_ms: u64, planned: &mut Iter<'_, Occurrence>) -> Option<Option<u64>> {
         let Some(repeat) = self.repeat(token) else { return Some(None) };
         let due_ms = self.due_ms(token)?;
-        match *repeat {
-            Repeat::Every(ms) => {
+        match repeat.cadence() {
+            Cadence::Every(ms) => {
                 Some((now_ms - due_ms).checked_next_multiple_of(ms).and_then(|ms| due_ms.checked_add(ms)))
             }
-            Repeat::Cron(ref cron) => {
+            Cadence::Cron(cron) => {
                 let next_ms = planned
                     .find(|one| one.token == token && one.due_ms == due_ms && one.cron == *cron)?
                     .next_ms;
@@ -304,7 +305,8 @@ impl Stream {
         fires.into_iter().chain(forgets).min().map(|ms| ms.saturating_add(1))
     }
 
-    /// Appends the entries of up to `limit` timers that are due, and returns their number.
+    /// Appends the entries of up to `limit` timers that are due, and returns their number. A series that is
+    /// [held](Stream::series_hold) only moves to its next time.
     ///
     /// A timer fires only once its millisecond has passed, because times are rounded down. If `planned` is `None`,
     /// the leader is out of memory or disk space, and series are postponed instead of fired. Without `admits`, the new
@@ -324,6 +326,7 @@ impl Stream {
             else {
                 break;
             };
+            let is_held = self.series_hold(&token).is_some();
             let timers = &mut self.delivery_mut().timers;
             let is_postponed = planned.is_none() && timers.repeat(&token).is_some();
             let next_ms = match &mut planned {
@@ -334,9 +337,12 @@ impl Stream {
             else {
                 break;
             };
-            if !is_postponed {
+            if !is_postponed && is_held {
+                timers.track(&token, None);
+            } else if !is_postponed {
                 let fields: Vec<&[u8]> = timer.fields().collect();
                 let id = EntryId::new(now_ms, 0).max(next_id);
+                timers.track(&token, Some(id));
                 if admits {
                     self.append(id, &fields, settings, now_ms);
                 } else {

@@ -267,6 +267,14 @@ fn the_rules_of_level_9_agree_with_the_reference_model() {
 }
 
 #[test]
+fn a_series_without_overlap_agrees_with_the_reference_model() {
+    for_each_seed(|seed| {
+        let series = Step::Series { token: "w", every: 70, cron: seed % 2 == 0, no_overlap: true };
+        assert_agrees(Rules::Level9, seed, |at| at.is_multiple_of(50).then(|| series.clone()), |_| true)
+    });
+}
+
+#[test]
 fn a_backlog_that_switches_to_level_9_agrees_with_the_reference_model() {
     for_each_seed(|seed| {
         let planned = |at| if at == 60 { Some(Step::UpgradeToLevel9) } else { with_backlog(seed, at, true) };

@@ -57,6 +57,7 @@ pub(super) enum Step {
         token: Name,
         every: u64,
         cron: bool,
+        no_overlap: bool,
     },
     Cancel(Name),
     Create(Name, Id),
@@ -161,6 +162,8 @@ pub(super) struct Model {
     /// Due time, value and token, in firing order.
     timers: Vec<(u64, u64, Name)>,
     series: BTreeMap<Name, (u64, bool)>,
+    /// For each series that has had NOOVERLAP, whether it still has it, and its last entry.
+    tracked: BTreeMap<Name, (bool, Option<Id>)>,
     fired: BTreeMap<Name, u64>,
     added_once: BTreeMap<u64, usize>,
 }
@@ -434,7 +437,8 @@ impl Model {
                 }
                 return flag(replace || !known);
             }
-            Step::Series { token, every, cron } => {
+            Step::Series { token, every, cron, no_overlap } => {
+                let previous = self.tracked.get(token).map(|one| one.1);
                 let same = self
                     .timers
                     .iter()
@@ -444,6 +448,9 @@ impl Model {
                 self.cancel(token);
                 self.schedule(due, self.steps, token);
                 self.series.insert(token, (every, cron));
+                if no_overlap || previous.is_some() {
+                    self.tracked.insert(token, (no_overlap, previous.flatten()));
+                }
                 return flag(true);
             }
             Step::Cancel(token) => return flag(self.cancel(token)),
@@ -599,6 +606,7 @@ impl Model {
     fn cancel(&mut self, token: Name) -> bool {
         self.fired.remove(token);
         self.series.remove(token);
+        self.tracked.remove(token);
         self.timers.extract_if(.., |one| one.2 == token).count() > 0
     }
 
@@ -611,10 +619,26 @@ impl Model {
         self.groups.values_mut().for_each(|group| group.index(&self.entries, self.now));
     }
 
+    /// Whether the entry `id` is unfinished, for a series whose next entry has `value`.
+    fn holds_series(&self, id: Id, value: u64) -> bool {
+        let (next, exists) = (Entry { value, finished: false }, self.entries.contains_key(&id));
+        let is_unfinished = |group: &Group| match group.pending.get(&id) {
+            Some(row) if row.owner.is_some() => true,
+            Some(row) if group.policy.is_some() => !row.exhausted,
+            Some(row) => row.deliveries != FATAL && group.jobs.entry(&self.entries, id).is_some(),
+            None => exists && id > group.cursor || group.flow.queued.contains(&id),
+        };
+        self.groups.values().any(is_unfinished)
+            || exists && !self.groups.values().any(|group| group.flow.selection.accepts(&next))
+    }
+
     fn fire_timers(&mut self) {
         while self.timers.first().is_some_and(|one| one.0 < self.now) {
             let (due, value, token) = self.timers.remove(0);
-            self.append(value);
+            if !matches!(self.tracked.get(token), Some(&(true, Some(id))) if self.holds_series(id, value)) {
+                let id = self.append(value);
+                self.tracked.entry(token).and_modify(|one| one.1 = Some(id));
+            }
             match self.series.get(token) {
                 Some(&(every, _)) => self.schedule(
                     (due..).step_by(every as usize).find(|at| *at >= self.now).unwrap(),

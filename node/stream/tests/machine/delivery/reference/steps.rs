@@ -50,7 +50,12 @@ impl Random {
             39 => Step::AddOnce(self.below(4)),
             40 | 41 => Step::Create(group, self.id(model)),
             42 if self.below(2) == 0 => Step::Jump(self.pick(&[20, 100])),
-            42 => Step::Series { token, every: self.pick(&[70, 95, 400]), cron: self.below(2) == 0 },
+            42 => Step::Series {
+                token,
+                every: self.pick(&[70, 95, 400]),
+                cron: self.below(2) == 0,
+                no_overlap: model.is_level9 && self.below(4) > 0,
+            },
             _ if model.groups.contains_key(group) => Step::In(group, self.group_step(model, group)),
             _ => self.step(model),
         }
@@ -192,13 +197,10 @@ pub(super) fn command_of(step: &Step, model: &Model, machine: &Machine) -> Comma
                 false => DeliveryCommand::Schedule { key: s, token, when, fields },
             })
         }
-        Step::Series { token, every, cron } => command(DeliveryCommand::ScheduleSeries {
+        Step::Series { token, every, cron, no_overlap } => command(DeliveryCommand::ScheduleSeries {
             key: s,
             token: key(token),
-            repeat: match cron {
-                true => Repeat::Cron(Cron { expression: every.to_string(), zone: "UTC".into() }),
-                false => Repeat::Every(every),
-            },
+            repeat: series_rule(every, cron, no_overlap),
             first_ms: cron.then(|| (model.now + 1).next_multiple_of(every)),
             fields: words(&fields),
             replace: true,
@@ -336,4 +338,12 @@ fn group_command(group: Name, step: &GroupStep, new_fields: &str) -> Command {
             Command::Xclaim(Xclaim { justid: true, force: true, last_id: Some(entry_id(last)), ..claim })
         }
     }
+}
+
+fn series_rule(every: u64, cron: bool, no_overlap: bool) -> Repeat {
+    let rule = match cron {
+        true => Repeat::Cron(Cron { expression: every.to_string(), zone: "UTC".into() }),
+        false => Repeat::Every(every),
+    };
+    if no_overlap { rule.without_overlap() } else { rule }
 }

@@ -49,7 +49,7 @@ impl Selection {
         (1..=5).find(|level: &Level| Some(level.to_string()) == value).unwrap_or(LEVEL_DEFAULT)
     }
 
-    fn accepts(&self, entry: &Entry) -> bool {
+    pub(super) fn accepts(&self, entry: &Entry) -> bool {
         let Some((field, patterns)) = &self.filter else {
             return true;
         };
