@@ -14,6 +14,8 @@ pub(crate) enum Bug {
     Boot,
     /// Planted in the simulated clients.
     RetryWithoutDedup,
+    /// Planted in the simulated clients.
+    SeriesOverlap,
 }
 
 /// A bug was requested that this build does not contain.
@@ -31,6 +33,7 @@ impl Bug {
             Self::Server(bug) => bug.name(),
             Self::Boot => "boot",
             Self::RetryWithoutDedup => "retry-without-dedup",
+            Self::SeriesOverlap => "series-overlap",
         }
     }
 
@@ -39,6 +42,7 @@ impl Bug {
             Self::Server(bug) => bug.description(),
             Self::Boot => "Nodes do not detect that the machine lost power",
             Self::RetryWithoutDedup => "A client retries an idempotent XADD without IDMP",
+            Self::SeriesOverlap => "A series loses NOOVERLAP, and fires while its entry is unfinished",
         }
     }
 
@@ -57,7 +61,7 @@ impl Bug {
 
     fn in_server(self) -> Option<ServerBug> {
         match self {
-            Self::FSYNC | Self::Boot | Self::RetryWithoutDedup => None,
+            Self::FSYNC | Self::Boot | Self::RetryWithoutDedup | Self::SeriesOverlap => None,
             Self::Server(bug) => Some(bug),
         }
     }
@@ -67,7 +71,7 @@ impl ValueEnum for Bug {
     fn value_variants<'a>() -> &'a [Self] {
         static ALL: LazyLock<Vec<Bug>> = LazyLock::new(|| {
             let server = ServerBug::ALL.into_iter().map(|(_, bug)| Bug::Server(bug));
-            server.chain([Bug::Boot, Bug::RetryWithoutDedup]).collect()
+            server.chain([Bug::Boot, Bug::RetryWithoutDedup, Bug::SeriesOverlap]).collect()
         });
         &ALL
     }

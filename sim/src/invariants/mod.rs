@@ -72,6 +72,7 @@ pub(crate) mod retention_follows_acks;
 pub(crate) mod retries_are_not_early;
 pub(crate) mod rollbacks_need_confirmation;
 pub(crate) mod search;
+pub(crate) mod series_do_not_overlap;
 pub(crate) mod series_fire_once;
 pub(crate) mod settings_converge;
 pub(crate) mod shards_serve_soon;
@@ -260,6 +261,7 @@ pub(crate) const WORDS: [(&str, &str); 94] = [
         series_fire_once::NAME,
         "a recurring timer appends one entry per occurrence, and one for all that it missed",
     ),
+    (series_do_not_overlap::NAME, "a NOOVERLAP series skips exactly while its previous entry is unfinished"),
     (counters_are_exact::NAME, "a counter that is incremented under a guard counts every job once"),
     (outputs_appear_once::NAME, "every job of a pipeline commits once at each step, and has one output"),
     (effects_keep_order::NAME, "the jobs of a key commit in order, despite late workers and replays"),

@@ -163,6 +163,7 @@ impl Run {
             reports: Rc::default(),
             calls_max: plan.calls_max,
             repeat_plainly: plan.bug == Some(Bug::RetryWithoutDedup),
+            overlaps_series: plan.bug == Some(Bug::SeriesOverlap),
             cuts: Rc::new(Cell::new(0)),
             seed: cluster.world.derived_seed(),
         };

@@ -37,6 +37,7 @@ const TOPICS: [(&str, &str); 110] = [
     ("rates_hold", "limits"),
     ("pauses_hold", "delivery"),
     ("series_fire_once", "time"),
+    ("series_do_not_overlap", "time"),
     ("counters_are_exact", "atomicity"),
     ("outputs_appear_once", "delivery"),
     ("effects_keep_order", "ordering"),

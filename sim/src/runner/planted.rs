@@ -15,6 +15,7 @@ impl Bug {
             Self::Server(bug) => bug,
             Self::Boot => return Scenario::Power,
             Self::RetryWithoutDedup => return Scenario::ExactlyOnce,
+            Self::SeriesOverlap => return Scenario::Keys,
         };
         match bug {
             ServerBug::NoSync => Scenario::PowerLoss,
@@ -126,6 +127,7 @@ impl Bug {
             Self::Server(bug) => bug,
             Self::Boot => return &["raft_group"],
             Self::RetryWithoutDedup => return &["nothing_invented"],
+            Self::SeriesOverlap => return &["series_do_not_overlap"],
         };
         match bug {
             ServerBug::NoSync | ServerBug::TornTail => &[

@@ -115,6 +115,7 @@ fn keys_rates_pauses_and_series_survive_faults() {
             "unwanted jobs",
             "EVERY occurrences",
             "CRON occurrences",
+            "skipped occurrences",
             "block files",
         ],
     );
@@ -349,7 +350,9 @@ mod system {
     #[cfg(debug_assertions)]
     #[ignore = "system: run by `just test-system`"]
     fn key_rate_pause_and_series_bugs_are_detected() {
-        for bug in ["extra-per-key", "short-rate-window", "ignore-ondead", "repeat-occurrence"] {
+        for bug in
+            ["extra-per-key", "short-rate-window", "ignore-ondead", "repeat-occurrence", "series-overlap"]
+        {
             catches(bug);
         }
     }

@@ -7,7 +7,7 @@ use rand::{Rng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 use weir_checker::history::Id;
 
-use super::{Queue, auditor::Audit};
+use super::{Queue, auditor::Audit, overlap::SlowSeries};
 use crate::{
     invariants::{
         Breach, blocked_readers_wake,
@@ -30,9 +30,13 @@ const DRAIN_POLL: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(me: &mut Worker, queue: &Queue) -> Result<(), Breach> {
     let (mut audit, mut letters) = (Audit::default(), Vec::new());
+    let mut slow_series = SlowSeries::beside(&queue.key);
     let mut has_scheduler = false;
     loop {
         has_scheduler = has_scheduler || queue.filter_audit(me).await;
+        if has_scheduler {
+            slow_series.step(me).await?;
+        }
         let mut ops = choose(me.client.rng(), queue, &audit, &mut letters);
         if has_scheduler && let Some(switch) = switch_selection(me.client.rng(), queue) {
             ops.insert(me.client.rng().random_range(0..=ops.len()), switch);

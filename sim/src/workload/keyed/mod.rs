@@ -8,6 +8,7 @@
 mod auditor;
 mod consumer;
 mod manager;
+mod overlap;
 mod protocol;
 
 use std::{
@@ -78,6 +79,9 @@ pub(super) async fn run(mut manager: Worker, mut consumers: Vec<Worker>) {
     for consumer in consumers {
         consumer.abort();
     }
+    if let Err(error) = overlap::SlowSeries::beside(&queue.key).end(&mut manager).await {
+        unexpected(&manager, "DEL", &error);
+    }
 }
 
 /// Cancels the recurring timers of a queue whose manager was stopped.
@@ -87,7 +91,7 @@ pub(super) async fn cancel_series(mut me: Worker) -> Result<(), ErrorReply> {
     for series in queue.series {
         me.client.insist(&queue.key, &protocol::encode(&queue, Op::Cancel(series))).await?;
     }
-    Ok(())
+    overlap::SlowSeries::beside(&queue.key).end(&mut me).await
 }
 
 /// With `long_window`, RATE is usually used up, so that a clock step falls into a full window.

@@ -64,6 +64,7 @@ fn new_stage(pair: &Pair, number: usize, crowd: Crowd, seed: u64) -> Stage {
         reports: Rc::default(),
         calls_max: None,
         repeat_plainly: false,
+        overlaps_series: false,
         cuts: Rc::default(),
         seed,
     }
