@@ -727,6 +727,7 @@ tests:
   # Two entries are dropped while the leader changes.
   - interval: 1m
     input_series:
+      - { series: 'weir_group_dropped_total{instance="n1",shard="0",stream="{orders}:dead",group="on-dead:billing"}', values: 0+1x40 }
       - { series: 'weir_group_dropped_total{instance="n1",shard="0",stream="orders",group="billing"}', values: 5x9 stale }
       - { series: 'weir_group_dropped_total{instance="n2",shard="0",stream="orders",group="billing"}', values: _x10 7x30 }
     alert_rule_test:

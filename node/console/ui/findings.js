@@ -14,7 +14,7 @@ const STREAM_MS = 30_000;
 const TABS = {
   waiting: ["no-consumers", "growing-backlog", "trimmed-unread", "lost-jobs", "paused-group"],
   running: ["stuck-pending", "poison-entry", "trimmed-pending", "pending-limit"],
-  retrying: ["exhausted-entries", "exhausted-keys", "failing-jobs", "waiting-for-memory"],
+  retrying: ["exhausted-entries", "exhausted-keys", "failing-jobs", "unknown-tasks", "waiting-for-memory"],
   dead: ["dead-letter-keys", "dead-letters"],
   keys: ["paused-keys", "stalled-index"],
   consumers: ["dead-consumer", "idle-consumers"],

@@ -18,6 +18,8 @@ pub use connection::{Command, Connection, UnexpectedReply};
 pub use contents::ContentFilter;
 #[doc(hidden)]
 pub use key_fields::KeyFields;
+#[doc(hidden)]
+pub use letter::is_callback_group;
 pub use letter::{Entry, Letter, default_key, short_name};
 #[doc(hidden)]
 pub use pacing::{Lane, Pacing, Wait};

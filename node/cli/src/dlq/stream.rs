@@ -11,7 +11,7 @@ use clap::ArgMatches;
 use indicatif::HumanCount;
 use std::time::Duration;
 use weir_admin::Name;
-use weir_admin::dlq::{ContentFilter, Filter, Letter, Policy, Scan, Wait, default_key};
+use weir_admin::dlq::{ContentFilter, Filter, Letter, Policy, Scan, Wait, default_key, is_callback_group};
 use weir_env::time::Instant;
 
 const PERMISSIONS: &str = "listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd \
@@ -134,10 +134,14 @@ impl DeadLetters {
         Ok(scan.next_page(&mut self.link, 1).await?.is_some_and(|page| !page.is_empty()))
     }
 
-    /// Says where this stream's own dead letters go. Empty if that is nowhere, or the stream itself.
+    /// Says where this stream's own dead letters go. Empty if that is nowhere, or if it is a dead-letter stream itself.
     async fn target_hints(&self) -> Vec<String> {
         let (client, mut hints) = (&self.link.client, Vec::new());
-        for group in client.xinfo_groups(&self.key).await.unwrap_or_default().iter().take(HINT_GROUPS_MAX) {
+        let groups = client.xinfo_groups(&self.key).await.unwrap_or_default();
+        if self.key.ends_with(b":dead") || groups.iter().any(|group| is_callback_group(&group.name)) {
+            return hints;
+        }
+        for group in groups.iter().take(HINT_GROUPS_MAX) {
             let reply = client.raw("XINFO POLICY").key(&self.key).arg(&group.name).is_read().query().await;
             let policy = reply.ok().and_then(|reply| Policy::parse(&reply).ok().flatten());
             match policy.and_then(|policy| policy.dead_letter) {

@@ -147,8 +147,26 @@ pub(super) struct Timer {
     pub(super) token: Name,
     pub(super) due_ms: u64,
     pub(super) rule: Rule,
+    /// NOOVERLAP.
+    pub(super) skips_overlap: bool,
+    pub(super) hold: Option<Hold>,
     /// The fields of its entry whose names and values are short enough for an option, with their positions.
     pub(super) short_fields: Vec<(usize, String, Name)>,
+}
+
+/// The unfinished entry for which a series has skipped occurrences.
+pub(super) struct Hold {
+    pub(super) id: EntryId,
+    pub(super) skipped: u64,
+    pub(super) state: String,
+    /// `None` if no group receives the entries of the series.
+    pub(super) group: Option<Name>,
+}
+
+/// The sampled jobs of one task that workers have returned, because they do not know it.
+pub(super) struct UnknownTask {
+    pub(super) jobs: u64,
+    pub(super) oldest: EntryId,
 }
 
 pub(super) enum Rule {
@@ -190,6 +208,8 @@ pub(super) struct Group {
     pub(super) consumers: Fact<Vec<ConsumerInfo>>,
     /// The start of the pending list.
     pub(super) pending: Fact<Vec<PendingEntry>>,
+    /// By name.
+    pub(super) unknown_tasks: Fact<BTreeMap<Vec<u8>, UnknownTask>>,
     /// The first entry that the group has not received.
     pub(super) next_id: Fact<Option<EntryId>>,
     /// Its `exhausted` leaves out entries that are just being moved to the dead-letter stream.

@@ -5,7 +5,7 @@ use super::{cases, doctor, found_on, run_all};
 use crate::metrics::exposition::Page;
 use serde_json::Value;
 use weir_harness::connection::Connection;
-use weir_harness::testing::{PLAIN, ask, ask_until, assert_has, plain, start};
+use weir_harness::testing::{PLAIN, ask, ask_until, ask_value, assert_has, call, plain, start};
 
 /// Creates a queue as the libraries do, with `count` old jobs that have these further `fields`.
 async fn queue(c: &mut Connection, key: &str, options: &str, count: u64, fields: &str) {
@@ -81,6 +81,53 @@ async fn each_kind_of_trouble_is_reported_until_it_is_repaired() {
     let replay = ["pending_trimmed", "failing_entries", "ready_entries"]
         .map(|name| page.value(&format!("weir_group_{name}"), &[("stream", "dead")]));
     assert_eq!(replay, [0.0, 0.0, 20.0]);
+}
+
+#[tokio::test]
+async fn unknown_tasks_are_named_among_many_failed_jobs() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    queue(c, "q", "BACKOFF 1h", 62, "").await;
+    fail(c, "q", 60).await;
+    run_all(c, ["XADD q * data new"]).await;
+    for error in ["UnknownTask: resize", "UnknownTask: resize", "UnknownTask: mail"] {
+        let jobs = ask_value(c, "XTAKE q g c").await;
+        let receipt = jobs.array().unwrap()[0].array().unwrap()[3].bytes().unwrap();
+        let receipt = std::str::from_utf8(receipt).unwrap();
+        let settle =
+            ["XSETTLE", "q", "g", "SILENT", "DELAY", "3600000", "ERROR", error, "RECEIPTS", "1", receipt];
+        assert_eq!(call(c, &settle).await, "[ok]");
+    }
+    let report = doctor(&cluster, "").await;
+    let [case] = cases(&report, "unknown-tasks") else { panic!("{report:#}") };
+    assert_eq!(case["severity"], "warning");
+    assert_has(case["evidence"].as_str().unwrap(), "of mail (at least 1), resize (at least 2)");
+    assert_has(case["remedy"].as_str().unwrap(), "`XACK q g ID`");
+
+    run_all(c, (1..=62).map(|n| format!("XACK q g {LONG_AGO_MS}-{n}"))).await;
+    assert_eq!(cases(&doctor(&cluster, "").await, "unknown-tasks")[0]["severity"], "note");
+}
+
+#[tokio::test]
+async fn a_callback_group_neither_hides_dead_letters_nor_adds_findings() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    queue(c, "q", "MAXDELIVER 1", 1, "").await;
+    for group in ["g", "other"] {
+        let policy = format!("ACKWAIT 1h DEADLETTER {{q}}:dead:dead FILTER dead-group 1 {group}");
+        run_all(c, [format!("XGROUP CREATE {{q}}:dead on-dead:{group} 0 MKSTREAM")]).await;
+        run_all(c, [format!("XGROUP POLICY {{q}}:dead on-dead:{group} {policy}")]).await;
+    }
+    fail(c, "q", 1).await;
+    ask_until(c, "XREADGROUP GROUP on-dead:g c NOACK STREAMS {q}:dead >", |reply| reply.contains("dead-id"))
+        .await;
+    assert_eq!(found_on(&doctor(&cluster, "").await, "stream"), set(&["dead-letters q"]));
+
+    for command in ["dlq replay {q}:dead --yes", "dlq list {q}:dead", "dlq replay {q}:dead --yes"] {
+        let output = cluster.weir(0, command).await.unwrap();
+        assert_eq!(output.code, Some(0), "{output}");
+    }
+    assert_eq!(found_on(&doctor(&cluster, "").await, "stream"), set(&[]));
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use indicatif::HumanCount;
 use std::collections::BTreeSet;
 use weir_admin::Name;
+use weir_admin::dlq::is_callback_group;
 use weir_client::Entry;
 use weir_stream::delivery::Filter;
 
@@ -209,6 +210,7 @@ fn unmatched_filter(group: &Group, context: &Context) -> Verdict {
     let recent = group.stream.recent.as_ref()?;
     let values = Vec::from_iter(recent.iter().filter_map(|entry| value(entry, &filter.field)));
     if values.is_empty()
+        || is_callback_group(&group.row.name.0)
         || values.iter().any(|value| filter.matches(value))
         || group.has_consumed_its_matches(context)?
     {
@@ -230,7 +232,10 @@ fn unmatched_filter(group: &Group, context: &Context) -> Verdict {
 /// A note, because a drained queue is normal. It leaves out the fields that have visibly had an effect.
 fn unchecked_fields(group: &Group, context: &Context) -> Verdict {
     let fields = group.fields.as_ref()?;
-    if *fields == PolicyFields::default() || !group.recent_own()?.is_empty() {
+    if *fields == PolicyFields::default()
+        || is_callback_group(&group.row.name.0)
+        || !group.recent_own()?.is_empty()
+    {
         return Ok(None);
     }
     // `unmatched_filter` reports this case.

@@ -9,7 +9,7 @@ use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::terminal::key_name;
 use indicatif::HumanCount;
 use std::time::Duration;
-use weir_admin::dlq::{Policy, default_key};
+use weir_admin::dlq::{Policy, default_key, is_callback_group};
 use weir_admin::{GroupWork, Name};
 use weir_client::{ConsumerInfo, EntryId, PendingEntry};
 use weir_types::key_slot;
@@ -422,8 +422,12 @@ fn dropped_entries(group: &Group, _: &Context) -> Verdict {
     Ok((dropped > 0).then(|| {
         let evidence =
             format!("{} pending entries were trimmed or deleted since the policy was created", HumanCount(dropped));
-        let remedy = "keep entries for longer than all attempts with their ACKWAIT and BACKOFF take, or replace \
-                      the bound with RETAIN-UNACKED";
+        let remedy = if is_callback_group(&group.row.name.0) {
+            "these letters were replayed, purged or trimmed while their callback was failing. Fix the callback"
+        } else {
+            "keep entries for longer than all attempts with their ACKWAIT and BACKOFF take, or replace the bound with \
+             RETAIN-UNACKED"
+        };
         Case::new(Note, evidence, remedy)
     }))
 }

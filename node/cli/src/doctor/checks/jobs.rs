@@ -16,12 +16,15 @@ const FAILING_MANY: u64 = 10;
 const ATTEMPTS_MANY: u64 = 3;
 /// Failing jobs are normal while the group finishes as many within this multiple of the check's second.
 const SECONDS_COMPARED: u64 = 300;
+/// The most tasks that a finding names.
+const TASKS_SHOWN_MAX: usize = 10;
 
 pub(super) const STREAM_CHECKS: &[Check<Stream>] =
     &[check("no-group", "Jobs wait in a queue that has no group", no_group)];
 
 pub(super) const GROUP_CHECKS: &[Check<Group>] = &[
     check("failing-jobs", "Jobs fail, and few or none finish", failing_jobs),
+    check("unknown-tasks", "Jobs wait for a worker that knows their task", unknown_tasks),
     check("dead-letters", "Jobs have failed for good", dead_letters),
     check("lost-jobs", "Jobs were trimmed before their first delivery", lost_jobs),
     check(
@@ -72,6 +75,26 @@ fn failing_jobs(group: &Group, _: &Context) -> Verdict {
                       `weir pause` saves their remaining attempts";
         Case::new(Warning, evidence, remedy)
     }))
+}
+
+/// Only a note at first, because old workers return such jobs during any deploy that adds a task.
+fn unknown_tasks(group: &Group, context: &Context) -> Verdict {
+    let tasks = group.unknown_tasks.as_ref()?;
+    let Some(oldest) = tasks.values().map(|task| task.oldest).min() else { return Ok(None) };
+    let shown = tasks.iter().take(TASKS_SHOWN_MAX);
+    let mut names =
+        Vec::from_iter(shown.map(|(name, task)| format!("{} (at least {})", key_name(name), task.jobs)));
+    if tasks.len() > names.len() {
+        names.push(format!("{} more", tasks.len() - names.len()));
+    }
+    let is_stale = context.age(oldest).is_none_or(|age| age > context.stale_after);
+    let evidence = format!("its workers have returned jobs of {}", names.join(", "));
+    let remedy = format!(
+        "start a worker of this group that has these tasks; keep the old name of a renamed task until its jobs are done. \
+         To discard a job, find it with `weir pending`, and run `XACK {} ID`",
+        group.arguments()
+    );
+    Ok(Some(group.case(if is_stale { Warning } else { Note }, evidence, remedy)))
 }
 
 fn dead_letters(group: &Group, context: &Context) -> Verdict {

@@ -22,6 +22,7 @@ pub(super) const CHECKS: &[Check<Stream>] = &[
     check("timer-option-field", "An option of a timer has become a field of its entry", option_field),
     check("short-interval", "EVERY looks like seconds, but counts milliseconds", short_interval),
     check("distant-timer", "A timer is due in more than 30 years", distant_timer),
+    check("held-timer", "A NOOVERLAP series skips its occurrences", held_timer),
 ];
 
 /// Reports the timers for which `judge` has a case. Their evidence follows `intro`, and the worst one gives the remedy.
@@ -44,7 +45,8 @@ fn report(stream: &Stream, intro: &str, judge: impl Fn(&Timer) -> Option<Case>) 
 /// The command that gives `timer` a new `rule`.
 fn replacement(stream: &Stream, timer: &Timer, rule: &str) -> String {
     let (key, token) = (argument(&stream.row.key, "KEY"), argument(&timer.token, "TOKEN"));
-    format!("`XSCHEDULE ADD {key} {token} REPLACE {rule} FIELD VALUE ...`")
+    let overlap = if timer.skips_overlap && !rule.starts_with("AT ") { " NOOVERLAP" } else { "" };
+    format!("`XSCHEDULE ADD {key} {token} REPLACE{overlap} {rule} FIELD VALUE ...`")
 }
 
 fn cron_days(stream: &Stream, _: &Context) -> Verdict {
@@ -107,7 +109,7 @@ fn suspicion(rule: &Rule, at: usize, name: &str, value: &Name) -> Option<Severit
             is_ignored.then_some(if is_placed || value.0.contains(&b'/') { Warning } else { Note })
         }
         ("every" | "cron", Rule::Once) => Some(if is_placed { Warning } else { Note }),
-        ("every" | "cron" | "repeat" | "replace", _) => is_placed.then_some(Warning),
+        ("every" | "cron" | "repeat" | "replace" | "nooverlap", _) => is_placed.then_some(Warning),
         // The entry of a reminder may well have a time or a zone.
         (_, Rule::Once) if !is_keyword => None,
         (word, _) if matches!(word, "in" | "at") || is_zone(name) => is_placed.then_some(Warning),
@@ -139,5 +141,35 @@ fn distant_timer(stream: &Stream, context: &Context) -> Verdict {
                 format!("IN takes a delay. For a time, run {}", replacement(stream, timer, "AT UNIX_MS"));
             Case::new(Note, format!("due {}", times::date(timer.due_ms)), remedy)
         })
+    })
+}
+
+/// A running entry is only a note, because the option is meant for long jobs. Other checks find consumers that are gone.
+fn held_timer(stream: &Stream, context: &Context) -> Verdict {
+    report(stream, "the previous entry is unfinished in the series", |timer| {
+        let hold = timer.hold.as_ref()?;
+        // An ID in the future does not show the age of its entry.
+        let age = context.age(hold.id).filter(|_| hold.id.ms <= timer.due_ms);
+        if age.is_some_and(|age| age <= context.stale_after) {
+            return None;
+        }
+        let (key, id) = (argument(&stream.row.key, "KEY"), hold.id);
+        let (place, remedy) = match &hold.group {
+            Some(group) => (
+                format!("is {} in the group {}", hold.state, key_name(&group.0)),
+                format!(
+                    "let the group's workers finish it, or destroy the group if it is unused. To discard the entry, run \
+                     `XDELEX {key} DELREF IDS 1 {id}`"
+                ),
+            ),
+            None => (
+                "has no group".to_owned(),
+                "start a worker whose group accepts these entries. For readers without a group, replace the series \
+                 without NOOVERLAP"
+                    .to_owned(),
+            ),
+        };
+        let severity = if hold.state == "running" { Note } else { Warning };
+        Some(Case::new(severity, format!("{} skipped, because {id} {place}", hold.skipped), remedy))
     })
 }

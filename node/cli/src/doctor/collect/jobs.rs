@@ -1,14 +1,54 @@
-//! The progress of a stream's jobs, and its dead letters.
+//! The progress of a stream's jobs, their unknown tasks, and its dead letters.
 
 use super::Inspector;
 use super::listing::LAG_INTERVAL;
-use crate::doctor::facts::{Letter, Progress};
+use crate::doctor::facts::{Letter, Progress, UnknownTask};
 use crate::doctor::gap::{Fact, Gap};
+use std::collections::BTreeMap;
 use weir_admin::{GroupRow, StreamReport, StreamRow};
-use weir_client::Entry;
+use weir_client::{Entry, PendingEntry, Value};
 use weir_env::time::sleep;
 
+/// The most error texts that are read per group. Each takes a round trip.
+const ERRORS_MAX: usize = 50;
+/// The worker libraries put this before the name of a task that they cannot run.
+const UNKNOWN_TASK: &[u8] = b"UnknownTask:";
+
 impl Inspector {
+    /// Samples the errors of the `pending` jobs that wait. An unknown task spends no attempts, so the jobs with the fewest
+    /// come first.
+    pub(super) async fn unknown_tasks(
+        &mut self,
+        row: &StreamRow,
+        group: &[u8],
+        pending: &[PendingEntry],
+    ) -> Fact<BTreeMap<Vec<u8>, UnknownTask>> {
+        let mut waiting = Vec::from_iter(
+            pending.iter().filter(|job| job.consumer.is_empty()).map(|job| (job.deliveries, job.id)),
+        );
+        waiting.sort_unstable();
+        waiting.truncate(ERRORS_MAX);
+        let mut tasks = BTreeMap::new();
+        for (_, id) in waiting {
+            let text = id.to_string();
+            let reply: Fact<BTreeMap<String, Value>> =
+                self.call_on(row, "XINFO ENTRY", &[group, text.as_bytes()]).await;
+            let job = match reply {
+                // Such a cluster has no error texts.
+                Err(why) if why.kind.is_unsupported() => break,
+                reply => reply?,
+            };
+            let error = job.get("error").and_then(Value::bytes);
+            if let Some(name) = error.and_then(|error| error.strip_prefix(UNKNOWN_TASK)) {
+                let task =
+                    tasks.entry(name.trim_ascii().to_vec()).or_insert(UnknownTask { jobs: 0, oldest: id });
+                task.jobs += 1;
+                task.oldest = task.oldest.min(id);
+            }
+        }
+        Ok(tasks)
+    }
+
     /// Lists the stream again. If jobs are failing, it first gives the others time to finish.
     pub(super) async fn second_reading(&mut self, row: &StreamRow) -> Fact<StreamReport> {
         let (options, key) = (format!("DB {} KEY", row.db), [&row.key.0[..]]);

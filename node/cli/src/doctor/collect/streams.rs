@@ -2,7 +2,7 @@
 
 use super::Inspector;
 use super::jobs::progress;
-use crate::doctor::facts::{Group, PolicyFields, Rule, Stream, StreamDetails, Timer, lookup};
+use crate::doctor::facts::{Group, Hold, PolicyFields, Rule, Stream, StreamDetails, Timer, lookup};
 use crate::doctor::gap::{Fact, Gap};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use weir_admin::dlq::{Command, Policy, UnexpectedReply};
 use weir_admin::repair::{Flow, KeyQuery, KeyState, POLICY, Settings};
 use weir_admin::{GroupRow, Name, StreamReport, StreamRow};
-use weir_client::{Entry, FromValue, GroupInfo, StreamInfo, Value};
+use weir_client::{Entry, FromValue, GroupInfo, PendingEntry, StreamInfo, Value};
 use weir_cluster::level::{Feature, Level};
 use weir_env::time::sleep;
 use weir_resp::ErrorKind;
@@ -163,9 +163,13 @@ impl Inspector {
             1..=LIST_MAX => self.call_on(&stream.row, "XINFO CONSUMERS", &[name]).await,
             _ => Err(Gap::new("the group has too many consumers to list")),
         };
-        let pending = match row.pending {
+        let pending: Fact<Vec<PendingEntry>> = match row.pending {
             0 => Ok(Vec::new()),
             _ => self.call_on(&stream.row, "XPENDING", &[name, b"-", b"+", PENDING_SAMPLE]).await,
+        };
+        let unknown_tasks = match &pending {
+            Ok(pending) => self.unknown_tasks(&stream.row, name, pending).await,
+            Err(why) => Err(Gap::clone(why)),
         };
         let next_id = match row.lag {
             0 => Ok(None),
@@ -219,6 +223,7 @@ impl Inspector {
             info,
             consumers,
             pending,
+            unknown_tasks,
             next_id,
             policy,
             replayed,
@@ -310,7 +315,23 @@ fn timer(row: Vec<Value>) -> Option<Timer> {
         .take(TIMER_FIELDS_MAX)
         .map(|(at, pair)| (at, String::from_utf8_lossy(&pair[0]).into_owned(), pair[1][..].into()))
         .collect();
-    Some(Timer { token: token.bytes()?[..].into(), due_ms: u64::from_value(due).ok()?, rule, short_fields })
+    Some(Timer {
+        token: token.bytes()?[..].into(),
+        due_ms: u64::from_value(due).ok()?,
+        rule,
+        skips_overlap: repeat.contains_key("overlap"),
+        hold: hold(repeat),
+        short_fields,
+    })
+}
+
+fn hold(mut repeat: BTreeMap<String, Value>) -> Option<Hold> {
+    Some(Hold {
+        id: FromValue::from_value(repeat.remove("entry")?).ok()?,
+        skipped: u64::from_value(repeat.remove("skipped")?).ok()?,
+        state: String::from_value(repeat.remove("state")?).ok()?,
+        group: repeat.get("group")?.bytes().map(|name| name[..].into()),
+    })
 }
 
 fn details(reply: Value) -> Fact<StreamDetails> {
