@@ -53,6 +53,10 @@ pub struct Policy {
     /// The most by which each back-off is shortened, in percent from 0 to 100. It spreads out the retries of entries
     /// that failed together (`JITTER`).
     pub jitter: u64,
+    /// Whether `filter` is added to the group's filter instead of replacing it, so that an older release of the program
+    /// cannot make the group skip entries (`WIDENONLY`). Once set, it also applies to later policies that lack it.
+    /// `weir policy --filter` still narrows the filter.
+    pub widen_only: bool,
 }
 
 /// The condition that an entry must meet to be delivered to a group, set with [`Policy::filter`].
@@ -117,6 +121,7 @@ impl Default for Policy {
             priority_ratio: PRIORITY_RATIO_DEFAULT,
             filter: None,
             jitter: 0,
+            widen_only: false,
         }
     }
 }
@@ -210,6 +215,11 @@ impl Policy {
         Policy { jitter: percent, ..self }
     }
 
+    /// Sets [`widen_only`](#structfield.widen_only). It needs format level 9.
+    pub fn widen_only(self) -> Policy {
+        Policy { widen_only: true, ..self }
+    }
+
     /// Appends the options for priorities and the filter, if they are in use. Older servers reject them.
     fn append_selection(&self, cmd: &mut Cmd) {
         if let Some(field) = &self.priority_field {
@@ -263,6 +273,7 @@ impl Policy {
             priority_ratio: fields.get::<Option<u64>>("priorityratio")?.unwrap_or(PRIORITY_RATIO_DEFAULT),
             filter: EntryFilter::read(fields)?,
             jitter: fields.get::<Option<u64>>("jitter")?.unwrap_or(0),
+            widen_only: fields.get::<Option<u64>>("widenonly")? == Some(1),
         })
     }
 }
@@ -320,6 +331,7 @@ impl Client {
     ///
     /// **Options that `policy` does not set are turned off**, including a key field, rate, priority field or filter
     /// that an operator has set. To keep them, edit the result of [`Client::xgroup_policy`].
+    /// The exception is [`widen_only`](Policy#structfield.widen_only).
     ///
     /// # Examples
     ///
@@ -369,6 +381,9 @@ impl Client {
         policy.append_selection(&mut cmd);
         if policy.jitter > 0 {
             cmd = cmd.arg("JITTER").int(policy.jitter);
+        }
+        if policy.widen_only {
+            cmd = cmd.arg("WIDENONLY").arg("YES");
         }
         self.call(cmd.idempotent())
     }

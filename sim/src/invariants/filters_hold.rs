@@ -1,5 +1,7 @@
 //! A job that the filter rejects never becomes pending, even after the filter is removed. If no group wants it, it stays
 //! in the stream despite RETAIN-UNACKED. `keyed_jobs_end` checks that all other jobs are delivered.
+//!
+//! Under WIDENONLY, a filter keeps its patterns when an older release sets a narrower one.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +27,16 @@ pub(crate) fn check(history: &History, kept: &BTreeSet<Id>) -> Result<(), Eviden
     }
     match history.jobs.iter().find(|(id, job)| job.kind == Kind::Unwanted && !kept.contains(id)) {
         Some((id, _)) => Err(evidence!("job {id} was dropped, although no group had finished it")),
+        None => Ok(()),
+    }
+}
+
+/// `patterns` are those of a group that has been given `wide` with WIDENONLY, and fewer since.
+pub(crate) fn check_rollback(wide: &[&str], patterns: &[&str]) -> Result<(), Evidence> {
+    match wide.iter().find(|pattern| !patterns.contains(pattern)) {
+        Some(lost) => {
+            Err(evidence!("despite WIDENONLY, the filter has lost {lost}, and is now {patterns:?}"))
+        }
         None => Ok(()),
     }
 }
@@ -61,6 +73,13 @@ mod tests {
         assert!(passes(Kind::Mailbox, &[(20, Op::SelectionOn)]));
         assert!(passes(Kind::Mailbox, &[on, (25, Op::SelectionOff)]));
         assert!(!passes(Kind::Mailbox, &[on, (35, Op::SelectionOff)]));
+    }
+
+    #[test]
+    fn a_lost_pattern_is_seen() {
+        assert!(
+            check_rollback(&["a", "b"], &["b", "a"]).is_ok() && check_rollback(&["a", "b"], &["a"]).is_err()
+        );
     }
 
     #[test]

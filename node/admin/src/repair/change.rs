@@ -243,12 +243,15 @@ fn policy(
     let applies = |name: &str| NEEDS.iter().all(|(dependent, needed)| *dependent != name || has(needed));
     let was_indexed = ["key-field", "priority-field", "filter"].iter().any(|name| before.has(name));
     // Only RESET turns off DEADLETTER. Without any option, it would remove the policy.
-    let arguments = match edit.changes("dead-letter") && !has("dead-letter") {
+    let mut arguments = match edit.changes("dead-letter") && !has("dead-letter") {
         true => edit.arguments(vec![group.into(), "RESET".into()], &|name| {
             name == "ack-wait" || has(name) && applies(name)
         })?,
         false => edit.arguments(vec![group.into()], &|name| edit.changes(name) && applies(name))?,
     };
+    if edit.sets("filter") && number_in(state, "widenonly").unwrap_or(0) > 0 {
+        arguments.push("NARROW".into());
+    }
     let object = format!("the policy of group {group}: {}", edit.description);
     Ok(Change::new(Command::write("XGROUP POLICY", stream, arguments), ["Changes", "Changed"], &object)
         .warn_if(

@@ -15,7 +15,7 @@ const QUANTITY_BYTES_MAX: usize = 64;
 const DURATION_MS_MAX: u64 = 365 * 86_400_000;
 /// The maximum length of a field name, and of a pattern of FILTER.
 const FIELD_BYTES_MAX: usize = 1024;
-const OPTIONS: [&str; 16] = [
+const OPTIONS: [&str; 18] = [
     "RESET",
     "ACKWAIT",
     "BACKOFF",
@@ -32,6 +32,8 @@ const OPTIONS: [&str; 16] = [
     "PRIORITYRATIO",
     "FILTER",
     "JITTER",
+    "WIDENONLY",
+    "NARROW",
 ];
 
 pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
@@ -69,6 +71,10 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
                 PolicyOption::PriorityRatio(ratio.ok_or(OptionError::BadRatio)?)
             }
             "FILTER" => PolicyOption::Filter(filter(&args[at + 1..])?),
+            "WIDENONLY" if is(value()?, "YES") => PolicyOption::WidenOnly(true),
+            "WIDENONLY" if is(value()?, "NO") => PolicyOption::WidenOnly(false),
+            "WIDENONLY" => return Err("ERR WIDENONLY takes YES or NO".into()),
+            "NARROW" => PolicyOption::Narrow,
             "JITTER" => {
                 let given = &value()?[..];
                 let percent =
@@ -102,7 +108,7 @@ pub(crate) fn fails_at_unknown_option(args: &[Bytes]) -> bool {
 /// The positions of the options of an XGROUP POLICY.
 pub(crate) fn options(args: &[Bytes]) -> impl Iterator<Item = usize> {
     let next = |at: &usize| match args.get(*at)? {
-        name if is(name, "RESET") => Some(at + 1),
+        name if is(name, "RESET") || is(name, "NARROW") => Some(at + 1),
         name if is(name, "RATE") || is(name, "KEYRATE") => {
             Some(if split_rate(args.get(at + 1)?).is_some() { at + 2 } else { at + 3 })
         }

@@ -10,6 +10,7 @@ fn the_spellings_of_the_command_line_mean_the_same_in_a_policy() {
         ("rate 10/s keyrate 3/min", "RATE 10 1000 KEYRATE 3 60000"),
         ("RATE 5/250ms KEYRATE 1 1h", "RATE 5 250 KEYRATE 1 1h"),
         ("JITTER 20%", "JITTER 20"),
+        ("widenonly yes narrow", "WIDENONLY YES NARROW"),
     ] {
         let line = |options| format!("XGROUP POLICY s g {options} DEADLETTER a/b");
         assert_eq!(write(&line(typed)), write(&line(plain)), "{typed}");

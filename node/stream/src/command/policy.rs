@@ -28,6 +28,8 @@ pub enum PolicyOption {
     PriorityRatio(u64),
     Filter(Filter),
     JitterPercent(u8),
+    WidenOnly(bool),
+    Narrow,
 }
 
 impl PolicyOption {
@@ -47,6 +49,7 @@ impl PolicyOption {
             Self::PriorityField(_) | Self::PriorityRatio(_) | Self::Filter(_) | Self::JitterPercent(_) => {
                 Format::Level8
             }
+            Self::WidenOnly(_) | Self::Narrow => Format::Level9,
         }
     }
 
@@ -82,6 +85,9 @@ pub(crate) struct PolicyUpdate {
     pub(crate) limits: LimitsChange,
     pub(crate) selection: SelectionChange,
     pub(crate) jitter_percent: Option<u8>,
+    pub(crate) widen_only: Option<bool>,
+    /// NARROW: replace the filter despite WIDENONLY.
+    pub(crate) narrows: bool,
     /// The format of the newest option.
     pub(crate) format: Format,
 }
@@ -90,7 +96,7 @@ impl PolicyUpdate {
     pub(super) fn of(options: &[PolicyOption]) -> PolicyUpdate {
         let mut update =
             PolicyUpdate { format: newest(options.iter().map(PolicyOption::format)), ..Default::default() };
-        let PolicyUpdate { change, limits, selection, jitter_percent, .. } = &mut update;
+        let PolicyUpdate { change, limits, selection, jitter_percent, widen_only, narrows, .. } = &mut update;
         for option in options.iter().cloned() {
             match option {
                 PolicyOption::Reset => change.reset = true,
@@ -109,6 +115,8 @@ impl PolicyUpdate {
                 PolicyOption::PriorityRatio(ratio) => selection.priority_ratio = Some(ratio),
                 PolicyOption::Filter(filter) => selection.filter = Some(filter),
                 PolicyOption::JitterPercent(percent) => *jitter_percent = Some(percent),
+                PolicyOption::WidenOnly(is_on) => *widen_only = Some(is_on),
+                PolicyOption::Narrow => *narrows = true,
             }
         }
         update

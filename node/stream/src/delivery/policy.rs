@@ -1,16 +1,19 @@
 //! Sets or removes the policy of a group.
 
 use super::flow::{changed_limits, changed_selection};
-use crate::command::{Format, Key, Policy, PolicyUpdate, Rule};
+use crate::command::{FILTER_PATTERNS_MAX, Filter, Format, Key, Policy, PolicyUpdate, Rule};
 use crate::keyspace::Garbage;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::released_without_entries;
+use alloc::format;
 use bytes::Bytes;
 use weir_types::{Database, key_slot};
 
 const OWN_TARGET: &str = "ERR DEADLETTER must name another stream";
 const NO_STREAM: &str = "WRONGTYPE the DEADLETTER key is not a stream: delete it, or name another key";
+const NOT_UPGRADED: &str = "TRYAGAIN the shard is still switching to format level 9";
+const OTHER_FIELD: &str = "ERR the group has WIDENONLY and filters by another field: add NARROW to replace its filter, or use `weir policy`";
 /// The error for a dead-letter stream that could not be changed atomically with its source.
 pub const DEAD_LETTER_CROSS_SLOT: &str = "CROSSSLOT the dead-letter stream must be in the same slot as its source: use a \
                                           hash tag, such as {jobs}:dead for the stream jobs";
@@ -27,6 +30,9 @@ impl Machine {
         (key, group): (&Key, &Bytes),
         mut update: PolicyUpdate,
     ) -> Result<Reply, Refusal> {
+        if update.format >= Format::Level9 && !self.rules.has(Rule::WidenOnlyFilters) {
+            return Err(Refusal::Text(NOT_UPGRADED.into()));
+        }
         if update.format >= Format::Level8 {
             self.require_scheduler()?;
         }
@@ -40,7 +46,13 @@ impl Machine {
         let PolicyUpdate { change, limits, selection, jitter_percent, .. } = &update;
         let (_, before) = self.group(key, group)?;
         let (is_new, limits) = (before.policy.is_none(), changed_limits(before, change, limits)?);
-        let selection = changed_selection(before, change, selection)?;
+        let mut selection = changed_selection(before, change, selection)?;
+        // RESET with other options keeps WIDENONLY, because older clients send it with every policy.
+        let is_widen_only = update.widen_only.unwrap_or_else(|| before.is_widen_only());
+        if is_widen_only && !is_new && !update.narrows {
+            let current = before.flow.as_ref().and_then(|flow| flow.selection().filter.as_ref());
+            selection.filter = widened(current, selection.filter)?;
+        }
         let (had_filter, has_filter) = (before.has_filter(), selection.filter.is_some());
         if let Some(target) = &change.dead_letter {
             if target == key {
@@ -57,6 +69,7 @@ impl Machine {
             let done = stream.change_group(group, |entries, group| {
                 let done = group.set_limits((limits, selection), (rules, epoch), unit.now_ms);
                 group.change_policy(change, unit.now_ms);
+                group.set_widen_only(is_widen_only && group.policy.is_some());
                 if change.reset || jitter_percent.is_some() {
                     group.set_jitter(jitter_percent.unwrap_or(0));
                 }
@@ -83,4 +96,25 @@ impl Machine {
         unit.event(EventClass::Stream, "xgroup-policy", key);
         Ok(Reply::Ok)
     }
+}
+
+/// The filter that passes the entries of both. `None` passes all entries.
+fn widened(current: Option<&Filter>, given: Option<Filter>) -> Result<Option<Filter>, Refusal> {
+    let (Some(mut filter), Some(given)) = (current.cloned(), given) else { return Ok(None) };
+    if filter.field != given.field {
+        return Err(Refusal::Text(OTHER_FIELD.into()));
+    }
+    for pattern in given.patterns {
+        if !filter.patterns.contains(&pattern) {
+            filter.patterns.push(pattern);
+        }
+    }
+    if filter.patterns.len() > FILTER_PATTERNS_MAX {
+        let text = format!(
+            "ERR the group has WIDENONLY, and its filter would exceed {FILTER_PATTERNS_MAX} patterns: add NARROW to \
+             replace it, or use `weir policy`"
+        );
+        return Err(Refusal::Text(text.into()));
+    }
+    Ok(Some(filter))
 }

@@ -99,3 +99,13 @@ async fn consume_many_recovers_a_lost_reply_with_older_entries_than_it_has_recei
     assert_eq!(next().await?, later);
     Ok(())
 }
+
+#[tokio::test]
+async fn the_policy_of_an_older_release_cannot_narrow_the_filter() -> Outcome {
+    let wide = attempts(3).filter("t", ["a", "b"]).widen_only();
+    let (_cluster, client) = setup(Some(wide)).await;
+    client.xgroup_set_policy("s", "g", &Policy::default().filter("t", ["a", "c"])).await?;
+    let expected = Policy::default().filter("t", ["a", "b", "c"]).widen_only();
+    assert_eq!(client.xgroup_policy("s", "g").await?, Some(expected));
+    Ok(())
+}

@@ -237,3 +237,37 @@ fn malformed_records_of_level_8_are_refused() {
     }
     assert!(!accepts(Rules::Corrected, "g", lanes(2, &[3])), "lanes before the scheduler");
 }
+
+#[test]
+fn under_widenonly_a_filter_loses_patterns_only_by_narrow() {
+    use PolicyOption::{Narrow, Reset, WidenOnly};
+    let only = |patterns: &str| PolicyOption::Filter(filter("t", patterns));
+    let set = |options| command(DeliveryCommand::set_options(key("s"), key("g"), options));
+    let mut shard = Shard::with_jobs(0);
+    shard.run(Command::switch_rules(Rules::Level8));
+    assert!(shard.run(set(vec![WidenOnly(true)])).starts_with("!TRYAGAIN"));
+    shard.run(Command::switch_rules(Rules::Level9));
+    shard.run(set(vec![Reset]));
+    let many = Vec::from_iter((0..62).map(|n: u32| n.to_string())).join(" ");
+    for (options, reply, expected) in [
+        (vec![WidenOnly(true), only("a b")], "OK", "[a b] 1"),
+        (vec![only("a")], "OK", "[a b] 1"),
+        (vec![Reset, only("c a")], "OK", "[a b c] 1"),
+        (vec![only(&many)], "exceed 64 patterns", "[a b c] 1"),
+        (vec![PolicyOption::Filter(filter("k", "a"))], "another field", "[a b c] 1"),
+        (vec![Narrow, only("b")], "OK", "[b] 1"),
+        (vec![PolicyOption::Filter(Default::default())], "OK", "1"),
+        (vec![only("a")], "OK", "1"),
+        (vec![WidenOnly(false), only("a")], "OK", "[a]"),
+        (vec![WidenOnly(true), only("b")], "OK", "[a b] 1"),
+    ] {
+        assert!(shard.run(set(options.clone())).contains(reply), "{options:?}");
+        // The end of a quota removes job state that is otherwise empty.
+        shard.run(set_quota("g", Some(NO_BOUNDS)));
+        shard.run(set_quota("g", None));
+        shard.machine = through_a_snapshot(&shard.machine, 7);
+        let query = DeliveryQuery::Policy { key: key("s"), group: key("g"), with_stats: false };
+        let policy = shard.machine.query_as_logged(shard.now_ms, &Query::Delivery(query));
+        assert_eq!(values(&policy, "filter widenonly"), expected, "{options:?}");
+    }
+}
