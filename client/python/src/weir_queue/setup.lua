@@ -2,11 +2,14 @@
 --
 -- KEYS: the stream, its dead-letter stream, and a hash of the options that programs last asked for.
 -- ARGV: the group, and a JSON object that maps each option that the program sets to its XGROUP POLICY arguments.
+-- Its member `dropnames` lists the patterns to remove from the group's filter.
 -- A worker that gets OOM repeats the script with the flag allow-oom and a third argument: 'memory-full', and then
--- 'disk-full'. That creates a missing group, because only workers can drain the server, and defers changes to an existing one.
+-- 'disk-full'. That creates a missing group, because only workers can drain the server, and widens the filter of an
+-- existing one. Other changes are deferred.
 -- Returns the group's policy and a list of warnings.
 --
 -- An option is applied only when the program's value changes, so a restart keeps an operator's edit.
+-- The script of release 0.1.3 may run on the same keys at any time, and reads the same records.
 local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
 local is_full = ARGV[3] ~= nil
 local warnings = {}
@@ -26,9 +29,9 @@ local OPTIONS = {
   { 'ondead', { 'release' }, 'release' },
   { 'rate', { '0', '0' }, '0 0' },
   { 'keyrate', { '0', '0' }, '0 0' },
-  { 'filter', { '', '0' }, ' 0' },
 }
 local IDS_PER_PRODUCER, ID_SECONDS = 10000, 3600
+local NO_FILTER, PATTERNS_MAX = { '', 0 }, 64
 
 local function warn(...)
   table.insert(warnings, string.format(...))
@@ -40,9 +43,24 @@ local function as_map(list)
   return map
 end
 
+local function as_set(list)
+  local set = {}
+  for _, item in ipairs(list) do set[item] = true end
+  return set
+end
+
 -- A full disk refuses this even with allow-oom. The next start then writes the record.
 local function record(field, value)
   if ARGV[3] ~= 'disk-full' then redis.call('HSET', declared, field, value) end
+end
+
+-- Dead letters stay for a replay after a worker has read them. Release 0.1.3 records 1 whenever it configures a stream,
+-- which tells its RETAIN-UNACKED from an operator's.
+local function keep_letters(info)
+  if info['retain-unacked'] ~= 1 or redis.call('HGET', declared, 'stream') ~= '1' then return end
+  redis.call('XCFGSET', stream, 'RETAIN-UNACKED', 'no')
+  record('stream', 'letters')
+  warn('turned RETAIN-UNACKED off, so that dead letters stay until `weir dlq` replays or purges them')
 end
 
 local function configure_stream()
@@ -52,21 +70,23 @@ local function configure_stream()
     redis.call('DEL', declared)
   end
   local info = as_map(redis.call('XINFO', 'STREAM', stream))
+  local has_letters = stream:sub(-5) == ':dead'
+  if has_letters then keep_letters(info) end
   local is_known, is_small = redis.call('HEXISTS', declared, 'stream') == 1, info['idmp-maxsize'] < IDS_PER_PRODUCER
   -- A small window without groups means that another client has deleted and recreated the stream.
   if is_known and not (is_small and info.groups == 0) then
     if is_small then warn('keeping IDMP-MAXSIZE %d, so job ids are forgotten early', info['idmp-maxsize']) end
     return
   end
-  if info.groups == 0 or info['entries-added'] == 0 then
+  if not has_letters and (info.groups == 0 or info['entries-added'] == 0) then
     redis.call('XCFGSET', stream, 'RETAIN-UNACKED', 'yes')
     if info.length > 0 then warn('configured the existing stream to delete finished jobs and remember ids') end
-  elseif info['retain-unacked'] ~= 1 then
+  elseif not has_letters and info['retain-unacked'] ~= 1 then
     warn('the stream already has groups, so finished jobs are kept; to delete them, set RETAIN-UNACKED with XCFGSET')
   end
   local seconds = math.max(ID_SECONDS, info['idmp-duration'])
   redis.call('XCFGSET', stream, 'IDMP-MAXSIZE', IDS_PER_PRODUCER, 'IDMP-DURATION', seconds)
-  record('stream', 1)
+  record('stream', has_letters and 'letters' or 1)
 end
 
 local function has_group(group)
@@ -80,56 +100,168 @@ end
 local function current_value(policy, name)
   local value = policy[name]
   if type(value) ~= 'table' then return value and tostring(value) or nil end
-  local words = table.concat(value, name == 'backoff' and ',' or ' ')
-  if name ~= 'filter' then return words end
-  return policy.filterfield and string.format('%s %d %s', policy.filterfield, #value, words) or nil
+  return table.concat(value, name == 'backoff' and ',' or ' ')
 end
 
-local function configure_group(group, given)
-  local is_new = not has_group(group)
-  if is_new then redis.call('XGROUP', 'CREATE', stream, group, '0') end
-  local policy = as_map(redis.call('XINFO', 'POLICY', stream, group) or {})
-  local lacks_lease = (policy.ackwait or 0) == 0
-  local changes, records = {}, {}
-  -- The records outlive a group that someone has recreated or reset.
-  local is_foreign = lacks_lease or not (policy.keyfield or policy.priorityfield or policy.consumerttl > 0)
-  local notes = {}
+local function last_record(group, name)
+  return not group.is_foreign and redis.call('HGET', declared, name .. ':' .. group.name)
+end
+
+local function plan_change(plan, name, current, words, hint)
+  table.insert(plan.arguments, name)
+  for _, word in ipairs(words) do table.insert(plan.arguments, word) end
+  table.insert(plan.notes, string.format('%s from %q to %q%s', name:upper(), current, table.concat(words, ' '), hint))
+end
+
+local function plan_options(plan, group, given)
   -- A lease cannot outlast its consumer.
   if given.ackwait and tonumber(given.ackwait[1]) > CONSUMER_TTL_MS then given.consumerttl = given.ackwait end
   for _, option in ipairs(OPTIONS) do
     local name, default, unset = unpack(option)
-    local words, field = given[name] or default, name .. ':' .. group
-    local wanted, current = table.concat(words, ' '), current_value(policy, name) or unset
-    local previous = not is_foreign and redis.call('HGET', declared, field)
-    -- A filter that is removed from the program must go, or the group would go on skipping jobs.
-    local is_given = given[name] or (name == 'filter' and previous)
-    local is_news = not previous or (is_given and previous ~= wanted)
-    if is_news then records[field] = wanted end
-    if current ~= wanted and is_news and (is_given or current == unset) then
-      table.insert(changes, name)
-      for _, word in ipairs(words) do table.insert(changes, word) end
-      local hint = name == 'filter' and '; jobs that were skipped so far need XGROUP SETID' or ''
-      table.insert(notes, string.format('%s from %q to %q%s', name:upper(), current, wanted, hint))
+    local words, previous = given[name] or default, last_record(group, name)
+    local wanted, current = table.concat(words, ' '), current_value(group.policy, name) or unset
+    local is_news = not previous or (given[name] and previous ~= wanted)
+    local is_change = current ~= wanted and is_news and (given[name] or current == unset)
+    if is_news and not group.is_deferred then plan.records[name] = wanted end
+    if is_change and group.is_deferred then
+      warn('the server is full, so only a later start can change %s from %q to %q', name:upper(), current, wanted)
+    elseif is_change then
+      plan_change(plan, name, current, words, '')
     elseif current ~= wanted then
       local source = given[name] and "this program's" or 'the default'
       warn('keeping %s %q instead of %s %q; `weir policy` changes it', name:upper(), current, source, wanted)
     end
   end
-  local is_deferred = is_full and not lacks_lease
-  if not is_deferred then
-    local failure = #changes > 0 and redis.pcall('XGROUP', 'POLICY', stream, group, unpack(changes)).err
-    if failure and is_new then redis.call('XGROUP', 'DESTROY', stream, group) end
-    if failure then return redis.error_reply(failure) end
-    for field, value in pairs(records) do record(field, value) end
+end
+
+-- In the functions below, a filter is the list of the arguments of FILTER: a field, a count and the patterns.
+local function patterns_of(filter)
+  return { unpack(filter, 3) }
+end
+
+-- Returns the items of a list that are not in another.
+local function without(list, others)
+  local is_excluded, rest = as_set(others), {}
+  for _, item in ipairs(list) do
+    if not is_excluded[item] then table.insert(rest, item) end
   end
-  for _, note in ipairs(is_new and {} or notes) do
-    warn(is_deferred and 'the server is full, so only a later start can change %s' or 'changed %s', note)
+  return rest
+end
+
+local function filter_of(field, patterns)
+  table.sort(patterns)
+  return { field, #patterns, unpack(patterns) }
+end
+
+local function widened(filter, wanted)
+  if filter[1] == '' or wanted[1] == '' then return NO_FILTER end
+  -- No filter can test two fields.
+  if filter[1] ~= wanted[1] then return wanted end
+  local patterns = patterns_of(filter)
+  for _, pattern in ipairs(without(patterns_of(wanted), patterns)) do table.insert(patterns, pattern) end
+  return filter_of(filter[1], patterns)
+end
+
+-- Returns the filter without the dropped patterns, or nil if it has none of them.
+local function narrowed(filter, wanted, dropped)
+  if filter[1] == '' then filter = { 'name', 1, '*' } end
+  if filter[1] ~= wanted[1] or #without(dropped, patterns_of(filter)) == #dropped then return nil end
+  -- A dropped prefix may have covered some of the program's names.
+  return filter_of('name', without(patterns_of(widened(filter, wanted)), dropped))
+end
+
+-- Warns about the differences between the filter that will be in force and the program's.
+local function compare_filters(filter, wanted, dropped)
+  local names = without(patterns_of(wanted), dropped)
+  local patterns = filter[1] == '' and { '*' } or patterns_of(filter)
+  local is_other_field, extra = filter[1] ~= wanted[1], without(patterns, names)
+  if filter[1] ~= '' and (is_other_field or #without(names, patterns) > 0) then
+    local text = "keeping FILTER %q instead of this program's %q; `weir policy` changes it"
+    warn(text, table.concat(filter, ' '), table.concat(wanted, ' '))
+  elseif wanted[1] ~= '' and #extra > 0 then
+    local text = 'the group also gets jobs outside `names`, which wait for another worker; '
+      .. 'if none needs them, set drop_names (dropNames) to ["%s"], or use `weir policy --filter`'
+    warn(text, table.concat(extra, '", "'))
+  end
+end
+
+-- A skipped job is lost to the group, and this program may be older than others. So only `dropnames` narrows a filter.
+-- Returns an error text if the filter would be invalid.
+local function plan_filter(plan, group, given)
+  local policy, wanted, dropped = group.policy, given.filter or NO_FILTER, given.dropnames or {}
+  if #dropped > 0 and wanted[1] == '' then return 'ERR drop_names needs names: list those that the group keeps' end
+  local filter = policy.filterfield and filter_of(policy.filterfield, policy.filter) or NO_FILTER
+  if wanted[1] ~= '' then wanted = filter_of(wanted[1], patterns_of(wanted)) end
+  local current, text = table.concat(filter, ' '), table.concat(wanted, ' ')
+  -- Release 0.1.3 replaces the filter whenever its own differs from the record `filter`, so that record stays as it is
+  -- while the group only widens. If the server lacks WIDENONLY, that release may still have narrowed the filter.
+  local old_record = last_record(group, 'filter')
+  local previous = last_record(group, 'names') or old_record
+  local request = #dropped > 0 and text .. ' without ' .. table.concat(dropped, ' ') or text
+  local is_news = previous ~= request or (current == old_record and not policy.widenonly)
+  if group.lacks_lease and given.filter and not policy.filterfield and not policy.widenonly then
+    filter = wanted
+  elseif is_news and (given.filter or previous or policy.widenonly) then
+    filter = widened(filter, wanted)
   end
 
-  local flow = as_map(redis.call('XINFO', 'FLOW', stream, group))
+  local narrower = narrowed(filter, wanted, dropped)
+  if narrower and group.is_deferred then
+    warn('the server is full, so only a later start can apply drop_names')
+  elseif narrower then
+    if narrower[2] == 0 then return 'ERR drop_names leaves no name; XGROUP DESTROY removes a group' end
+    -- After a rollback to 0.1.3, the changed record makes that release ask for its names again.
+    filter, plan.records.filter = narrower, table.concat(narrower, ' ')
+  end
+  if #patterns_of(filter) > PATTERNS_MAX then
+    local failure = 'ERR the group would have %d names, and its FILTER takes at most %d patterns; use a prefix such as '
+      .. '"mail.*", and remove earlier names with drop_names (dropNames) or `weir policy --filter`'
+    return failure:format(#patterns_of(filter), PATTERNS_MAX)
+  end
+  if last_record(group, 'names') ~= request then plan.records.names = request end
+  if not old_record then plan.records.filter = plan.records.filter or text end
+  if table.concat(filter, ' ') ~= current then
+    local hint = filter == narrower and '; jobs that are already queued stay until they are run or removed'
+      or '; jobs that were skipped so far need XGROUP SETID'
+    plan_change(plan, 'filter', current, filter, hint)
+    if policy.widenonly then table.insert(plan.arguments, 'NARROW') end
+  end
+  compare_filters(filter, wanted, dropped)
+end
+
+-- Keeps release 0.1.3 from narrowing the filter. That needs format level 9, and the worker can run without it.
+local function protect_filter(group, given)
+  local failure = not group.policy.widenonly and redis.pcall('XGROUP', 'POLICY', stream, group.name, 'WIDENONLY', 'yes').err
+  if failure and failure:find('^OOM') and not is_full then return failure end
+  if failure and given.filter then
+    warn('a worker of release 0.1.3 can still remove names from the group; upgrade the server, run '
+      .. '`weir upgrade finalize`, and restart a worker')
+  end
+end
+
+local function configure_group(name, given)
+  local is_new = not has_group(name)
+  if is_new then redis.call('XGROUP', 'CREATE', stream, name, '0') end
+  local policy = as_map(redis.call('XINFO', 'POLICY', stream, name) or {})
+  local group = { name = name, policy = policy, lacks_lease = (policy.ackwait or 0) == 0 }
+  -- The records outlive a group that someone has recreated or reset.
+  group.is_foreign = group.lacks_lease or not (policy.keyfield or policy.priorityfield or policy.consumerttl > 0)
+  group.is_deferred = is_full and not group.lacks_lease
+
+  local plan = { arguments = {}, records = {}, notes = {} }
+  plan_options(plan, group, given)
+  local failure = plan_filter(plan, group, given)
+    or (#plan.arguments > 0 and redis.pcall('XGROUP', 'POLICY', stream, name, unpack(plan.arguments)).err)
+    or protect_filter(group, given)
+  if failure and is_new then redis.call('XGROUP', 'DESTROY', stream, name) end
+  if failure then return redis.error_reply(failure) end
+  for option, value in pairs(plan.records) do record(option .. ':' .. name, value) end
+  for _, note in ipairs(is_new and {} or plan.notes) do warn('changed %s', note) end
+
+  local flow = as_map(redis.call('XINFO', 'FLOW', stream, name))
   if flow.paused == 1 then warn('the group is paused; `weir resume` resumes it') end
   if flow['paused-keys'] > 0 then warn('paused keys: %d; `weir keys` lists them', flow['paused-keys']) end
-  return { redis.call('XINFO', 'POLICY', stream, group), warnings }
+  return { redis.call('XINFO', 'POLICY', stream, name), warnings }
 end
 
 if not pcall(redis.acl_check_cmd, 'XTAKE', stream, 'group', 'consumer') then
