@@ -1,19 +1,22 @@
 """Local servers for tests, drills and benchmarks: a Weir cluster whose members can change, and Redis."""
 
 import contextlib
+import errno
 import os
 import shlex
 import shutil
+import socket
 import subprocess
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from local_cluster import PLAIN, Node, free_ports
+from local_cluster import PLAIN, TLS, Node, free_ports
 
 from lib.driver import Failure
 
+PEER_PORT_OFFSET = 10000
 ADMIN_PORT_OFFSET = 20000
 TIMEOUT_SECONDS = 300
 
@@ -35,17 +38,36 @@ def kill(node: Node) -> None:
     node.process.wait()
 
 
+def reserve_ports(nodes: int) -> tuple[int, contextlib.ExitStack]:
+    """Returns a first port, and locks that keep other clusters off the nodes' ports, even while a node is down.
+
+    The lock on a TCP port is a UDP socket with the same number, as in tests/harness/src/ports.rs.
+    """
+    while True:
+        first = free_ports(nodes)
+        with contextlib.ExitStack() as locks:
+            try:
+                for port in range(first, first + nodes):
+                    for offset in (0, TLS, PLAIN, PEER_PORT_OFFSET, ADMIN_PORT_OFFSET):
+                        locks.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", port + offset))
+                return first, locks.pop_all()
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+
+
 class Cluster:
     """Nodes n1, n2 and so on, on the loopback interface, addressed by number."""
 
     def __init__(self, weir: Path, directory: Path, nodes_max: int = 5, plain_ports: bool = False) -> None:
         self.weir, self.directory, self.plain_ports = weir, directory, plain_ports
-        self.first_port = free_ports(nodes_max)
+        self.first_port, self.port_locks = reserve_ports(nodes_max)
         self.running: dict[int, Node] = {}
 
     def close(self) -> None:
         for node in self.running.values():
             kill(node)
+        self.port_locks.close()
 
     def port(self, number: int) -> int:
         return self.first_port + number - 1

@@ -1,6 +1,7 @@
-"""A cluster that all scenarios without node failures share. Each test has its own queue."""
+"""Each pytest process has one server, which its tests use in turn. Each test has its own queue and an empty database."""
 
 import contextlib
+import shutil
 import uuid
 from pathlib import Path
 
@@ -16,6 +17,23 @@ def pytest_addoption(parser):
     parser.addoption("--weir", default=ROOT / "target/release/weir", help="the server to test")
     parser.addoption("--rust-worker", default=ROOT / "target/release/queue-worker", help="the Rust worker")
     parser.addoption("--jobs", type=int, default=1000, help="jobs per language in the scenario with faults")
+    parser.addoption("--nodes", type=int, default=1, help="the size of the cluster that most scenarios use")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def delete_data_directories(tmp_path_factory):
+    """pytest keeps the files of a failed run. The logs are useful, but the nodes' data is large."""
+    yield
+    for identity in list(tmp_path_factory.getbasetemp().rglob("node.json")):
+        if (identity.parent / "wal").exists():
+            shutil.rmtree(identity.parent)
+
+
+@contextlib.contextmanager
+def small_cluster(weir, directory, size):
+    with contextlib.closing(Cluster(weir, directory, size, plain_ports=True)) as nodes:
+        nodes.bootstrap(size, None, f"--wal-segment-bytes={8 << 20}", "--durability=os")
+        yield nodes
 
 
 @pytest.fixture(scope="session")
@@ -24,15 +42,24 @@ def weir(pytestconfig):
 
 
 @pytest.fixture(scope="session")
-def cluster(weir, tmp_path_factory):
-    with contextlib.closing(Cluster(weir, tmp_path_factory.mktemp("cluster"), 3, plain_ports=True)) as nodes:
-        nodes.bootstrap(3, None)
+def cluster(weir, tmp_path_factory, pytestconfig):
+    with small_cluster(weir, tmp_path_factory.mktemp("cluster"), pytestconfig.getoption("--nodes")) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def three_nodes(weir, tmp_path):
+    """A separate cluster, for a test that needs redirects or failovers."""
+    with small_cluster(weir, tmp_path, 3) as nodes:
         yield nodes
 
 
 @pytest.fixture
 def url(cluster):
-    return f"redis://127.0.0.1:{cluster.port(1) + PLAIN}/1"
+    address = f"redis://127.0.0.1:{cluster.port(1) + PLAIN}/1"
+    with redis.Redis.from_url(address, socket_timeout=60) as client:
+        client.flushall()
+    return address
 
 
 @pytest.fixture

@@ -75,8 +75,8 @@ def test_a_job_that_arrives_late_runs_if_it_is_still_ours(app, cluster, queue):
         assert app.worker("--drain", url=url, options={"lease": "2s"}).summary()["done"] == 1
 
 
-def test_a_write_to_another_slot_fails_only_its_job(app, cluster, language):
-    app.config.update(url=f"redis://{cluster.address(2)}", name=language)
+def test_a_write_to_another_slot_fails_only_its_job(app, three_nodes, language):
+    app.config.update(url=f"redis://{three_nodes.address(2)}", name=language)
     keys = ["a", "b", "c", f"{{{language}}}:count"]
     app.producer().call("add_many", [{"data": {"writes": [["INCR", key]]}} for key in keys])
     worker = app.drain(attempts=1, concurrency=4)
