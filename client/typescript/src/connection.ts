@@ -9,26 +9,29 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Command as RedisCommand } from "ioredis";
 import { ServerError, UnavailableError } from "./errors.js";
 import type { Logger } from "./log.js";
+import * as pool from "./pool.js";
 import { type Command, SILENCE_MS, Socket } from "./socket.js";
 import type { Address, Url } from "./url.js";
 
 export const WARN_EVERY_MS = 10_000;
 const REDIRECTS_MAX = 3;
-const IDLE_SOCKETS_MAX = 32;
 const TRANSIENT = new Set(["UNKNOWN", "TRYAGAIN", "CLUSTERDOWN", "BUSY", "READONLY", "LOADING", "UNBLOCKED"]);
 
 const show = ({ host, port }: Address): string => `${host}:${port}`;
 
-/** A pool of sockets. Every command must be safe to repeat. */
+/** Every command must be safe to repeat. */
 export class Connection {
   readonly #slot: number;
+  readonly #settings: string;
+  /** Marks the idle sockets that this connection used last, without keeping it alive. */
+  readonly #identity = Symbol();
   #candidates: Address[];
   #target: Address | undefined;
   #turn = 0;
-  #idle: Socket[] = [];
 
   constructor(readonly url: Url, key: string, readonly log: Logger) {
     this.#slot = new RedisCommand("xlen", [key]).getSlot();
+    this.#settings = JSON.stringify([url.login, url.tls]);
     this.#candidates = url.seeds;
   }
 
@@ -72,14 +75,14 @@ export class Connection {
         const isNext = show(this.#candidates[(turn + 1) % length]!) === show(address);
         this.#turn += isNext && length > 2 ? 2 : 1;
         this.#target = undefined;
-        this.close();
+        pool.close(({ socket }) => show(socket.address) === show(address));
       }
       throw new UnavailableError(`Weir is unavailable at ${show(address)}: ${error.message}`);
     }
   }
 
   close(): void {
-    for (const socket of this.#idle.splice(0)) socket.close();
+    pool.close(({ lastUser }) => lastUser === this.#identity);
   }
 
   /** Returns the address in a MOVED reply, and throws for other transient errors. */
@@ -117,13 +120,10 @@ export class Connection {
   }
 
   async #exchange(address: Address, commands: Command[], silenceMs: number, isSentinel = false): Promise<unknown[]> {
-    let socket = this.#idle.pop();
-    if (!socket?.isReady || show(socket.address) !== show(address)) {
-      socket?.close();
-      socket = new Socket(this.url, address, isSentinel);
-    }
+    const endpoint = `${show(address)} ${isSentinel} ${this.#settings}`;
+    const socket = pool.take(endpoint) ?? new Socket(this.url, address, isSentinel);
     const replies = await socket.exchange(commands, silenceMs);
-    if (this.#idle.push(socket) > IDLE_SOCKETS_MAX) this.#idle.shift()?.close();
+    pool.put(socket, endpoint, this.#identity);
     return replies;
   }
 }

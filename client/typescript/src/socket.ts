@@ -1,13 +1,18 @@
 /** One ioredis connection, without its own retries: those would go to the same node, and could split a transaction. */
 
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import { isIP } from "node:net";
-import { Redis } from "ioredis";
+import { join } from "node:path";
+import type { ConnectionOptions } from "node:tls";
+import ioredis from "ioredis";
 import { ServerError, UnavailableError } from "./errors.js";
-import type { Address, Url } from "./url.js";
+import type { Address, Tls, Url } from "./url.js";
 
 export type Argument = string | number | Uint8Array;
 export type Command = [name: string, ...Argument[]];
+
+/** Early releases of ioredis 5 do not export this class by name. */
+const Redis = ioredis.default;
 
 export const SILENCE_MS = 5000;
 const TICKS = 10;
@@ -15,12 +20,11 @@ const TICKS = 10;
 const UPLOAD_BYTES_PER_MS = 100;
 
 export class Socket {
-  readonly #redis: Redis;
+  readonly #redis: InstanceType<typeof Redis>;
   #failure: Error | undefined;
 
   constructor(url: Url, readonly address: Address, isSentinel: boolean) {
-    const files = url.tls && Object.fromEntries(url.tls.map(([option, file]) => [option, readTlsFile(file)]));
-    const tls = files && { key: files.cert, ...files, servername: isIP(address.host) ? undefined : address.host };
+    const tls = url.tls && tlsOptions(url.tls, address.host);
     const options = { protocol: 2, lazyConnect: true, enableReadyCheck: false, retryStrategy: null } as const;
     this.#redis = new Redis({ ...address, ...options, ...(isSentinel ? {} : url.login), tls, disconnectTimeout: 0 });
     this.#redis.on("error", (error: Error) => (this.#failure ??= error));
@@ -72,11 +76,23 @@ export class Socket {
   }
 }
 
-/** A file can be missing for a moment while certificates are rotated. */
-function readTlsFile(file: string): Buffer {
+function tlsOptions(tls: Tls, host: string): ConnectionOptions {
+  const { caFile, caDirectory, caText, certFile, keyFile = certFile, checksHost, ...options } = tls;
+  const read = (file?: string): string | undefined => file && readFileSync(file, "utf8");
   try {
-    return readFileSync(file);
+    const listed = caDirectory ? readdirSync(caDirectory).map((name) => join(caDirectory, name)) : [];
+    // As in OpenSSL, only the files that `openssl rehash` has named are trusted.
+    const hashed = listed.filter((file) => /[\\/][\da-f]{8}\.\d+$/.test(file));
+    return {
+      ...options,
+      ca: caFile || caDirectory || caText ? [caText, read(caFile), ...hashed.map(read)].join("\n") : undefined,
+      cert: read(certFile),
+      key: read(keyFile),
+      servername: isIP(host) ? undefined : host,
+      ...(checksHost ? {} : { checkServerIdentity: () => undefined }),
+    };
   } catch (error) {
+    // A file can be missing for a moment while certificates are rotated.
     throw new UnavailableError((error as Error).message);
   }
 }

@@ -5,10 +5,8 @@ first cannot follow a switchover to another cluster, and the second waits for a 
 """
 
 import logging
-import os
 import random
 import ssl
-import threading
 import time
 from collections.abc import Sequence
 from typing import Any, TypeAlias
@@ -17,6 +15,7 @@ import redis
 from redis.crc import key_slot
 
 from ._errors import ServerError, UnavailableError
+from ._socket import Endpoint, pool
 from ._url import Address, Url
 
 Argument: TypeAlias = str | bytes | int | float
@@ -25,23 +24,21 @@ Command: TypeAlias = Sequence[Argument]
 log = logging.getLogger("weir_queue")
 
 SOCKET_SECONDS = 5
-# A large request gets extra time, for a link of at least this speed.
-UPLOAD_BYTES_PER_SECOND = 100_000
 WARN_EVERY_SECONDS = 10
 REDIRECTS_MAX = 3
 TRANSIENT = {"UNKNOWN", "TRYAGAIN", "CLUSTERDOWN", "BUSY", "READONLY", "LOADING", "UNBLOCKED"}
 
 
 class Connection:
-    """A pool of sockets that threads and forked processes can share. Every command must be safe to repeat."""
+    """Threads and forked processes can share it. Every command must be safe to repeat."""
 
     def __init__(self, url: Url, key: str) -> None:
         self.url, self.slot = url, key_slot(key.encode())
         self.discovered: list[Address] = []
         self.target: Address | None = None
         self.turn = 0
-        self.idle: list[Any] = []
-        self.pid, self.lock = os.getpid(), threading.Lock()
+        self.identity = object()
+        """Marks the idle sockets that this connection used last, without keeping it alive."""
 
     def call(self, commands: Sequence[Command], seconds: float) -> list[Any]:
         """Runs the commands atomically, and retries for about `seconds`. Raises the first error reply."""
@@ -58,8 +55,6 @@ class Connection:
 
     def send(self, commands: Sequence[Command], seconds: float = SOCKET_SECONDS) -> list[Any]:
         """Tries a pipeline once, and follows redirects. Permanent errors are returned among the replies."""
-        if self.pid != os.getpid():
-            self.pid, self.lock, self.idle = os.getpid(), threading.Lock(), []
         turn, candidates = self.turn, [*self.url.seeds, *self.discovered]
         address = candidates[turn % len(candidates)]
         try:
@@ -73,27 +68,24 @@ class Connection:
                 self._discover(address, seconds)
             raise UnavailableError("the leader keeps changing")
         except (redis.AuthenticationError, redis.ResponseError) as error:
-            raise server_error(error) from None
+            raise ServerError(str(error)) from None
         except (redis.RedisError, OSError, UnavailableError) as error:
             if self.turn == turn:
                 is_next = candidates[(turn + 1) % len(candidates)] == address
                 self.turn, self.target = turn + (2 if is_next and len(candidates) > 2 else 1), None
-                self.close()
+                pool.close(lambda socket: socket.endpoint.address == address)
             hint = " Check the URL's ssl_ parameters." if isinstance(error.__context__, ssl.SSLError) else ""
             raise UnavailableError(f"Weir is unavailable at {address[0]}:{address[1]}: {error}{hint}") from None
 
     def close(self) -> None:
-        with self.lock:
-            idle, self.idle = self.idle, []
-        for socket in idle:
-            socket.disconnect()
+        pool.close(lambda socket: socket.last_user is self.identity)
 
     def _redirect(self, replies: list[Any]) -> Address | None:
         """Returns the address in a MOVED reply, and raises for other transient errors."""
         for index, reply in enumerate(replies):
             # A standby refuses a script only when it writes, so that error is inside the reply to EXEC.
             if isinstance(reply, list) and reply and isinstance(reply[0], redis.RedisError):
-                reply = server_error(reply[0])
+                reply = ServerError(str(reply[0]))
             if isinstance(reply, ServerError) and reply.code in TRANSIENT:
                 raise UnavailableError(str(reply))
             if isinstance(reply, ServerError) and reply.code == "MOVED":
@@ -124,31 +116,10 @@ class Connection:
     def _exchange(
         self, address: Address, commands: Sequence[Command], seconds: float, is_sentinel: bool = False
     ) -> list[Any]:
-        with self.lock:
-            socket = self.idle.pop() if self.idle else None
-        if socket is None or (socket.host, socket.port) != address:
-            socket = self._open(address, is_sentinel)
-        packed, replies = socket.pack_commands(commands), []
-        seconds += sum(map(len, packed)) // UPLOAD_BYTES_PER_SECOND
-        if socket.socket_timeout != seconds:
-            socket.socket_timeout = socket.socket_connect_timeout = seconds
-            socket.update_current_socket_timeout(-1)
-        socket.send_packed_command(packed)
-        for _ in commands:
-            try:
-                replies.append(socket.read_response())
-            except redis.ResponseError as error:
-                replies.append(server_error(error))
-        with self.lock:
-            self.idle.append(socket)
+        socket = pool.take(Endpoint(address, self.url, is_sentinel), self.identity)
+        replies = socket.exchange(commands, seconds)
+        pool.put(socket, self.identity)
         return replies
-
-    def _open(self, address: Address, is_sentinel: bool) -> Any:
-        url = self.url
-        kind: Any = redis.Connection if url.tls is None else redis.SSLConnection
-        login = {} if is_sentinel else {"username": url.username, "password": url.password, "db": url.database}
-        timeouts = {"socket_timeout": SOCKET_SECONDS, "socket_connect_timeout": SOCKET_SECONDS}
-        return kind(host=address[0], port=address[1], protocol=2, **timeouts, **login, **(url.tls or {}))
 
 
 class Backoff:
@@ -168,15 +139,10 @@ class Backoff:
         self.seconds = min(2 * self.seconds, 0.25)
 
 
-def server_error(error: redis.RedisError) -> ServerError:
-    """redis-py removes the codes that it knows from the message."""
-    return ServerError(f"{error.status_code} {error}" if error.status_code else str(error))
-
-
 def checked(replies: list[Any]) -> list[Any]:
     for reply in replies:
         if isinstance(reply, Exception):
-            raise server_error(reply) if isinstance(reply, redis.RedisError) else reply
+            raise ServerError(str(reply)) if isinstance(reply, redis.RedisError) else reply
     return replies
 
 
