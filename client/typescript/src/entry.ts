@@ -1,12 +1,13 @@
 /** Encodes jobs as stream entries and timers. The Python library uses the same format. */
 
 import { createHash, randomUUID } from "node:crypto";
+import { encodeData } from "./encoding.js";
+import { stderr } from "./log.js";
 import type { Argument, Command } from "./socket.js";
 import { currentContext } from "./tracing.js";
 import { checkNames, type Duration, integer, label, milliseconds } from "./units.js";
 
 export const BYTES_MAX = 8 << 20;
-const OPAQUE = [Map, Set, Promise, Error, RegExp, ArrayBuffer, Uint8Array, Blob, FormData, Headers, URLSearchParams];
 
 interface FieldOptions {
   /** The kind of job, by which a group can select jobs. */
@@ -42,9 +43,9 @@ export interface Addition {
   timerId?: string;
 }
 
-export function encodeJob(stream: string, data: unknown, options: JobOptions, inCommit = false): Addition {
+export function encodeJob(stream: string, data: unknown, options: JobOptions, inCommit = false, log = stderr): Addition {
   checkNames(options, ["name", "key", "priority", "id", "delay"]);
-  const fields = [...encodeFields(data, options), ...currentContext()];
+  const fields = [...encodeFields(encodeData(stream, data, log), options), ...currentContext()];
   const given = options.id == null ? undefined : label("id", options.id);
   const id = given ?? randomUUID().replaceAll("-", "");
   if (options.delay != null) {
@@ -59,19 +60,18 @@ export function encodeJob(stream: string, data: unknown, options: JobOptions, in
   return { command: ["XADD", stream, "NOMKSTREAM", ...deduplication, "*", ...fields] };
 }
 
-export function encodeSchedule(stream: string, id: string, data: unknown, options: ScheduleOptions): Command {
+export function encodeSchedule(stream: string, id: string, data: unknown, options: ScheduleOptions, log = stderr): Command {
   checkNames(options, ["name", "key", "priority", "every", "cron", "timezone"]);
   const { every, cron, timezone } = options;
   let rule: Argument[];
   if (cron != null && every == null) rule = ["CRON", label("cron", cron), "TZ", label("timezone", timezone ?? "UTC")];
   else if (every != null && cron == null && timezone == null) rule = ["EVERY", milliseconds("every", every, 1)];
   else throw new TypeError("give either every, or cron with an optional timezone");
-  return ["XSCHEDULE", "ADD", stream, `schedule:${label("id", id)}`, "REPLACE", ...rule, ...encodeFields(data, options)];
+  const fields = encodeFields(encodeData(stream, data, log), options);
+  return ["XSCHEDULE", "ADD", stream, `schedule:${label("id", id)}`, "REPLACE", ...rule, ...fields];
 }
 
-function encodeFields(data: unknown, { name, key, priority }: FieldOptions): Argument[] {
-  const encoded = JSON.stringify(data, refuseLoss) as string | undefined;
-  if (encoded === undefined) throw new TypeError(`a job's data must be JSON, not ${typeof data}`);
+function encodeFields(encoded: string, { name, key, priority }: FieldOptions): Argument[] {
   if (Buffer.byteLength(encoded) > BYTES_MAX) {
     throw new RangeError("a job's data is limited to 8 MiB; store it elsewhere and add a reference to it");
   }
@@ -80,14 +80,4 @@ function encodeFields(data: unknown, { name, key, priority }: FieldOptions): Arg
   if (key != null) fields.push("key", label("key", key));
   if (priority != null) fields.push("priority", integer("priority", priority, 5));
   return fields;
-}
-
-/** JSON.stringify would silently store these values as `null` or `{}`. */
-function refuseLoss(_name: string, value: unknown): unknown {
-  const opaque = typeof value === "object" && OPAQUE.find((kind) => value instanceof kind);
-  if (opaque) throw new TypeError(`a job's data must be JSON, which has no ${opaque.name}`);
-  if (typeof value === "number" && !Number.isFinite(value)) {
-    throw new TypeError(`a job's data must be JSON, which has no ${value}`);
-  }
-  return value;
 }

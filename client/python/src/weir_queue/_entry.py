@@ -1,11 +1,11 @@
 """Encodes jobs as stream entries and timers. The TypeScript library uses the same format."""
 
 import hashlib
-import json
 import secrets
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, Unpack
 
 from ._connection import Argument, Command
+from ._json import encode_data
 from ._tracing import current_context
 from ._units import Duration, check_names, integer, label, milliseconds
 
@@ -59,7 +59,7 @@ class Addition(NamedTuple):
 
 def encode_job(stream: str, data: object, options: JobOptions, in_commit: bool = False) -> Addition:
     check_names(options, JobOptions.__annotations__)
-    fields = encode_fields(data, options) + [word for pair in current_context().items() for word in pair]
+    fields = encode_fields(stream, data, options) + [word for pair in current_context().items() for word in pair]
     given = options.get("id")
     job_id = secrets.token_hex(16) if given is None else label("id", given)
     if (delay := options.get("delay")) is not None:
@@ -84,12 +84,11 @@ def encode_schedule(stream: str, schedule_id: str, data: object, options: Schedu
     else:
         raise ValueError("give either every, or cron with an optional timezone")
     token = f"schedule:{label('id', schedule_id)}"
-    return ["XSCHEDULE", "ADD", stream, token, "REPLACE", *rule, *encode_fields(data, options)]
+    return ["XSCHEDULE", "ADD", stream, token, "REPLACE", *rule, *encode_fields(stream, data, options)]
 
 
-def encode_fields(data: object, options: FieldOptions) -> list[Argument]:
-    document = json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-    encoded = document.encode(errors="backslashreplace")
+def encode_fields(stream: str, data: object, options: FieldOptions) -> list[Argument]:
+    encoded = encode_data(stream, data)
     if len(encoded) > BYTES_MAX:
         raise ValueError("a job's data is limited to 8 MiB; store it elsewhere and add a reference to it")
     fields: list[Argument] = ["data", encoded]

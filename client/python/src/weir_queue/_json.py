@@ -1,0 +1,39 @@
+"""Encodes a job's data, and warns about the values that a handler will not get back as they were."""
+
+import json
+from collections import defaultdict
+from collections.abc import Iterator
+
+from ._connection import log
+
+CONTAINERS = (dict, list, tuple)
+# Keys that differ from job to job would otherwise give endless new paths.
+WARNINGS_PER_KIND_MAX = 20
+
+warned: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)
+
+
+def encode_data(queue: str, data: object) -> bytes:
+    document = json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    for path, change in changes(data):
+        if (queue, path) not in warned[change] and len(warned[change]) < WARNINGS_PER_KIND_MAX:
+            warned[change].add((queue, path))
+            log.warning("%s: %s %s", queue, path, change)
+    return document.encode(errors="backslashreplace")
+
+
+def changes(data: object) -> Iterator[tuple[str, str]]:
+    """Yields the path and a description of each change. `[*]` stands for any index, or any key that is no string."""
+    unvisited = [("data", data)]
+    while unvisited:
+        path, value = unvisited.pop()
+        if isinstance(value, dict):
+            for key, item in value.items():
+                if not (is_text := isinstance(key, str)):
+                    yield path, f"has a key of type {type(key).__name__}, which arrives as a string; use string keys"
+                if isinstance(item, CONTAINERS):
+                    unvisited.append((f"{path}[{key!r:.100}]" if is_text else f"{path}[*]", item))
+        elif isinstance(value, CONTAINERS):
+            if isinstance(value, tuple):
+                yield path, "is a tuple, which arrives as a list; use a list or a dict"
+            unvisited += [(f"{path}[*]", item) for item in value if isinstance(item, CONTAINERS)]

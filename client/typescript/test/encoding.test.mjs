@@ -1,0 +1,58 @@
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { test } from "node:test";
+import { runInNewContext } from "node:vm";
+import { encodeData } from "../dist/encoding.js";
+
+function warnings(...documents) {
+  const [queue, messages] = [randomUUID(), []];
+  const log = { warn: (message) => messages.push(message.replace(`${queue}: `, "")) };
+  for (const data of documents) assert.equal(encodeData(queue, data, log), JSON.stringify(data));
+  return messages;
+}
+
+class Point {
+  x = 1;
+}
+
+class Hidden {
+  get x() {
+    return 1;
+  }
+}
+
+for (const [value, description] of [
+  [Buffer.from("a"), "a Buffer"],
+  [new Date(NaN), "an invalid Date"],
+  [new Float32Array(2), "of type Float32Array"],
+  [new WeakMap(), "of type WeakMap"],
+  [new Set([1]).values(), "of type Set Iterator"],
+  [runInNewContext("new Map([[1, 2]])"), "of type Map"],
+  [new Hidden(), "of type Hidden"],
+  [() => 1, "a function"],
+  [Symbol(), "a symbol"],
+  [undefined, "undefined"],
+]) {
+  test(`a value that is ${description} is reported once, with its path`, () => {
+    const data = { before: { deep: [{}] }, mail: { "a b": [{}, value, value] } };
+    const reported = warnings(data, data).map((message) => message.split(",")[0]);
+    assert.deepEqual(reported, [`data.mail["a b"][*] is ${description}`]);
+  });
+}
+
+test("ordinary values cause no warning", () => {
+  const objects = [new Date(), new Point(), Object.create(null), runInNewContext("({})"), Buffer.from("a").toJSON()];
+  assert.deepEqual(warnings(null, { absent: undefined, objects, zero: 0 }), []);
+});
+
+test("endless new paths neither flood the log nor hide another kind", () => {
+  assert.equal(warnings(...Array.from({ length: 100 }, (_, key) => ({ [key]: new Int8Array(1) }))).length, 20);
+  assert.equal(warnings(new Int16Array(1)).length, 1);
+});
+
+test("a refusal names the path", () => {
+  for (const value of [new Map(), new Set(), new Uint8Array(1), new Error(), NaN, Infinity, 1n]) {
+    assert.throws(() => warnings({ a: [value] }), /^TypeError: a job's data must be JSON, .* at data\.a\[\*\]$/);
+  }
+  assert.throws(() => warnings(undefined), /not undefined/);
+});
