@@ -36,10 +36,12 @@ dev *args: build
 build:
     cargo build --profile {{profile}} --workspace {{programs}}
 
-# Format the Rust code
+# Format the Rust code and the worker libraries
 [group("develop")]
 fmt:
     cargo fmt --all
+    .venv/bin/ruff format --quiet --no-cache --config=ops/ruff.toml --exclude='*.md' client/python
+    npm run --silent format --prefix client/typescript
 
 # Regenerate docs/reference
 [group("develop")]

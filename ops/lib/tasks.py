@@ -18,6 +18,8 @@ class Task(NamedTuple):
 WEIR = "--weir BIN/weir"
 WRITERS = f"{WEIR} --writers BIN/writers"
 WITH_CLUSTER = f"ops/cluster run {WEIR} --quiet --"
+# The scenarios mostly wait, so four processes also suit two cores.
+SCENARIOS = "tests/clients/queues -n4 --dist=loadgroup --weir=BIN/weir --rust-worker=BIN/queue-worker"
 
 DRILLS = [
     Task("processes", "kill and freeze three nodes, and check the clients' history", "BIN/process-test"),
@@ -26,8 +28,9 @@ DRILLS = [
     Task("retries", "retries and dead letters through kills and slot moves", f"ops/drills/retry-drill {WEIR}"),
     Task("keys", "order per key under 50 workers, through kills and slot moves", f"ops/drills/key-drill {WEIR}", "libraries"),
     Task("receipts", "exactly-once processing through late workers and a switchover", f"ops/drills/receipt-drill {WEIR}"),
-    Task("workers", "the Python, TypeScript and Rust workers, with and without faults",
-         ".venv/bin/pytest tests/clients/queues --weir=BIN/weir --rust-worker=BIN/queue-worker", "workers"),
+    Task("workers", "the Python, TypeScript and Rust workers, with and without faults", f".venv/bin/pytest {SCENARIOS}", "workers"),
+    Task("workers-oldest", "the same with the oldest supported redis-py and ioredis",
+         f".venv/bin/python ops/oldest-clients {SCENARIOS}", "workers"),
     Task("bad-day", "a queue recovers from a backlog, failing handlers and a stuck customer", f"ops/drills/bad-day {WEIR}", "workers"),
     Task("membership", "replace all disks, then grow and shrink a cluster", f"ops/drills/membership-load {WRITERS}"),
     Task("reshard", "go from 3 to 6 to 2 shards under three client libraries", f"ops/drills/reshard-load {WRITERS}"),
