@@ -35,12 +35,6 @@ await build({
   ...common,
   entryPoints: Object.keys(metafile.inputs),
   format: "cjs",
-  // This is the URL of the original module, so that relative URLs lead to the executable ones.
-  define: { "import.meta.url": "moduleUrl" },
-  banner: {
-    js: String.raw`"use strict";
-const moduleUrl = require("node:url").pathToFileURL(__filename).href.replace(/\/cjs(?=\/[^/]+$)/, "");`,
-  },
-  logOverride: { "empty-import-meta": "error" },
+  banner: { js: '"use strict";' },
 });
 writeFileSync("dist/cjs/package.json", '{ "type": "commonjs" }\n');
