@@ -92,7 +92,8 @@ def test_the_clients_are_the_oldest_that_the_packages_allow() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("framework", ["celery[redis]==5.5.*", "kombu[redis]==5.6.*"])
+@pytest.mark.parametrize("framework", ["celery[redis]==5.5.3 kombu[redis]==5.5.4", "kombu[redis]==5.6.*"])
 def test_the_python_package_installs_beside_other_queues(framework: str, tmp_path: Path) -> None:
+    # Without a version of kombu[redis], pip 23 tries every release of kombu before an older redis-py.
     pip = [sys.executable, "-m", "pip", "install", "--dry-run", "--ignore-installed"]
-    run([*pip, PYTHON, framework, "arq==0.28.0"], tmp_path)
+    run([*pip, PYTHON, *framework.split(), "arq==0.28.0"], tmp_path)
