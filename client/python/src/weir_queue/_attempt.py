@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 from ._connection import Command
 from ._job import Fatal, Job, RetryAfter
+from ._tracing import AttemptSpan
 
 PACKAGE = os.path.dirname(__file__) + os.sep
 ERROR_BYTES_MAX = 1024
@@ -38,6 +39,10 @@ class Attempt:
     lease: float
     renewed_at: float
     """When the last request that started or renewed the lease was sent."""
+    timeout: float = math.inf
+    is_last_of_task: bool = False
+    """Whether the task allows no further attempt, although the group does."""
+    span: AttemptSpan = field(default_factory=AttemptSpan)
     timeout_at: float = math.inf
     result: Result | None = None
     settle_at: float = 0
@@ -46,6 +51,12 @@ class Attempt:
     """The earliest time for the next commit. Results are sent in this order, so repeated commits starve no others."""
     commit_pause: float = COMMIT_PAUSE_SECONDS_MIN
     may_wait_for_room: bool = True
+
+    def start_timeout(self) -> None:
+        self.timeout_at = time.monotonic() + self.timeout
+
+    def conclude(self, result: Result) -> None:
+        self.result = Result("FATAL", result.error) if result.action == "FAIL" and self.is_last_of_task else result
 
     def has_commit(self) -> bool:
         return self.result == DONE and bool(self.job._writes)

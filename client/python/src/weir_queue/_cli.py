@@ -9,13 +9,19 @@ import os
 import sys
 from pathlib import Path
 
+from ._django import load_project, load_project_if_possible
 from ._errors import QueueError
-from ._queue import defined, run
-from ._units import milliseconds
+from ._exit import limit_exit
+from ._options import PROCESSES_MAX
+from ._queue import defined
+from ._runner import Runner
+from ._units import integer, milliseconds
+from ._worker import Summary
 
 EXAMPLES = """examples:
   weir-queue hooks.py
   weir-queue shop.mail shop.billing --grace 2m
+  weir-queue --django mysite.settings --processes 4
   weir-queue hooks.py --drain --json"""
 
 
@@ -37,27 +43,69 @@ def load(parser: argparse.ArgumentParser, name: str) -> None:
         parser.error(f"another module is already named {name!r}; rename the file")
 
 
-def main() -> None:
+def make_parser() -> argparse.ArgumentParser:
     formatter = argparse.RawDescriptionHelpFormatter
     parser = argparse.ArgumentParser("weir-queue", description=__doc__, epilog=EXAMPLES, formatter_class=formatter)
-    parser.add_argument("modules", nargs="+", metavar="MODULE", help="a module name or a .py file")
+    parser.add_argument("modules", nargs="*", metavar="MODULE", help="a module name or a .py file")
     parser.add_argument("--drain", action="store_true", help="exit once no job is waiting, running or retrying")
-    parser.add_argument("--grace", default="25s", metavar="DURATION", help="the wait for running jobs at shutdown (25s)")
+    parser.add_argument(
+        "--grace", default="25s", metavar="DURATION", help="the wait for running jobs at shutdown (25s)"
+    )
     parser.add_argument("--json", action="store_true", help="print the final counts as JSON")
+    parser.add_argument("--processes", type=int, metavar="N", help="run each worker's handlers in N child processes")
+    parser.add_argument(
+        "--django",
+        metavar="SETTINGS",
+        help="set up Django first (DJANGO_SETTINGS_MODULE); without MODULE, load each application's `tasks`",
+    )
+    return parser
+
+
+def load_all(parser: argparse.ArgumentParser, modules: list[str], settings: str | None) -> None:
+    sys.path.insert(0, os.getcwd())
+    if settings:
+        os.environ["DJANGO_SETTINGS_MODULE"] = settings
+    if settings or (os.environ.get("DJANGO_SETTINGS_MODULE") and not modules):
+        try:
+            load_project(discover=not modules)
+        except ModuleNotFoundError as error:
+            parser.error(f"cannot set up Django: {error}; run this in the directory and environment of manage.py")
+    elif not modules:
+        parser.error("give a MODULE, or a Django project with --django")
+    elif os.environ.get("DJANGO_SETTINGS_MODULE"):
+        load_project_if_possible()
+    for name in modules:
+        load(parser, name)
+    if not defined:
+        parser.error("the modules define no worker; define one with @queue.worker() or @queue.task()")
+
+
+def work(options: argparse.Namespace) -> Summary:
+    for definition in defined:
+        if options.processes and not definition.is_callback:
+            definition.processes = options.processes
+    runner, status = Runner(defined, {"drain": options.drain, "grace": options.grace}), 1
+    try:
+        summary, status = runner.run_blocking(), 0
+        return summary
+    finally:
+        limit_exit(runner.exit_seconds(), status)
+
+
+def main() -> None:
+    parser = make_parser()
     options = parser.parse_args()
     try:
         milliseconds("--grace", options.grace)
+        if options.processes is not None:
+            integer("--processes", options.processes, PROCESSES_MAX)
     except ValueError as error:
         parser.error(str(error))
-    sys.path.insert(0, os.getcwd())
     try:
-        for name in options.modules:
-            load(parser, name)
-        if not defined:
-            parser.error("the modules define no worker; define one with @queue.worker()")
+        load_all(parser, options.modules, options.django)
         # This does nothing if a module has configured logging.
         logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-        summary = dataclasses.asdict(run(drain=options.drain, grace=options.grace))
+        summary = dataclasses.asdict(work(options))
     except QueueError as error:
         sys.exit(f"weir-queue: {error}")
     except KeyboardInterrupt:

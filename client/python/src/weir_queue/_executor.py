@@ -1,101 +1,131 @@
-"""Runs handlers: functions in threads, and async functions on the event loop."""
+"""Runs handlers inside their middleware: functions in threads, and async functions on the event loop."""
 
 import asyncio
 import contextlib
 import contextvars
 import functools
 import inspect
-import queue
-import threading
-import time
-from collections.abc import Awaitable, Callable
-from typing import cast
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Protocol, cast
 
+from . import _django
 from ._attempt import Attempt
-from ._job import RetryAfter
-from ._options import Definition
-from ._tracing import handler_span
+from ._hooks import Layer
+from ._job import RetryAfter, current
+from ._loop import Loop
+from ._options import Definition, Handler
+from ._threads import Threads, outlast
 
 
-class Executor:
-    """Its threads are daemons, unlike those of ThreadPoolExecutor, so a handler that hangs cannot prevent the exit."""
+class Executor(Protocol):
+    can_kill: bool
 
-    def __init__(self, definition: Definition, on_end: Callable[[Attempt, BaseException | None], None]) -> None:
-        self.definition, self.on_end = definition, on_end
-        self.is_async = inspect.iscoroutinefunction(definition.handler)
-        self.loop, self.context = asyncio.get_running_loop(), contextvars.copy_context()
-        self.tasks: dict[Attempt, asyncio.Task[None]] = {}
-        self.inbox: queue.SimpleQueue[Attempt | None] = queue.SimpleQueue()
-        self.threads = 0
+    def slots(self) -> int: ...
+    def start(self, attempts: list[Attempt]) -> None: ...
+    def cancel(self, attempt: Attempt) -> None: ...
+    def is_held_up(self, attempt: Attempt) -> bool:
+        """Whether another handler keeps this one from running. That time does not count toward its timeout."""
 
-    def start(self, attempts: list[Attempt], running: int) -> None:
-        """`running` is the number of handlers, including these."""
-        if self.is_async:
-            self.loop.call_soon_threadsafe(self._create_tasks, attempts, context=self.context)
-            return
-        while self.threads < running:
-            self.threads += 1
-            threading.Thread(target=self._serve, name=f"{self.definition.title} {self.threads}", daemon=True).start()
+    def close(self) -> None: ...
+
+
+class LocalExecutor:
+    """Each attempt has its own copy of the context variables."""
+
+    can_kill = False
+
+    def __init__(
+        self, definition: Definition, loop: Loop, on_end: Callable[[Attempt, BaseException | None], None]
+    ) -> None:
+        self.definition, self.loop, self.on_end = definition, loop, on_end
+        self.context, self.threads = contextvars.copy_context(), Threads(definition.title)
+        self.layers = list(definition.middleware)
+        self.loop_layers = max((index + 1 for index, layer in enumerate(self.layers) if layer.is_async), default=0)
+        """Around a plain function, this many layers run on the loop, and the others in the function's thread."""
+
+    def slots(self) -> int:
+        return self.definition.concurrency
+
+    def start(self, attempts: list[Attempt]) -> None:
+        on_loop = []
         for attempt in attempts:
-            self.inbox.put(attempt)
+            handler = cast(Handler, self.definition.handler_of(attempt.job))
+            if handler.is_async or self.loop_layers:
+                on_loop.append((attempt, handler))
+            else:
+                call = functools.partial(self.context.copy().run, self._run, attempt, handler)
+                self.threads.submit(call, functools.partial(self.on_end, attempt))
+        if on_loop:
+            self.loop.loop.call_soon_threadsafe(self._create_tasks, on_loop, context=self.context)
 
     def cancel(self, attempt: Attempt) -> None:
-        def cancel_task() -> None:
-            if task := self.tasks.get(attempt):
-                task.cancel()
+        self.loop.cancel(attempt)
 
-        attempt.job.cancelled.set()
-        # The first step of a task must run before its cancellation, or it would never report its end.
-        with contextlib.suppress(RuntimeError):  # The loop is closed.
-            self.loop.call_soon_threadsafe(self.loop.call_soon, cancel_task)
+    def is_held_up(self, attempt: Attempt) -> bool:
+        return self.loop.is_held_up(attempt)
 
     def close(self) -> None:
-        for _ in range(self.threads):
-            self.inbox.put(None)
+        self.threads.close()
 
-    def _serve(self) -> None:
-        while attempt := self.inbox.get():
-            self.on_end(attempt, self.context.copy().run(self._call, attempt))
+    def _begin(self, attempt: Attempt, handler: Handler) -> None:
+        if attempt.job.cancelled.is_set() or self.definition.stop_requested:
+            raise RetryAfter("0s", "the worker stopped before the job began")
+        attempt.start_timeout()
+        attempt.span.activate()
+        current.set(attempt.job)
+        handler.decode(attempt.job)
 
-    def _call(self, attempt: Attempt) -> BaseException | None:
-        try:
-            with self._begin(attempt):
-                result = self.definition.handler(attempt.job)
-                # A decorator or a lambda can hide an async function.
-                if inspect.isawaitable(result):
-                    return asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop).result()
-        except BaseException as error:  # noqa: BLE001 - Even SystemExit only fails the job.
-            return error
-        return None
+    def _uses_django(self) -> bool:
+        return self.definition.manages_django and _django.is_in_use()
+
+    def _run(self, attempt: Attempt, handler: Handler) -> None:
+        self._begin(attempt, handler)
+        self._call(attempt, handler, self.layers)
+
+    def _call(self, attempt: Attempt, handler: Handler, layers: Sequence[Layer]) -> None:
+        with contextlib.ExitStack() as stack:
+            if self._uses_django():
+                stack.enter_context(_django.job_scope())
+            for layer in layers:
+                stack.enter_context(layer.open(attempt.job))
+            # A decorator or a lambda can hide an async function.
+            if inspect.isawaitable(result := handler.call(attempt.job)):
+                error = asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop.loop).result()
+                if error is not None:
+                    raise error
 
     async def _await(self, attempt: Attempt, result: Awaitable[object]) -> BaseException | None:
-        self.tasks[attempt] = cast(asyncio.Task[None], asyncio.current_task())
+        self.loop.track(attempt, cast(asyncio.Task[Any], asyncio.current_task()))
         try:
-            await result
+            async with _django.async_job_scope() if self._uses_django() else contextlib.nullcontext():
+                await result
         except BaseException as error:  # noqa: BLE001
             return error
-        finally:
-            del self.tasks[attempt]
         return None
 
-    def _create_tasks(self, attempts: list[Attempt]) -> None:
-        for attempt in attempts:
-            self.tasks[attempt] = task = self.loop.create_task(self._call_async(attempt))
-            task.add_done_callback(functools.partial(self.tasks.pop, attempt))
+    def _create_tasks(self, calls: list[tuple[Attempt, Handler]]) -> None:
+        for attempt, handler in calls:
+            self.loop.track(attempt, asyncio.create_task(self._run_async(attempt, handler)))
 
-    async def _call_async(self, attempt: Attempt) -> None:
+    async def _run_async(self, attempt: Attempt, handler: Handler) -> None:
         try:
-            with self._begin(attempt):
-                await cast(Awaitable[object], self.definition.handler(attempt.job))
-        except BaseException as error:  # noqa: BLE001
+            self._begin(attempt, handler)
+            await self._call_async(attempt, handler)
+        except BaseException as error:  # noqa: BLE001 - Even SystemExit only fails the job.
             self.on_end(attempt, error)
         else:
             self.on_end(attempt, None)
 
-    def _begin(self, attempt: Attempt) -> contextlib.AbstractContextManager[object]:
-        job = attempt.job
-        if job.cancelled.is_set() or self.definition.stop_requested:
-            raise RetryAfter("0s", "the worker stopped before the job began")
-        attempt.timeout_at = time.monotonic() + self.definition.timeout
-        job._decode()
-        return handler_span(self.definition.stream.name, job.id, job.fields)
+    async def _call_async(self, attempt: Attempt, handler: Handler) -> None:
+        async with contextlib.AsyncExitStack() as stack:
+            if self._uses_django():
+                await stack.enter_async_context(_django.async_job_scope())
+            for layer in self.layers if handler.is_async else self.layers[: self.loop_layers]:
+                if layer.is_async:
+                    await stack.enter_async_context(layer.open(attempt.job))
+                else:
+                    stack.enter_context(layer.open(attempt.job))
+            if handler.is_async:
+                await cast(Awaitable[object], handler.call(attempt.job))
+            else:
+                await outlast(self.threads.call(self._call, attempt, handler, self.layers[self.loop_layers :]))

@@ -1,10 +1,12 @@
 """What a handler receives and raises."""
 
 import contextlib
+import contextvars
 import json
 import math
 import threading
 import time
+from datetime import UTC
 from email.utils import parsedate_to_datetime
 from typing import Any, Generic, Self, TypeVar, Unpack, cast
 
@@ -12,6 +14,7 @@ from ._connection import Argument, Command, as_map, text
 from ._entry import BYTES_MAX, JobOptions, T, encode_job, size_of
 from ._errors import QueueError
 from ._stream import Stream
+from ._tracing import producer_span
 from ._units import Duration, milliseconds
 
 U = TypeVar("U")
@@ -37,8 +40,8 @@ class RetryAfter(Exception):
         """Takes an HTTP Retry-After header in seconds or as a date, and waits from one second to one day."""
         try:
             header = (value or "").strip()
-            seconds = int(header) if header.isdecimal() else parsedate_to_datetime(header).timestamp() - time.time()
-        except ValueError:
+            seconds = int(header) if header.isdecimal() else http_time(header) - time.time()
+        except (ValueError, OverflowError):
             return cls(default)
         return cls(f"{min(max(math.ceil(seconds), 1), 86_400)}s")
 
@@ -60,7 +63,7 @@ class Job(Generic[T]):
     """The decoded JSON. For an entry without a `data` field, this is `fields`."""
 
     def __init__(self, stream: Stream, reply: dict[str, Any]) -> None:
-        self._stream, self._raw = stream, as_map(reply["fields"])
+        self._stream, self._reply, self._raw = stream, reply, as_map(reply["fields"])
         self._writes: list[Command] = []
         self._destinations: set[Stream] = set()
         self._written_bytes = 0
@@ -72,6 +75,8 @@ class Job(Generic[T]):
         self.key = self.fields.get("key")
         self.attempt: int = reply["attempt"]
         """Counts from 1."""
+        self.is_last_attempt = False
+        """Whether the job is dead-lettered if this attempt fails."""
         self.last_error = text(reply["error"]) if reply["error"] else None
         self.fence = int(reply["receipt"].rpartition(b":")[2])
         """Increases with every delivery in the group, so another database can use it to reject a late worker."""
@@ -98,7 +103,8 @@ class Job(Generic[T]):
             # The commit reports such an error, and does not blame the job for an outage or a full server.
             with contextlib.suppress(QueueError):
                 target.prepare()
-        self._attach(encode_job(target.name, data, options, in_commit=True).command)
+        with producer_span("create", target.name):
+            self._attach(encode_job(target.name, data, options, in_commit=True).command)
 
     def _attach(self, command: Command) -> None:
         if self._is_over:
@@ -109,10 +115,28 @@ class Job(Generic[T]):
         self._writes.append(command)
 
     def _decode(self) -> None:
+        if hasattr(self, "data"):
+            return
         try:
             self.data = cast(T, json.loads(self._raw["data"]) if "data" in self._raw else self.fields)
         except ValueError as error:
             raise Fatal(f"the data field is not JSON: {error}") from None
+
+
+current: contextvars.ContextVar[Job[Any]] = contextvars.ContextVar("weir_queue.job")
+
+
+def current_job() -> Job[Any]:
+    """Returns the job of the task, handler or middleware that is running."""
+    if (job := current.get(None)) is None:
+        raise RuntimeError("no job is running here; in a test, call the task inside `with make_job():`")
+    return job
+
+
+def http_time(value: str) -> float:
+    """HTTP dates are in UTC, also in the asctime form, which names no zone."""
+    date = parsedate_to_datetime(value)
+    return date.replace(tzinfo=date.tzinfo or UTC).timestamp()
 
 
 def encode_argument(value: Argument) -> bytes:

@@ -5,25 +5,38 @@ import math
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal, TypedDict
 
+from ._connection import log
+from ._hooks import Hooks
 from ._job import Job
 from ._stream import Stream
-from ._units import Duration, check_names, integer, label, milliseconds, rate
+from ._units import Duration, check_names, integer, label, milliseconds, rate, size
 
 DEFAULT_GROUP = "workers"
 COUNT_MAX = 1_000_000
+PROCESSES_MAX = 256
 
 
 class WorkerOptions(TypedDict, total=False):
-    """`concurrency` and `timeout` apply to one process. The server enforces the others for the whole group."""
+    """The options before `group` apply to one worker. The server enforces the others for the whole group."""
 
     concurrency: int
     """The number of jobs that run at once. The default is 1."""
     timeout: Duration | None
     """Fails an attempt that takes longer. By default there is no limit."""
+    processes: int | None
+    """Runs handlers in this many child processes, one job in each. A timeout then kills the handler."""
+    max_jobs_per_child: int | None
+    """Replaces a child process after this many jobs."""
+    max_memory_per_child: str | None
+    """Replaces a child process whose resident memory exceeds this after a job, as in "500mb"."""
+    django: bool
+    """Whether to clean up Django's connections around each attempt, if Django is in use. The default is true."""
     group: str
     """Each group gets every job once. The default is "workers"."""
     names: Sequence[str]
     """The group gets only jobs with these names. A name may end in `*`. This requires `group`."""
+    drop_names: Sequence[str]
+    """Removes these patterns from the group, which `names` only widens. "*" ends its getting all jobs."""
     attempts: int
     """A job is dead-lettered after this many. The default is 10."""
     backoff: Duration | Sequence[Duration]
@@ -40,21 +53,92 @@ class WorkerOptions(TypedDict, total=False):
     """With "pause", a dead job blocks its key until it is replayed."""
 
 
-class Definition:
-    """A handler with checked options."""
+class Handler:
+    """The code that runs a job. Tasks and dead-job callbacks adapt it to their functions."""
 
-    def __init__(self, stream: Stream, handler: Callable[[Job[Any]], object], options: WorkerOptions) -> None:
-        check_names(options, WorkerOptions.__annotations__)
-        if not callable(handler) or inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+    timeout: float | None = None
+    attempts: int | None = None
+
+    def __init__(self, function: Callable[..., object]) -> None:
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a handler must be a function or an async function, without yield")
-        self.stream, self.handler = stream, handler
+        self.function, self.is_async = function, inspect.iscoroutinefunction(function)
+
+    def prepare(self) -> None:
+        """Runs when the worker starts."""
+
+    def unknown_arguments(self, job: Job[Any]) -> list[str]:
+        return []
+
+    def decode(self, job: Job[Any]) -> None:
+        job._decode()
+
+    def call(self, job: Job[Any]) -> object:
+        return self.function(job)
+
+
+class Definition:
+    """A group's handler, or else its tasks, with checked options."""
+
+    def __init__(self, stream: Stream, hooks: Hooks, handler: Handler | None, options: WorkerOptions) -> None:
+        check_names(options, WorkerOptions.__annotations__)
+        self.stream, self.hooks, self.handler = stream, hooks, handler
+        self.middleware = hooks.middleware
+        self.tasks: dict[str, Handler] = {}
         self.group = label("group", options.get("group", DEFAULT_GROUP))
         self.title = f"{stream.name}/{self.group}"
         self.concurrency = integer("concurrency", options.get("concurrency", 1), 5000)
-        timeout = options.get("timeout")
-        self.timeout = math.inf if timeout is None else milliseconds("timeout", timeout, least=1) / 1000
+        self.timeout = timeout_seconds(options.get("timeout"))
+        self.manages_django = options.get("django", True)
+        processes = options.get("processes")
+        self.processes = 0 if processes is None else integer("processes", processes, PROCESSES_MAX)
+        jobs, memory = options.get("max_jobs_per_child"), options.get("max_memory_per_child")
+        self.child_jobs_max = math.inf if jobs is None else integer("max_jobs_per_child", jobs, COUNT_MAX)
+        self.child_bytes_max = math.inf if memory is None else size("max_memory_per_child", memory)
         self.policy = {name: [str(word) for word in words] for name, words in policy_of(options)}
+        self.names = patterns_of("names", options.get("names", []))
+        self.is_callback = False
+        """Whether this is the worker of `on_dead_job`."""
         self.stop_requested = False
+
+    def prepare(self) -> dict[str, Any]:
+        """Creates or updates the group, and returns the policy that is in force."""
+        for name, task in self.tasks.items():
+            if not self._has_name(name):
+                raise ValueError(f"{self.title}: the task {name!r} would get no jobs; add it to names")
+            if (task.attempts or 0) > (most := int(self.policy.get("maxdeliver", [str(COUNT_MAX)])[0])):
+                raise ValueError(
+                    f"the task {name!r} has {task.attempts} attempts, but its group has {most}; raise the group's"
+                )
+            task.prepare()
+        if self.processes and self.concurrency not in (1, self.processes):
+            log.warning(
+                "%s: concurrency has no effect with processes, because each child runs one job at a time", self.title
+            )
+        if not self.processes and min(self.child_jobs_max, self.child_bytes_max) < math.inf:
+            log.warning("%s: the limits per child have no effect without processes or --processes", self.title)
+        policy = self.stream.prepare_group(self.group, self.policy)
+        for name, task in self.tasks.items():
+            if 0 < policy["maxdeliver"] < (task.attempts or 0):
+                message = "%s: the task %r gets only the group's %d attempts; raise them with configure_tasks"
+                log.warning(message, self.title, name, policy["maxdeliver"])
+        return policy
+
+    def handler_of(self, job: Job[Any]) -> Handler | None:
+        return (self.handler or self.tasks.get(job.name or "")) if self._has_name(job.name) else None
+
+    def _has_name(self, name: str | None) -> bool:
+        if not self.names or name is None:
+            return not self.names
+        return any(name.startswith(each[:-1]) if each.endswith("*") else name == each for each in self.names)
+
+
+def timeout_seconds(timeout: Duration | None) -> float:
+    return math.inf if timeout is None else milliseconds("timeout", timeout, least=1) / 1000
+
+
+def patterns_of(option: str, names: Sequence[str]) -> list[str]:
+    return sorted({label(option, name) for name in ([names] if isinstance(names, str) else names)})
 
 
 def policy_of(options: WorkerOptions) -> Iterator[tuple[str, Sequence[str | int]]]:
@@ -79,6 +163,11 @@ def policy_of(options: WorkerOptions) -> Iterator[tuple[str, Sequence[str | int]
     if "names" in options:
         if "group" not in options:
             raise ValueError("names makes a whole group skip all other jobs, so give this worker its own group")
-        names = [options["names"]] if isinstance(options["names"], str) else options["names"]
-        patterns = sorted({label("names", name) for name in names})
+        patterns = patterns_of("names", options["names"])
         yield "filter", ["name" if patterns else "", len(patterns), *patterns]
+    if dropped := patterns_of("drop_names", options.get("drop_names", [])):
+        if not (kept := patterns_of("names", options.get("names", []))):
+            raise ValueError("drop_names needs names: list those that the group keeps")
+        if both := set(dropped) & set(kept):
+            raise ValueError(f"{min(both)!r} is in both names and drop_names; remove it from one")
+        yield "dropnames", dropped

@@ -1,19 +1,26 @@
 """The public queue classes."""
 
-import asyncio
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, Self, TypeVar, Unpack, overload
 
+from ._dead import DeadJob, callback_definition
 from ._entry import Addition, JobOptions, NewJob, ScheduleOptions, T, encode_job, encode_schedule
+from ._hooks import Hook, Hooks, Middleware, checked_hook
 from ._job import Destination, Job
-from ._options import DEFAULT_GROUP, Definition, WorkerOptions
+from ._options import DEFAULT_GROUP, Definition, Handler, WorkerOptions
 from ._runner import Runner, RunOptions
+from ._signals import pass_on_signal
 from ._stream import Counts, Stream
+from ._tasks import AsyncTask, P, Task, TaskHandler, TaskOptions
 from ._threads import in_thread
+from ._tracing import producer_span
 from ._units import Duration
 from ._worker import Summary
 
 R = TypeVar("R")
+H = TypeVar("H", bound=Hook)
+M = TypeVar("M", bound=Middleware)
+D = TypeVar("D", bound=Callable[[DeadJob[Any]], object])
 
 defined: list[Definition] = []
 """The workers of all open queues."""
@@ -28,6 +35,9 @@ class BaseQueue(Destination[T]):
         """Connects on first use. While no node is available, a request is retried for `timeout`."""
         self._stream = Stream(url, name, timeout)
         self._definitions: list[Definition] = []
+        self._url, self._timeout = url, timeout
+        self._hooks = Hooks()
+        self._task_options: WorkerOptions = {}
         self.name = self._stream.name
 
     @overload
@@ -41,12 +51,50 @@ class BaseQueue(Destination[T]):
         """
         if handler is None:
             return lambda handler: self.worker(handler, **options)
-        definition = Definition(self._stream, handler, options)
-        if any(other.group == definition.group for other in self._definitions):
-            raise ValueError(f"{definition.title} already has a handler; give this one its own group")
-        self._definitions.append(definition)
-        defined.append(definition)
+        self._define(Definition(self._stream, self._hooks, Handler(handler), options))
         return handler
+
+    def configure_tasks(self, **options: Unpack[WorkerOptions]) -> None:
+        """Sets options of the worker that runs this queue's tasks. Call it before `run`."""
+        options = self._task_options | options
+        definition = Definition(self._stream, self._hooks, None, options)
+        if previous := self._task_definition():
+            definition.tasks = previous.tasks
+            self._define(definition, previous)
+        self._task_options = options
+
+    def middleware(self, function: M) -> M:
+        """Wraps each attempt in a generator `function(job)`, whose one `yield` runs the handler and raises its error.
+
+        It may be async. The first one added is the outermost.
+        """
+        self._hooks.add_middleware(function)
+        return function
+
+    def on_start(self, function: H) -> H:
+        """Calls a function, which may be async, in each process that runs handlers, before its first job."""
+        self._hooks.on_start.append(checked_hook(function))
+        return function
+
+    def on_stop(self, function: H) -> H:
+        """Like `on_start`, after the last job. A process that is killed does not call it."""
+        self._hooks.on_stop.append(checked_hook(function))
+        return function
+
+    @overload
+    def on_dead_job(self, function: D, /, **options: Unpack[WorkerOptions]) -> D: ...
+    @overload
+    def on_dead_job(self, /, **options: Unpack[WorkerOptions]) -> Callable[[D], D]: ...
+    def on_dead_job(self, function: Any = None, /, **options: Unpack[WorkerOptions]) -> Any:
+        """Calls a function at least once for each dead job of `group`, whatever it died of. The job can still be replayed.
+
+        The other options apply to the callback, which is retried like a handler.
+        """
+        if function is None:
+            return lambda function: self.on_dead_job(function, **options)
+        letters = Stream(self._url, self._stream.dead_letters, self._timeout)
+        self._define(callback_definition(self.name, letters, self._hooks, function, options))
+        return function
 
     def stop(self) -> None:
         """Starts a graceful shutdown of `run`, with all queues in it. Any thread or handler may call this."""
@@ -57,8 +105,28 @@ class BaseQueue(Destination[T]):
         """Calls `stop`, removes the queue's workers, and closes its idle connections."""
         self.stop()
         while self._definitions:
-            defined.remove(self._definitions.pop())
+            defined.remove(definition := self._definitions.pop())
+            definition.stream.connection.close()
         self._stream.connection.close()
+
+    def _define(self, definition: Definition, replaced: Definition | None = None) -> Definition:
+        if any(other.title == definition.title and other is not replaced for other in self._definitions):
+            raise ValueError(f"{definition.title} already has a handler; give this one its own group")
+        for definitions in (self._definitions, defined):
+            if replaced:
+                definitions.remove(replaced)
+            definitions.append(definition)
+        return definition
+
+    def _task_definition(self) -> Definition | None:
+        return next((each for each in self._definitions if each.tasks), None)
+
+    def _define_task(self, function: Callable[..., object], options: TaskOptions) -> TaskHandler:
+        task, definition = TaskHandler(function, options), self._task_definition()
+        definition = definition or self._define(Definition(self._stream, self._hooks, None, self._task_options))
+        if definition.tasks.setdefault(task.name, task) is not task:
+            raise ValueError(f"{self.name} already has a task named {task.name!r}; give this one another name")
+        return task
 
     def _encode(self, jobs: Iterable[NewJob[T]]) -> list[Addition]:
         jobs = list(jobs)
@@ -70,6 +138,16 @@ class BaseQueue(Destination[T]):
 class Queue(BaseQueue[T]):
     """A queue of jobs with JSON data of type `T`. Threads and forked processes can share it."""
 
+    @overload
+    def task(self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> Task[P, R]: ...
+    @overload
+    def task(self, /, **options: Unpack[TaskOptions]) -> Callable[[Callable[P, R]], Task[P, R]]: ...
+    def task(self, function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
+        """Defines a task, which may be async. A queue's tasks share one group, and so keep order per key."""
+        if function is None:
+            return lambda function: self.task(function, **options)
+        return Task(self, self._define_task(function, options))
+
     def add(self, data: T, **options: Unpack[JobOptions]) -> str:
         """Adds a job exactly once, and returns when it is durable.
 
@@ -79,7 +157,9 @@ class Queue(BaseQueue[T]):
 
     def add_many(self, jobs: Iterable[NewJob[T]]) -> list[str]:
         """Adds jobs in order, in transactions of up to 1,000. If one job is invalid, none is added."""
-        return self._stream.add(self._encode(jobs))
+        with producer_span("send", self.name) as ids:
+            ids += self._stream.add(self._encode(jobs))
+        return ids
 
     def cancel(self, id: str | int) -> bool:
         """Removes a delayed job that is not due yet, and returns whether it was found."""
@@ -111,13 +191,25 @@ class Queue(BaseQueue[T]):
 class AsyncQueue(BaseQueue[T]):
     """`Queue` for asyncio. It is not tied to one event loop."""
 
+    @overload
+    def task(self, function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> AsyncTask[P, R]: ...
+    @overload
+    def task(self, /, **options: Unpack[TaskOptions]) -> Callable[[Callable[P, R]], AsyncTask[P, R]]: ...
+    def task(self, function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
+        """See `Queue.task`."""
+        if function is None:
+            return lambda function: self.task(function, **options)
+        return AsyncTask(self, self._define_task(function, options))
+
     async def add(self, data: T, **options: Unpack[JobOptions]) -> str:
         """See `Queue.add`. Cancelling the call does not withdraw the job."""
         return (await self.add_many([NewJob(data, **options)]))[0]
 
     async def add_many(self, jobs: Iterable[NewJob[T]]) -> list[str]:
         """See `Queue.add_many`."""
-        return await in_thread(self._stream.add, self._encode(jobs))
+        with producer_span("send", self.name) as ids:
+            ids += await in_thread(self._stream.add, self._encode(jobs))
+        return ids
 
     async def cancel(self, id: str | int) -> bool:
         """See `Queue.cancel`."""
@@ -142,7 +234,10 @@ class AsyncQueue(BaseQueue[T]):
 
         async def prepare_and_run() -> Summary:
             await in_thread(runner.prepare)
-            return await runner.run()
+            try:
+                return await runner.run()
+            finally:
+                pass_on_signal()
 
         return prepare_and_run()
 
@@ -156,5 +251,4 @@ class AsyncQueue(BaseQueue[T]):
 def run(*queues: BaseQueue[Any], **options: Unpack[RunOptions]) -> Summary:
     """Runs the workers of several queues together, or of all queues if none is given."""
     runner = Runner([each for queue in queues for each in queue._definitions] if queues else defined, options)
-    runner.prepare()
-    return asyncio.run(runner.run())
+    return runner.run_blocking()

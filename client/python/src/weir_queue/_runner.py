@@ -1,22 +1,29 @@
 """Runs workers until a signal, a request to stop, a permanent error or an empty queue, and shuts them down."""
 
-import asyncio
 import contextlib
+import functools
 import threading
 import time
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any, TypedDict
 
-from ._connection import SOCKET_SECONDS, WARN_EVERY_SECONDS, log
-from ._errors import UnavailableError
+from ._child import serve_parent
+from ._connection import SOCKET_SECONDS, log
+from ._draining import Drain
+from ._errors import QueueError
+from ._exit import exit_now
+from ._fork_server import ForkServer
+from ._held import TICK_SECONDS
+from ._loop import Loop, run_loop
 from ._options import Definition
-from ._signals import listening
-from ._threads import in_thread
+from ._signals import listening, pass_on_signal
+from ._threads import Threads, outlast
 from ._units import Duration, check_names, milliseconds
-from ._worker import TICK_SECONDS, Summary, Worker
+from ._worker import CLEANUP_SECONDS, Summary, Worker
 
 FLUSH_SECONDS = SOCKET_SECONDS + 3
+BLOCKED_SECONDS_MIN = 5
 REPEATED_SIGNAL_SECONDS = 0.25
 
 
@@ -33,12 +40,12 @@ class Runner:
     def __init__(self, definitions: Sequence[Definition], options: RunOptions) -> None:
         check_names(options, RunOptions.__annotations__)
         if not definitions:
-            raise ValueError("there is no worker to run; define one with @queue.worker()")
+            raise ValueError("there is no worker to run; define one with @queue.worker() or @queue.task()")
         self.definitions, self.options = list(definitions), options
         self.grace = milliseconds("grace", options.get("grace", "25s")) / 1000
         self.policies: list[dict[str, Any]] = []
         self.workers: list[Worker] = []
-        self.report_at = time.monotonic() + WARN_EVERY_SECONDS
+        self.stopped_at = 0.0
         self.first_signal_at: float | None = None
         for title, count in Counter(definition.title for definition in definitions).items():
             if count > 1:
@@ -48,23 +55,78 @@ class Runner:
 
     def prepare(self) -> None:
         """All groups must exist before one starts, because the stream deletes the jobs that no group needs."""
-        self.policies = [each.stream.prepare_group(each.group, each.policy) for each in self.definitions]
+        self.policies = [each.prepare() for each in self.definitions]
+
+    def run_blocking(self) -> Summary:
+        self.prepare()
+        try:
+            return run_loop(self.run())
+        finally:
+            # The program continues after `run`, and may have more to clean up.
+            with contextlib.suppress(SystemExit, KeyboardInterrupt):
+                pass_on_signal()
 
     async def run(self) -> Summary:
-        self.workers = [Worker(*pair) for pair in zip(self.definitions, self.policies, strict=True)]
         has_signals = self.options.get("signals", True) and threading.current_thread() is threading.main_thread()
-        with listening(self._on_signal) if has_signals else contextlib.nullcontext():
-            try:
-                for worker in self.workers:
-                    worker.start()
-                while not self._is_stopping() and not (self.options.get("drain") and await in_thread(self._is_drained)):
-                    await asyncio.sleep(TICK_SECONDS)
-            finally:
-                await self._shut_down()
+        async with contextlib.AsyncExitStack() as stack:
+            # A signal interrupts the start, which could hang, but not the hooks at the end.
+            outermost = stack.enter_context(contextlib.ExitStack())
+            # Children must inherit neither the workers' threads nor the resources that the hooks open.
+            forks = {
+                each: stack.enter_context(ForkServer(functools.partial(serve_parent, each, self.definitions)))
+                for each in self.definitions
+                if each.processes
+            }
+            for hooks in dict.fromkeys(each.hooks for each in self.definitions if not each.processes):
+                await stack.enter_async_context(hooks.started())
+            if has_signals:
+                outermost.enter_context(listening(self._on_signal))
+            loop, threads = stack.enter_context(Loop()), stack.enter_context(Threads("weir_runner"))
+            for definition, policy in zip(self.definitions, self.policies, strict=True):
+                self.workers.append(Worker(definition, policy, loop, forks.get(definition)))
+            await outlast(threads.call(self._supervise, loop, has_signals), self._on_cancel)
         for worker in self.workers:
             if worker.failure:
                 raise worker.failure
-        return Summary(**sum((worker.outcomes for worker in self.workers), Counter[str]()))
+        return Summary(**sum((worker.results.outcomes for worker in self.workers), Counter[str]()))
+
+    def exit_seconds(self) -> float:
+        """How long the process should wait for the program's threads after the run."""
+        if any(worker.held.has_cancelled for worker in self.workers):
+            return CLEANUP_SECONDS
+        return max(CLEANUP_SECONDS, self.stopped_at + self.grace - time.monotonic())
+
+    def _supervise(self, loop: Loop, may_exit: bool) -> None:
+        """Runs in a thread, because a handler can block the event loop."""
+        drain = Drain(self.workers) if self.options.get("drain") else None
+        try:
+            for worker in self.workers:
+                worker.start()
+            while not self._is_stopping() and not (drain and drain.is_complete()):
+                self._check_loop(loop)
+                time.sleep(TICK_SECONDS)
+        finally:
+            self._shut_down()
+        while may_exit and loop.is_blocked() and any(worker.held.abandoned for worker in self.workers):
+            if error := self._check_loop(loop):
+                # `run` cannot raise an error while its thread is blocked.
+                log.critical("exiting: %s", error)
+                exit_now(1)
+            time.sleep(TICK_SECONDS)
+
+    def _check_loop(self, loop: Loop) -> QueueError | None:
+        for worker in self.workers:
+            if loop.is_blocked(max(worker.group.lease, BLOCKED_SECONDS_MIN)) and worker.held.abandoned & set(
+                loop.tasks
+            ):
+                error = QueueError(
+                    f"{worker.group.title}: a cancelled handler blocks the event loop; "
+                    "make it a plain function, or set processes so that a timeout kills it"
+                )
+                worker.fail(error)
+                self.grace = 0
+                return error
+        return None
 
     def _is_stopping(self) -> bool:
         return any(worker.failure or worker.definition.stop_requested for worker in self.workers)
@@ -73,43 +135,29 @@ class Runner:
         for definition in self.definitions:
             definition.stop_requested = True
 
-    def _is_drained(self) -> bool:
-        # A job of one queue can add to another that was already checked. A token changes with each delivery.
-        tokens = [worker.token for worker in self.workers]
-        if any(worker.held for worker in self.workers):
-            return False
-        for definition in self.definitions:
-            try:
-                counts = definition.stream.counts(definition.group, seconds=0)
-            except UnavailableError:
-                return False
-            if counts.waiting or counts.running or counts.retrying:
-                if time.monotonic() >= self.report_at:
-                    log.warning("%s: still draining: %s; `weir keys` shows why jobs wait", definition.title, counts)
-                    self.report_at = time.monotonic() + WARN_EVERY_SECONDS
-                return False
-        return tokens == [worker.token for worker in self.workers]
-
-    async def _shut_down(self) -> None:
+    def _shut_down(self) -> None:
         self._stop()
-        if running := sum(len(worker.active) for worker in self.workers):
+        self.stopped_at = time.monotonic()
+        for worker in self.workers:
+            if worker.failure:
+                # A program that runs the workers in a background task may not look at its result for a long time.
+                log.error("stopping: %s", worker.failure)
+        if running := sum(len(worker.held.active) for worker in self.workers):
             log.info("stopping: waiting up to %gs for %d jobs", self.grace, running)
-        began = time.monotonic()
-        try:
-            while any(worker.held for worker in self.workers) and time.monotonic() < began + self.grace:
-                await asyncio.sleep(TICK_SECONDS)
-        finally:
-            for worker in self.workers:
-                worker.return_jobs()
-            # In a thread, this completes even if the task is cancelled again.
-            await asyncio.shield(in_thread(self._close))
-
-    def _close(self) -> None:
+        while any(worker.held.unsettled for worker in self.workers) and time.monotonic() < self.stopped_at + self.grace:
+            time.sleep(TICK_SECONDS)
+        for worker in self.workers:
+            worker.return_jobs()
         deadline = time.monotonic() + FLUSH_SECONDS
-        while any(worker.held or worker.is_taking for worker in self.workers) and time.monotonic() < deadline:
+        while any(each.held.unsettled or each.taker.is_taking for each in self.workers) and time.monotonic() < deadline:
             time.sleep(TICK_SECONDS)
         for worker in self.workers:
             worker.close()
+
+    def _on_cancel(self) -> None:
+        if self.stopped_at:
+            self.grace = 0
+        self._stop()
 
     def _on_signal(self) -> None:
         # A launcher may forward a signal that the terminal has already sent to the whole process group.

@@ -1,11 +1,14 @@
-"""Makes blocking calls awaitable."""
+"""Runs blocking calls in threads, and makes them awaitable."""
 
 import asyncio
 import concurrent.futures
+import contextvars
 import functools
 import os
+import queue
+import threading
 from collections.abc import Callable
-from typing import TypeVar, TypeVarTuple
+from typing import Self, TypeVar, TypeVarTuple
 
 Arguments = TypeVarTuple("Arguments")
 R = TypeVar("R")
@@ -22,3 +25,76 @@ def in_thread(function: Callable[[*Arguments], R], *arguments: *Arguments) -> as
 def pool(_pid: int) -> concurrent.futures.Executor:
     """Threads do not survive a fork, so each process has its own pool."""
     return concurrent.futures.ThreadPoolExecutor(REQUESTS_MAX, "weir_request")
+
+
+class Threads:
+    """Starts a thread whenever none is idle. They are daemons, so a call that hangs cannot prevent the exit."""
+
+    def __init__(self, name: str) -> None:
+        self.name, self.started, self.idle, self.lock = name, 0, 0, threading.Lock()
+        self.inbox: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+
+    def submit(self, function: Callable[[], object], on_end: Callable[[BaseException | None], None]) -> None:
+        def work() -> None:
+            failure = None
+            try:
+                function()
+            except BaseException as error:  # noqa: BLE001 - Even SystemExit only fails this call.
+                failure = error
+            # `on_end` can lead to the next call, which should reuse this thread and its connections.
+            with self.lock:
+                self.idle += 1
+            on_end(failure)
+
+        with self.lock:
+            if self.idle:
+                self.idle -= 1
+            else:
+                self.started += 1
+                threading.Thread(target=self._serve, name=f"{self.name} {self.started}", daemon=True).start()
+        self.inbox.put(work)
+
+    def call(self, function: Callable[[*Arguments], R], *arguments: *Arguments) -> asyncio.Future[R]:
+        """Calls the function with a copy of the caller's context variables."""
+        future: concurrent.futures.Future[R] = concurrent.futures.Future()
+        future.set_running_or_notify_cancel()
+        context = contextvars.copy_context()
+        results: list[R] = []
+
+        def on_end(error: BaseException | None) -> None:
+            if error is None:
+                future.set_result(results[0])
+            else:
+                # An asyncio future refuses StopIteration, and would never complete.
+                future.set_exception(RuntimeError(repr(error)) if isinstance(error, StopIteration) else error)
+
+        self.submit(lambda: results.append(context.run(function, *arguments)), on_end)
+        return asyncio.wrap_future(future)
+
+    def close(self) -> None:
+        for _ in range(self.started):
+            self.inbox.put(None)
+
+    def _serve(self) -> None:
+        while work := self.inbox.get():
+            work()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+async def outlast(future: asyncio.Future[R], on_cancel: Callable[[], None] = lambda: None) -> R:
+    """Awaits a call that cannot be interrupted. A cancellation is raised only after the call has ended."""
+    cancellation = None
+    while not future.done():
+        try:
+            await asyncio.wait([future])
+        except asyncio.CancelledError as error:
+            cancellation = error
+            on_cancel()
+    if cancellation:
+        raise cancellation from future.exception()
+    return future.result()

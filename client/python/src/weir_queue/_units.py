@@ -9,6 +9,7 @@ Duration: TypeAlias = str | timedelta
 """A `timedelta`, or a number with a unit: "250ms", "30s", "5m", "1.5h" or "7d"."""
 
 UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
+UNITS_BYTES = {"kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30}
 DURATION_MS_MAX = 365 * UNITS_MS["d"]
 LABEL_BYTES_MAX = 1000
 
@@ -23,6 +24,13 @@ def milliseconds(option: str, value: Duration, least: int = 0) -> int:
     if not least <= result <= DURATION_MS_MAX:
         raise ValueError(f"{option} must be from {least}ms to 365d; got {value!r}")
     return round(result)
+
+
+def size(option: str, value: str) -> int:
+    match = re.fullmatch(r"(\d+(?:\.\d+)?) ?([kmg])i?b", str(value).strip().lower())
+    if not match or not float(match[1]):
+        raise ValueError(f'{option} needs a positive number and a unit (kb, mb or gb), such as "500mb"; got {value!r}')
+    return round(float(match[1]) * UNITS_BYTES[f"{match[2]}b"])
 
 
 def rate(option: str, value: str) -> list[int]:

@@ -1,0 +1,57 @@
+"""Decides whether a delivered job runs in this worker, and under which limits."""
+
+import time
+
+from ._attempt import Attempt, Result
+from ._connection import log
+from ._options import Definition
+from ._suspects import ALONE_SECONDS, gate
+
+UNKNOWN_DELAY_MS_MIN, UNKNOWN_DELAY_MS_MAX = 1000, 60_000
+WARNINGS_MAX = 100
+
+
+class Admission:
+    def __init__(self, definition: Definition) -> None:
+        self.definition = definition
+        self.known = 0
+        """The number of deliveries that were meant for this worker."""
+        self.unknown_ids: set[str] | None = None
+        """The jobs that were left to other workers. They are recorded only while draining."""
+        self.warned: set[str] = set()
+
+    def check(self, attempt: Attempt, is_suspect: bool, attempts_max: int) -> Result | None:
+        """Sets the attempt's limits. Returns its result if it must not run."""
+        job = attempt.job
+        if not (handler := self.definition.handler_of(job)):
+            return self._pass_on(attempt, job.name or "(no name)")
+        if arguments := handler.unknown_arguments(job):
+            return self._pass_on(attempt, f"{job.name} with the argument {arguments[0]!r:.100}")
+        self.known += 1
+        if handler.attempts and job.attempt > handler.attempts:
+            # The server enforces only the group's limit, and no worker has reported the task's last attempt.
+            return (
+                Result("FATAL", f"LeaseExpired: attempt {job.attempt - 1} ended without a result")
+                if is_suspect or not job.last_error
+                else Result("FATAL")
+            )
+        attempt.timeout = handler.timeout or self.definition.timeout
+        attempt.is_last_of_task = job.attempt == handler.attempts
+        job.is_last_attempt = attempt.is_last_of_task or 0 < attempts_max <= job.attempt
+        if is_suspect and not self.definition.processes and not gate.enter(attempt):
+            return Result("SILENT", delay_ms=1000 * ALONE_SECONDS)
+        return None
+
+    def _pass_on(self, attempt: Attempt, task: str) -> Result:
+        if self.unknown_ids is not None:
+            self.unknown_ids.add(attempt.job.id)
+        if task not in self.warned and len(self.warned) < WARNINGS_MAX:
+            self.warned.add(task)
+            log.warning("%s: unknown task %s; its jobs wait for a worker that knows it", self.definition.title, task)
+        return Result("SILENT", f"UnknownTask: {task}", unknown_delay_ms(attempt.job.id))
+
+
+def unknown_delay_ms(entry_id: str) -> int:
+    """A quarter of the job's age. It is in whole seconds, so that jobs of similar age share a command."""
+    age_ms = int(1000 * time.time()) - int(entry_id.partition("-")[0])
+    return min(max(round(age_ms // 4, -3), UNKNOWN_DELAY_MS_MIN), UNKNOWN_DELAY_MS_MAX)

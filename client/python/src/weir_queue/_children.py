@@ -1,0 +1,130 @@
+"""Runs a worker's handlers in child processes. One thread per child passes it jobs, and replaces it when it ends."""
+
+import contextlib
+import queue
+import signal
+import threading
+import time
+from collections.abc import Callable
+
+from ._attempt import RETURNED, Attempt, Result
+from ._child import Reply, Request
+from ._connection import log
+from ._entry import size_of
+from ._errors import QueueError
+from ._fork_server import Child, ForkServer
+from ._held import TICK_SECONDS, HeldJobs
+from ._hooks import STOP_SECONDS
+from ._options import Definition
+
+
+class Children:
+    can_kill = True
+
+    def __init__(
+        self, definition: Definition, forks: ForkServer, held: HeldJobs, fail: Callable[[Exception], None]
+    ) -> None:
+        self.definition, self.forks, self.held, self.fail = definition, forks, held, fail
+        self.inbox: queue.SimpleQueue[Attempt | None] = queue.SimpleQueue()
+        self.ready: set[Child] = set()
+        self.is_closed = False
+        self.threads = [
+            threading.Thread(target=self._keep_child, name="weir_children", daemon=True)
+            for _ in range(definition.processes)
+        ]
+        for thread in self.threads:
+            thread.start()
+
+    def slots(self) -> int:
+        return len(self.ready)
+
+    def start(self, attempts: list[Attempt]) -> None:
+        for attempt in attempts:
+            self.inbox.put(attempt)
+
+    def cancel(self, attempt: Attempt) -> None:
+        """The child's thread watches `job.cancelled`."""
+
+    def is_held_up(self, attempt: Attempt) -> bool:
+        return False
+
+    def close(self) -> None:
+        for _ in self.threads:
+            self.inbox.put(None)
+        deadline = time.monotonic() + STOP_SECONDS
+        for thread in self.threads:
+            thread.join(deadline - time.monotonic())
+        # The fork server now kills the children that are left.
+        self.is_closed = True
+
+    def _keep_child(self) -> None:
+        try:
+            while not self.held.closed.is_set():
+                child = self.forks.start()
+                self._await_start(child)
+                self._use(child)
+                if self.definition.stop_requested and self.inbox.empty():
+                    return
+        except Exception as error:  # noqa: BLE001
+            if not self.is_closed:
+                self.fail(error)
+
+    def _await_start(self, child: Child) -> None:
+        try:
+            error = child.pipe.recv()
+        except (EOFError, OSError):
+            error = f"it {describe_exit(self.forks.end(child))}"
+        if error:
+            raise QueueError(f"{self.definition.title}: a child process failed to start; check on_start: {error}")
+        self.ready.add(child)
+        self.held.has_room.set()
+
+    def _use(self, child: Child) -> None:
+        """Returns when the child has ended."""
+        jobs = 0
+        while child in self.ready and (attempt := self.inbox.get()):
+            if attempt.job.cancelled.is_set():
+                self.held.ended(attempt, RETURNED)
+                continue
+            if child.pipe.poll():
+                self.inbox.put(attempt)
+                log.warning("%s: an idle child process %s", self.definition.title, self._end(child))
+                return
+            if not (reply := exchange(child, attempt)):
+                crash = Result("FAIL", f"Crashed: the child process {self._end(child)}")
+                if self.held.ended(attempt, crash):
+                    log.warning("%s: %r failed: %s", self.definition.title, attempt.job, crash.error)
+                return
+            jobs += 1
+            if jobs >= self.definition.child_jobs_max or reply.resident_bytes > self.definition.child_bytes_max:
+                self.ready.discard(child)
+            if reply.stop_requested:
+                self.definition.stop_requested = True
+            attempt.job._writes, attempt.job._written_bytes = reply.writes, sum(map(size_of, reply.writes))
+            self.held.ended(attempt, reply.result)
+        with contextlib.suppress(OSError):
+            child.pipe.send(None)
+            child.pipe.poll(STOP_SECONDS)
+        self._end(child)
+
+    def _end(self, child: Child) -> str:
+        self.ready.discard(child)
+        return describe_exit(self.forks.end(child))
+
+
+def exchange(child: Child, attempt: Attempt) -> Reply | None:
+    """Returns None if the child has crashed, or the attempt was cancelled."""
+    attempt.start_timeout()
+    with contextlib.suppress(EOFError, OSError):
+        child.pipe.send(Request(attempt.job._reply, attempt.job.is_last_attempt, attempt.span.export()))
+        while not attempt.job.cancelled.is_set():
+            if child.pipe.poll(TICK_SECONDS):
+                reply: Reply = child.pipe.recv()
+                return reply
+    return None
+
+
+def describe_exit(code: int) -> str:
+    if code >= 0:
+        return f"exited with status {code}"
+    return "was killed by " + next((each.name for each in signal.Signals if each == -code), f"signal {-code}")

@@ -1,0 +1,64 @@
+"""The callback for dead jobs. It is a worker on the dead-letter stream, so it is as durable as a job."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Generic
+
+from ._entry import T
+from ._hooks import Hooks
+from ._job import Fatal, Job
+from ._options import DEFAULT_GROUP, Definition, Handler, WorkerOptions
+from ._stream import Stream
+from ._units import label
+
+ORIGIN = {"dead-error", "dead-stream", "dead-group", "dead-id", "dead-deliveries", "dead-reason"}
+
+
+@dataclass(frozen=True)
+class DeadJob(Generic[T]):
+    id: str
+    """The ID that the job had in its queue."""
+    name: str | None
+    key: str | None
+    data: T
+    """As in `Job`. Data that is not JSON is left as text."""
+    error: str | None
+    reason: str
+    """One of "nack", "fatal", "ack-timeout" and "consumer-removed"."""
+    attempts: int
+
+
+class Callback(Handler):
+    def __init__(self, function: Callable[[DeadJob[Any]], object], queue: str, group: str) -> None:
+        super().__init__(function)
+        self.origin = queue, group
+        # A letter of another origin gives nothing to await. The executor still awaits the result of an async callback.
+        self.is_async = False
+
+    def decode(self, job: Job[Any]) -> None:
+        if "data" not in job.fields:
+            job.data = {name: value for name, value in job.fields.items() if name not in ORIGIN}
+        try:
+            job._decode()
+        except Fatal:
+            job.data = job.fields["data"]
+
+    def call(self, job: Job[Any]) -> object:
+        fields = job.fields
+        # Several queues can share a dead-letter stream.
+        if (fields.get("dead-stream"), fields.get("dead-group")) != self.origin:
+            return None
+        error, reason, attempts = fields.get("dead-error"), fields["dead-reason"], int(fields["dead-deliveries"])
+        return self.function(DeadJob(fields["dead-id"], job.name, job.key, job.data, error, reason, attempts))
+
+
+def callback_definition(
+    queue: str, letters: Stream, hooks: Hooks, function: Callable[[DeadJob[Any]], object], options: WorkerOptions
+) -> Definition:
+    if "names" in options:
+        raise TypeError("on_dead_job gets all dead jobs of its group; check their name in the callback")
+    group = label("group", options.get("group", DEFAULT_GROUP))
+    definition = Definition(letters, hooks, Callback(function, queue, group), options | {"group": f"on-dead:{group}"})
+    definition.policy["filter"] = ["dead-group", "1", group]
+    definition.middleware, definition.is_callback = [], True
+    return definition

@@ -1,0 +1,142 @@
+"""Starts and kills child processes.
+
+A process with running threads cannot fork safely. The fork server is therefore forked once, before the workers start,
+and forks each child from that state. The program is not imported again, so all children run the same release. The server
+runs no handler, so it can always kill the children when the worker's process is gone.
+"""
+
+import contextlib
+import gc
+import os
+import select
+import signal
+import socket
+import struct
+import threading
+import traceback
+from collections.abc import Callable
+from multiprocessing.connection import Connection
+from typing import NamedTuple, Self
+
+from ._errors import QueueError
+from ._exit import flush_output
+from ._signals import ignore_signals
+
+PARENT_CHECK_SECONDS = 0.2
+# A request is a pid to kill, or FORK with the child's socket. The reply is the exit code, or the new pid.
+MESSAGE = struct.Struct("q")
+FORK = 0
+
+
+class Child(NamedTuple):
+    pid: int
+    pipe: Connection
+
+
+class ForkServer:
+    def __init__(self, main: Callable[[Connection], None]) -> None:
+        if not hasattr(os, "fork"):
+            raise QueueError("processes needs an operating system with fork; start several workers instead")
+        self.lock, parent = threading.Lock(), os.getpid()
+        self.control, theirs = socket_pair()
+        with theirs:
+            self.pid = fork(self.control, lambda: serve(theirs, parent, main))
+
+    def start(self) -> Child:
+        ours, theirs = socket_pair()
+        with ours, theirs:
+            return Child(self._request(FORK, [theirs.fileno()]), Connection(ours.detach()))
+
+    def end(self, child: Child) -> int:
+        """Kills a child and the processes that it has started. Returns its exit code, which is negative for a signal."""
+        with child.pipe:
+            try:
+                return self._request(child.pid, [])
+            except QueueError:
+                kill(child.pid)
+                raise
+
+    def _request(self, request: int, descriptors: list[int]) -> int:
+        try:
+            with self.lock:
+                socket.send_fds(self.control, [MESSAGE.pack(request)], descriptors)
+                return int(MESSAGE.unpack(self.control.recv(MESSAGE.size, socket.MSG_WAITALL))[0])
+        except (OSError, struct.error) as error:
+            raise QueueError(
+                "the process that starts child processes has exited, so the worker must restart"
+            ) from error
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        # Other forks may have a copy of the socket, so closing it is not enough.
+        with self.control, contextlib.suppress(OSError):
+            self.control.shutdown(socket.SHUT_RDWR)
+            os.waitpid(self.pid, 0)
+
+
+def serve(control: socket.socket, parent: int, main: Callable[[Connection], None]) -> None:
+    ignore_signals()
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    # A collection would copy the shared pages, and run the finalizers of the parent's objects.
+    gc.freeze()
+    children: set[int] = set()
+    requests = select.poll()
+    requests.register(control, select.POLLIN)
+    try:
+        while os.getppid() == parent:
+            if not requests.poll(1000 * PARENT_CHECK_SECONDS):
+                continue
+            message, descriptors, _, _ = socket.recv_fds(control, MESSAGE.size, 1)
+            if not message:
+                return
+            if (pid := MESSAGE.unpack(message)[0]) == FORK:
+                os.set_inheritable(descriptors[0], False)
+                with Connection(descriptors[0]) as pipe:
+                    children.add(reply := fork(control, lambda: main(pipe)))
+            else:
+                children.remove(pid)
+                reply = reap(pid)
+            control.sendall(MESSAGE.pack(reply))
+    finally:
+        for pid in children:
+            reap(pid)
+
+
+def socket_pair() -> tuple[socket.socket, socket.socket]:
+    pair = socket.socketpair()
+    for each in pair:
+        each.setblocking(True)  # The program may have set a default timeout.
+    return pair
+
+
+def fork(unused: socket.socket, main: Callable[[], None]) -> int:
+    """Runs `main` in a process that leads its own session, so that signals to the caller's group do not reach it."""
+    flush_output()
+    if pid := os.fork():
+        return pid
+    status = 1
+    try:
+        os.setsid()
+        unused.close()
+        main()
+        status = 0
+    except BaseException:  # noqa: BLE001 - The process must never return to its parent's code.
+        traceback.print_exc()
+    finally:
+        flush_output()
+        os._exit(status)
+
+
+def kill(pid: int) -> None:
+    # A new child may not have its own group yet.
+    for send in (os.killpg, os.kill):
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            send(pid, signal.SIGKILL)
+
+
+def reap(pid: int) -> int:
+    """Only this waits for a child, so its pid cannot have been reused."""
+    kill(pid)
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])

@@ -1,0 +1,61 @@
+"""Renews leases, and cancels the attempts that lose theirs or exceed their timeout."""
+
+import time
+
+from ._attempt import Attempt, Result
+from ._connection import SOCKET_SECONDS, as_map, log
+from ._executor import Executor
+from ._group import Group, accepted
+from ._held import TICK_SECONDS, HeldJobs
+
+# Frequent renewals notice a lost lease early, and survive an operator who shortens it.
+RENEW_SECONDS = 1.0
+
+
+class Leases:
+    def __init__(self, group: Group, held: HeldJobs, executor: Executor) -> None:
+        self.group, self.held, self.executor = group, held, executor
+
+    def cancel(self, attempt: Attempt, result: Result, seconds: float = 0) -> None:
+        """The worker keeps the job until its handler returns, but for at most `seconds`."""
+        if self.held.finish(attempt, result, time.monotonic() + seconds):
+            log.warning("%s: cancelled %r: %s", self.group.title, attempt.job, result.error)
+            attempt.job.cancelled.set()
+            self.executor.cancel(attempt)
+
+    def watch(self) -> None:
+        self.held.closed.wait(TICK_SECONDS)
+        now = time.monotonic()
+        for attempt in self.held.snapshot():
+            if self.executor.is_held_up(attempt):
+                attempt.timeout_at = max(attempt.timeout_at, now) + TICK_SECONDS
+            if now >= attempt.timeout_at:
+                # Later jobs of a key should not overtake a handler that is still running.
+                result = Result("FAIL", f"Timeout: the handler took over {attempt.timeout:g}s")
+                self.cancel(attempt, result, attempt.lease if attempt.job.key or self.executor.can_kill else 0)
+            elif now >= attempt.renewed_at + attempt.lease:
+                self.cancel(attempt, Result("FAIL", "LeaseLost: the worker could not renew the lease in time"))
+
+    def renew(self) -> None:
+        self.held.closed.wait(TICK_SECONDS)
+        now, attempts = time.monotonic(), self.held.snapshot()
+        if any(now >= attempt.renewed_at + min(RENEW_SECONDS, attempt.lease / 3) for attempt in attempts):
+            for attempt in self.extend(attempts):
+                # A full server may refuse a commit before it checks the guard.
+                attempt.may_wait_for_room = False
+                self.cancel(attempt, Result("FAIL", "LeaseLost: the server has taken the job back"))
+
+    def extend(self, attempts: list[Attempt]) -> set[Attempt]:
+        """Renews leases, and returns the attempts that have lost theirs."""
+        sent, commands = (
+            time.monotonic(),
+            [self.group.xsettle(["RENEW"], attempts), ["XINFO", "POLICY", *self.group.words]],
+        )
+        # A silent node must leave time to try another.
+        reply, info = self.group.send(commands, min(SOCKET_SECONDS, max(1, self.group.lease / 3)))
+        are_live, policy = accepted(reply, len(attempts)), as_map(info) if isinstance(info, list) else {}
+        # An operator may have changed the lease.
+        limits = [policy[name] / 1000 for name in ("ackwait", "consumerttl") if policy.get(name)]
+        for attempt in attempts:
+            attempt.renewed_at, attempt.lease = sent, min(limits, default=self.group.lease)
+        return {attempt for attempt, is_live in zip(attempts, are_live, strict=True) if not is_live}

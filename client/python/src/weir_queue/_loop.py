@@ -1,0 +1,76 @@
+"""The event loop that runs async handlers, as other threads see it."""
+
+import asyncio
+import concurrent.futures
+import contextlib
+import time
+from collections.abc import Coroutine
+from typing import Any, Self, TypeVar
+
+from ._attempt import Attempt
+
+R = TypeVar("R")
+
+HANDLER_TASK = "weir_handler"
+BEAT_SECONDS = 0.05
+BLOCKED_SECONDS = 0.15
+
+
+class Loop:
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.tasks: dict[Attempt, asyncio.Task[Any]] = {}
+
+    def is_blocked(self, seconds: float = BLOCKED_SECONDS) -> bool:
+        return time.monotonic() - self.beat_at > seconds
+
+    def is_held_up(self, attempt: Attempt) -> bool:
+        """Whether the attempt cannot continue, because the handler of another one blocks the loop."""
+        if attempt not in self.tasks or not self.is_blocked():
+            return False
+        blocker = asyncio.current_task(self.loop)
+        return blocker is not None and blocker is not self.tasks.get(attempt) and blocker.get_name() == HANDLER_TASK
+
+    def track(self, attempt: Attempt, task: asyncio.Task[Any]) -> None:
+        self.tasks[attempt] = task
+        task.set_name(HANDLER_TASK)
+        task.add_done_callback(lambda _: self.tasks.pop(attempt, None))
+
+    def cancel(self, attempt: Attempt) -> None:
+        # The first step of a task must run before its cancellation, or it would never report its end.
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            self.loop.call_soon_threadsafe(self.loop.call_soon, self._cancel, attempt)
+
+    def _cancel(self, attempt: Attempt) -> None:
+        if not (task := self.tasks.get(attempt)):
+            return
+        task.cancel()
+        # The handler may leave a call of `asyncio.to_thread` behind, and a few of those would use up that pool for all
+        # later jobs. The old pool finishes its work. One that the program has set stays.
+        if getattr(getattr(self.loop, "_default_executor", None), "_thread_name_prefix", None) == "asyncio":
+            self.loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(thread_name_prefix="asyncio"))
+
+    def _beat(self) -> None:
+        self.beat_at, self.timer = time.monotonic(), self.loop.call_later(BEAT_SECONDS, self._beat)
+
+    def __enter__(self) -> Self:
+        self._beat()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.timer.cancel()
+
+
+def run_loop(main: Coroutine[Any, Any, R]) -> R:
+    """Like `asyncio.run`, but it waits neither for a handler that ignores its cancellation, nor for threads."""
+    runner = asyncio.Runner()
+    loop = runner.get_loop()
+    try:
+        return runner.run(main)
+    finally:
+        if any(task.get_name() == HANDLER_TASK for task in asyncio.all_tasks(loop)):
+            asyncio.set_event_loop(None)
+            loop.close()
+        else:
+            loop.set_default_executor(concurrent.futures.ThreadPoolExecutor())
+            runner.close()

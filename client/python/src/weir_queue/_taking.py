@@ -1,0 +1,145 @@
+"""Takes jobs for a worker's free slots, and starts them."""
+
+import math
+import secrets
+import time
+from typing import Any
+
+from ._admission import Admission
+from ._attempt import RETURNED, Attempt
+from ._connection import Command, as_map, log
+from ._errors import QueueError, ServerError
+from ._executor import Executor
+from ._group import Group, is_removal
+from ._held import TICK_SECONDS, HeldJobs
+from ._job import Job
+from ._leases import Leases
+from ._options import Definition
+from ._suspects import gate
+
+BLOCK_SECONDS = 1.0
+SUSPECT_POLL_SECONDS = 0.25
+OLD_SERVER_SECONDS = 60
+POLICY_SECONDS = 1.0
+# Each cancelled handler that does not return keeps a thread or a task. A higher `concurrency` raises this limit.
+ABANDONED_MAX = 100
+
+
+class Taker:
+    def __init__(
+        self, definition: Definition, group: Group, held: HeldJobs, leases: Leases, executor: Executor
+    ) -> None:
+        self.definition, self.group, self.held, self.leases, self.executor = definition, group, held, leases, executor
+        self.admission = Admission(definition)
+        self.token = secrets.token_hex(8)
+        self.is_in_doubt = False
+        """Whether a lost reply may have delivered jobs under the token."""
+        self.is_taking = True
+        self.count_max = definition.processes or definition.concurrency
+        self.stuck_at = math.inf
+        self.poll_suspects_at = 0.0
+        self.old_server_until = 0.0
+        self.read_policy_at = time.monotonic() + POLICY_SECONDS
+
+    def take(self) -> None:
+        is_stopping = self.definition.stop_requested
+        if is_stopping and not self.is_in_doubt:
+            self.is_taking = False
+            self.held.closed.wait()
+            return
+        self.held.has_room.clear()
+        count, now = min(self._free_slots(), self.count_max), time.monotonic()
+        if count <= 0:
+            self.held.has_room.wait(TICK_SECONDS)
+            return
+        block_ms = 1 if is_stopping else max(1, int(1000 * min(BLOCK_SECONDS, self.group.lease / 4)))
+        if now < self.old_server_until:
+            self._request(count, ["BLOCK", block_ms])
+        elif self.definition.processes:
+            self._request(count, ["BLOCK", block_ms, "SUSPECTS", count])
+        elif now < self.poll_suspects_at:
+            self._request(count, ["BLOCK", block_ms, "SUSPECTS", 0])
+        else:
+            self._poll_suspects(count)
+
+    def _free_slots(self) -> int:
+        """Raises an error if too many cancelled handlers keep running for a whole lease."""
+        if (hung := len(self.held.abandoned)) <= max(ABANDONED_MAX, self.definition.concurrency):
+            self.stuck_at = math.inf
+            return self.held.free_slots(self.executor.slots())
+        self.stuck_at = min(self.stuck_at, time.monotonic() + self.group.lease)
+        if time.monotonic() >= self.stuck_at:
+            raise QueueError(
+                f"{self.group.title}: {hung} cancelled handlers have not returned, so the worker must restart; "
+                "give their calls a time limit, or set processes so that a timeout kills them"
+            )
+        return 0
+
+    def _poll_suspects(self, count: int) -> None:
+        """These requests do not block, because that would keep the turn from the other workers, or miss it."""
+        if not gate.reserve(self.held.has_room):
+            if not self._request(count, ["SUSPECTS", 0]):
+                self.held.has_room.wait(TICK_SECONDS)
+            return
+        try:
+            jobs = self._request(count, ["SUSPECTS", 1])
+        finally:
+            gate.unreserve()
+        if len(jobs) < count and not any(job.get("suspect") for job in jobs):
+            self.poll_suspects_at = time.monotonic() + SUSPECT_POLL_SECONDS
+
+    def _request(self, count: int, options: Command) -> list[dict[str, Any]]:
+        take: Command = ["XTAKE", *self.group.words, self.group.consumer, "COUNT", count, "TOKEN", self.token, *options]
+        sent, self.is_in_doubt = time.monotonic(), True
+        # A job must know whether this is its last attempt, and an operator may have changed that limit.
+        lookup = [["XINFO", "POLICY", *self.group.words]] if sent >= self.read_policy_at else []
+        reply, *policies = self.group.send([take, *lookup])
+        self.is_in_doubt = False
+        if policies and isinstance(policies[0], list):
+            self.group.attempts_max, self.read_policy_at = as_map(policies[0])["maxdeliver"], sent + POLICY_SECONDS
+        if isinstance(reply, ServerError):
+            self._recover(reply, options)
+            return []
+        if jobs := [as_map(job) for job in reply or []]:
+            self._accept(jobs, sent)
+        return jobs
+
+    def _recover(self, error: ServerError, options: Command) -> None:
+        if is_removal(error):
+            log.warning("%s: setting the group up again after: %s", self.group.title, error)
+            self.definition.stream.restore_groups()
+        elif error.code == "ERR" and "SUSPECTS" in options:
+            if not self.old_server_until and not self.definition.processes:
+                log.warning(
+                    "%s: the server cannot keep suspects apart, so a job that crashes this process can take others "
+                    "with it; upgrade the server and run `weir upgrade finalize`, or set processes",
+                    self.group.title,
+                )
+            self.old_server_until = time.monotonic() + OLD_SERVER_SECONDS
+        else:
+            raise error
+
+    def _accept(self, jobs: list[dict[str, Any]], sent: float) -> None:
+        lease = self.group.lease = jobs[0]["lease"] / 1000
+        attempts = [Attempt(Job(self.definition.stream, job), job["receipt"], lease, sent) for job in jobs]
+        if time.monotonic() - sent > lease / 2:
+            # Others may have these jobs by now. A slow link also needs smaller replies.
+            self.is_in_doubt, self.count_max = True, (len(jobs) + 1) // 2
+            lost = self.leases.extend(attempts)
+            self.is_in_doubt, attempts = False, [attempt for attempt in attempts if attempt not in lost]
+        else:
+            self.count_max += 1
+        self.token = secrets.token_hex(8)
+        self.executor.start([attempt for attempt in attempts if self._admit(attempt)])
+
+    def _admit(self, attempt: Attempt) -> bool:
+        job, is_suspect = attempt.job, bool(attempt.job._reply.get("suspect"))
+        is_stopping = self.definition.stop_requested or self.held.closed.is_set()
+        result = RETURNED if is_stopping else self.admission.check(attempt, is_suspect, self.group.attempts_max)
+        if result is None:
+            attempt.span.start(self.definition.stream.name, self.definition.group, job.id, job.fields)
+        elif is_suspect and result.action == "SILENT":
+            # The next suspects probably cannot start either.
+            self.poll_suspects_at = time.monotonic() + SUSPECT_POLL_SECONDS
+        self.held.add(attempt, result)
+        return result is None
