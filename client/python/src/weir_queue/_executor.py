@@ -80,7 +80,10 @@ class LocalExecutor:
 
     def _run(self, attempt: Attempt, handler: Handler) -> None:
         self._begin(attempt, handler)
-        self._call(attempt, handler, self.layers)
+        if self.layers or self._uses_django():
+            self._call(attempt, handler, self.layers)
+        else:
+            self._call_handler(attempt, handler)
 
     def _call(self, attempt: Attempt, handler: Handler, layers: Sequence[Layer]) -> None:
         with contextlib.ExitStack() as stack:
@@ -88,11 +91,14 @@ class LocalExecutor:
                 stack.enter_context(_django.job_scope())
             for layer in layers:
                 stack.enter_context(layer.open(attempt.job))
-            # A decorator or a lambda can hide an async function.
-            if inspect.isawaitable(result := handler.call(attempt.job)):
-                error = asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop.loop).result()
-                if error is not None:
-                    raise error
+            self._call_handler(attempt, handler)
+
+    def _call_handler(self, attempt: Attempt, handler: Handler) -> None:
+        # A decorator or a lambda can hide an async function.
+        if (result := handler.call(attempt.job)) is not None and inspect.isawaitable(result):
+            error = asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop.loop).result()
+            if error is not None:
+                raise error
 
     async def _await(self, attempt: Attempt, result: Awaitable[object]) -> BaseException | None:
         self.loop.track(attempt, cast(asyncio.Task[Any], asyncio.current_task()))

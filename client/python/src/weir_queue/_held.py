@@ -68,8 +68,9 @@ class HeldJobs:
             if attempt in self.running:
                 self.abandoned.add(attempt)
                 self.has_cancelled = True
-        self.has_results.set()
-        self.has_room.set()
+        for event in (self.has_results, self.has_room):
+            if not event.is_set():  # Setting takes a lock, for which all handler threads would compete.
+                event.set()
         return True
 
     def release(self, attempt: Attempt, is_accepted: bool) -> None:

@@ -78,6 +78,7 @@ class Threads:
     def _serve(self) -> None:
         while work := self.inbox.get():
             work()
+            del work  # An idle thread must not keep its last job in memory.
 
     def __enter__(self) -> Self:
         return self
