@@ -9,4 +9,4 @@ export { Queue, type QueueOptions, run } from "./queue.js";
 export type { RunOptions } from "./runner.js";
 export type { Counts } from "./stream.js";
 export type { Duration, Rate } from "./units.js";
-export type { Summary } from "./worker.js";
+export type { Summary } from "./results.js";

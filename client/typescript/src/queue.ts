@@ -8,7 +8,7 @@ import { Producer } from "./producer.js";
 import { Runner, type RunOptions } from "./runner.js";
 import { type Counts, Stream } from "./stream.js";
 import { checkNames, type Duration, milliseconds } from "./units.js";
-import type { Summary } from "./worker.js";
+import type { Summary } from "./results.js";
 
 export interface QueueOptions {
   /** While no node is available, a request is retried for this long. The default is 30 seconds. */

@@ -3,10 +3,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { WARN_EVERY_MS } from "./connection.js";
 import { UnavailableError } from "./errors.js";
+import { TICK_MS } from "./holdings.js";
 import type { Definition } from "./options.js";
+import type { Summary } from "./results.js";
 import { SILENCE_MS } from "./socket.js";
 import { checkNames, type Duration, milliseconds } from "./units.js";
-import { type Summary, TICK_MS, Worker } from "./worker.js";
+import { Worker } from "./worker.js";
 
 const FLUSH_MS = SILENCE_MS + 3000;
 const REPEATED_SIGNAL_MS = 250;
@@ -75,7 +77,7 @@ export class Runner {
   }
 
   #holdsJobs(): boolean {
-    return this.#workers.some((worker) => worker.held.size > 0);
+    return this.#workers.some((worker) => worker.jobs.held.size > 0);
   }
 
   #stop(): void {
@@ -84,7 +86,7 @@ export class Runner {
 
   async #isDrained(): Promise<boolean> {
     // A job of one queue can add to another that was already checked. A token changes with each delivery.
-    const tokens = this.#workers.map((worker) => worker.token);
+    const tokens = this.#workers.map((worker) => worker.taker.token);
     if (this.#holdsJobs()) return false;
     try {
       for (const definition of this.definitions) {
@@ -100,21 +102,21 @@ export class Runner {
       if (error instanceof UnavailableError) return false;
       throw error;
     }
-    return this.#workers.every((worker, index) => worker.token === tokens[index]);
+    return this.#workers.every((worker, index) => worker.taker.token === tokens[index]);
   }
 
   async #shutDown(): Promise<void> {
     this.#stop();
-    for (const { definition, active } of this.#workers) {
-      const message = `${definition.title}: stopping: waiting up to ${this.#graceMs / 1000}s for ${active.size} jobs`;
-      if (active.size > 0) definition.stream.log.info(message);
+    for (const { definition, jobs } of this.#workers) {
+      const message = `${definition.title}: stopping: waiting up to ${this.#graceMs / 1000}s for ${jobs.active.size} jobs`;
+      if (jobs.active.size > 0) definition.stream.log.info(message);
     }
     const began = performance.now();
     while (this.#holdsJobs() && performance.now() < began + this.#graceMs) await sleep(TICK_MS);
     for (const worker of this.#workers) worker.returnJobs();
 
     const deadline = performance.now() + FLUSH_MS;
-    const isBusy = (): boolean => this.#holdsJobs() || this.#workers.some((worker) => worker.isTaking);
+    const isBusy = (): boolean => this.#holdsJobs() || this.#workers.some((worker) => worker.taker.isTaking);
     while (isBusy() && performance.now() < deadline) await sleep(TICK_MS);
     await Promise.all(this.#workers.map((worker) => worker.close()));
   }

@@ -1,0 +1,77 @@
+/** The attempts that one worker holds. Its loops for taking, leases and results share this state. */
+
+import type { Attempt, Result } from "./attempt.js";
+import { checked } from "./connection.js";
+import { ServerError } from "./errors.js";
+import type { Definition } from "./options.js";
+import type { Argument, Command } from "./socket.js";
+import type { Policy } from "./stream.js";
+
+export const TICK_MS = 50;
+
+export class Holdings {
+  /** The attempts that are not settled. */
+  readonly held = new Set<Attempt>();
+  /** Those that use a slot, because they have no result yet or are committing writes. */
+  readonly active = new Set<Attempt>();
+  /** The attempts whose handlers have not returned, even if they were cancelled. */
+  readonly running = new Set<Attempt>();
+  /** The stream and the group, as arguments of a command. */
+  readonly group: string[];
+  leaseMs: number;
+  slots: number;
+  isClosed = false;
+  readonly #sleepers: (() => void)[] = [];
+
+  constructor(readonly definition: Definition, public policy: Policy) {
+    this.group = [definition.stream.name, definition.group];
+    this.leaseMs = policy.ackwait;
+    this.slots = definition.concurrency;
+  }
+
+  /** Waits for the next result, free slot or tick. */
+  changed(): Promise<void> {
+    return new Promise((resolve) => this.#sleepers.push(resolve));
+  }
+
+  notify(): void {
+    for (const wake of this.#sleepers.splice(0)) wake();
+  }
+
+  /** The first result wins, so a handler that returns early because it was cancelled does not finish its job. */
+  finish(attempt: Attempt, result: Result): boolean {
+    if (attempt.result) return false;
+    attempt.result = result;
+    if (!attempt.hasCommit) this.active.delete(attempt);
+    this.notify();
+    return true;
+  }
+
+  /** The worker keeps the job until its handler returns, but for at most `keepMs`. */
+  cancel(attempt: Attempt, result: Result, keepMs = 0): void {
+    if (!this.finish(attempt, result)) return;
+    attempt.settleAt = performance.now() + keepMs;
+    this.definition.warn(`cancelled ${attempt.title}: ${result.error}`);
+    attempt.controller.abort(new Error(result.error));
+  }
+
+  xsettle(action: Argument[], attempts: Attempt[]): Command {
+    const receipts = attempts.map(({ taken }) => taken.receipt);
+    return ["XSETTLE", ...this.group, ...action, "RECEIPTS", receipts.length, ...receipts];
+  }
+
+  send(...commands: Command[]): Promise<unknown[]> {
+    return this.definition.stream.connection.send(commands);
+  }
+}
+
+/** Whether the group or its policy no longer exists. */
+export function isRemoval(error: ServerError): boolean {
+  return error.code === "NOGROUP" || error.message.includes("needs a group with ACKWAIT");
+}
+
+/** Whether one receipt of an XSETTLE was valid. */
+export function isAccepted(reply: unknown, index: number): boolean {
+  if (reply instanceof ServerError && isRemoval(reply)) return false;
+  return (checked([reply])[0] as string[])[index] !== "stale";
+}

@@ -1,0 +1,78 @@
+/** Renews a worker's leases, and cancels the attempts that lose theirs or exceed their timeout. */
+
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Attempt, Result } from "./attempt.js";
+import { asMap } from "./connection.js";
+import { type Holdings, isAccepted, TICK_MS } from "./holdings.js";
+import { type Command, SILENCE_MS } from "./socket.js";
+
+/** Frequent renewals notice a lost lease early, and survive an operator who shortens it. */
+const RENEW_MS = 1000;
+
+export class Leases {
+  #adaptedAt = 0;
+  #blockedAt = 0;
+
+  constructor(readonly jobs: Holdings) {}
+
+  async renew(): Promise<void> {
+    await sleep(TICK_MS);
+    const now = performance.now();
+    const attempts = [...this.jobs.held];
+    if (attempts.every((attempt) => now < attempt.renewedAt + Math.min(RENEW_MS, attempt.leaseMs / 3))) return;
+    for (const lost of await this.extend(attempts)) {
+      // A full server may refuse a commit before it checks the guard.
+      lost.mayWaitForRoom = false;
+      this.jobs.cancel(lost, failure("LeaseLost: the server has taken the job back"));
+    }
+  }
+
+  /** Renews leases, and returns the attempts that have lost theirs. */
+  async extend(attempts: Attempt[]): Promise<Attempt[]> {
+    const sent = performance.now();
+    const commands: Command[] = [this.jobs.xsettle(["RENEW"], attempts), ["XINFO", "POLICY", ...this.jobs.group]];
+    // A silent node must leave time to try another.
+    const silenceMs = Math.min(SILENCE_MS, Math.max(1000, this.jobs.leaseMs / 3));
+    const [reply, policy] = await this.jobs.definition.stream.connection.send(commands, silenceMs);
+    const lost = attempts.filter((_, index) => !isAccepted(reply, index));
+    // An operator may have changed the lease.
+    const { ackwait, consumerttl } = asMap<Record<string, number>>(policy);
+    for (const attempt of attempts) {
+      attempt.renewedAt = sent;
+      attempt.leaseMs = Math.min(ackwait || this.jobs.leaseMs, consumerttl || Infinity);
+    }
+    return lost;
+  }
+
+  async watch(): Promise<void> {
+    const before = performance.now();
+    await sleep(TICK_MS);
+    this.jobs.notify();
+    const now = performance.now();
+    this.#adaptSlots(now, now - before);
+    for (const attempt of this.jobs.held) {
+      if (now >= attempt.timeoutAt) {
+        // Later jobs of a key should not overtake a handler that is still running.
+        const keepMs = attempt.fields.key ? attempt.leaseMs : 0;
+        this.jobs.cancel(attempt, failure(`Timeout: the handler took over ${this.jobs.definition.timeoutMs / 1000}s`), keepMs);
+      } else if (now >= attempt.renewedAt + attempt.leaseMs && now >= this.#blockedAt + RENEW_MS) {
+        // After a blocked event loop, a renewal has had its chance to revive the lease.
+        this.jobs.cancel(attempt, failure("LeaseLost: the worker could not renew the lease in time"));
+      }
+    }
+  }
+
+  /** The times for which concurrent handlers block the event loop add up, so fewer of them keep their leases. */
+  #adaptSlots(now: number, tickMs: number): void {
+    if (tickMs > this.jobs.leaseMs / 3 && this.jobs.held.size > 0) {
+      this.jobs.slots = Math.ceil((this.jobs.slots * this.jobs.leaseMs) / 4 / tickMs);
+      this.#blockedAt = this.#adaptedAt = now;
+      this.jobs.definition.warn(`the event loop was blocked for ${Math.round(tickMs)}ms; concurrency is ${this.jobs.slots} for now`);
+    } else if (now > this.#adaptedAt + this.jobs.leaseMs) {
+      this.jobs.slots = Math.min(2 * this.jobs.slots, this.jobs.definition.concurrency);
+      this.#adaptedAt = now;
+    }
+  }
+}
+
+const failure = (error: string): Result => ({ action: "FAIL", error });
