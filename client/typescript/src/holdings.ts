@@ -1,9 +1,11 @@
 /** The attempts that one worker holds. Its loops for taking, leases and results share this state. */
 
-import type { Attempt, Result } from "./attempt.js";
-import { checked } from "./connection.js";
+import type { Attempt } from "./attempt.js";
+import { asMap, checked } from "./connection.js";
 import { ServerError } from "./errors.js";
 import type { Definition } from "./options.js";
+import type { Result } from "./result.js";
+import { shared } from "./shared.js";
 import type { Argument, Command } from "./socket.js";
 import type { Policy } from "./stream.js";
 
@@ -16,17 +18,31 @@ export class Holdings {
   readonly active = new Set<Attempt>();
   /** The attempts whose handlers have not returned, even if they were cancelled. */
   readonly running = new Set<Attempt>();
+  /** Those that were cancelled. */
+  readonly abandoned = new Set<Attempt>();
   /** The stream and the group, as arguments of a command. */
   readonly group: string[];
+  readonly policyLookup: Command;
+  policyReadAt = performance.now();
   leaseMs: number;
   slots: number;
   isClosed = false;
   readonly #sleepers: (() => void)[] = [];
 
-  constructor(readonly definition: Definition, public policy: Policy) {
+  constructor(
+    readonly definition: Definition,
+    public policy: Policy,
+  ) {
     this.group = [definition.stream.name, definition.group];
     this.leaseMs = policy.ackwait;
-    this.slots = definition.concurrency;
+    this.slots = definition.slots;
+    this.policyLookup = ["XINFO", "POLICY", ...this.group];
+  }
+
+  updatePolicy(reply: unknown): void {
+    if (!Array.isArray(reply)) return;
+    this.policy = asMap(reply);
+    this.policyReadAt = performance.now();
   }
 
   /** Waits for the next result, free slot or tick. */
@@ -41,7 +57,7 @@ export class Holdings {
   /** The first result wins, so a handler that returns early because it was cancelled does not finish its job. */
   finish(attempt: Attempt, result: Result): boolean {
     if (attempt.result) return false;
-    attempt.result = result;
+    attempt.setResult(result);
     if (!attempt.hasCommit) this.active.delete(attempt);
     this.notify();
     return true;
@@ -50,9 +66,20 @@ export class Holdings {
   /** The worker keeps the job until its handler returns, but for at most `keepMs`. */
   cancel(attempt: Attempt, result: Result, keepMs = 0): void {
     if (!this.finish(attempt, result)) return;
+    if (this.running.has(attempt)) this.abandoned.add(attempt);
     attempt.settleAt = performance.now() + keepMs;
     this.definition.warn(`cancelled ${attempt.title}: ${result.error}`);
     attempt.controller.abort(new Error(result.error));
+  }
+
+  /** Ends an attempt. `doubt` is the reason if the server has not accepted its result. */
+  release(attempt: Attempt, doubt?: string): void {
+    // A result with a delay, as from RetryAfter, is no failure.
+    const error = attempt.result?.delayMs === undefined ? attempt.result?.error : undefined;
+    attempt.span.end(error ?? doubt);
+    this.held.delete(attempt);
+    this.active.delete(attempt);
+    if (attempt.runsApart) shared.suspects.release(attempt);
   }
 
   xsettle(action: Argument[], attempts: Attempt[]): Command {

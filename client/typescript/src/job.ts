@@ -1,6 +1,7 @@
 /** What a handler receives and throws. */
 
 import type { JobOptions } from "./entry.js";
+import { recognizeAcrossCopies } from "./errors.js";
 import type { Argument } from "./socket.js";
 import type { Stream } from "./stream.js";
 import { type Duration, milliseconds } from "./units.js";
@@ -19,6 +20,8 @@ export interface Job<T = unknown> {
   readonly fields: Readonly<Record<string, string>>;
   /** Counts from 1. */
   readonly attempt: number;
+  /** Whether a failure dead-letters the job. A worker always sets it, but a job that a test builds by hand need not. */
+  readonly isLastAttempt?: boolean;
   readonly lastError: string | undefined;
   /** Increases with every delivery in the group, so another database can use it to reject a late worker. */
   readonly fence: bigint;
@@ -26,15 +29,18 @@ export interface Job<T = unknown> {
   readonly signal: AbortSignal;
   /** Runs a command exactly once, in the transaction that finishes this job. It is discarded if the job fails. */
   readonly write: (command: string, ...words: Argument[]) => void;
-  /** Adds a job to `queue` exactly once, in the transaction that finishes this job. */
+  /** Adds a job to a queue or a task exactly once, in the transaction that finishes this job. */
   readonly add: <U>(queue: Destination<U>, data: NoInfer<U>, options?: JobOptions) => void;
 }
 
-export const STREAM = Symbol("stream");
+export const STREAM = Symbol.for("weir-queue.stream");
+export const PREPARE = Symbol.for("weir-queue.prepare");
 
-/** A queue, as far as a job needs to know it. */
+/** A queue or a task, as far as a job needs to know it. */
 export interface Destination<T> {
   readonly [STREAM]: Stream;
+  /** A task checks the data, and adds its name to the options. */
+  [PREPARE]?(data: unknown, options: JobOptions): [unknown, JobOptions];
   add(data: T): unknown;
 }
 
@@ -56,8 +62,16 @@ export class RetryAfter extends Error {
   /** Takes an HTTP Retry-After header in seconds or as a date, and waits from one second to one day. */
   static fromHeader(value: string | null | undefined, fallback: Duration = "30s"): RetryAfter {
     const header = value?.trim() ?? "";
-    const date = header.includes(":") ? Date.parse(header) : NaN;
+    const date = header.includes(":") ? parseDate(header) : NaN;
     const seconds = /^\d+$/.test(header) ? Number(header) : Math.ceil((date - Date.now()) / 1000);
     return new RetryAfter(Number.isNaN(seconds) ? fallback : `${Math.min(Math.max(seconds, 1), 86_400)}s`);
   }
+}
+
+recognizeAcrossCopies({ Fatal, RetryAfter });
+
+/** HTTP dates are in UTC even if they name no zone, as in the asctime form. JavaScript would assume local time. */
+function parseDate(text: string): number {
+  const hasZone = /:\d\d.*([+-]\d\d|Z|UT|GMT|[ECMP][SD]T)/i.test(text);
+  return Date.parse(hasZone ? text : `${text.replace(/(?<=\d)T/, " ")} GMT`);
 }

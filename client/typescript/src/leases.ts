@@ -1,9 +1,10 @@
 /** Renews a worker's leases, and cancels the attempts that lose theirs or exceed their timeout. */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Attempt, Result } from "./attempt.js";
+import type { Attempt } from "./attempt.js";
 import { asMap } from "./connection.js";
 import { type Holdings, isAccepted, TICK_MS } from "./holdings.js";
+import { failure } from "./result.js";
 import { type Command, SILENCE_MS } from "./socket.js";
 
 /** Frequent renewals notice a lost lease early, and survive an operator who shortens it. */
@@ -30,7 +31,7 @@ export class Leases {
   /** Renews leases, and returns the attempts that have lost theirs. */
   async extend(attempts: Attempt[]): Promise<Attempt[]> {
     const sent = performance.now();
-    const commands: Command[] = [this.jobs.xsettle(["RENEW"], attempts), ["XINFO", "POLICY", ...this.jobs.group]];
+    const commands: Command[] = [this.jobs.xsettle(["RENEW"], attempts), this.jobs.policyLookup];
     // A silent node must leave time to try another.
     const silenceMs = Math.min(SILENCE_MS, Math.max(1000, this.jobs.leaseMs / 3));
     const [reply, policy] = await this.jobs.definition.stream.connection.send(commands, silenceMs);
@@ -54,7 +55,7 @@ export class Leases {
       if (now >= attempt.timeoutAt) {
         // Later jobs of a key should not overtake a handler that is still running.
         const keepMs = attempt.fields.key ? attempt.leaseMs : 0;
-        this.jobs.cancel(attempt, failure(`Timeout: the handler took over ${this.jobs.definition.timeoutMs / 1000}s`), keepMs);
+        this.jobs.cancel(attempt, failure(`Timeout: the handler took over ${attempt.timeoutMs / 1000}s`), keepMs);
       } else if (now >= attempt.renewedAt + attempt.leaseMs && now >= this.#blockedAt + RENEW_MS) {
         // After a blocked event loop, a renewal has had its chance to revive the lease.
         this.jobs.cancel(attempt, failure("LeaseLost: the worker could not renew the lease in time"));
@@ -67,12 +68,12 @@ export class Leases {
     if (tickMs > this.jobs.leaseMs / 3 && this.jobs.held.size > 0) {
       this.jobs.slots = Math.ceil((this.jobs.slots * this.jobs.leaseMs) / 4 / tickMs);
       this.#blockedAt = this.#adaptedAt = now;
-      this.jobs.definition.warn(`the event loop was blocked for ${Math.round(tickMs)}ms; concurrency is ${this.jobs.slots} for now`);
+      this.jobs.definition.warn(
+        `the event loop was blocked for ${Math.round(tickMs)}ms; concurrency is ${this.jobs.slots} for now`,
+      );
     } else if (now > this.#adaptedAt + this.jobs.leaseMs) {
-      this.jobs.slots = Math.min(2 * this.jobs.slots, this.jobs.definition.concurrency);
+      this.jobs.slots = Math.min(2 * this.jobs.slots, this.jobs.definition.slots);
       this.#adaptedAt = now;
     }
   }
 }
-
-const failure = (error: string): Result => ({ action: "FAIL", error });

@@ -1,23 +1,32 @@
 /** The options of a worker, and the group policy that they stand for. */
 
-import { isGeneratorFunction } from "node:util/types";
-import type { Handler } from "./job.js";
+import type { Hooks } from "./hooks.js";
+import type { Handler, Job } from "./job.js";
 import type { Stream } from "./stream.js";
-import { checkNames, type Duration, integer, label, milliseconds, type Rate, rate } from "./units.js";
+import { checkNames, type Duration, integer, label, milliseconds, type Rate, rate, type Size, size } from "./units.js";
 
 export const DEFAULT_GROUP = "workers";
-const COUNT_MAX = 1_000_000;
+export const COUNT_MAX = 1_000_000;
+export const PROCESSES_MAX = 256;
 
-/** `concurrency` and `timeout` apply to one process. The server enforces the others for the whole group. */
+/** The options before `group` apply to one worker. The server enforces the others for the whole group. */
 export interface WorkerOptions {
   /** The number of jobs that run at once. The default is 1. */
   concurrency?: number;
   /** Fails an attempt that takes longer. By default there is no limit. */
   timeout?: Duration;
+  /** Runs handlers in this many child processes, one job in each. A timeout then kills the handler. */
+  processes?: number;
+  /** Replaces a child process after this many jobs. */
+  maxJobsPerChild?: number;
+  /** Replaces a child process whose resident memory exceeds this after a job. */
+  maxMemoryPerChild?: Size;
   /** Each group gets every job once. The default is "workers". */
   group?: string;
   /** The group gets only jobs with these names. A name may end in `*`. This requires `group`. */
   names?: readonly string[];
+  /** Removes these patterns from the group, because `names` only adds to them. "*" stands for all other jobs. */
+  dropNames?: readonly string[];
   /** A job is dead-lettered after this many. The default is 10. */
   attempts?: number;
   /** The waits between attempts. The last one repeats. The default rises from one second to five minutes. */
@@ -34,28 +43,110 @@ export interface WorkerOptions {
   onDead?: "release" | "pause";
 }
 
-/** A handler with checked options. */
+/** The queue on which a worker was defined. */
+export interface Origin {
+  readonly stream: Stream;
+  readonly hooks: Hooks;
+}
+
+/** A handler, with the limits of its task. */
+export interface Route {
+  handler: Handler<unknown>;
+  timeoutMs?: number;
+  attempts?: number;
+}
+
+/** The handlers of one group, with checked options. */
 export class Definition {
   readonly group: string;
   readonly title: string;
   readonly concurrency: number;
   readonly timeoutMs: number;
   readonly policy: Record<string, string[]> = {};
+  readonly childJobsMax: number;
+  readonly childBytesMax: number;
+  readonly #names: string[];
+  /** With 0, the handlers run in the worker's process. */
+  processes: number;
   stopRequested = false;
   /** Resolves when the latest run has shut down. */
   stopped: Promise<unknown> = Promise.resolve();
 
-  constructor(readonly stream: Stream, readonly handler: Handler<unknown>, options: WorkerOptions) {
-    if (typeof handler !== "function" || isGeneratorFunction(handler)) {
-      throw new TypeError("the last argument of worker() must be a function or an async function, without yield");
-    }
-    const shared = ["names", "attempts", "backoff", "lease", "rate", "keyRate", "keyConcurrency", "onDead"] as const;
-    checkNames(options, ["concurrency", "timeout", "group", ...shared]);
+  constructor(
+    readonly origin: Origin,
+    readonly routes: Route | Map<string, Route>,
+    options: WorkerOptions,
+    readonly stream = origin.stream,
+  ) {
+    const shared = [
+      "names",
+      "dropNames",
+      "attempts",
+      "backoff",
+      "lease",
+      "rate",
+      "keyRate",
+      "keyConcurrency",
+      "onDead",
+    ] as const;
+    checkNames(options, [
+      "concurrency",
+      "timeout",
+      "processes",
+      "maxJobsPerChild",
+      "maxMemoryPerChild",
+      "group",
+      ...shared,
+    ]);
     this.group = label("group", options.group ?? DEFAULT_GROUP);
     this.title = `${stream.name}/${this.group}`;
     this.concurrency = integer("concurrency", options.concurrency ?? 1, 5000);
     this.timeoutMs = options.timeout == null ? Infinity : milliseconds("timeout", options.timeout, 1);
     for (const [name, ...words] of policyOf(options)) this.policy[name] = words.map(String);
+    const { processes, maxJobsPerChild: jobs, maxMemoryPerChild: memory } = options;
+    this.processes = processes == null ? 0 : integer("processes", processes, PROCESSES_MAX);
+    this.childJobsMax = jobs == null ? Infinity : integer("maxJobsPerChild", jobs, COUNT_MAX);
+    this.childBytesMax = memory == null ? Infinity : size("maxMemoryPerChild", memory);
+    this.#names = patternsOf("names", options.names);
+  }
+
+  get slots(): number {
+    return this.processes || this.concurrency;
+  }
+
+  /** Whether it reads the queue's dead letters instead of its jobs. */
+  get isCallback(): boolean {
+    return this.stream !== this.origin.stream;
+  }
+
+  /** Returns nothing for a job that is meant for another worker of the group. */
+  routeOf(name = ""): Route | undefined {
+    const matches = (pattern: string) =>
+      pattern.endsWith("*") ? name.startsWith(pattern.slice(0, -1)) : name === pattern;
+    if (this.#names.length > 0 && !this.#names.some(matches)) return undefined;
+    return "handler" in this.routes ? this.routes : this.routes.get(name);
+  }
+
+  handle(job: Job): unknown {
+    const route = this.routeOf(job.name);
+    if (!route)
+      throw new Error(`the child process lacks the task ${job.name}; restart a worker after changing its files`);
+    return this.isCallback ? route.handler(job) : this.origin.hooks.around(job, route.handler);
+  }
+
+  warnOfIgnoredOptions(groupAttempts: number): void {
+    if (this.processes && this.concurrency !== 1 && this.concurrency !== this.processes) {
+      this.warn("concurrency has no effect with processes, because each child runs one job at a time");
+    }
+    if (!this.processes && Math.min(this.childJobsMax, this.childBytesMax) < Infinity) {
+      this.warn("the limits per child have no effect without processes or --processes");
+    }
+    for (const [name, { attempts = 0 }] of "handler" in this.routes ? [] : this.routes) {
+      if (attempts <= (groupAttempts || Infinity)) continue;
+      this.warn(
+        `the task ${name} gets only its group's ${groupAttempts} attempts; raise attempts in the options of tasks()`,
+      );
+    }
   }
 
   warn(message: string): void {
@@ -67,7 +158,14 @@ function* policyOf(options: WorkerOptions): Generator<[string, ...(string | numb
   const { lease, attempts, backoff, keyRate, keyConcurrency, onDead, names } = options;
   if (lease != null) yield ["ackwait", milliseconds("lease", lease, 1000)];
   if (attempts != null) yield ["maxdeliver", integer("attempts", attempts, COUNT_MAX)];
-  if (backoff != null) yield ["backoff", [backoff].flat().map((step) => milliseconds("backoff", step)).join() || 0];
+  if (backoff != null)
+    yield [
+      "backoff",
+      [backoff]
+        .flat()
+        .map((step) => milliseconds("backoff", step))
+        .join() || 0,
+    ];
   if (options.rate != null) yield ["rate", ...rate("rate", options.rate)];
   if (keyRate != null) yield ["keyrate", ...rate("keyRate", keyRate)];
   if (keyConcurrency != null) yield ["perkey", integer("keyConcurrency", keyConcurrency, COUNT_MAX)];
@@ -79,7 +177,16 @@ function* policyOf(options: WorkerOptions): Generator<[string, ...(string | numb
     if (options.group == null) {
       throw new TypeError("names makes a whole group skip all other jobs, so give this worker its own group");
     }
-    const patterns = [...new Set([names].flat().map((name) => label("names", name)))].sort();
+    const patterns = patternsOf("names", names);
     yield ["filter", patterns.length > 0 ? "name" : "", patterns.length, ...patterns];
   }
+  const dropped = patternsOf("dropNames", options.dropNames);
+  if (dropped.length > 0) {
+    if (!names?.length) throw new TypeError("dropNames needs names: list those that the group keeps");
+    yield ["dropnames", ...dropped];
+  }
+}
+
+function patternsOf(option: string, names: readonly string[] | undefined): string[] {
+  return [...new Set([names ?? []].flat().map((name) => label(option, name)))].sort();
 }

@@ -1,14 +1,27 @@
 /** The public queue class. */
 
-import { encodeJob, encodeSchedule, type JobOptions, type NewJob, type ScheduleOptions } from "./entry.js";
+import { isChildProcess, serveParent } from "./child.js";
+import { type DeadJob, type DeadJobOptions, defineCallback } from "./dead-jobs.js";
+import {
+  type Addition,
+  encodeJob,
+  encodeSchedule,
+  type JobOptions,
+  type NewJob,
+  type ScheduleOptions,
+} from "./entry.js";
+import { checkedFunction, type Hook, Hooks, type Middleware } from "./hooks.js";
 import { type Handler, STREAM } from "./job.js";
 import { type Logger, stderr } from "./log.js";
-import { DEFAULT_GROUP, Definition, type WorkerOptions } from "./options.js";
+import { DEFAULT_GROUP, Definition, type Origin, type WorkerOptions } from "./options.js";
 import { Producer } from "./producer.js";
-import { Runner, type RunOptions } from "./runner.js";
-import { type Counts, Stream } from "./stream.js";
-import { checkNames, type Duration, milliseconds } from "./units.js";
 import type { Summary } from "./results.js";
+import { Runner, type RunOptions } from "./runner.js";
+import { shared } from "./shared.js";
+import { type Counts, Stream } from "./stream.js";
+import { anyTasks, type DefinedTasks, defineTasks, type TaskDefinitions, type Tasks } from "./tasks.js";
+import { inSendSpan } from "./tracing.js";
+import { checkNames, type Duration, milliseconds } from "./units.js";
 
 export interface QueueOptions {
   /** While no node is available, a request is retried for this long. The default is 30 seconds. */
@@ -17,21 +30,36 @@ export interface QueueOptions {
   logger?: Logger;
 }
 
-/** The workers of all open queues. */
-export const defined = new Set<Definition>();
+const NO_OPTIONS = {};
+const WARNINGS_MAX = 100;
+const warned = new Set<string>();
 
-const definitionsOf = (stream: Stream): Definition[] => [...defined].filter((each) => each.stream === stream);
+const definitionsOf = (stream: Stream): Definition[] =>
+  [...shared.definitions].filter(({ origin }) => origin.stream === stream);
 
-/** A queue of jobs with JSON data of type `T`. It connects on first use, and an idle one lets the process exit. */
-export class Queue<T = unknown> {
+/**
+ * A queue of jobs with JSON data. It connects on first use, and an idle one lets the process exit.
+ *
+ * Producers add a `Sent`, and handlers get a `T`. If the data has a `Date`, use `Queue<Hook, Json<Hook>>`.
+ */
+export class Queue<Sent = unknown, T = Sent> {
   readonly name: string;
   readonly [STREAM]: Stream;
   readonly #producer: Producer;
+  readonly #origin: Origin;
+  readonly #url: string;
 
   constructor(url: string, name: string, options: QueueOptions = {}) {
     checkNames(options, ["timeout", "logger"]);
-    this[STREAM] = new Stream(url, name, milliseconds("timeout", options.timeout ?? "30s", 1), options.logger ?? stderr);
+    this[STREAM] = new Stream(
+      url,
+      name,
+      milliseconds("timeout", options.timeout ?? "30s", 1),
+      options.logger ?? stderr,
+    );
     this.#producer = new Producer(this[STREAM]);
+    this.#origin = { stream: this[STREAM], hooks: new Hooks(this[STREAM].log) };
+    this.#url = url;
     this.name = this[STREAM].name;
   }
 
@@ -40,14 +68,21 @@ export class Queue<T = unknown> {
    *
    * Returns the job's entry ID. A delayed job has none yet, so this returns the id that `cancel` takes.
    */
-  async add(data: T, options: JobOptions = {}): Promise<string> {
-    return this.#producer.add(encodeJob(this.name, data, options));
+  async add(data: Sent, options: JobOptions = NO_OPTIONS): Promise<string> {
+    if (typeof data === "string" && options !== NO_OPTIONS) {
+      this.#warnOnce(
+        "add() got a string and an object, and takes them as the job's data and options; " +
+          "for BullMQ's add(name, data), write add(data, { name })",
+      );
+    }
+    return this.#send(() => this.#producer.add(this.#encode(data, options)));
   }
 
   /** Adds jobs in order. If one job is invalid, none is added. */
-  async addMany(jobs: Iterable<NewJob<T>>): Promise<string[]> {
-    const additions = [...jobs].map(({ data, ...options }) => encodeJob(this.name, data, options));
-    return this.#producer.addAll(additions);
+  async addMany(jobs: Iterable<NewJob<Sent>>): Promise<string[]> {
+    return this.#send(() =>
+      this.#producer.addAll([...jobs].map(({ data, ...options }) => this.#encode(data, options))),
+    );
   }
 
   /** Removes a delayed job that is not due yet, and returns whether it was found. */
@@ -57,8 +92,8 @@ export class Queue<T = unknown> {
   }
 
   /** Creates or replaces a recurring job. An unchanged rule keeps its next time, so call this at every start. */
-  async schedule(id: string, data: T, options: ScheduleOptions): Promise<void> {
-    await this[STREAM].schedule(encodeSchedule(this.name, id, data, options));
+  async schedule(id: string, data: Sent, options: ScheduleOptions): Promise<void> {
+    await this[STREAM].schedule(encodeSchedule(this.name, id, data, options, this[STREAM].log));
   }
 
   /** Removes a recurring job, and returns whether it was found. */
@@ -76,11 +111,44 @@ export class Queue<T = unknown> {
   worker(options: WorkerOptions, handler: Handler<T>): void;
   worker(...parts: [Handler<T>] | [WorkerOptions, Handler<T>]): void {
     const [options, handler] = parts.length === 1 ? [{}, parts[0]] : parts;
-    const definition = new Definition(this[STREAM], handler as Handler<unknown>, options);
-    if (definitionsOf(this[STREAM]).some((other) => other.group === definition.group)) {
-      throw new RangeError(`${definition.title} already has a handler; give this one its own group`);
-    }
-    defined.add(definition);
+    const route = { handler: checkedFunction("the last argument of worker()", handler as Handler<unknown>) };
+    this.#define(new Definition(this.#origin, route, options));
+  }
+
+  /** Returns tasks for a producer that has only their types, as in `tasks<typeof workerTasks>()`. */
+  tasks<Map>(): Tasks<Map>;
+  /** Defines named tasks, which share one group and its order per key. Returns an object that adds their jobs. */
+  tasks<Data, Schemas = unknown>(definitions: TaskDefinitions<Data, Schemas>): DefinedTasks<Data, Schemas>;
+  tasks<Data, Schemas = unknown>(
+    options: WorkerOptions,
+    definitions: TaskDefinitions<Data, Schemas>,
+  ): DefinedTasks<Data, Schemas>;
+  tasks(...parts: [] | [object] | [WorkerOptions, object]): unknown {
+    if (parts.length === 0) return anyTasks(this);
+    const [options = {}, definitions] = parts.length === 1 ? [undefined, parts[0]] : parts;
+    const [tasks, routes] = defineTasks(this, definitions, options.attempts ?? undefined);
+    this.#define(new Definition(this.#origin, routes, options));
+    return tasks;
+  }
+
+  /** Wraps each attempt of this queue's jobs. The first middleware is the outermost. */
+  middleware(middleware: Middleware<T>): void {
+    this.#origin.hooks.middleware.push(checkedFunction("middleware", middleware as Middleware));
+  }
+
+  /** Runs before the first job, in each process that runs this queue's handlers. An error ends the run. */
+  onStart(hook: Hook): void {
+    this.#origin.hooks.onStart.push(checkedFunction("a hook", hook));
+  }
+
+  /** Runs after the last job, in each process that runs this queue's handlers. The last hook runs first. */
+  onStop(hook: Hook): void {
+    this.#origin.hooks.onStop.push(checkedFunction("a hook", hook));
+  }
+
+  /** Calls back at least once for each dead job of a group, whatever it died of. The job can still be replayed. */
+  onDeadJob(callback: (job: DeadJob<T>) => unknown, options: DeadJobOptions = {}): void {
+    this.#define(defineCallback(this.#url, this.#origin, callback as (job: DeadJob) => unknown, options));
   }
 
   /** Runs this queue's workers until SIGINT, SIGTERM or `stop`. */
@@ -97,15 +165,47 @@ export class Queue<T = unknown> {
   async close(): Promise<void> {
     this.stop();
     for (const definition of definitionsOf(this[STREAM])) {
-      defined.delete(definition);
+      shared.definitions.delete(definition);
       await definition.stopped;
+      if (definition.isCallback) definition.stream.connection.close();
     }
     await this.#producer.flushed;
     this[STREAM].connection.close();
+  }
+
+  #define(definition: Definition): void {
+    if (definitionsOf(this[STREAM]).some((other) => other.title === definition.title)) {
+      throw new RangeError(
+        `${definition.title} already has a handler; give this one its own group, or define both in one call of tasks()`,
+      );
+    }
+    shared.definitions.add(definition);
+  }
+
+  #encode(data: unknown, options: JobOptions): Addition {
+    return encodeJob(this.name, data, options, false, this[STREAM].log);
+  }
+
+  #send<Ids extends string | string[]>(send: () => Promise<Ids>): Promise<Ids> {
+    if (isChildProcess && !shared.isServing) {
+      this.#warnOnce("each child process loads the program, and repeats this add; skip it if isChildProcess is true");
+    }
+    return inSendSpan(this.name, send);
+  }
+
+  #warnOnce(text: string): void {
+    const message = `${this.name}: ${text}`;
+    if (warned.has(message) || warned.size >= WARNINGS_MAX) return;
+    warned.add(message);
+    this[STREAM].log.warn(message);
   }
 }
 
 /** Runs the workers of several queues together, or of all queues if none is given. */
 export async function run({ queues, ...options }: RunOptions & { queues?: Queue[] } = {}): Promise<Summary> {
-  return new Runner(queues?.flatMap((queue) => definitionsOf(queue[STREAM])) ?? [...defined], options).start();
+  if (isChildProcess) return serveParent();
+  return new Runner(
+    queues?.flatMap((queue) => definitionsOf(queue[STREAM])) ?? [...shared.definitions],
+    options,
+  ).start();
 }

@@ -1,17 +1,16 @@
 /** Sends a worker's results and commits to the server, and counts their outcomes. */
 
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { type Attempt, DONE, type Result } from "./attempt.js";
-import { asMap } from "./connection.js";
+import type { Attempt } from "./attempt.js";
 import { BYTES_MAX } from "./entry.js";
 import { ServerError } from "./errors.js";
 import { type Holdings, isAccepted } from "./holdings.js";
+import { DONE, OUTCOMES, type Result } from "./result.js";
 import type { Argument, Command } from "./socket.js";
 
 const PIPELINE_COMMANDS_MAX = 1000;
 /** Refused commits share one warning, until none has been refused for this long. */
 const FULL_QUIET_MS = 60_000;
-export const OUTCOMES = { DONE: "done", FAIL: "failed", FATAL: "failed", SILENT: "returned" } as const;
 
 /** The attempts of one run. */
 export interface Summary {
@@ -26,7 +25,10 @@ export interface Summary {
 export class Results {
   #warnFullAt = 0;
 
-  constructor(readonly jobs: Holdings, readonly summary: Summary) {}
+  constructor(
+    readonly jobs: Holdings,
+    readonly summary: Summary,
+  ) {}
 
   async settle(): Promise<void> {
     // A take waits for one turn, and gets the first choice of results.
@@ -52,9 +54,13 @@ export class Results {
     const settlements = [...plain].map(([result, attempts]) => this.jobs.xsettle(argumentsOf(result), attempts));
     // The log says when a job has had its last attempt, and an operator may have changed that limit.
     const hasFailure = [...plain.keys()].some(({ action }) => action === "FAIL");
-    const lookup: Command[] = hasFailure ? [["XINFO", "POLICY", ...this.jobs.group]] : [];
-    const replies = await this.#sendResults([...plain.values(), commits].flat(), [...settlements, ...transactions, ...lookup]);
-    if (hasFailure) this.jobs.policy = asMap(replies.pop());
+    const lookup: Command[] = hasFailure ? [this.jobs.policyLookup] : [];
+    const replies = await this.#sendResults([...plain.values(), commits].flat(), [
+      ...settlements,
+      ...transactions,
+      ...lookup,
+    ]);
+    if (hasFailure) this.jobs.updatePolicy(replies.pop());
     for (const [result, attempts] of plain) {
       const reply = replies.shift();
       attempts.forEach((attempt, index) => this.#release(attempt, result, isAccepted(reply, index)));
@@ -63,9 +69,9 @@ export class Results {
     this.jobs.notify();
   }
 
-  /** Settles `done`, and returns the remaining reply. `take` must not block, because both replies are awaited together. */
-  async acknowledgeWith(take: Command, done: Attempt[]): Promise<unknown[]> {
-    const [reply, ...rest] = await this.#sendResults(done, [this.jobs.xsettle(["DONE"], done), take]);
+  /** Settles `done`, and returns the other replies. `take` must not block, because all are awaited together. */
+  async acknowledgeWith(take: Command[], done: Attempt[]): Promise<unknown[]> {
+    const [reply, ...rest] = await this.#sendResults(done, [this.jobs.xsettle(["DONE"], done), ...take]);
     done.forEach((attempt, index) => this.#release(attempt, DONE, isAccepted(reply, index)));
     return rest;
   }
@@ -88,7 +94,10 @@ export class Results {
     if (refusal.code === "OOM" && attempt.mayWaitForRoom) return this.#waitForRoom(attempt, refusal);
     this.jobs.definition.warn(`cannot commit the writes of ${attempt.title}: ${refusal.message}`);
     // A full server is not the job's fault. Either result is stale if an earlier try has committed.
-    attempt.result = { action: refusal.code === "OOM" ? "SILENT" : "FAIL", error: `CommitFailed: ${refusal.message}` };
+    attempt.setResult({
+      action: refusal.code === "OOM" ? "SILENT" : "FAIL",
+      error: `CommitFailed: ${refusal.message}`,
+    });
   }
 
   #waitForRoom(attempt: Attempt, { message }: ServerError): void {
@@ -97,7 +106,9 @@ export class Results {
     this.jobs.held.delete(attempt);
     this.jobs.held.add(attempt);
     if (performance.now() >= this.#warnFullAt) {
-      this.jobs.definition.warn(`the server is full; keeping finished jobs and repeating their commits until it has room: ${message}`);
+      this.jobs.definition.warn(
+        `the server is full; keeping finished jobs and repeating their commits until it has room: ${message}`,
+      );
     }
     this.#warnFullAt = performance.now() + FULL_QUIET_MS;
   }
@@ -111,11 +122,14 @@ export class Results {
       this.jobs.definition.warn(`giving up on ${attempt.title}; \`weir dlq list\` shows dead jobs`);
     }
     this.summary[wasAccepted ? OUTCOMES[result.action] : "lost"]++;
-    this.jobs.held.delete(attempt);
-    this.jobs.active.delete(attempt);
+    this.jobs.release(attempt, wasAccepted ? undefined : "LeaseLost: the result came too late");
   }
 }
 
 function argumentsOf({ action, delayMs, error }: Result): Argument[] {
-  return [action, ...(delayMs === undefined ? [] : ["DELAY", delayMs]), ...(error === undefined ? [] : ["ERROR", error])];
+  return [
+    action,
+    ...(delayMs === undefined ? [] : ["DELAY", delayMs]),
+    ...(error === undefined ? [] : ["ERROR", error]),
+  ];
 }

@@ -1,17 +1,18 @@
 /** Runs workers until a signal, a request to stop, a permanent error or an empty queue, and shuts them down. */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { WARN_EVERY_MS } from "./connection.js";
-import { UnavailableError } from "./errors.js";
+import { Drain } from "./draining.js";
 import { TICK_MS } from "./holdings.js";
+import type { Hooks } from "./hooks.js";
 import type { Definition } from "./options.js";
 import type { Summary } from "./results.js";
+import { Signals } from "./signals.js";
 import { SILENCE_MS } from "./socket.js";
 import { checkNames, type Duration, milliseconds } from "./units.js";
+import { Watchdog } from "./watchdog.js";
 import { Worker } from "./worker.js";
 
 const FLUSH_MS = SILENCE_MS + 3000;
-const REPEATED_SIGNAL_MS = 250;
 
 export interface RunOptions {
   /** Resolves once no job is waiting, running or retrying. It does not wait for delayed and recurring jobs. */
@@ -25,15 +26,20 @@ export interface RunOptions {
 export class Runner {
   readonly #workers: Worker[] = [];
   #graceMs: number;
-  #reportAt = performance.now() + WARN_EVERY_MS;
+  readonly #watchdog: Watchdog = new Watchdog(() => Math.max(...this.#workers.map(({ jobs }) => jobs.leaseMs)));
 
-  constructor(readonly definitions: Definition[], readonly options: RunOptions) {
+  constructor(
+    readonly definitions: Definition[],
+    readonly options: RunOptions,
+  ) {
     checkNames(options, ["drain", "grace", "signals"]);
-    if (definitions.length === 0) throw new RangeError("there is no worker to run; define one with queue.worker()");
+    if (definitions.length === 0)
+      throw new RangeError("there is no worker to run; define one with queue.worker() or queue.tasks()");
     this.#graceMs = milliseconds("grace", options.grace ?? "25s");
     for (const definition of definitions) {
       const first = definitions.find((other) => other.title === definition.title);
-      if (first !== definition) definition.warn("several handlers have this queue and group, and each job goes to only one");
+      if (first !== definition)
+        definition.warn("several handlers have this queue and group, and each job goes to only one");
     }
   }
 
@@ -50,26 +56,43 @@ export class Runner {
     const summary = { done: 0, failed: 0, returned: 0, lost: 0 };
     // All groups must exist before one starts, because the stream deletes the jobs that no group needs.
     for (const each of this.definitions) {
-      this.#workers.push(new Worker(each, await each.stream.prepareGroup(each.group, each.policy), summary));
+      this.#workers.push(
+        new Worker(each, await each.stream.prepareGroup(each.group, each.policy), summary, this.#watchdog),
+      );
     }
-    const signals = this.options.signals === false ? [] : ["SIGINT", "SIGTERM"];
-    let firstSignalAt: number | undefined;
-    const onSignal = (): void => {
-      // npm forwards a signal that the terminal has already sent to the whole process group.
-      firstSignalAt ??= performance.now();
-      if (performance.now() - firstSignalAt > REPEATED_SIGNAL_MS) this.#graceMs = 0;
-      this.#stop();
-    };
-    for (const signal of signals) process.on(signal, onSignal);
+    const local = this.definitions.filter(({ processes }) => !processes);
+    const started: Hooks[] = [];
+    let signals: Signals | undefined;
     try {
-      for (const worker of this.#workers) worker.start();
-      while (!this.#isStopping() && !(this.options.drain && (await this.#isDrained()))) await sleep(TICK_MS);
+      for (const hooks of new Set(local.map(({ origin }) => origin.hooks))) {
+        await hooks.start();
+        started.unshift(hooks);
+      }
+      if (this.options.signals !== false) signals = this.#listen();
+      await this.#work();
     } finally {
-      await this.#shutDown();
-      for (const signal of signals) process.off(signal, onSignal);
+      for (const hooks of started) await hooks.stop();
+      signals?.close();
     }
     for (const { failure } of this.#workers) if (failure) throw failure;
     return { ...summary };
+  }
+
+  #listen(): Signals {
+    return new Signals(this.definitions[0]!.stream.log, (isRepeat) => {
+      if (isRepeat) this.#graceMs = 0;
+      this.#stop();
+    });
+  }
+
+  async #work(): Promise<void> {
+    const drain = this.options.drain ? new Drain(this.#workers) : undefined;
+    try {
+      for (const worker of this.#workers) worker.start();
+      while (!this.#isStopping() && !(await drain?.isComplete())) await sleep(TICK_MS);
+    } finally {
+      await this.#shutDown();
+    }
   }
 
   #isStopping(): boolean {
@@ -82,27 +105,6 @@ export class Runner {
 
   #stop(): void {
     for (const definition of this.definitions) definition.stopRequested = true;
-  }
-
-  async #isDrained(): Promise<boolean> {
-    // A job of one queue can add to another that was already checked. A token changes with each delivery.
-    const tokens = this.#workers.map((worker) => worker.taker.token);
-    if (this.#holdsJobs()) return false;
-    try {
-      for (const definition of this.definitions) {
-        const counts = await definition.stream.counts(definition.group, 0);
-        if (counts.waiting + counts.running + counts.retrying === 0) continue;
-        if (performance.now() >= this.#reportAt) {
-          definition.warn(`still draining: ${JSON.stringify(counts)}; \`weir keys\` shows why jobs wait`);
-          this.#reportAt = performance.now() + WARN_EVERY_MS;
-        }
-        return false;
-      }
-    } catch (error) {
-      if (error instanceof UnavailableError) return false;
-      throw error;
-    }
-    return this.#workers.every((worker, index) => worker.taker.token === tokens[index]);
   }
 
   async #shutDown(): Promise<void> {
@@ -119,5 +121,6 @@ export class Runner {
     const isBusy = (): boolean => this.#holdsJobs() || this.#workers.some((worker) => worker.taker.isTaking);
     while (isBusy() && performance.now() < deadline) await sleep(TICK_MS);
     await Promise.all(this.#workers.map((worker) => worker.close()));
+    await this.#watchdog.close();
   }
 }

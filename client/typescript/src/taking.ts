@@ -1,103 +1,140 @@
-/** Takes jobs for a worker's free slots, and starts them. */
+/** Takes jobs for a worker's free slots. */
 
 import { randomUUID } from "node:crypto";
 import { hostname } from "node:os";
-import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
-import { Attempt, type Result, type Taken } from "./attempt.js";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { Attempt } from "./attempt.js";
 import { asMap } from "./connection.js";
-import { ServerError, UnavailableError } from "./errors.js";
-import { type Holdings, isRemoval, TICK_MS } from "./holdings.js";
+import { QueueError, ServerError } from "./errors.js";
+import type { Taken } from "./execution.js";
+import { type Holdings, isRemoval } from "./holdings.js";
 import type { Leases } from "./leases.js";
-import { OUTCOMES, type Results } from "./results.js";
+import type { Results } from "./results.js";
+import { shared } from "./shared.js";
 import type { Command } from "./socket.js";
+import type { Starter } from "./starting.js";
 
 const BLOCK_MS = 1000;
-const RETURNED: Result = { action: "SILENT" };
+const ABANDONED_MAX = 100;
+const OLD_SERVER_MS = 60_000;
+const POLICY_AGE_MS_MAX = 1000;
 
 export class Taker {
   readonly consumer = `${hostname()}-${process.pid}-${randomUUID().slice(0, 8)}`;
-  token = randomUUID();
+  isTaking = true;
+  #token = randomUUID();
   /** Whether a lost reply may have delivered jobs under the token. */
   #isInDoubt = false;
-  isTaking = true;
   #countMax = Infinity;
+  /** Until then, the server is assumed to lack SUSPECTS. */
+  #oldServerUntil = 0;
+  #cloggedAt: number | undefined;
 
-  constructor(readonly jobs: Holdings, readonly leases: Leases, readonly results: Results) {}
+  constructor(
+    readonly jobs: Holdings,
+    readonly leases: Leases,
+    readonly results: Results,
+    readonly starter: Starter,
+  ) {}
 
   async take(): Promise<void> {
     // The handlers that finish in this turn of the event loop share one request.
     await nextTurn();
-    const { stream, title, stopRequested } = this.jobs.definition;
-    if (stopRequested && !this.#isInDoubt) this.isTaking = false;
+    const { jobs } = this;
+    if (jobs.definition.stopRequested && !this.#isInDoubt) this.isTaking = false;
+    if (!this.isTaking || this.#isClogged()) return jobs.changed();
     const count = Math.min(this.#freeSlots(), this.#countMax);
-    if (count <= 0 && this.jobs.held.size === 0) {
-      throw new UnavailableError(`${title}: no job can start until a cancelled handler returns`);
-    }
     // After the event loop was blocked, a late result still counts unless this worker takes the job again first.
-    const [oldest] = this.jobs.held;
+    const [oldest] = jobs.held;
     const isBehind = oldest && performance.now() >= oldest.renewedAt + oldest.leaseMs;
-    if (count <= 0 || isBehind || !this.isTaking) return this.jobs.changed();
-    const blockMs = stopRequested ? 1 : Math.ceil(Math.min(BLOCK_MS, this.jobs.leaseMs / 4));
-    const take: Command = ["XTAKE", ...this.jobs.group, this.consumer, "COUNT", count, "TOKEN", this.token];
-    // After an error, the take and the results are retried separately, so that neither holds up the other.
-    const done = this.#isInDoubt ? [] : [...this.jobs.held].filter((attempt) => attempt.mayJoinTake);
-    const sent = performance.now();
-    this.#isInDoubt = true;
-    const [reply] = await (done.length > 0 ? this.results.acknowledgeWith(take, done) : this.jobs.send([...take, "BLOCK", blockMs]));
-    this.#isInDoubt = false;
-    if (reply instanceof ServerError) {
-      if (!isRemoval(reply)) throw reply;
-      this.jobs.definition.warn(`setting the group up again after: ${reply.message}`);
-      await stream.restoreGroups();
-    } else if (Array.isArray(reply)) {
-      await this.#accept(reply.map(asMap<Taken>), sent);
+    if (count <= 0 || isBehind) return jobs.changed();
+    let attempts: Attempt[];
+    try {
+      attempts = await this.#request(count);
+      for (const attempt of attempts) this.starter.admit(attempt);
+    } finally {
+      shared.suspects.release(jobs);
     }
+    if (attempts.length > 0) await this.starter.start(attempts);
+    else if (shared.suspects.isNext(jobs) && ![...jobs.held].some((each) => each.mayJoinTake)) await jobs.changed();
   }
 
-  /** Cancelled handlers and unconfirmed results use no slot, until there are as many of them as slots. */
+  /** Cancelled handlers use no slot. Nor do unconfirmed results, until there are as many of them as slots. */
   #freeSlots(): number {
-    const slots = this.jobs.definition.concurrency;
-    return Math.min(this.jobs.slots - this.jobs.active.size, 2 * slots - this.jobs.running.size, 2 * slots - this.jobs.held.size);
+    const { held, active, abandoned, slots, definition } = this.jobs;
+    const unconfirmed = held.size - [...abandoned].filter((attempt) => held.has(attempt)).length;
+    return Math.min(Math.min(slots, this.starter.executor.slots) - active.size, 2 * definition.slots - unconfirmed);
   }
 
-  async #accept(jobs: Taken[], sent: number): Promise<void> {
-    this.jobs.leaseMs = jobs[0]?.lease ?? this.jobs.leaseMs;
-    const attempts = new Set(jobs.map((job) => new Attempt(this.jobs.definition.stream, job, sent)));
-    if (performance.now() - sent > this.jobs.leaseMs / 2) {
+  /** Whether too many cancelled handlers are running. If that lasts for a lease, only a restart frees what they hold. */
+  #isClogged(): boolean {
+    const { abandoned, definition, leaseMs } = this.jobs;
+    if (abandoned.size <= Math.max(ABANDONED_MAX, definition.slots)) {
+      this.#cloggedAt = undefined;
+      return false;
+    }
+    this.#cloggedAt ??= performance.now();
+    if (performance.now() < this.#cloggedAt + leaseMs) return true;
+    throw new QueueError(
+      `${definition.title}: ${abandoned.size} cancelled handlers have not returned, so the worker must restart; ` +
+        "pass job.signal to their calls, or set processes so that a timeout kills them",
+    );
+  }
+
+  async #request(count: number): Promise<Attempt[]> {
+    const { jobs } = this;
+    const sent = performance.now();
+    const take: Command = ["XTAKE", ...jobs.group, this.consumer, "COUNT", count, "TOKEN", this.#token];
+    const limitsSuspects = sent >= this.#oldServerUntil;
+    if (limitsSuspects) take.push("SUSPECTS", jobs.definition.processes ? count : Number(shared.suspects.ask(jobs)));
+    // After an error, the take and the results are retried separately, so that neither holds up the other.
+    const done = this.#isInDoubt ? [] : [...jobs.held].filter((attempt) => attempt.mayJoinTake);
+    if (done.length === 0 && !shared.suspects.isNext(jobs)) {
+      take.push("BLOCK", jobs.definition.stopRequested ? 1 : Math.ceil(Math.min(BLOCK_MS, jobs.leaseMs / 4)));
+    }
+    // Which attempt is the last depends on a limit that an operator or a later release can change.
+    const commands = sent < jobs.policyReadAt + POLICY_AGE_MS_MAX ? [take] : [take, jobs.policyLookup];
+    this.#isInDoubt = true;
+    const [reply, policy] = await (done.length > 0
+      ? this.results.acknowledgeWith(commands, done)
+      : jobs.send(...commands));
+    this.#isInDoubt = false;
+    jobs.updatePolicy(policy);
+    if (reply instanceof ServerError) await this.#recover(reply, limitsSuspects);
+    return Array.isArray(reply) ? this.#accept(reply.map(asMap<Taken>), sent) : [];
+  }
+
+  async #recover(error: ServerError, limitedSuspects: boolean): Promise<void> {
+    const { definition } = this.jobs;
+    if (isRemoval(error)) {
+      definition.warn(`setting the group up again after: ${error.message}`);
+      return definition.stream.restoreGroups();
+    }
+    if (error.code !== "ERR" || !limitedSuspects) throw error;
+    if (this.#oldServerUntil === 0 && !definition.processes) {
+      definition.warn(
+        "the server cannot keep suspects apart, so a job that crashes this process can take others with it; " +
+          "upgrade the server and run `weir upgrade finalize`, or set processes",
+      );
+    }
+    this.#oldServerUntil = performance.now() + OLD_SERVER_MS;
+  }
+
+  async #accept(delivered: Taken[], sent: number): Promise<Attempt[]> {
+    const { jobs } = this;
+    jobs.leaseMs = delivered[0]?.lease ?? jobs.leaseMs;
+    let attempts = delivered.map((taken) => new Attempt(jobs.definition, taken, sent));
+    if (performance.now() - sent > jobs.leaseMs / 2) {
       // Others may have these jobs by now. A slow link also needs smaller replies.
-      this.#countMax = Math.ceil(jobs.length / 2);
+      this.#countMax = Math.ceil(delivered.length / 2);
       this.#isInDoubt = true;
-      for (const lost of await this.leases.extend([...attempts])) attempts.delete(lost);
+      const lost = new Set(await this.leases.extend(attempts));
       this.#isInDoubt = false;
+      attempts = attempts.filter((attempt) => !lost.has(attempt));
     } else {
       this.#countMax++;
     }
-    this.token = randomUUID();
-    for (const attempt of attempts) {
-      this.jobs.held.add(attempt);
-      this.jobs.active.add(attempt);
-    }
-    let yieldAt = performance.now() + TICK_MS;
-    for (const attempt of attempts) {
-      const isLate = performance.now() - attempt.renewedAt > (attempt.leaseMs * 2) / 3 && attempts.size > 1;
-      if (isLate || this.jobs.definition.stopRequested || this.jobs.isClosed) this.jobs.finish(attempt, RETURNED);
-      if (!attempt.result) void this.#run(attempt);
-      // Handlers that compute must leave time for renewals, even if they first await something that is ready.
-      await new Promise((resolve) => process.nextTick(resolve));
-      if (performance.now() >= yieldAt) {
-        await sleep(5);
-        yieldAt = performance.now() + TICK_MS;
-      }
-    }
-  }
-
-  async #run(attempt: Attempt): Promise<void> {
-    attempt.timeoutAt = performance.now() + this.jobs.definition.timeoutMs;
-    this.jobs.running.add(attempt);
-    const result = await attempt.run(this.jobs.definition.handler);
-    this.jobs.running.delete(attempt);
-    if (this.jobs.finish(attempt, result) && OUTCOMES[result.action] === "failed") {
-      this.jobs.definition.warn(`${attempt.title} failed: ${result.error}`);
-    }
+    this.#token = randomUUID();
+    return attempts;
   }
 }

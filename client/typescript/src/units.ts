@@ -3,6 +3,7 @@
 import { inspect } from "node:util";
 
 const UNITS_MS = { ms: 1, s: 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000 };
+const UNITS_BYTES: Record<string, number> = { k: 2 ** 10, m: 2 ** 20, g: 2 ** 30 };
 const DURATION_MS_MAX = 365 * UNITS_MS.d;
 const LABEL_BYTES_MAX = 1000;
 
@@ -11,19 +12,32 @@ type Unit = keyof typeof UNITS_MS;
 export type Duration = `${number}${Unit}`;
 /** A count per duration, such as "10/1s". */
 export type Rate = `${number}/${Duration | Unit}` | "off";
+/** A number with a unit, such as "500mb". */
+export type Size = `${number}${"kb" | "mb" | "gb"}`;
 
 const isUnit = (text: string): text is Unit => Object.hasOwn(UNITS_MS, text);
 
 export function milliseconds(option: string, value: unknown, least = 0): number {
   const [, number, unit = ""] = /^(\d+(?:\.\d+)?) ?([a-z]+)$/.exec(String(value).trim()) ?? [];
   if (!isUnit(unit)) {
-    throw new RangeError(`${option} needs a number and a unit (ms, s, m, h or d), such as "30s"; got ${inspect(value)}`);
+    throw new RangeError(
+      `${option} needs a number and a unit (ms, s, m, h or d), such as "30s"; got ${inspect(value)}`,
+    );
   }
   const result = Number(number) * UNITS_MS[unit];
   if (result < least || result > DURATION_MS_MAX) {
     throw new RangeError(`${option} must be from ${least}ms to 365d; got ${inspect(value)}`);
   }
   return Math.round(result);
+}
+
+export function size(option: string, value: unknown): number {
+  const [, number, unit = ""] = /^(\d+(?:\.\d+)?) ?([kmg])i?b$/.exec(String(value).trim().toLowerCase()) ?? [];
+  const bytes = Math.round(Number(number) * (UNITS_BYTES[unit] ?? 0));
+  if (bytes > 0) return bytes;
+  throw new RangeError(
+    `${option} needs a positive number and a unit (kb, mb or gb), such as "500mb"; got ${inspect(value)}`,
+  );
 }
 
 /** Returns the count and the window in milliseconds. */
@@ -51,8 +65,10 @@ export function label(option: string, value: string | number): string {
 }
 
 export function checkNames<T extends object>(options: T, known: readonly (keyof T & string)[]): void {
-  if (typeof options !== "object" || !options) throw new TypeError(`options must be an object; got ${inspect(options)}`);
+  if (typeof options !== "object" || !options)
+    throw new TypeError(`options must be an object; got ${inspect(options)}`);
   for (const name of Object.keys(options) as (keyof T & string)[]) {
-    if (!known.includes(name)) throw new TypeError(`unknown option ${inspect(name)}; the options are ${known.join(", ")}`);
+    if (!known.includes(name))
+      throw new TypeError(`unknown option ${inspect(name)}; the options are ${known.join(", ")}`);
   }
 }

@@ -4,35 +4,59 @@
  * A take also acknowledges the jobs that have just succeeded without writes, so that both share one log entry.
  */
 
-import type { Result } from "./attempt.js";
+import { Admission } from "./admission.js";
+import { Children } from "./children.js";
 import { Backoff } from "./connection.js";
 import { ServerError, UnavailableError } from "./errors.js";
+import { type Executor, InProcess } from "./executor.js";
 import { Holdings } from "./holdings.js";
 import { Leases } from "./leases.js";
 import type { Definition } from "./options.js";
+import type { Result } from "./result.js";
 import { Results, type Summary } from "./results.js";
+import { Starter } from "./starting.js";
 import type { Policy } from "./stream.js";
 import { Taker } from "./taking.js";
+import type { Watchdog } from "./watchdog.js";
 
 const CLEANUP_MS = 2000;
 
 export class Worker {
   readonly jobs: Holdings;
+  readonly admission: Admission;
+  readonly executor: Executor;
   readonly taker: Taker;
   readonly #leases: Leases;
   readonly #results: Results;
   failure: Error | undefined;
 
-  constructor(readonly definition: Definition, policy: Policy, readonly summary: Summary) {
+  constructor(
+    readonly definition: Definition,
+    policy: Policy,
+    readonly summary: Summary,
+    watchdog: Watchdog,
+  ) {
     this.jobs = new Holdings(definition, policy);
+    this.admission = new Admission(this.jobs);
+    this.executor = definition.processes
+      ? new Children(this.jobs, (error) => (this.failure ??= error))
+      : new InProcess(watchdog);
     this.#leases = new Leases(this.jobs);
     this.#results = new Results(this.jobs, summary);
-    this.taker = new Taker(this.jobs, this.#leases, this.#results);
+    this.taker = new Taker(
+      this.jobs,
+      this.#leases,
+      this.#results,
+      new Starter(this.jobs, this.admission, this.executor),
+    );
   }
 
   start(): void {
-    const { stream, title, concurrency } = this.definition;
-    stream.log.info(`${title}: started with concurrency ${concurrency}`);
+    const { stream, title, concurrency, processes } = this.definition;
+    const size = processes ? `${processes} child processes` : `concurrency ${concurrency}`;
+    stream.log.info(`${title}: started with ${size}`);
+    this.definition.warnOfIgnoredOptions(this.jobs.policy.maxdeliver);
+    this.executor.start?.();
     void this.#repeat(() => this.taker.take());
     void this.#repeat(() => this.#results.settle());
     void this.#repeat(() => this.#leases.renew());
@@ -53,9 +77,11 @@ export class Worker {
     if (this.jobs.held.size > 0) {
       this.summary.lost += this.jobs.held.size;
       this.definition.warn(`${this.jobs.held.size} results are not confirmed, so those jobs may run again`);
+      for (const attempt of this.jobs.held) this.jobs.release(attempt, "Shutdown: the result is not confirmed");
     } else if (!this.taker.isTaking) {
       await this.jobs.send(["XGROUP", "DELCONSUMER", ...this.jobs.group, this.taker.consumer]).catch(() => undefined);
     }
+    await this.executor.close?.();
   }
 
   async #repeat(step: () => Promise<void>): Promise<void> {

@@ -1,0 +1,55 @@
+/** Decides whether a delivered job runs in this worker, and under which limits. */
+
+import type { Attempt } from "./attempt.js";
+import type { Holdings } from "./holdings.js";
+import type { Result } from "./result.js";
+import { shared } from "./shared.js";
+import { ALONE_MS } from "./suspects.js";
+
+const UNKNOWN_DELAY_SECONDS_MAX = 60;
+const WARNINGS_MAX = 100;
+
+export class Admission {
+  /** The number of deliveries that were meant for this worker. */
+  known = 0;
+  /** The jobs that were left to other workers. They are recorded only while draining. */
+  unknownIds: Set<string> | undefined;
+  readonly #warned = new Set<string>();
+
+  constructor(readonly jobs: Holdings) {}
+
+  /** Sets the attempt's limits. Returns its result if it must not run. */
+  check(attempt: Attempt): Result | undefined {
+    const { definition, policy } = this.jobs;
+    const { taken, fields } = attempt;
+    const route = definition.routeOf(fields.name);
+    if (!route) return this.#passOn(taken.id, fields.name || "(no name)");
+    this.known++;
+    if (taken.attempt > (route.attempts ?? Infinity)) {
+      // The server enforces only the group's limit, and no worker has reported the task's last attempt.
+      const expired = `LeaseExpired: attempt ${taken.attempt - 1} ended without a result`;
+      return { action: "FATAL", error: taken.suspect || !taken.error ? expired : taken.error };
+    }
+    attempt.timeoutMs = route.timeoutMs ?? definition.timeoutMs;
+    attempt.isLastOfTask = taken.attempt === route.attempts;
+    attempt.isLast = attempt.isLastOfTask || taken.attempt >= (policy.maxdeliver || Infinity);
+    if (attempt.runsApart && !shared.suspects.admit(this.jobs, attempt)) {
+      return { action: "SILENT", delayMs: attempt.isLast ? ALONE_MS : 0 };
+    }
+    return undefined;
+  }
+
+  #passOn(id: string, task: string): Result {
+    this.unknownIds?.add(id);
+    if (!this.#warned.has(task) && this.#warned.size < WARNINGS_MAX) {
+      this.#warned.add(task);
+      this.jobs.definition.warn(`unknown task ${task}; its jobs wait for a worker that knows it`);
+    }
+    return { action: "SILENT", error: `UnknownTask: ${task}`, delayMs: unknownDelayMs(id) };
+  }
+}
+
+/** A quarter of the job's age, in whole seconds. */
+export function unknownDelayMs(id: string, now = Date.now()): number {
+  return 1000 * Math.min(Math.max(Math.round((now - parseInt(id)) / 4000), 1), UNKNOWN_DELAY_SECONDS_MAX);
+}

@@ -1,0 +1,59 @@
+/** The callback for dead jobs. It is a worker on the dead-letter stream, so it is as durable as a job. */
+
+import { decode } from "./execution.js";
+import { checkedFunction } from "./hooks.js";
+import type { Job } from "./job.js";
+import { DEFAULT_GROUP, Definition, type Origin, type WorkerOptions } from "./options.js";
+import { Stream } from "./stream.js";
+import { label } from "./units.js";
+
+const ADDED_FIELD = /^dead-(error|stream|group|id|deliveries|reason)$/;
+
+export interface DeadJob<T = unknown> {
+  /** The ID that the job had in its queue. */
+  readonly id: string;
+  readonly name: string | undefined;
+  readonly key: string | undefined;
+  /** As in `Job`. Data that is not JSON is left as text. */
+  readonly data: T;
+  readonly error: string | undefined;
+  /** One of "nack", "fatal", "ack-timeout" and "consumer-removed". */
+  readonly reason: string;
+  readonly attempts: number;
+}
+
+/** `group` is the group whose jobs have died. The other options apply to the callback. */
+export type DeadJobOptions = Omit<WorkerOptions, "names" | "dropNames">;
+
+export function defineCallback(
+  url: string,
+  origin: Origin,
+  callback: (job: DeadJob) => unknown,
+  options: DeadJobOptions,
+): Definition {
+  checkedFunction("the first argument of onDeadJob()", callback);
+  if ("names" in options)
+    throw new TypeError("onDeadJob gets all dead jobs of its group; check their name in the callback");
+  const { name, timeoutMs, log } = origin.stream;
+  const group = label("group", options.group ?? DEFAULT_GROUP);
+  const letters = new Stream(url, name.includes("}") ? `${name}:dead` : `{${name}}:dead`, timeoutMs, log);
+  // Several queues can share a dead-letter stream.
+  const handler = ({ fields }: Job): unknown =>
+    fields["dead-stream"] === name && fields["dead-group"] === group && callback(deadJobOf(fields));
+  const definition = new Definition(origin, { handler }, { ...options, group: `on-dead:${group}` }, letters);
+  definition.policy.filter = ["dead-group", "1", group];
+  return definition;
+}
+
+function deadJobOf(fields: Job["fields"]): DeadJob {
+  const { "dead-id": id = "", name, key, "dead-error": error, "dead-reason": reason = "" } = fields;
+  return { id, name, key, data: dataOf(fields), error, reason, attempts: Number(fields["dead-deliveries"]) };
+}
+
+function dataOf(fields: Job["fields"]): unknown {
+  try {
+    return decode(Object.fromEntries(Object.entries(fields).filter(([name]) => !ADDED_FIELD.test(name))));
+  } catch {
+    return fields.data;
+  }
+}

@@ -1,0 +1,124 @@
+/** One call of a handler, with the writes that it attaches. It runs in the worker's process or in a child. */
+
+import { AsyncResource } from "node:async_hooks";
+import { inspect, isDeepStrictEqual } from "node:util";
+import { asMap } from "./connection.js";
+import { BYTES_MAX, encodeJob, type JobOptions } from "./entry.js";
+import { type Destination, Fatal, type Job, PREPARE, STREAM } from "./job.js";
+import type { Definition } from "./options.js";
+import { DONE, type Result, resultOf } from "./result.js";
+import { shared } from "./shared.js";
+import { type Argument, type Command, sizeOf } from "./socket.js";
+import type { Stream } from "./stream.js";
+import { AttemptSpan, inCreateSpan } from "./tracing.js";
+
+const WRITES_MAX = 5000;
+/** These would end the commit's transaction, or change its connection. */
+const FORBIDDEN = /^(|MULTI|EXEC|DISCARD|WATCH|SELECT|RESET|QUIT|AUTH|HELLO|CLIENT|MONITOR|\w*SUBSCRIBE)$/i;
+
+/** One job of XTAKE's reply. */
+export interface Taken {
+  id: string;
+  receipt: string;
+  attempt: number;
+  lease: number;
+  error: string | null;
+  fields: string[];
+  suspect?: 0 | 1;
+}
+
+export class Execution {
+  readonly controller = new AbortController();
+  readonly fields: Record<string, string>;
+  readonly writes: Command[] = [];
+  readonly #destinations = new Set<Stream>();
+  writtenBytes = 0;
+  readonly span = new AttemptSpan();
+  isLast = false;
+  result: Result | undefined;
+
+  constructor(
+    readonly definition: Definition,
+    readonly taken: Taken,
+  ) {
+    this.fields = asMap(taken.fields);
+  }
+
+  async run(): Promise<Result> {
+    shared.handlers++;
+    try {
+      const call = (): unknown => this.definition.handle(this.#job());
+      // Without its own scope, a handler's `AsyncLocalStorage.enterWith` would reach all later jobs.
+      await new AsyncResource("weir-queue").runInAsyncScope(() => this.span.around(call));
+      // The commit reports such an error, and does not blame the job for an outage or a full server.
+      for (const destination of this.#destinations) await destination.prepare().catch(() => undefined);
+      return DONE;
+    } catch (error) {
+      return resultOf(error);
+    } finally {
+      shared.handlers--;
+    }
+  }
+
+  #job(): Job {
+    const { taken, controller, fields } = this;
+    return {
+      id: taken.id,
+      data: this.definition.isCallback ? fields : decode(fields),
+      name: fields.name,
+      key: fields.key,
+      fields,
+      attempt: taken.attempt,
+      isLastAttempt: this.isLast,
+      lastError: taken.error ?? undefined,
+      fence: BigInt(taken.receipt.slice(taken.receipt.indexOf(":") + 1)),
+      // Node creates a signal on first use, which is slow.
+      get signal() {
+        return controller.signal;
+      },
+      write: (command, ...words) => this.#attach(encodeWrite(command, words)),
+      add: (queue, data, options = {}) => this.#add(queue, data, options),
+    };
+  }
+
+  #add(queue: Destination<unknown>, given: unknown, givenOptions: JobOptions): void {
+    const destination = queue[STREAM];
+    if (!isDeepStrictEqual(destination.connection.url, this.definition.stream.connection.url)) {
+      throw new RangeError("job.add needs a queue with the same URL; otherwise use queue.add with an id");
+    }
+    const [data, options] = queue[PREPARE]?.(given, givenOptions) ?? [given, givenOptions];
+    const { name, log } = destination;
+    inCreateSpan(name, () => this.#attach(encodeJob(name, data, options, true, log).command));
+    if (!destination.isPrepared) this.#destinations.add(destination);
+  }
+
+  #attach(command: Command): void {
+    if (this.result) throw new Error("the attempt is over, so nothing more can commit with it");
+    if (this.writes.length >= WRITES_MAX || this.writtenBytes + sizeOf(command) > BYTES_MAX) {
+      throw new RangeError(`a job can commit at most ${WRITES_MAX} writes and 8 MiB; split it into several jobs`);
+    }
+    this.writtenBytes += sizeOf(command);
+    this.writes.push(command);
+  }
+}
+
+export function decode(fields: Job["fields"]): unknown {
+  if (fields.data === undefined) return fields;
+  try {
+    return JSON.parse(fields.data.replace(/^\uFEFF/, ""));
+  } catch (error) {
+    throw new Fatal(`the data field is not JSON: ${(error as Error).message}`);
+  }
+}
+
+export function encodeWrite(command: string, words: Argument[]): Command {
+  const [name = "", ...rest] = command.trim().split(/\s+/);
+  if (FORBIDDEN.test(name)) throw new RangeError(`${inspect(command)} cannot be part of a job's commit`);
+  return [name, ...rest, ...words.map(encodeArgument)];
+}
+
+function encodeArgument(word: Argument): Argument {
+  if (word instanceof Uint8Array) return Buffer.from(word);
+  if (typeof word === "string" || typeof word === "number" || typeof word === "bigint") return String(word);
+  throw new TypeError(`an argument must be a string, bytes or a number; got ${inspect(word)}`);
+}

@@ -1,0 +1,37 @@
+/** How an attempt ends. */
+
+import { inspect } from "node:util";
+import { isNativeError } from "node:util/types";
+import { Fatal, RetryAfter } from "./job.js";
+
+const HEADLINE_CHARS_MAX = 300;
+
+export interface Result {
+  action: "DONE" | "FAIL" | "FATAL" | "SILENT";
+  error?: string;
+  delayMs?: number;
+}
+
+export const DONE: Result = { action: "DONE" };
+export const RETURNED: Result = { action: "SILENT" };
+export const OUTCOMES = { DONE: "done", FAIL: "failed", FATAL: "failed", SILENT: "returned" } as const;
+
+export const failure = (error: string): Result => ({ action: "FAIL", error });
+
+export function resultOf(error: unknown): Result {
+  if (error instanceof RetryAfter) return { action: "SILENT", error: describe(error), delayMs: error.delayMs };
+  return { action: error instanceof Fatal ? "FATAL" : "FAIL", error: describe(error) };
+}
+
+/** Under Jest, Node's own errors come from another realm. */
+const isError = (value: unknown): value is Error => value instanceof Error || isNativeError(value);
+
+/** Returns a headline, the cause and the stack. The server cuts off the end of a long text. */
+export function describe(error: unknown): string {
+  const headline = (value: unknown): string =>
+    (isError(value) ? `${value.name}: ${value.message}` : inspect(value)).slice(0, HEADLINE_CHARS_MAX);
+  if (!isError(error)) return headline(error);
+  const cause = error.cause === undefined ? [] : [`Caused by ${headline(error.cause)}`];
+  const frames = String(error.stack).match(/^ {4}at .{0,300}/gm) ?? [];
+  return [headline(error), ...cause, ...frames.slice(0, 20)].join("\n");
+}

@@ -1,0 +1,65 @@
+/** Stops a run on SIGINT and SIGTERM, without keeping those signals from ending the program. */
+
+import { constants } from "node:os";
+import type { Logger } from "./log.js";
+import { shared } from "./shared.js";
+
+export const SIGNALS = ["SIGINT", "SIGTERM"] as const;
+const REPEATED_SIGNAL_MS = 250;
+/** The time that the code after `run` has to close the program's servers. */
+const CLOSE_MS = 3000;
+
+type Signal = (typeof SIGNALS)[number];
+
+export class Signals {
+  #firstAt: number | undefined;
+  /** A signal that would have ended the process, because the program does not listen for it. */
+  #intercepted: Signal | undefined;
+
+  constructor(
+    readonly log: Logger,
+    readonly stop: (isRepeat: boolean) => void,
+  ) {
+    shared.signalListeners++;
+    // A listener that the program has added with `once` can be counted only before it runs.
+    for (const signal of SIGNALS) process.prependListener(signal, this.#listener);
+  }
+
+  close(): void {
+    shared.signalListeners--;
+    for (const signal of SIGNALS) process.off(signal, this.#listener);
+    const signal = this.#intercepted;
+    if (signal) setTimeout(() => this.#passOn(signal), CLOSE_MS).unref();
+  }
+
+  readonly #listener = (signal: NodeJS.Signals): void => {
+    // npm forwards a signal that the terminal has already sent to the whole process group.
+    const now = performance.now();
+    if (this.#firstAt === undefined && process.listenerCount(signal) === shared.signalListeners + observers()) {
+      this.#intercepted = signal as Signal;
+    }
+    this.#firstAt ??= now;
+    this.stop(now - this.#firstAt > REPEATED_SIGNAL_MS);
+  };
+
+  /** Ends a process that would never exit by itself. Any other may be in the middle of its cleanup. */
+  #passOn(signal: Signal): void {
+    if (shared.signalListeners > 0) return;
+    const isListening = process.getActiveResourcesInfo().includes("TCPServerWrap");
+    if (!isListening && shared.handlers === 0) {
+      return this.log.warn(`${signal} has stopped the workers, but the process still runs; end it when run() resolves`);
+    }
+    const cause = isListening ? "a server is still listening" : "a cancelled handler has not returned";
+    this.log.warn(`ending the process after ${signal}, although ${cause}; listen for ${signal} to end it yourself`);
+    process.kill(process.pid, signal);
+    // The first process of a container ignores the signals that it does not handle.
+    process.exit(128 + constants.signals[signal]);
+  }
+}
+
+/** Many packages load signal-exit, whose listeners end the process only if there are no others. It counts them here. */
+function observers(): number {
+  const countOf = (holder: object, key: PropertyKey) =>
+    (Reflect.get(holder, key) as { count?: number } | undefined)?.count ?? 0;
+  return countOf(globalThis, Symbol.for("signal-exit emitter")) + countOf(process, "__signal_exit_emitter__");
+}

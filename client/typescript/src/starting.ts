@@ -1,0 +1,57 @@
+/** Starts the handlers of delivered jobs, and records their results. */
+
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Admission } from "./admission.js";
+import type { Attempt } from "./attempt.js";
+import type { Executor } from "./executor.js";
+import { type Holdings, TICK_MS } from "./holdings.js";
+import { OUTCOMES, RETURNED } from "./result.js";
+import { shared } from "./shared.js";
+
+export class Starter {
+  constructor(
+    readonly jobs: Holdings,
+    readonly admission: Admission,
+    readonly executor: Executor,
+  ) {}
+
+  admit(attempt: Attempt): void {
+    this.jobs.held.add(attempt);
+    this.jobs.active.add(attempt);
+    const result = this.jobs.isClosed ? RETURNED : this.admission.check(attempt);
+    if (!result) return;
+    if (attempt.runsApart && !this.jobs.isClosed) shared.suspects.refuse(attempt);
+    this.jobs.finish(attempt, result);
+  }
+
+  async start(attempts: Attempt[]): Promise<void> {
+    let yieldAt = performance.now() + TICK_MS;
+    for (const attempt of attempts) {
+      const isLate = performance.now() - attempt.renewedAt > (attempt.leaseMs * 2) / 3 && attempts.length > 1;
+      if (isLate) this.jobs.finish(attempt, RETURNED);
+      void this.#run(attempt);
+      // Handlers that compute must leave time for renewals, even if they first await something that is ready.
+      await new Promise((resolve) => process.nextTick(resolve));
+      if (performance.now() >= yieldAt) {
+        await sleep(5);
+        yieldAt = performance.now() + TICK_MS;
+      }
+    }
+  }
+
+  async #run(attempt: Attempt): Promise<void> {
+    const { jobs } = this;
+    const { definition } = jobs;
+    while (attempt.runsApart && !attempt.result && !shared.suspects.tryStart(attempt)) await jobs.changed();
+    if (definition.stopRequested || jobs.isClosed) jobs.finish(attempt, RETURNED);
+    if (attempt.result) return;
+    attempt.span.start(definition.stream.name, definition.group, attempt.taken.id, attempt.fields);
+    jobs.running.add(attempt);
+    const result = await this.executor.run(attempt);
+    jobs.running.delete(attempt);
+    jobs.abandoned.delete(attempt);
+    if (jobs.finish(attempt, result) && OUTCOMES[result.action] === "failed") {
+      definition.warn(`${attempt.title} failed: ${result.error}`);
+    }
+  }
+}
