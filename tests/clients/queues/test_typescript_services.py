@@ -1,0 +1,85 @@
+"""The TypeScript library inside a service: signals, exits, bundles and traces."""
+
+import os
+import signal
+import subprocess
+
+import pytest
+from node_programs import PACKAGE, command, only_typescript, script, values, write
+
+pytestmark = only_typescript
+
+SERVER = 'const server = (await import("node:http")).createServer().listen(0, "127.0.0.1");'
+# ioredis is CommonJS, so any ES module bundle with it needs this.
+BANNER = '--banner:js=import { createRequire } from "node:module"; const require = createRequire(import.meta.url);'
+TRACED = """
+    import { trace } from "@opentelemetry/api";
+    import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+    const onEnd = (span) => emit(span.name.split(" ")[0], {
+      ...span.attributes, kind: span.kind, status: span.status.code,
+      id: span.spanContext().spanId, parent: span.parentSpanContext?.spanId,
+    });
+    new NodeTracerProvider({ spanProcessors: [{ onStart() {}, onEnd, async forceFlush() {} }] }).register();
+    const tasks = q.tasks({ attempts: 1 }, {
+      async first(job) {
+        trace.getTracer("app").startSpan("inner").end();
+        await tasks.later.add({}, { key: "k" });
+        for (const name of ["fatal", "commit", "slow"]) job.add(tasks[name], {}, { key: "k" });
+      },
+      later(job) { if (!job.lastError) throw new RetryAfter("1ms"); },
+      fatal() { throw new Fatal("no"); },
+      commit: (job) => job.write("INCR", q.name),
+      slow: { timeout: "50ms", handler: ({ signal }) => sleep(60_000, null, { signal }) },
+    });"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("before", "after", "status"),
+    [
+        (SERVER, "", -signal.SIGTERM),
+        (SERVER, "server.close(); await sleep(3500);", 0),
+        (SERVER + 'process.once("SIGTERM", () => {});', "await sleep(3500); server.close();", 0),
+    ],
+    ids=["server", "long cleanup", "own listener"],
+)
+def test_a_signal_ends_a_server_unless_the_program_does(app, queue, before, after, status) -> None:
+    queue.add({})
+    source = 'q.worker(() => { emit("start"); return sleep(300); }); emit("done", (await q.run()).done);'
+    program = script(app, before + source + after)
+    program.wait_for("start")
+    program.process.terminate()
+    assert values(program.finish(status), "done") == [1]
+
+
+@pytest.mark.slow
+def test_the_command_ends_although_a_handler_blocks_the_thread_pool(app, queue, tmp_path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    queue.add({})
+    source = """
+        import { readFile } from "node:fs/promises";
+        q.worker({ timeout: "50ms", attempts: 1 }, () => readFile("pipe"));"""
+    assert "blocks Node's thread pool" in command(app, source, "--drain").finish(-signal.SIGKILL).log
+
+
+@pytest.mark.parametrize(
+    ("file", "options", "flags"),
+    [("bundle.mjs", ["--format=esm", BANNER], []), ("bundle.cjs", ["--format=cjs"], ["--processes=1"])],
+)
+def test_the_command_runs_and_traces_a_bundle(app, queue, tmp_path, file, options, flags) -> None:
+    esbuild = [PACKAGE / "node_modules/.bin/esbuild", "--bundle", "--minify", "--platform=node", *options]
+    subprocess.run([*esbuild, write(app, TRACED), f"--outfile={tmp_path / file}"], check=True)
+    (tmp_path / "node_modules").unlink()
+    queue.add({}, name="first", key="k")
+    worker = command(app, tmp_path / file, "--drain", *flags)
+    assert worker.summary() == {"done": 2, "failed": 3, "returned": 1}
+
+    attempts, [send], created, [inner] = (values(worker, kind) for kind in ("process", "send", "create", "inner"))
+    outcomes = [(span["status"], span.get("error.type")) for span in attempts]
+    assert outcomes == [(0, None)] * 3 + [(2, "Fatal"), (2, "CommitFailed"), (2, "Timeout")]
+    assert [span["parent"] for span in attempts[1:]] == [span["id"] for span in (send, send, *created)]
+    assert inner["parent"] == send["parent"] == attempts[0]["id"]
+    assert send["messaging.message.id"] == attempts[1]["messaging.message.id"]
+    for span, operation, kind in [(send, "send", 3), (created[0], "create", 3), (attempts[0], "process", 4)]:
+        assert span["messaging.operation.name"] == span["messaging.operation.type"] == operation
+        assert (span["kind"], span["messaging.system"], span["messaging.destination.name"]) == (kind, "weir", app.name)
