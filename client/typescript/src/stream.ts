@@ -1,15 +1,16 @@
 /** The operations on a queue's stream, which the queue and its workers share. */
 
+import { randomBytes } from "node:crypto";
 import { asMap, Connection } from "./connection.js";
 import { ServerError } from "./errors.js";
 import type { Logger } from "./log.js";
-import { SETUP } from "./setup.js";
-import type { Command } from "./socket.js";
+import { Schedules } from "./schedules.js";
+import { CANCEL, MANAGE, once, SETUP, SETUP_WHEN_FULL } from "./scripts.js";
+import type { Argument, Command } from "./socket.js";
 import { label } from "./units.js";
 import { parseUrl } from "./url.js";
 
-const SETUP_WHEN_FULL = `#!lua flags=allow-oom\n${SETUP}`;
-const TIMERS_MAX = 10_000;
+const NO_OVERLAP = 'ERR overlap: "skip" needs Weir 0.1.4 on all nodes, and `weir upgrade finalize`; the schedule was not saved';
 
 /** The jobs of one group. `scheduled` and `dead` cover the whole queue. */
 export interface Counts {
@@ -28,6 +29,7 @@ export interface Policy {
 export class Stream {
   readonly name: string;
   readonly connection: Connection;
+  readonly schedules: Schedules;
   readonly #prefix: string;
   readonly #groups = new Map<string, Record<string, string[]>>();
   isPrepared = false;
@@ -41,6 +43,7 @@ export class Stream {
     }
     this.#prefix = hasTag ? this.name : `{${this.name}}`;
     this.connection = new Connection(parsed, this.name, log);
+    this.schedules = new Schedules(url, this);
   }
 
   call(...commands: Command[]): Promise<unknown[]> {
@@ -52,7 +55,8 @@ export class Stream {
   }
 
   /** Creates or updates a group, and returns the policy that is in force. */
-  prepareGroup(group: string, policy: Record<string, string[]>): Promise<Policy> {
+  async prepareGroup(group: string, policy: Record<string, string[]>): Promise<Policy> {
+    if (this.#groups.size === 0) await this.schedules.check();
     this.#groups.set(group, policy);
     const words = [`${this.name}/${group}`, group, JSON.stringify(policy)] as const;
     const retryAs = (mode: string) => (error: unknown) => {
@@ -78,22 +82,60 @@ export class Stream {
   }
 
   async schedule(command: Command): Promise<void> {
+    const token = String(command[3]);
+    const id = token.slice("schedule:".length);
+    this.schedules.declare(id);
     await this.prepare();
     try {
       await this.call(command);
     } catch (error) {
-      if (!(error instanceof ServerError && error.code === "OOM")) throw error;
+      if (!(error instanceof ServerError)) throw error;
+      if (command[5] === "NOOVERLAP" && /^ERR syntax error| needs format level /.test(error.message)) {
+        throw new ServerError(NO_OVERLAP, { cause: error });
+      }
+      if (error.code !== "OOM") throw error;
       // A program that declares its schedules at each start must be able to drain a full server.
-      const [timers] = await this.call(["XSCHEDULE", "LIST", this.name, "COUNT", TIMERS_MAX]);
-      const token = String(command[3]);
-      if (!(timers as string[][]).some((timer) => timer[0] === token)) throw error;
-      this.log.warn(`${this.name}: keeping '${token}' unchanged: ${error.message}`);
+      for await (const each of this.schedules.search()) {
+        if (each.id === id) return this.log.warn(`${this.name}: keeping '${token}' unchanged: ${error.message}`);
+      }
+      throw error;
     }
   }
 
   async cancel(kind: "job" | "schedule", id: string | number): Promise<boolean> {
-    const [found] = await this.call(["XSCHEDULE", "CANCEL", this.name, `${kind}:${label("id", id)}`]);
-    return found === 1;
+    const timerId = label("id", id);
+    if (kind === "schedule") this.schedules.withdraw(timerId);
+    try {
+      await this.change(CANCEL, `${kind}:${timerId}`);
+      return true;
+    } catch (error) {
+      // See cancel.lua. A guard that the user may not send has the same effect.
+      if (error instanceof ServerError && (error.code === "NOGROUP" || error.message.includes("'xsettle'"))) return false;
+      throw error;
+    }
+  }
+
+  /** Runs an operation of manage.lua that only reads. Returns its result, and its cursor or an empty one. */
+  read(...words: Argument[]): Promise<[unknown, string]> {
+    return this.#evaluate(MANAGE, words);
+  }
+
+  /** The same for a script that writes; see once.lua. */
+  async change(script: string, ...words: Argument[]): Promise<[unknown, string]> {
+    try {
+      return await this.#evaluate(once(script), [randomBytes(12).toString("hex"), ...words]);
+    } catch (error) {
+      if (!(error instanceof ServerError && error.code === "OOM")) throw error;
+      return this.#evaluate(script, words);
+    }
+  }
+
+  async #evaluate(script: string, words: Argument[]): Promise<[unknown, string]> {
+    const keys = [this.name, `${this.#prefix}:dead`, `${this.#prefix}:options`];
+    const [reply] = await this.call(["EVAL", script, keys.length, ...keys, ...words]);
+    const [result, warnings, cursor = ""] = reply as [unknown, string[], string?];
+    for (const warning of warnings) this.log.warn(`${this.name}: ${warning}`);
+    return [result, cursor];
   }
 
   async counts(group: string, timeoutMs: number): Promise<Counts> {

@@ -2,21 +2,21 @@
 
 import json
 import re
+import secrets
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from importlib import resources
 from typing import Any
 
-from ._connection import Command, Connection, as_map, log, text
+from ._connection import Argument, Command, Connection, as_map, log, text
 from ._entry import BYTES_MAX, Addition, size_of
 from ._errors import QueueError, ServerError
+from ._schedules import Schedules
+from ._scripts import CANCEL, MANAGE, SETUP, SETUP_WHEN_FULL, once
 from ._units import Duration, label, milliseconds
 from ._url import parse_url
 
-SETUP = resources.files(__package__).joinpath("setup.lua").read_bytes()
-SETUP_WHEN_FULL = b"#!lua flags=allow-oom\n" + SETUP
 BATCH_JOBS_MAX = 1000
-TIMERS_MAX = 10_000
+NO_OVERLAP = 'ERR overlap="skip" needs Weir 0.1.4 on all nodes, and `weir upgrade finalize`; the schedule was not saved'
 
 
 @dataclass(frozen=True)
@@ -42,6 +42,12 @@ class Stream:
         self.seconds = milliseconds("timeout", timeout, least=1) / 1000
         self.is_prepared = False
         self.groups: dict[str, Mapping[str, list[str]]] = {}
+        self.address = url, self.name
+
+    @property
+    def schedules(self) -> Schedules:
+        # An attribute would form a cycle, and keep the sockets of a discarded queue open until the next collection.
+        return Schedules(self.address, self.read)
 
     def call(self, *commands: Command) -> list[Any]:
         return self.connection.call(commands, self.seconds)
@@ -52,6 +58,8 @@ class Stream:
 
     def prepare_group(self, group: str, policy: Mapping[str, list[str]]) -> dict[str, Any]:
         """Creates or updates a group, and returns the policy that is in force."""
+        if not self.groups:
+            self.schedules.check()
         self.groups[group] = policy
         arguments = f"{self.name}/{group}", group, json.dumps(policy)
         for script, mode in [(SETUP, []), (SETUP_WHEN_FULL, ["memory-full"])]:
@@ -97,19 +105,51 @@ class Stream:
             self.is_prepared = False
 
     def schedule(self, command: Command) -> None:
+        token = str(command[3])
+        schedule_id = token.removeprefix("schedule:")
+        self.schedules.declare(schedule_id)
         self.prepare()
         try:
             self.call(command)
         except ServerError as error:
+            if command[5] == "NOOVERLAP" and re.search("^ERR syntax error| needs format level ", str(error)):
+                raise ServerError(NO_OVERLAP) from error
             # A program that declares its schedules at each start must be able to drain a full server.
-            timers = self.call(["XSCHEDULE", "LIST", self.name, "COUNT", TIMERS_MAX])[0] if error.code == "OOM" else []
-            token = command[3]
-            if not any(text(timer[0]) == token for timer in timers):
+            if error.code != "OOM" or not any(each.id == schedule_id for each in self.schedules.search()):
                 raise
             log.warning("%s: keeping %r unchanged: %s", self.name, token, error)
 
     def cancel(self, kind: str, timer_id: str | int) -> bool:
-        return bool(self.call(["XSCHEDULE", "CANCEL", self.name, f"{kind}:{label('id', timer_id)}"])[0])
+        timer_id = label("id", timer_id)
+        if kind == "schedule":
+            self.schedules.withdraw(timer_id)
+        try:
+            return bool(self.change(CANCEL, f"{kind}:{timer_id}")[0])
+        except ServerError as error:
+            # See cancel.lua. A guard that the user may not send has the same effect.
+            if error.code == "NOGROUP" or "'xsettle'" in str(error):
+                return False
+            raise
+
+    def read(self, *arguments: Argument) -> tuple[Any, bytes]:
+        """Runs an operation of manage.lua that only reads. Returns its result, and its cursor or an empty one."""
+        return self._evaluate(MANAGE, *arguments)
+
+    def change(self, script: bytes, *arguments: Argument) -> tuple[Any, bytes]:
+        """The same for a script that writes; see once.lua."""
+        try:
+            return self._evaluate(once(script), secrets.token_hex(12), *arguments)
+        except ServerError as error:
+            if error.code != "OOM":
+                raise
+        return self._evaluate(script, *arguments)
+
+    def _evaluate(self, script: bytes, *arguments: Argument) -> tuple[Any, bytes]:
+        keys = [self.name, self.dead_letters, self.declared]
+        [(result, warnings, *cursor)] = self.call(["EVAL", script, len(keys), *keys, *arguments])
+        for warning in warnings:
+            log.warning("%s: %s", self.name, text(warning))
+        return result, cursor[0] if cursor else b""
 
     def counts(self, group: str, seconds: float) -> Counts:
         name, call = self.name, self.connection.call

@@ -1,0 +1,116 @@
+"""The queues' methods that inspect and change jobs. The rules are in manage.lua."""
+
+from typing import Any, Generic, get_args
+
+from ._entry import T
+from ._listing import JobInfo, JobState, Schedule, decode_job
+from ._options import DEFAULT_GROUP
+from ._scripts import MANAGE, MANAGE_WITH_REPLAY
+from ._stream import Stream
+from ._threads import in_thread
+from ._units import integer, label
+
+LIMIT_MAX = 10_000
+
+
+class Management(Generic[T]):
+    _stream: Stream
+
+    def pause(self, *, group: str = DEFAULT_GROUP, key: str | int | None = None) -> None:
+        """Stops all workers of a group from starting jobs, or only those of one key. Running jobs continue."""
+        set_pause(self._stream, "pause", group, key)
+
+    def resume(self, *, group: str = DEFAULT_GROUP, key: str | int | None = None) -> None:
+        """Ends the pause of a group, or of one key."""
+        set_pause(self._stream, "resume", group, key)
+
+    def jobs(
+        self, state: JobState, *, group: str | None = None, limit: int = 100, after: str | None = None
+    ) -> list[JobInfo[T]]:
+        """Lists the jobs in a state of `counts`, earliest first. `after` takes the `cursor` of a listed job.
+
+        Without `group`, this lists the jobs of "workers", but the dead jobs of all groups.
+        """
+        return list_jobs(self._stream, state, group, limit, after)
+
+    def retry(self, id: str | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
+        """Gives a dead job all its attempts again, or ends a job's back-off. Returns False in any other state.
+
+        A listed job supplies its own group. If the group's `on_dead_job` has yet to get the job, this needs `force`.
+        """
+        return change_job(self._stream, "retry", id, group, force)
+
+    def remove(self, id: str | int | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
+        """Removes a waiting, retrying, delayed or dead job. Returns False if it is running, finished or unknown.
+
+        If another group would lose the job too, this raises `ServerError` unless `force` is set.
+        """
+        return change_job(self._stream, "remove", id, group, force)
+
+    def schedules(self) -> list[Schedule[T]]:
+        """Lists the recurring jobs by id, whichever program declared them."""
+        return self._stream.schedules.all()
+
+
+class AsyncManagement(Generic[T]):
+    _stream: Stream
+
+    async def pause(self, *, group: str = DEFAULT_GROUP, key: str | int | None = None) -> None:
+        """See `Queue.pause`."""
+        await in_thread(set_pause, self._stream, "pause", group, key)
+
+    async def resume(self, *, group: str = DEFAULT_GROUP, key: str | int | None = None) -> None:
+        """See `Queue.resume`."""
+        await in_thread(set_pause, self._stream, "resume", group, key)
+
+    async def jobs(
+        self, state: JobState, *, group: str | None = None, limit: int = 100, after: str | None = None
+    ) -> list[JobInfo[T]]:
+        """See `Queue.jobs`."""
+        return await in_thread(list_jobs, self._stream, state, group, limit, after)
+
+    async def retry(self, id: str | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
+        """See `Queue.retry`."""
+        return await in_thread(change_job, self._stream, "retry", id, group, force)
+
+    async def remove(self, id: str | int | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
+        """See `Queue.remove`."""
+        return await in_thread(change_job, self._stream, "remove", id, group, force)
+
+    async def schedules(self) -> list[Schedule[T]]:
+        """See `Queue.schedules`."""
+        return await in_thread(self._stream.schedules.all)
+
+
+def group_name(group: str | None) -> str:
+    return DEFAULT_GROUP if group is None else label("group", group)
+
+
+def set_pause(stream: Stream, operation: str, group: str, key: str | int | None) -> None:
+    stream.change(MANAGE, operation, "", group_name(group), *([] if key is None else [label("key", key)]))
+
+
+def list_jobs(stream: Stream, state: JobState, group: str | None, limit: int, after: str | None) -> list[JobInfo[Any]]:
+    if state not in get_args(JobState):
+        raise ValueError(f"state must be one of {', '.join(get_args(JobState))}; got {state!r}")
+    if not isinstance(after, str | None):
+        raise TypeError(f"after must be the cursor of a listed job, not {type(after).__name__}")
+    integer("limit", limit, LIMIT_MAX)
+    jobs, cursor = list[JobInfo[Any]](), (after or "").encode()
+    while True:
+        rows, cursor = stream.read("jobs", cursor, state, group_name(group), int(group is None), limit - len(jobs))
+        jobs += [decode_job(state, row) for row in rows]
+        if not cursor or len(jobs) == limit:
+            return jobs
+
+
+def change_job(stream: Stream, operation: str, job: str | int | JobInfo[Any], group: str | None, force: bool) -> bool:
+    cursor = b""
+    if isinstance(job, JobInfo):
+        job, cursor, group = job.id, job.cursor.encode(), job.group if group is None else group
+    script = MANAGE_WITH_REPLAY if operation == "retry" else MANAGE
+    arguments = label("id", job), group_name(group), int(force is True)
+    while True:
+        result, cursor = stream.change(script, operation, cursor, *arguments)
+        if not cursor:
+            return stream.cancel("job", job) if result == b"cancel" else bool(result)

@@ -1,0 +1,64 @@
+"""Lists a queue's schedules, and warns about those that the program no longer declares."""
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from ._connection import log
+from ._errors import QueueError
+from ._listing import Schedule, decode_schedule
+
+START_DELAY_SECONDS_MAX = 1
+PAGE_PAUSE_SECONDS = 0.01
+NAMES_MAX = 10
+
+declared: dict[tuple[str, str], set[str]] = {}
+"""The schedules that this process has declared, by URL and queue, because it may have several objects for one queue."""
+
+
+class Schedules:
+    def __init__(self, queue: tuple[str, str], read: Callable[[str, bytes], tuple[Any, bytes]]) -> None:
+        self.queue, self.name, self.read = queue, queue[1], read
+
+    def declare(self, schedule_id: str) -> None:
+        declared.setdefault(self.queue, set()).add(schedule_id)
+
+    def withdraw(self, schedule_id: str) -> None:
+        declared.get(self.queue, set()).discard(schedule_id)
+
+    def all(self, pause_seconds: float = 0) -> list[Schedule[Any]]:
+        # A schedule that fires during the search can appear twice.
+        found = {each.id: each for each in self.search(pause_seconds)}
+        return sorted(found.values(), key=lambda each: each.id)
+
+    def search(self, pause_seconds: float = 0) -> Iterator[Schedule[Any]]:
+        cursor = b""
+        while True:
+            rows, cursor = self.read("schedules", cursor)
+            yield from map(decode_schedule, rows)
+            if not cursor:
+                return
+            time.sleep(pause_seconds)
+
+    def check(self) -> None:
+        """The search passes all delayed jobs, so a long one continues while the worker runs."""
+        if self.queue not in declared:
+            return
+        search = threading.Thread(target=self._warn, name="weir_schedules", daemon=True)
+        search.start()
+        search.join(START_DELAY_SECONDS_MAX)
+
+    def _warn(self) -> None:
+        try:
+            others = [each.id for each in self.all(PAGE_PAUSE_SECONDS) if each.id not in declared[self.queue]]
+        except QueueError as error:
+            log.warning("%s: could not check for renamed schedules: %s", self.name, error)
+            return
+        if others:
+            more = f" and {len(others) - NAMES_MAX} more" if len(others) > NAMES_MAX else ""
+            log.warning(
+                "%s: schedules that this program did not declare still add jobs: %s%s; "
+                "if one was renamed or removed, call unschedule(%r)",
+                *(self.name, ", ".join(map(repr, others[:NAMES_MAX])), more, others[0]),
+            )

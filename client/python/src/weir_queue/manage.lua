@@ -1,0 +1,354 @@
+-- Lists and changes the jobs of a queue. Both libraries ship this same file.
+--
+-- KEYS: as for setup.lua. ARGV: the name of a function in `operations`, and its arguments.
+-- Returns a result, a list of warnings, and a cursor if the work is unfinished. Each run examines a bounded part of the
+-- queue, and the library repeats it with the cursor. The first cursor is ''.
+--
+-- For `retry`, the library defines replay.lua as the function `replay` before this text. That file is the script of
+-- `weir dlq replay`, copied from node/admin/src/dlq.
+local stream, dead_letters = KEYS[1], KEYS[2]
+local ROWS_MAX, BYTES_MAX = 1000, 1024 * 1024
+local TIMERS_PER_MS_MAX, KEYS_MAX = 100000, 10000
+local IS_UNFINISHED = { waiting = true, running = true, retrying = true, exhausted = true }
+local BY_SERVER = { ['ack-timeout'] = true, nack = true, fatal = true, ['consumer-removed'] = true }
+local operations, warnings = {}, {}
+
+local function warn(...)
+  table.insert(warnings, string.format(...))
+end
+
+local function refuse(...)
+  return redis.error_reply(string.format(...))
+end
+
+local function as_map(list)
+  local map = {}
+  for i = 1, #list, 2 do map[list[i]] = list[i + 1] end
+  return map
+end
+
+local function size_of(fields)
+  local bytes = 0
+  for _, word in ipairs(fields) do bytes = bytes + #word end
+  return bytes
+end
+
+-- Lua's numbers cannot hold all IDs, so this pads one for comparison. Returns nil for text that is not an ID.
+local function sortable(id)
+  local ms, sequence = id:match('^(%d+)%-(%d+)$')
+  return ms and ('0'):rep(20 - #ms) .. ms .. ('0'):rep(20 - #sequence) .. sequence
+end
+
+-- Returns the groups of a stream, both as a list and by name.
+local function groups_of(key)
+  local groups = {}
+  for i, row in ipairs(redis.call('EXISTS', key) == 1 and redis.call('XINFO', 'GROUPS', key) or {}) do
+    groups[i] = as_map(row)
+    groups[groups[i].name] = groups[i]
+  end
+  return groups
+end
+
+local function status_of(key, group, id)
+  return as_map(redis.call('XINFO', 'ENTRY', key, group, id))
+end
+
+local function entry_at(key, id)
+  return redis.call('XRANGE', key, id, id)[1]
+end
+
+-- Returns the next entries after an ID, and the ID of the last one.
+local function entries_after(key, id)
+  local reply = redis.call('XREAD', 'COUNT', ROWS_MAX, 'MAXSIZE', BYTES_MAX, 'STREAMS', key, id)
+  local entries = reply and reply[1][2] or {}
+  return entries, reply and entries[#entries][1]
+end
+
+-- Returns nil for an entry that is not a dead letter of this queue.
+local function parse_letter(entry)
+  local fields = entry[2]
+  local length = #fields - 10
+  if length < 2 or fields[length + 1] ~= 'dead-stream' or fields[length + 2] ~= stream then return nil end
+  local job = { cursor = 'dead:' .. entry[1], fields = fields, group = fields[length + 4], id = fields[length + 6] }
+  job.attempts, job.reason = tonumber(fields[length + 8]), fields[length + 10]
+  if length > 2 and fields[length - 1] == 'dead-error' and BY_SERVER[job.reason] then
+    job.error, length = fields[length] ~= '' and fields[length], length - 2
+  end
+  for i = #fields, length + 1, -1 do fields[i] = nil end
+  return job
+end
+
+-- Returns the next timers from a time on, and the time of those that follow. XSCHEDULE LIST can start only at a time,
+-- so the timers of one millisecond are never split. It has no limit in bytes, so the count grows in steps.
+local function timers_from(ms)
+  local count = 4
+  while true do
+    local timers, bytes = redis.call('XSCHEDULE', 'LIST', stream, 'FROM', ms, 'COUNT', count, 'WITHREPEAT'), 0
+    if #timers < count then return timers end
+    for _, timer in ipairs(timers) do bytes = bytes + size_of(timer[3]) end
+    local last_ms = timers[count][2]
+    if timers[1][2] < last_ms and (count >= ROWS_MAX or bytes >= BYTES_MAX) then
+      while timers[#timers][2] == last_ms do table.remove(timers) end
+      return timers, string.format('%.0f', last_ms)
+    end
+    if count > TIMERS_PER_MS_MAX then
+      error(refuse('ERR more than %d timers are due in one millisecond; read them with XSCHEDULE LIST', TIMERS_PER_MS_MAX))
+    end
+    count = math.min(count * 4, TIMERS_PER_MS_MAX + 1)
+  end
+end
+
+function operations.schedules(cursor)
+  local timers, next_ms = timers_from(cursor == '' and 0 or cursor)
+  local rows = {}
+  for _, timer in ipairs(timers) do
+    local id = timer[4] and timer[1]:match('^schedule:(.+)$')
+    if id then table.insert(rows, { 'id', id, 'due', timer[2], 'fields', timer[3], unpack(timer[4]) }) end
+  end
+  return rows, next_ms
+end
+
+-- Each list function passes jobs to `add` until that returns true, and otherwise returns the next cursor.
+
+local function list_scheduled(add, cursor)
+  local ms, token = cursor:match('^timer:(%d+):(.*)$')
+  local timers, next_ms = timers_from(ms or 0)
+  -- Unlike a position among the timers of one millisecond, a token stays valid when the listed ones are cancelled.
+  table.sort(timers, function(a, b) return a[2] < b[2] or (a[2] == b[2] and a[1] < b[1]) end)
+  for _, timer in ipairs(timers) do
+    if not ms or timer[2] > tonumber(ms) or timer[1] > token then
+      local id = timer[1]:match('^job:(.+)$') or timer[1]:match('^schedule:(.+)$') or timer[1]
+      if add({ cursor = string.format('timer:%.0f:', timer[2]) .. timer[1], id = id, due = timer[2], fields = timer[3] }) then return end
+    end
+  end
+  return next_ms and 'timer:' .. next_ms .. ':'
+end
+
+-- Returns an ID before a group's waiting jobs. A replay on a full node can queue one behind the group's position.
+local function before_waiting(info)
+  local start = info['last-delivered-id']
+  local keys = as_map(redis.call('XINFO', 'FLOW', stream, info.name)).keys
+  for _, row in ipairs(keys > 0 and keys <= KEYS_MAX and redis.call('XINFO', 'KEYS', stream, info.name, 'COUNT', ROWS_MAX) or {}) do
+    local key = as_map(row)
+    if key.backlog > 0 and key.id and sortable(key.id) <= sortable(start) then
+      local previous = redis.call('XREVRANGE', stream, '(' .. key.id, '-', 'COUNT', 1)[1]
+      start = previous and previous[1] or '0-0'
+    end
+  end
+  return start
+end
+
+local function list_waiting(add, cursor, group, info)
+  if cursor == '' then cursor = info and before_waiting(info) or '0-0' end
+  local entries, last = entries_after(stream, cursor)
+  for _, entry in ipairs(entries) do
+    local is_waiting = not info or status_of(stream, group, entry[1]).state == 'waiting'
+    if is_waiting and add({ cursor = entry[1], id = entry[1], group = group, fields = entry[2] }) then return end
+  end
+  return last
+end
+
+-- Asking each consumer finds the running jobs without a search through the retries.
+local function running_rows(group, start)
+  local rows = {}
+  for _, consumer in ipairs(redis.call('XPENDING', stream, group)[4] or {}) do
+    for _, row in ipairs(redis.call('XPENDING', stream, group, start, '+', ROWS_MAX, consumer[1])) do
+      table.insert(rows, { row[1], sortable(row[1]) })
+    end
+  end
+  table.sort(rows, function(a, b) return a[2] < b[2] end)
+  return rows
+end
+
+local function list_pending(add, cursor, group, state)
+  local policy = as_map(redis.call('XINFO', 'POLICY', stream, group) or {})
+  -- As in `counts`, an exhausted job is running until it has a dead letter, and dead if it will get none.
+  local states = { running = 'running', retrying = 'retrying', exhausted = policy.deadletter and 'running' or 'dead' }
+  local prefix = state == 'dead' and 'exhausted:' or ''
+  local start, rows = cursor == '' and '-' or '(' .. cursor:sub(#prefix + 1), {}
+  if state == 'retrying' or (state == states.exhausted and (policy.exhausted or 0) > 0) then
+    rows = redis.call('XPENDING', stream, group, start, '+', ROWS_MAX)
+  elseif state == 'running' then
+    rows = running_rows(group, start)
+  end
+  for i = 1, math.min(#rows, ROWS_MAX) do
+    local id = rows[i][1]
+    local status = status_of(stream, group, id)
+    if states[status.state] == state then
+      local job = { cursor = prefix .. id, id = id, group = group, attempts = status.attempt, error = status.error }
+      -- No command reads the group's own copy of a replayed job.
+      local entry = entry_at(stream, id)
+      job.fields = entry and entry[2] or status.key and { 'key', status.key } or {}
+      job.due = state == 'retrying' and status['until']
+      if add(job) then return end
+    end
+  end
+  return rows[ROWS_MAX] and prefix .. rows[ROWS_MAX][1]
+end
+
+local function list_letters(add, cursor, group)
+  local entries, last = entries_after(dead_letters, cursor:match('^dead:(.+)$'))
+  for _, entry in ipairs(entries) do
+    local job = parse_letter(entry)
+    if job and (not group or job.group == group) and add(job) then return end
+  end
+  return last and 'dead:' .. last
+end
+
+local function is_cursor_of(state, cursor)
+  if state == 'scheduled' then return cursor:find('^timer:%d+:') end
+  if state == 'dead' then return sortable(cursor:match('^dead:(.+)$') or cursor:match('^exhausted:(.+)$') or '') end
+  return sortable(cursor)
+end
+
+-- With `all_letters` '1', the dead letters of all groups are listed.
+function operations.jobs(cursor, state, group, all_letters, limit)
+  if cursor ~= '' and not is_cursor_of(state, cursor) then
+    return refuse('ERR `after` must be the `cursor` of a job that was listed as %s', state)
+  end
+  local info, rows, bytes, full_at, next_cursor = groups_of(stream)[group], {}, 0, nil, nil
+  local function add(job)
+    local row = {}
+    for name, value in pairs(job) do
+      if value then row[#row + 1], row[#row + 2] = name, value end
+    end
+    rows[#rows + 1], bytes = row, bytes + size_of(job.fields)
+    full_at = (#rows == tonumber(limit) or bytes >= BYTES_MAX) and job.cursor
+    return full_at
+  end
+  if state == 'scheduled' then
+    next_cursor = list_scheduled(add, cursor)
+  elseif state == 'waiting' then
+    next_cursor = list_waiting(add, cursor, group, info)
+  elseif cursor:find('^dead:') then
+    next_cursor = list_letters(add, cursor, all_letters ~= '1' and group)
+  else
+    next_cursor = info and list_pending(add, cursor, group, state) or (state == 'dead' and 'dead:0-0')
+  end
+  return rows, full_at or next_cursor
+end
+
+local function no_group(group)
+  return refuse('NOGROUP the queue has no group %q; check the option `group`, or start its worker once', group)
+end
+
+local function set_pause(verb, group, key)
+  if not groups_of(stream)[group] then return no_group(group) end
+  redis.call('XGROUP', verb, stream, group, unpack(key and { 'KEY', key } or {}))
+  return 1
+end
+
+function operations.pause(_, group, key)
+  return set_pause('PAUSE', group, key)
+end
+
+function operations.resume(_, group, key)
+  return set_pause('RESUME', group, key)
+end
+
+-- Runs `delete`, which takes an entry from all groups, unless another group needs the entry and `force` is not '1'.
+local function delete_shared(key, id, group, force, delete)
+  local is_letter, notes = key == dead_letters, {}
+  for _, other in ipairs(groups_of(key)) do
+    local is_affected = other.name ~= group
+    -- A callback ignores the letters of other groups.
+    if is_letter then is_affected = (other.name:match('^on%-dead:(.+)$') or group) == group end
+    local state = is_affected and status_of(key, other.name, id).state
+    if IS_UNFINISHED[state] then
+      local note = string.format('the group %q has not finished the %s %s', other.name, is_letter and 'dead letter' or 'job', id)
+      -- A callback that is running has its letter, and may itself be the caller.
+      if force ~= '1' and not (is_letter and state == 'running') then
+        return refuse('ERR %s; let it finish, or set the option `force` to take it from that group too', note)
+      end
+      table.insert(notes, note)
+    end
+  end
+  for _, note in ipairs(notes) do warn('%s, which is now deleted and gets no further attempt', note) end
+  return delete()
+end
+
+-- Searches for a job's dead letter, and returns the result of `act` on it. Finding and acting are separate runs, so that
+-- a repeat cannot reach the letter of a later death, even on a full node.
+local function with_letter(cursor, id, group, force, act)
+  local letter_id, after = cursor:match('^dead:(.+)$'), cursor:match('^search:(.+)$')
+  if letter_id then
+    local entry = entry_at(dead_letters, letter_id)
+    local job = entry and parse_letter(entry)
+    if not (job and job.id == id and job.group == group) then return 0 end
+    return delete_shared(dead_letters, letter_id, group, force, function() return act(letter_id, job) end)
+  end
+  if not after then
+    -- A letter is no older than its job, unless another client has chosen the job's ID.
+    local ms = tonumber(id:match('^%d+'))
+    local is_future = redis.acl_check_cmd('TIME') and ms > (redis.call('TIME')[1] + 1) * 1000
+    after = (ms == 0 or is_future) and '0-0' or string.format('%.0f-0', ms - 1)
+  end
+  local entries, last = entries_after(dead_letters, after)
+  for _, entry in ipairs(entries) do
+    local job = parse_letter(entry)
+    if job and job.id == id and job.group == group then return 0, job.cursor end
+  end
+  return 0, last and 'search:' .. last
+end
+
+local function is_entry(cursor, id)
+  return not cursor:find('^timer:') and #(sortable(id) or '') == 40
+end
+
+local function names_letter(cursor)
+  return cursor:find('^dead:') or cursor:find('^search:')
+end
+
+-- In `retry` and `remove`, the first cursor may be that of the listed job.
+function operations.retry(cursor, id, group, force)
+  if not is_entry(cursor, id) then return refuse('ERR %q is not the entry ID of a dead or retrying job; `jobs` lists them', id) end
+  if not groups_of(stream)[group] then return no_group(group) end
+  local status = names_letter(cursor) and {} or status_of(stream, group, id)
+  if status.state == 'running' or status.state == 'waiting' then return 0 end
+  if status.state == 'retrying' and not status['until'] then return 1 end
+  if IS_UNFINISHED[status.state] then
+    return redis.call('XNACK', stream, group, 'SILENT', 'IDS', 1, id, 'RETRYCOUNT', status.state == 'retrying' and status.attempt or 0)
+  end
+  return with_letter(cursor, id, group, force, function(letter_id)
+    local outcome = replay({ dead_letters, stream }, { group, '0', '0', '0', '', letter_id })[2][1]
+    if outcome == 'appended' then warn('the job %s was added again, with a new ID', id) end
+    if outcome == 'retried' or outcome == 'appended' then return 1 end
+    return refuse('ERR the job %s stays dead (%s); `weir dlq replay %s --dry-run` names the remedy', id, outcome, dead_letters)
+  end)
+end
+
+local function remove_entry(cursor, id, group, force, groups)
+  if not names_letter(cursor) then
+    if #groups > 0 and not groups[group] then return no_group(group) end
+    local state = #groups == 0 and entry_at(stream, id) and 'waiting' or groups[group] and status_of(stream, group, id).state
+    if state == 'running' then return 0 end
+    -- No command finishes an undelivered entry for one group only.
+    if state == 'waiting' then return delete_shared(stream, id, group, force, function() return redis.call('XDEL', stream, id) end) end
+    if IS_UNFINISHED[state] then return redis.call('XACK', stream, group, id) end
+  end
+  return with_letter(cursor, id, group, force, function(letter_id, job)
+    if groups[group] and status_of(stream, group, id).state == 'dead' then
+      warn('the key %q stays paused after its dead job; call `resume` with that key', as_map(job.fields).key or '')
+    end
+    return redis.call('XDEL', dead_letters, letter_id)
+  end)
+end
+
+-- The result 'cancel' asks the library to cancel the delayed job with this id.
+function operations.remove(cursor, id, group, force)
+  local groups, token = groups_of(stream), cursor:match('^timer:%d+:(.*)$')
+  local may_cancel = force == '1' or #groups == (groups[group] and 1 or 0)
+  if is_entry(cursor, id) then
+    local result, next_cursor = remove_entry(cursor, id, group, force, groups)
+    -- The id of a delayed job can look like an entry ID.
+    return result == 0 and not next_cursor and may_cancel and not cursor:find('^dead:') and 'cancel' or result, next_cursor
+  end
+  if token and token ~= 'job:' .. id then
+    return refuse('ERR %q is not a delayed job; `unschedule` removes a recurring job, and XSCHEDULE CANCEL any other timer', id)
+  end
+  return may_cancel and 'cancel' or refuse('ERR the queue has other groups, and a delayed job is for all of them; `cancel` removes it')
+end
+
+local result, cursor = operations[ARGV[1]](unpack(ARGV, 2))
+if type(result) == 'table' and result.err then return result end
+return { result, warnings, cursor or nil }
