@@ -47,5 +47,6 @@ async function serve() {
   }
 }
 
+for (const id of config.schedules ?? []) await new Queue(config.url, config.name).schedule(id, {}, { every: "1d" });
 if (config.worker) queue.worker(Object.fromEntries(Object.entries(config.worker).map(([name, value]) => [camel(name), value])), handle);
 else await (trace ? trace.getTracer("app").startActiveSpan("add", serve) : serve());

@@ -12,7 +12,7 @@ import os
 import sys
 import time
 
-from weir_queue import AsyncQueue, Fatal, NewJob, Queue, QueueError, RetryAfter
+from weir_queue import AsyncQueue, Fatal, JobInfo, NewJob, Queue, QueueError, RetryAfter
 
 config = json.loads(os.environ["SCENARIO"])
 is_async = config["language"] == "asyncio"
@@ -24,10 +24,14 @@ if config.get("tracing"):
     trace.set_tracer_provider(TracerProvider())
 
 
+def as_json(value):
+    return dataclasses.asdict(value) if dataclasses.is_dataclass(value) else str(value)
+
+
 def emit(**event):
     if config.get("tracing"):
         event["trace"] = f"{trace.get_current_span().get_span_context().trace_id:032x}"
-    os.write(1, json.dumps(event).encode() + b"\n")
+    os.write(1, json.dumps(event, default=as_json).encode() + b"\n")
 
 
 def begin(job):
@@ -71,10 +75,12 @@ async def handle_async(job):
 def call(method, arguments, options):
     if method == "add_many":
         arguments = [[NewJob(**job) for job in arguments[0]]]
+    if method in ("retry", "remove") and isinstance(arguments[0], dict):
+        arguments = [JobInfo(**arguments[0])]
     try:
         result = getattr(queue, method)(*arguments, **options)
         result = asyncio.run(result) if is_async else result
-        emit(event="reply", result=dataclasses.asdict(result) if method == "counts" else result)
+        emit(event="reply", result=result)
     except (QueueError, TypeError, ValueError) as error:
         emit(event="reply", error=f"{type(error).__name__}: {error}")
 
@@ -84,4 +90,6 @@ if __name__ == "__main__":
         for line in sys.stdin:
             call(*json.loads(line))
 else:
+    for schedule in config.get("schedules", []):
+        Queue(config["url"], config["name"]).schedule(schedule, {}, every="1d")
     queue.worker(handle_async if is_async else handle, **config["worker"])
