@@ -6,6 +6,8 @@ import type { Logger } from "./log.js";
 
 const START_DELAY_MS_MAX = 1000;
 const PAGE_PAUSE_MS = 10;
+// Every worker checks at its start, so a deploy must not multiply a search through millions of timers.
+const CHECKED_PAGES_MAX = 200;
 const NAMES_MAX = 10;
 
 /** The schedules that this process has declared, by URL and queue, because it may have several objects for one queue. */
@@ -34,24 +36,28 @@ export class Schedules {
     declared.get(this.#queue)?.delete(id);
   }
 
-  async all<T>(pauseMs = 0): Promise<Schedule<T>[]> {
+  async all<T>(isCheck = false): Promise<Schedule<T>[]> {
     // A schedule that fires during the search can appear twice.
     const found = new Map<string, Schedule<T>>();
-    for await (const each of this.search<T>(pauseMs)) found.set(each.id, each);
+    for await (const each of this.search<T>(isCheck)) found.set(each.id, each);
     return [...found.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
   }
 
-  /** The process may exit during a pause. */
-  async *search<T>(pauseMs = 0): AsyncGenerator<Schedule<T>> {
-    for (let cursor = "", rows: unknown; ; ) {
+  /** A check does not keep the process alive. */
+  async *search<T>(isCheck = false): AsyncGenerator<Schedule<T>> {
+    for (let cursor = "", page = 1, rows: unknown; ; page++) {
       [rows, cursor] = await this.#source.read("schedules", cursor);
       yield* (rows as unknown[]).map(decodeSchedule<T>);
       if (!cursor) return;
-      if (pauseMs) await sleep(pauseMs, undefined, { ref: false });
+      if (isCheck && page === CHECKED_PAGES_MAX) {
+        const { name, log } = this.#source;
+        return log.info(`${name}: too many delayed jobs to find all renamed schedules; schedules() lists them`);
+      }
+      if (isCheck) await sleep(PAGE_PAUSE_MS, undefined, { ref: false });
     }
   }
 
-  /** The search passes all delayed jobs, so a long one continues while the worker runs. */
+  /** The search passes the delayed jobs, so a long one continues while the worker runs. */
   async check(): Promise<void> {
     if (!declared.has(this.#queue)) return;
     let timer: NodeJS.Timeout | undefined;
@@ -62,7 +68,7 @@ export class Schedules {
   async #warn(): Promise<void> {
     const { name, log } = this.#source;
     try {
-      const others = (await this.all(PAGE_PAUSE_MS)).filter(({ id }) => !declared.get(this.#queue)?.has(id));
+      const others = (await this.all(true)).filter(({ id }) => !declared.get(this.#queue)?.has(id));
       if (others.length === 0) return;
       const names = others.slice(0, NAMES_MAX).map(({ id }) => `'${id}'`);
       const more = others.length > NAMES_MAX ? ` and ${others.length - NAMES_MAX} more` : "";

@@ -29,7 +29,7 @@ class Group:
     def take(self, count: int = 1, consumer: str = "test") -> list[Row]:
         jobs: list[Row] = []
         while len(jobs) < count:
-            jobs += until(lambda: self.poll(count - len(jobs), consumer))
+            jobs.extend(until(lambda: self.poll(count - len(jobs), consumer)))
         return jobs
 
     def settle(self, action: str, count: int = 1) -> None:

@@ -107,7 +107,8 @@ def list_jobs(stream: Stream, state: JobState, group: str | None, limit: int, af
 def change_job(stream: Stream, operation: str, job: str | int | JobInfo[Any], group: str | None, force: bool) -> bool:
     cursor = b""
     if isinstance(job, JobInfo):
-        job, cursor, group = job.id, job.cursor.encode(), job.group if group is None else group
+        cursor, group = job.cursor.encode(), job.group if group is None else group
+        job = job.id
     script = MANAGE_WITH_REPLAY if operation == "retry" else MANAGE
     arguments = label("id", job), group_name(group), int(force is True)
     while True:

@@ -1,5 +1,6 @@
 """Lists a queue's schedules, and warns about those that the program no longer declares."""
 
+import itertools
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -11,6 +12,8 @@ from ._listing import Schedule, decode_schedule
 
 START_DELAY_SECONDS_MAX = 1
 PAGE_PAUSE_SECONDS = 0.01
+# Every worker checks at its start, so a deploy must not multiply a search through millions of timers.
+CHECKED_PAGES_MAX = 200
 NAMES_MAX = 10
 
 declared: dict[tuple[str, str], set[str]] = {}
@@ -27,22 +30,26 @@ class Schedules:
     def withdraw(self, schedule_id: str) -> None:
         declared.get(self.queue, set()).discard(schedule_id)
 
-    def all(self, pause_seconds: float = 0) -> list[Schedule[Any]]:
+    def all(self, is_check: bool = False) -> list[Schedule[Any]]:
         # A schedule that fires during the search can appear twice.
-        found = {each.id: each for each in self.search(pause_seconds)}
+        found = {each.id: each for each in self.search(is_check)}
         return sorted(found.values(), key=lambda each: each.id)
 
-    def search(self, pause_seconds: float = 0) -> Iterator[Schedule[Any]]:
+    def search(self, is_check: bool = False) -> Iterator[Schedule[Any]]:
         cursor = b""
-        while True:
+        for page in itertools.count(1):
             rows, cursor = self.read("schedules", cursor)
             yield from map(decode_schedule, rows)
             if not cursor:
                 return
-            time.sleep(pause_seconds)
+            if is_check and page == CHECKED_PAGES_MAX:
+                log.info("%s: too many delayed jobs to find all renamed schedules; schedules() lists them", self.name)
+                return
+            if is_check:
+                time.sleep(PAGE_PAUSE_SECONDS)
 
     def check(self) -> None:
-        """The search passes all delayed jobs, so a long one continues while the worker runs."""
+        """The search passes the delayed jobs, so a long one continues while the worker runs."""
         if self.queue not in declared:
             return
         search = threading.Thread(target=self._warn, name="weir_schedules", daemon=True)
@@ -51,7 +58,7 @@ class Schedules:
 
     def _warn(self) -> None:
         try:
-            others = [each.id for each in self.all(PAGE_PAUSE_SECONDS) if each.id not in declared[self.queue]]
+            others = [each.id for each in self.all(is_check=True) if each.id not in declared[self.queue]]
         except QueueError as error:
             log.warning("%s: could not check for renamed schedules: %s", self.name, error)
             return
