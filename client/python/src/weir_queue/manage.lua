@@ -206,7 +206,8 @@ function operations.jobs(cursor, state, group, all_letters, limit)
   if cursor ~= '' and not is_cursor_of(state, cursor) then
     return refuse('ERR `after` must be the `cursor` of a job that was listed as %s', state)
   end
-  local info, rows, bytes, full_at, next_cursor = groups_of(stream)[group], {}, 0, nil, nil
+  local info, rows, bytes = groups_of(stream)[group], {}, 0
+  local full_at, next_cursor
   local function add(job)
     local row = {}
     for name, value in pairs(job) do
