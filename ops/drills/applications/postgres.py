@@ -1,0 +1,1 @@
+../../../client/python/examples/django-app/postgres.py
