@@ -21,6 +21,7 @@ class Installation:
         self.directory = parent / example.folder
         search_path = f"{self.directory}/.venv/bin:{self.directory}/node_modules/.bin:{os.environ['PATH']}"
         self.environment = {"PATH": search_path, "PYTHONPATH": "", "WEIR_BIN": str(weir)}
+        self.environment["PYTHONDONTWRITEBYTECODE"] = ""  # Otherwise every restart compiles the framework again.
 
         progress(f"{example.folder}: installing it and running its tests")
         shutil.copytree(self.source, self.directory, ignore=BUILT)

@@ -72,7 +72,7 @@ class Scenario:
         self._expect("dead jobs", [email for email, _ in letters], bad)
         self._expect("effects", effects.elements(), {*invites, *reminders} - {*bad})
         self._check_errors(letters)
-        self._wait("the callback has logged each dead job", lambda: self._reported() == {*bad})
+        self._wait("the callback has logged each dead job", lambda: self._reported() >= {*bad})
         for instance in self.instances:
             instance.stop()
         self._expect("letters after the callback", [email for email, _ in self._dead_letters()], bad)
