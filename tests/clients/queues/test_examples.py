@@ -55,7 +55,7 @@ def test_the_programs_in_the_manual_print_what_it_shows(app, project, language, 
     programs = [program for program in programs if program[2].endswith(".py") == (language == "python")]
     assert len(programs) >= 3
     for page, text, name in programs:
-        db("DEL", "webhooks", "{shop}:orders", "{shop}:mail")
+        db("DEL", "webhooks", "{shop}:orders", "exports", "{exports}:dead")
         (project / name).write_text(text.replace(SHOWN_URL, url))
         worker = start(app, project, project / name, "--drain").finish()
         shown = re.search(rf"weir-queue {name} --drain\n(?:\.\.\.\n)?([^$`]*)", (ROOT / page).read_text())
