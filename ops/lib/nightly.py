@@ -78,6 +78,7 @@ def steps(first_seed: int) -> list[Step]:
              "just bench receipts --entries 1000,1000000 --rounds 3"),
         step("workers", 30, "the worker libraries keep exact counters through faults",
              "just drill workers --jobs=20000 --nodes=3", "just drill workers-oldest", "just bench workers --rounds 1"),
+        step("apps", 20, "in the example applications, only the jobs that hang or crash die", "just drill apps"),
         step("bad-day", 90, "a queue recovers from its application's bad day, with little memory and with a full disk",
              "just drill bad-day", "just drill bad-day --full-disk", "just drill bad-day --maxmemory-mb 320"),
         step("membership", 15, "nodes and slots move under load", "just drill membership", "just drill reshard",

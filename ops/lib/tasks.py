@@ -31,6 +31,7 @@ DRILLS = [
     Task("workers", "the Python, TypeScript and Rust workers, with and without faults", f".venv/bin/pytest {SCENARIOS}", "workers"),
     Task("workers-oldest", "the same with the oldest supported redis-py and ioredis",
          f".venv/bin/python ops/oldest-clients {SCENARIOS}", "workers"),
+    Task("apps", "Django, FastAPI and Express through hangs, crashes and a rollback", f"ops/drills/apps {WEIR}", "apps"),
     Task("bad-day", "a queue recovers from a backlog, failing handlers and a stuck customer", f"ops/drills/bad-day {WEIR}", "workers"),
     Task("membership", "replace all disks, then grow and shrink a cluster", f"ops/drills/membership-load {WRITERS}"),
     Task("reshard", "go from 3 to 6 to 2 shards under three client libraries", f"ops/drills/reshard-load {WRITERS}"),

@@ -67,7 +67,6 @@ def test_definitions_that_cannot_work_are_refused(queue: Queue) -> None:
         ({"processes": 0}, "from 1"),
         ({"max_memory_per_child": 500}, "500mb"),
         ({"drop_names": ["a"]}, "needs names"),
-        ({"group": "g", "names": ["a"], "drop_names": ["a"]}, "in both"),
     ],
 )
 def test_bad_options_are_refused(queue: Queue, options: dict[str, Any], message: str) -> None:

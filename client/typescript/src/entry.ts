@@ -31,6 +31,8 @@ export interface ScheduleOptions extends FieldOptions {
   cron?: string;
   /** The IANA time zone of `cron`. The default is UTC. */
   timezone?: string;
+  /** With "skip", no job is added while the schedule's previous job is unfinished. The default is "allow". */
+  overlap?: "allow" | "skip";
 }
 
 /** The arguments of `add`, for `addMany`. */
@@ -61,12 +63,15 @@ export function encodeJob(stream: string, data: unknown, options: JobOptions, in
 }
 
 export function encodeSchedule(stream: string, id: string, data: unknown, options: ScheduleOptions, log = stderr): Command {
-  checkNames(options, ["name", "key", "priority", "every", "cron", "timezone"]);
+  checkNames(options, ["name", "key", "priority", "every", "cron", "timezone", "overlap"]);
   const { every, cron, timezone } = options;
   let rule: Argument[];
   if (cron != null && every == null) rule = ["CRON", label("cron", cron), "TZ", label("timezone", timezone ?? "UTC")];
   else if (every != null && cron == null && timezone == null) rule = ["EVERY", milliseconds("every", every, 1)];
   else throw new TypeError("give either every, or cron with an optional timezone");
+  const overlap: string = options.overlap ?? "allow";
+  if (overlap === "skip") rule.unshift("NOOVERLAP");
+  else if (overlap !== "allow") throw new RangeError(`overlap must be "allow" or "skip"; got ${overlap}`);
   const fields = encodeFields(encodeData(stream, data, log), options);
   return ["XSCHEDULE", "ADD", stream, `schedule:${label("id", id)}`, "REPLACE", ...rule, ...fields];
 }

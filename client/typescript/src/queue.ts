@@ -13,6 +13,7 @@ import {
 import { checkedFunction, type Hook, Hooks, type Middleware } from "./hooks.js";
 import { type Handler, STREAM } from "./job.js";
 import { type Logger, stderr } from "./log.js";
+import { Management } from "./management.js";
 import { DEFAULT_GROUP, Definition, type Origin, type WorkerOptions } from "./options.js";
 import { Producer } from "./producer.js";
 import type { Summary } from "./results.js";
@@ -42,7 +43,7 @@ const definitionsOf = (stream: Stream): Definition[] =>
  *
  * Producers add a `Sent`, and handlers get a `T`. If the data has a `Date`, use `Queue<Hook, Json<Hook>>`.
  */
-export class Queue<Sent = unknown, T = Sent> {
+export class Queue<Sent = unknown, T = Sent> extends Management<T> {
   readonly name: string;
   readonly [STREAM]: Stream;
   readonly #producer: Producer;
@@ -50,6 +51,7 @@ export class Queue<Sent = unknown, T = Sent> {
   readonly #url: string;
 
   constructor(url: string, name: string, options: QueueOptions = {}) {
+    super();
     checkNames(options, ["timeout", "logger"]);
     this[STREAM] = new Stream(
       url,

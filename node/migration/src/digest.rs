@@ -11,7 +11,7 @@ use std::fmt;
 use std::hash::Hasher as _;
 use weir_stream::EntryId;
 use weir_stream::delivery::{
-    DeferredRecord, FlowRecord, FlowTable, JobRow, Limits, PolicyState, Repeat, Selection,
+    Cadence, DeferredRecord, FlowRecord, FlowTable, JobRow, Limits, PolicyState, Selection,
 };
 use weir_stream::transfer::{Change, Deduplication, Initial, StreamInfo};
 
@@ -290,9 +290,18 @@ impl Hasher {
             Change::Jobs { group, rows } => rows.iter().try_for_each(|row| self.add_job_row(group, row))?,
             Change::Series(series) => {
                 for (token, repeat) in series {
-                    match repeat.as_ref().ok_or(InvalidChange::Removal)? {
-                        Repeat::Every(ms) => self.put(Aspect::Value, [&token[..]], &[*ms]),
-                        Repeat::Cron(cron) => self.put(
+                    let repeat = repeat.as_ref().ok_or(InvalidChange::Removal)?;
+                    if let Some(series) = repeat.tracked() {
+                        let (ms, seq) = series.previous.map_or((0, 0), |id| (id.ms, id.seq));
+                        self.put(
+                            Aspect::Value,
+                            [&token[..]],
+                            &[series.skips.into(), ms, seq, series.skipped],
+                        );
+                    }
+                    match repeat.cadence() {
+                        Cadence::Every(ms) => self.put(Aspect::Value, [&token[..]], &[ms]),
+                        Cadence::Cron(cron) => self.put(
                             Aspect::Value,
                             [token, cron.expression.as_bytes(), cron.zone.as_bytes()],
                             &[],
@@ -447,7 +456,7 @@ impl Hasher {
             }
             JobRow::Settled(row, true) => self.put(Aspect::Idempotence, [group, b"SETTLED"], row),
             JobRow::Expiry(row, true) => self.put(Aspect::Idempotence, [group, b"EXPIRY"], row),
-            JobRow::Quota(_) | JobRow::Losses(_) | JobRow::Suspect(..) => {}
+            JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) | JobRow::Suspect(..) => {}
             JobRow::Header(None)
             | JobRow::Lease(_, None)
             | JobRow::Error(_, None)

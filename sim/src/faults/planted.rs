@@ -1,4 +1,4 @@
-//! Planted bugs: the server's list from `weir-env`, plus two that exist only in the simulator.
+//! Planted bugs: the server's list from `weir-env`, plus those that exist only in the simulator.
 
 use std::sync::LazyLock;
 
@@ -14,6 +14,10 @@ pub(crate) enum Bug {
     Boot,
     /// Planted in the simulated clients.
     RetryWithoutDedup,
+    /// Planted in the simulated clients.
+    RollbackNarrows,
+    /// Planted in the simulated clients.
+    UnlimitedSuspects,
     /// Planted in the simulated clients.
     SeriesOverlap,
 }
@@ -33,6 +37,8 @@ impl Bug {
             Self::Server(bug) => bug.name(),
             Self::Boot => "boot",
             Self::RetryWithoutDedup => "retry-without-dedup",
+            Self::RollbackNarrows => "rollback-narrows",
+            Self::UnlimitedSuspects => "unlimited-suspects",
             Self::SeriesOverlap => "series-overlap",
         }
     }
@@ -42,6 +48,8 @@ impl Bug {
             Self::Server(bug) => bug.description(),
             Self::Boot => "Nodes do not detect that the machine lost power",
             Self::RetryWithoutDedup => "A client retries an idempotent XADD without IDMP",
+            Self::RollbackNarrows => "The FILTER of an older program narrows a group despite WIDENONLY",
+            Self::UnlimitedSuspects => "XTAKE delivers suspects like any other retry",
             Self::SeriesOverlap => "A series loses NOOVERLAP, and fires while its entry is unfinished",
         }
     }
@@ -61,7 +69,12 @@ impl Bug {
 
     fn in_server(self) -> Option<ServerBug> {
         match self {
-            Self::FSYNC | Self::Boot | Self::RetryWithoutDedup | Self::SeriesOverlap => None,
+            Self::FSYNC
+            | Self::Boot
+            | Self::UnlimitedSuspects
+            | Self::RetryWithoutDedup
+            | Self::RollbackNarrows
+            | Self::SeriesOverlap => None,
             Self::Server(bug) => Some(bug),
         }
     }
@@ -71,7 +84,15 @@ impl ValueEnum for Bug {
     fn value_variants<'a>() -> &'a [Self] {
         static ALL: LazyLock<Vec<Bug>> = LazyLock::new(|| {
             let server = ServerBug::ALL.into_iter().map(|(_, bug)| Bug::Server(bug));
-            server.chain([Bug::Boot, Bug::RetryWithoutDedup, Bug::SeriesOverlap]).collect()
+            server
+                .chain([
+                    Bug::Boot,
+                    Bug::RetryWithoutDedup,
+                    Bug::RollbackNarrows,
+                    Bug::UnlimitedSuspects,
+                    Bug::SeriesOverlap,
+                ])
+                .collect()
         });
         &ALL
     }

@@ -83,6 +83,7 @@ pub(crate) mod standby_has_functions_and_users;
 pub(crate) mod standby_shows_source_states;
 pub(crate) mod standby_shows_whole_transactions;
 pub(crate) mod surface;
+pub(crate) mod suspects_are_limited;
 pub(crate) mod switchovers_repeat_no_timer;
 pub(crate) mod time_follows_clocks;
 pub(crate) mod timers_fire_once;
@@ -141,7 +142,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 94] = [
+pub(crate) const WORDS: [(&str, &str); 96] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -276,6 +277,7 @@ pub(crate) const WORDS: [(&str, &str); 94] = [
         failures_are_recorded::NAME,
         "ERROR reaches the next attempt or the dead letter, and a retry waits for DELAY",
     ),
+    (suspects_are_limited::NAME, "XTAKE marks each suspect, and delivers at most SUSPECTS of them"),
     (
         full_queues_drain::NAME,
         "once handlers succeed again, every job commits once, however full the nodes are",

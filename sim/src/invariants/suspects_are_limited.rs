@@ -19,7 +19,8 @@ pub(crate) fn check(history: &History) -> Result<(), Evidence> {
             return Err(evidence!("token {} got {count} suspects with SUSPECTS {limit}", take.token));
         }
         for attempt in &take.attempts {
-            let mut failed = failures.iter().filter(|one| one.step == take.step).flat_map(|one| &one.attempts);
+            let mut failed =
+                failures.iter().filter(|one| one.step == take.step).flat_map(|one| &one.attempts);
             let is_possible = match attempt.is_suspect {
                 Some(true) => attempt.number > 1,
                 Some(false) => attempt.number == 1 || failed.any(|earlier| precedes(earlier, attempt)),
@@ -35,7 +36,9 @@ pub(crate) fn check(history: &History) -> Result<(), Evidence> {
 
 /// Whether `earlier` can be the last counted attempt before `later`.
 fn precedes(earlier: &Attempt, later: &Attempt) -> bool {
-    earlier.receipt.id == later.receipt.id && earlier.receipt < later.receipt && earlier.number + 1 == later.number
+    earlier.receipt.id == later.receipt.id
+        && earlier.receipt < later.receipt
+        && earlier.number + 1 == later.number
 }
 
 #[cfg(test)]

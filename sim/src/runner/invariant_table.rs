@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 110] = [
+const TOPICS: [(&str, &str); 112] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -46,6 +46,7 @@ const TOPICS: [(&str, &str); 110] = [
     ("guards_are_atomic", "atomicity"),
     ("repeats_are_recognized", "delivery"),
     ("failures_are_recorded", "delivery"),
+    ("suspects_are_limited", "delivery"),
     ("full_queues_drain", "liveness"),
     ("neighbors_are_spared", "limits"),
     ("memory_is_bounded", "limits"),

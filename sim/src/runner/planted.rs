@@ -14,7 +14,9 @@ impl Bug {
         let bug = match self {
             Self::Server(bug) => bug,
             Self::Boot => return Scenario::Power,
+            Self::UnlimitedSuspects => return Scenario::Receipts,
             Self::RetryWithoutDedup => return Scenario::ExactlyOnce,
+            Self::RollbackNarrows => return Scenario::Keys,
             Self::SeriesOverlap => return Scenario::Keys,
         };
         match bug {
@@ -126,7 +128,9 @@ impl Bug {
         let bug = match self {
             Self::Server(bug) => bug,
             Self::Boot => return &["raft_group"],
+            Self::UnlimitedSuspects => return &["suspects_are_limited"],
             Self::RetryWithoutDedup => return &["nothing_invented"],
+            Self::RollbackNarrows => return &["filters_hold"],
             Self::SeriesOverlap => return &["series_do_not_overlap"],
         };
         match bug {

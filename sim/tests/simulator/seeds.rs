@@ -130,6 +130,7 @@ fn guarded_jobs_take_effect_once_despite_faults() {
             "stale receipts",
             "repeated settlements",
             "repeated tokens",
+            "suspects",
             "aborted guards",
             "commits without a reply",
             "renewals",
@@ -361,7 +362,7 @@ mod system {
     #[cfg(debug_assertions)]
     #[ignore = "system: run by `just test-system`"]
     fn fairness_priority_and_filter_bugs_are_detected() {
-        for bug in ["retries-go-first", "ignore-priority", "filter-by-prefix"] {
+        for bug in ["retries-go-first", "ignore-priority", "filter-by-prefix", "rollback-narrows"] {
             catches(bug);
         }
     }
@@ -370,7 +371,12 @@ mod system {
     #[cfg(debug_assertions)]
     #[ignore = "system: run by `just test-system`"]
     fn receipt_bugs_are_detected() {
-        for bug in ["stale-receipt-accepted", "guard-applied-twice", "half-a-guarded-transaction"] {
+        for bug in [
+            "stale-receipt-accepted",
+            "guard-applied-twice",
+            "half-a-guarded-transaction",
+            "unlimited-suspects",
+        ] {
             catches(bug);
         }
     }

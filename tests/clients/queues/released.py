@@ -1,16 +1,20 @@
 """The libraries and scenarios of release 0.1.3, from the git history."""
 
 import json
+import os
 import subprocess
 from pathlib import Path
 from typing import Any
 
+import pytest
 from programs import ROOT, Program, Programs
 
 COMMIT = "b58f5454"
 
 
 def extract(tree: Path, *paths: str) -> None:
+    if "OLDEST_CLIENTS" in os.environ:
+        pytest.skip("release 0.1.3 needs redis-py 8 and ioredis 6")
     archive = subprocess.run(["git", "archive", COMMIT, *paths], cwd=ROOT, stdout=subprocess.PIPE, check=False)
     assert archive.returncode == 0, f"cannot read commit {COMMIT}; in a shallow clone, run `git fetch --unshallow`"
     subprocess.run(["tar", "-xf", "-"], input=archive.stdout, cwd=tree, check=True)

@@ -118,3 +118,16 @@ def test_tls_directly_and_through_a_sentinel(app, tls_node):
     app.producer(url=direct + files).call("add", {})
     sentinel = f"rediss+sentinel://127.0.0.1:{port + TLS}/mymaster/2{files}"
     assert app.worker("--drain", url=sentinel).summary() == {"done": 1}
+
+
+def test_a_change_whose_reply_is_lost_reports_its_first_result(app, cluster, queue):
+    dead = queue.add({"fatal": "broken"})
+    app.drain()
+    [letter] = app.producer().call("jobs", "dead")
+    waiting, delayed, markers = queue.add({}), queue.add({}, delay="1h"), []
+    with lossy_proxy(cluster.port(1) + PLAIN, markers) as url:
+        producer = app.producer(url=url)
+        for method, job, job_id in [("retry", letter, dead), ("remove", waiting, waiting), ("cancel", delayed, delayed)]:
+            markers.append(job_id.encode())
+            assert producer.call(method, job) and not markers
+    assert vars(queue.counts()) == {"waiting": 0, "running": 0, "retrying": 1, "scheduled": 0, "dead": 0}

@@ -12,7 +12,8 @@ import time
 import pytest
 from programs import ROOT, once_per_package, until
 
-pytestmark = once_per_package
+# One process runs these tests, so that it installs the packages only once.
+pytestmark = [once_per_package, pytest.mark.xdist_group("examples")]
 SHOWN_URL = "redis://127.0.0.1:7000/1"
 PAGES = ["README.md", "docs/workers.md", "client/python/README.md", "client/typescript/README.md"]
 EXTENSIONS = {"python": "py", "typescript": "ts"}

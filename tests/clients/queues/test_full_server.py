@@ -85,3 +85,31 @@ def test_a_refused_commit_ends_with_its_lease_or_a_shutdown(app, db, queue, full
         worker.process.terminate()
         assert worker.summary() == {"lost": 1, "returned": 1}
     assert (queue.counts(), db("GET", f"{app.name}:count")) == (Counts(0, 0, 1, 0, 0), None)
+
+
+def test_a_start_on_a_full_server_widens_its_group(app, queue, full) -> None:
+    app.drain(group="g", names=["a"])
+    with full(BEYOND_RESERVE):
+        app.drain(group="g", names=["a", "b"])
+    queue.add({}, name="b")
+    assert queue.counts("g").waiting == 1
+
+
+def test_jobs_can_be_managed_on_a_full_server(app, queue, full):
+    queue.add({}, delay="0s", id="late")
+    until(lambda: queue.counts().waiting)
+    dead, retried = queue.add_many([NewJob({"fatal": "broken"})] * 2)
+    app.drain()
+    waiting, delayed = queue.add({}), queue.add({}, delay="1h")
+    queue.schedule("daily", {}, every="1d")
+    producer = app.producer()
+    with full(WITHIN_RESERVE):
+        assert producer.call("retry", retried)
+    with full(BEYOND_RESERVE):
+        producer.call("pause")
+        producer.call("resume")
+        assert len(producer.call("jobs", "dead")) == len(producer.call("schedules")) == 1
+        assert [producer.call("remove", job) for job in (dead, retried, waiting, delayed)] == [True] * 4
+        assert producer.call("unschedule", "daily") and not producer.call("cancel", "late")
+    queue.add({}, delay="1h", id="late")
+    assert queue.counts() == Counts(0, 0, 0, 0, 0)

@@ -4,6 +4,7 @@ from ._dead import DeadJob
 from ._entry import JobOptions, NewJob
 from ._errors import QueueError, ServerError, UnavailableError
 from ._job import Fatal, Job, RetryAfter, current_job
+from ._listing import JobInfo, JobState, Schedule
 from ._options import WorkerOptions
 from ._queue import AsyncQueue, Queue, run
 from ._runner import RunOptions
@@ -20,12 +21,15 @@ __all__ = [
     "Duration",
     "Fatal",
     "Job",
+    "JobInfo",
     "JobOptions",
+    "JobState",
     "NewJob",
     "Queue",
     "QueueError",
     "RetryAfter",
     "RunOptions",
+    "Schedule",
     "ServerError",
     "Summary",
     "Task",

@@ -2,7 +2,7 @@
 
 import hashlib
 import secrets
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypedDict, Unpack
 
 from ._connection import Argument, Command
 from ._json import encode_data
@@ -43,6 +43,8 @@ class ScheduleOptions(FieldOptions, total=False):
     """Five fields, or a shorthand such as "@daily"."""
     timezone: str | None
     """The IANA time zone of `cron`. The default is UTC."""
+    overlap: Literal["allow", "skip"] | None
+    """With "skip", no job is added while the schedule's previous job is unfinished. The default is "allow"."""
 
 
 class NewJob(Generic[T]):
@@ -83,6 +85,10 @@ def encode_schedule(stream: str, schedule_id: str, data: object, options: Schedu
         rule = ["EVERY", milliseconds("every", every, least=1)]
     else:
         raise ValueError("give either every, or cron with an optional timezone")
+    if (overlap := options.get("overlap")) == "skip":
+        rule = ["NOOVERLAP", *rule]
+    elif overlap not in (None, "allow"):
+        raise ValueError(f'overlap must be "allow" or "skip"; got {overlap!r}')
     token = f"schedule:{label('id', schedule_id)}"
     return ["XSCHEDULE", "ADD", stream, token, "REPLACE", *rule, *encode_fields(stream, data, options)]
 

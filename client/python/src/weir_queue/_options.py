@@ -166,8 +166,6 @@ def policy_of(options: WorkerOptions) -> Iterator[tuple[str, Sequence[str | int]
         patterns = patterns_of("names", options["names"])
         yield "filter", ["name" if patterns else "", len(patterns), *patterns]
     if dropped := patterns_of("drop_names", options.get("drop_names", [])):
-        if not (kept := patterns_of("names", options.get("names", []))):
+        if not patterns_of("names", options.get("names", [])):
             raise ValueError("drop_names needs names: list those that the group keeps")
-        if both := set(dropped) & set(kept):
-            raise ValueError(f"{min(both)!r} is in both names and drop_names; remove it from one")
         yield "dropnames", dropped

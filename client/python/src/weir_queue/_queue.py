@@ -7,6 +7,7 @@ from ._dead import DeadJob, callback_definition
 from ._entry import Addition, JobOptions, NewJob, ScheduleOptions, T, encode_job, encode_schedule
 from ._hooks import Hook, Hooks, Middleware, checked_hook
 from ._job import Destination, Job
+from ._management import AsyncManagement, Management
 from ._options import DEFAULT_GROUP, Definition, Handler, WorkerOptions
 from ._runner import Runner, RunOptions
 from ._signals import pass_on_signal
@@ -135,7 +136,7 @@ class BaseQueue(Destination[T]):
         return [encode_job(self.name, job.data, job.options) for job in jobs]
 
 
-class Queue(BaseQueue[T]):
+class Queue(BaseQueue[T], Management[T]):
     """A queue of jobs with JSON data of type `T`. Threads and forked processes can share it."""
 
     @overload
@@ -188,7 +189,7 @@ class Queue(BaseQueue[T]):
         self.close()
 
 
-class AsyncQueue(BaseQueue[T]):
+class AsyncQueue(BaseQueue[T], AsyncManagement[T]):
     """`Queue` for asyncio. It is not tied to one event loop."""
 
     @overload

@@ -167,7 +167,7 @@ const XSCHEDULE: &[Row] = &[
         REDIS_VERSION,
         "O(log N), N being the timers of the stream",
         "Schedules an entry to be appended once or repeatedly; creates the stream if it is missing.",
-        "key token [REPLACE] IN|AT|EVERY|CRON when [TZ zone] field value [field value ...]",
+        "key token [REPLACE] [NOOVERLAP] IN|AT|EVERY|CRON when [TZ zone] field value [field value ...]",
     ),
     row("xschedule|cancel", 4, WRITE | FAST, SECOND, Delete, timers::cancel).doc(
         STREAM,
@@ -243,7 +243,7 @@ const XGROUP: &[Row] = &[
         "key group [RESET] [ACKWAIT milliseconds] [BACKOFF delays] [MAXDELIVER count] [DEADLETTER target] \
          [MAXPENDING count] [CONSUMERTTL milliseconds] [KEYFIELD field] [PERKEY count] [ONDEAD action] \
          [RATE count milliseconds] [KEYRATE count milliseconds] [PRIORITYFIELD field] [PRIORITYRATIO count] \
-         [FILTER field count pattern [pattern ...]] [JITTER percent]",
+         [FILTER field count pattern [pattern ...]] [JITTER percent] [WIDENONLY enabled] [NARROW]",
     ),
 row("xgroup|replay", -7, WRITE, SECOND, Insert, jobs::replay).doc(STREAM, REDIS_VERSION, "O(1)",
 "Delivers a finished entry to one group again, whether or not the stream still has it.",

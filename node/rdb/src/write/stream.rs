@@ -293,7 +293,11 @@ impl Stream {
 fn job_loss(row: &JobRow) -> Option<Loss> {
     match row {
         // JITTER is part of the policy, and a token only has a meaning while its receipts are live.
-        JobRow::Header(_) | JobRow::LastTake(..) | JobRow::Quota(_) | JobRow::Losses(_) => None,
+        JobRow::Header(_)
+        | JobRow::LastTake(..)
+        | JobRow::Quota(_)
+        | JobRow::Losses(_)
+        | JobRow::WidenOnly(_) => None,
         JobRow::Lease(..) | JobRow::Suspect(..) | JobRow::Settled(..) | JobRow::Expiry(..) => {
             Some(Loss::Receipts)
         }

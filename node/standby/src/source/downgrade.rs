@@ -65,7 +65,8 @@ fn is_dispensable(row: &JobRow) -> bool {
         | JobRow::Expiry(..)
         | JobRow::Quota(_)
         | JobRow::Suspect(..)
-        | JobRow::Losses(_) => true,
+        | JobRow::Losses(_)
+        | JobRow::WidenOnly(_) => true,
     }
 }
 
@@ -74,6 +75,16 @@ mod tests {
     use super::*;
     use weir_stream::delivery::{DeferredRecord, FlowRecord};
     use weir_stream::transfer::encode;
+
+    #[test]
+    fn level_8_gets_a_series_unless_it_has_nooverlap() {
+        let downgrade = Downgrade { has_level8: true, has_warned: false.into() };
+        let every = weir_stream::delivery::Repeat::Every(1000);
+        for (rule, result) in [(every.without_overlap(), Err(Error::StandbyLacksLevel9)), (every, Ok(()))] {
+            let changes = vec![Change::Series(vec![("t".into(), Some(rule))])];
+            assert_eq!(downgrade.rewrite(&mut Fragment { key: "s".into(), changes }), result);
+        }
+    }
 
     #[test]
     fn level_8_goes_without_a_quota_but_not_without_deferred_entries() {

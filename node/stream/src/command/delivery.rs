@@ -156,7 +156,8 @@ impl DeliveryCommand {
     /// XGROUP POLICY in the oldest format that can express it, so that it works before an upgrade is finalized.
     #[doc(hidden)]
     pub fn set_options(key: Key, group: Bytes, options: Vec<PolicyOption>) -> DeliveryCommand {
-        let PolicyUpdate { change, limits, selection, jitter_percent, format } = PolicyUpdate::of(&options);
+        let PolicyUpdate { change, limits, selection, jitter_percent, format, .. } =
+            PolicyUpdate::of(&options);
         match format.level() {
             ..=6 => Self::SetPolicy { key, group, change },
             7 => Self::SetLimits { key, group, change, limits },

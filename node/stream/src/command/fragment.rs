@@ -364,6 +364,7 @@ impl Fragment {
     fn has_level9_state(&self) -> bool {
         self.changes.iter().any(|change| match change {
             Change::Flow { record, .. } => record.format() == Format::Level9,
+            Change::Series(series) => series.iter().any(|(_, rule)| matches!(rule, Some(Repeat::Tracked(_)))),
             Change::Jobs { rows, .. } => rows.iter().any(JobRow::is_advisory),
             _ => false,
         })
@@ -408,7 +409,7 @@ impl JobRow {
     /// Whether this is a row of level 9 that a copy can lack without losing or repeating a job. Such rows come last in their
     /// group, so that leaving them out does not regroup the others.
     fn is_advisory(&self) -> bool {
-        matches!(self, JobRow::Quota(_) | JobRow::Losses(_) | JobRow::Suspect(..))
+        matches!(self, JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) | JobRow::Suspect(..))
     }
 }
 

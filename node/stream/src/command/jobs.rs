@@ -210,6 +210,8 @@ pub enum JobRow {
     Quota(Option<Quota>),
     /// The entries that the group has lost. Needs format level 9.
     Losses(Losses),
+    /// WIDENONLY. Needs format level 9.
+    WidenOnly(bool),
     /// Whether a leased entry was a suspect when it was taken. Needs format level 9.
     Suspect(EntryId, bool),
 }

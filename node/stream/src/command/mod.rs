@@ -63,8 +63,8 @@ pub use delivery::{
 pub use expiry::{ExpireCondition, ExpireWhen, KeepUntil};
 pub use facts::{Added, Context, Element, Impact, ImpactVisitor};
 pub use flow::{
-    Cron, FlowRecord, FlowState, FlowTable, KeyRecord, LIMIT_MAX, Limits, LimitsChange, Occurrence, Rate,
-    Repeat,
+    Cadence, Cron, FlowRecord, FlowState, FlowTable, KeyRecord, LIMIT_MAX, Limits, LimitsChange, Occurrence,
+    Rate, Repeat, TrackedSeries,
 };
 pub use format::Format;
 pub use hashes::{FieldCondition, HashEdit, HashQuery};

@@ -109,8 +109,12 @@ pub enum Rule {
     RetentionCountsLiveBytes,
     /// The leader repacks the sparse blocks of streams with groups. Before, one entry kept its whole block.
     RepackSparseBlocks,
+    /// NOOVERLAP is available in XSCHEDULE ADD. Before, it fails with `TRYAGAIN`.
+    SeriesSkipOverlaps,
     /// A trim with ACKED continues past the entries that groups hold. Before, it stopped at the first queued one.
     AckedTrimPassesHeld,
+    /// WIDENONLY and NARROW are available in XGROUP POLICY. Before, they fail with `TRYAGAIN`.
+    WidenOnlyFilters,
     /// A finished entry never counts as skipped. Before, it could in a stream with filters.
     ExactSkipped,
     /// A script's conditions are checked before its keys expire, and those expire as of the time at which it ran. Before,
@@ -157,7 +161,9 @@ impl Rule {
             | Rule::DeferredKeys
             | Rule::RetentionCountsLiveBytes
             | Rule::RepackSparseBlocks
+            | Rule::SeriesSkipOverlaps
             | Rule::AckedTrimPassesHeld
+            | Rule::WidenOnlyFilters
             | Rule::ExactSkipped
             | Rule::Suspects
             | Rule::ScriptsCheckBeforeExpiry

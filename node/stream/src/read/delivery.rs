@@ -70,6 +70,7 @@ impl Machine {
         fields.extend(selection.into_iter().flat_map(show_selection));
         let (jitter, replayed) = (group.jitter_percent(), group.payloads().len());
         fields.extend((jitter > 0).then(|| ("jitter", int(jitter.into()))));
+        fields.extend(group.is_widen_only().then_some(("widenonly", Reply::Int(1))));
         fields.extend((with_stats && replayed > 0).then(|| ("replayed", int(replayed))));
         Ok(map(fields))
     }

@@ -30,11 +30,11 @@ frozen! {
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
-        Xtake Xsettle Repack;
+        Xtake Xsettle Repack XtakeWithin;
     SettleAction: Done Fail Fatal Silent Renew;
-    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses;
+    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect;
     PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate
-        KeyRate PriorityField PriorityRatio Filter JitterPercent;
+        KeyRate PriorityField PriorityRatio Filter JitterPercent WidenOnly Narrow;
     HyperLogLogEdit: Add Merge CacheCount;
     DeliveryCommand: SetPolicy Schedule Cancel RetainUnacked Sweep DeadLetter CorrectRules Reschedule Seen
         SetLimits Pause Resume Admit ScheduleSeries SweepSeries ClockStepped SwitchRules SetSelection Index Replay

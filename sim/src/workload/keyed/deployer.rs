@@ -32,7 +32,8 @@ impl Deployer {
             self.is_widen_only = send_policy(me, queue, " WIDENONLY yes").await.is_some();
             return Ok(());
         }
-        let rollback = if me.stage.narrows_filters { " FILTER from 1 cron NARROW" } else { " FILTER from 1 cron" };
+        let rollback =
+            if me.stage.narrows_filters { " FILTER from 1 cron NARROW" } else { " FILTER from 1 cron" };
         send_policy(me, queue, rollback).await;
         let Some(policy) = send_policy(me, queue, "").await else { return Ok(()) };
         let filter = policy.array().and_then(|pairs| field(pairs, "filter")?.array());

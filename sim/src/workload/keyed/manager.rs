@@ -7,7 +7,7 @@ use rand::{Rng, rngs::StdRng};
 use tokio::time::{Instant, sleep};
 use weir_checker::history::Id;
 
-use super::{Queue, auditor::Audit, overlap::SlowSeries};
+use super::{Queue, auditor::Audit, deployer::Deployer, overlap::SlowSeries};
 use crate::{
     invariants::{
         Breach, blocked_readers_wake,
@@ -32,8 +32,12 @@ pub(super) async fn run(me: &mut Worker, queue: &Queue) -> Result<(), Breach> {
     let (mut audit, mut letters) = (Audit::default(), Vec::new());
     let mut slow_series = SlowSeries::beside(&queue.key);
     let mut has_scheduler = false;
+    let mut deployer = Deployer::default();
     loop {
         has_scheduler = has_scheduler || queue.filter_audit(me).await;
+        if has_scheduler {
+            deployer.step(me, queue).await?;
+        }
         if has_scheduler {
             slow_series.step(me).await?;
         }

@@ -7,6 +7,7 @@
 
 mod auditor;
 mod consumer;
+mod deployer;
 mod manager;
 mod overlap;
 mod protocol;

@@ -43,9 +43,12 @@ fn set_selection(stream: &str, priority_ratio: Option<u64>, has_filter: bool) ->
     [words(&["XGROUP", "POLICY", stream, WORK]), priorities, filter].concat()
 }
 
+/// The values of `from` that the auditor's group accepts.
+pub(super) const AUDITED: [&str; 3] = ["client", "every", "cron"];
+
 /// Makes the auditor's group reject the jobs of [`Kind::Unwanted`].
 pub(super) fn filter_audit(stream: &str) -> String {
-    format!("XGROUP POLICY {stream} {AUDIT} FILTER from 3 client every cron")
+    format!("XGROUP POLICY {stream} {AUDIT} FILTER from {} {}", AUDITED.len(), AUDITED.join(" "))
 }
 
 /// The commands that begin each transaction. [`sample`] parses their replies.

@@ -10,7 +10,7 @@ use super::jobs::xinfo_entry;
 use super::random::Random;
 use super::{command, sweep, values};
 use crate::support::*;
-use model::{GroupStep, Limits, Model, Name, Policy, Step, list, show_entries, text};
+use model::{GroupStep, JobStep, Limits, Model, Name, Policy, Step, list, show_entries, text};
 use steps::command_of;
 use weir_stream::delivery::{DeliveryCommand, DeliveryQuery, Rules};
 use weir_stream::transfer::{Slice, SlotSet};
@@ -28,6 +28,13 @@ struct Run {
 
 fn same<T: PartialEq + std::fmt::Debug>(what: &str, machine: T, model: T) -> Result<(), String> {
     if machine == model { Ok(()) } else { Err(format!("{what}:\n     got {machine:?}\nexpected {model:?}")) }
+}
+
+fn has_ordinary_jobs(shard: &Shard, group: Name) -> bool {
+    matches!(
+        shard.machine.ready(shard.now_ms, &key("s"), &Awaited::OrdinaryEntries(key(group))),
+        Ready::For(_)
+    )
 }
 
 impl Run {
@@ -74,9 +81,19 @@ impl Run {
                 let ready = shard.machine.ready(shard.now_ms, &key("s"), &entries_for(group, None));
                 same("a blocked reader wakes", matches!(ready, Ready::For(_)), true)?;
             }
+            Step::In(group, GroupStep::Job(JobStep::Take { suspects: Some(0), token: None, .. }))
+                if expected.starts_with('[') =>
+            {
+                same("a take without suspects wakes", has_ordinary_jobs(shard, group), true)?;
+            }
             _ => {}
         }
         let reply = shard.run(command_of(step, &self.model, &shard.machine));
+        if let Step::In(group, GroupStep::Job(JobStep::Take { suspects: Some(0), .. })) = *step
+            && reply == "nil-array"
+        {
+            same("a take without suspects spins", has_ordinary_jobs(shard, group), false)?;
+        }
         if !(expected.starts_with('!') && reply.starts_with(&expected)) {
             same("reply", reply, expected)?;
         }
@@ -246,7 +263,9 @@ fn with_backlog(seed: u64, position: usize, is_level8: bool) -> Option<Step> {
 /// Whether a step belongs to the daily work of the group `g`, in which many entries compete for a turn.
 fn keeps_backlog(step: &Step) -> bool {
     match step {
-        Step::In("g", step) => !matches!(step, GroupStep::SetPolicy(_) | GroupStep::SetId(_)),
+        Step::In("g", step) => {
+            !matches!(step, GroupStep::SetPolicy(_) | GroupStep::SetId(_) | GroupStep::WidenOnly(_))
+        }
         step => matches!(step, Step::Wait(_) | Step::Add | Step::Delete(_) | Step::RetainUnacked(_)),
     }
 }
@@ -299,7 +318,9 @@ fn workers_with_receipts_agree_with_the_reference_model() {
         step => matches!(step, Step::Wait(..=50) | Step::Delete(_) | Step::Trim(_) | Step::RetainUnacked(_)),
     };
     for_each_seed(|seed| {
-        assert_agrees(Rules::Level8, seed, |at| with_backlog(seed, at, true), uses_receipts)
+        for rules in [Rules::Level8, Rules::Level9] {
+            assert_agrees(rules, seed, |at| with_backlog(seed, at, true), uses_receipts);
+        }
     });
 }
 

@@ -30,7 +30,7 @@ use settled::Settled;
 use twox_hash::XxHash3_64;
 use weir_types::EntryId;
 
-/// The job state of a group. It is created by the first XTAKE, JITTER, replay, quota or loss.
+/// The job state of a group. It is created by the first XTAKE, JITTER, WIDENONLY, replay, quota or loss.
 ///
 /// Invariant: an entry with a lease, an error text or a payload is pending.
 #[derive(Clone, Default)]
@@ -42,6 +42,7 @@ pub(crate) struct Jobs {
     errors: Errors,
     quota: Option<Quota>,
     losses: Losses,
+    is_widen_only: bool,
     payloads: Payloads,
     /// By the number of the consumer.
     last_takes: CowMap<u32, Arc<LastTake>>,
@@ -105,6 +106,17 @@ impl Group {
     pub(crate) fn count_lost(&mut self, count: u64, now_ms: u64) {
         let losses = &mut self.jobs.get_or_insert_default().losses;
         *losses = Losses { count: losses.count.saturating_add(count), last_ms: now_ms };
+    }
+
+    /// Whether FILTER adds to the group's filter instead of replacing it.
+    pub(crate) fn is_widen_only(&self) -> bool {
+        self.jobs.as_ref().is_some_and(|jobs| jobs.is_widen_only)
+    }
+
+    pub(crate) fn set_widen_only(&mut self, is_on: bool) {
+        if is_on != self.is_widen_only() {
+            self.jobs.get_or_insert_default().is_widen_only = is_on;
+        }
     }
 
     pub(crate) fn jitter_percent(&self) -> u8 {

@@ -35,7 +35,10 @@ impl Group {
             jobs.settled.shrink(quota.settled_max);
         } else if self.jobs.as_mut().and_then(|jobs| jobs.quota.take()).is_some() {
             self.jobs.take_if(|jobs| {
-                jobs.header == JobsHeader::default() && jobs.payloads.len() == 0 && jobs.losses.count == 0
+                jobs.header == JobsHeader::default()
+                    && jobs.payloads.len() == 0
+                    && jobs.losses.count == 0
+                    && !jobs.is_widen_only
             });
         }
     }

@@ -20,7 +20,7 @@ pub(crate) struct RowPosition(usize, Tuple);
 
 fn key_of(row: &JobRow) -> Tuple {
     match row {
-        JobRow::Header(_) | JobRow::Quota(_) | JobRow::Losses(_) => [0; 3],
+        JobRow::Header(_) | JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) => [0; 3],
         JobRow::Lease(id, _) | JobRow::Error(id, _) | JobRow::Payload(id, _) | JobRow::Suspect(id, _) => {
             [id.ms, id.seq, 0]
         }
@@ -61,6 +61,7 @@ impl Jobs {
             7 => Box::new(self.quota.into_iter().map(|quota| JobRow::Quota(Some(quota)))),
             8 => Box::new((self.losses.count > 0).then_some(JobRow::Losses(self.losses)).into_iter()),
             9 => Box::new(self.suspects.iter_from(from).map(|(id, ())| JobRow::Suspect(*id, true))),
+            10 => Box::new(self.is_widen_only.then_some(JobRow::WidenOnly(true)).into_iter()),
             _ => return None,
         })
     }
@@ -84,6 +85,10 @@ impl Jobs {
             )
             .chain(settled.map(|(row, present)| JobRow::Settled(row, present)))
             .chain(expiry.map(|(row, present)| JobRow::Expiry(row, present)))
+            .chain(
+                (old.is_some_and(|old| old.is_widen_only) != self.is_widen_only)
+                    .then_some(JobRow::WidenOnly(self.is_widen_only)),
+            )
             .chain((old.and_then(|old| old.quota) != self.quota).then_some(JobRow::Quota(self.quota)))
             .chain(
                 (old.map(|old| old.losses).unwrap_or_default() != self.losses)
@@ -133,6 +138,7 @@ impl Group {
                 JobRow::Header(Some(header)) => jobs.header = *header,
                 JobRow::Quota(quota) => jobs.quota = *quota,
                 JobRow::Losses(losses) => jobs.losses = *losses,
+                JobRow::WidenOnly(is_on) => jobs.is_widen_only = *is_on,
                 JobRow::Header(None) => self.jobs = None,
                 JobRow::Lease(id, lease) => _ = jobs.leases.set(*id, *lease),
                 JobRow::Suspect(id, present) => _ = jobs.suspects.set(*id, present.then_some(())),

@@ -75,6 +75,8 @@ pub(super) enum Step {
 #[derive(Debug, Clone)]
 pub(super) enum GroupStep {
     SetPolicy(Option<Policy>),
+    /// WIDENONLY, for a group that has a policy.
+    WidenOnly(bool),
     Pause {
         key: Option<Name>,
         ms: Option<u64>,
@@ -126,7 +128,8 @@ pub(super) struct Group {
     cursor: Id,
     pub(super) pending: BTreeMap<Id, Row>,
     seen: BTreeMap<Name, u64>,
-    policy: Option<Policy>,
+    pub(super) policy: Option<Policy>,
+    is_widen_only: bool,
     quota: Option<(u64, u64)>,
     pub(super) flow: Flow,
     pub(super) jobs: Jobs,
@@ -192,6 +195,12 @@ fn flag(value: bool) -> String {
     u8::from(value).to_string()
 }
 
+impl Row {
+    fn is_suspect(&self) -> bool {
+        matches!(self.reason, "ack-timeout" | "consumer-removed")
+    }
+}
+
 impl Group {
     fn needs(&self, id: Id) -> bool {
         id > self.cursor || self.holds(id)
@@ -245,6 +254,8 @@ impl Group {
         let Some(row) = self.pending.get(&id).cloned() else {
             return false;
         };
+        let receipt = self.jobs.live.keys().find(|receipt| receipt.0 == id && mode == "silent");
+        let reason = receipt.map_or("nack", |receipt| self.jobs.silent_reason(*receipt));
         self.jobs.make_stale(id);
         let deliveries = match mode {
             "silent" => row.deliveries.saturating_sub(1),
@@ -256,7 +267,7 @@ impl Group {
             (Some(_), _, "fatal") => _ = self.release(id, deliveries, "fatal", now),
             (Some(_), None, _) => {}
             (Some(_), Some(_), "fail") => _ = self.fail(id, "nack", now),
-            _ => _ = self.release(id, deliveries, "nack", now),
+            _ => _ = self.release(id, deliveries, reason, now),
         }
         true
     }
@@ -277,7 +288,12 @@ impl Group {
     }
 
     fn set_policy(&mut self, policy: Option<Policy>, now: u64) {
-        let Policy { limits, selection, .. } = policy.clone().unwrap_or_default();
+        let Policy { limits, mut selection, .. } = policy.clone().unwrap_or_default();
+        self.is_widen_only &= policy.is_some();
+        if self.is_widen_only {
+            let both = self.flow.selection.filter.clone().zip(selection.filter);
+            selection.filter = both.map(|((field, old), (_, new))| (field, [old, new].concat()));
+        }
         self.set_limits(limits, selection, now);
         let had_one = std::mem::replace(&mut self.policy, policy).is_some();
         self.quota.take_if(|_| self.policy.is_none());
@@ -321,8 +337,11 @@ impl Group {
     fn retries(&self, consumer: Name, count: usize, now: u64) -> (Vec<Id>, Vec<Id>) {
         let room = self.room(self.rows(|row| row.owner.is_some()).len());
         let (mut ids, mut held) = (Vec::new(), Vec::new());
-        for (id, _) in self.offered(consumer, now) {
-            if ids.len() < count.min(room) {
+        let mut suspects = 0;
+        for (id, row) in self.offered(consumer, now) {
+            suspects += u64::from(row.is_suspect());
+            let is_skipped = row.is_suspect() && self.jobs.suspects_left.is_some_and(|left| suspects > left);
+            if !is_skipped && ids.len() < count.min(room) {
                 if self.may_retry(id) { &mut ids } else { &mut held }.push(id);
             }
         }
@@ -340,6 +359,9 @@ impl Group {
     fn hand_over(&mut self, id: Id, consumer: Name, noack: bool, now: u64) -> Id {
         self.flow.queued.remove(&id);
         let before = self.pending.remove(&id).inspect(|_| self.redelivered += 1).unwrap_or_default();
+        if before.is_suspect() && self.flow.is_level9 {
+            self.jobs.start_suspect(id);
+        }
         if !noack {
             self.deliver(id, consumer, FATAL.min(before.deliveries + 1), now);
         }
@@ -499,6 +521,20 @@ impl Model {
                 group.flow.pause(key, ms.map_or(u64::MAX, |ms| now + ms + 1), now)
             }
             GroupStep::Resume(key) => group.flow.pause(key, 0, now),
+            GroupStep::SetPolicy(Some(Policy {
+                selection: Selection { filter: Some((field, _)), .. },
+                ..
+            })) if group.is_widen_only
+                && group.flow.selection.filter.as_ref().is_some_and(|old| old.0 != field) =>
+            {
+                return "!".into();
+            }
+            GroupStep::WidenOnly(is_on) => {
+                let selection = group.flow.selection.clone();
+                group.is_widen_only = false;
+                group.set_policy(group.policy.clone().map(|policy| Policy { selection, ..policy }), now);
+                group.is_widen_only = is_on;
+            }
             GroupStep::SetPolicy(ref policy) => group.set_policy(policy.clone(), now),
             GroupStep::SetQuota(quota) => group.quota = quota.filter(|_| group.policy.is_some()),
             GroupStep::SetId(id) => (group.cursor, group.flow.queued) = (id, Default::default()),
@@ -655,9 +691,11 @@ impl Model {
         self.letters.clear();
         for (name, group) in &mut self.groups {
             let moves = group.policy.as_ref().is_some_and(|policy| policy.dead_letter);
-            for (id, Row { deliveries, reason, .. }) in group.rows(|row| moves && row.exhausted) {
+            for (id, row) in group.rows(|row| moves && row.exhausted) {
                 let mut own = fields(group.jobs.entry(&self.entries, id).unwrap().value);
-                own.extend(group.jobs.errors.get(&id).map(|error| format!(" dead-error {error}")));
+                let Row { deliveries, reason, .. } = row;
+                let error = group.jobs.dead_error(id, self.is_level9 && row.is_suspect());
+                own.extend(error.map(|error| format!(" dead-error {error}")));
                 let origin = format!("{own} dead-stream s dead-group {name} dead-id {}", text(id));
                 self.letters.push(format!("{origin} dead-deliveries {deliveries} dead-reason {reason}"));
                 self.entries.entry(id).and_modify(|entry| entry.finished = true);

@@ -3,7 +3,7 @@
 use super::model::{
     GroupStep, Id, JobStep, Limits, Model, Name, Policy, Selection, Settle, Step, fields, text,
 };
-use crate::delivery::jobs::{replay, settling, xsettle, xtake};
+use crate::delivery::jobs::{replay, settling, with_suspects, xsettle, xtake};
 use crate::delivery::random::Random;
 use crate::delivery::{NO_BOUNDS, command, filter, retain_unacked, set_options, set_quota};
 use crate::dump::{dump, restore};
@@ -70,6 +70,9 @@ impl Random {
         if model.is_level9 && self.below(30) == 0 {
             return GroupStep::SetQuota(self.pick(&[None, None, Some((1, 2)), Some((2, 9)), Some((5, 20))]));
         }
+        if model.is_level9 && model.groups[group].policy.is_some() && self.below(40) == 0 {
+            return GroupStep::WidenOnly(self.below(3) > 0);
+        }
         match self.below(58) {
             0..3 => GroupStep::SetPolicy((self.below(4) > 0).then(|| self.policy(model.is_level8))),
             3 | 4 => GroupStep::SetId(self.id(model)),
@@ -102,7 +105,11 @@ impl Random {
             9 | 10 if id.0 < model.now || id > model.last_id => {
                 JobStep::Replay(id, model.entries.get(&id).map_or(model.steps, |entry| entry.value))
             }
-            _ => JobStep::Take { consumer, count: 1 + self.below(4), token },
+            _ => {
+                let suspects =
+                    if model.is_level9 { self.pick(&[None, Some(0), Some(0), Some(1)]) } else { None };
+                JobStep::Take { consumer, count: 1 + self.below(4), token, suspects }
+            }
         }
     }
 
@@ -241,7 +248,9 @@ fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
 
 fn job_command(group: Name, step: &JobStep, new_fields: &str) -> Command {
     match *step {
-        JobStep::Take { consumer, count, token } => xtake(group, consumer, count, token),
+        JobStep::Take { consumer, count, token, suspects } => {
+            with_suspects(xtake(group, consumer, count, token), suspects)
+        }
         JobStep::Settle(ref settle) => settle_command(group, settle, false),
         JobStep::Commit { ref guard, fails } => {
             let mut commands = vec![settle_command(group, guard, true), xadd("s", "*", new_fields)];
@@ -262,6 +271,10 @@ fn group_command(group: Name, step: &GroupStep, new_fields: &str) -> Command {
                 ..NO_BOUNDS
             };
             set_quota(group, bounds.map(quota))
+        }
+        GroupStep::WidenOnly(is_on) => {
+            let options = vec![weir_stream::delivery::PolicyOption::WidenOnly(is_on)];
+            command(DeliveryCommand::set_options(key("s"), key(group), options))
         }
         GroupStep::SetPolicy(ref policy) => {
             let policy = policy.as_ref();
