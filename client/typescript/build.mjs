@@ -30,7 +30,15 @@ for (const name of ENTRY_POINTS) writeFileSync(`dist/${name}.d.ts`, `export * fr
 // The first pass only lists what the entry points import. Executable modules have a top-level await, and stay as they are.
 const common = { platform: "node", target: "node20", outdir: "dist/cjs" };
 const entryPoints = ENTRY_POINTS.map((name) => `dist/${name}.js`);
-const { metafile } = await build({ ...common, entryPoints, format: "esm", bundle: true, packages: "external", metafile: true, write: false });
+const { metafile } = await build({
+  ...common,
+  entryPoints,
+  format: "esm",
+  bundle: true,
+  packages: "external",
+  metafile: true,
+  write: false,
+});
 await build({
   ...common,
   entryPoints: Object.keys(metafile.inputs),

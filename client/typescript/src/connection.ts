@@ -29,7 +29,11 @@ export class Connection {
   #target: Address | undefined;
   #turn = 0;
 
-  constructor(readonly url: Url, key: string, readonly log: Logger) {
+  constructor(
+    readonly url: Url,
+    key: string,
+    readonly log: Logger,
+  ) {
     this.#slot = new RedisCommand("xlen", [key]).getSlot();
     this.#settings = JSON.stringify([url.login, url.tls]);
     this.#candidates = url.seeds;
@@ -159,7 +163,8 @@ export function asMap<T>(reply: unknown): T {
   for (let at = 0; Array.isArray(reply) && at < reply.length; at += 2) {
     const name = reply[at] as string;
     // Object.fromEntries is much slower, but an assignment would drop a field with this name.
-    if (name === "__proto__") Object.defineProperty(map, name, { enumerable: true, writable: true, configurable: true });
+    if (name === "__proto__")
+      Object.defineProperty(map, name, { enumerable: true, writable: true, configurable: true });
     map[name] = reply[at + 1];
   }
   return map as T;

@@ -45,7 +45,13 @@ export interface Addition {
   timerId?: string;
 }
 
-export function encodeJob(stream: string, data: unknown, options: JobOptions, inCommit = false, log = stderr): Addition {
+export function encodeJob(
+  stream: string,
+  data: unknown,
+  options: JobOptions,
+  inCommit = false,
+  log = stderr,
+): Addition {
   checkNames(options, ["name", "key", "priority", "id", "delay"]);
   const fields = [...encodeFields(encodeData(stream, data, log), options), ...currentContext()];
   const given = options.id == null ? undefined : label("id", options.id);
@@ -62,7 +68,13 @@ export function encodeJob(stream: string, data: unknown, options: JobOptions, in
   return { command: ["XADD", stream, "NOMKSTREAM", ...deduplication, "*", ...fields] };
 }
 
-export function encodeSchedule(stream: string, id: string, data: unknown, options: ScheduleOptions, log = stderr): Command {
+export function encodeSchedule(
+  stream: string,
+  id: string,
+  data: unknown,
+  options: ScheduleOptions,
+  log = stderr,
+): Command {
   checkNames(options, ["name", "key", "priority", "every", "cron", "timezone", "overlap"]);
   const { every, cron, timezone } = options;
   let rule: Argument[];

@@ -52,9 +52,11 @@ export abstract class Management<T> {
   /** Lists the jobs in a state of `counts`, earliest first. */
   async jobs(state: JobState, options: ListOptions = {}): Promise<JobInfo<Job<T>["data"]>[]> {
     checkNames(options, ["group", "limit", "after"]);
-    if (!STATES.includes(state)) throw new RangeError(`state must be one of ${STATES.join(", ")}; got ${inspect(state)}`);
+    if (!STATES.includes(state))
+      throw new RangeError(`state must be one of ${STATES.join(", ")}; got ${inspect(state)}`);
     let cursor = options.after ?? "";
-    if (typeof cursor !== "string") throw new TypeError(`after must be the cursor of a listed job, not ${typeof cursor}`);
+    if (typeof cursor !== "string")
+      throw new TypeError(`after must be the cursor of a listed job, not ${typeof cursor}`);
     const limit = integer("limit", options.limit ?? 100, LIMIT_MAX);
     const words = [state, groupName(options.group), Number(options.group == null)];
     const rows: unknown[] = [];
@@ -96,7 +98,7 @@ export abstract class Management<T> {
     const listed = job && typeof job === "object" ? job : { id: job, group: undefined, cursor: undefined };
     const script = operation === "retry" ? MANAGE_WITH_REPLAY : MANAGE;
     const words = [label("id", listed.id), groupName(options.group ?? listed.group), Number(options.force === true)];
-    for (let cursor = listed.cursor ?? "", result: unknown; ; ) {
+    for (let cursor = listed.cursor ?? "", result: unknown; ;) {
       [result, cursor] = await this[STREAM].change(script, operation, cursor, ...words);
       if (!cursor) return result === "cancel" ? this.cancel(listed.id) : result === 1;
     }

@@ -23,7 +23,11 @@ export class Socket {
   readonly #redis: InstanceType<typeof Redis>;
   #failure: Error | undefined;
 
-  constructor(url: Url, readonly address: Address, isSentinel: boolean) {
+  constructor(
+    url: Url,
+    readonly address: Address,
+    isSentinel: boolean,
+  ) {
     const tls = url.tls && tlsOptions(url.tls, address.host);
     const options = { protocol: 2, lazyConnect: true, enableReadyCheck: false, retryStrategy: null } as const;
     this.#redis = new Redis({ ...address, ...options, ...(isSentinel ? {} : url.login), tls, disconnectTimeout: 0 });
@@ -40,12 +44,15 @@ export class Socket {
     let ticks = 0;
     let bytes = 0;
     const uploadMs = commands.reduce((size, command) => size + sizeOf(command), 0) / UPLOAD_BYTES_PER_MS;
-    const watchdog = setInterval(() => {
-      const stream = this.#redis.stream;
-      ticks = stream.bytesRead > bytes ? 1 : ticks + 1;
-      bytes = stream.bytesRead;
-      if (ticks >= TICKS) stream.destroy(new Error("no reply in time"));
-    }, Math.round((silenceMs + uploadMs) / TICKS));
+    const watchdog = setInterval(
+      () => {
+        const stream = this.#redis.stream;
+        ticks = stream.bytesRead > bytes ? 1 : ticks + 1;
+        bytes = stream.bytesRead;
+        if (ticks >= TICKS) stream.destroy(new Error("no reply in time"));
+      },
+      Math.round((silenceMs + uploadMs) / TICKS),
+    );
     try {
       if (!this.isReady) await this.#connect();
       this.#redis.stream.cork();

@@ -10,7 +10,8 @@ import type { Argument, Command } from "./socket.js";
 import { label } from "./units.js";
 import { parseUrl } from "./url.js";
 
-const NO_OVERLAP = 'ERR overlap: "skip" needs Weir 0.1.4 on all nodes, and `weir upgrade finalize`; the schedule was not saved';
+const NO_OVERLAP =
+  'ERR overlap: "skip" needs Weir 0.1.4 on all nodes, and `weir upgrade finalize`; the schedule was not saved';
 
 /** The jobs of one group. `scheduled` and `dead` cover the whole queue. */
 export interface Counts {
@@ -34,7 +35,12 @@ export class Stream {
   readonly #groups = new Map<string, Record<string, string[]>>();
   isPrepared = false;
 
-  constructor(url: string, name: string, readonly timeoutMs: number, readonly log: Logger) {
+  constructor(
+    url: string,
+    name: string,
+    readonly timeoutMs: number,
+    readonly log: Logger,
+  ) {
     const parsed = parseUrl(url);
     this.name = label("the queue's name", name);
     const hasTag = /^[^{]*\{[^}]+\}/.test(this.name);
@@ -63,7 +69,9 @@ export class Stream {
       if (!(error instanceof ServerError && error.code === "OOM")) throw error;
       return this.#setUp(SETUP_WHEN_FULL, ...words, mode);
     };
-    return this.#setUp(SETUP, ...words).catch(retryAs("memory-full")).catch(retryAs("disk-full"));
+    return this.#setUp(SETUP, ...words)
+      .catch(retryAs("memory-full"))
+      .catch(retryAs("disk-full"));
   }
 
   /** Recreates all groups at once, so that a busy one misses no job. */
@@ -110,7 +118,8 @@ export class Stream {
       return true;
     } catch (error) {
       // See cancel.lua. A guard that the user may not send has the same effect.
-      if (error instanceof ServerError && (error.code === "NOGROUP" || error.message.includes("'xsettle'"))) return false;
+      if (error instanceof ServerError && (error.code === "NOGROUP" || error.message.includes("'xsettle'")))
+        return false;
       throw error;
     }
   }
@@ -140,7 +149,10 @@ export class Stream {
 
   async counts(group: string, timeoutMs: number): Promise<Counts> {
     const { name } = this;
-    const totals: Command[] = [["XSCHEDULE", "LEN", name], ["XLEN", `${this.#prefix}:dead`]];
+    const totals: Command[] = [
+      ["XSCHEDULE", "LEN", name],
+      ["XLEN", `${this.#prefix}:dead`],
+    ];
     const withTotals = async (...more: Command[]) =>
       (await this.connection.call([...totals, ...more], timeoutMs)) as [number, number, ...unknown[]];
     try {

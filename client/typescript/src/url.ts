@@ -47,9 +47,12 @@ const CREDENTIALS = `((?:${NO_QUERY}[^:])*)(?::((?:${NO_QUERY}.)*))?@`;
 const URL = new RegExp(`^(rediss?)([+]sentinel)?://(?:${CREDENTIALS})?([^/?]+)([^?]*)(?:[?](.*))?$`);
 
 export function parseUrl(text: string): Url {
-  const [, scheme, sentinel, username = "", password = "", hosts, path = "", query] = URL.exec(String(text).trim()) ?? [];
+  const [, scheme, sentinel, username = "", password = "", hosts, path = "", query] =
+    URL.exec(String(text).trim()) ?? [];
   if (!hosts) {
-    throw new RangeError("the URL must be redis://HOST:PORT, or use rediss://, redis+sentinel:// or rediss+sentinel://");
+    throw new RangeError(
+      "the URL must be redis://HOST:PORT, or use rediss://, redis+sentinel:// or rediss+sentinel://",
+    );
   }
   const options = Object.fromEntries(new URLSearchParams(query));
   if (Object.keys(options).some((name) => !PARAMETERS.includes(name))) {

@@ -21,7 +21,10 @@ test("a loader without ES modules gets the same exports", () => {
 
 test("errors are recognized across both forms", () => {
   const names = Object.keys(esm).filter((name) => esm[name].prototype instanceof Error);
-  for (const [one, other] of [[esm, cjs], [cjs, esm]]) {
+  for (const [one, other] of [
+    [esm, cjs],
+    [cjs, esm],
+  ]) {
     for (const name of names) {
       class Derived extends one[name] {}
       for (const kind of names) {

@@ -35,6 +35,9 @@ test("errors repeat no part of the URL", () => {
     ["rediss://a?ssl_cert_reqs=secret", "ssl_cert_reqs must"],
     ["rediss://a?ssl_min_version=secret", "ssl_min_version must"],
   ]) {
-    assert.throws(() => parseUrl(text), ({ message }) => message.includes(part) && !message.includes("secret"));
+    assert.throws(
+      () => parseUrl(text),
+      ({ message }) => message.includes(part) && !message.includes("secret"),
+    );
   }
 });
