@@ -332,7 +332,10 @@ impl Cluster {
     /// Any follower of the current leader.
     pub(super) async fn follower(&self) -> &Node {
         let leader = self.leader().await.id;
-        self.nodes.values().find(|node| node.id != leader).unwrap()
+        let follower = self.nodes.values().find(|node| node.id != leader).unwrap();
+        // A heartbeat can arrive before the membership, without which openraft's errors name no leader.
+        follower.wait_status("the membership", |status| status.voters.contains(&leader)).await;
+        follower
     }
 
     /// Waits until all nodes hold the same items, `count` of them.
