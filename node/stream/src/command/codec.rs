@@ -5,6 +5,7 @@
 
 use super::format::newest;
 use super::{Batch, Command, Xadd};
+use alloc::boxed::Box;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
