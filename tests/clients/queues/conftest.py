@@ -32,7 +32,7 @@ def delete_data_directories(tmp_path_factory):
 @contextlib.contextmanager
 def small_cluster(weir, directory, size):
     with contextlib.closing(Cluster(weir, directory, size, plain_ports=True)) as nodes:
-        nodes.bootstrap(size, None, f"--wal-segment-bytes={8 << 20}", "--durability=os")
+        nodes.bootstrap(size, None, f"--wal-segment-bytes={8 << 20}")
         yield nodes
 
 
