@@ -114,7 +114,7 @@ fn widened(current: Option<&Filter>, given: Option<Filter>) -> Result<Option<Fil
             "ERR the group has WIDENONLY, and its filter would exceed {FILTER_PATTERNS_MAX} patterns: add NARROW to \
              replace it, or use `weir policy`"
         );
-        return Err(Refusal::Text(text.into()));
+        return Err(Refusal::Text(text));
     }
     Ok(Some(filter))
 }
