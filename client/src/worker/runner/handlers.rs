@@ -1,7 +1,7 @@
 //! Runs handlers on the application's runtime, and enforces their timeout even if they block their threads.
 
 use super::{End, Runner};
-use crate::worker::delivery::Requests;
+use crate::worker::delivery::{Ownership, Requests};
 use crate::worker::{Delivery, Stop};
 use crate::{EntryId, Error, Receipt};
 use futures_util::FutureExt;
@@ -37,6 +37,7 @@ struct HandlerCall {
     receipt: Option<Receipt>,
     /// The task or the watchdog reports the result, whichever closes these first.
     requests: Arc<AssertUnwindSafe<Mutex<Requests>>>,
+    ownership: Arc<Ownership>,
     began: Began,
 }
 
@@ -44,7 +45,7 @@ impl Watchdog {
     fn add(&mut self, delivery: &Delivery) -> watch::Sender<Option<Instant>> {
         let (sender, began) = watch::channel(None);
         let (id, receipt, requests) = (delivery.entry.id, delivery.receipt, delivery.requests.clone());
-        self.calls.push(HandlerCall { id, receipt, requests, began });
+        self.calls.push(HandlerCall { id, receipt, requests, ownership: delivery.ownership.clone(), began });
         self.next_check.get_or_insert_with(|| Instant::now() + CHECK_EVERY);
         sender
     }
@@ -105,9 +106,13 @@ impl Runner {
                 calls.push(call);
                 continue;
             }
-            let HandlerCall { id, receipt, requests, began } = call;
+            let HandlerCall { id, receipt, requests, ownership, began } = call;
             let has_result = requests.lock().close().closed;
             if !has_result {
+                // The failure ends the receipt. Without one, the worker may keep the entry for a retry.
+                if receipt.is_some() {
+                    ownership.set_lost(true);
+                }
                 stuck.entry(id).or_insert(began);
                 let failure = Some(format!("not done within {limit:?}, and its thread is blocked"));
                 let _ = self.ends.0.send(End { id, took, failure, receipt, requests: Requests::default() });

@@ -42,6 +42,14 @@ impl Runner {
         self.policy().is_some_and(|policy| policy.key_field.is_some() || policy.priority_field.is_some())
     }
 
+    /// Whether the worker handles a partition of a topic in ID order, even after it takes over from a crashed member.
+    pub(super) fn keeps_partition_order(&self) -> bool {
+        self.config.exclusive
+            && self.config.concurrency == 1
+            && !self.reorders()
+            && self.policy().is_some_and(|policy| policy.backoff.first().is_none_or(Duration::is_zero))
+    }
+
     /// Returns the time within which held entries must be renewed.
     pub(super) fn lease(&self) -> Duration {
         let limits = self.policy().into_iter().flat_map(|policy| [policy.ack_wait, policy.consumer_ttl]);

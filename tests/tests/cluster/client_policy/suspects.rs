@@ -39,9 +39,11 @@ async fn a_handler_that_blocks_its_thread_fails_and_later_jobs_run() -> Outcome 
     let hung = add(&client).await;
     let ((_unblock, blocked), calls) = (mpsc::channel::<()>(), Arc::new(AtomicU64::new(0)));
     let (blocked, counted) = (Mutex::new(blocked), calls.clone());
+    let (report, stuck) = mpsc::channel::<Delivery>();
     let handler = move |job: Delivery| {
         counted.fetch_add(1, Ordering::SeqCst);
         std::future::ready(if job.entry.id == hung {
+            let _ = report.send(job);
             blocked.lock().expect("not poisoned").recv()
         } else {
             Ok(())
@@ -50,6 +52,7 @@ async fn a_handler_that_blocks_its_thread_fails_and_later_jobs_run() -> Outcome 
     add(&client).await;
     let worker = client.worker("s", "g", "c").block(50 * MS).handler_timeout(100 * MS).run(handler).await?;
     assert_has(first_entry(&client, DEAD).await.get_str("dead-error").unwrap_or_default(), "not done within");
+    assert!(!stuck.try_recv().expect("the first attempt").is_ours());
     wait_until("the later job", async || calls.load(Ordering::SeqCst) > 1).await;
     assert_eq!((worker.stop().await?.acknowledged, calls.load(Ordering::SeqCst)), (1, 2));
     Ok(())

@@ -6,12 +6,13 @@
 use crate::Error;
 use crate::worker::runner::policy::CHECK_REJECTED_EVERY;
 use parking_lot::Mutex;
-use std::sync::{Arc, LazyLock, OnceLock, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 use weir_env::time::Instant;
 use weir_resp::ErrorKind;
 
-/// After a suspect has run for this long, the next may start beside it, unless either is on its last attempt.
+/// After a suspect has been held for this long, the next may join it, unless either is on its last attempt. The time counts
+/// from the take, because a prefetched suspect can wait behind a long job.
 pub(super) const ALONE_FOR: Duration = Duration::from_secs(5);
 /// The bounds on how long a take without suspects blocks.
 const RECHECK_MIN: Duration = Duration::from_millis(5);
@@ -23,16 +24,11 @@ type Permits = Arc<Mutex<Vec<Weak<Permit>>>>;
 pub(super) struct Permit {
     is_last: bool,
     taken: Instant,
-    started: OnceLock<Instant>,
 }
 
 impl Permit {
-    pub(super) fn start(&self, now: Instant) {
-        let _ = self.started.set(now);
-    }
-
     fn excludes_others(&self, now: Instant) -> bool {
-        self.is_last || self.started.get().is_none_or(|started| now < *started + ALONE_FOR)
+        self.is_last || now < self.taken + ALONE_FOR
     }
 }
 
@@ -84,7 +80,7 @@ impl Suspects {
             self.refused = Some(now);
             return None;
         }
-        let permit = Arc::new(Permit { is_last, taken: now, started: OnceLock::new() });
+        let permit = Arc::new(Permit { is_last, taken: now });
         permits.push(Arc::downgrade(&permit));
         Some(permit)
     }
@@ -116,7 +112,6 @@ mod tests {
         for (first_is_last, second_is_last) in [(false, false), (true, false), (false, true)] {
             let (mut suspects, start) = (Suspects::default(), Instant::now());
             let first = suspects.admit(first_is_last, start).unwrap();
-            first.start(start);
             assert_eq!(suspects.limit(start), Limit::ZeroFor(RECHECK_MIN));
             assert!(suspects.admit(false, start).is_none());
 

@@ -35,7 +35,10 @@ impl Runner {
         let token = self.receipts.token.get_or_insert_with(|| self.client.random_token());
         let take =
             self.client.xtake(&self.config.stream, &self.config.group, &self.config.consumer).token(token);
-        let (take, block) = match self.receipts.suspects.limit(now) {
+        // With a limit, new entries would overtake those that the partition's previous owner left.
+        let limit =
+            if self.keeps_partition_order() { Limit::Unsupported } else { self.receipts.suspects.limit(now) };
+        let (take, block) = match limit {
             Limit::Unsupported => (take, self.block(now)),
             Limit::One => (take.suspects(1), self.block(now)),
             Limit::ZeroFor(time) => (take.suspects(0), self.block(now).min(time)),
@@ -175,9 +178,6 @@ impl Runner {
 
     fn start_attempt(&mut self, receipt: Receipt) {
         let Some((attempt, Stage::Ready(job))) = self.receipts.held.remove(&receipt) else { return };
-        if let Some(permit) = &attempt.permit {
-            permit.start(Instant::now());
-        }
         let task = self.spawn_handler(Delivery {
             stream: self.config.stream.clone(),
             entry: job.entry,
