@@ -154,6 +154,19 @@ XSETTLE %taken g FATAL ERROR malformed RECEIPTS 1 {4}; XDEL %taken 1-1; XGROUP R
 
 RECEIPT_READS = "XINFO POLICY %taken g;" + ";".join(f"XINFO ENTRY %taken g {n}-1" for n in range(1, 6))
 
+# 2-1 is a suspect that was passed over, and 1-1 is one in flight until the lease expires, so the reads leave it out. The series
+# fires once, and then skips.
+WORKER_WRITES = f"""
+XGROUP CREATE crashed% g 0 MKSTREAM; XGROUP POLICY crashed% g ACKWAIT {YEAR_MS} KEYFIELD k
+XADD crashed% 1-1 k a; XADD crashed% 2-1 k b; XTAKE crashed% g ann COUNT 2; XGROUP DELCONSUMER crashed% g ann
+XTAKE crashed% g bob COUNT 2 SUSPECTS 1
+XGROUP CREATE %widened g 0 MKSTREAM; XGROUP POLICY %widened g FILTER t 2 a b WIDENONLY YES
+XGROUP POLICY %widened g FILTER t 1 a NARROW; XGROUP POLICY %widened g FILTER t 1 c
+XSCHEDULE ADD held% series NOOVERLAP EVERY 100 n 1
+"""
+
+WORKER_READS = "XINFO ENTRY crashed% g 2-1; XTAKE crashed% g eve SUSPECTS 0; XINFO POLICY %widened g; XLEN held%"
+
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.
 DATABASE_WRITES = """
 MSET one 1 two 2 weight_a 2 weight_b 1; RPUSH letters a b; SORT letters BY weight_* STORE by-weight
@@ -205,7 +218,7 @@ def write_receipts(node: redis.Connection, prefix: str) -> None:
 def write(node: redis.Connection, name: str) -> list[str]:
     """Uses every feature, and returns the commands that read the results."""
     prefix = f"{{{name}}}"
-    for writes in (WRITES, DELIVERY_WRITES, MEMBER_RANGE_WRITES, FLOW_WRITES, SCHEDULER_WRITES):
+    for writes in (WRITES, DELIVERY_WRITES, MEMBER_RANGE_WRITES, FLOW_WRITES, SCHEDULER_WRITES, WORKER_WRITES):
         for command in commands(writes, prefix):
             call(node, *shlex.split(command))
     write_receipts(node, prefix)
@@ -219,7 +232,7 @@ def write(node: redis.Connection, name: str) -> list[str]:
     for key in sorted(show(call(node, "KEYS", prefix + "*"))[1:-1].split(", ")):
         reads.append(READS[show(call(node, "TYPE", key))].format(key))
     reads += [f"PEXPIRETIME {prefix}{key}" for key in ("counter", "ends", "b", "expired")]
-    for text in (DELIVERY_READS, FLOW_READS, SCHEDULER_READS, RECEIPT_READS):
+    for text in (DELIVERY_READS, FLOW_READS, SCHEDULER_READS, RECEIPT_READS, WORKER_READS):
         reads += commands(text, prefix)
     return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
 
