@@ -9,7 +9,7 @@ import os
 import sys
 from pathlib import Path
 
-from ._django import load_project, load_project_if_possible
+from ._django import load_project, load_project_if_possible, needs_setup
 from ._errors import QueueError
 from ._exit import limit_exit
 from ._options import PROCESSES_MAX
@@ -61,6 +61,21 @@ def make_parser() -> argparse.ArgumentParser:
     return parser
 
 
+def load_before_django(parser: argparse.ArgumentParser, modules: list[str]) -> None:
+    """A module may prepare the environment that the settings read, so Django is set up as late as possible."""
+    try:
+        for name in modules:
+            load(parser, name)
+    except Exception as error:
+        if not needs_setup(error):
+            raise
+        # The interrupted modules are imported again, and would define their workers twice.
+        handlers = [handler for each in defined for handler in (each.handler, *each.tasks.values()) if handler]
+        if any(getattr(handler.function, "__module__", __name__) not in sys.modules for handler in handlers):
+            parser.error("a module uses Django's models after it has defined a worker; pass --django SETTINGS")
+    load_project_if_possible()
+
+
 def load_all(parser: argparse.ArgumentParser, modules: list[str], settings: str | None) -> None:
     sys.path.insert(0, os.getcwd())
     if settings:
@@ -73,7 +88,7 @@ def load_all(parser: argparse.ArgumentParser, modules: list[str], settings: str 
     elif not modules:
         parser.error("give a MODULE, or a Django project with --django")
     elif os.environ.get("DJANGO_SETTINGS_MODULE"):
-        load_project_if_possible()
+        load_before_django(parser, modules)
     for name in modules:
         load(parser, name)
     if not defined:
@@ -89,7 +104,8 @@ def work(options: argparse.Namespace) -> Summary:
         summary, status = runner.run_blocking(), 0
         return summary
     finally:
-        limit_exit(runner.exit_seconds(), status)
+        if seconds := runner.exit_seconds(has_failed=status != 0):
+            limit_exit(seconds, status)
 
 
 def main() -> None:

@@ -19,14 +19,20 @@ def load_project(discover: bool) -> None:
 
 
 def load_project_if_possible() -> None:
-    """A program that sets up Django itself may first prepare the path or the environment that its settings need."""
+    """The program may have set up Django itself, and the variable may be meant for another program."""
     try:
+        if import_module("django.apps").apps.ready:
+            return
         for name in import_module("django.conf").settings.INSTALLED_APPS:
             import_module(name.partition(".")[0])
     except Exception as error:  # noqa: BLE001
         log.warning("not setting up Django from DJANGO_SETTINGS_MODULE: %r", error)
     else:
         load_project(discover=False)
+
+
+def needs_setup(error: Exception) -> bool:
+    return isinstance(error, getattr(sys.modules.get("django.core.exceptions"), "AppRegistryNotReady", ()))
 
 
 def is_in_use() -> bool:

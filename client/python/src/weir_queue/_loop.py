@@ -68,6 +68,11 @@ def run_loop(main: Coroutine[Any, Any, R]) -> R:
     try:
         return runner.run(main)
     finally:
+        # An exit from a signal handler or a task interrupts the loop, but the workers must still shut down.
+        if unfinished := {task for task in asyncio.all_tasks(loop) if task.get_coro() is main}:
+            for task in asyncio.all_tasks(loop):
+                task.cancel()
+            loop.run_until_complete(asyncio.wait(unfinished))
         if any(task.get_name() == HANDLER_TASK for task in asyncio.all_tasks(loop)):
             asyncio.set_event_loop(None)
             loop.close()

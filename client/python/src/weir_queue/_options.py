@@ -110,7 +110,6 @@ class Definition:
                 raise ValueError(
                     f"the task {name!r} has {task.attempts} attempts, but its group has {most}; raise the group's"
                 )
-            task.prepare()
         if self.processes and self.concurrency not in (1, self.processes):
             log.warning(
                 "%s: concurrency has no effect with processes, because each child runs one job at a time", self.title

@@ -1,5 +1,6 @@
 """The public queue classes."""
 
+import asyncio
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, Self, TypeVar, Unpack, overload
 
@@ -234,11 +235,12 @@ class AsyncQueue(BaseQueue[T], AsyncManagement[T]):
         runner = Runner(self._definitions, options)
 
         async def prepare_and_run() -> Summary:
+            loop = asyncio.get_running_loop()
             await in_thread(runner.prepare)
             try:
                 return await runner.run()
             finally:
-                pass_on_signal()
+                pass_on_signal(loop)
 
         return prepare_and_run()
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import functools
+import math
 import threading
 import time
 from collections import Counter
@@ -46,12 +47,16 @@ class Runner:
         self.policies: list[dict[str, Any]] = []
         self.workers: list[Worker] = []
         self.stopped_at = 0.0
+        self.give_up_at = math.inf
         self.first_signal_at: float | None = None
         for title, count in Counter(definition.title for definition in definitions).items():
             if count > 1:
                 log.warning("%s: %d handlers have this queue and group, and each job goes to only one", title, count)
         for definition in definitions:
             definition.stop_requested = False
+            # In a thread, this could hold an import lock while another run forks, and so block that run's children.
+            for task in definition.tasks.values():
+                task.prepare()
 
     def prepare(self) -> None:
         """All groups must exist before one starts, because the stream deletes the jobs that no group needs."""
@@ -62,9 +67,7 @@ class Runner:
         try:
             return run_loop(self.run())
         finally:
-            # The program continues after `run`, and may have more to clean up.
-            with contextlib.suppress(SystemExit, KeyboardInterrupt):
-                pass_on_signal()
+            pass_on_signal()
 
     async def run(self) -> Summary:
         has_signals = self.options.get("signals", True) and threading.current_thread() is threading.main_thread()
@@ -90,10 +93,12 @@ class Runner:
                 raise worker.failure
         return Summary(**sum((worker.results.outcomes for worker in self.workers), Counter[str]()))
 
-    def exit_seconds(self) -> float:
-        """How long the process should wait for the program's threads after the run."""
+    def exit_seconds(self, has_failed: bool) -> float | None:
+        """How long the process should wait for the program's threads after the run. None means until they end."""
         if any(worker.held.has_cancelled for worker in self.workers):
             return CLEANUP_SECONDS
+        if not has_failed and not self.first_signal_at:
+            return None
         return max(CLEANUP_SECONDS, self.stopped_at + self.grace - time.monotonic())
 
     def _supervise(self, loop: Loop, may_exit: bool) -> None:
@@ -119,6 +124,10 @@ class Runner:
             if loop.is_blocked(max(worker.group.lease, BLOCKED_SECONDS_MIN)) and worker.held.abandoned & set(
                 loop.tasks
             ):
+                # If the whole process was paused, the loop has not had its turn yet.
+                self.give_up_at = min(self.give_up_at, time.monotonic() + CLEANUP_SECONDS)
+                if time.monotonic() < self.give_up_at:
+                    return None
                 error = QueueError(
                     f"{worker.group.title}: a cancelled handler blocks the event loop; "
                     "make it a plain function, or set processes so that a timeout kills it"
@@ -126,6 +135,7 @@ class Runner:
                 worker.fail(error)
                 self.grace = 0
                 return error
+        self.give_up_at = math.inf
         return None
 
     def _is_stopping(self) -> bool:

@@ -2,13 +2,17 @@
 
 import asyncio
 import contextlib
+import inspect
 import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ._connection import log
+
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
+AFTER_RUN_SECONDS = 3
 
 listeners: list[Callable[[], None]] = []
 replaced: dict[int, Any] = {}
@@ -27,10 +31,11 @@ def listening(listener: Callable[[], None]) -> Iterator[None]:
             restore()
 
 
-def pass_on_signal() -> None:
+def pass_on_signal(loop: asyncio.AbstractEventLoop | None = None) -> None:
     """Calls the program's own handler, such as uvicorn's, once the last run that a signal has stopped is over.
 
-    Any earlier, the handler could exit, or close resources that running jobs need.
+    Any earlier, the handler could exit, or close resources that running jobs need. An exit would also skip the
+    program's cleanup after `run`, so it takes effect only if `loop` lives on, as beside a server.
     """
     if listeners or not received or threading.current_thread() is not threading.main_thread():
         return
@@ -40,7 +45,18 @@ def pass_on_signal() -> None:
     # `asyncio.run` replaces Python's default handler of SIGINT with its own.
     is_asyncio = isinstance(getattr(getattr(handler, "func", None), "__self__", None), asyncio.Runner)
     if callable(handler) and handler is not signal.default_int_handler and not is_asyncio:
-        handler(number, None)
+        try:
+            handler(number, inspect.currentframe())
+        except (SystemExit, KeyboardInterrupt) as error:
+            if loop:
+                loop.call_later(AFTER_RUN_SECONDS, throw, error)
+    elif loop:
+        message = "%s has stopped the workers, but the program is still running; stop its servers when run returns"
+        loop.call_later(AFTER_RUN_SECONDS, log.warning, message, signal.Signals(number).name)
+
+
+def throw(error: BaseException) -> None:
+    raise error
 
 
 def ignore_signals() -> None:

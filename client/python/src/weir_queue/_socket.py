@@ -77,8 +77,10 @@ class Pool:
         self.idle_since: dict[Socket, float] = {}
 
     def take(self, endpoint: Endpoint, user: object) -> Socket:
-        pid = os.getpid()
-        for socket in reversed(self.idle_since.copy()):
+        pid, now = os.getpid(), time.monotonic()
+        for socket, since in reversed(self.idle_since.copy().items()):
+            if now - since >= IDLE_SECONDS_MAX:
+                break  # A firewall may have dropped the connection without telling either end.
             if socket.endpoint == endpoint and socket.pid == pid and self._claim(socket):
                 # A new queue must not fail because the server has closed the socket of an earlier one.
                 if socket.last_user is user or socket.is_open():

@@ -1,0 +1,123 @@
+"""Python workers in programs that have their own setup, signal handlers and threads."""
+
+import sys
+
+import pytest
+from programs import PYTHON_COMMAND, until
+from python_programs import only_python, start, write
+
+pytestmark = only_python
+
+
+def test_an_exit_from_the_programs_signal_handler_shuts_the_workers_down(app, queue) -> None:
+    source = """
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+
+    @q.worker
+    async def handle(job):
+        asyncio.get_running_loop().call_soon(signal.raise_signal, signal.SIGTERM)
+        await asyncio.sleep(3600)
+
+    q.run(signals=False)
+    """
+    queue.add(1)
+    start(app, source, command=[sys.executable]).finish()
+    assert queue.counts().running == 0
+
+
+@pytest.mark.parametrize(("seconds", "status"), [(0, 0), pytest.param(3600, 7, marks=pytest.mark.slow)])
+def test_a_signal_handler_that_exits_lets_the_code_after_run_go_first(app, queue, seconds: int, status: int) -> None:
+    source = f"""
+    signal.signal(signal.SIGTERM, lambda number, frame: frame.f_lineno and sys.exit(7))
+    q = AsyncQueue(URL, NAME)
+    q.worker(lambda job: os.kill(os.getpid(), signal.SIGTERM) or time.sleep(0.1))
+
+    async def main():
+        await q.run()
+        emit("cleanup")
+        await asyncio.sleep({seconds})
+
+    asyncio.run(main())
+    """
+    queue.add(1)
+    assert start(app, source, command=[sys.executable]).finish(status).events("cleanup")
+
+
+@pytest.mark.slow
+def test_a_program_that_outlives_a_signal_is_warned(app, queue) -> None:
+    source = """
+    q = AsyncQueue(URL, NAME)
+    q.worker(lambda job: os.kill(os.getpid(), signal.SIGTERM))
+
+    async def main():
+        await asyncio.gather(q.run(), asyncio.sleep(3600))
+
+    asyncio.run(main())
+    """
+    queue.add(1)
+    program = start(app, source, command=[sys.executable])
+    until(lambda: "SIGTERM has stopped the workers" in program.log)
+
+
+@pytest.mark.slow
+def test_after_a_drain_the_command_waits_for_the_programs_threads(app, queue) -> None:
+    source = """
+    from concurrent.futures import ThreadPoolExecutor
+    uploads = ThreadPoolExecutor()
+    q.worker(lambda job: uploads.submit(lambda: time.sleep(4) or emit("uploaded")))
+    """
+    queue.add(1)
+    assert start(app, source, "--drain", "--grace=0s").finish().events("uploaded")
+
+
+@pytest.mark.slow
+def test_a_worker_goes_on_after_its_whole_process_has_stalled(app, queue) -> None:
+    source = """
+    import ctypes
+
+    @q.worker(lease="1s", backoff="0s")
+    async def handle(job):
+        if job.attempt == 1:
+            ctypes.PyDLL(None).sleep(6)  # This holds the GIL.
+            time.sleep(0.2)
+    """
+    queue.add(1)
+    assert start(app, source, "--drain").summary()["done"] == 1
+
+
+@pytest.mark.parametrize("setup", ["import django; django.setup()", "import django.contrib.contenttypes.models", ""])
+def test_a_module_prepares_the_environment_before_django_reads_its_settings(app, queue, setup: str) -> None:
+    source = f"""
+    os.environ["STAGE"] = "live"
+    {setup}
+
+    @q.worker(attempts=1)
+    def handle(job):
+        import django.contrib.contenttypes.models
+        assert django.conf.settings.STAGE == "live"
+    """
+    write(app, source)
+    write(app, "INSTALLED_APPS = ['django.contrib.contenttypes']; STAGE = os.getenv('STAGE', 'test')", "conf.py")
+    queue.add(1)
+    worker = app.spawn([*PYTHON_COMMAND, "program.py", "--drain", "--json"], DJANGO_SETTINGS_MODULE="conf")
+    assert worker.summary() == {"done": 1}
+
+
+def test_a_child_inherits_no_lock_from_a_run_that_starts_at_the_same_time(app, queue) -> None:
+    source = """
+    q, other = AsyncQueue(URL, NAME), AsyncQueue(URL, NAME + ":2")
+
+    @other.task
+    def follow(number: "time.sleep(0.3) or int"):
+        pass
+
+    q.worker(lambda job: follow.add_in(job, 1), processes=1, timeout="10s", attempts=1)
+
+    async def main():
+        await asyncio.gather(q.run(drain=True), other.run(drain=True))
+
+    asyncio.run(main())
+    """
+    queue.add(1)
+    start(app, source, command=[sys.executable]).finish()
+    assert queue.counts().dead == 0
