@@ -11,6 +11,7 @@ const HAS_PROCESS_GROUPS = process.platform !== "win32";
 export class Child {
   /** How the process has ended, such as "exited with status 1". */
   ending: string | undefined;
+  hasStartedJob = false;
   readonly ended: Promise<void>;
   readonly #process: ChildProcess;
   readonly #reports: Report[] = [];

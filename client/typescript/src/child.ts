@@ -60,6 +60,8 @@ async function serve(definition: Definition): Promise<void> {
         .then(() => process.exit(0), die);
     }
   });
+  // Node reports some errors of the program's start later, such as a port that the parent already uses.
+  await nextTurn();
   await report({ weir: "ready" });
 }
 

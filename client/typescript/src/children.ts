@@ -15,6 +15,8 @@ const START_MINUTES = 5;
 /** After a shutdown or a lost lease, a handler has this long to react to its signal. */
 const CANCEL_MS = 1000;
 const RESTART_PAUSE_MS = 1000;
+/** If this many children in a row end before their first job, the program cannot run in a child. */
+const EARLY_ENDS_MAX = 3;
 
 interface Order {
   attempt: Attempt;
@@ -30,6 +32,8 @@ export class Children implements Executor {
   /** The function that wakes each idle child's loop. */
   readonly #idle = new Map<Child, () => void>();
   #loops: Promise<void>[] = [];
+  /** Whether no child is left, and none will start. */
+  #hasEnded = false;
 
   constructor(
     readonly jobs: Holdings,
@@ -44,6 +48,10 @@ export class Children implements Executor {
 
   start(): void {
     this.#loops = Array.from({ length: this.jobs.definition.processes }, () => this.#keepChild().catch(this.fail));
+    void Promise.all(this.#loops).then(() => {
+      this.#hasEnded = true;
+      for (const { resolve } of this.#inbox.splice(0)) resolve(RETURNED);
+    });
   }
 
   run(attempt: Attempt): Promise<Result> {
@@ -58,6 +66,7 @@ export class Children implements Executor {
   }
 
   #enqueue(order: Order): void {
+    if (this.#hasEnded) return order.resolve(RETURNED);
     this.#inbox.push(order);
     for (const wake of this.#idle.values()) wake();
   }
@@ -67,6 +76,7 @@ export class Children implements Executor {
   }
 
   async #keepChild(): Promise<void> {
+    let earlyEnds = 0;
     while (this.#isNeeded) {
       const child = new Child(this.#assignment);
       if (!(await this.#awaitStart(child))) return;
@@ -75,6 +85,8 @@ export class Children implements Executor {
       child.send({ weir: "stop" });
       child.killAfter(STOP_MS + CANCEL_MS);
       await child.ended;
+      earlyEnds = child.hasStartedJob ? 0 : earlyEnds + 1;
+      if (earlyEnds >= EARLY_ENDS_MAX && this.#isNeeded) throw this.#startError(child);
     }
   }
 
@@ -85,7 +97,11 @@ export class Children implements Executor {
     child.killAfter(Infinity);
     this.#starting.delete(child);
     if (isReady || this.jobs.definition.stopRequested) return isReady;
-    throw new QueueError(
+    throw this.#startError(child);
+  }
+
+  #startError(child: Child): QueueError {
+    return new QueueError(
       `${this.jobs.definition.title}: a child process failed to start; check onStart, and that the program defines ` +
         `this worker and reaches run() within ${START_MINUTES} minutes when isChildProcess is true: it ${child.ending}`,
     );
@@ -119,12 +135,13 @@ export class Children implements Executor {
     attempt.startTimeout();
     child.send({ weir: "run", taken, isLast, trace: attempt.span.export() });
     const hasStarted = (await child.receive()) !== undefined;
+    child.hasStartedJob ||= hasStarted;
     const report = await child.receive();
     controller.signal.onabort = null;
     if (report?.weir !== "ended") {
       this.#ready.delete(child);
-      if (hasStarted || count === 1) return resolve(failure(`Crashed: the child process ${child.ending}`));
-      // The child has died of something that an earlier job left behind.
+      if (hasStarted) return resolve(failure(`Crashed: the child process ${child.ending}`));
+      // The child has died of something that its start or an earlier job left behind.
       definition.warn(`an idle child process ${child.ending}`);
       attempt.timeoutAt = Infinity;
       return this.#enqueue(order);

@@ -139,3 +139,25 @@ def test_a_failed_start_ends_the_worker_and_takes_no_job(app, queue, flags) -> N
     worker = command(app, 'q.onStart(() => Promise.reject(new Error("no database"))); q.worker(crash);', *flags)
     assert "Error: no database" in worker.finish(status=1).log
     assert queue.counts().waiting == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fault",
+    [
+        """const server = createServer().listen(process.env.USED_PORT ?? 0, "127.0.0.1");
+        server.on("listening", () => (process.env.USED_PORT = server.address().port));""",
+        'if (isChildProcess) process.on("message", crash);',
+    ],
+    ids=["port in use", "later"],
+)
+def test_children_that_die_before_their_first_job_end_the_worker_and_cost_no_attempt(app, queue, fault) -> None:
+    queue.add({})
+    source = f"""
+        import {{ createServer }} from "node:http";
+        {fault}
+        q.worker({{ processes: 1, attempts: 1 }}, () => {{}});
+        await q.run({{ drain: true, grace: "1h" }});
+        process.exit();"""
+    assert "a child process failed to start" in script(app, source).finish(status=1).log
+    assert queue.counts().dead == 0
