@@ -9,6 +9,8 @@ interface Shared {
   readonly suspects: Suspects;
   /** The number of runs that listen for signals. */
   signalListeners: number;
+  /** The number of runs that a signal has stopped, and after which the program may still be cleaning up. */
+  cleanups: number;
   /** The number of handlers in this process that have not returned. */
   handlers: number;
   /** In a child process, this identifies the worker that it serves. */
@@ -23,5 +25,6 @@ export const shared: Shared = ((globalThis as { [KEY]?: Shared })[KEY] ??= {
   definitions: new Set(),
   suspects: new Suspects(),
   signalListeners: 0,
+  cleanups: 0,
   handlers: 0,
 });

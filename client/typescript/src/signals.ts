@@ -1,12 +1,13 @@
 /** Stops a run on SIGINT and SIGTERM, without keeping those signals from ending the program. */
 
 import { constants } from "node:os";
+import { Cleanup } from "./cleanup.js";
 import type { Logger } from "./log.js";
 import { shared } from "./shared.js";
 
 export const SIGNALS = ["SIGINT", "SIGTERM"] as const;
 const REPEATED_SIGNAL_MS = 250;
-/** The time that the code after `run` has to close the program's servers. */
+/** The time between checks whether the code after `run` has finished. */
 const CLOSE_MS = 3000;
 
 type Signal = (typeof SIGNALS)[number];
@@ -25,11 +26,11 @@ export class Signals {
     for (const signal of SIGNALS) process.prependListener(signal, this.#listener);
   }
 
+  /** The run must resolve without further waiting, so that the code after it counts as cleanup. */
   close(): void {
     shared.signalListeners--;
     for (const signal of SIGNALS) process.off(signal, this.#listener);
-    const signal = this.#intercepted;
-    if (signal) setTimeout(() => this.#passOn(signal), CLOSE_MS).unref();
+    if (this.#intercepted) this.#awaitCleanup(this.#intercepted);
   }
 
   readonly #listener = (signal: NodeJS.Signals): void => {
@@ -41,6 +42,21 @@ export class Signals {
     this.#firstAt ??= now;
     this.stop(now - this.#firstAt > REPEATED_SIGNAL_MS);
   };
+
+  #awaitCleanup(signal: Signal): void {
+    let checks = 0;
+    const timer = setInterval(() => {
+      if (cleanup.isRunning) {
+        if (++checks === 1) this.log.info(`${signal} has stopped the workers; waiting for the code after run()`);
+        return;
+      }
+      clearInterval(timer);
+      cleanup.close();
+      if (--shared.cleanups === 0) this.#passOn(signal);
+    }, CLOSE_MS).unref();
+    const cleanup = new Cleanup();
+    shared.cleanups++;
+  }
 
   /** Ends a process that would never exit by itself. Any other may be in the middle of its cleanup. */
   #passOn(signal: Signal): void {

@@ -1,0 +1,35 @@
+/** Tells a program's cleanup from the rest of its activity, such as a server's requests and periodic timers. */
+
+import { createHook, executionAsyncId } from "node:async_hooks";
+
+/** The work that the current series of promise callbacks starts, and all that follows from it. */
+export class Cleanup {
+  /** For each unfinished operation, whether the program is waiting for it. */
+  readonly #pending = new Map<number, () => boolean | undefined>();
+  #isStarting = true;
+  readonly #hook = createHook({
+    init: (id, type, _trigger, resource: { hasRef?(): boolean }) => {
+      if (!this.#isStarting && !this.#pending.has(executionAsyncId())) return;
+      // Without a reference from here, a promise that nothing can resolve is collected.
+      this.#pending.set(id, /^(PROMISE|FSREQ)/.test(type) ? always : (resource.hasRef?.bind(resource) ?? never));
+    },
+    promiseResolve: (id) => this.#pending.delete(id),
+    destroy: (id) => this.#pending.delete(id),
+  });
+
+  constructor() {
+    process.nextTick(() => (this.#isStarting = false));
+    this.#hook.enable();
+  }
+
+  get isRunning(): boolean {
+    return [...this.#pending.values()].some((isAwaited) => isAwaited());
+  }
+
+  close(): void {
+    this.#hook.disable();
+  }
+}
+
+const always = (): boolean => true;
+const never = (): boolean => false;
