@@ -4,7 +4,6 @@ import type { Attempt } from "./attempt.js";
 import type { Holdings } from "./holdings.js";
 import type { Result } from "./result.js";
 import { shared } from "./shared.js";
-import { ALONE_MS } from "./suspects.js";
 
 const UNKNOWN_DELAY_SECONDS_MAX = 60;
 const WARNINGS_MAX = 100;
@@ -34,7 +33,7 @@ export class Admission {
     attempt.isLastOfTask = taken.attempt === route.attempts;
     attempt.isLast = attempt.isLastOfTask || taken.attempt >= (policy.maxdeliver || Infinity);
     if (attempt.runsApart && !shared.suspects.admit(this.jobs, attempt)) {
-      return { action: "SILENT", delayMs: attempt.isLast ? ALONE_MS : 0 };
+      return { action: "SILENT", delayMs: attempt.isLast ? shared.suspects.postpone(Boolean(policy.rate?.[0])) : 0 };
     }
     return undefined;
   }

@@ -25,6 +25,7 @@ export interface Counts {
 export interface Policy {
   ackwait: number;
   maxdeliver: number;
+  rate?: [count: number, windowMs: number];
 }
 
 export class Stream {

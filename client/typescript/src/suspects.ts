@@ -11,6 +11,7 @@ export const ALONE_MS = 5000;
 const TURN_MS = 250;
 /** An unreachable server of another queue delays a suspect by at most this. */
 const WAIT_MS_MAX = 10_000;
+const DELAY_MS_MAX = 60_000;
 
 interface Suspect {
   readonly isLast: boolean;
@@ -38,15 +39,20 @@ export class Suspects {
   }
 
   admit(worker: object, suspect: Suspect, now = performance.now()): boolean {
-    if (!this.#hasRoom(now)) return false;
-    if (suspect.isLast && this.#admitted.size > 0) {
-      // The next suspects probably cannot start either.
-      this.#askAt = now + TURN_MS;
-      return false;
-    }
+    if (!this.#hasRoom(now) || (suspect.isLast && this.#admitted.size > 0)) return false;
     this.#admitted.set(suspect, { admittedAt: now, startedAt: Infinity });
     this.#owner = worker;
     return true;
+  }
+
+  /**
+   * Returns the delay for a last attempt that was not admitted. The server delivers the oldest first, so the delay grows
+   * until the worker can pass them all. If deliveries use up a rate, it slows down to leave some for ordinary jobs.
+   */
+  postpone(hasRate: boolean, now = performance.now()): number {
+    if (hasRate) this.#askAt = now + TURN_MS;
+    const [oldest] = this.#admitted.values();
+    return Math.ceil(Math.min(Math.max(now - (oldest?.admittedAt ?? now), ALONE_MS), DELAY_MS_MAX));
   }
 
   /** Records a suspect that was delivered but will not run. */

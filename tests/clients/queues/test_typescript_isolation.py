@@ -77,6 +77,17 @@ def test_many_suspects_pass_a_long_one_and_an_idle_queue(app, db, queue) -> None
     assert {event["value"] for event in command(app, source).wait_for("ran", 500)} == {1}
 
 
+@pytest.mark.slow
+def test_a_suspect_passes_last_attempts_that_wait_for_a_long_one(app, db, queue) -> None:
+    app.drain(backoff="0s")
+    queue.add_many(NewJob({}, name=name) for name in ["long", *["last"] * 100, "short"])
+    db("XTAKE", app.name, "workers", "crashed", "COUNT", 102)
+    db("XGROUP", "DELCONSUMER", app.name, "workers", "crashed")
+    source = """
+        q.tasks({ concurrency: 8 }, { long: hang, last: { attempts: 2, handler: crash }, short: () => emit("ran") });"""
+    command(app, source).wait_for("ran")
+
+
 def test_a_child_that_crashes_or_times_out_fails_only_its_job(app, db, queue) -> None:
     queue.add_many(NewJob({}, name=name) for bad in ("crash", "exit", "stray", "block") for name in (bad, "count"))
     source = """
