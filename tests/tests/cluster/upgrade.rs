@@ -215,6 +215,11 @@ async fn data_of_level_8_opens_whole_with_its_rules() -> Result<()> {
 }
 
 #[tokio::test]
+async fn data_of_level_9_opens_whole() -> Result<()> {
+    start_and_check("level-9").await.map(drop)
+}
+
+#[tokio::test]
 async fn data_of_release_0_1_3_opens_whole_and_its_queues_continue_after_finalize() -> Result<()> {
     let (mut cluster, _) = start_and_check("release-0.1.3").await?;
     cluster.operate(0, "rebalance --cancel").await?;
