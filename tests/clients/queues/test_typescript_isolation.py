@@ -77,6 +77,17 @@ def test_many_suspects_pass_a_long_one_and_an_idle_queue(app, db, queue) -> None
     assert {event["value"] for event in command(app, source).wait_for("ran", 500)} == {1}
 
 
+@pytest.mark.slow
+def test_a_suspect_passes_last_attempts_that_wait_for_a_long_one(app, db, queue) -> None:
+    app.drain(backoff="0s")
+    queue.add_many(NewJob({}, name=name) for name in ["long", *["last"] * 100, "short"])
+    db("XTAKE", app.name, "workers", "crashed", "COUNT", 102)
+    db("XGROUP", "DELCONSUMER", app.name, "workers", "crashed")
+    source = """
+        q.tasks({ concurrency: 8 }, { long: hang, last: { attempts: 2, handler: crash }, short: () => emit("ran") });"""
+    command(app, source).wait_for("ran")
+
+
 def test_a_child_that_crashes_or_times_out_fails_only_its_job(app, db, queue) -> None:
     queue.add_many(NewJob({}, name=name) for bad in ("crash", "exit", "stray", "block") for name in (bad, "count"))
     source = """
@@ -139,3 +150,25 @@ def test_a_failed_start_ends_the_worker_and_takes_no_job(app, queue, flags) -> N
     worker = command(app, 'q.onStart(() => Promise.reject(new Error("no database"))); q.worker(crash);', *flags)
     assert "Error: no database" in worker.finish(status=1).log
     assert queue.counts().waiting == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fault",
+    [
+        """const server = createServer().listen(process.env.USED_PORT ?? 0, "127.0.0.1");
+        server.on("listening", () => (process.env.USED_PORT = server.address().port));""",
+        'if (isChildProcess) process.on("message", crash);',
+    ],
+    ids=["port in use", "later"],
+)
+def test_children_that_die_before_their_first_job_end_the_worker_and_cost_no_attempt(app, queue, fault) -> None:
+    queue.add({})
+    source = f"""
+        import {{ createServer }} from "node:http";
+        {fault}
+        q.worker({{ processes: 1, attempts: 1 }}, () => {{}});
+        await q.run({{ drain: true, grace: "1h" }});
+        process.exit();"""
+    assert "a child process failed to start" in script(app, source).finish(status=1).log
+    assert queue.counts().dead == 0
