@@ -80,7 +80,7 @@ async function main(): Promise<string> {
   }
   for (const definition of shared.definitions)
     if (processes && !definition.isCallback) definition.processes = processes;
-  const summary = await run({ drain, grace });
+  const summary = await run({ drain, grace, exitIfBlocked: true });
   return json
     ? JSON.stringify(summary)
     : Object.entries(summary)

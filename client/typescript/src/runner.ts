@@ -21,21 +21,25 @@ export interface RunOptions {
   grace?: Duration;
   /** Whether SIGINT and SIGTERM stop the workers. The default is true. */
   signals?: boolean;
+  /** Kills the process if a handler blocks the event loop beyond its timeout and lease. The default only logs that. */
+  exitIfBlocked?: boolean;
 }
 
 export class Runner {
   readonly #workers: Worker[] = [];
   #graceMs: number;
-  readonly #watchdog: Watchdog = new Watchdog(() => Math.max(...this.#workers.map(({ jobs }) => jobs.leaseMs)));
+  readonly #watchdog: Watchdog;
 
   constructor(
     readonly definitions: Definition[],
     readonly options: RunOptions,
   ) {
-    checkNames(options, ["drain", "grace", "signals"]);
+    checkNames(options, ["drain", "grace", "signals", "exitIfBlocked"]);
     if (definitions.length === 0)
       throw new RangeError("there is no worker to run; define one with queue.worker() or queue.tasks()");
     this.#graceMs = milliseconds("grace", options.grace ?? "25s");
+    const longestLeaseMs = (): number => Math.max(...this.#workers.map(({ jobs }) => jobs.leaseMs));
+    this.#watchdog = new Watchdog(longestLeaseMs, options.exitIfBlocked === true);
     for (const definition of definitions) {
       const first = definitions.find((other) => other.title === definition.title);
       if (first !== definition)

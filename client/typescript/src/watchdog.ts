@@ -1,4 +1,4 @@
-/** Kills the process if a handler blocks the event loop far beyond its timeout. Only another thread can notice that. */
+/** Reports a handler that blocks the event loop far beyond its timeout. Only another thread can notice that. */
 
 import { Worker as Thread } from "node:worker_threads";
 import type { Logger } from "./log.js";
@@ -6,20 +6,24 @@ import type { Logger } from "./log.js";
 const BLOCKED_MS_MIN = 10_000;
 const BEAT_MS = 500;
 const [SILENT_BEATS, LIMIT] = [0, 1];
-const MESSAGE =
-  "weir-queue: a handler has blocked the event loop beyond its timeout and lease, so the worker must restart; " +
-  "set processes so that a timeout kills only the handler\n";
+const CAUSE = "weir-queue: a handler has blocked the event loop beyond its timeout and lease";
+const REMEDY = "set processes so that a timeout kills only the handler";
+const EXITING = `${CAUSE}, so the worker must restart; ${REMEDY}\n`;
+const WAITING = `${CAUSE}; ${REMEDY}, or pass exitIfBlocked to run() so that the process ends\n`;
 
 // This is text so that it survives bundlers. It counts beats instead of time, because a process can be suspended.
 const SOURCE = `
-  const cells = require("node:worker_threads").workerData;
+  const { cells, mayKill, message } = require("node:worker_threads").workerData;
+  let isBlocked = false;
   setInterval(() => {
     const limit = Atomics.load(cells, ${LIMIT});
-    if (Atomics.add(cells, ${SILENT_BEATS}, 1) <= limit || limit === 0) return;
+    const wasBlocked = isBlocked;
+    isBlocked = Atomics.add(cells, ${SILENT_BEATS}, 1) > limit && limit > 0;
+    if (!isBlocked || wasBlocked) return;
     try {
-      require("node:fs").writeSync(2, ${JSON.stringify(MESSAGE)});
+      require("node:fs").writeSync(2, message);
     } finally {
-      process.kill(process.pid, "SIGKILL");
+      if (mayKill) process.kill(process.pid, "SIGKILL");
     }
   }, ${BEAT_MS});`;
 
@@ -31,7 +35,10 @@ export class Watchdog {
   #timer: NodeJS.Timeout | undefined;
 
   /** After a block of the longest lease, no job of the run belongs to this process any more. */
-  constructor(readonly longestLeaseMs: () => number) {}
+  constructor(
+    readonly longestLeaseMs: () => number,
+    readonly mayKill: boolean,
+  ) {}
 
   async watch<R>(timeoutMs: number, log: Logger, body: () => Promise<R>): Promise<R> {
     if (!this.#timer) this.#start(log);
@@ -51,11 +58,9 @@ export class Watchdog {
   #start(log: Logger): void {
     this.#timer = setInterval(() => this.#beat(), BEAT_MS).unref();
     const warn = (error: unknown): void => log.warn(`cannot watch for a blocked event loop: ${String(error)}`);
+    const workerData = { cells: this.#cells, mayKill: this.mayKill, message: this.mayKill ? EXITING : WAITING };
     try {
-      this.#thread = new Thread(SOURCE, { eval: true, execArgv: [], env: {}, workerData: this.#cells }).on(
-        "error",
-        warn,
-      );
+      this.#thread = new Thread(SOURCE, { eval: true, execArgv: [], env: {}, workerData }).on("error", warn);
     } catch (error) {
       warn(error);
     }

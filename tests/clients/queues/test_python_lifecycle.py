@@ -5,6 +5,7 @@ import sys
 import pytest
 from programs import PYTHON_COMMAND, until
 from python_programs import only_python, start, write
+from weir_queue import Counts
 
 pytestmark = only_python
 
@@ -121,3 +122,22 @@ def test_a_child_inherits_no_lock_from_a_run_that_starts_at_the_same_time(app, q
     queue.add(1)
     start(app, source, command=[sys.executable]).finish()
     assert queue.counts().dead == 0
+
+
+@pytest.mark.slow
+def test_a_program_outlives_a_blocked_loop_and_holds_no_job_meanwhile(app, queue) -> None:
+    source = """
+    @q.worker(timeout="1s", attempts=1, concurrency=2, lease="5s")
+    async def handle(job):
+        while job.data and not os.path.exists("released"):
+            time.sleep(0.05)
+
+    q.run(drain=True)
+    """
+    for blocks in (True, False, False, False):
+        queue.add(blocks)
+    program = start(app, source, command=[sys.executable])
+    until(lambda: "blocks the event loop" in program.log and not queue.counts().running)
+    (app.directory / "released").touch()
+    assert program.finish().log.count("blocks the event loop") == 1
+    assert queue.counts() == Counts(0, 0, 0, 0, dead=1)

@@ -172,3 +172,18 @@ def test_children_that_die_before_their_first_job_end_the_worker_and_cost_no_att
         process.exit();"""
     assert "a child process failed to start" in script(app, source).finish(status=1).log
     assert queue.counts().dead == 0
+
+
+@pytest.mark.slow
+def test_a_program_outlives_a_blocked_event_loop(app, queue) -> None:
+    queue.add({})
+    source = """
+        import { existsSync } from "node:fs";
+        q.worker({ timeout: "1ms", lease: "2s", attempts: 1 }, () => {
+          while (!existsSync("released")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50);
+        });
+        await q.run({ drain: true });"""
+    program = script(app, source)
+    until(lambda: "exitIfBlocked" in program.log)
+    (app.directory / "released").touch()
+    program.finish()

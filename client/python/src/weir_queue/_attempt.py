@@ -42,6 +42,7 @@ class Attempt:
     timeout: float = math.inf
     is_last_of_task: bool = False
     """Whether the task allows no further attempt, although the group does."""
+    needs_loop: bool = False
     span: AttemptSpan = field(default_factory=AttemptSpan)
     timeout_at: float = math.inf
     result: Result | None = None

@@ -99,7 +99,7 @@ def work(options: argparse.Namespace) -> Summary:
     for definition in defined:
         if options.processes and not definition.is_callback:
             definition.processes = options.processes
-    runner, status = Runner(defined, {"drain": options.drain, "grace": options.grace}), 1
+    runner, status = Runner(defined, {"drain": options.drain, "grace": options.grace, "exit_if_blocked": True}), 1
     try:
         summary, status = runner.run_blocking(), 0
         return summary

@@ -51,6 +51,7 @@ class LocalExecutor:
         for attempt in attempts:
             handler = cast(Handler, self.definition.handler_of(attempt.job))
             if handler.is_async or self.loop_layers:
+                attempt.needs_loop = True
                 on_loop.append((attempt, handler))
             else:
                 call = functools.partial(self.context.copy().run, self._run, attempt, handler)
@@ -96,6 +97,7 @@ class LocalExecutor:
     def _call_handler(self, attempt: Attempt, handler: Handler) -> None:
         # A decorator or a lambda can hide an async function.
         if (result := handler.call(attempt.job)) is not None and inspect.isawaitable(result):
+            attempt.needs_loop = True
             error = asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop.loop).result()
             if error is not None:
                 raise error

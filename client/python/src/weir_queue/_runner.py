@@ -35,6 +35,8 @@ class RunOptions(TypedDict, total=False):
     """How long a shutdown waits for running jobs before it returns them to the queue. The default is 25 seconds."""
     signals: bool
     """Whether SIGINT and SIGTERM stop the workers, if this is the main thread. The default is true."""
+    exit_if_blocked: bool
+    """Ends the process if a cancelled handler blocks the event loop for a lease. By default, the workers wait for it."""
 
 
 class Runner:
@@ -48,6 +50,7 @@ class Runner:
         self.workers: list[Worker] = []
         self.stopped_at = 0.0
         self.give_up_at = math.inf
+        self.is_blocked = False
         self.first_signal_at: float | None = None
         for title, count in Counter(definition.title for definition in definitions).items():
             if count > 1:
@@ -87,7 +90,7 @@ class Runner:
             loop, threads = stack.enter_context(Loop()), stack.enter_context(Threads("weir_runner"))
             for definition, policy in zip(self.definitions, self.policies, strict=True):
                 self.workers.append(Worker(definition, policy, loop, forks.get(definition)))
-            await outlast(threads.call(self._supervise, loop, has_signals), self._on_cancel)
+            await outlast(threads.call(self._supervise, loop), self._on_cancel)
         for worker in self.workers:
             if worker.failure:
                 raise worker.failure
@@ -101,7 +104,7 @@ class Runner:
             return None
         return max(CLEANUP_SECONDS, self.stopped_at + self.grace - time.monotonic())
 
-    def _supervise(self, loop: Loop, may_exit: bool) -> None:
+    def _supervise(self, loop: Loop) -> None:
         """Runs in a thread, because a handler can block the event loop."""
         drain = Drain(self.workers) if self.options.get("drain") else None
         try:
@@ -112,29 +115,36 @@ class Runner:
                 time.sleep(TICK_SECONDS)
         finally:
             self._shut_down()
-        while may_exit and loop.is_blocked() and any(worker.held.abandoned for worker in self.workers):
-            if error := self._check_loop(loop):
+        while loop.loop.is_running() and loop.is_blocked() and any(worker.held.abandoned for worker in self.workers):
+            if (self.options.get("exit_if_blocked") or self.first_signal_at) and (error := self._loop_error(loop)):
                 # `run` cannot raise an error while its thread is blocked.
                 log.critical("exiting: %s", error)
                 exit_now(1)
             time.sleep(TICK_SECONDS)
 
-    def _check_loop(self, loop: Loop) -> QueueError | None:
+    def _check_loop(self, loop: Loop) -> None:
+        error = self._loop_error(loop)
+        if error and self.options.get("exit_if_blocked"):
+            self.workers[0].fail(error)
+            self.grace = 0
+        elif error and not self.is_blocked:
+            log.error("%s; async jobs wait until it returns, unless you pass exit_if_blocked to run", error)
+        self.is_blocked = error is not None
         for worker in self.workers:
-            if loop.is_blocked(max(worker.group.lease, BLOCKED_SECONDS_MIN)) and worker.held.abandoned & set(
-                loop.tasks
-            ):
+            worker.set_loop_blocked(self.is_blocked)
+
+    def _loop_error(self, loop: Loop) -> QueueError | None:
+        for worker in self.workers:
+            is_blocked = loop.is_blocked(max(worker.group.lease, BLOCKED_SECONDS_MIN))
+            if is_blocked and worker.held.abandoned & set(loop.tasks):
                 # If the whole process was paused, the loop has not had its turn yet.
                 self.give_up_at = min(self.give_up_at, time.monotonic() + CLEANUP_SECONDS)
                 if time.monotonic() < self.give_up_at:
                     return None
-                error = QueueError(
+                return QueueError(
                     f"{worker.group.title}: a cancelled handler blocks the event loop; "
                     "make it a plain function, or set processes so that a timeout kills it"
                 )
-                worker.fail(error)
-                self.grace = 0
-                return error
         self.give_up_at = math.inf
         return None
 

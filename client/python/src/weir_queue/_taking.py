@@ -35,6 +35,7 @@ class Taker:
         self.is_in_doubt = False
         """Whether a lost reply may have delivered jobs under the token."""
         self.is_taking = True
+        self.is_suspended = False
         self.count_max = definition.processes or definition.concurrency
         self.stuck_at = math.inf
         self.poll_suspects_at = 0.0
@@ -64,6 +65,8 @@ class Taker:
 
     def _free_slots(self) -> int:
         """Raises an error if too many cancelled handlers keep running for a whole lease."""
+        if self.is_suspended:
+            return 0
         if (hung := len(self.held.abandoned)) <= max(ABANDONED_MAX, self.definition.concurrency):
             self.stuck_at = math.inf
             return self.held.free_slots(self.executor.slots())

@@ -66,6 +66,14 @@ class Worker:
             attempt.settle_at, attempt.may_wait_for_room = 0, False
             self.leases.cancel(attempt, result, CLEANUP_SECONDS)
 
+    def set_loop_blocked(self, is_blocked: bool) -> None:
+        """A worker that needs the blocked event loop leaves its jobs to other processes."""
+        with self.held.lock:
+            stuck = [attempt for attempt in self.held.running if attempt.needs_loop] if is_blocked else []
+        self.taker.is_suspended = bool(stuck)
+        for attempt in stuck:
+            self.leases.cancel(attempt, Result("SILENT", "Blocked: another handler has blocked the event loop"))
+
     def close(self) -> None:
         self.held.closed.set()
         self.held.has_results.set()
