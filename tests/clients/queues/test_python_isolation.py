@@ -205,3 +205,34 @@ def test_no_django_job_gets_the_connection_that_another_has_spoiled(app, queue, 
         NewJob({"how": how}, name=name) for name in ("spoil", "spoil_async") for how in ["atomic", "manual"] * 2
     )
     assert app.spawn([*PYTHON_COMMAND, "--django=conf", "--drain", "--json", *flags]).summary() == {"done": 8}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("waiting", ["last", "unknown"])
+def test_a_suspect_passes_others_that_cannot_start(app, db, queue, waiting: str) -> None:
+    source = """
+    q.configure_tasks(concurrency=8)
+    q.task(hang, name="long")
+    q.task(lambda: os._exit(1), name="last", attempts=2)
+    q.task(lambda: emit("ran"), name="short")
+    """
+    app.drain(backoff="0s")
+    queue.add_many(NewJob({}, name=name) for name in ["long", *[waiting] * 100, "short"])
+    db("XTAKE", app.name, "workers", "crashed", "COUNT", 102)
+    db("XGROUP", "DELCONSUMER", app.name, "workers", "crashed")
+    start(app, source).wait_for("ran")
+
+
+def test_children_that_die_before_their_first_job_end_the_worker_and_cost_no_attempt(app, queue) -> None:
+    source = """
+    from multiprocessing.connection import Connection
+
+    @q.on_start
+    def die_when_a_job_arrives():
+        Connection.recv = lambda pipe: pipe.poll(None) and os._exit(3)
+
+    q.worker(print, processes=1, attempts=1)
+    """
+    queue.add(1)
+    assert "a child process failed to start" in start(app, source, "--drain", "--grace=1h").finish(1).log
+    assert queue.counts() == Counts(0, 0, 1, 0, dead=0)

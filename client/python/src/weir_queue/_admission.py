@@ -5,7 +5,7 @@ import time
 from ._attempt import Attempt, Result
 from ._connection import log
 from ._options import Definition
-from ._suspects import ALONE_SECONDS, gate
+from ._suspects import gate
 
 UNKNOWN_DELAY_MS_MIN, UNKNOWN_DELAY_MS_MAX = 1000, 60_000
 WARNINGS_MAX = 100
@@ -39,7 +39,7 @@ class Admission:
         attempt.is_last_of_task = job.attempt == handler.attempts
         job.is_last_attempt = attempt.is_last_of_task or 0 < attempts_max <= job.attempt
         if is_suspect and not self.definition.processes and not gate.enter(attempt):
-            return Result("SILENT", delay_ms=1000 * ALONE_SECONDS)
+            return Result("SILENT", delay_ms=gate.delay_ms())
         return None
 
     def _pass_on(self, attempt: Attempt, task: str) -> Result:

@@ -1,7 +1,7 @@
 """The program of a child process: it runs one job at a time, and its parent reports the result.
 
-The child first sends None when it is ready, or the text of an error. It then answers each `Request` with a `Reply`, until
-it receives None.
+The child first sends None when it is ready, or the text of an error. It then answers each `Request` with None before
+the job and a `Reply` after it, until it receives None.
 """
 
 import asyncio
@@ -77,6 +77,7 @@ def run_jobs(
         job.is_last_attempt = request.is_last_attempt
         attempt = Attempt(job, receipt=b"", lease=math.inf, renewed_at=0)
         attempt.span.resume(request.trace)
+        pipe.send(None)
         executor.start([attempt])
         result = result_of(error := errors.get())
         job._is_over = True

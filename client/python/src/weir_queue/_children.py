@@ -1,6 +1,7 @@
 """Runs a worker's handlers in child processes. One thread per child passes it jobs, and replaces it when it ends."""
 
 import contextlib
+import math
 import queue
 import signal
 import threading
@@ -16,6 +17,9 @@ from ._fork_server import Child, ForkServer
 from ._held import TICK_SECONDS, HeldJobs
 from ._hooks import STOP_SECONDS
 from ._options import Definition
+
+# If this many children in a row end before their first job, the program cannot run in a child.
+EARLY_ENDS_MAX = 3
 
 
 class Children:
@@ -58,16 +62,26 @@ class Children:
         self.is_closed = True
 
     def _keep_child(self) -> None:
+        early_ends = 0
         try:
             while not self.held.closed.is_set():
                 child = self.forks.start()
                 self._await_start(child)
-                self._use(child)
+                ending = self._use(child)
+                early_ends = early_ends + 1 if ending else 0
+                if early_ends >= EARLY_ENDS_MAX:
+                    raise self._start_error(f"it {ending}")
                 if self.definition.stop_requested and self.inbox.empty():
-                    return
+                    break
         except Exception as error:  # noqa: BLE001
             if not self.is_closed:
                 self.fail(error)
+        # The run is stopping, and no child may be left for these jobs.
+        while not self.held.closed.is_set() and (attempt := self.inbox.get()):
+            self.held.ended(attempt, RETURNED)
+
+    def _start_error(self, cause: str) -> QueueError:
+        return QueueError(f"{self.definition.title}: a child process failed to start; check on_start: {cause}")
 
     def _await_start(self, child: Child) -> None:
         try:
@@ -75,26 +89,29 @@ class Children:
         except (EOFError, OSError):
             error = f"it {describe_exit(self.forks.end(child))}"
         if error:
-            raise QueueError(f"{self.definition.title}: a child process failed to start; check on_start: {error}")
+            raise self._start_error(error)
         self.ready.add(child)
         self.held.has_room.set()
 
-    def _use(self, child: Child) -> None:
-        """Returns when the child has ended."""
+    def _use(self, child: Child) -> str | None:
+        """Returns when the child has ended. If it has died before its first job, the result says how."""
         jobs = 0
         while child in self.ready and (attempt := self.inbox.get()):
             if attempt.job.cancelled.is_set():
                 self.held.ended(attempt, RETURNED)
                 continue
-            if child.pipe.poll():
+            if not hand_over(child, attempt):
+                # The child has died of something that its start or an earlier job left behind.
+                attempt.timeout_at = math.inf
                 self.inbox.put(attempt)
-                log.warning("%s: an idle child process %s", self.definition.title, self._end(child))
-                return
-            if not (reply := exchange(child, attempt)):
+                ending = self._end(child)
+                log.warning("%s: an idle child process %s", self.definition.title, ending)
+                return None if jobs else ending
+            if not (reply := await_reply(child, attempt)):
                 crash = Result("FAIL", f"Crashed: the child process {self._end(child)}")
                 if self.held.ended(attempt, crash):
                     log.warning("%s: %r failed: %s", self.definition.title, attempt.job, crash.error)
-                return
+                return None
             jobs += 1
             if jobs >= self.definition.child_jobs_max or reply.resident_bytes > self.definition.child_bytes_max:
                 self.ready.discard(child)
@@ -106,21 +123,40 @@ class Children:
             child.pipe.send(None)
             child.pipe.poll(STOP_SECONDS)
         self._end(child)
+        return None
 
     def _end(self, child: Child) -> str:
         self.ready.discard(child)
         return describe_exit(self.forks.end(child))
 
 
-def exchange(child: Child, attempt: Attempt) -> Reply | None:
-    """Returns None if the child has crashed, or the attempt was cancelled."""
+def hand_over(child: Child, attempt: Attempt) -> bool:
+    """Returns False if the child has died before it began the job."""
     attempt.start_timeout()
-    with contextlib.suppress(EOFError, OSError):
+    try:
+        # A write to a dead child raises SIGPIPE, which the program may not ignore.
+        if child.pipe.poll():
+            return False
         child.pipe.send(Request(attempt.job._reply, attempt.job.is_last_attempt, attempt.span.export()))
-        while not attempt.job.cancelled.is_set():
-            if child.pipe.poll(TICK_SECONDS):
-                reply: Reply = child.pipe.recv()
-                return reply
+        receive(child, attempt)
+    except (EOFError, OSError):
+        return False
+    return True
+
+
+def await_reply(child: Child, attempt: Attempt) -> Reply | None:
+    """Returns None if the child has crashed, or the attempt was cancelled."""
+    try:
+        return receive(child, attempt)
+    except (EOFError, OSError):
+        return None
+
+
+def receive(child: Child, attempt: Attempt) -> Reply | None:
+    while not attempt.job.cancelled.is_set():
+        if child.pipe.poll(TICK_SECONDS):
+            reply: Reply | None = child.pipe.recv()
+            return reply
     return None
 
 

@@ -17,6 +17,10 @@ class Group:
         self.words: Command = [definition.stream.name, definition.group]
         self.consumer = f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}"
         self.lease: float = policy["ackwait"] / 1000
+        self.update(policy)
+
+    def update(self, policy: dict[str, Any]) -> None:
+        self.has_rate = any(policy.get("rate") or [])
         self.attempts_max: int = policy["maxdeliver"]
         """0 means no limit."""
 

@@ -55,7 +55,7 @@ class Results:
         lookup = [["XINFO", "POLICY", *self.group.words]] if any(result.action == "FAIL" for result in plain) else []
         received = self.group.send([*settlements, *transactions, *lookup])
         if lookup and isinstance(received[-1], list):
-            self.group.attempts_max = as_map(received[-1])["maxdeliver"]
+            self.group.update(as_map(received[-1]))
         replies = iter(received)
         for result, attempts in plain.items():
             for attempt, is_accepted in zip(attempts, accepted(next(replies), len(attempts)), strict=True):

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from ._attempt import Attempt
 
 ALONE_SECONDS = 5
+DELAY_SECONDS_MAX = 60
 # A worker that stops asking, because its slots are full, loses its place in line after this time.
 PLACE_SECONDS = 0.25
 
@@ -51,6 +52,13 @@ class Gate:
                 return False
             self.started_at[attempt] = self.clock()
             return True
+
+    def delay_ms(self) -> int:
+        """For a suspect that may not start. The oldest come first, so this grows until the worker can pass them all."""
+        with self.lock:
+            now = self.clock()
+            age = int(now - min(self.started_at.values(), default=now))
+        return 1000 * min(max(age, ALONE_SECONDS), DELAY_SECONDS_MAX)
 
     def leave(self, attempt: Attempt) -> None:
         if attempt in self.started_at:

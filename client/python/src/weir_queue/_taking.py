@@ -99,7 +99,8 @@ class Taker:
         reply, *policies = self.group.send([take, *lookup])
         self.is_in_doubt = False
         if policies and isinstance(policies[0], list):
-            self.group.attempts_max, self.read_policy_at = as_map(policies[0])["maxdeliver"], sent + POLICY_SECONDS
+            self.group.update(as_map(policies[0]))
+            self.read_policy_at = sent + POLICY_SECONDS
         if isinstance(reply, ServerError):
             self._recover(reply, options)
             return []
@@ -141,8 +142,8 @@ class Taker:
         result = RETURNED if is_stopping else self.admission.check(attempt, is_suspect, self.group.attempts_max)
         if result is None:
             attempt.span.start(self.definition.stream.name, self.definition.group, job.id, job.fields)
-        elif is_suspect and result.action == "SILENT":
-            # The next suspects probably cannot start either.
+        elif is_suspect and result.action == "SILENT" and self.group.has_rate:
+            # The next suspects probably cannot start either, and would use up the rate.
             self.poll_suspects_at = time.monotonic() + SUSPECT_POLL_SECONDS
         self.held.add(attempt, result)
         return result is None
