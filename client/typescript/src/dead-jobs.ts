@@ -22,16 +22,18 @@ export interface DeadJob<T = unknown> {
   readonly attempts: number;
 }
 
+export type DeadJobCallback<T = unknown> = (job: DeadJob<T>) => unknown;
+
 /** `group` is the group whose jobs have died. The other options apply to the callback. */
 export type DeadJobOptions = Omit<WorkerOptions, "names" | "dropNames">;
 
 export function defineCallback(
   url: string,
   origin: Origin,
-  callback: (job: DeadJob) => unknown,
+  callback: DeadJobCallback,
   options: DeadJobOptions,
 ): Definition {
-  checkedFunction("the first argument of onDeadJob()", callback);
+  checkedFunction("the last argument of onDeadJob()", callback);
   if ("names" in options)
     throw new TypeError("onDeadJob gets all dead jobs of its group; check their name in the callback");
   const { name, timeoutMs, log } = origin.stream;

@@ -1,7 +1,7 @@
 /** The public queue class. */
 
 import { isChildProcess, serveParent } from "./child.js";
-import { type DeadJob, type DeadJobOptions, defineCallback } from "./dead-jobs.js";
+import { type DeadJobCallback, type DeadJobOptions, defineCallback } from "./dead-jobs.js";
 import {
   type Addition,
   encodeJob,
@@ -149,8 +149,11 @@ export class Queue<Sent = unknown, T = Sent> extends Management<T> {
   }
 
   /** Calls back at least once for each dead job of a group, whatever it died of. The job can still be replayed. */
-  onDeadJob(callback: (job: DeadJob<T>) => unknown, options: DeadJobOptions = {}): void {
-    this.#define(defineCallback(this.#url, this.#origin, callback as (job: DeadJob) => unknown, options));
+  onDeadJob(callback: DeadJobCallback<T>): void;
+  onDeadJob(options: DeadJobOptions, callback: DeadJobCallback<T>): void;
+  onDeadJob(...parts: [DeadJobCallback<T>] | [DeadJobOptions, DeadJobCallback<T>]): void {
+    const [options, callback] = parts.length === 1 ? [{}, parts[0]] : parts;
+    this.#define(defineCallback(this.#url, this.#origin, callback as DeadJobCallback, options));
   }
 
   /** Runs this queue's workers until SIGINT, SIGTERM or `stop`. */

@@ -70,7 +70,7 @@ def test_the_callback_gets_earlier_deaths_of_its_group_and_leaves_the_letters(ap
     command(app, source, "--drain").finish()
     source = """
         let calls = 0;
-        q.onDeadJob((dead) => { if (!calls++) throw new Error(); emit("dead", dead); }, { group: "b", backoff: "0s" });
+        q.onDeadJob({ group: "b", backoff: "0s" }, (dead) => { if (!calls++) throw new Error(); emit("dead", dead); });
         await q.run({ drain: true });"""
     first, second = values(script(app, source).finish(), "dead")
     assert first.pop("error").startswith("Fatal: b")
