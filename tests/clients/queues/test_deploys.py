@@ -227,3 +227,9 @@ def test_an_operator_can_have_finished_letters_deleted(group: Group, db: Call) -
     db("XCFGSET", group.key, "RETAIN-UNACKED", "yes")
     group.start("new")
     assert db("XINFO", "STREAM", group.key)["retain-unacked"] == 1
+
+
+def test_without_widenonly_a_callback_gets_no_warning_about_names(level_8: Call) -> None:
+    script = (ROOT / "client/python/src/weir_queue/setup.lua").read_text()
+    keys, policy = ["{q}:dead", "{q}:dead:dead", "{q}:dead:options"], '{"filter": ["dead-group", "1", "workers"]}'
+    assert level_8("EVAL", script, 3, *keys, "on-dead:workers", policy)[1] == []

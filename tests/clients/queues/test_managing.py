@@ -50,7 +50,9 @@ def workers(db: Db, queue: Queue) -> Group:
 @pytest.fixture
 def admin(app: Programs, db: Db, url: str) -> Program:
     """A program with only the permissions that the guide of 0.1.3 names."""
-    rules = "+@stream +@transaction +@connection +xtake +xsettle +xschedule +eval +exists +type +del +hget +hset +hexists"
+    rules = (
+        "+@stream +@transaction +@connection +xtake +xsettle +xschedule +eval +exists +type +del +hget +hset +hexists"
+    )
     db("ACL", "SETUSER", app.name, "on", ">secret", f"~{app.name}", f"~{{{app.name}}}:*", *rules.split())
     return app.producer(url=url.replace("//", f"//{app.name}:secret@"))
 
@@ -64,7 +66,10 @@ def listed_ids(admin: Program, state: str, **options: object) -> list[str]:
 
 
 def test_the_libraries_ship_the_replay_script_of_the_cli() -> None:
-    parts, copy = ["node/admin/src/dlq/retention.lua", "node/admin/src/dlq/replay.lua"], "client/python/src/weir_queue/replay.lua"
+    parts, copy = (
+        ["node/admin/src/dlq/retention.lua", "node/admin/src/dlq/replay.lua"],
+        "client/python/src/weir_queue/replay.lua",
+    )
     is_current = (ROOT / copy).read_text() == "".join((ROOT / part).read_text() for part in parts)
     assert is_current, f"run: cat {' '.join(parts)} > {copy}"
 
@@ -170,7 +175,9 @@ def test_a_letter_stays_until_its_callback_has_it(admin: Program, db: Db, queue:
 
 
 @once_per_package
-def test_a_retry_releases_the_key_of_a_dead_job_and_a_removal_warns(admin: Program, queue: Queue, workers: Group) -> None:
+def test_a_retry_releases_the_key_of_a_dead_job_and_a_removal_warns(
+    admin: Program, queue: Queue, workers: Group
+) -> None:
     workers.policy("ONDEAD", "PAUSE")
     first, second = queue.add(1, key="ann"), queue.add(2, key="ann")
     workers.kill()
@@ -235,3 +242,12 @@ def test_a_late_cancel_keeps_the_id(admin: Program, db: Db, queue: Queue, rules:
     assert admin.call("cancel", "unknown")
     admin.call("add", 3, delay="1h", id="unknown")
     assert queue.counts() == Counts(1, 0, 0, 1, 0)
+
+
+@once_per_package
+def test_an_id_of_any_size_is_unknown_or_names_a_delayed_job(admin: Program, queue: Queue, workers: Group) -> None:
+    for job_id in (f"{2**64}-0", f"1-{2**64}", f"{10**30}-0", f"{2**64 - 1}-{2**64 - 1}"):
+        assert not admin.call("remove", job_id)
+        assert admin.call("remove", queue.add(1, delay="1h", id=job_id))
+    assert "is not the entry ID" in admin.reply("retry", f"{2**64}-0")["error"]
+    assert "`after` must be" in admin.reply("jobs", "waiting", after=f"{2**64}-0")["error"]

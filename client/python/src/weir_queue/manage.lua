@@ -9,6 +9,7 @@
 local stream, dead_letters = KEYS[1], KEYS[2]
 local ROWS_MAX, BYTES_MAX = 1000, 1024 * 1024
 local TIMERS_PER_MS_MAX, KEYS_MAX = 100000, 10000
+local ID_PART_MAX = '18446744073709551615'
 local IS_UNFINISHED = { waiting = true, running = true, retrying = true, exhausted = true }
 local BY_SERVER = { ['ack-timeout'] = true, nack = true, fatal = true, ['consumer-removed'] = true }
 local operations, warnings = {}, {}
@@ -36,7 +37,9 @@ end
 -- Lua's numbers cannot hold all IDs, so this pads one for comparison. Returns nil for text that is not an ID.
 local function sortable(id)
   local ms, sequence = id:match('^(%d+)%-(%d+)$')
-  return ms and ('0'):rep(20 - #ms) .. ms .. ('0'):rep(20 - #sequence) .. sequence
+  if not ms or #ms > 20 or #sequence > 20 then return nil end
+  ms, sequence = ('0'):rep(20 - #ms) .. ms, ('0'):rep(20 - #sequence) .. sequence
+  return ms <= ID_PART_MAX and sequence <= ID_PART_MAX and ms .. sequence or nil
 end
 
 -- Returns the groups of a stream, both as a list and by name.
@@ -282,7 +285,7 @@ local function with_letter(cursor, id, group, force, act)
     -- A letter is no older than its job, unless another client has chosen the job's ID.
     local ms = tonumber(id:match('^%d+'))
     local is_future = redis.acl_check_cmd('TIME') and ms > (redis.call('TIME')[1] + 1) * 1000
-    after = (ms == 0 or is_future) and '0-0' or string.format('%.0f-0', ms - 1)
+    after = (ms == 0 or ms > 2 ^ 53 or is_future) and '0-0' or string.format('%.0f-0', ms - 1)
   end
   local entries, last = entries_after(dead_letters, after)
   for _, entry in ipairs(entries) do
@@ -293,7 +296,7 @@ local function with_letter(cursor, id, group, force, act)
 end
 
 local function is_entry(cursor, id)
-  return not cursor:find('^timer:') and #(sortable(id) or '') == 40
+  return not cursor:find('^timer:') and sortable(id)
 end
 
 local function names_letter(cursor)

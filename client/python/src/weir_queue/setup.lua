@@ -178,7 +178,7 @@ local function compare_filters(filter, wanted, dropped)
   if filter[1] ~= '' and (is_other_field or #without(names, patterns) > 0) then
     local text = "keeping FILTER %q instead of this program's %q; `weir policy` changes it"
     warn(text, table.concat(filter, ' '), table.concat(wanted, ' '))
-  elseif wanted[1] ~= '' and #extra > 0 then
+  elseif wanted[1] == 'name' and #extra > 0 then
     local text = 'the group also gets jobs outside `names`, which wait for another worker; '
       .. 'if none needs them, set drop_names (dropNames) to ["%s"], or use `weir policy --filter`'
     warn(text, table.concat(extra, '", "'))
@@ -233,7 +233,7 @@ end
 local function protect_filter(group, given)
   local failure = not group.policy.widenonly and redis.pcall('XGROUP', 'POLICY', stream, group.name, 'WIDENONLY', 'yes').err
   if failure and failure:find('^OOM') and not is_full then return failure end
-  if failure and given.filter then
+  if failure and given.filter and given.filter[1] == 'name' then
     warn('a worker of release 0.1.3 can still remove names from the group; upgrade the server, run '
       .. '`weir upgrade finalize`, and restart a worker')
   end
