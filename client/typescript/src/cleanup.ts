@@ -1,6 +1,8 @@
 /** Tells a program's cleanup from the rest of its activity, such as a server's requests and periodic timers. */
 
 import { createHook, executionAsyncId } from "node:async_hooks";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 
 /** The work that the current series of promise callbacks starts, and all that follows from it. */
 export class Cleanup {
@@ -24,6 +26,12 @@ export class Cleanup {
 
   get isRunning(): boolean {
     return [...this.#pending.values()].some((isAwaited) => isAwaited());
+  }
+
+  /** Only a collection reveals a promise that nothing can resolve, and an idle process may never start one. */
+  forgetAbandoned(): void {
+    setFlagsFromString("--expose-gc");
+    runInNewContext("globalThis.gc?.()");
   }
 
   close(): void {

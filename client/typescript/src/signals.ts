@@ -48,7 +48,7 @@ export class Signals {
     const timer = setInterval(() => {
       if (cleanup.isRunning) {
         if (++checks === 1) this.log.info(`${signal} has stopped the workers; waiting for the code after run()`);
-        return;
+        return cleanup.forgetAbandoned();
       }
       clearInterval(timer);
       cleanup.close();

@@ -43,8 +43,9 @@ TRACED = """
         (SERVER, "await sleep(10); await sleep(3500); server.close();", 0),
         (SERVER, "setTimeout(() => setTimeout(() => server.close(), 3500), 10);", 0),
         (SERVER + "setInterval(() => sleep(500), 100);", "await q.add({}); await q.close();", -signal.SIGTERM),
+        (SERVER, "await Promise.race([0, new Promise((end) => clearTimeout(setTimeout(end)))]);", -signal.SIGTERM),
     ],
-    ids=["server", "long cleanup", "own listener", "late close", "late callback", "server after cleanup"],
+    ids=["server", "long cleanup", "own listener", "late close", "late callback", "server after cleanup", "race"],
 )
 def test_a_signal_ends_a_server_unless_the_program_does(app, queue, before, after, status) -> None:
     queue.add({})
