@@ -37,6 +37,8 @@ fn up_to(last: Tuple) -> impl Fn(&Tuple) -> bool + Copy {
 }
 
 impl TupleSet {
+    pub(crate) const EMPTY: TupleSet = TupleSet { chunks: CowMap::EMPTY, len: 0 };
+
     pub(crate) fn len(&self) -> u64 {
         self.len
     }

@@ -22,7 +22,9 @@ fn ring_of(level: Level, offer: Offer) -> usize {
 
 #[derive(Clone, Default)]
 pub(super) struct Summary {
-    rings: [Ring; RINGS],
+    rings: [Ring; FALLBACKS],
+    /// Empty until the first retry, which keeps idle groups small.
+    fallbacks: Vec<Ring>,
     /// The keys that XGROUP PAUSE has paused, as (end of the pause, key, 0).
     pub(super) pauses: TupleSet,
     /// The open keys with entries in flight, as (key, 0, 0). Only claims need it, and only to avoid the entries of
@@ -185,15 +187,23 @@ impl Summary {
 
     /// The lanes of `level` whose next entry is a retry, and which make this offer to a reader that takes no suspects.
     pub(super) fn fallback_ring(&self, level: Level, offer: Offer) -> &Ring {
-        &self.rings[FALLBACKS + ring_of(level, offer)]
+        static NONE: Ring = Ring::EMPTY;
+        self.fallbacks.get(ring_of(level, offer)).unwrap_or(&NONE)
+    }
+
+    #[inline]
+    fn ring_mut(&mut self, index: usize) -> &mut Ring {
+        let Some(fallback) = index.checked_sub(FALLBACKS) else { return &mut self.rings[index] };
+        self.fallbacks.resize_with(FALLBACKS, Ring::default);
+        &mut self.fallbacks[fallback]
     }
 
     #[inline]
     fn move_lane(&mut self, number: u64, before: Option<Place>, after: Option<Place>) {
         if before != after {
             // Insert first, so that a ring with one lane keeps its memory.
-            after.map(|place| self.rings[usize::from(place.ring)].insert(place.rank(number)));
-            before.map(|place| self.rings[usize::from(place.ring)].remove(place.rank(number)));
+            after.map(|place| self.ring_mut(place.ring.into()).insert(place.rank(number)));
+            before.map(|place| self.ring_mut(place.ring.into()).remove(place.rank(number)));
         }
     }
 
@@ -258,7 +268,7 @@ impl Summary {
     }
 
     pub(super) fn into_sets(self) -> impl Iterator<Item = TupleSet> {
-        self.rings.into_iter().chain([self.pauses]).chain(self.running)
+        self.rings.into_iter().chain(self.fallbacks).chain([self.pauses]).chain(self.running)
     }
 }
 
@@ -297,8 +307,11 @@ impl SummaryRevision {
     pub(super) fn apply(self, summary: &mut Summary) {
         summary.totals.replace(&Totals::default(), &self.totals);
         let Some(moved) = NumberSet::of(&self.moved) else { return };
-        for (ring, added) in summary.rings.iter_mut().zip(self.rings) {
-            *ring = ring.revised(|rank| !moved.contains(rank[2]), added);
+        for (index, added) in self.rings.into_iter().enumerate() {
+            if index < FALLBACKS + summary.fallbacks.len() || !added.is_empty() {
+                let ring = summary.ring_mut(index);
+                *ring = ring.revised(|rank| !moved.contains(rank[2]), added);
+            }
         }
         if let Some(running) = &mut summary.running {
             *running = running.revised(|row| !moved.contains(row[0]), self.running);
