@@ -1,6 +1,7 @@
 //! The meta leader's part: reads the current map, has a change planned, and commits it.
 
 use crate::context::{Cluster, no_meta_leader};
+use crate::departure::is_removal_due;
 use crate::draft::Draft;
 use crate::placement::group_name;
 use crate::resharding::{self, Planner};
@@ -118,9 +119,16 @@ impl Coordinator {
         self.commit(draft).await.map(drop)
     }
 
-    pub(crate) async fn conclude(&self) -> Result<(), Refusal> {
+    /// Ends the finished replacements and removals. Does nothing if a node's removal was not yet due in `awaited`,
+    /// because that node's clients have not had their time.
+    pub(crate) async fn conclude(&self, awaited: &ClusterMap) -> Result<(), Refusal> {
         let _turn = self.turn.lock().await;
-        self.commit(operations::conclude(&*self.changeable().await?)).await.map(drop)
+        let map = self.changeable().await?;
+        let is_newly_due = |node| is_removal_due(&map, node) && !is_removal_due(awaited, node);
+        if map.nodes.iter().any(|node| is_newly_due(node.number)) {
+            return Ok(());
+        }
+        self.commit(operations::conclude(&map)).await.map(drop)
     }
 
     /// Returns a map that includes the change.

@@ -159,17 +159,9 @@ impl Service {
             if edits.iter().any(|edit| matches!(edit, Edit::RemoveNode(_) | Edit::RemoveShard(_))) {
                 // Meanwhile the node hands out no jobs. Once removed, it can forward no more commands.
                 sleep(LINGER.max(departure::removal_delay(departure::latency(&self.cluster.peers)))).await;
-                // A node whose removal became due meanwhile needs the same time.
-                let latest = maps.borrow().clone();
-                if latest.nodes.iter().any(|node| {
-                    departure::is_removal_due(&latest, node.number)
-                        && !departure::is_removal_due(&map, node.number)
-                }) {
-                    continue;
-                }
             }
             // Fails on every node but the meta leader.
-            if self.coordinator.conclude().await.is_err() {
+            if self.coordinator.conclude(&map).await.is_err() {
                 sleep(RETRY).await;
             }
         }

@@ -160,7 +160,7 @@ async fn workers_record_their_jobs_before_a_stop_on_slow_links() {
 
 #[tokio::test]
 async fn a_node_answers_every_write_before_its_removal_even_right_after_another() {
-    let cluster = start(5, &format!("{PLAIN} --shards 1")).await;
+    let mut cluster = start(5, &format!("{PLAIN} --shards 1")).await;
     for node in [3, 4] {
         cluster.operate(0, &format!("node drain {}", name(node))).await.expect("drained");
     }
@@ -171,9 +171,12 @@ async fn a_node_answers_every_write_before_its_removal_even_right_after_another(
     let mut c = plain(&cluster, 0).await;
     let plan = ask(&mut c, &format!("WEIR REMOVE {}", name(4))).await;
     assert!(!plan.starts_with('-'), "{plan}");
-    // The second removal becomes due near the end of the wait for the first.
+    // The frozen node delays the second removal's health survey until after the wait for the first has ended.
     tokio::time::sleep(Duration::from_millis(1500)).await;
-    cluster.operate(0, &format!("node remove {}", name(3))).await.expect("removed");
+    // On a slow machine, it may have exited already.
+    let _ = cluster.pause(4);
+    let plan = ask(&mut c, &format!("WEIR REMOVE {}", name(3))).await;
+    assert!(!plan.starts_with('-'), "{plan}");
     let mut answered = 0;
     for producer in producers {
         answered += producer.await.expect("a producer");
