@@ -199,6 +199,7 @@ pub struct XSettle {
     /// The command up to its action.
     pub(super) cmd: Cmd,
     pub(super) action: Settle,
+    word: &'static str,
     delay: Option<Duration>,
     error: Option<Bytes>,
     receipts: Vec<Receipt>,
@@ -211,6 +212,12 @@ impl XSettle {
         self
     }
 
+    /// Turns [`Settle::Silent`] into `UNSTARTED`, which needs format level 9.
+    pub(crate) fn unstarted(mut self) -> Self {
+        self.word = "UNSTARTED";
+        self
+    }
+
     /// Records why the attempt failed. The server keeps the first 1 KiB for later attempts and the dead letter.
     pub fn error(mut self, text: impl AsRef<[u8]>) -> Self {
         self.error = Some(Bytes::copy_from_slice(text.as_ref()));
@@ -218,7 +225,7 @@ impl XSettle {
     }
 
     pub(super) fn into_cmd(self) -> Cmd {
-        let mut cmd = self.cmd.arg(self.action.word()).idempotent();
+        let mut cmd = self.cmd.arg(self.word).idempotent();
         if let Some(time) = self.delay {
             cmd = cmd.arg("DELAY").int(millis(time));
         }
@@ -348,7 +355,7 @@ impl Client {
         receipts: impl IntoIterator<Item = Receipt>,
     ) -> XSettle {
         let (cmd, receipts) = (Cmd::write("XSETTLE").key(key).arg(group), Vec::from_iter(receipts));
-        XSettle { client: self.clone(), cmd, action, delay: None, error: None, receipts }
+        XSettle { client: self.clone(), cmd, action, word: action.word(), delay: None, error: None, receipts }
     }
 
     /// Returns the state, owner, attempt and last error of an entry in a group.

@@ -28,20 +28,23 @@ pub(super) struct Settlement {
     pub(super) action: Settle,
     delay: Option<Duration>,
     error: Option<Bytes>,
+    is_unstarted: bool,
 }
 
 impl Settlement {
-    pub(super) const DONE: Settlement = Settlement { action: Settle::Done, delay: None, error: None };
-    pub(super) const RENEW: Settlement = Settlement { action: Settle::Renew, delay: None, error: None };
+    pub(super) const DONE: Settlement =
+        Settlement { action: Settle::Done, delay: None, error: None, is_unstarted: false };
+    pub(super) const RENEW: Settlement =
+        Settlement { action: Settle::Renew, delay: None, error: None, is_unstarted: false };
 
-    /// Returns a job that has not started.
+    /// Returns a job that has not started. It needs format level 9.
     pub(super) fn give_back(delay: Option<Duration>) -> Settlement {
-        Settlement { action: Settle::Silent, delay, error: None }
+        Settlement { action: Settle::Silent, delay, error: None, is_unstarted: true }
     }
 
     pub(super) fn failure(action: Settle, delay: Option<Duration>, why: &str) -> Settlement {
         let text = &why.as_bytes()[..why.len().min(ERROR_BYTES_MAX)];
-        Settlement { action, delay, error: Some(Bytes::copy_from_slice(text)) }
+        Settlement { action, delay, error: Some(Bytes::copy_from_slice(text)), is_unstarted: false }
     }
 }
 
@@ -101,6 +104,9 @@ pub(super) async fn settle(
 ) -> Outcome {
     let receipts = Vec::from_iter(attempts.iter().map(|(receipt, _)| *receipt));
     let mut call = client.xsettle(&config.stream, &config.group, settlement.action, receipts.clone());
+    if settlement.is_unstarted {
+        call = call.unstarted();
+    }
     if let Some(delay) = settlement.delay {
         call = call.delay(delay);
     }

@@ -10,11 +10,12 @@ use weir_stream::{Command, GroupReadId, Query, Xreadgroup};
 
 const BAD_RECEIPT: &str =
     "ERR invalid receipt: pass the receipt that XTAKE returned, which has the form id:fence";
-const ACTIONS: [(&str, SettleAction); 5] = [
+const ACTIONS: [(&str, SettleAction); 6] = [
     ("DONE", SettleAction::Done),
     ("FAIL", SettleAction::Fail),
     ("FATAL", SettleAction::Fatal),
     ("SILENT", SettleAction::Silent),
+    ("UNSTARTED", SettleAction::Unstarted),
     ("RENEW", SettleAction::Renew),
 ];
 
@@ -83,11 +84,13 @@ fn settle_arguments(args: &[Bytes]) -> Parsed<Xsettle> {
         }
         rest = &rest[2..];
     };
-    if delay_ms.is_some() && !matches!(action, SettleAction::Fail | SettleAction::Silent) {
-        return Err("ERR DELAY applies only to FAIL and SILENT".into());
+    if delay_ms.is_some()
+        && !matches!(action, SettleAction::Fail | SettleAction::Silent | SettleAction::Unstarted)
+    {
+        return Err("ERR DELAY applies only to FAIL and SILENT, and to UNSTARTED".into());
     }
     if error.is_some() && matches!(action, SettleAction::Done | SettleAction::Renew) {
-        return Err("ERR ERROR applies only to FAIL, FATAL and SILENT".into());
+        return Err("ERR ERROR applies only to FAIL, FATAL and SILENT, and to UNSTARTED".into());
     }
     let (key, group) = (args[1].clone(), args[2].clone());
     Ok(Xsettle { key, group, guard, action, delay_ms, error, receipts, lacks_memory: false })

@@ -37,7 +37,7 @@ fn brief_usage(row: &Row) -> Option<&'static str> {
         "xgroup|resume" => "XGROUP RESUME key group [KEY value]",
         "xinfo|keys" => "XINFO KEYS key group [KEY value] [BLOCKED] [COUNT n]",
         "xsettle" => {
-            "XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|RENEW [DELAY ms] [ERROR text] RECEIPTS n receipt ..."
+            "XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|UNSTARTED|RENEW [DELAY ms] [ERROR text] RECEIPTS n receipt ..."
         }
         "xtake" => "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t] [SUSPECTS n]",
         _ => return None,

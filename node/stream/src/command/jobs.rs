@@ -72,6 +72,8 @@ pub enum SettleAction {
     Silent,
     /// Restarts the lease.
     Renew,
+    /// Like `Silent`, and the delivery no longer counts toward RATE and KEYRATE. Needs format level 9.
+    Unstarted,
 }
 
 /// The arguments of XSETTLE.

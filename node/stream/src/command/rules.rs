@@ -125,6 +125,8 @@ pub enum Rule {
     /// XTAKE has SUSPECTS, a suspect stays one through SILENT, and a job that dies of an expired lease gets a `dead-error`
     /// that says so. Before, SILENT counted as a reported failure, and the letter had only an earlier attempt's text.
     Suspects,
+    /// UNSTARTED is available in XSETTLE. Before, it fails with `TRYAGAIN`.
+    RefundsRates,
     /// A load can name the streams that it writes, and only those wait for it. Before, it stopped all dead letters.
     LoadsNameStreams,
 }
@@ -166,6 +168,7 @@ impl Rule {
             | Rule::WidenOnlyFilters
             | Rule::ExactSkipped
             | Rule::Suspects
+            | Rule::RefundsRates
             | Rule::ScriptsCheckBeforeExpiry
             | Rule::LoadsNameStreams
             | Rule::CountsLostJobs => Rules::Level9,

@@ -13,7 +13,8 @@ use weir_resp::ErrorKind;
 
 /// After a suspect has been held for this long, the next may join it, unless either is on its last attempt. The time counts
 /// from the take, because a prefetched suspect can wait behind a long job.
-pub(super) const ALONE_FOR: Duration = Duration::from_secs(5);
+const ALONE_FOR: Duration = Duration::from_secs(5);
+const DELAY_MAX: Duration = Duration::from_secs(60);
 /// The bounds on how long a take without suspects blocks.
 const RECHECK_MIN: Duration = Duration::from_millis(5);
 const RECHECK_MAX: Duration = Duration::from_secs(1);
@@ -45,8 +46,6 @@ pub(super) enum Limit {
 #[derive(Default)]
 pub(super) struct Suspects {
     permits: Permits,
-    /// When the worker last had to give a suspect back.
-    refused: Option<Instant>,
     /// When the server last rejected `SUSPECTS`.
     rejected: Option<Instant>,
 }
@@ -61,9 +60,8 @@ impl Suspects {
         if self.rejected.is_some_and(|at| now < at + CHECK_REJECTED_EVERY) {
             return Limit::Unsupported;
         }
-        let was_refused = self.refused.is_some_and(|at| now < at + RECHECK_MAX);
         let held = Vec::from_iter(self.permits.lock().iter().filter_map(Weak::upgrade));
-        match held.iter().rfind(|permit| was_refused || permit.excludes_others(now)) {
+        match held.iter().rfind(|permit| permit.excludes_others(now)) {
             // The wait grows with the suspect's age, so short suspects follow each other quickly.
             Some(permit) => {
                 Limit::ZeroFor(now.saturating_duration_since(permit.taken).clamp(RECHECK_MIN, RECHECK_MAX))
@@ -72,17 +70,23 @@ impl Suspects {
         }
     }
 
-    /// Returns `None` if the worker must give back the suspect that it has just taken.
-    pub(super) fn admit(&mut self, is_last: bool, now: Instant) -> Option<Arc<Permit>> {
+    /// Returns `None` if the process has no room for this suspect.
+    pub(super) fn admit(&self, is_last: bool, now: Instant) -> Option<Arc<Permit>> {
         let mut permits = self.permits.lock();
         permits.retain(|permit| permit.strong_count() > 0);
         if permits.iter().filter_map(Weak::upgrade).any(|other| is_last || other.excludes_others(now)) {
-            self.refused = Some(now);
             return None;
         }
         let permit = Arc::new(Permit { is_last, taken: now });
         permits.push(Arc::downgrade(&permit));
         Some(permit)
+    }
+
+    /// The delay for a last attempt that was not admitted. The server delivers the oldest first, so the delay grows until the
+    /// worker can pass them all.
+    pub(super) fn delay(&self, now: Instant) -> Duration {
+        let oldest = self.permits.lock().iter().find_map(Weak::upgrade).map_or(now, |permit| permit.taken);
+        now.saturating_duration_since(oldest).clamp(ALONE_FOR, DELAY_MAX)
     }
 
     /// Returns whether a take that was `sent` at this time failed because the server lacks `SUSPECTS`. The next takes then
@@ -108,9 +112,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_refused_last_attempt_does_not_delay_the_next_take() {
+        let (suspects, start) = (Suspects::default(), Instant::now());
+        let _long = suspects.admit(false, start).unwrap();
+        for (age_s, delay_s) in [(5, 5), (20, 20), (3600, 60)] {
+            let now = start + Duration::from_secs(age_s);
+            assert!(suspects.admit(true, now).is_none());
+            assert_eq!((suspects.limit(now), suspects.delay(now).as_secs()), (Limit::One, delay_s));
+        }
+    }
+
+    #[test]
     fn a_long_suspect_admits_the_next_unless_either_is_on_its_last_attempt() {
         for (first_is_last, second_is_last) in [(false, false), (true, false), (false, true)] {
-            let (mut suspects, start) = (Suspects::default(), Instant::now());
+            let (suspects, start) = (Suspects::default(), Instant::now());
             let first = suspects.admit(first_is_last, start).unwrap();
             assert_eq!(suspects.limit(start), Limit::ZeroFor(RECHECK_MIN));
             assert!(suspects.admit(false, start).is_none());

@@ -1,6 +1,6 @@
 //! Decides whether to use receipts, takes jobs, and starts their handlers.
 
-use super::suspects::{ALONE_FOR, Limit};
+use super::suspects::Limit;
 use super::{Attempt, ReceiptEvent, Stage, Support, receipts_of};
 use crate::worker::receipt_ops::Settlement;
 use crate::worker::runner::policy::{CHECK_REJECTED_EVERY, Mode};
@@ -146,9 +146,8 @@ impl Runner {
             self.receipts.held.insert(receipt, (attempt, stage));
         } else {
             // The delay lets the suspects with more attempts go first.
-            self.receipts
-                .finished
-                .insert(receipt, (attempt, Settlement::give_back(is_last.then_some(ALONE_FOR))));
+            let delay = is_last.then(|| self.receipts.suspects.delay(now));
+            self.receipts.finished.insert(receipt, (attempt, Settlement::give_back(delay)));
         }
     }
 

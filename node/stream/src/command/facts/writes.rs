@@ -178,6 +178,7 @@ impl Command {
     pub(super) fn own_format(&self) -> Format {
         match self {
             Command::Delivery(command) => command.format(),
+            Command::Xsettle(settle) if settle.action == SettleAction::Unstarted => Format::Level9,
             Command::Xtake(_) | Command::Xsettle(_) => Format::Level8,
             Command::Repack(_) | Command::XtakeWithin { .. } => Format::Level9,
             Command::RetainBytes { .. } => Format::ColdStreams,
@@ -409,7 +410,7 @@ impl Command {
             Command::Xsettle(settle)
                 if matches!(
                     (settle.action, settle.delay_ms),
-                    (SettleAction::Fail | SettleAction::Silent, None | Some(0))
+                    (SettleAction::Fail | SettleAction::Silent | SettleAction::Unstarted, None | Some(0))
                 ) =>
             {
                 on_all(adds(Added::Entries, settle.receipts.len() as u64, false))

@@ -252,7 +252,7 @@ impl Group {
         true
     }
 
-    /// Applies XSETTLE FAIL, FATAL or SILENT to a row. If the lease has expired, the row is already released.
+    /// Applies XSETTLE FAIL, FATAL, SILENT or UNSTARTED to a row. If the lease has expired, the row is already released.
     pub(super) fn end_attempt(
         &mut self,
         entries: &EntryStore,
@@ -263,7 +263,9 @@ impl Group {
     ) {
         let is_scheduled = row.is_released() && (delay_ms.is_none() || row.delivered_ms >= EXHAUSTED);
         let (deliveries, cause, due_ms) = match action {
-            SettleAction::Silent => (row.deliveries.saturating_sub(1), self.silent_cause(id), now_ms),
+            SettleAction::Silent | SettleAction::Unstarted => {
+                (row.deliveries.saturating_sub(1), self.silent_cause(id), now_ms)
+            }
             SettleAction::Fatal => (row.deliveries, Cause::Fatal, now_ms),
             _ if is_scheduled => return,
             _ => (row.deliveries, Cause::Nack, self.retry_ms(id, row.deliveries, now_ms)),

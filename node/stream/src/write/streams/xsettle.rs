@@ -10,10 +10,14 @@ use alloc::vec::Vec;
 const EXPIRED_MAX: usize = 1024;
 
 const NOT_UPGRADED: &str = "TRYAGAIN the shard has not switched to format level 8 yet";
+const NO_REFUNDS: &str = "TRYAGAIN the shard has not switched to format level 9 yet";
 
 impl Machine {
     pub(crate) fn xsettle(&mut self, unit: &mut Unit, settle: &Xsettle) -> Result<Reply, Refusal> {
         self.require_receipts()?;
+        if settle.action == SettleAction::Unstarted && !self.rules.has(Rule::RefundsRates) {
+            return Err(Refusal::Text(NO_REFUNDS.into()));
+        }
         let (stream, _) = self.group(&settle.key, &settle.group)?;
         let window_s = stream.idempotence.as_ref().map_or(IDMP_DURATION_S_DEFAULT, |one| one.duration_s);
         let (now_ms, until_ms) = (unit.now_ms, unit.now_ms.saturating_add(u64::from(window_s) * 1000));
@@ -35,7 +39,9 @@ impl Machine {
                     settle.receipts.iter().zip(&verdicts).filter(|(_, verdict)| **verdict == Verdict::Ok);
                 self.settle_groups(unit, &settle.key, &Vec::from_iter(done.map(|(receipt, _)| receipt.id)));
             }
-            SettleAction::Fail | SettleAction::Fatal | SettleAction::Silent => unit.wake(&settle.key),
+            SettleAction::Fail | SettleAction::Fatal | SettleAction::Silent | SettleAction::Unstarted => {
+                unit.wake(&settle.key)
+            }
             SettleAction::Renew => {}
         }
         Ok(unit

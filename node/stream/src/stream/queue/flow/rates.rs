@@ -8,6 +8,7 @@ use super::key::KeyState;
 use super::tag::Level;
 use crate::command::{Rate, Rule, Rules};
 use crate::containers::TupleSet;
+use weir_types::EntryId;
 
 /// A *turn* orders deliveries. Before format level 9, it was also a timestamp with this resolution.
 pub(super) const TURNS_PER_MS: u64 = 1024;
@@ -18,6 +19,16 @@ const FORGET_AFTER_MS: u64 = 250;
 fn record(usage: &mut TupleSet, at_ms: u64, key: u64) {
     let before = usage.get(at_ms, key).inspect(|count| _ = usage.remove([at_ms, key, *count]));
     usage.insert([at_ms, key, before.unwrap_or(0).wrapping_add(1)]);
+}
+
+/// Undoes one [`record`]. Returns `false` if the delivery has left the window.
+fn erase(usage: &mut TupleSet, at_ms: u64, key: u64) -> bool {
+    let Some(count) = usage.get(at_ms, key) else { return false };
+    usage.remove([at_ms, key, count]);
+    if count > 1 {
+        usage.insert([at_ms, key, count - 1]);
+    }
+    true
 }
 
 /// What a delivery changes in its key.
@@ -73,6 +84,19 @@ impl Flow {
             self.state.turn = self.state.turn.max(now_ms.saturating_mul(TURNS_PER_MS));
         }
         Turn { number: self.state.turn, counts_toward_rate: is_limited, per_key: limits.per_key }
+    }
+
+    /// Removes a delivery from the windows. Its lane does not get its turn back, so that other lanes can pass it.
+    pub(crate) fn refund(&mut self, id: EntryId, delivered_ms: u64) {
+        let at_ms = delivered_ms.saturating_sub(self.state.stepped_ms);
+        if erase(&mut self.group_usage, at_ms, 0) {
+            self.used = self.used.wrapping_sub(1);
+        }
+        if let Some(tag) = self.tag_of(id)
+            && erase(&mut self.key_usage, at_ms, tag.key)
+        {
+            self.change_key(tag.key, |key| key.used = key.used.wrapping_sub(1));
+        }
     }
 
     /// The time at which the oldest delivery has certainly left its window. One millisecond is added, because the

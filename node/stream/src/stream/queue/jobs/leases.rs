@@ -185,6 +185,14 @@ impl Group {
                     .set(receipt.id, Some(text).filter(|text| !text.is_empty() && !settle.lacks_memory)),
             }
         }
+        // After a renewal or a timeout, the row no longer has the time under which the delivery was counted.
+        if settle.action == SettleAction::Unstarted
+            && !row.is_released()
+            && row.delivered_ms == receipt.fence / FENCES_PER_MS
+            && let Some(flow) = self.flow.as_deref_mut()
+        {
+            flow.refund(receipt.id, row.delivered_ms);
+        }
         match settle.action {
             SettleAction::Done => _ = self.remove_pending(receipt.id),
             action => {

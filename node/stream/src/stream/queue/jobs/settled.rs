@@ -28,7 +28,7 @@ fn row_of(receipt: JobReceipt, action: SettleAction) -> Option<Tuple> {
         SettleAction::Done => 0,
         SettleAction::Fail => 1,
         SettleAction::Fatal => 2,
-        SettleAction::Silent => 3,
+        SettleAction::Silent | SettleAction::Unstarted => 3,
         SettleAction::Renew => return None,
     };
     Some([receipt.fence.checked_mul(4)? + code, receipt.id.ms, receipt.id.seq])

@@ -136,3 +136,45 @@ fn the_letter_of_an_expired_lease_says_so_from_level_9() {
         assert_eq!(code(&shard.run(limited(1, None))), reply);
     }
 }
+
+#[test]
+fn unstarted_suspects_leave_the_rate_to_later_ones() {
+    let rate = Some(Rate { count: 1, window_ms: 60_000 });
+    let by_group = queues().map(|shard| (shard, LimitsChange { rate, ..Default::default() }, false));
+    let by_key = (queue(Some(100), false), LimitsChange { key_rate: rate, ..Default::default() }, true);
+    for (mut shard, limits, has_one_key) in by_group.into_iter().chain([by_key]) {
+        for number in 1..=20 {
+            shard.run(xadd(
+                "s",
+                &format!("{number}-0"),
+                &format!("k {}", if has_one_key { 0 } else { number }),
+            ));
+        }
+        crash(&mut shard, 20);
+        shard.run(set_limits(limits));
+        for number in 1..20 {
+            let taken = assert_takes(&mut shard, limited(1, None), &[&format!("{number}-0 2 1")]);
+            shard.wait_ms(1);
+            let give_back = xsettle(Xsettle { delay_ms: Some(5000), ..settling(Unstarted, &taken) });
+            assert_eq!(shard.run(give_back.clone()), "[ok]");
+            assert_eq!(shard.run(give_back), "[repeat]");
+        }
+        let taken = assert_takes(&mut shard, limited(1, None), &["20-0 2 1"]);
+        // A job that returns with SILENT may have run.
+        shard.settle(Silent, &taken);
+        assert_takes(&mut shard, limited(1, None), &[]);
+        shard.wait_ms(60_001);
+        assert_takes(&mut shard, limited(0, None), &[]);
+        assert_eq!(shard.jobs(limited(20, None)).len(), 1);
+    }
+}
+
+#[test]
+fn unstarted_needs_level_9() {
+    let mut shard = Shard::with_queue(1);
+    shard.run(Command::switch_rules(Rules::Level8));
+    let [receipt] = shard.receipts("a");
+    let give_back = xsettle(settling(Unstarted, &[receipt]));
+    assert_eq!(give_back.format(), Format::Level9);
+    assert_eq!(code(&shard.run(give_back)), "!TRYAGAIN");
+}
