@@ -15,7 +15,7 @@
 //! A row whose cause is a timeout or the removal of its consumer is a *suspect*: its job may have crashed its worker.
 
 use crate::command::{NackMode, Rule, Rules, SettleAction, Xnack};
-use crate::stream::{DELIVERIES_MAX, EXHAUSTED, EntryStore, Group, NOBODY, Nack};
+use crate::stream::{DELIVERIES_MAX, EXHAUSTED, EntryStore, Group, NOBODY, Nack, is_suspect};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
@@ -243,6 +243,12 @@ impl Group {
         let due_ms = if at_once { now_ms } else { self.retry_ms(id, attempt, now_ms) };
         let (deliveries, cause) = match (nack.retry_count, nack.mode) {
             (None, NackMode::Silent) => (attempt.saturating_sub(1), self.silent_cause(id)),
+            // An operator's retry reports no result, so a suspect stays one.
+            (Some(_), NackMode::Silent) if rules.has(Rule::Suspects) => match row {
+                Some(row) if !row.is_released() => (attempt, self.silent_cause(id)),
+                Some(row) if is_suspect(row.delivered_ms) => (attempt, Cause::Timeout),
+                _ => (attempt, Cause::Nack),
+            },
             (None, NackMode::Fatal) => (attempt, Cause::Fatal),
             _ => (attempt, Cause::Nack),
         };

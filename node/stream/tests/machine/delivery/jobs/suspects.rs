@@ -178,3 +178,22 @@ fn unstarted_needs_level_9() {
     assert_eq!(give_back.format(), Format::Level9);
     assert_eq!(code(&shard.run(give_back)), "!TRYAGAIN");
 }
+
+#[test]
+fn a_manual_retry_neither_clears_nor_sets_the_mark() {
+    let retry = |count| {
+        Command::Xnack(Xnack { retry_count: Some(count), ..xnack("s", "g", NackMode::Silent, "1-0") })
+    };
+    for mut shard in queues() {
+        add(&mut shard, 1);
+        crash(&mut shard, 1);
+        shard.run(retry(1));
+        assert_takes(&mut shard, limited(0, None), &[]);
+        assert_takes(&mut shard, limited(1, None), &["1-0 2 1"]);
+        shard.run(retry(0));
+        let taken = assert_takes(&mut shard, limited(1, None), &["1-0 1 1"]);
+        shard.settle(Fail, &taken);
+        shard.run(retry(0));
+        assert_takes(&mut shard, limited(0, None), &["1-0 1 0"]);
+    }
+}

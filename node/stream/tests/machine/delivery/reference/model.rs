@@ -570,6 +570,14 @@ impl Model {
             GroupStep::Nack(id, mode) => return flag(group.nack(id, mode, now)),
             GroupStep::Job(ref step) => return self.job_command(name, step),
             GroupStep::Replay(id) => {
+                let receipt = group.jobs.live.keys().find(|receipt| receipt.0 == id);
+                let reason = match group.pending.get(&id).filter(|_| group.policy.is_some()) {
+                    Some(row) if row.owner.is_some() => {
+                        receipt.map_or("nack", |receipt| group.jobs.silent_reason(*receipt))
+                    }
+                    Some(row) if row.is_suspect() && group.flow.is_level9 => "ack-timeout",
+                    _ => "nack",
+                };
                 group.jobs.make_stale(id);
                 match group.pending.get_mut(&id) {
                     None if !stream.contains(&id) || group.flow.queued.contains(&id) => {
@@ -579,7 +587,7 @@ impl Model {
                         group.flow.queued.insert(id);
                     }
                     Some(row) if row.owner.is_none() && group.policy.is_none() => row.deliveries = 0,
-                    _ => _ = group.release(id, 0, "nack", now),
+                    _ => _ = group.release(id, 0, reason, now),
                 }
                 return flag(true);
             }
