@@ -291,7 +291,7 @@ impl Hasher {
             Change::Series(series) => {
                 for (token, repeat) in series {
                     let repeat = repeat.as_ref().ok_or(InvalidChange::Removal)?;
-                    if let Some(series) = repeat.tracked() {
+                    if let Some(series) = repeat.tracked().filter(|series| series.skips) {
                         let (ms, seq) = series.previous.map_or((0, 0), |id| (id.ms, id.seq));
                         self.put(
                             Aspect::Value,

@@ -1,6 +1,7 @@
 //! Rewrites consumer groups for a standby at format level 7 or 8.
 //!
-//! Quotas, counters and marks of suspects are left out. For level 7, so are receipts and error texts, because the Rust worker creates
+//! Quotas, counters and marks of suspects are left out, as is the last entry of a series that no longer has NOOVERLAP.
+//! For level 7, so are receipts and error texts, because the Rust worker creates
 //! them unasked. The pending entries are still sent, so no job is lost. Any other state of a higher level stops the feed.
 
 use crate::error::Error;
@@ -73,14 +74,19 @@ fn is_dispensable(row: &JobRow) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use weir_stream::delivery::{DeferredRecord, FlowRecord};
+    use weir_stream::delivery::{Cadence, DeferredRecord, FlowRecord, Repeat, TrackedSeries};
     use weir_stream::transfer::encode;
 
     #[test]
     fn level_8_gets_a_series_unless_it_has_nooverlap() {
         let downgrade = Downgrade { has_level8: true, has_warned: false.into() };
-        let every = weir_stream::delivery::Repeat::Every(1000);
-        for (rule, result) in [(every.without_overlap(), Err(Error::StandbyLacksLevel9)), (every, Ok(()))] {
+        let every = Repeat::Every(1000);
+        let series =
+            TrackedSeries { cadence: Cadence::Every(1000), skips: false, previous: None, skipped: 3 };
+        let turned_off = Repeat::Tracked(Box::new(series));
+        for (rule, result) in
+            [(every.without_overlap(), Err(Error::StandbyLacksLevel9)), (every, Ok(())), (turned_off, Ok(()))]
+        {
             let changes = vec![Change::Series(vec![("t".into(), Some(rule))])];
             assert_eq!(downgrade.rewrite(&mut Fragment { key: "s".into(), changes }), result);
         }

@@ -115,6 +115,16 @@ impl Repeat {
         }
     }
 
+    /// Forgets the last entry, unless the series has NOOVERLAP.
+    pub(crate) fn drop_unused_tracking(&mut self) {
+        if self.tracked().is_some_and(|series| !series.skips) {
+            *self = match self.cadence() {
+                Cadence::Every(ms) => Repeat::Every(ms),
+                Cadence::Cron(cron) => Repeat::Cron(cron.clone()),
+            };
+        }
+    }
+
     fn with_tracking(&self, skips: bool, previous: Option<EntryId>, skipped: u64) -> Repeat {
         let cadence = match self.cadence() {
             Cadence::Every(ms) => Cadence::Every(ms),

@@ -414,10 +414,13 @@ impl JobRow {
 }
 
 impl Change {
-    /// Removes the rows that digests ignore, and that a standby below format level 9 does not get. Returns whether
+    /// Removes the state that digests ignore, and that a standby below format level 9 does not get. Returns whether
     /// anything is left.
     #[doc(hidden)]
     pub fn drop_advisory_rows(&mut self) -> bool {
+        if let Change::Series(series) = self {
+            series.iter_mut().filter_map(|(_, rule)| rule.as_mut()).for_each(Repeat::drop_unused_tracking);
+        }
         let Change::Jobs { rows, .. } = self else { return true };
         rows.retain(|row| !row.is_advisory());
         !rows.is_empty()

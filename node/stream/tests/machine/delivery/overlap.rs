@@ -102,3 +102,16 @@ fn nooverlap_needs_level_9() {
     shard.run(Command::switch_rules(Rules::Level8));
     assert!(shard.run(no_overlap(100)).contains("TRYAGAIN"));
 }
+
+#[test]
+fn digests_ignore_that_a_series_once_had_the_option() {
+    let [once, never] = [no_overlap(100), replace(Repeat::Every(100))].map(|first| {
+        let mut shard =
+            Shard::with_options(Rules::Level9, ack_wait(60_000), Default::default(), Default::default());
+        shard.run(first);
+        shard.lead(101);
+        shard.run(replace(Repeat::Every(100)));
+        shard.machine.served().digests()
+    });
+    assert_eq!(once, never);
+}
