@@ -581,29 +581,6 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_ordered_partition_does_not_pass_over_suspects() {
-        for concurrency in [1, 2] {
-            let world = World::default();
-            world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), |words| match words[0].as_str() {
-                "XGROUP" => say("+OK|"),
-                "XINFO" => say(POLICY),
-                "XPENDING" => say("*4|:0|_|_|_|"),
-                "XSETTLE" => say("*1|+stale|"),
-                "XTAKE" => Act::Late(Duration::from_secs(1), "*0\r\n"),
-                _ => say("*0|"),
-            });
-            let client = world.connect(&["a:1"]).await.unwrap();
-            let mut builder = client.worker("s", "g", "c").concurrency(concurrency);
-            builder.config.exclusive = true;
-            let worker = builder.run(|_| async { Ok::<(), Error>(()) }).await.unwrap();
-            tokio::time::sleep(Duration::from_secs(3)).await;
-            worker.stop().await.unwrap();
-            let take = world.log().into_iter().find(|line| line.contains("XTAKE")).unwrap();
-            assert_eq!(take.contains("SUSPECTS"), concurrency > 1);
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn a_worker_fails_if_its_runtime_stays_blocked() {
         let world = World::default();
         world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), |words| match words[0].as_str() {

@@ -1,10 +1,10 @@
 //! A job that crashes its worker or blocks its thread does not affect other jobs.
 
-use super::{DEAD, Driven, MS, Outcome, add, attempts, first_entry, setup, until_nothing_is_pending};
+use super::{DEAD, Driven, HOUR, MS, Outcome, add, attempts, first_entry, setup, until_nothing_is_pending};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use tokio::time::timeout;
-use weir_client::Delivery;
+use weir_client::{Delivery, GroupStart, Policy};
 use weir_harness::testing::{PATIENCE, assert_has, wait_until};
 
 #[tokio::test]
@@ -30,6 +30,50 @@ async fn a_job_that_crashes_its_worker_dies_alone() -> Outcome {
     until_nothing_is_pending(&client).await;
     assert_has(first_entry(&client, DEAD).await.get_str("dead-error").unwrap_or_default(), "LeaseExpired:");
     assert_eq!(client.xlen(DEAD).await?, 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn ordered_partitions_hold_one_suspect_at_a_time_and_keep_their_order() -> Outcome {
+    let (_cluster, client) = setup(None).await;
+    let topic = client.topic("t", 2).await?;
+    let streams = [topic.stream_of(0), topic.stream_of(1)];
+    for stream in &streams {
+        client.xgroup_create(stream, "g", GroupStart::First).await?;
+        client.xgroup_set_policy(stream, "g", &Policy::default().ack_wait(HOUR).deliveries_max(3)).await?;
+        for n in 1..=4 {
+            client.xadd(stream).field("n", n).await?;
+        }
+        // After these crashes, three entries are on their last attempt, and the first of them is due last.
+        client.xtake(stream, "g", "crashed").count(3).await?;
+        let crash = || client.raw("XGROUP DELCONSUMER").key(stream).arg("g").arg("crashed").query::<u64>();
+        crash().await?;
+        client.xtake(stream, "g", "last-owner").await?;
+        client.xtake(stream, "g", "crashed").count(2).await?;
+        crash().await?;
+    }
+    let (started, mut calls) = tokio::sync::mpsc::unbounded_channel();
+    let handler = move |delivery: Delivery| {
+        let (succeed, result) = tokio::sync::oneshot::channel::<()>();
+        let _ = started.send((delivery, succeed));
+        result
+    };
+    let _member = topic.consumer("g", "m").run(handler).await?;
+    let mut orders = [String::new(), String::new()];
+    for _ in 0..8 {
+        let (job, succeed) = timeout(PATIENCE, calls.recv()).await?.expect("a job");
+        orders[usize::from(job.stream == streams[1])].push_str(job.entry.get_str("n").unwrap_or_default());
+        if job.deliveries > 1 {
+            let mut held = 0;
+            for stream in &streams {
+                let rows = client.xpending_entries(stream, "g", 10).await?;
+                held += rows.iter().filter(|row| row.deliveries == 3).count();
+            }
+            assert_eq!(held, 1);
+        }
+        let _ = succeed.send(());
+    }
+    assert_eq!(orders, ["1234", "1234"]);
     Ok(())
 }
 

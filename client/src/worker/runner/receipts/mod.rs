@@ -9,21 +9,24 @@
 //! | `leases` | renews leases, and reports their loss |
 //! | `settle` | sends the results of handlers |
 //! | `suspects` | decides when the process may hold a job whose last attempt had no result |
+//! | `takeover` | does so for an ordered partition, without changing its order |
 
 mod leases;
 mod settle;
 mod suspects;
 mod take;
+mod takeover;
 
 use super::{End, Runner};
 use crate::worker::delivery::Ownership;
 use crate::worker::receipt_ops::{FullWarning, Outcome, Settlement};
-use crate::{EntryId, Error, Guarded, Receipt, TakenJob};
+use crate::{EntryId, Error, Guarded, PendingEntry, Receipt, TakenJob};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use suspects::{Permit, Suspects};
+use takeover::Takeover;
 use weir_env::TaskHandle;
 use weir_env::time::Instant;
 
@@ -31,6 +34,7 @@ use weir_env::time::Instant;
 pub(super) struct Receipts {
     support: Support,
     suspects: Suspects,
+    takeover: Takeover,
     /// The attempts that wait for a handler, are being handled, or are committing their writes.
     held: BTreeMap<Receipt, (Attempt, Stage)>,
     /// The attempts whose results the server has yet to confirm.
@@ -80,6 +84,8 @@ enum Stage {
 /// The result of a request.
 pub(super) enum ReceiptEvent {
     Probed(Result<(), Error>),
+    Listed(Result<Vec<PendingEntry>, Error>),
+    Waited,
     Taken { sent: Instant, result: Result<Vec<TakenJob>, Error> },
     Renewed { sent: Instant, receipts: Vec<Receipt>, outcome: Outcome },
     Settled(Vec<Receipt>, Outcome),
@@ -141,6 +147,8 @@ impl Runner {
     pub(super) fn on_receipt_event(&mut self, event: ReceiptEvent) {
         match event {
             ReceiptEvent::Probed(result) => self.probed(result),
+            ReceiptEvent::Listed(result) => self.takeover_listed(result),
+            ReceiptEvent::Waited => self.reading = false,
             ReceiptEvent::Taken { sent, result } => self.jobs_taken(sent, result),
             ReceiptEvent::Renewed { sent, receipts, outcome } => self.leases_renewed(sent, receipts, outcome),
             ReceiptEvent::Settled(receipts, outcome) => self.attempts_settled(&receipts, outcome),

@@ -26,24 +26,30 @@ impl Runner {
         if self.receipts.finished.values().any(|(attempt, _)| attempt.permit.is_some()) {
             return;
         }
-        self.reading = true;
         // A user may have the permission to take jobs, but not to settle them.
         if self.receipts.support != Support::Available {
+            self.reading = true;
             let probe = receipt_ops::probe(self.client.clone(), self.config.clone());
             return self.request(async move { ReceiptEvent::Probed(probe.await) });
         }
+        let (limit, is_ordered) = (self.receipts.suspects.limit(now), self.keeps_partition_order());
+        let takes_over = is_ordered && limit != Limit::Unsupported && !self.receipts.takeover.is_done();
+        if takes_over && !self.prepare_takeover(now) {
+            return;
+        }
+        self.reading = true;
         let token = self.receipts.token.get_or_insert_with(|| self.client.random_token());
         let take =
             self.client.xtake(&self.config.stream, &self.config.group, &self.config.consumer).token(token);
-        // With a limit, new entries would overtake those that the partition's previous owner left.
-        let limit =
-            if self.keeps_partition_order() { Limit::Unsupported } else { self.receipts.suspects.limit(now) };
-        let (take, block) = match limit {
-            Limit::Unsupported => (take, self.block(now)),
-            Limit::One => (take.suspects(1), self.block(now)),
-            Limit::ZeroFor(time) => (take.suspects(0), self.block(now).min(time)),
+        let (take, block) = (take.count(room as u64), self.block(now));
+        let take = match limit {
+            _ if takes_over => take.count(1).suspects(1),
+            Limit::One if !is_ordered => take.suspects(1).block(block),
+            Limit::ZeroFor(time) if !is_ordered => take.suspects(0).block(block.min(time)),
+            // With a limit, the new entries of a partition would overtake those whose leases have expired.
+            _ => take.block(block),
         };
-        let take = take.count(room as u64).block(block).timeout(ops::READ_TIMEOUT);
+        let take = take.timeout(ops::READ_TIMEOUT);
         self.request(async move { ReceiptEvent::Taken { sent: now, result: take.await } });
     }
 
@@ -60,12 +66,24 @@ impl Runner {
 
     pub(super) fn jobs_taken(&mut self, sent: Instant, result: Result<Vec<TakenJob>, Error>) {
         self.reading = false;
+        let reserved = self.receipts.takeover.permit.take();
         match result {
             Ok(jobs) => {
                 self.went_well();
                 self.receipts.in_doubt = false;
                 self.receipts.token.take_if(|_| !jobs.is_empty());
-                jobs.into_iter().for_each(|job| self.hold(job, sent));
+                if jobs.is_empty() && reserved.is_some() {
+                    self.pause_takeover();
+                }
+                for job in jobs {
+                    let (receipt, is_suspect) = (job.receipt, job.is_suspect);
+                    self.hold(job, sent);
+                    if let Some(permit) = &reserved {
+                        self.admit_in_order(receipt, is_suspect.then(|| Arc::clone(permit)));
+                    } else if is_suspect {
+                        self.admit_suspect(receipt, Instant::now());
+                    }
+                }
                 self.receipts.forget_stale_successes();
             }
             Err(error) => {
@@ -128,12 +146,8 @@ impl Runner {
         // The lease began at some time after `sent`, and the reply may have been delayed ever since.
         attempt.ownership.set_overdue(now - sent >= job.lease);
         self.receipts.renew_by(sent + self.lease() / 3);
-        let (receipt, is_suspect) = (job.receipt, job.is_suspect);
-        self.receipts.held.insert(receipt, (attempt, Stage::Ready(job)));
+        self.receipts.held.insert(job.receipt, (attempt, Stage::Ready(job)));
         self.receipts.reuse_success(id);
-        if is_suspect {
-            self.admit_suspect(receipt, now);
-        }
     }
 
     /// Gives a suspect back if it may not run beside those that the process already holds.

@@ -1,0 +1,123 @@
+//! Retries the entries that the previous owner of an ordered partition left, one at a time and in ID order.
+//!
+//! Other workers pass over a suspect that cannot start, which would break the order here. This worker gets its [`Permit`]
+//! before it takes an entry, and takes nothing while it waits.
+
+use super::ReceiptEvent;
+use super::suspects::Permit;
+use crate::worker::receipt_ops::{self, Settlement};
+use crate::worker::runner::Runner;
+use crate::{EntryId, Error, PendingEntry, Receipt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use weir_env::time::{Instant, sleep};
+
+/// The most pending entries that a takeover examines.
+const ENTRIES_MAX: u64 = 10_000;
+/// The wait for a permit, or for an entry that is not due. A blocking take would hold the permit meanwhile.
+const RECHECK: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(super) struct Takeover {
+    is_listed: bool,
+    /// The entries that have yet to start, and whether each is on its last attempt.
+    left: BTreeMap<EntryId, bool>,
+    /// The entries that were returned in the search for the first.
+    passed: BTreeSet<EntryId>,
+    /// The permit for the take in flight.
+    pub(super) permit: Option<Arc<Permit>>,
+}
+
+impl Takeover {
+    pub(super) fn is_done(&self) -> bool {
+        self.is_listed && self.left.is_empty()
+    }
+
+    /// Returns whether a delivered entry may start. After a second crash, the first entry is due last, so the worker returns
+    /// the others until it arrives.
+    fn accept(&mut self, id: EntryId, attempt: u64) -> bool {
+        if !self.left.contains_key(&id) {
+            // The server delivers a new entry only if no retry is due.
+            if attempt == 1 {
+                self.left.clear();
+            }
+            return true;
+        }
+        let is_first = self.left.keys().next() == Some(&id);
+        if is_first {
+            self.left.remove(&id);
+            self.passed.clear();
+        } else if !self.passed.insert(id) {
+            // All due entries have come by, so the others are delayed or gone.
+            let due = std::mem::take(&mut self.passed);
+            self.left.retain(|id, _| due.contains(id));
+        }
+        is_first
+    }
+}
+
+impl Runner {
+    /// Returns whether the worker may take one entry now. Otherwise, a later event makes it ask again.
+    pub(super) fn prepare_takeover(&mut self, now: Instant) -> bool {
+        if !self.receipts.takeover.is_listed {
+            self.reading = true;
+            let list = self.client.xpending_entries(&self.config.stream, &self.config.group, ENTRIES_MAX);
+            self.request(async move { ReceiptEvent::Listed(list.await) });
+        } else if self.receipts.is_idle() {
+            let is_last = self.receipts.takeover.left.values().next() == Some(&true);
+            self.receipts.takeover.permit = self.receipts.suspects.admit(is_last, now);
+            if self.receipts.takeover.permit.is_none() {
+                self.pause_takeover();
+            }
+        }
+        self.receipts.takeover.permit.is_some()
+    }
+
+    pub(super) fn pause_takeover(&mut self) {
+        self.reading = true;
+        self.request(async {
+            sleep(RECHECK).await;
+            ReceiptEvent::Waited
+        });
+    }
+
+    pub(super) fn takeover_listed(&mut self, result: Result<Vec<PendingEntry>, Error>) {
+        self.reading = false;
+        if result.as_ref().is_err_and(receipt_ops::is_transient) {
+            return self.pause_takeover();
+        }
+        // The next take reports a lasting error, such as a missing group.
+        let rows = result.unwrap_or_default();
+        let max = self.policy().and_then(|policy| policy.deliveries_max).unwrap_or(u64::MAX);
+        let waiting = rows.iter().filter(|row| row.consumer.is_empty() && row.deliveries < max);
+        let left = waiting.map(|row| (row.id, row.deliveries + 1 == max)).collect();
+        self.receipts.takeover = Takeover { is_listed: true, left, ..Takeover::default() };
+    }
+
+    /// Gives an entry back unless it is the next in order. `permit` is set for a suspect.
+    pub(super) fn admit_in_order(&mut self, receipt: Receipt, permit: Option<Arc<Permit>>) {
+        let Some((mut attempt, stage)) = self.receipts.held.remove(&receipt) else { return };
+        attempt.permit = permit;
+        if self.receipts.takeover.accept(receipt.id, attempt.number) {
+            self.receipts.held.insert(receipt, (attempt, stage));
+        } else {
+            self.receipts.finished.insert(receipt, (attempt, Settlement::give_back(None)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_that_is_not_due_does_not_hold_up_the_others() {
+        let id = |ms| EntryId::new(ms, 0);
+        let left = (1..=3).map(|ms| (id(ms), false)).collect();
+        let mut takeover = Takeover { is_listed: true, left, ..Takeover::default() };
+        let accepted = [3, 2, 3, 2, 3].map(|ms| takeover.accept(id(ms), 2));
+        assert_eq!(accepted, [false, false, false, true, true]);
+        assert!(takeover.is_done());
+    }
+}
