@@ -27,6 +27,23 @@ tests:
         alertname: WeirJobsLost
         exp_alerts: []
 
+  # No worker of g knows a task until minute 20. In the other group, a deploy takes ten minutes.
+  - interval: 1m
+    input_series:
+      - { series: 'weir_group_unknown_task_entries{instance="n1",shard="0",stream="s",group="g"}', values: 2x9 0 2x8 0x10 }
+      - { series: 'weir_group_unknown_task_entries{instance="n1",shard="0",stream="s",group="deployed"}', values: 0x4 9x9 0x15 }
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: WeirUnknownTasks
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1, shard: "0", stream: s, group: g }
+            exp_annotations:
+              summary: "Stream s, group g: 2 jobs wait for a worker that knows their task; see weir doctor"
+              runbook_url: docs/runbooks.md#weirunknowntasks
+      - eval_time: 23m
+        alertname: WeirUnknownTasks
+        exp_alerts: []
+
   # A queue has no group until minute 10.
   - interval: 1m
     input_series:

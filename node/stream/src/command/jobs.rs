@@ -12,6 +12,9 @@ use weir_types::EntryId;
 pub const JOBS_MAX: usize = 10_000;
 /// A longer error text is truncated.
 pub const ERROR_BYTES_MAX: usize = 1024;
+/// The worker libraries begin an error text with this, followed by the name of a task that they cannot run.
+#[doc(hidden)]
+pub const UNKNOWN_TASK: &[u8] = b"UnknownTask:";
 
 /// The most bytes of an error text's first line that are kept while memory is short.
 const FIRST_LINE_BYTES_MAX: usize = 160;

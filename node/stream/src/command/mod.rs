@@ -71,7 +71,7 @@ pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use hyperloglog::HyperLogLogEdit;
 pub use jobs::{
     ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobsHeader, LastTake, Lease, Losses, SettleAction,
-    Xsettle, Xtake,
+    UNKNOWN_TASK, Xsettle, Xtake,
 };
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};

@@ -23,7 +23,7 @@ pub use crate::command::{
     Bookmark, Cadence, DeferralStep, DeferredRecord, ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX,
     JobReceipt, JobRow, JobsHeader, KeyLanes, LaneName, LaneRecord, LastTake, Lease, Losses, PRIORITIES,
     PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement, PolicyOption, Quota, SchedulerState, Selection,
-    SelectionChange, SettleAction, TrackedSeries, Xsettle, Xtake,
+    SelectionChange, SettleAction, TrackedSeries, UNKNOWN_TASK, Xsettle, Xtake,
 };
 #[doc(hidden)]
 pub use crate::leader::{IndexAllowance, IndexForecast, IndexShortage};

@@ -1,6 +1,7 @@
 //! Whether a group's jobs can start, are failing, or were lost.
 
 use super::{GroupView, StreamSummary};
+use crate::command::UNKNOWN_TASK;
 use crate::stream::{EXHAUSTED, Nack, ROW_BYTES};
 
 /// The most pending entries that one count examines.
@@ -42,6 +43,13 @@ impl GroupView<'_> {
         let seen = self.group.pending.iter().take(ROWS_MAX).filter(|(_, row)| is_failing(row)).count() as u64;
         let stats = self.policy_stats().filter(|_| self.pending() > ROWS_MAX as u64);
         seen.max(stats.map_or(0, |stats| stats.waiting.saturating_sub(self.replayed())))
+    }
+
+    /// A lower bound of the jobs that wait for a worker that knows their task. Examines a few thousand retries.
+    pub fn unknown_tasks(&self) -> u64 {
+        let waiting = self.group.pending.released_from(0).take_while(|(place, _)| *place < EXHAUSTED);
+        let errors = waiting.take(ROWS_MAX).filter_map(|(_, id)| self.group.error_of(id));
+        errors.filter(|error| error.starts_with(UNKNOWN_TASK)).count() as u64
     }
 
     /// The number of pending entries whose payload the group holds since their replay.

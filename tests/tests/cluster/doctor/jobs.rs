@@ -103,6 +103,8 @@ async fn unknown_tasks_are_named_among_many_failed_jobs() {
     assert_eq!(case["severity"], "warning");
     assert_has(case["evidence"].as_str().unwrap(), "of mail (at least 1), resize (at least 2)");
     assert_has(case["remedy"].as_str().unwrap(), "`XACK q g ID`");
+    let page = Page::scrape(&cluster, 0).await;
+    assert_eq!(page.value("weir_group_unknown_task_entries", &[("stream", "q")]), 3.0);
 
     run_all(c, (1..=62).map(|n| format!("XACK q g {LONG_AGO_MS}-{n}"))).await;
     assert_eq!(cases(&doctor(&cluster, "").await, "unknown-tasks")[0]["severity"], "note");

@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use weir_admin::{GroupRow, StreamReport, StreamRow};
 use weir_client::{Entry, PendingEntry, Value};
 use weir_env::time::sleep;
+use weir_stream::delivery::UNKNOWN_TASK;
 
 /// The most error texts that are read per group. Each takes a round trip.
 const ERRORS_MAX: usize = 50;
-/// The worker libraries put this before the name of a task that they cannot run.
-const UNKNOWN_TASK: &[u8] = b"UnknownTask:";
 
 impl Inspector {
     /// Samples the errors of the `pending` jobs that wait. An unknown task spends no attempts, so the jobs with the fewest

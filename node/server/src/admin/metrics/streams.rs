@@ -108,6 +108,8 @@ fn policy_metrics(page: &mut Page, labels: &Labels<'_>, stats: PolicyStats) {
 fn job_metrics(page: &mut Page, labels: &Labels<'_>, group: GroupView<'_>, lag: u64) {
     let help = "Pending entries that have failed an attempt, and wait for another or are in it.";
     page.gauge("weir_group_failing_entries", help, labels, group.failing());
+    let help = "Pending entries that a worker has returned because it does not know their task.";
+    page.gauge("weir_group_unknown_task_entries", help, labels, group.unknown_tasks());
     page.gauge(
         "weir_group_replayed_entries",
         "Pending entries that were replayed.",
