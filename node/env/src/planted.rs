@@ -138,6 +138,9 @@ bugs! {
     VersionAfterExpiry, "version-after-expiry", "A script records the version that a key has after its fields or entries expired";
     PushOvertakesWrite, "push-overtakes-write", "On the plain port, a push does not wait for earlier writes to other shards";
     PopForSilentNode, "pop-for-silent-node", "A leader serves the blocked clients of a node that has gone silent";
+    RollbackNarrows, "rollback-narrows", "The FILTER of an older program narrows a group despite WIDENONLY";
+    UnlimitedSuspects, "unlimited-suspects", "XTAKE delivers suspects like any other retry";
+    SeriesOverlap, "series-overlap", "A series loses NOOVERLAP, and fires while its entry is unfinished";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -1,4 +1,4 @@
-//! Planted bugs: the server's list from `weir-env`, plus those that exist only in the simulator.
+//! Planted bugs: the server's list from `weir-env`, plus two that exist only in the simulator.
 
 use std::sync::LazyLock;
 
@@ -14,12 +14,6 @@ pub(crate) enum Bug {
     Boot,
     /// Planted in the simulated clients.
     RetryWithoutDedup,
-    /// Planted in the simulated clients.
-    RollbackNarrows,
-    /// Planted in the simulated clients.
-    UnlimitedSuspects,
-    /// Planted in the simulated clients.
-    SeriesOverlap,
 }
 
 /// A bug was requested that this build does not contain.
@@ -37,9 +31,6 @@ impl Bug {
             Self::Server(bug) => bug.name(),
             Self::Boot => "boot",
             Self::RetryWithoutDedup => "retry-without-dedup",
-            Self::RollbackNarrows => "rollback-narrows",
-            Self::UnlimitedSuspects => "unlimited-suspects",
-            Self::SeriesOverlap => "series-overlap",
         }
     }
 
@@ -48,9 +39,6 @@ impl Bug {
             Self::Server(bug) => bug.description(),
             Self::Boot => "Nodes do not detect that the machine lost power",
             Self::RetryWithoutDedup => "A client retries an idempotent XADD without IDMP",
-            Self::RollbackNarrows => "The FILTER of an older program narrows a group despite WIDENONLY",
-            Self::UnlimitedSuspects => "XTAKE delivers suspects like any other retry",
-            Self::SeriesOverlap => "A series loses NOOVERLAP, and fires while its entry is unfinished",
         }
     }
 
@@ -69,12 +57,7 @@ impl Bug {
 
     fn in_server(self) -> Option<ServerBug> {
         match self {
-            Self::FSYNC
-            | Self::Boot
-            | Self::UnlimitedSuspects
-            | Self::RetryWithoutDedup
-            | Self::RollbackNarrows
-            | Self::SeriesOverlap => None,
+            Self::FSYNC | Self::Boot | Self::RetryWithoutDedup => None,
             Self::Server(bug) => Some(bug),
         }
     }
@@ -84,15 +67,7 @@ impl ValueEnum for Bug {
     fn value_variants<'a>() -> &'a [Self] {
         static ALL: LazyLock<Vec<Bug>> = LazyLock::new(|| {
             let server = ServerBug::ALL.into_iter().map(|(_, bug)| Bug::Server(bug));
-            server
-                .chain([
-                    Bug::Boot,
-                    Bug::RetryWithoutDedup,
-                    Bug::RollbackNarrows,
-                    Bug::UnlimitedSuspects,
-                    Bug::SeriesOverlap,
-                ])
-                .collect()
+            server.chain([Bug::Boot, Bug::RetryWithoutDedup]).collect()
         });
         &ALL
     }

@@ -163,9 +163,6 @@ impl Run {
             reports: Rc::default(),
             calls_max: plan.calls_max,
             repeat_plainly: plan.bug == Some(Bug::RetryWithoutDedup),
-            narrows_filters: plan.bug == Some(Bug::RollbackNarrows),
-            unlimited_suspects: plan.bug == Some(Bug::UnlimitedSuspects),
-            overlaps_series: plan.bug == Some(Bug::SeriesOverlap),
             cuts: Rc::new(Cell::new(0)),
             seed: cluster.world.derived_seed(),
         };

@@ -14,10 +14,7 @@ impl Bug {
         let bug = match self {
             Self::Server(bug) => bug,
             Self::Boot => return Scenario::Power,
-            Self::UnlimitedSuspects => return Scenario::Receipts,
             Self::RetryWithoutDedup => return Scenario::ExactlyOnce,
-            Self::RollbackNarrows => return Scenario::Keys,
-            Self::SeriesOverlap => return Scenario::Keys,
         };
         match bug {
             ServerBug::NoSync => Scenario::PowerLoss,
@@ -101,10 +98,13 @@ impl Bug {
             | ServerBug::RetriesGoFirst
             | ServerBug::IgnorePriority
             | ServerBug::FilterByPrefix
+            | ServerBug::RollbackNarrows
+            | ServerBug::SeriesOverlap
             | ServerBug::SeriesBurst
             | ServerBug::RepeatOccurrence => Scenario::Keys,
             ServerBug::StaleReceiptAccepted
             | ServerBug::GuardAppliedTwice
+            | ServerBug::UnlimitedSuspects
             | ServerBug::HalfAGuardedTransaction => Scenario::Receipts,
             ServerBug::FullRefusesCommits
             | ServerBug::FullRefusesDeadLetters
@@ -128,10 +128,7 @@ impl Bug {
         let bug = match self {
             Self::Server(bug) => bug,
             Self::Boot => return &["raft_group"],
-            Self::UnlimitedSuspects => return &["suspects_are_limited"],
             Self::RetryWithoutDedup => return &["nothing_invented"],
-            Self::RollbackNarrows => return &["filters_hold"],
-            Self::SeriesOverlap => return &["series_do_not_overlap"],
         };
         match bug {
             ServerBug::NoSync | ServerBug::TornTail => &[
@@ -245,7 +242,9 @@ impl Bug {
             }
             ServerBug::RetriesGoFirst => &["keys_take_turns"],
             ServerBug::IgnorePriority => &["priorities_hold"],
-            ServerBug::FilterByPrefix => &["filters_hold"],
+            ServerBug::FilterByPrefix | ServerBug::RollbackNarrows => &["filters_hold"],
+            ServerBug::SeriesOverlap => &["series_do_not_overlap"],
+            ServerBug::UnlimitedSuspects => &["suspects_are_limited"],
             ServerBug::ShortPause | ServerBug::IgnoreOnDead => &["pauses_hold"],
             ServerBug::SeriesBurst | ServerBug::RepeatOccurrence => &["series_fire_once"],
             ServerBug::StaleReceiptAccepted => &["only_live_receipts_count"],

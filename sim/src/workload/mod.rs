@@ -141,12 +141,6 @@ pub(crate) struct Stage {
     pub(crate) calls_max: Option<u64>,
     /// Enables the bug that is planted in the clients: they retry appends without deduplication.
     pub(crate) repeat_plainly: bool,
-    /// Enables the planted bug in which a client's FILTER overrides WIDENONLY.
-    pub(crate) narrows_filters: bool,
-    /// Enables the planted bug that keeps the limit of SUSPECTS from reaching the server.
-    pub(crate) unlimited_suspects: bool,
-    /// Enables the planted bug in which a series loses NOOVERLAP.
-    pub(crate) overlaps_series: bool,
     /// Incremented whenever a fault breaks the connections of all clients.
     pub(crate) cuts: Rc<Cell<u64>>,
     pub(crate) seed: u64,

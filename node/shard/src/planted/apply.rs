@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use weir_cluster::clock::StampClock;
 use weir_env::planted::{Bug, planted};
-use weir_stream::delivery::{DeferralStep, DeliveryCommand, DeliveryQuery};
+use weir_stream::delivery::{DeferralStep, DeliveryCommand, DeliveryQuery, PolicyOption, Repeat};
 use weir_stream::transfer::{Following, LoadStep, Transfer};
 use weir_stream::{
     Batch, ClaimTime, Command, Condition, Database, EntryId, ExpireWhen, GroupChange, GroupReadId, Key,
@@ -44,7 +44,8 @@ impl ApplyBugs {
 }
 
 /// The bugs that also change the commands within a transaction.
-const TRANSACTION_BUGS: [Bug; 8] = [
+const TRANSACTION_BUGS: [Bug; 9] = [
+    Bug::SeriesOverlap,
     Bug::SkipMemberRange,
     Bug::ExtraPerKey,
     Bug::ExtraKeyRate,
@@ -161,6 +162,9 @@ fn faulty<'a>(
         Command::Xreadgroup(read) if planted(Bug::RetriesGoFirst) => {
             take_retry(machine, stamp, read).map_or(Cow::Borrowed(command), Cow::Owned)
         }
+        Command::XtakeWithin { take, .. } if planted(Bug::UnlimitedSuspects) => {
+            Cow::Owned(Command::XtakeWithin { take: take.clone(), suspects: u64::MAX })
+        }
         Command::Repack(_) if planted(Bug::RepackDropsEntry) => {
             if let Some(deletion) = repacked_entry_deletion(machine, stamp, command) {
                 machine.apply(stamp, &deletion, false);
@@ -240,6 +244,8 @@ fn faulty_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComman
         DeliveryCommand::SetPolicy { .. }
         | DeliveryCommand::SetLimits { .. }
         | DeliveryCommand::SetSelection { .. }
+        | DeliveryCommand::SetOptions { .. }
+        | DeliveryCommand::ScheduleSeries { .. }
         | DeliveryCommand::Pause { .. }
         | DeliveryCommand::Admit { .. }
         | DeliveryCommand::Index { .. }
@@ -281,7 +287,8 @@ fn faulty_delivery(machine: &mut Machine, stamp: Stamp, command: &DeliveryComman
 /// The command with the argument that a bug changes, if any.
 fn faulty_arguments(stamp: Stamp, mut command: DeliveryCommand) -> Option<Command> {
     use DeliveryCommand::{
-        Admit, ClockStepped, Deferral, Index, Pause, SetLimits, SetPolicy, SetSelection, SweepSeries,
+        Admit, ClockStepped, Deferral, Index, Pause, ScheduleSeries, SetLimits, SetOptions, SetPolicy,
+        SetSelection, SweepSeries,
     };
     match &mut command {
         SetPolicy { change, .. } | SetLimits { change, .. } | SetSelection { change, .. }
@@ -314,6 +321,12 @@ fn faulty_arguments(stamp: Stamp, mut command: DeliveryCommand) -> Option<Comman
         SetSelection { selection, .. } if planted(Bug::FilterByPrefix) => {
             let exact = selection.filter.as_mut()?.patterns.iter_mut().filter(|one| !one.ends_with(b"*"));
             exact.for_each(|pattern| *pattern = [&pattern[..], b"*"].concat().into())
+        }
+        SetOptions { options, .. } if planted(Bug::RollbackNarrows) => {
+            options.push(PolicyOption::WidenOnly(false))
+        }
+        ScheduleSeries { repeat: Repeat::Tracked(series), .. } if planted(Bug::SeriesOverlap) => {
+            series.skips = false
         }
         Pause { for_ms: Some(ms), .. } if planted(Bug::ShortPause) => *ms /= 2,
         Admit { keys, .. } if planted(Bug::IndexWithoutKeys) => {

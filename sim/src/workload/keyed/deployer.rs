@@ -32,9 +32,7 @@ impl Deployer {
             self.is_widen_only = send_policy(me, queue, " WIDENONLY yes").await.is_some();
             return Ok(());
         }
-        let rollback =
-            if me.stage.narrows_filters { " FILTER from 1 cron NARROW" } else { " FILTER from 1 cron" };
-        send_policy(me, queue, rollback).await;
+        send_policy(me, queue, " FILTER from 1 cron").await;
         let Some(policy) = send_policy(me, queue, "").await else { return Ok(()) };
         let filter = policy.array().and_then(|pairs| field(pairs, "filter")?.array());
         let patterns: Vec<&str> = filter.into_iter().flatten().filter_map(text).collect();

@@ -34,8 +34,7 @@ impl SlowSeries {
     /// Makes at most one request, so that the manager keeps its pace.
     pub(super) async fn step(&mut self, me: &mut Worker) -> Result<(), Breach> {
         let key = &self.key;
-        let flag = if me.stage.overlaps_series { "" } else { " NOOVERLAP" };
-        let add = format!("XSCHEDULE ADD {key} t REPLACE{flag} EVERY 150 n 1");
+        let add = format!("XSCHEDULE ADD {key} t REPLACE NOOVERLAP EVERY 150 n 1");
         let write = match (me.client.rng().random_range(0..12u32), self.cursor) {
             (6.., _) => return Ok(()),
             // This fails until the shard is at format level 9.

@@ -64,9 +64,6 @@ fn new_stage(pair: &Pair, number: usize, crowd: Crowd, seed: u64) -> Stage {
         reports: Rc::default(),
         calls_max: None,
         repeat_plainly: false,
-        narrows_filters: false,
-        unlimited_suspects: false,
-        overlaps_series: false,
         cuts: Rc::default(),
         seed,
     }

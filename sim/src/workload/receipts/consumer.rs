@@ -6,7 +6,6 @@ use std::{rc::Rc, time::Duration};
 use rand::Rng;
 use tokio::time::sleep;
 use weir_checker::reply::Fate;
-use weir_stream::delivery::JOBS_MAX;
 use weir_stream::delivery::SettleAction::{self, Done, Fail, Fatal, Renew, Silent};
 
 use super::{
@@ -68,8 +67,7 @@ impl Consumer {
             let block = if rng.random_bool(0.8) { format!(" BLOCK {BLOCK_MS}") } else { String::new() };
             let count = rng.random_range(1..=4);
             let mut line = format!("XTAKE {prefix}:{step} {GROUP} {name} COUNT {count}{block} TOKEN {token}");
-            let limit = suspects.map(|limit| if self.me.stage.unlimited_suspects { JOBS_MAX } else { limit });
-            line.extend(limit.map(|limit| format!(" SUSPECTS {limit}")));
+            line.extend(suspects.map(|limit| format!(" SUSPECTS {limit}")));
             self.set_patience(PATIENCE + Duration::from_millis(BLOCK_MS));
             let sent_us = recorder.now();
             let fate = self.me.client.attempt(prefix, &command(&line)).await;
