@@ -230,6 +230,10 @@ fn with_timer(cmd: Cmd, due: Due, entry: Add) -> Cmd {
     cmd
 }
 
+fn replacement(key: impl AsRef<[u8]>, token: impl AsRef<[u8]>) -> Cmd {
+    Cmd::write("XSCHEDULE ADD").key(key).arg(token).arg("REPLACE")
+}
+
 fn with_series(cmd: Cmd, recurrence: &Recurrence, entry: Add) -> Cmd {
     let mut cmd = match recurrence {
         Recurrence::Every(interval) => cmd.arg("EVERY").int(millis(*interval)),
@@ -294,11 +298,7 @@ impl Client {
         due: Due,
         entry: impl Into<Add>,
     ) -> Call<bool> {
-        self.call(with_timer(
-            Cmd::write("XSCHEDULE ADD").key(key).arg(token).arg("REPLACE"),
-            due,
-            entry.into(),
-        ))
+        self.call(with_timer(replacement(key, token), due, entry.into()))
     }
 
     /// Starts a series, for which the server appends the entry once per occurrence. After downtime, one entry stands for
@@ -342,8 +342,7 @@ impl Client {
         recurrence: &Recurrence,
         entry: impl Into<Add>,
     ) -> Call<()> {
-        let cmd = Cmd::write("XSCHEDULE ADD").key(key).arg(token).arg("REPLACE");
-        self.call(with_series(cmd, recurrence, entry.into()))
+        self.call(with_series(replacement(key, token), recurrence, entry.into()))
     }
 
     /// Like [`Client::xschedule_replace_series`], but the series skips an occurrence while its previous entry is waiting,
@@ -359,8 +358,7 @@ impl Client {
         recurrence: &Recurrence,
         entry: impl Into<Add>,
     ) -> Call<()> {
-        let cmd = Cmd::write("XSCHEDULE ADD").key(key).arg(token).arg("REPLACE").arg("NOOVERLAP");
-        self.call(with_series(cmd, recurrence, entry.into()))
+        self.call(with_series(replacement(key, token).arg("NOOVERLAP"), recurrence, entry.into()))
     }
 
     /// Cancels a timer or series and frees its token. Returns `false` if it is unknown or has already fired.

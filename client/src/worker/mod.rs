@@ -487,6 +487,16 @@ mod tests {
         "+waiting|:0|+exhausted|:0|+redelivered|:0|+dead-lettered|:0|+dropped|:0|"
     );
 
+    /// Runs a worker, and returns a function that counts its commands that contain a word.
+    async fn run_for_90_seconds(world: &World) -> impl Fn(&str) -> usize {
+        let client = world.connect(&["a:1"]).await.unwrap();
+        let worker = client.worker("s", "g", "c").run(|_| async { Ok::<(), Error>(()) }).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(90)).await;
+        worker.stop().await.unwrap();
+        let log = world.log();
+        move |word: &str| log.iter().filter(|line| line.contains(word)).count()
+    }
+
     #[tokio::test]
     async fn the_defaults_are_what_the_documents_say() {
         let world = World::default();
@@ -528,11 +538,7 @@ mod tests {
             "XREADGROUP" => Act::Late(Duration::from_secs(1), "*0\r\n"),
             _ => say("*0|"),
         });
-        let client = world.connect(&["a:1"]).await.unwrap();
-        let worker = client.worker("s", "g", "c").run(|_| async { Ok::<(), String>(()) }).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(90)).await;
-        worker.stop().await.unwrap();
-        let count = |word| world.log().iter().filter(|line| line.contains(word)).count();
+        let count = run_for_90_seconds(&world).await;
         assert_eq!((count("XINFO POLICY"), count(" CLAIM ")), (2, 0));
         assert!(count("XREADGROUP") > 80);
     }
@@ -548,11 +554,7 @@ mod tests {
                 "XREADGROUP" => Act::Late(Duration::from_secs(1), "*0\r\n"),
                 _ => say("*0|"),
             });
-            let client = world.connect(&["a:1"]).await.unwrap();
-            let worker = client.worker("s", "g", "c").run(|_| async { Ok::<(), Error>(()) }).await.unwrap();
-            tokio::time::sleep(Duration::from_secs(90)).await;
-            worker.stop().await.unwrap();
-            let count = |word| world.log().iter().filter(|line| line.contains(word)).count();
+            let count = run_for_90_seconds(&world).await;
             assert_eq!((count("XSETTLE"), count("XTAKE")), (2, 0));
             assert!(count("XREADGROUP") > 80);
         }
@@ -570,11 +572,7 @@ mod tests {
                 "XTAKE" => Act::Late(Duration::from_secs(1), "*0\r\n"),
                 _ => say("*0|"),
             });
-            let client = world.connect(&["a:1"]).await.unwrap();
-            let worker = client.worker("s", "g", "c").run(|_| async { Ok::<(), Error>(()) }).await.unwrap();
-            tokio::time::sleep(Duration::from_secs(90)).await;
-            worker.stop().await.unwrap();
-            let count = |word| world.log().iter().filter(|line| line.contains(word)).count();
+            let count = run_for_90_seconds(&world).await;
             assert_eq!((count("SUSPECTS"), count("XREADGROUP")), (2, 0));
             assert!(count("XTAKE") > 80);
         }
