@@ -1,8 +1,8 @@
 //! Rewrites consumer groups for a standby at format level 7 or 8.
 //!
 //! Quotas, counters and marks of suspects are left out, as is the last entry of a series that no longer has NOOVERLAP.
-//! For level 7, so are receipts and error texts, because the Rust worker creates
-//! them unasked. The pending entries are still sent, so no job is lost. Any other state of a higher level stops the feed.
+//! For level 7, so are receipts and error texts, because the Rust worker creates them unasked. The pending entries are still
+//! sent, so no job is lost. Any other state of a higher level stops the feed.
 
 use crate::error::Error;
 use crate::protocol::Open;
