@@ -87,10 +87,10 @@ fn settle_arguments(args: &[Bytes]) -> Parsed<Xsettle> {
     if delay_ms.is_some()
         && !matches!(action, SettleAction::Fail | SettleAction::Silent | SettleAction::Unstarted)
     {
-        return Err("ERR DELAY applies only to FAIL and SILENT, and to UNSTARTED".into());
+        return Err("ERR DELAY applies only to FAIL and SILENT".into());
     }
     if error.is_some() && matches!(action, SettleAction::Done | SettleAction::Renew) {
-        return Err("ERR ERROR applies only to FAIL, FATAL and SILENT, and to UNSTARTED".into());
+        return Err("ERR ERROR applies only to FAIL, FATAL and SILENT".into());
     }
     let (key, group) = (args[1].clone(), args[2].clone());
     Ok(Xsettle { key, group, guard, action, delay_ms, error, receipts, lacks_memory: false })
