@@ -14,10 +14,7 @@ const NO_REFUNDS: &str = "TRYAGAIN the shard has not switched to format level 9 
 
 impl Machine {
     pub(crate) fn xsettle(&mut self, unit: &mut Unit, settle: &Xsettle) -> Result<Reply, Refusal> {
-        self.require_receipts()?;
-        if settle.action == SettleAction::Unstarted && !self.rules.has(Rule::RefundsRates) {
-            return Err(Refusal::Text(NO_REFUNDS.into()));
-        }
+        self.require_action(settle.action)?;
         let (stream, _) = self.group(&settle.key, &settle.group)?;
         let window_s = stream.idempotence.as_ref().map_or(IDMP_DURATION_S_DEFAULT, |one| one.duration_s);
         let (now_ms, until_ms) = (unit.now_ms, unit.now_ms.saturating_add(u64::from(window_s) * 1000));
@@ -50,7 +47,7 @@ impl Machine {
 
     /// The verdict on all receipts of a guard in the selected database.
     pub(crate) fn check_guard(&self, settle: &Xsettle, now_ms: u64) -> Result<Verdict, Refusal> {
-        self.require_receipts()?;
+        self.require_action(settle.action)?;
         let (_, group) = self.group(&settle.key, &settle.group)?;
         Ok(match group.check_guard(settle, now_ms) {
             // A guard that fails changes nothing, so the expired receipts are removed from a copy.
@@ -61,6 +58,14 @@ impl Machine {
             }
             verdict => verdict,
         })
+    }
+
+    fn require_action(&self, action: SettleAction) -> Result<(), Refusal> {
+        self.require_receipts()?;
+        if action == SettleAction::Unstarted && !self.rules.has(Rule::RefundsRates) {
+            return Err(Refusal::Text(NO_REFUNDS.into()));
+        }
+        Ok(())
     }
 
     pub(crate) fn require_receipts(&self) -> Result<(), Refusal> {

@@ -186,9 +186,10 @@ impl Group {
             }
         }
         // After a renewal or a timeout, the row no longer has the time under which the delivery was counted.
+        // The fences of a large take run ahead of the clock.
         if settle.action == SettleAction::Unstarted
             && !row.is_released()
-            && row.delivered_ms == receipt.fence / FENCES_PER_MS
+            && row.delivered_ms <= receipt.fence / FENCES_PER_MS
             && let Some(flow) = self.flow.as_deref_mut()
         {
             flow.refund(receipt.id, row.delivered_ms);

@@ -170,6 +170,17 @@ fn unstarted_suspects_leave_the_rate_to_later_ones() {
 }
 
 #[test]
+fn a_large_take_is_refunded_in_full() {
+    let mut shard = queue(None, false);
+    let rate = Some(Rate { count: 1100, window_ms: 60_000 });
+    shard.run(set_limits(LimitsChange { rate, ..Default::default() }));
+    (1..=2201).for_each(|number| add(&mut shard, number));
+    let taken = Vec::from_iter(shard.jobs(xtake("g", "a", 1100, None)).iter().map(receipt_of));
+    shard.run(xsettle(Xsettle { delay_ms: Some(5000), ..settling(Unstarted, &taken) }));
+    assert_eq!(shard.jobs(xtake("g", "a", 2000, None)).len(), 1100);
+}
+
+#[test]
 fn unstarted_needs_level_9() {
     let mut shard = Shard::with_queue(1);
     shard.run(Command::switch_rules(Rules::Level8));
@@ -177,6 +188,9 @@ fn unstarted_needs_level_9() {
     let give_back = xsettle(settling(Unstarted, &[receipt]));
     assert_eq!(give_back.format(), Format::Level9);
     assert_eq!(code(&shard.run(give_back)), "!TRYAGAIN");
+    let commit = exec(vec![guard(Unstarted, &[receipt]), xadd("t", "1-0", "f v")]);
+    assert_eq!(code(&shard.run(commit)), "!EXECABORT");
+    assert!(shard.machine.stream_summary(b"t").is_none());
 }
 
 #[test]
