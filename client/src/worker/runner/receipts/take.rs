@@ -34,7 +34,9 @@ impl Runner {
         }
         let (limit, is_ordered) = (self.receipts.suspects.limit(now), self.keeps_partition_order());
         let takes_over = is_ordered && limit != Limit::Unsupported && !self.receipts.takeover.is_done();
-        if takes_over && !self.prepare_takeover(now) {
+        if !takes_over {
+            self.receipts.takeover.abandon();
+        } else if !self.prepare_takeover(now) {
             return;
         }
         self.reading = true;

@@ -34,6 +34,11 @@ impl Takeover {
         self.is_listed && self.left.is_empty()
     }
 
+    /// Ends the takeover, because other reads deliver its entries.
+    pub(super) fn abandon(&mut self) {
+        self.left.clear();
+    }
+
     /// Returns whether a delivered entry may start. After a second crash, the first entry is due last, so the worker returns
     /// the others until it arrives.
     fn accept(&mut self, id: EntryId, attempt: u64) -> bool {
@@ -49,9 +54,10 @@ impl Takeover {
             self.left.remove(&id);
             self.passed.clear();
         } else if !self.passed.insert(id) {
-            // All due entries have come by, so the others are delayed or gone.
-            let due = std::mem::take(&mut self.passed);
-            self.left.retain(|id, _| due.contains(id));
+            // The server repeats itself, so the earlier entries are delayed or gone. Later ones may still be due, because a
+            // group with a filter always offers its lowest ID.
+            let first_due = std::mem::take(&mut self.passed).pop_first().unwrap_or(id);
+            self.left = self.left.split_off(&first_due);
         }
         is_first
     }
@@ -114,10 +120,14 @@ mod tests {
     #[test]
     fn an_entry_that_is_not_due_does_not_hold_up_the_others() {
         let id = |ms| EntryId::new(ms, 0);
-        let left = (1..=3).map(|ms| (id(ms), false)).collect();
-        let mut takeover = Takeover { is_listed: true, left, ..Takeover::default() };
-        let accepted = [3, 2, 3, 2, 3].map(|ms| takeover.accept(id(ms), 2));
-        assert_eq!(accepted, [false, false, false, true, true]);
-        assert!(takeover.is_done());
+        for (offered, returned) in [([3, 2, 3, 2, 3].as_slice(), 3), ([2, 2, 2, 3].as_slice(), 2)] {
+            let left = (1..=3).map(|ms| (id(ms), false)).collect();
+            let mut takeover = Takeover { is_listed: true, left, ..Takeover::default() };
+            for (index, ms) in offered.iter().enumerate() {
+                assert!(!takeover.is_done());
+                assert_eq!(takeover.accept(id(*ms), 2), index >= returned);
+            }
+            assert!(takeover.is_done());
+        }
     }
 }
