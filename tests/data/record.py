@@ -154,6 +154,11 @@ XSETTLE %taken g FATAL ERROR malformed RECEIPTS 1 {4}; XDEL %taken 1-1; XGROUP R
 
 RECEIPT_READS = "XINFO POLICY %taken g;" + ";".join(f"XINFO ENTRY %taken g {n}-1" for n in range(1, 6))
 
+TAKE_AND_RETURN = (
+    "local receipt = redis.call('XTAKE', KEYS[1], 'g', 'ann')[1][4] "
+    "return redis.call('XSETTLE', KEYS[1], 'g', 'UNSTARTED', 'ERROR', receipt, 'RECEIPTS', 1, receipt)"
+)
+
 # 2-1 is a suspect that was passed over, and 1-1 is one in flight until the lease expires, so the reads leave it out. The series
 # fires once, and then skips.
 WORKER_WRITES = f"""
@@ -162,10 +167,15 @@ XADD crashed% 1-1 k a; XADD crashed% 2-1 k b; XTAKE crashed% g ann COUNT 2; XGRO
 XTAKE crashed% g bob COUNT 2 SUSPECTS 1
 XGROUP CREATE %widened g 0 MKSTREAM; XGROUP POLICY %widened g FILTER t 2 a b WIDENONLY YES
 XGROUP POLICY %widened g FILTER t 1 a NARROW; XGROUP POLICY %widened g FILTER t 1 c
+XGROUP CREATE refunded% g 0 MKSTREAM; XGROUP POLICY refunded% g ACKWAIT {YEAR_MS} RATE 1 1h; XADD refunded% 1-1 n 1
+EVAL "{TAKE_AND_RETURN}" 1 refunded%; EVAL "{TAKE_AND_RETURN}" 1 refunded%
 XSCHEDULE ADD held% series NOOVERLAP EVERY 100 n 1
 """
 
-WORKER_READS = "XINFO ENTRY crashed% g 2-1; XTAKE crashed% g eve SUSPECTS 0; XINFO POLICY %widened g; XLEN held%"
+WORKER_READS = """
+XINFO ENTRY crashed% g 2-1; XTAKE crashed% g eve SUSPECTS 0; XINFO POLICY %widened g; XLEN held%
+XINFO ENTRY refunded% g 1-1
+"""
 
 # These follow WRITES in database 1 or 2. The placeholders are two more databases of the same shard.
 DATABASE_WRITES = """

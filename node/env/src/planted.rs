@@ -141,6 +141,7 @@ bugs! {
     RollbackNarrows, "rollback-narrows", "The FILTER of an older program narrows a group despite WIDENONLY";
     UnlimitedSuspects, "unlimited-suspects", "XTAKE delivers suspects like any other retry";
     SeriesOverlap, "series-overlap", "A series loses NOOVERLAP, and fires while its entry is unfinished";
+    NoRefund, "no-refund", "XSETTLE UNSTARTED in a script uses up the rate, as SILENT does";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -5,13 +5,14 @@
 
 use rand::{Rng, rngs::StdRng};
 
-use self::Step::{Await, Follow, Read, Require, Select, Unfollow, Wake, Write};
+use self::Step::{Await, Follow, Read, Require, Script, Select, Unfollow, Wake, Write};
 use super::blocked_readers_wake;
 use crate::world::pick;
 
 pub(crate) const SKIPPED_ENTRIES_STAY: &str = "skipped_entries_stay";
 pub(crate) const DELETED_RETRIES_LEAVE: &str = "deleted_retries_leave";
 pub(crate) const RETURNS_SKIP_BACKOFF: &str = "returns_skip_backoff";
+pub(crate) const RATES_ARE_REFUNDED: &str = "rates_are_refunded";
 pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
 pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
 pub(crate) const ESTIMATES_ARE_KEPT: &str = "estimates_are_kept";
@@ -28,6 +29,8 @@ const NEXT: &str = "XREADGROUP GROUP g c COUNT 1 STREAMS KEY >";
 pub(crate) enum Step {
     /// Commands that run once, and the reply of the last one.
     Write(&'static str, &'static str),
+    /// A Lua script that runs once on the drill's key, and its reply.
+    Script(&'static str, &'static str),
     Read(&'static str, &'static str),
     /// A read whose reply shows that the shard has the rules that the drill expects. Otherwise the drill is abandoned.
     Require(&'static str, &'static str),
@@ -67,6 +70,9 @@ pub(crate) const KINDS: [Kind; 8] = [
 /// Runs after the faults, when a read that times out proves a missed wake-up.
 pub(crate) const WAKE: Kind =
     Kind { invariant: blocked_readers_wake::NAME, steps: wake_reader, rounds_max: 1 };
+
+/// Runs after [`WAKE`], when a cluster that upgrades has had time to reach format level 9.
+pub(crate) const REFUND: Kind = Kind { invariant: RATES_ARE_REFUNDED, steps: refund_rate, rounds_max: 1 };
 
 /// Whether `reply` is as `expected`. After a leading `... `, the expected values may be anywhere in the reply.
 pub(crate) fn matches(expected: &str, reply: &str) -> bool {
@@ -154,6 +160,18 @@ fn delete_retry(rng: &mut StdRng) -> Vec<Step> {
 fn return_job(rng: &mut StdRng) -> Vec<Step> {
     let returned = [Write("XNACK KEY g SILENT IDS 1 1-0", "1"), Write(NEXT, "KEY 1-0 f a")];
     [full_group(), returned.repeat(rng.random_range(1..=2)), vec![fail_job(rng), Write(NEXT, "nil")]].concat()
+}
+
+fn refund_rate(_: &mut StdRng) -> Vec<Step> {
+    // A step of the clock between these two commands would forfeit the refund.
+    const TAKE_AND_RETURN: &str = "local receipt = redis.call('XTAKE', KEYS[1], 'g', 'c')[1][4] \
+        return redis.call('XSETTLE', KEYS[1], 'g', 'UNSTARTED', 'DELAY', 3600000, 'RECEIPTS', 1, receipt)";
+    vec![
+        Write(CREATE, "2-0"),
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000 RATE 1 3600000; XADD KEY 3 f c", "3-0"),
+        Script(TAKE_AND_RETURN, "ok"),
+        Write("XREADGROUP GROUP g c STREAMS KEY >", "KEY 2-0 f b"),
+    ]
 }
 
 fn replace_timer(rng: &mut StdRng) -> Vec<Step> {

@@ -142,7 +142,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 96] = [
+pub(crate) const WORDS: [(&str, &str); 97] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -293,6 +293,7 @@ pub(crate) const WORDS: [(&str, &str); 96] = [
         "a retry whose entry is deleted counts as dropped and frees its place under MAXPENDING",
     ),
     (drills::RETURNS_SKIP_BACKOFF, "a job returned with XNACK SILENT is available at once"),
+    (drills::RATES_ARE_REFUNDED, "a job returned with XSETTLE UNSTARTED does not count toward RATE"),
     (drills::ESTIMATES_ARE_KEPT, "a HyperLogLog counts all that was added or merged"),
     (drills::SMALL_CAPS_HOLD, "MAXLEN ~ leaves at most twice its length"),
     (drills::MEMBER_RANGES_SPAN_SCORES, "once a range by member has covered several scores, it always does"),

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 112] = [
+const TOPICS: [(&str, &str); 113] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -53,6 +53,7 @@ const TOPICS: [(&str, &str); 112] = [
     ("skipped_entries_stay", "delivery"),
     ("deleted_retries_leave", "delivery"),
     ("returns_skip_backoff", "delivery"),
+    ("rates_are_refunded", "delivery"),
     ("timers_are_replaced", "time"),
     ("expiry_pauses_per_database", "time"),
     ("ids_increase", "ordering"),
@@ -153,6 +154,7 @@ mod tests {
     use std::{collections::BTreeSet, path::Path};
 
     use super::*;
+    use crate::invariants::drills::{KINDS, REFUND};
 
     /// Files of invariants: name and text.
     fn files() -> Vec<(String, String)> {
@@ -192,7 +194,7 @@ mod tests {
         let names: BTreeSet<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
         let mut expected: BTreeSet<&str> = TOPICS.iter().map(|(name, _)| *name).collect();
         // These check against a model or known replies, and the integration tests break them with planted bugs.
-        let drills = crate::invariants::drills::KINDS.map(|kind| kind.invariant);
+        let drills = KINDS.into_iter().chain([REFUND]).map(|kind| kind.invariant);
         for name in [crate::invariants::LOG, crate::invariants::RAFT_GROUP].into_iter().chain(drills) {
             assert!(!bugs(name).is_empty(), "{name}");
             expected.remove(name);

@@ -81,6 +81,7 @@ impl Bug {
             | ServerBug::DropSkipped
             | ServerBug::KeepDeletedRetries
             | ServerBug::SilentBackoff
+            | ServerBug::NoRefund
             | ServerBug::IgnoreReplace
             | ServerBug::MergeNothing
             | ServerBug::TrimWholeBlocks
@@ -225,6 +226,7 @@ impl Bug {
             ServerBug::DeadLetterWithoutWake => &["blocked_readers_wake"],
             ServerBug::DropSkipped => &["skipped_entries_stay"],
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
+            ServerBug::NoRefund => &["rates_are_refunded"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
             ServerBug::LoseInvalidation => &["caches_converge"],
             ServerBug::PushOvertakesWrite => &["jobs_follow_their_data"],

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};
 
-use super::{Phase, QUEUE_DATABASE, Worker, command, in_script, restorer};
+use super::{Phase, QUEUE_DATABASE, Worker, command, in_script, restorer, words};
 use crate::{
     invariants::{
         blocked_readers_wake::STALL_MAX,
@@ -56,9 +56,12 @@ pub(super) async fn run(me: Worker, kind: Kind) {
     }
 }
 
-/// Runs the drill for blocked readers once the faults are over.
+/// Runs the drills for blocked readers and refunds once the faults are over.
 pub(super) async fn run_after_faults(me: Worker) {
-    Driller::new(me).drill(drills::WAKE).await;
+    let mut driller = Driller::new(me);
+    for kind in [drills::WAKE, drills::REFUND] {
+        driller.drill(kind).await;
+    }
 }
 
 impl Driller {
@@ -87,6 +90,7 @@ impl Driller {
         for step in steps {
             match *step {
                 Step::Write(line, expected) => check(line, expected, &self.write(line).await?)?,
+                Step::Script(source, expected) => check(source, expected, &self.script(source).await?)?,
                 Step::Read(line, expected) => self.read(line, expected, 1).await?,
                 Step::Require(line, expected) => {
                     self.read(line, expected, 1).await.map_err(|_| Stop::Abandoned)?;
@@ -124,6 +128,13 @@ impl Driller {
             }
             sleep(POLL_EVERY).await;
         }
+    }
+
+    async fn script(&mut self, source: &str) -> Result<String, Stop> {
+        let call = words(&["EVAL", source, "1", self.key.as_str()]);
+        let fate = self.me.client.attempt(&self.key, &call).await;
+        // A script that fails keeps its earlier writes, so it cannot be repeated.
+        self.conclude(source, fate)?.ok_or(Stop::Abandoned)
     }
 
     async fn read(&mut self, line: &str, expected: &str, mut polls: usize) -> Result<(), Stop> {

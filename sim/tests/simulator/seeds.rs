@@ -340,6 +340,7 @@ mod system {
             "drop-skipped",
             "keep-deleted-retries",
             "silent-backoff",
+            "no-refund",
             "ignore-replace",
             "pause-all-databases",
         ] {

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use weir_cluster::clock::StampClock;
 use weir_env::planted::{Bug, planted};
-use weir_stream::delivery::{DeferralStep, DeliveryCommand, DeliveryQuery, PolicyOption, Repeat};
+use weir_stream::delivery::{
+    DeferralStep, DeliveryCommand, DeliveryQuery, PolicyOption, Repeat, SettleAction,
+};
 use weir_stream::transfer::{Following, LoadStep, Transfer};
 use weir_stream::{
     Batch, ClaimTime, Command, Condition, Database, EntryId, ExpireWhen, GroupChange, GroupReadId, Key,
@@ -164,6 +166,17 @@ fn faulty<'a>(
         }
         Command::XtakeWithin { take, .. } if planted(Bug::UnlimitedSuspects) => {
             Cow::Owned(Command::XtakeWithin { take: take.clone(), suspects: u64::MAX })
+        }
+        Command::Script { at_ms, seen, ops } if planted(Bug::NoRefund) => {
+            let mut ops = ops.clone();
+            for op in &mut ops {
+                if let Op::Command(Command::Xsettle(settle)) = op
+                    && settle.action == SettleAction::Unstarted
+                {
+                    settle.action = SettleAction::Silent;
+                }
+            }
+            Cow::Owned(Command::Script { at_ms: *at_ms, seen: seen.clone(), ops })
         }
         Command::Repack(_) if planted(Bug::RepackDropsEntry) => {
             if let Some(deletion) = repacked_entry_deletion(machine, stamp, command) {

@@ -21,7 +21,9 @@ pub(crate) fn any_workload<S: Strategy>(
 /// Creates the group `g` of `s` if necessary, gives it a policy, and takes some new jobs.
 pub(super) fn any_setup() -> impl Strategy<Value = Command> {
     let policy = (select(&[3, 20, 500][..]), select(&[0, 5, 90][..]), 0..4u64);
-    (policy, 0..4u64, any::<bool>()).prop_map(|((lease_ms, backoff_ms, attempts), per_key, is_ranked)| {
+    let rate = prop::option::weighted(0.25, Just(Rate { count: 6, window_ms: 30 }));
+    (policy, 0..4u64, any::<bool>(), rate).prop_map(|(policy, per_key, is_ranked, rate)| {
+        let (lease_ms, backoff_ms, attempts) = policy;
         let policy = PolicyChange {
             reset: true,
             backoff_ms: Some(vec![backoff_ms]),
@@ -30,9 +32,11 @@ pub(super) fn any_setup() -> impl Strategy<Value = Command> {
             ..ack_wait(lease_ms)
         };
         let limits = if per_key > 0 { keyed(per_key, None) } else { LimitsChange::default() };
+        let limits = LimitsChange { rate, key_rate: rate.filter(|_| per_key > 0), ..limits };
         let selection = if is_ranked { priorities(2) } else { SelectionChange::default() };
         exec(vec![
-            Command::switch_rules(Rules::Level8),
+            // UNSTARTED needs level 9, and a rate to refund.
+            Command::switch_rules(if rate.is_some() { Rules::Level9 } else { Rules::Level8 }),
             xgroup_create("s", "g", "0"),
             set_options("g", policy, limits, selection),
             xadd("s", "*", "k x"),
@@ -49,7 +53,7 @@ pub(super) fn any_settle(guard: bool) -> impl Strategy<Value = Command> {
         prop::collection::vec((0..64u64).prop_map(|fence| JobReceipt { id: EntryId::MIN, fence }), 1..3);
     let error = prop::option::of(select(&["", "timeout", "no such customer"][..]));
     let options = (prop::option::of(0..9u64), error, prop::bool::weighted(0.1));
-    (select(&[Done, Done, Fail, Fail, Fatal, Silent, Renew][..]), receipts, options).prop_map(
+    (select(&[Done, Done, Fail, Fail, Fatal, Silent, Unstarted, Renew][..]), receipts, options).prop_map(
         move |(action, receipts, (delay_ms, error, lacks_memory))| {
             let error = error.map(key);
             xsettle(Xsettle { guard, delay_ms, error, lacks_memory, ..settling(action, &receipts) })

@@ -124,11 +124,12 @@ impl Random {
         });
         let receipts = receipts.collect();
         let action = self.pick(&["done", "done", "fail", "fail", "silent", "fatal", "renew", "renew"]);
+        let action = if model.is_level9 && self.below(5) == 0 { "unstarted" } else { action };
         let delay = self.pick(&[None, None, Some(0), Some(9), Some(10), Some(200)]);
         let error = self.pick(&[None, Some("refused"), Some("timeout"), Some("")]);
         Settle {
             action,
-            delay: delay.filter(|_| matches!(action, "fail" | "silent")),
+            delay: delay.filter(|_| matches!(action, "fail" | "silent" | "unstarted")),
             error: error.filter(|_| !matches!(action, "done" | "renew")),
             receipts,
         }
@@ -238,6 +239,7 @@ fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
         "fail" => SettleAction::Fail,
         "fatal" => SettleAction::Fatal,
         "silent" => SettleAction::Silent,
+        "unstarted" => SettleAction::Unstarted,
         _ => SettleAction::Renew,
     };
     let receipts =

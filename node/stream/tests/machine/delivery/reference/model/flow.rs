@@ -184,6 +184,16 @@ impl Flow {
         }
     }
 
+    /// Removes a delivery from the rates. Its turn stays used.
+    pub(super) fn refund(&mut self, id: Id, at: u64) {
+        let key = self.key_of.get(&id).and_then(|key| self.keys.get_mut(key));
+        for deliveries in key.map(|key| &mut key.deliveries).into_iter().chain([&mut self.deliveries]) {
+            if let Some(index) = deliveries.iter().position(|one| *one == at) {
+                deliveries.remove(index);
+            }
+        }
+    }
+
     pub(super) fn dead_letter(&mut self, id: Id) {
         if self.limits.pause_on_dead && self.key_of[&id].is_some() {
             self.dead.insert(id);

@@ -100,7 +100,10 @@ impl Jobs {
     }
 
     fn is_repeat(&self, receipt: Receipt, action: Name, now: u64) -> bool {
-        self.settled.get(&receipt).is_some_and(|(was, at)| *was == action && now < at + TOKEN_LIFETIME_MS)
+        let kind = |action: Name| if action == "unstarted" { "silent" } else { action };
+        self.settled
+            .get(&receipt)
+            .is_some_and(|&(was, at)| kind(was) == kind(action) && now < at + TOKEN_LIFETIME_MS)
     }
 }
 
@@ -124,16 +127,22 @@ impl Group {
         true
     }
 
-    /// FAIL, FATAL or SILENT.
+    /// FAIL, FATAL, SILENT or UNSTARTED.
     fn give_back(&mut self, receipt @ (id, _): Receipt, action: Name, delay: Option<u64>, now: u64) {
         let (row, has_policy) = (self.pending[&id].clone(), self.policy.is_some());
+        // A lease that has expired, or was renewed at a later time, gets no refund.
+        if action == "unstarted" && row.owner.is_some() && row.at == receipt.1 / 1024 {
+            self.flow.refund(id, row.at);
+        }
         let row = match (action, delay) {
             // The timeout has already counted as this attempt's failure.
             ("fail", None) if row.owner.is_none() => return,
             ("fail", _) if row.exhausted => return,
             ("fail", None) if has_policy => self.fail(id, "nack", now),
             ("fail", _) => self.release(id, row.deliveries, "nack", now),
-            ("silent", _) => self.release(id, row.deliveries - 1, self.jobs.silent_reason(receipt), now),
+            ("silent" | "unstarted", _) => {
+                self.release(id, row.deliveries - 1, self.jobs.silent_reason(receipt), now)
+            }
             _ if has_policy => self.release(id, row.deliveries, "fatal", now),
             _ => self.release(id, FATAL, "nack", now),
         };
