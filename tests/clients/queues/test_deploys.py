@@ -17,6 +17,7 @@ from lib.testbed import Cluster
 from local_cluster import PLAIN
 from programs import ROOT, Programs, entries, once_per_package, until
 from weir_queue import NewJob, Queue
+from weir_queue._scripts import SETUP
 
 Call = Callable[..., Any]
 SCRIPT = "client/python/src/weir_queue/setup.lua"
@@ -65,7 +66,7 @@ class Group:
 
     def __init__(self, db: Call, tree: Path) -> None:
         self.db, self.key = db, f"{{{uuid.uuid4().hex}}}"
-        self.scripts = {"old": (tree / SCRIPT).read_text(), "new": (ROOT / SCRIPT).read_text()}
+        self.scripts = {"old": (tree / SCRIPT).read_text(), "new": SETUP}
 
     def start(self, release: str, names: str = "", drop: str = "") -> str:
         """Returns the warnings."""
@@ -230,6 +231,5 @@ def test_an_operator_can_have_finished_letters_deleted(group: Group, db: Call) -
 
 
 def test_without_widenonly_a_callback_gets_no_warning_about_names(level_8: Call) -> None:
-    script = (ROOT / "client/python/src/weir_queue/setup.lua").read_text()
     keys, policy = ["{q}:dead", "{q}:dead:dead", "{q}:dead:options"], '{"filter": ["dead-group", "1", "workers"]}'
-    assert level_8("EVAL", script, 3, *keys, "on-dead:workers", policy)[1] == []
+    assert level_8("EVAL", SETUP, 3, *keys, "on-dead:workers", policy)[1] == []

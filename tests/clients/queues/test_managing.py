@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from programs import ROOT, Program, Programs, once_per_package, until
+from programs import Program, Programs, once_per_package, until
 from weir_queue import Counts, NewJob, Queue
 
 Db = Callable[..., Any]
@@ -63,15 +63,6 @@ def listed_ids(admin: Program, state: str, **options: object) -> list[str]:
         assert len(page) <= options.get("limit", 100)
         jobs += page
     return [job["id"] for job in jobs]
-
-
-def test_the_libraries_ship_the_replay_script_of_the_cli() -> None:
-    parts, copy = (
-        ["node/admin/src/dlq/retention.lua", "node/admin/src/dlq/replay.lua"],
-        "client/python/src/weir_queue/replay.lua",
-    )
-    is_current = (ROOT / copy).read_text() == "".join((ROOT / part).read_text() for part in parts)
-    assert is_current, f"run: cat {' '.join(parts)} > {copy}"
 
 
 def test_a_group_and_a_key_pause_separately(admin: Program, queue: Queue, workers: Group) -> None:

@@ -11,9 +11,11 @@ def as_function(name: str, script: bytes) -> bytes:
     return b"local function %b(KEYS, ARGV)\n%b\nend\n" % (name.encode(), script)
 
 
-SETUP, CANCEL, MANAGE, ONCE = map(source, ["setup", "cancel", "manage", "once"])
+COMMON, CANCEL, ONCE = map(source, ["common", "cancel", "once"])
+SETUP = COMMON + source("setup")
 SETUP_WHEN_FULL = b"#!lua flags=allow-oom\n" + SETUP
-MANAGE_WITH_REPLAY = as_function("replay", source("replay")) + MANAGE
+MANAGE = COMMON + source("manage")
+MANAGE_WITH_REPLAY = COMMON + as_function("replay", source("retention") + source("replay")) + source("manage")
 
 
 def once(script: bytes) -> bytes:

@@ -4,28 +4,16 @@
 -- Returns a result, a list of warnings, and a cursor if the work is unfinished. Each run examines a bounded part of the
 -- queue, and the library repeats it with the cursor. The first cursor is ''.
 --
--- For `retry`, the library defines replay.lua as the function `replay` before this text. That file is the script of
--- `weir dlq replay`, copied from node/admin/src/dlq.
+-- For `retry`, the library defines retention.lua and replay.lua as the function `replay` before this text.
 local stream, dead_letters = KEYS[1], KEYS[2]
 local ROWS_MAX, BYTES_MAX = 1000, 1024 * 1024
 local TIMERS_PER_MS_MAX, KEYS_MAX = 100000, 10000
 local ID_PART_MAX = '18446744073709551615'
 local IS_UNFINISHED = { waiting = true, running = true, retrying = true, exhausted = true }
-local BY_SERVER = { ['ack-timeout'] = true, nack = true, fatal = true, ['consumer-removed'] = true }
-local operations, warnings = {}, {}
-
-local function warn(...)
-  table.insert(warnings, string.format(...))
-end
+local operations = {}
 
 local function refuse(...)
   return redis.error_reply(string.format(...))
-end
-
-local function as_map(list)
-  local map = {}
-  for i = 1, #list, 2 do map[list[i]] = list[i + 1] end
-  return map
 end
 
 local function size_of(fields)
@@ -34,30 +22,14 @@ local function size_of(fields)
   return bytes
 end
 
--- Lua's numbers cannot hold all IDs, so this pads one for comparison. Returns nil for text that is not an ID.
-local function sortable(id)
-  local ms, sequence = id:match('^(%d+)%-(%d+)$')
-  if not ms or #ms > 20 or #sequence > 20 then return nil end
-  ms, sequence = ('0'):rep(20 - #ms) .. ms, ('0'):rep(20 - #sequence) .. sequence
-  return ms <= ID_PART_MAX and sequence <= ID_PART_MAX and ms .. sequence or nil
+local function is_id(text)
+  local function fits(part) return #part < #ID_PART_MAX or (#part == #ID_PART_MAX and part <= ID_PART_MAX) end
+  local ms, sequence = text:match('^(%d+)%-(%d+)$')
+  return ms and fits(ms) and fits(sequence)
 end
 
--- Returns the groups of a stream, both as a list and by name.
 local function groups_of(key)
-  local groups = {}
-  for i, row in ipairs(redis.call('EXISTS', key) == 1 and redis.call('XINFO', 'GROUPS', key) or {}) do
-    groups[i] = as_map(row)
-    groups[groups[i].name] = groups[i]
-  end
-  return groups
-end
-
-local function status_of(key, group, id)
-  return as_map(redis.call('XINFO', 'ENTRY', key, group, id))
-end
-
-local function entry_at(key, id)
-  return redis.call('XRANGE', key, id, id)[1]
+  return redis.call('EXISTS', key) == 1 and read_groups(key) or {}
 end
 
 -- Returns the next entries after an ID, and the ID of the last one.
@@ -133,7 +105,7 @@ local function before_waiting(info)
   local keys = as_map(redis.call('XINFO', 'FLOW', stream, info.name)).keys
   for _, row in ipairs(keys > 0 and keys <= KEYS_MAX and redis.call('XINFO', 'KEYS', stream, info.name, 'COUNT', ROWS_MAX) or {}) do
     local key = as_map(row)
-    if key.backlog > 0 and key.id and sortable(key.id) <= sortable(start) then
+    if key.backlog > 0 and key.id and not is_before(start, key.id) then
       local previous = redis.call('XREVRANGE', stream, '(' .. key.id, '-', 'COUNT', 1)[1]
       start = previous and previous[1] or '0-0'
     end
@@ -156,10 +128,10 @@ local function running_rows(group, start)
   local rows = {}
   for _, consumer in ipairs(redis.call('XPENDING', stream, group)[4] or {}) do
     for _, row in ipairs(redis.call('XPENDING', stream, group, start, '+', ROWS_MAX, consumer[1])) do
-      table.insert(rows, { row[1], sortable(row[1]) })
+      table.insert(rows, row)
     end
   end
-  table.sort(rows, function(a, b) return a[2] < b[2] end)
+  table.sort(rows, function(a, b) return is_before(a[1], b[1]) end)
   return rows
 end
 
@@ -200,8 +172,8 @@ end
 
 local function is_cursor_of(state, cursor)
   if state == 'scheduled' then return cursor:find('^timer:%d+:') end
-  if state == 'dead' then return sortable(cursor:match('^dead:(.+)$') or cursor:match('^exhausted:(.+)$') or '') end
-  return sortable(cursor)
+  if state == 'dead' then return is_id(cursor:match('^dead:(.+)$') or cursor:match('^exhausted:(.+)$') or '') end
+  return is_id(cursor)
 end
 
 -- With `all_letters` '1', the dead letters of all groups are listed.
@@ -283,7 +255,7 @@ local function with_letter(cursor, id, group, force, act)
   end
   if not after then
     -- A letter is no older than its job, unless another client has chosen the job's ID.
-    local ms = tonumber(id:match('^%d+'))
+    local ms = ms_of(id)
     local is_future = redis.acl_check_cmd('TIME') and ms > (redis.call('TIME')[1] + 1) * 1000
     after = (ms == 0 or ms > 2 ^ 53 or is_future) and '0-0' or string.format('%.0f-0', ms - 1)
   end
@@ -296,7 +268,7 @@ local function with_letter(cursor, id, group, force, act)
 end
 
 local function is_entry(cursor, id)
-  return not cursor:find('^timer:') and sortable(id)
+  return not cursor:find('^timer:') and is_id(id)
 end
 
 local function names_letter(cursor)

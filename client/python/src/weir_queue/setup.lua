@@ -12,7 +12,6 @@
 -- The script of release 0.1.3 may run on the same keys at any time, and reads the same records.
 local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
 local is_full = ARGV[3] ~= nil
-local warnings = {}
 local CONSUMER_TTL_MS = 3600000
 
 -- Each row has an option, the library's default, and the server's value when it is not set.
@@ -32,16 +31,6 @@ local OPTIONS = {
 }
 local IDS_PER_PRODUCER, ID_SECONDS = 10000, 3600
 local NO_FILTER, PATTERNS_MAX = { '', 0 }, 64
-
-local function warn(...)
-  table.insert(warnings, string.format(...))
-end
-
-local function as_map(list)
-  local map = {}
-  for i = 1, #list, 2 do map[list[i]] = list[i + 1] end
-  return map
-end
 
 local function as_set(list)
   local set = {}
@@ -87,13 +76,6 @@ local function configure_stream()
   local seconds = math.max(ID_SECONDS, info['idmp-duration'])
   redis.call('XCFGSET', stream, 'IDMP-MAXSIZE', IDS_PER_PRODUCER, 'IDMP-DURATION', seconds)
   record('stream', has_letters and 'letters' or 1)
-end
-
-local function has_group(group)
-  for _, each in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
-    if as_map(each).name == group then return true end
-  end
-  return false
 end
 
 -- Returns an option of a policy in the syntax of XGROUP POLICY, or nil.
@@ -240,7 +222,7 @@ local function protect_filter(group, given)
 end
 
 local function configure_group(name, given)
-  local is_new = not has_group(name)
+  local is_new = not read_groups(stream)[name]
   if is_new then redis.call('XGROUP', 'CREATE', stream, name, '0') end
   local policy = as_map(redis.call('XINFO', 'POLICY', stream, name) or {})
   local group = { name = name, policy = policy, lacks_lease = (policy.ackwait or 0) == 0 }

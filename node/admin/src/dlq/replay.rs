@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use weir_resp::Value;
 use weir_types::key_slot;
 
-const SCRIPT: &str = concat!(include_str!("retention.lua"), include_str!("replay.lua"));
+/// The files are links into the Python library, which runs the same script. `cargo package` follows them.
+const SCRIPT: &str = concat!(include_str!("common.lua"), include_str!("retention.lua"), include_str!("replay.lua"));
 
 /// Gives letters back to the groups that failed, and deletes them.
 ///

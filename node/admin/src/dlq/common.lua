@@ -1,0 +1,1 @@
+../../../../client/python/src/weir_queue/common.lua
