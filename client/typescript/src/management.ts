@@ -90,7 +90,11 @@ export abstract class Management<T> {
   async #setPause(operation: string, options: PauseOptions): Promise<void> {
     checkNames(options, ["group", "key"]);
     const key = options.key == null ? [] : [label("key", options.key)];
-    await this[STREAM].change(MANAGE, operation, "", groupName(options.group), ...key);
+    const stream = this[STREAM];
+    while ((await stream.change(MANAGE, operation, "", groupName(options.group), ...key))[0] === "prepare") {
+      stream.isPrepared = false;
+      await stream.prepare();
+    }
   }
 
   async #changeJob(operation: string, job: string | number | JobInfo, options: ChangeOptions): Promise<boolean> {

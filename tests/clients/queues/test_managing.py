@@ -76,6 +76,23 @@ def test_a_group_and_a_key_pause_separately(admin: Program, queue: Queue, worker
     assert workers.take()[0]["id"] == first
 
 
+@once_per_package
+def test_the_first_worker_applies_earlier_pauses_once(admin: Program, app: Programs, db: Db, queue: Queue) -> None:
+    admin.call("resume")
+    assert "nothing to resume" in admin.log
+    for options in ({}, {"key": "é"}, {"key": "b"}, {"group": "wrokers"}):
+        admin.call("pause", **options)
+    admin.call("resume", key="b")
+    assert 'no group "wrokers" yet' in admin.log and not db("XINFO", "GROUPS", queue.name)
+
+    assert "the group is paused" in app.drain().log
+    assert [row["key"] for row in db("XINFO", "KEYS", queue.name, "workers")] == ["é"]
+    admin.call("resume")
+    admin.call("resume", key="é")
+    queue.add({}, key="é")
+    assert app.drain().summary() == {"done": 1}
+
+
 def test_jobs_in_each_state_are_listed_retried_and_removed(admin: Program, queue: Queue, workers: Group) -> None:
     dead, retrying, running, waiting = queue.add_many(NewJob({"é": n}, key=n, name="mail") for n in range(4))
     delayed = queue.add({"é": 4}, key=4, name="mail", delay="1h", id="2027-01")
@@ -209,7 +226,6 @@ def test_mistakes_are_explained(admin: Program, queue: Queue, workers: Group) ->
         ("jobs", ["failed"], {}, "one of waiting, running"),
         ("jobs", ["dead"], {"limit": 0}, "from 1 to 10000"),
         ("jobs", ["dead"], {"after": "1-1"}, "`cursor`"),
-        ("pause", [], {"group": "wrokers"}, "start its worker"),
         ("pause", [], {"key": ""}, "1 to 1000 bytes"),
         ("retry", ["order-7"], {}, "not the entry ID"),
         ("remove", ["1-1"], {"group": "wrokers"}, "no group"),

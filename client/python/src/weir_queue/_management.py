@@ -87,7 +87,10 @@ def group_name(group: str | None) -> str:
 
 
 def set_pause(stream: Stream, operation: str, group: str, key: str | int | None) -> None:
-    stream.change(MANAGE, operation, "", group_name(group), *([] if key is None else [label("key", key)]))
+    arguments = [group_name(group), *([] if key is None else [label("key", key)])]
+    while stream.change(MANAGE, operation, "", *arguments)[0] == b"prepare":
+        stream.is_prepared = False
+        stream.prepare()
 
 
 def list_jobs(stream: Stream, state: JobState, group: str | None, limit: int, after: str | None) -> list[JobInfo[Any]]:

@@ -5,9 +5,9 @@
 -- queue, and the library repeats it with the cursor. The first cursor is ''.
 --
 -- For `retry`, the library defines retention.lua and replay.lua as the function `replay` before this text.
-local stream, dead_letters = KEYS[1], KEYS[2]
+local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
 local ROWS_MAX, BYTES_MAX = 1000, 1024 * 1024
-local TIMERS_PER_MS_MAX, KEYS_MAX = 100000, 10000
+local TIMERS_PER_MS_MAX, KEYS_MAX, DEFERRED_PAUSES_MAX = 100000, 10000, 1000
 local ID_PART_MAX = '18446744073709551615'
 local IS_UNFINISHED = { waiting = true, running = true, retrying = true, exhausted = true }
 local operations = {}
@@ -208,13 +208,33 @@ local function no_group(group)
   return refuse('NOGROUP the queue has no group %q; check the option `group`, or start its worker once', group)
 end
 
+-- Records a pause for setup.lua. Creating the group instead would make a misspelt one keep all jobs in the stream.
+local function defer_pause(is_paused, group, key)
+  local field, keys, was_paused = 'pauses:' .. group, {}, false
+  for _, each in ipairs(cjson.decode(redis.call('HGET', declared, field) or '[]')) do
+    if each == key then was_paused = true else table.insert(keys, each) end
+  end
+  if is_paused then table.insert(keys, key) end
+  if #keys > DEFERRED_PAUSES_MAX then
+    return refuse('ERR a group can have %d pauses before its first worker starts; start one', DEFERRED_PAUSES_MAX)
+  end
+  if is_paused ~= was_paused then redis.call('HSET', declared, field, cjson.encode(keys)) end
+  if is_paused or not was_paused then
+    local effect = is_paused and 'its first worker will apply the pause' or 'there is nothing to resume'
+    warn('the queue has no group %q yet, so %s; if its workers are running, check the option `group`', group, effect)
+  end
+  return 1
+end
+
 local function set_pause(verb, group, key)
-  if not groups_of(stream)[group] then return no_group(group) end
+  if not groups_of(stream)[group] then return defer_pause(verb == 'PAUSE', group, key or '') end
   redis.call('XGROUP', verb, stream, group, unpack(key and { 'KEY', key } or {}))
   return 1
 end
 
+-- The result 'prepare' asks the library to create the stream first, because that clears the records.
 function operations.pause(_, group, key)
+  if redis.call('EXISTS', stream) == 0 then return 'prepare' end
   return set_pause('PAUSE', group, key)
 end
 

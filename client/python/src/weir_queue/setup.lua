@@ -221,6 +221,16 @@ local function protect_filter(group, given)
   end
 end
 
+-- Applies the pauses that manage.lua recorded before the group existed. The key '' stands for the whole group.
+local function apply_pauses(group)
+  local field = 'pauses:' .. group.name
+  local keys = cjson.decode(redis.call('HGET', declared, field) or '[]')
+  for _, key in ipairs(group.lacks_lease and keys or {}) do
+    redis.call('XGROUP', 'PAUSE', stream, group.name, unpack(key ~= '' and { 'KEY', key } or {}))
+  end
+  if #keys > 0 then record(field, '[]') end
+end
+
 local function configure_group(name, given)
   local is_new = not read_groups(stream)[name]
   if is_new then redis.call('XGROUP', 'CREATE', stream, name, '0') end
@@ -240,6 +250,7 @@ local function configure_group(name, given)
   for option, value in pairs(plan.records) do record(option .. ':' .. name, value) end
   for _, note in ipairs(is_new and {} or plan.notes) do warn('changed %s', note) end
 
+  apply_pauses(group)
   local flow = as_map(redis.call('XINFO', 'FLOW', stream, name))
   if flow.paused == 1 then warn('the group is paused; `weir resume` resumes it') end
   if flow['paused-keys'] > 0 then warn('paused keys: %d; `weir keys` lists them', flow['paused-keys']) end
