@@ -1,7 +1,7 @@
 /** The jobs and schedules that a queue lists. */
 
 import { asMap } from "./connection.js";
-import type { Duration } from "./units.js";
+import { type Duration, duration } from "./units.js";
 
 export const STATES = ["waiting", "running", "retrying", "scheduled", "dead"] as const;
 export type JobState = (typeof STATES)[number];
@@ -58,7 +58,7 @@ export function decodeJob<T>(state: JobState, reply: unknown): JobInfo<T> {
 export function decodeSchedule<T>(reply: unknown): Schedule<T> {
   const row = asMap<ScheduleRow>(reply);
   const { cron, tz: timezone, overlap = "allow" } = row;
-  const every = row.every === undefined ? undefined : (`${row.every}ms` as const);
+  const every = row.every === undefined ? undefined : duration(row.every);
   return { ...decodeListed<T>(row), every, cron, timezone, overlap, due: new Date(row.due) };
 }
 

@@ -57,7 +57,7 @@ export class Schedules {
     }
   }
 
-  /** The search passes the delayed jobs, so a long one continues while the worker runs. */
+  /** Below format level 9, the search passes the delayed jobs, so a long one continues while the worker runs. */
   async check(): Promise<void> {
     if (!declared.has(this.#queue)) return;
     let timer: NodeJS.Timeout | undefined;

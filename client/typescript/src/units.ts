@@ -31,6 +31,12 @@ export function milliseconds(option: string, value: unknown, least = 0): number 
   return Math.round(result);
 }
 
+/** The inverse of `milliseconds`, in the largest unit that gives a whole number. */
+export function duration(ms: number): Duration {
+  const unit = (["d", "h", "m", "s"] as const).find((each) => ms % UNITS_MS[each] === 0) ?? "ms";
+  return `${ms / UNITS_MS[unit]}${unit}`;
+}
+
 export function size(option: string, value: unknown): number {
   const [, number, unit = ""] = /^(\d+(?:\.\d+)?) ?([kmg])i?b$/.exec(String(value).trim().toLowerCase()) ?? [];
   const bytes = Math.round(Number(number) * (UNITS_BYTES[unit] ?? 0));

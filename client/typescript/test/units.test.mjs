@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { checkNames, integer, label, milliseconds, rate } from "../dist/units.js";
+import { checkNames, duration, integer, label, milliseconds, rate } from "../dist/units.js";
 
 test("durations need a unit and have bounds", () => {
   const expected = { "0s": 0, "250ms": 250, " 30 s ": 30_000, "5min": 300_000, "1.5h": 5_400_000, "365d": 31_536e6 };
@@ -32,4 +32,10 @@ test("labels are measured in bytes", () => {
 
 test("an unknown option lists the known ones", () => {
   assert.throws(() => checkNames({ jobId: 1 }, ["id", "key"]), /'jobId'; the options are id, key/);
+});
+
+test("a duration is shown in its largest whole unit", () => {
+  for (const text of ["1ms", "1500ms", "90s", "90m", "1h", "36h", "7d"]) {
+    assert.equal(duration(milliseconds("every", text)), text);
+  }
 });

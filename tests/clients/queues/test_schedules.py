@@ -2,6 +2,7 @@
 
 import contextlib
 
+import pytest
 from lib.proxy import Filter, Proxy
 from lib.testbed import Cluster
 from local_cluster import PLAIN
@@ -21,7 +22,30 @@ def test_schedules_are_found_among_delayed_jobs(app: Programs, language: str, qu
     assert (report["id"], report["cron"], report["timezone"]) == ("report", "0 0 29 2 *", "Europe/Berlin")
     assert "-02-28" in report["due"] and not report.get("every")
     assert (sync["data"], sync["key"], sync["name"], sync["overlap"]) == ({"full": True}, "k", "n", "allow")
-    assert sync["every"] == ("86400000ms" if language == "typescript" else "1 day, 0:00:00")
+    assert sync["every"] == ("1d" if language == "typescript" else "1 day, 0:00:00")
+
+
+@once_per_package
+@pytest.mark.parametrize("has_option", [True, False])
+def test_only_an_older_server_has_its_delayed_jobs_searched(
+    app: Programs, cluster: Cluster, queue: Queue, has_option: bool
+) -> None:
+    sent = bytearray()
+
+    class Recorder(Filter):
+        async def request(self, data: bytes) -> bytes:
+            sent.extend(data)
+            return data if has_option else data.replace(b"'SERIES'", b"'ABSENT'")
+
+    queue.add_many(NewJob(n, delay=f"{n + 60}m") for n in range(3100))
+    # The first four fill a page.
+    for name in "abcdef":
+        queue.schedule(name, "x" * 300_000, every="7d")
+    with contextlib.closing(Proxy()) as proxy:
+        producer = app.producer(url=f"redis://127.0.0.1:{proxy.expose(cluster.port(1) + PLAIN, Recorder)}/1")
+        assert [each["id"] for each in producer.call("schedules")] == list("abcdef")
+    requests = sent.count(b"\r\nschedules\r\n")
+    assert (requests < 4) == has_option, requests
 
 
 @once_per_package

@@ -49,7 +49,7 @@ class Schedules:
                 time.sleep(PAGE_PAUSE_SECONDS)
 
     def check(self) -> None:
-        """The search passes the delayed jobs, so a long one continues while the worker runs."""
+        """Below format level 9, the search passes the delayed jobs, so a long one continues while the worker runs."""
         if self.queue not in declared:
             return
         search = threading.Thread(target=self._warn, name="weir_schedules", daemon=True)

@@ -73,14 +73,32 @@ local function timers_from(ms)
   end
 end
 
+-- Returns the next recurring timers after a token, and the last token if more may follow. Returns nil below format level 9.
+local function series_after(token)
+  local timers, bytes, step = {}, 0, 4
+  while #timers < ROWS_MAX and bytes < BYTES_MAX do
+    local page = redis.pcall('XSCHEDULE', 'LIST', stream, 'SERIES', 'AFTER', token, 'COUNT', step)
+    if page.err then return nil end
+    for _, timer in ipairs(page) do
+      timers[#timers + 1], token, bytes = timer, timer[1], bytes + size_of(timer[3])
+    end
+    if #page < step or not token:find('^schedule:') then return timers end
+  end
+  return timers, token
+end
+
+-- The cursor is a token, or a time if all timers have to be searched.
 function operations.schedules(cursor)
-  local timers, next_ms = timers_from(cursor == '' and 0 or cursor)
+  local ms = cursor:match('^%d+$')
+  local timers, next_cursor
+  if not ms then timers, next_cursor = series_after(cursor == '' and 'schedule:' or cursor) end
+  if not timers then timers, next_cursor = timers_from(ms or 0) end
   local rows = {}
   for _, timer in ipairs(timers) do
     local id = timer[4] and timer[1]:match('^schedule:(.+)$')
     if id then table.insert(rows, { 'id', id, 'due', timer[2], 'fields', timer[3], unpack(timer[4]) }) end
   end
-  return rows, next_ms
+  return rows, next_cursor
 end
 
 -- Each list function passes jobs to `add` until that returns true, and otherwise returns the next cursor.

@@ -10,7 +10,8 @@ use weir_resp::Value;
 use weir_types::key_slot;
 
 /// The files are links into the Python library, which runs the same script. `cargo package` follows them.
-const SCRIPT: &str = concat!(include_str!("common.lua"), include_str!("retention.lua"), include_str!("replay.lua"));
+const SCRIPT: &str =
+    concat!(include_str!("common.lua"), include_str!("retention.lua"), include_str!("replay.lua"));
 
 /// Gives letters back to the groups that failed, and deletes them.
 ///

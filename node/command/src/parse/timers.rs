@@ -95,6 +95,9 @@ pub(crate) fn cancel(args: &[Bytes]) -> Parsed {
 }
 
 pub(crate) fn list(args: &[Bytes]) -> Parsed {
+    if args.get(3).is_some_and(|word| is(word, "SERIES")) {
+        return list_series(args);
+    }
     let (mut from_ms, mut count) = (0, u64::MAX);
     let (flags, options): (Vec<_>, Vec<_>) = args[3..].iter().partition(|arg| is(arg, "WITHREPEAT"));
     for option in options.chunks(2) {
@@ -110,6 +113,18 @@ pub(crate) fn list(args: &[Bytes]) -> Parsed {
         true => DeliveryQuery::Timers { key, from_ms, count },
         false => DeliveryQuery::Series { key, from_ms, count },
     })))
+}
+
+fn list_series(args: &[Bytes]) -> Parsed {
+    let (mut after, mut count) = (Bytes::new(), u64::MAX);
+    for option in args[4..].chunks(2) {
+        match option {
+            [word, token] if is(word, "AFTER") => after = token.clone(),
+            [word, arg] if is(word, "COUNT") => count = unsigned(arg).ok_or(NOT_AN_INTEGER)?,
+            _ => return Err(sub_syntax(args)),
+        }
+    }
+    Ok(Request::read(Query::Delivery(DeliveryQuery::SeriesByToken { key: args[2].clone(), after, count })))
 }
 
 pub(crate) fn len(args: &[Bytes]) -> Parsed {
@@ -130,6 +145,8 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "    Remove a timer that has not fired, and free the token. Returns 1 or 0.",
             "LIST <key> [FROM <unix-time-ms>] [COUNT <count>] [WITHREPEAT]",
             "    Show the token, due time and fields of each timer, the earliest first.",
+            "LIST <key> SERIES [AFTER <token>] [COUNT <count>]",
+            "    Show only the recurring timers and their rules, sorted by token.",
             "LEN <key>",
             "    Count the timers that have not fired.",
             "HELP",

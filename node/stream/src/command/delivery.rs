@@ -150,6 +150,8 @@ pub enum DeliveryQuery {
     OneKey { key: Key, group: Bytes, value: Bytes },
     /// XINFO ENTRY. Needs format level 8.
     Entry { key: Key, group: Bytes, id: EntryId },
+    /// XSCHEDULE LIST with SERIES. Needs format level 9.
+    SeriesByToken { key: Key, after: Bytes, count: u64 },
 }
 
 impl DeliveryCommand {
@@ -326,6 +328,7 @@ impl DeliveryQuery {
                 Format::Corrections
             }
             Self::BlockedKeys { .. } | Self::OneKey { .. } | Self::Entry { .. } => Format::Level8,
+            Self::SeriesByToken { .. } => Format::Level9,
         }
     }
 
@@ -339,6 +342,7 @@ impl DeliveryQuery {
         | Self::OneKey { key, .. }
         | Self::Entry { key, .. }
         | Self::Series { key, .. }
+        | Self::SeriesByToken { key, .. }
         | Self::Skipped { key }) = self;
         key
     }

@@ -22,6 +22,7 @@ impl Machine {
             DeliveryQuery::Series { key, from_ms, count } => {
                 self.list_timers(key, *from_ms, *count, true, meter)
             }
+            DeliveryQuery::SeriesByToken { key, after, count } => self.list_series(key, after, *count, meter),
             DeliveryQuery::Flow { key, group } => self.show_flow(key, group),
             DeliveryQuery::Keys { key, group, count } => {
                 self.list_keys(now_ms, (key, group), KeyOrder::Oldest, *count, meter)
@@ -96,15 +97,15 @@ impl Machine {
         let Some((stream, timers)) = stream.zip(stream.and_then(Stream::timers)) else {
             return Ok(Reply::Array(Vec::new()));
         };
-        let due = timers.waiting_from(from_ms);
-        let rows =
-            due.take(usize::try_from(count).unwrap_or(usize::MAX)).map_while(|(token, due_ms, fields)| {
-                let fields = Reply::Array(meter.bulks(fields));
-                let mut row = vec![meter.bulk(token).unwrap_or(Reply::None), int(due_ms), fields];
-                row.extend(with_repeat.then(|| show_repeat(stream, token, meter)));
-                meter.add(row.len() * size_of::<Reply>()).then_some(Reply::Array(row))
-            });
-        Ok(Reply::Array(rows.collect()))
+        Ok(show_timers(stream, timers.waiting_from(from_ms), count, with_repeat, meter))
+    }
+
+    fn list_series(&self, key: &Key, after: &[u8], count: u64, meter: &ReplyMeter) -> Result<Reply, Refusal> {
+        let stream = self.keyspace.stream(key)?;
+        let Some((stream, timers)) = stream.zip(stream.and_then(Stream::timers)) else {
+            return Ok(Reply::Array(Vec::new()));
+        };
+        Ok(show_timers(stream, timers.waiting_series(after), count, true, meter))
     }
 
     pub(crate) fn timers_at(&self, key: &Key) -> Result<Option<&Timers>, Refusal> {
@@ -136,6 +137,23 @@ fn show_selection(selection: &Selection) -> [(&'static str, Reply); 4] {
         ("filterfield", filter.map_or(Reply::NilBulk, |filter| Reply::Bulk(filter.field.clone()))),
         ("filter", Reply::Array(patterns.collect())),
     ]
+}
+
+fn show_timers<'a>(
+    stream: &Stream,
+    timers: impl Iterator<Item = (&'a [u8], u64, impl Iterator<Item = &'a [u8]>)>,
+    count: u64,
+    with_repeat: bool,
+    meter: &ReplyMeter,
+) -> Reply {
+    let rows =
+        timers.take(usize::try_from(count).unwrap_or(usize::MAX)).map_while(|(token, due_ms, fields)| {
+            let fields = Reply::Array(meter.bulks(fields));
+            let mut row = vec![meter.bulk(token).unwrap_or(Reply::None), int(due_ms), fields];
+            row.extend(with_repeat.then(|| show_repeat(stream, token, meter)));
+            meter.add(row.len() * size_of::<Reply>()).then_some(Reply::Array(row))
+        });
+    Reply::Array(rows.collect())
 }
 
 fn show_repeat(stream: &Stream, token: &[u8], meter: &ReplyMeter) -> Reply {

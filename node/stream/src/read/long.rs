@@ -44,7 +44,9 @@ impl Machine {
             Query::XinfoGroups { key } => self.stream_steps(key, |stream| stream.groups.len() as u64),
             Query::XinfoConsumers { key, .. } => self.stream_steps(key, |stream| stream.consumers),
             Query::Delivery(
-                DeliveryQuery::Timers { key, count, .. } | DeliveryQuery::Series { key, count, .. },
+                DeliveryQuery::Timers { key, count, .. }
+                | DeliveryQuery::Series { key, count, .. }
+                | DeliveryQuery::SeriesByToken { key, count, .. },
             ) => self.stream_steps(key, |stream| {
                 let Some(timers) = stream.timers().filter(|timers| timers.waiting() > 0) else { return 0 };
                 timers.waiting().min(*count) * (1 + timers.memory_bytes() / timers.waiting() / STEP_BYTES)

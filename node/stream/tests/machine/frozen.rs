@@ -42,7 +42,7 @@ frozen! {
     DeferralStep: Evict Recall Rewind;
     DeferredRecord: Ids Bookmarks UnplacedFrom;
     Rules: Original Corrected Level8 Level9;
-    DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry;
+    DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry SeriesByToken;
     Repeat: Every Cron Tracked;
     Cadence: Every Cron;
     FlowRecord: State Keys Rows RemoveKeys Remove Scheduler Lanes Deferred;

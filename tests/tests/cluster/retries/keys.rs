@@ -125,6 +125,23 @@ async fn long_values_stay_distinct_and_can_be_resumed_as_shown() {
 }
 
 #[tokio::test]
+async fn series_are_listed_by_token_without_other_timers() {
+    let cluster = start(1, "--shards 1").await;
+    script(
+        &mut connect(&cluster, 0).await,
+        "XSCHEDULE LIST s SERIES => []
+         XSCHEDULE ADD s c EVERY 1h n 3 => 1
+         XSCHEDULE ADD s b IN 1h n 2 => 1
+         XSCHEDULE ADD s a EVERY 2h n 1 => 1
+         XSCHEDULE LIST s SERIES COUNT 1 => [[a, ?, [n, 1], [every, 7200000]]]
+         XSCHEDULE LIST s SERIES AFTER a => [[c, ?, [n, 3], [every, 3600000]]]
+         XSCHEDULE ADD s c REPLACE IN 1h n 3 => 1
+         XSCHEDULE LIST s SERIES AFTER a COUNT 1 => []",
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_series_fires_until_it_is_cancelled() {
     let cluster = start(1, "--shards 1").await;
     let client = &mut connect(&cluster, 0).await;

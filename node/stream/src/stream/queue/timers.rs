@@ -105,6 +105,17 @@ impl Timers {
         due.map_while(|((at, token), ())| Some((&token[..], at.0, self.by_token.get(token)?.fields())))
     }
 
+    /// The same for each series after the token `after`, by token.
+    pub(crate) fn waiting_series<'a>(
+        &'a self,
+        after: &'a [u8],
+    ) -> impl Iterator<Item = (&'a [u8], u64, impl Iterator<Item = &'a [u8]>)> {
+        self.series.iter_from(Start::Beyond(after)).filter_map(|(token, _)| {
+            let timer = self.by_token.get(token)?;
+            Some((&token[..], timer.at.0, timer.fields()))
+        })
+    }
+
     /// All timers after the token `after`, by token.
     pub(crate) fn records<'a>(&'a self, after: Option<&[u8]>) -> impl Iterator<Item = TimerRecord> + use<'a> {
         let timers = self.by_token.iter_from(after.map_or(Start::Edge, Start::Beyond));
