@@ -477,7 +477,7 @@ groups:
           summary: "Shard {{ $labels.shard }}: {{ $value }} entries have no attempts left and stay pending; find them with weir doctor"
           runbook_url: docs/runbooks.md#weirentriesexhausted
       # The counter is replicated, so it is compared across a change of leader.
-      # Replaying or purging a dead letter ends the retries of its callback on purpose.
+      # A forced replay or purge of a dead letter ends the retries of its callback on purpose.
       - alert: WeirEntriesDropped
         expr: |
           max without (instance, pod, container, endpoint, node, host, zone, shard) (weir_group_dropped_total{group!~"on-dead:.*"})

@@ -1,5 +1,6 @@
 /** The callback for dead jobs. It is a worker on the dead-letter stream, so it is as durable as a job. */
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { decode } from "./execution.js";
 import { checkedFunction } from "./hooks.js";
 import type { Job } from "./job.js";
@@ -8,6 +9,10 @@ import { Stream } from "./stream.js";
 import { label } from "./units.js";
 
 const ADDED_FIELD = /^dead-(error|stream|group|id|deliveries|reason)$/;
+
+/** The ID of the dead letter whose callback is running. */
+export const currentLetter = new AsyncLocalStorage<string>();
+let runningCallbacks = 0;
 
 export interface DeadJob<T = unknown> {
   /** The ID that the job had in its queue. */
@@ -40,11 +45,21 @@ export function defineCallback(
   const group = label("group", options.group ?? DEFAULT_GROUP);
   const letters = new Stream(url, name.includes("}") ? `${name}:dead` : `{${name}}:dead`, timeoutMs, log);
   // Several queues can share a dead-letter stream.
-  const handler = ({ fields }: Job): unknown =>
-    fields["dead-stream"] === name && fields["dead-group"] === group && callback(deadJobOf(fields));
+  const handler = ({ id, fields }: Job): unknown =>
+    fields["dead-stream"] === name && fields["dead-group"] === group && runCallback(id, callback, deadJobOf(fields));
   const definition = new Definition(origin, { handler }, { ...options, group: `on-dead:${group}` }, letters);
   definition.policy.filter = ["dead-group", "1", group];
   return definition;
+}
+
+async function runCallback(letter: string, callback: DeadJobCallback, job: DeadJob): Promise<void> {
+  runningCallbacks++;
+  try {
+    await currentLetter.run(letter, callback, job);
+  } finally {
+    // An enabled storage adds a hook to every promise of the process.
+    if (--runningCallbacks === 0) currentLetter.disable();
+  }
 }
 
 function deadJobOf(fields: Job["fields"]): DeadJob {

@@ -1,6 +1,7 @@
 /** The queue's methods that inspect and change jobs. The rules are in manage.lua. */
 
 import { inspect } from "node:util";
+import { currentLetter } from "./dead-jobs.js";
 import { type Job, STREAM } from "./job.js";
 import { decodeJob, type JobInfo, type JobState, type Schedule, STATES } from "./listing.js";
 import { DEFAULT_GROUP } from "./options.js";
@@ -101,7 +102,8 @@ export abstract class Management<T> {
     checkNames(options, ["group", "force"]);
     const listed = job && typeof job === "object" ? job : { id: job, group: undefined, cursor: undefined };
     const script = operation === "retry" ? MANAGE_WITH_REPLAY : MANAGE;
-    const words = [label("id", listed.id), groupName(options.group ?? listed.group), Number(options.force === true)];
+    const force = options.force === true ? "1" : (currentLetter.getStore() ?? "0");
+    const words = [label("id", listed.id), groupName(options.group ?? listed.group), force];
     for (let cursor = listed.cursor ?? "", result: unknown; ;) {
       [result, cursor] = await this[STREAM].change(script, operation, cursor, ...words);
       if (!cursor) return result === "cancel" ? this.cancel(listed.id) : result === 1;

@@ -48,5 +48,6 @@ async function serve() {
 }
 
 for (const id of config.schedules ?? []) await new Queue(config.url, config.name).schedule(id, {}, { every: "1d" });
+if (config.removes_dead_jobs) queue.onDeadJob({ attempts: 1 }, (dead) => sleep(1).then(() => queue.remove(dead.id)));
 if (config.worker) queue.worker(Object.fromEntries(Object.entries(config.worker).map(([name, value]) => [camel(name), value])), handle);
 else await (trace ? trace.getTracer("app").startActiveSpan("add", serve) : serve());

@@ -92,4 +92,6 @@ if __name__ == "__main__":
 else:
     for schedule in config.get("schedules", []):
         Queue(config["url"], config["name"]).schedule(schedule, {}, every="1d")
+    if config.get("removes_dead_jobs"):
+        queue.on_dead_job(lambda dead: queue.remove(dead.id), attempts=1)
     queue.worker(handle_async if is_async else handle, **config["worker"])

@@ -172,14 +172,25 @@ def test_another_group_loses_no_job_without_force(admin: Program, db: Db, queue:
 
 
 @once_per_package
-def test_a_letter_stays_until_its_callback_has_it(admin: Program, db: Db, queue: Queue, workers: Group) -> None:
+def test_a_letter_stays_until_its_callback_has_finished(admin: Program, db: Db, queue: Queue, workers: Group) -> None:
     callback, _ = (Group(db, f"{{{queue.name}}}:dead", f"on-dead:{group}") for group in ("workers", "audit"))
-    job = queue.add(1)
-    workers.kill()
-    for method in ("retry", "remove"):
-        assert "on-dead:workers" in admin.reply(method, job)["error"]
+    finished, *unfinished = queue.add_many(map(NewJob, range(4)))
+    workers.kill(4)
+    callback.settle("DONE")
+    callback.settle("FAIL")
     callback.take()
-    assert admin.call("retry", job)
+    assert admin.call("retry", finished)
+    for job in unfinished:
+        for method in ("retry", "remove"):
+            assert re.search("callback.*`force`", admin.reply(method, job)["error"])
+        assert admin.call("retry", job, force=True)
+    assert admin.log.count("gets no further attempt") == 3
+
+
+def test_a_callback_can_remove_its_own_job(app: Programs, queue: Queue) -> None:
+    queue.add({"fatal": "declined"})
+    assert app.worker("--drain", removes_dead_jobs=True).summary() == {"failed": 1, "done": 1}
+    assert queue.counts().dead == 0
 
 
 @once_per_package

@@ -3,6 +3,7 @@
 from typing import Any, Generic, get_args
 
 from ._entry import T
+from ._job import current
 from ._listing import JobInfo, JobState, Schedule, decode_job
 from ._options import DEFAULT_GROUP
 from ._scripts import MANAGE, MANAGE_WITH_REPLAY
@@ -36,16 +37,17 @@ class Management(Generic[T]):
     def retry(self, id: str | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
         """Gives a dead job all its attempts again, or ends a job's back-off. Returns False in any other state.
 
-        A listed job supplies its own group. If the group's `on_dead_job` has yet to get the job, this needs `force`.
+        A listed job supplies its own group. If the group's `on_dead_job` has yet to finish, this needs `force`,
+        except in that callback.
         """
-        return change_job(self._stream, "retry", id, group, force)
+        return change_job(self._stream, "retry", id, group, consent(force))
 
     def remove(self, id: str | int | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
         """Removes a waiting, retrying, delayed or dead job. Returns False if it is running, finished or unknown.
 
         If another group would lose the job too, this raises `ServerError` unless `force` is set.
         """
-        return change_job(self._stream, "remove", id, group, force)
+        return change_job(self._stream, "remove", id, group, consent(force))
 
     def schedules(self) -> list[Schedule[T]]:
         """Lists the recurring jobs by id, whichever program declared them."""
@@ -71,11 +73,11 @@ class AsyncManagement(Generic[T]):
 
     async def retry(self, id: str | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
         """See `Queue.retry`."""
-        return await in_thread(change_job, self._stream, "retry", id, group, force)
+        return await in_thread(change_job, self._stream, "retry", id, group, consent(force))
 
     async def remove(self, id: str | int | JobInfo[T], *, group: str | None = None, force: bool = False) -> bool:
         """See `Queue.remove`."""
-        return await in_thread(change_job, self._stream, "remove", id, group, force)
+        return await in_thread(change_job, self._stream, "remove", id, group, consent(force))
 
     async def schedules(self) -> list[Schedule[T]]:
         """See `Queue.schedules`."""
@@ -107,13 +109,21 @@ def list_jobs(stream: Stream, state: JobState, group: str | None, limit: int, af
             return jobs
 
 
-def change_job(stream: Stream, operation: str, job: str | int | JobInfo[Any], group: str | None, force: bool) -> bool:
+def consent(force: bool) -> str:
+    """Returns the argument `force` of manage.lua, which lets a callback delete its own letter."""
+    if force is True:
+        return "1"
+    job = current.get(None)
+    return job.id if job and "dead-id" in job.fields else "0"
+
+
+def change_job(stream: Stream, operation: str, job: str | int | JobInfo[Any], group: str | None, force: str) -> bool:
     cursor = b""
     if isinstance(job, JobInfo):
         cursor, group = job.cursor.encode(), job.group if group is None else group
         job = job.id
     script = MANAGE_WITH_REPLAY if operation == "retry" else MANAGE
-    arguments = label("id", job), group_name(group), int(force is True)
+    arguments = label("id", job), group_name(group), force
     while True:
         result, cursor = stream.change(script, operation, cursor, *arguments)
         if not cursor:

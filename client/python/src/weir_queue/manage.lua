@@ -261,17 +261,19 @@ function operations.resume(_, group, key)
 end
 
 -- Runs `delete`, which takes an entry from all groups, unless another group needs the entry and `force` is not '1'.
+-- A callback for dead jobs passes the ID of its own letter as `force`.
 local function delete_shared(key, id, group, force, delete)
   local is_letter, notes = key == dead_letters, {}
   for _, other in ipairs(groups_of(key)) do
-    local is_affected = other.name ~= group
+    local is_affected, callback_of = other.name ~= group, is_letter and other.name:match('^on%-dead:(.+)$')
     -- A callback ignores the letters of other groups.
-    if is_letter then is_affected = (other.name:match('^on%-dead:(.+)$') or group) == group end
+    if is_letter then is_affected = (callback_of or group) == group end
     local state = is_affected and status_of(key, other.name, id).state
     if IS_UNFINISHED[state] then
-      local note = string.format('the group %q has not finished the %s %s', other.name, is_letter and 'dead letter' or 'job', id)
-      -- A callback that is running has its letter, and may itself be the caller.
-      if force ~= '1' and not (is_letter and state == 'running') then
+      local owner = string.format(callback_of and 'the callback for dead jobs (group %q)' or 'the group %q', other.name)
+      local note = string.format('%s has not finished the %s %s', owner, is_letter and 'dead letter' or 'job', id)
+      local may_be_caller = is_letter and state == 'running' and (force == id or not callback_of)
+      if force ~= '1' and not may_be_caller then
         return refuse('ERR %s; let it finish, or set the option `force` to take it from that group too', note)
       end
       table.insert(notes, note)

@@ -116,11 +116,6 @@ pub fn default_key(stream: &[u8]) -> Vec<u8> {
     if hash_tag(stream) == stream { [b"{", stream, b"}:dead"].concat() } else { [stream, b":dead"].concat() }
 }
 
-/// Whether `group` is one in which the worker libraries run a callback for each letter of a dead-letter stream.
-pub fn is_callback_group(group: &[u8]) -> bool {
-    group.starts_with(b"on-dead:")
-}
-
 /// Any stream entry.
 #[derive(Debug, Clone)]
 pub struct Entry {

@@ -3,6 +3,7 @@
 //! Everything is done with ordinary commands on the caller's [`Connection`], so the caller's permissions apply. Any client
 //! that may write to a stream can add an entry that looks like a letter, so no field of a letter is trusted.
 
+mod callbacks;
 pub(crate) mod connection;
 mod contents;
 mod key_fields;
@@ -13,13 +14,13 @@ mod replay;
 mod report;
 mod scan;
 
+#[doc(hidden)]
+pub use callbacks::{is_callback_group, keep_for_callbacks};
 pub use connection::{Command, Connection, UnexpectedReply};
 #[doc(hidden)]
 pub use contents::ContentFilter;
 #[doc(hidden)]
 pub use key_fields::KeyFields;
-#[doc(hidden)]
-pub use letter::is_callback_group;
 pub use letter::{Entry, Letter, default_key, short_name};
 #[doc(hidden)]
 pub use pacing::{Lane, Pacing, Wait};

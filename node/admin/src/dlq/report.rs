@@ -33,6 +33,7 @@ pub enum Outcome {
     GroupAhead,
     EntryExpiring,
     Filtered,
+    CallbackUnfinished,
 }
 
 impl Outcome {
@@ -78,6 +79,9 @@ impl Outcome {
             }
             Outcome::Filtered => {
                 "kept: the group's FILTER would skip it as a new entry; change the filter with `weir policy`"
+            }
+            Outcome::CallbackUnfinished => {
+                "kept until a worker finishes its on_dead_job callback; --force in `weir dlq` cancels that"
             }
             Outcome::NoStream => "kept: the source stream does not exist; create it and the group",
             Outcome::NoGroup => "kept: the group does not exist; create it",

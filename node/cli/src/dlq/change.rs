@@ -98,6 +98,7 @@ async fn replay_all(
         while let Some(mut page) = pass.read(&mut letters.link).await? {
             origins.add(&page);
             letters.filter.last = page.last().map(|letter| letter.id);
+            letters.spare_callbacks(&mut page, report).await?;
             while let Some(wait) = pacing.offer(replay, &mut letters.link, &mut page, report).await? {
                 (pass.letters, pass.wait) = (report.count(|_| true), Some(wait.clone()));
                 pass.show_progress();
@@ -160,41 +161,50 @@ fn table(report: &Report) -> String {
 
 pub(super) async fn purge(mut letters: DeadLetters, matches: &ArgMatches) -> anyhow::Result<()> {
     let (mut pass, mut origins) = (letters.start("counting").await?, Origins::default());
-    while let Some(page) = pass.next(&mut letters.link).await? {
-        origins.add(&page);
+    let mut spared = Report::default();
+    while let Some(mut page) = pass.next(&mut letters.link).await? {
         letters.filter.last = page.last().map(|letter| letter.id);
+        letters.spare_callbacks(&mut page, &mut spared).await?;
+        origins.add(&page);
     }
     note_paused_keys(&mut letters, &origins).await;
     let (total, key, dry_run) = (pass.letters, key_name(&letters.key), matches.get_flag("dry-run"));
-    let mut deleted = if dry_run { total } else { 0 };
+    let mut deleted = if dry_run { total - spared.kept() } else { 0 };
     if total == 0 {
         letters.explain_none(pass).await?;
     } else if dry_run {
         rehearse_deletion(&mut letters).await?;
-    } else {
+    } else if spared.kept() < total {
+        // More callbacks may finish before the second pass.
+        let bound = if spared.kept() > 0 { "up to " } else { "" };
         confirm(
-            &format!("Delete {} from {key}? This cannot be undone.", count(total)),
+            &format!("Delete {bound}{} from {key}? This cannot be undone.", count(total)),
             matches.get_flag("yes"),
         )?;
+        spared.forget_kept();
         let run = async {
             let mut pass = letters.start("deleting").await?;
             pass.total = Some(total);
-            while let Some(page) = pass.next(&mut letters.link).await? {
+            while let Some(mut page) = pass.next(&mut letters.link).await? {
+                letters.spare_callbacks(&mut page, &mut spared).await?;
                 deleted += weir_admin::dlq::purge(&mut letters.link, &letters.key, &page).await?;
             }
             Ok(())
         };
         run.await.map_err(|error| interrupted(&error, "deleted", deleted))?;
     }
+    let (kept, verb) = (spared.kept(), if dry_run { "Would delete" } else { "Deleted" });
     match matches.get_flag("json") {
-        true => print_json(&json!({ "dry_run": dry_run, "deleted": deleted })),
-        false if total == 0 => print("No dead letters match."),
-        false => print(&format!(
-            "{} {} from {key}.",
-            if dry_run { "Would delete" } else { "Deleted" },
-            count(deleted)
-        )),
+        true if kept > 0 => print_json(&json!({ "dry_run": dry_run, "deleted": deleted, "kept": kept }))?,
+        true => print_json(&json!({ "dry_run": dry_run, "deleted": deleted }))?,
+        false if total == 0 => print("No dead letters match.")?,
+        false => print(&format!("{verb} {} from {key}.", count(deleted)))?,
     }
+    if kept > 0 {
+        note(&table(&spared));
+        return Err(CheckFailed("some letters wait for their callback: repeat later, or pass --force").into());
+    }
+    Ok(())
 }
 
 fn interrupted(error: &anyhow::Error, verb: &str, letters: u64) -> anyhow::Error {

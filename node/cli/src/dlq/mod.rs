@@ -39,14 +39,17 @@ the user may not run XGROUP REPLAY, or below format level 8.
 
 If the letters do not fit in memory, the command waits for the workers to finish replayed jobs.
 Each letter is delivered and deleted in one step, so the command is safe to interrupt and repeat.
-It exits with 1 if any selected letter could not be replayed, or if the database has no such queue.";
+It exits with 1 if any selected letter could not be replayed, or if the database has no such queue.
+A letter stays until its on_dead_job callback has finished, unless you pass --force.";
 
 const PURGE_HELP: &str = "Examples:
   weir dlq purge '{orders}:dead' --id 1700000000000-0
   weir dlq purge '{orders}:dead' --group billing --to 2026-03-01T09:30:00Z --dry-run
   weir dlq purge '{orders}:dead' --all --yes
 
-Needs a filter or --all. Entries that are not dead letters are never deleted.";
+Needs a filter or --all. Entries that are not dead letters are never deleted.
+A letter stays until its on_dead_job callback has finished, unless you pass --force. The command
+exits with 1 if it has kept any.";
 
 const FILTERS: [&str; 7] = ["id", "from", "to", "stream", "group", "ordering-key", "error"];
 
@@ -60,6 +63,8 @@ pub(crate) fn command() -> Command {
         switch("full", "Do not cut long names and values"),
         switch("json", "Print each letter as one line of JSON"),
     ]);
+    let force =
+        switch("force", "Also take letters whose on_dead_job callback is unfinished, which cancels it");
     let replay =
         subcommand("replay", "Give dead letters back to the groups that failed", REPLAY_HELP).args([
             switch(
@@ -70,13 +75,14 @@ pub(crate) fn command() -> Command {
                 .help("Exit with 1 once there has been no room for any letter for this long")
                 // Longer than all back-offs of a job with the libraries' defaults.
                 .default_value("30m"),
+            force.clone(),
             flags::dry_run(),
             flags::yes(),
             flags::json(),
         ]);
     let purge = subcommand("purge", "Delete dead letters", PURGE_HELP)
         .arg(switch("all", "Delete every letter").conflicts_with_all(FILTERS))
-        .args([flags::dry_run(), flags::yes(), flags::json()])
+        .args([force, flags::dry_run(), flags::yes(), flags::json()])
         .group(ArgGroup::new("selection").args(FILTERS).arg("all").multiple(true).required(true));
     Command::new("dlq")
         .about("List, replay or purge dead letters")
@@ -127,6 +133,7 @@ pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Resul
         note(&format!("Selecting letters{range}."));
     }
     if subcommand != "list" {
+        letters.cancels_callbacks = matches.get_flag("force");
         letters.require_queue().await?;
     }
     match subcommand {

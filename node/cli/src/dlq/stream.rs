@@ -11,7 +11,10 @@ use clap::ArgMatches;
 use indicatif::HumanCount;
 use std::time::Duration;
 use weir_admin::Name;
-use weir_admin::dlq::{ContentFilter, Filter, Letter, Policy, Scan, Wait, default_key, is_callback_group};
+use weir_admin::dlq::{
+    ContentFilter, Filter, Letter, Policy, Report, Scan, Wait, default_key, is_callback_group,
+    keep_for_callbacks,
+};
 use weir_env::time::Instant;
 
 const PERMISSIONS: &str = "listing needs +@read, purging also +xdel, and replaying also +eval +xnack +xadd \
@@ -24,6 +27,7 @@ pub(super) struct DeadLetters {
     pub(super) key: Bytes,
     pub(super) database: u8,
     pub(super) filter: Filter,
+    pub(super) cancels_callbacks: bool,
     contents: ContentFilter,
     endpoint: Endpoint,
 }
@@ -49,7 +53,8 @@ impl DeadLetters {
         }
         let contents = ContentFilter::new(name("ordering-key"), name("error"));
         let link = Link::connect(endpoint.clone(), database, "weir-dlq", PERMISSIONS).await?;
-        Ok(DeadLetters { link, key: name("key").unwrap_or_default(), database, filter, contents, endpoint })
+        let key = name("key").unwrap_or_default();
+        Ok(DeadLetters { link, key, database, filter, cancels_callbacks: false, contents, endpoint })
     }
 
     /// Fails if the key does not exist and no queue would create it. Passes if that cannot be checked, as for a user
@@ -89,6 +94,18 @@ impl DeadLetters {
     pub(super) async fn rewind(&mut self, pass: &mut Pass) -> anyhow::Result<()> {
         self.filter.last = Some(pass.scan.end());
         (pass.scan, pass.reading) = (self.scan().await?, Duration::ZERO);
+        Ok(())
+    }
+
+    /// Calls [`keep_for_callbacks`], unless `--force` was given.
+    pub(super) async fn spare_callbacks(
+        &mut self,
+        page: &mut Vec<Letter>,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        if !self.cancels_callbacks {
+            keep_for_callbacks(&mut self.link, &self.key, page, report).await?;
+        }
         Ok(())
     }
 

@@ -181,7 +181,7 @@ const XSCHEDULE: &[Row] = &[
         REDIS_VERSION,
         "O(N), N being the timers returned",
         "Returns the timers of a stream, the earliest first.",
-        "key [FROM unix-time-milliseconds] [COUNT count] [WITHREPEAT]",
+        "key [SERIES [AFTER token]] [FROM unix-time-milliseconds] [COUNT count] [WITHREPEAT]",
     ),
     row("xschedule|len", 3, READONLY | FAST, SECOND, Read, timers::len).doc(
         STREAM,

@@ -7,7 +7,9 @@ use crate::extract::{Body, entry_id, optional_id};
 use crate::link::{Argument, Link, command};
 use serde::{Deserialize, Serialize};
 use weir_admin::Name;
-use weir_admin::dlq::{ContentFilter, Filter, Letter, Outcome, Pacing, Replay, Report, Scan};
+use weir_admin::dlq::{
+    ContentFilter, Filter, Letter, Outcome, Pacing, Replay, Report, Scan, keep_for_callbacks,
+};
 use weir_admin::repair::Origins;
 use weir_stream::EntryId;
 
@@ -111,6 +113,7 @@ pub(crate) async fn replay(caller: Caller, Body(request): Body<Selection>) -> Re
     let (mut pacing, mut last_wait) = (Pacing::default(), None);
     let run = async {
         while let Some(mut page) = pass.next(&mut link).await? {
+            keep_for_callbacks(&mut link, &replay.key, &mut page, &mut report).await?;
             // A request is short, so it is the browser that waits for the workers.
             while let Some(wait) = pacing.offer(&replay, &mut link, &mut page, &mut report).await? {
                 pacing.skipped.insert(wait.lane.clone());
@@ -167,8 +170,10 @@ pub(crate) async fn purge(caller: Caller, Body(request): Body<Selection>) -> Rep
     caller.require(&command!["XDEL", request.key, "0-0"])?;
     let mut link = caller.connect(request.db).await?;
     let (mut pass, key, mut count) = (Pass::start(&mut link, &request).await?, request.key.to_bytes(), 0);
+    let mut spared = Report::default();
     let run = async {
-        while let Some(page) = pass.next(&mut link).await? {
+        while let Some(mut page) = pass.next(&mut link).await? {
+            keep_for_callbacks(&mut link, &key, &mut page, &mut spared).await?;
             count += match request.confirm {
                 true => weir_admin::dlq::purge(&mut link, &key, &page).await?,
                 false => page.len() as u64,
@@ -179,10 +184,16 @@ pub(crate) async fn purge(caller: Caller, Body(request): Body<Selection>) -> Rep
     let result = run.await;
     result.map_err(|error| if request.confirm { interrupted(error, count) } else { error })?;
     let mut warnings = pass.origins.paused_keys(&mut link).await;
+    if let kept @ 1.. = spared.kept() {
+        warnings.push(format!("{}: {}.", letters(kept), Outcome::CallbackUnfinished.description()));
+    }
     warnings.extend(pass.limit());
     if request.confirm {
         let summary = format!("Deleted {}.", letters(count));
         return done_with_warnings(&caller, (&request.key, request.db), count, summary, warnings);
+    }
+    if count == 0 && spared.kept() > 0 {
+        return preview_without_effect("None of these dead letters can be deleted yet.", warnings);
     }
     if count == 0 {
         return preview_without_effect("No dead letter matches.", warnings);

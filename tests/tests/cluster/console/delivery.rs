@@ -137,3 +137,18 @@ async fn pages_reach_every_timer_of_one_millisecond() {
         assert_eq!((column(&page["timers"], "token"), &page["more"]), (tokens, &json!(more)));
     }
 }
+
+#[tokio::test]
+async fn a_letter_is_kept_for_its_callback() {
+    let cluster = start(1, PLAIN).await;
+    let (c, http) = (&mut plain(&cluster, 0).await, Http::new(&cluster, 0));
+    dead_letter(c, "s", "{s}:dead", 3).await;
+    write(c, "XGROUP CREATE {s}:dead on-dead:g 0").await;
+    for action in ["actions/replay", "actions/purge"] {
+        write(c, "XREADGROUP GROUP on-dead:g c COUNT 1 NOACK STREAMS {s}:dead >").await;
+        let result = http.post(action, &json!({"key": "{s}:dead", "confirm": true})).await.ok();
+        assert_eq!(result["affected"], 1, "{result}");
+        assert!(result["warnings"].to_string().contains("on_dead_job"), "{result}");
+    }
+    script(c, "XLEN {s}:dead => 1").await;
+}

@@ -148,3 +148,27 @@ async fn an_import_names_the_streams_whose_jobs_must_be_claimed() {
         assert_eq!(output.stdout.contains("XAUTOCLAIM"), is_overtaken, "{output}");
     }
 }
+
+#[tokio::test]
+async fn a_letter_stays_until_its_callback_has_finished() {
+    let cluster = start(1, PLAIN).await;
+    let c = &mut plain(&cluster, 0).await;
+    write(c, &format!("{GROUP}; XADD s MAXLEN 0 9-0 n 0")).await;
+    for n in 1..=5 {
+        write(c, &letter("{s}:dead", "s", "g", &format!("{n}-0")).replace('*', &n.to_string())).await;
+    }
+    for group in ["on-dead:g", "on-dead:other", "audit"] {
+        write(c, &format!("XGROUP CREATE {{s}}:dead {group} 0")).await;
+    }
+    // Two calls have finished, one will be retried, one is running, and one waits.
+    write(c, "XREADGROUP GROUP on-dead:g c COUNT 4 STREAMS {s}:dead >").await;
+    write(c, "XACK {s}:dead on-dead:g 1-0 2-0; XNACK {s}:dead on-dead:g FAIL IDS 1 3-0").await;
+
+    assert_has(&dlq(&cluster, "purge {s}:dead --all --dry-run", 1).await, "Would delete 2 dead letters");
+    let purged = dlq(&cluster, "purge {s}:dead --id 2-0,3-0,4-0,5-0 --yes", 1).await;
+    assert_has(&purged, "Deleted 1 dead letter ");
+    assert_has(&purged, "on_dead_job");
+    assert_eq!(replay(&cluster, "{s}:dead").await, json!({"retried": 1, "callback-unfinished": 3}));
+    assert_eq!(replay(&cluster, "{s}:dead --id 5-0 --force").await, json!({"retried": 1}));
+    assert_has(&dlq(&cluster, "purge {s}:dead --all --yes --force", 0).await, "Deleted 2 dead letters");
+}
