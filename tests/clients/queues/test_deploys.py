@@ -17,7 +17,7 @@ from lib.testbed import Cluster
 from local_cluster import PLAIN
 from programs import ROOT, Programs, entries, once_per_package, until
 from weir_queue import NewJob, Queue
-from weir_queue._scripts import SETUP
+from weir_queue._scripts import MANAGE, SETUP
 
 Call = Callable[..., Any]
 SCRIPT = "client/python/src/weir_queue/setup.lua"
@@ -233,3 +233,9 @@ def test_an_operator_can_have_finished_letters_deleted(group: Group, db: Call) -
 def test_without_widenonly_a_callback_gets_no_warning_about_names(level_8: Call) -> None:
     keys, policy = ["{q}:dead", "{q}:dead:dead", "{q}:dead:options"], '{"filter": ["dead-group", "1", "workers"]}'
     assert level_8("EVAL", SETUP, 3, *keys, "on-dead:workers", policy)[1] == []
+
+
+def test_schedules_are_listed_before_the_upgrade_is_finalized(level_8: Call) -> None:
+    level_8("XSCHEDULE", "ADD", "{q}", "schedule:sync", "EVERY", "1h", "data", "1")
+    [row], _ = level_8("EVAL", MANAGE, 3, "{q}", "{q}:dead", "{q}:options", "schedules", "")
+    assert row[:2] == ["id", "sync"]
