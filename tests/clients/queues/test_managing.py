@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from programs import ROOT, Program, Programs, once_per_package, until
+from programs import Program, Programs, once_per_package, until
 from weir_queue import Counts, NewJob, Queue
 
 Db = Callable[..., Any]
@@ -65,15 +65,6 @@ def listed_ids(admin: Program, state: str, **options: object) -> list[str]:
     return [job["id"] for job in jobs]
 
 
-def test_the_libraries_ship_the_replay_script_of_the_cli() -> None:
-    parts, copy = (
-        ["node/admin/src/dlq/retention.lua", "node/admin/src/dlq/replay.lua"],
-        "client/python/src/weir_queue/replay.lua",
-    )
-    is_current = (ROOT / copy).read_text() == "".join((ROOT / part).read_text() for part in parts)
-    assert is_current, f"run: cat {' '.join(parts)} > {copy}"
-
-
 def test_a_group_and_a_key_pause_separately(admin: Program, queue: Queue, workers: Group) -> None:
     first, second = queue.add(1, key=0), queue.add(2, key="b")
     admin.call("pause")
@@ -83,6 +74,23 @@ def test_a_group_and_a_key_pause_separately(admin: Program, queue: Queue, worker
     assert (workers.take()[0]["id"], workers.poll()) == (second, [])
     admin.call("resume", group="workers", key=0)
     assert workers.take()[0]["id"] == first
+
+
+@once_per_package
+def test_the_first_worker_applies_earlier_pauses_once(admin: Program, app: Programs, db: Db, queue: Queue) -> None:
+    admin.call("resume")
+    assert "nothing to resume" in admin.log
+    for options in ({}, {"key": "é"}, {"key": "b"}, {"group": "wrokers"}):
+        admin.call("pause", **options)
+    admin.call("resume", key="b")
+    assert 'no group "wrokers" yet' in admin.log and not db("XINFO", "GROUPS", queue.name)
+
+    assert "the group is paused" in app.drain().log
+    assert [row["key"] for row in db("XINFO", "KEYS", queue.name, "workers")] == ["é"]
+    admin.call("resume")
+    admin.call("resume", key="é")
+    queue.add({}, key="é")
+    assert app.drain().summary() == {"done": 1}
 
 
 def test_jobs_in_each_state_are_listed_retried_and_removed(admin: Program, queue: Queue, workers: Group) -> None:
@@ -164,14 +172,25 @@ def test_another_group_loses_no_job_without_force(admin: Program, db: Db, queue:
 
 
 @once_per_package
-def test_a_letter_stays_until_its_callback_has_it(admin: Program, db: Db, queue: Queue, workers: Group) -> None:
+def test_a_letter_stays_until_its_callback_has_finished(admin: Program, db: Db, queue: Queue, workers: Group) -> None:
     callback, _ = (Group(db, f"{{{queue.name}}}:dead", f"on-dead:{group}") for group in ("workers", "audit"))
-    job = queue.add(1)
-    workers.kill()
-    for method in ("retry", "remove"):
-        assert "on-dead:workers" in admin.reply(method, job)["error"]
+    finished, *unfinished = queue.add_many(map(NewJob, range(4)))
+    workers.kill(4)
+    callback.settle("DONE")
+    callback.settle("FAIL")
     callback.take()
-    assert admin.call("retry", job)
+    assert admin.call("retry", finished)
+    for job in unfinished:
+        for method in ("retry", "remove"):
+            assert re.search("callback.*`force`", admin.reply(method, job)["error"])
+        assert admin.call("retry", job, force=True)
+    assert admin.log.count("gets no further attempt") == 3
+
+
+def test_a_callback_can_remove_its_own_job(app: Programs, queue: Queue) -> None:
+    queue.add({"fatal": "declined"})
+    assert app.worker("--drain", removes_dead_jobs=True).summary() == {"failed": 1, "done": 1}
+    assert queue.counts().dead == 0
 
 
 @once_per_package
@@ -218,7 +237,6 @@ def test_mistakes_are_explained(admin: Program, queue: Queue, workers: Group) ->
         ("jobs", ["failed"], {}, "one of waiting, running"),
         ("jobs", ["dead"], {"limit": 0}, "from 1 to 10000"),
         ("jobs", ["dead"], {"after": "1-1"}, "`cursor`"),
-        ("pause", [], {"group": "wrokers"}, "start its worker"),
         ("pause", [], {"key": ""}, "1 to 1000 bytes"),
         ("retry", ["order-7"], {}, "not the entry ID"),
         ("remove", ["1-1"], {"group": "wrokers"}, "no group"),

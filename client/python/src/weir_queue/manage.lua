@@ -4,28 +4,16 @@
 -- Returns a result, a list of warnings, and a cursor if the work is unfinished. Each run examines a bounded part of the
 -- queue, and the library repeats it with the cursor. The first cursor is ''.
 --
--- For `retry`, the library defines replay.lua as the function `replay` before this text. That file is the script of
--- `weir dlq replay`, copied from node/admin/src/dlq.
-local stream, dead_letters = KEYS[1], KEYS[2]
+-- For `retry`, the library defines retention.lua and replay.lua as the function `replay` before this text.
+local stream, dead_letters, declared = KEYS[1], KEYS[2], KEYS[3]
 local ROWS_MAX, BYTES_MAX = 1000, 1024 * 1024
-local TIMERS_PER_MS_MAX, KEYS_MAX = 100000, 10000
+local TIMERS_PER_MS_MAX, KEYS_MAX, DEFERRED_PAUSES_MAX = 100000, 10000, 1000
 local ID_PART_MAX = '18446744073709551615'
 local IS_UNFINISHED = { waiting = true, running = true, retrying = true, exhausted = true }
-local BY_SERVER = { ['ack-timeout'] = true, nack = true, fatal = true, ['consumer-removed'] = true }
-local operations, warnings = {}, {}
-
-local function warn(...)
-  table.insert(warnings, string.format(...))
-end
+local operations = {}
 
 local function refuse(...)
   return redis.error_reply(string.format(...))
-end
-
-local function as_map(list)
-  local map = {}
-  for i = 1, #list, 2 do map[list[i]] = list[i + 1] end
-  return map
 end
 
 local function size_of(fields)
@@ -34,30 +22,14 @@ local function size_of(fields)
   return bytes
 end
 
--- Lua's numbers cannot hold all IDs, so this pads one for comparison. Returns nil for text that is not an ID.
-local function sortable(id)
-  local ms, sequence = id:match('^(%d+)%-(%d+)$')
-  if not ms or #ms > 20 or #sequence > 20 then return nil end
-  ms, sequence = ('0'):rep(20 - #ms) .. ms, ('0'):rep(20 - #sequence) .. sequence
-  return ms <= ID_PART_MAX and sequence <= ID_PART_MAX and ms .. sequence or nil
+local function is_id(text)
+  local function fits(part) return #part < #ID_PART_MAX or (#part == #ID_PART_MAX and part <= ID_PART_MAX) end
+  local ms, sequence = text:match('^(%d+)%-(%d+)$')
+  return ms and fits(ms) and fits(sequence)
 end
 
--- Returns the groups of a stream, both as a list and by name.
 local function groups_of(key)
-  local groups = {}
-  for i, row in ipairs(redis.call('EXISTS', key) == 1 and redis.call('XINFO', 'GROUPS', key) or {}) do
-    groups[i] = as_map(row)
-    groups[groups[i].name] = groups[i]
-  end
-  return groups
-end
-
-local function status_of(key, group, id)
-  return as_map(redis.call('XINFO', 'ENTRY', key, group, id))
-end
-
-local function entry_at(key, id)
-  return redis.call('XRANGE', key, id, id)[1]
+  return redis.call('EXISTS', key) == 1 and read_groups(key) or {}
 end
 
 -- Returns the next entries after an ID, and the ID of the last one.
@@ -101,14 +73,32 @@ local function timers_from(ms)
   end
 end
 
+-- Returns the next recurring timers after a token, and the last token if more may follow. Returns nil below format level 9.
+local function series_after(token)
+  local timers, bytes, step = {}, 0, 4
+  while #timers < ROWS_MAX and bytes < BYTES_MAX do
+    local page = redis.pcall('XSCHEDULE', 'LIST', stream, 'SERIES', 'AFTER', token, 'COUNT', step)
+    if page.err then return nil end
+    for _, timer in ipairs(page) do
+      timers[#timers + 1], token, bytes = timer, timer[1], bytes + size_of(timer[3])
+    end
+    if #page < step or not token:find('^schedule:') then return timers end
+  end
+  return timers, token
+end
+
+-- The cursor is a token, or a time if all timers have to be searched.
 function operations.schedules(cursor)
-  local timers, next_ms = timers_from(cursor == '' and 0 or cursor)
+  local ms = cursor:match('^%d+$')
+  local timers, next_cursor
+  if not ms then timers, next_cursor = series_after(cursor == '' and 'schedule:' or cursor) end
+  if not timers then timers, next_cursor = timers_from(ms or 0) end
   local rows = {}
   for _, timer in ipairs(timers) do
     local id = timer[4] and timer[1]:match('^schedule:(.+)$')
     if id then table.insert(rows, { 'id', id, 'due', timer[2], 'fields', timer[3], unpack(timer[4]) }) end
   end
-  return rows, next_ms
+  return rows, next_cursor
 end
 
 -- Each list function passes jobs to `add` until that returns true, and otherwise returns the next cursor.
@@ -133,7 +123,7 @@ local function before_waiting(info)
   local keys = as_map(redis.call('XINFO', 'FLOW', stream, info.name)).keys
   for _, row in ipairs(keys > 0 and keys <= KEYS_MAX and redis.call('XINFO', 'KEYS', stream, info.name, 'COUNT', ROWS_MAX) or {}) do
     local key = as_map(row)
-    if key.backlog > 0 and key.id and sortable(key.id) <= sortable(start) then
+    if key.backlog > 0 and key.id and not is_before(start, key.id) then
       local previous = redis.call('XREVRANGE', stream, '(' .. key.id, '-', 'COUNT', 1)[1]
       start = previous and previous[1] or '0-0'
     end
@@ -156,10 +146,10 @@ local function running_rows(group, start)
   local rows = {}
   for _, consumer in ipairs(redis.call('XPENDING', stream, group)[4] or {}) do
     for _, row in ipairs(redis.call('XPENDING', stream, group, start, '+', ROWS_MAX, consumer[1])) do
-      table.insert(rows, { row[1], sortable(row[1]) })
+      table.insert(rows, row)
     end
   end
-  table.sort(rows, function(a, b) return a[2] < b[2] end)
+  table.sort(rows, function(a, b) return is_before(a[1], b[1]) end)
   return rows
 end
 
@@ -200,8 +190,8 @@ end
 
 local function is_cursor_of(state, cursor)
   if state == 'scheduled' then return cursor:find('^timer:%d+:') end
-  if state == 'dead' then return sortable(cursor:match('^dead:(.+)$') or cursor:match('^exhausted:(.+)$') or '') end
-  return sortable(cursor)
+  if state == 'dead' then return is_id(cursor:match('^dead:(.+)$') or cursor:match('^exhausted:(.+)$') or '') end
+  return is_id(cursor)
 end
 
 -- With `all_letters` '1', the dead letters of all groups are listed.
@@ -236,13 +226,33 @@ local function no_group(group)
   return refuse('NOGROUP the queue has no group %q; check the option `group`, or start its worker once', group)
 end
 
+-- Records a pause for setup.lua. Creating the group instead would make a misspelt one keep all jobs in the stream.
+local function defer_pause(is_paused, group, key)
+  local field, keys, was_paused = 'pauses:' .. group, {}, false
+  for _, each in ipairs(cjson.decode(redis.call('HGET', declared, field) or '[]')) do
+    if each == key then was_paused = true else table.insert(keys, each) end
+  end
+  if is_paused then table.insert(keys, key) end
+  if #keys > DEFERRED_PAUSES_MAX then
+    return refuse('ERR a group can have %d pauses before its first worker starts; start one', DEFERRED_PAUSES_MAX)
+  end
+  if is_paused ~= was_paused then redis.call('HSET', declared, field, cjson.encode(keys)) end
+  if is_paused or not was_paused then
+    local effect = is_paused and 'its first worker will apply the pause' or 'there is nothing to resume'
+    warn('the queue has no group %q yet, so %s; if its workers are running, check the option `group`', group, effect)
+  end
+  return 1
+end
+
 local function set_pause(verb, group, key)
-  if not groups_of(stream)[group] then return no_group(group) end
+  if not groups_of(stream)[group] then return defer_pause(verb == 'PAUSE', group, key or '') end
   redis.call('XGROUP', verb, stream, group, unpack(key and { 'KEY', key } or {}))
   return 1
 end
 
+-- The result 'prepare' asks the library to create the stream first, because that clears the records.
 function operations.pause(_, group, key)
+  if redis.call('EXISTS', stream) == 0 then return 'prepare' end
   return set_pause('PAUSE', group, key)
 end
 
@@ -251,17 +261,19 @@ function operations.resume(_, group, key)
 end
 
 -- Runs `delete`, which takes an entry from all groups, unless another group needs the entry and `force` is not '1'.
+-- A callback for dead jobs passes the ID of its own letter as `force`.
 local function delete_shared(key, id, group, force, delete)
   local is_letter, notes = key == dead_letters, {}
   for _, other in ipairs(groups_of(key)) do
-    local is_affected = other.name ~= group
+    local is_affected, callback_of = other.name ~= group, is_letter and other.name:match('^on%-dead:(.+)$')
     -- A callback ignores the letters of other groups.
-    if is_letter then is_affected = (other.name:match('^on%-dead:(.+)$') or group) == group end
+    if is_letter then is_affected = (callback_of or group) == group end
     local state = is_affected and status_of(key, other.name, id).state
     if IS_UNFINISHED[state] then
-      local note = string.format('the group %q has not finished the %s %s', other.name, is_letter and 'dead letter' or 'job', id)
-      -- A callback that is running has its letter, and may itself be the caller.
-      if force ~= '1' and not (is_letter and state == 'running') then
+      local owner = string.format(callback_of and 'the callback for dead jobs (group %q)' or 'the group %q', other.name)
+      local note = string.format('%s has not finished the %s %s', owner, is_letter and 'dead letter' or 'job', id)
+      local may_be_caller = is_letter and state == 'running' and (force == id or not callback_of)
+      if force ~= '1' and not may_be_caller then
         return refuse('ERR %s; let it finish, or set the option `force` to take it from that group too', note)
       end
       table.insert(notes, note)
@@ -283,7 +295,7 @@ local function with_letter(cursor, id, group, force, act)
   end
   if not after then
     -- A letter is no older than its job, unless another client has chosen the job's ID.
-    local ms = tonumber(id:match('^%d+'))
+    local ms = ms_of(id)
     local is_future = redis.acl_check_cmd('TIME') and ms > (redis.call('TIME')[1] + 1) * 1000
     after = (ms == 0 or ms > 2 ^ 53 or is_future) and '0-0' or string.format('%.0f-0', ms - 1)
   end
@@ -296,7 +308,7 @@ local function with_letter(cursor, id, group, force, act)
 end
 
 local function is_entry(cursor, id)
-  return not cursor:find('^timer:') and sortable(id)
+  return not cursor:find('^timer:') and is_id(id)
 end
 
 local function names_letter(cursor)
