@@ -1,6 +1,7 @@
 /** Decides whether a delivered job runs in this worker, and under which limits. */
 
 import type { Attempt } from "./attempt.js";
+import { markExhausted } from "./exhaustion.js";
 import type { Holdings } from "./holdings.js";
 import type { Result } from "./result.js";
 import { shared } from "./shared.js";
@@ -24,14 +25,16 @@ export class Admission {
     const route = definition.routeOf(fields.name);
     if (!route) return this.#passOn(taken.id, fields.name || "(no name)");
     this.known++;
-    if (taken.attempt > (route.attempts ?? Infinity)) {
+    if (route.attempts && taken.attempt > route.attempts) {
       // The server enforces only the group's limit, and no worker has reported the task's last attempt.
       const expired = `LeaseExpired: attempt ${taken.attempt - 1} ended without a result`;
-      return { action: "FATAL", error: taken.suspect || !taken.error ? expired : taken.error };
+      const error = taken.suspect || !taken.error ? expired : taken.error;
+      return { action: "FATAL", error: markExhausted(error, taken.attempt - 1, route.attempts) };
     }
     attempt.timeoutMs = route.timeoutMs ?? definition.timeoutMs;
-    attempt.isLastOfTask = taken.attempt === route.attempts;
-    attempt.isLast = attempt.isLastOfTask || taken.attempt >= (policy.maxdeliver || Infinity);
+    const isLastOfGroup = taken.attempt >= (policy.maxdeliver || Infinity);
+    attempt.isLastOfTask = taken.attempt === route.attempts && !isLastOfGroup;
+    attempt.isLast = attempt.isLastOfTask || isLastOfGroup;
     if (attempt.runsApart && !shared.suspects.admit(this.jobs, attempt)) {
       return { action: "SILENT", delayMs: attempt.isLast ? shared.suspects.postpone(Boolean(policy.rate?.[0])) : 0 };
     }

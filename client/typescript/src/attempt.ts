@@ -1,6 +1,7 @@
 /** A job that a worker holds, with its limits and the progress of its result. */
 
 import { Execution, type Taken } from "./execution.js";
+import { markExhausted } from "./exhaustion.js";
 import type { Definition } from "./options.js";
 import { DONE, type Result } from "./result.js";
 
@@ -62,6 +63,10 @@ export class Attempt extends Execution {
   }
 
   setResult(result: Result): void {
-    this.result = this.isLastOfTask && result.action === "FAIL" ? { ...result, action: "FATAL" } : result;
+    const { attempt } = this.taken;
+    const isExhausted = this.isLastOfTask && result.action === "FAIL";
+    this.result = isExhausted
+      ? { action: "FATAL", error: markExhausted(result.error ?? "", attempt, attempt) }
+      : result;
   }
 }

@@ -62,6 +62,11 @@ def test_a_task_has_at_most_its_own_attempts_and_those_of_its_group(db, queue) -
     queue.run(drain=True)
     assert seen == [("t2", False), ("t2", True), ("t9", False), ("t9", False), ("t9", True)]
     assert [error.partition(":")[0] for error in dead_errors(db, queue)] == ["LeaseExpired", "ValueError", "ValueError"]
+    assert dead_errors(db, queue)[1:] == ["ValueError: no (the task has used 2 of 2 attempts)", "ValueError: no"]
+    reasons = []
+    queue.on_dead_job(lambda dead: reasons.append(dead.reason))
+    queue.run(drain=True)
+    assert reasons == [job.reason for job in queue.jobs("dead")] == ["ack-timeout", "nack", "nack"]
     queue.configure_tasks(attempts=3)
     with pytest.raises(ValueError, match="its group has 3"):
         queue.run(drain=True)

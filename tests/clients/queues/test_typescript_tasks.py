@@ -38,11 +38,15 @@ def test_a_task_has_its_own_attempts_however_they_end(app, db, queue) -> None:
           plain: { attempts: 4, handler },
           commit: { attempts: 1, handler: (job) => job.write("INCR", q.name) },
         });
-        q.onDeadJob((dead) => emit("dead", dead.error.split(":")[0]));"""
+        q.onDeadJob((dead) => { emit("dead", dead.error.split(":")[0]); emit("reason", dead.reason); });
+        q.onStop(async () => (await q.jobs("dead")).forEach((job) => emit("listed", job.reason)));"""
     worker = command(app, source, "--drain").finish()
     lasts = [values(worker, name) for name in ("crashed", "limited", "plain")]
     assert lasts == [[], [False, True], [False, False, True]]
     assert values(worker, "dead") == ["LeaseExpired", "Error", "Error", "CommitFailed"]
+    dead, reasons = queue.jobs("dead"), ["ack-timeout", "nack", "nack", "nack"]
+    assert values(worker, "reason") == values(worker, "listed") == [job.reason for job in dead] == reasons
+    assert dead[1].error.startswith("Error: failed (the task has used 2 of 2 attempts)\n")
     assert "plain gets only its group's 3 attempts" in worker.log
 
 

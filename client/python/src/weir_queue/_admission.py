@@ -4,6 +4,7 @@ import time
 
 from ._attempt import Attempt, Result
 from ._connection import log
+from ._exhaustion import mark_exhausted
 from ._options import Definition
 from ._suspects import gate
 
@@ -30,14 +31,13 @@ class Admission:
         self.known += 1
         if handler.attempts and job.attempt > handler.attempts:
             # The server enforces only the group's limit, and no worker has reported the task's last attempt.
-            return (
-                Result("FATAL", f"LeaseExpired: attempt {job.attempt - 1} ended without a result")
-                if is_suspect or not job.last_error
-                else Result("FATAL")
-            )
+            expired = f"LeaseExpired: attempt {job.attempt - 1} ended without a result"
+            error = expired if is_suspect or not job.last_error else job.last_error
+            return Result("FATAL", mark_exhausted(error, job.attempt - 1, handler.attempts))
         attempt.timeout = handler.timeout or self.definition.timeout
-        attempt.is_last_of_task = job.attempt == handler.attempts
-        job.is_last_attempt = attempt.is_last_of_task or 0 < attempts_max <= job.attempt
+        is_last_of_group = 0 < attempts_max <= job.attempt
+        attempt.is_last_of_task = job.attempt == handler.attempts and not is_last_of_group
+        job.is_last_attempt = attempt.is_last_of_task or is_last_of_group
         if is_suspect and not self.definition.processes and not gate.enter(attempt):
             return Result("SILENT", delay_ms=gate.delay_ms())
         return None

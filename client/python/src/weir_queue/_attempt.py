@@ -9,11 +9,12 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from ._connection import Command
+from ._exhaustion import MARK_BYTES_MAX, mark_exhausted
 from ._job import Fatal, Job, RetryAfter
 from ._tracing import AttemptSpan
 
 PACKAGE = os.path.dirname(__file__) + os.sep
-ERROR_BYTES_MAX = 1024
+ERROR_BYTES_MAX = 1024 - MARK_BYTES_MAX
 HEADLINE_BYTES_MAX = 300
 COMMIT_PAUSE_SECONDS_MIN, COMMIT_PAUSE_SECONDS_MAX = 0.1, 2.0
 
@@ -57,7 +58,9 @@ class Attempt:
         self.timeout_at = time.monotonic() + self.timeout
 
     def conclude(self, result: Result) -> None:
-        self.result = Result("FATAL", result.error) if result.action == "FAIL" and self.is_last_of_task else result
+        if self.is_last_of_task and result.action == "FAIL":
+            result = Result("FATAL", mark_exhausted(result.error or "", self.job.attempt, self.job.attempt))
+        self.result = result
 
     def has_commit(self) -> bool:
         return self.result == DONE and bool(self.job._writes)

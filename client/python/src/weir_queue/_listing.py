@@ -7,6 +7,7 @@ from typing import Any, Generic, Literal, TypeAlias
 
 from ._connection import as_map, text
 from ._entry import T
+from ._exhaustion import reason_of
 
 JobState: TypeAlias = Literal["waiting", "running", "retrying", "scheduled", "dead"]
 
@@ -32,7 +33,7 @@ class JobInfo(Listed[T]):
     """The attempts so far, including a running one."""
     error: str | None
     reason: str | None
-    """The `dead-reason` of a dead job."""
+    """As in `DeadJob`."""
     due: datetime | None
     """When a scheduled job joins the queue, or a back-off ends."""
     cursor: str
@@ -59,7 +60,7 @@ def decode_job(state: JobState, reply: list[Any]) -> JobInfo[Any]:
         group=row.get("group"),
         attempts=row.get("attempts", 0),
         error=row.get("error"),
-        reason=row.get("reason"),
+        reason=reason_of(row["reason"], row.get("error")) if "reason" in row else None,
         due=datetime.fromtimestamp(row["due"] / 1000, UTC) if "due" in row else None,
         cursor=row["cursor"],
     )
