@@ -77,3 +77,11 @@ def test_bad_options_are_refused(queue: Queue, options: dict[str, Any], message:
 def test_the_delay_of_an_unknown_task_grows_with_its_age(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(time, "time", lambda: 1000)
     assert [unknown_delay_ms(f"{at}000-0") for at in (2000, 1000, 960, 0)] == [1000, 1000, 10_000, 60_000]
+
+
+def test_an_option_of_the_other_method_names_that_method(queue: Queue) -> None:
+    task = queue.task(lambda: None, name="sync")
+    with pytest.raises(TypeError, match=r"every is .* call schedule\(id"):
+        task.options(every="1m").add()
+    with pytest.raises(TypeError, match="delay is .* call add"):
+        task.options(every="1m", delay="1m").schedule("sync")

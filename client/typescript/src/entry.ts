@@ -8,6 +8,7 @@ import { currentContext } from "./tracing.js";
 import { checkNames, type Duration, integer, label, milliseconds } from "./units.js";
 
 export const BYTES_MAX = 8 << 20;
+const RECURRING_OPTIONS = ["every", "cron", "timezone", "overlap"] as const;
 
 interface FieldOptions {
   /** The kind of job, by which a group can select jobs. */
@@ -52,6 +53,7 @@ export function encodeJob(
   inCommit = false,
   log = stderr,
 ): Addition {
+  refuse(options, RECURRING_OPTIONS, "recurring jobs; call schedule(id, ...) instead of adding a job");
   checkNames(options, ["name", "key", "priority", "id", "delay"]);
   const fields = [...encodeFields(encodeData(stream, data, log), options), ...currentContext()];
   const given = options.id == null ? undefined : label("id", options.id);
@@ -75,7 +77,8 @@ export function encodeSchedule(
   options: ScheduleOptions,
   log = stderr,
 ): Command {
-  checkNames(options, ["name", "key", "priority", "every", "cron", "timezone", "overlap"]);
+  refuse(options, ["id", "delay"], "single jobs; leave it out, or call add instead of schedule");
+  checkNames(options, ["name", "key", "priority", ...RECURRING_OPTIONS]);
   const { every, cron, timezone } = options;
   let rule: Argument[];
   if (cron != null && every == null) rule = ["CRON", label("cron", cron), "TZ", label("timezone", timezone ?? "UTC")];
@@ -86,6 +89,11 @@ export function encodeSchedule(
   else if (overlap !== "allow") throw new RangeError(`overlap must be "allow" or "skip"; got ${overlap}`);
   const fields = encodeFields(encodeData(stream, data, log), options);
   return ["XSCHEDULE", "ADD", stream, `schedule:${label("id", id)}`, "REPLACE", ...rule, ...fields];
+}
+
+function refuse(options: object, names: readonly string[], advice: string): void {
+  const given = names.find((name) => Object.hasOwn(options ?? {}, name));
+  if (given) throw new TypeError(`${given} is an option of ${advice}`);
 }
 
 function encodeFields(encoded: string, { name, key, priority }: FieldOptions): Argument[] {

@@ -2,7 +2,7 @@
 
 import { isGeneratorFunction } from "node:util/types";
 import type { Handler, Job } from "./job.js";
-import type { Logger } from "./log.js";
+import { logError, type Logger } from "./log.js";
 import { describe } from "./result.js";
 
 export const STOP_MS = 10_000;
@@ -31,7 +31,7 @@ export class Hooks {
       try {
         await Promise.race([hook(), deadline]);
       } catch (error) {
-        this.log.warn(`an onStop hook failed: ${describe(error)}`);
+        logError(this.log, `an onStop hook failed: ${describe(error)}`);
       }
     }
     clearTimeout(timer);

@@ -2,6 +2,13 @@
 export interface Logger {
   info(message: string): void;
   warn(message: string): void;
+  /** Without it, errors go to `warn`. */
+  error?(message: string): void;
+}
+
+export function logError(log: Logger, message: string): void {
+  if (log.error) log.error(message);
+  else log.warn(message);
 }
 
 /** Escapes control characters and indents further lines, so that a job's text cannot pose as another message. */
@@ -14,4 +21,5 @@ function print(level: string, message: string): void {
 export const stderr: Logger = {
   info: (message) => print("INFO", message),
   warn: (message) => print("WARNING", message),
+  error: (message) => print("ERROR", message),
 };

@@ -5,6 +5,7 @@ import type { Attempt } from "./attempt.js";
 import { BYTES_MAX } from "./entry.js";
 import { ServerError } from "./errors.js";
 import { type Holdings, isAccepted } from "./holdings.js";
+import { logError } from "./log.js";
 import { DONE, OUTCOMES, type Result } from "./result.js";
 import type { Argument, Command } from "./socket.js";
 
@@ -119,7 +120,8 @@ export class Results {
     }
     const isLast = result.action === "FAIL" && attempt.taken.attempt === this.jobs.policy.maxdeliver;
     if (wasAccepted && (isLast || result.action === "FATAL")) {
-      this.jobs.definition.warn(`giving up on ${attempt.title}; \`weir dlq list\` shows dead jobs`);
+      const { stream, title } = this.jobs.definition;
+      logError(stream.log, `${title}: giving up on ${attempt.title}; \`weir dlq list\` shows dead jobs`);
     }
     this.summary[wasAccepted ? OUTCOMES[result.action] : "lost"]++;
     this.jobs.release(attempt, wasAccepted ? undefined : "LeaseLost: the result came too late");

@@ -36,3 +36,9 @@ test("the delay of an unknown task grows with its age", () => {
     [1000, 1000, 10_000, 60_000],
   );
 });
+
+test("an option of the other method names that method", async () => {
+  const { sync } = queue().tasks({ sync: handler });
+  await assert.rejects(sync.add({}, { every: "1m" }), /every is .* call schedule\(id/);
+  await assert.rejects(sync.schedule("sync", {}, { every: "1m", delay: "1m" }), /delay is .* call add/);
+});

@@ -22,7 +22,7 @@ def test_failures_are_retried_recorded_and_dead_lettered(app, db, queue):
     worker = app.drain(attempts=2, backoff="10ms", concurrency=4)
 
     assert worker.summary() == {"done": 4, "failed": 7, "returned": 1}
-    assert worker.log.count("giving up on") == 4
+    assert worker.log.count(f"ERROR {app.name}/workers: giving up on") == 4
     starts = [event for event in worker.events("start") if event["key"]]
     assert [event["attempt"] for event in starts] == [1, 2, 1, 2, 1, 1, 1, 1, 2, 1]
     assert "Error: failure 1\n" in starts[1]["error"]

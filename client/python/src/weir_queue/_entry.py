@@ -60,6 +60,9 @@ class Addition(NamedTuple):
 
 
 def encode_job(stream: str, data: object, options: JobOptions, in_commit: bool = False) -> Addition:
+    for name in options:
+        if name in ("every", "cron", "timezone", "overlap"):
+            raise TypeError(f"{name} is an option of recurring jobs; call schedule(id, ...) instead of adding a job")
     check_names(options, JobOptions.__annotations__)
     fields = encode_fields(stream, data, options) + [word for pair in current_context().items() for word in pair]
     given = options.get("id")
@@ -77,6 +80,9 @@ def encode_job(stream: str, data: object, options: JobOptions, in_commit: bool =
 
 
 def encode_schedule(stream: str, schedule_id: str, data: object, options: ScheduleOptions) -> Command:
+    for name in options:
+        if name in ("id", "delay"):
+            raise TypeError(f"{name} is an option of single jobs; leave it out, or call add instead of schedule")
     check_names(options, ScheduleOptions.__annotations__)
     every, cron, timezone = options.get("every"), options.get("cron"), options.get("timezone")
     if cron is not None and every is None:
@@ -84,7 +90,7 @@ def encode_schedule(stream: str, schedule_id: str, data: object, options: Schedu
     elif every is not None and cron is None and timezone is None:
         rule = ["EVERY", milliseconds("every", every, least=1)]
     else:
-        raise ValueError("give either every, or cron with an optional timezone")
+        raise ValueError("give either every, or cron with an optional timezone, in the options of a schedule")
     if (overlap := options.get("overlap")) == "skip":
         rule = ["NOOVERLAP", *rule]
     elif overlap not in (None, "allow"):
