@@ -5,7 +5,7 @@ import { existsSync } from "node:fs";
 import { pathToFileURL } from "node:url";
 import { inspect, parseArgs } from "node:util";
 import { QueueError } from "./errors.js";
-import { exit, exitSoon } from "./exit.js";
+import { exitSoon } from "./exit.js";
 import { PROCESSES_MAX } from "./options.js";
 import { run } from "./queue.js";
 import { shared } from "./shared.js";
@@ -36,7 +36,7 @@ const FLAGS = {
 
 function fail(status: number, message: string): never {
   console.error(`weir-queue: ${message}`);
-  exit(status);
+  process.exit(status);
 }
 
 function parse(): {

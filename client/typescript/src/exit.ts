@@ -1,10 +1,10 @@
-/** Ends the command's process, whatever its handlers have left behind. */
+/** Ends the process, whatever its handlers have left behind. */
 
 import { spawn } from "node:child_process";
 import { shared } from "./shared.js";
 
 const EXIT_MS = 2000;
-// Its input closes when the command exits.
+// Its input closes when the process exits.
 const KILLER = `
   process.stdin.resume();
   setTimeout(() => {
@@ -15,16 +15,16 @@ const KILLER = `
 
 /** A cancelled handler or the program's own connections can keep the process alive. */
 export function exitSoon(): void {
-  setTimeout(() => exit(), EXIT_MS).unref();
+  setTimeout(() => process.exit(), EXIT_MS).unref();
 }
 
-export function exit(status?: number): never {
-  // Even `process.exit` waits for the thread pool, after it has stopped all JavaScript threads.
-  if (shared.handlers > 0) {
-    const env = { ...process.env, NODE_OPTIONS: "" };
-    process.on("exit", () =>
-      spawn(process.execPath, ["--eval", KILLER], { env, stdio: ["pipe", "ignore", "inherit"] }),
-    );
-  }
-  process.exit(status ?? process.exitCode);
+/** Even `process.exit` and an uncaught error wait for the thread pool, after all JavaScript threads have stopped. */
+export function limitExit(): void {
+  if (shared.handlers > 0) process.off("exit", startKiller).on("exit", startKiller);
+}
+
+function startKiller(): void {
+  if (shared.handlers === 0) return;
+  const env = { ...process.env, NODE_OPTIONS: "" };
+  spawn(process.execPath, ["--eval", KILLER], { env, stdio: ["pipe", "ignore", "inherit"] });
 }

@@ -2,8 +2,10 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { Drain } from "./draining.js";
+import { limitExit } from "./exit.js";
 import { TICK_MS } from "./holdings.js";
 import type { Hooks } from "./hooks.js";
+import { logError } from "./log.js";
 import type { Definition } from "./options.js";
 import type { Summary } from "./results.js";
 import { Signals } from "./signals.js";
@@ -76,6 +78,7 @@ export class Runner {
       await this.#work();
     } finally {
       for (const hooks of started) await hooks.stop();
+      limitExit();
       signals?.close();
     }
     for (const { failure } of this.#workers) if (failure) throw failure;
@@ -113,7 +116,9 @@ export class Runner {
 
   async #shutDown(): Promise<void> {
     this.#stop();
-    for (const { definition, jobs } of this.#workers) {
+    for (const { definition, jobs, failure } of this.#workers) {
+      // A program that runs the workers in the background may not look at the result for a long time.
+      if (failure) logError(definition.stream.log, `stopping: ${failure.message}`);
       const message = `${definition.title}: stopping: waiting up to ${this.#graceMs / 1000}s for ${jobs.active.size} jobs`;
       if (jobs.active.size > 0) definition.stream.log.info(message);
     }

@@ -35,10 +35,13 @@ def test_a_signal_handler_that_exits_lets_the_code_after_run_go_first(app, queue
 
     async def main():
         await q.run()
+        await asyncio.sleep({min(seconds, 4)})
         emit("cleanup")
-        await asyncio.sleep({seconds})
 
-    asyncio.run(main())
+    async def both():
+        await asyncio.gather(main(), asyncio.sleep({seconds}))
+
+    asyncio.run(both())
     """
     queue.add(1)
     assert start(app, source, command=[sys.executable]).finish(status).events("cleanup")
@@ -141,3 +144,97 @@ def test_a_program_outlives_a_blocked_loop_and_holds_no_job_meanwhile(app, queue
     (app.directory / "released").touch()
     assert program.finish().log.count("blocks the event loop") == 1
     assert queue.counts() == Counts(0, 0, 0, 0, dead=1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [
+        ("await asyncio.gather(q.run(), server.serve_forever())", 143),
+        ("task = asyncio.create_task(clean_after(q.run())); await tick()", 143),
+        ("await clean_after(q.run())", 0),
+        ("await clean_after(asyncio.gather(q.run()))", 0),
+        ("asyncio.create_task(q.run()).add_done_callback(lambda _: ended.set()); await clean_after(ended.wait())", 0),
+        ("await q.run(); task = asyncio.create_task(clean_after(asyncio.sleep(0))); await server.serve_forever()", 143),
+        ("async with asyncio.TaskGroup() as group: group.create_task(server.serve_forever()); await q.run()", 143),
+    ],
+    ids=["server", "server after cleanup", "cleanup", "after gather", "after an event", "in a task", "task group"],
+)
+def test_a_signal_ends_an_asyncio_server_but_not_the_code_after_run(app, queue, body: str, status: int) -> None:
+    source = f"""
+    q, ended = AsyncQueue(URL, NAME), asyncio.Event()
+    q.worker(lambda job: os.kill(os.getpid(), signal.SIGTERM))
+
+    async def tick():
+        while True:
+            await asyncio.sleep(0.2)
+            await asyncio.sleep(0.3)
+
+    async def clean_after(run):
+        await run
+        await asyncio.sleep(4)
+        emit("cleanup")
+
+    async def main():
+        server = await asyncio.start_server(print, "127.0.0.1", 0)
+        try:
+            {body}
+        finally:
+            emit("finally")
+
+    asyncio.run(main())
+    """
+    queue.add(1)
+    program = start(app, source, command=[sys.executable]).finish(status)
+    assert program.events("finally")
+    assert bool(program.events("cleanup")) == ("clean_after" in body)
+    assert queue.counts() == Counts(0, 0, 0, 0, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("handler", "run", "status"),
+    [
+        ("terminate() or pool.submit(hang).result()", "q.run(grace='0s'); sys.exit(7)", 7),
+        ("terminate() or ProcessPoolExecutor(1).submit(time.sleep, 100).result()", "q.run(grace='1s')", 0),
+        ("terminate() or asyncio.to_thread(hang)", "asyncio.run(with_own_pool())", 0),
+        ("pool.submit(hang).result()", "q.add_many([NewJob(1)] * 200); q.run(grace='1h')", 1),
+        ("pool.submit(hang).result()", "q.run(drain=True, grace='0s')", 0),
+    ],
+    ids=["signal", "process pool", "asyncio", "gave up", "drain"],
+)
+def test_a_script_exits_although_a_pool_hangs(app, queue, handler: str, run: str, status: int) -> None:
+    source = f"""
+    import atexit
+    from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+    pool, terminate = ThreadPoolExecutor(), lambda: os.kill(os.getpid(), signal.SIGTERM)
+    atexit.register(emit, "exit")
+    other = AsyncQueue(URL, NAME)
+    for each in (q, other):
+        each.worker(lambda job: {handler}, timeout="200ms", concurrency=50, attempts=1, lease="1s")
+
+    async def with_own_pool():
+        asyncio.get_running_loop().set_default_executor(pool)
+        await other.run()
+
+    try:
+        {run}
+    finally:
+        threading.Timer(3, emit, ["own thread"]).start()
+    """
+    queue.add(1)
+    program = start(app, source, command=[sys.executable]).finish(status)
+    assert len(program.events("exit")) == len(program.events("own thread")) == 1
+    assert "Exception ignored" not in program.log
+
+
+@pytest.mark.slow
+def test_after_a_signal_a_scripts_pools_get_the_grace_period(app, queue) -> None:
+    source = """
+    from concurrent.futures import ThreadPoolExecutor
+    q.worker(lambda job: os.kill(os.getpid(), signal.SIGTERM))
+    q.run(grace="1h")
+    ThreadPoolExecutor().submit(lambda: time.sleep(3) or emit("uploaded"))
+    """
+    queue.add(1)
+    assert start(app, source, command=[sys.executable]).finish().events("uploaded")

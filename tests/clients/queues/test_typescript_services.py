@@ -87,3 +87,14 @@ def test_the_command_runs_and_traces_a_bundle(app, queue, tmp_path, file, option
     for span, operation, kind in [(send, "send", 3), (created[0], "create", 3), (attempts[0], "process", 4)]:
         assert span["messaging.operation.name"] == span["messaging.operation.type"] == operation
         assert (span["kind"], span["messaging.system"], span["messaging.destination.name"]) == (kind, "weir", app.name)
+
+
+@pytest.mark.slow
+def test_a_script_ends_after_its_worker_gave_up_although_the_thread_pool_is_blocked(app, tmp_path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+    source = """
+        import { readFile } from "node:fs/promises";
+        await q.addMany(Array(200).fill({ data: 1 }));
+        q.worker({ timeout: "1ms", concurrency: 50, backoff: "1h", lease: "1s" }, () => readFile("pipe"));
+        await q.run();"""
+    assert "ERROR stopping:" in script(app, source).finish(-signal.SIGKILL).log

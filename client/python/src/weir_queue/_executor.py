@@ -69,7 +69,7 @@ class LocalExecutor:
         self.threads.close()
 
     def _begin(self, attempt: Attempt, handler: Handler) -> None:
-        if attempt.job.cancelled.is_set() or self.definition.stop_requested:
+        if attempt.result or self.definition.stop_requested:
             raise RetryAfter("0s", "the worker stopped before the job began")
         attempt.start_timeout()
         attempt.span.activate()
@@ -109,6 +109,8 @@ class LocalExecutor:
                 await result
         except BaseException as error:  # noqa: BLE001
             return error
+        finally:
+            self.loop.untrack(attempt)
         return None
 
     def _create_tasks(self, calls: list[tuple[Attempt, Handler]]) -> None:
@@ -118,11 +120,16 @@ class LocalExecutor:
     async def _run_async(self, attempt: Attempt, handler: Handler) -> None:
         try:
             self._begin(attempt, handler)
-            await self._call_async(attempt, handler)
+            if self.layers or self._uses_django():
+                await self._call_async(attempt, handler)
+            else:
+                await cast("Awaitable[object]", handler.call(attempt.job))
         except BaseException as error:  # noqa: BLE001 - Even SystemExit only fails the job.
             self.on_end(attempt, error)
         else:
             self.on_end(attempt, None)
+        finally:
+            self.loop.untrack(attempt)
 
     async def _call_async(self, attempt: Attempt, handler: Handler) -> None:
         async with contextlib.AsyncExitStack() as stack:
@@ -134,6 +141,6 @@ class LocalExecutor:
                 else:
                     stack.enter_context(layer.open(attempt.job))
             if handler.is_async:
-                await cast(Awaitable[object], handler.call(attempt.job))
+                await cast("Awaitable[object]", handler.call(attempt.job))
             else:
                 await outlast(self.threads.call(self._call, attempt, handler, self.layers[self.loop_layers :]))

@@ -2,17 +2,20 @@
 
 import asyncio
 import contextlib
+import functools
 import inspect
 import os
 import signal
+import socket
+import stat
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ._cleanup import Cleanup
 from ._connection import log
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
-AFTER_RUN_SECONDS = 3
 
 listeners: list[Callable[[], None]] = []
 replaced: dict[int, Any] = {}
@@ -35,7 +38,7 @@ def pass_on_signal(loop: asyncio.AbstractEventLoop | None = None) -> None:
     """Calls the program's own handler, such as uvicorn's, once the last run that a signal has stopped is over.
 
     Any earlier, the handler could exit, or close resources that running jobs need. An exit would also skip the
-    program's cleanup after `run`, so it takes effect only if `loop` lives on, as beside a server.
+    program's cleanup after `run`, so it takes effect only if `loop` outlives that, as beside a server.
     """
     if listeners or not received or threading.current_thread() is not threading.main_thread():
         return
@@ -49,10 +52,48 @@ def pass_on_signal(loop: asyncio.AbstractEventLoop | None = None) -> None:
             handler(number, inspect.currentframe())
         except (SystemExit, KeyboardInterrupt) as error:
             if loop:
-                loop.call_later(AFTER_RUN_SECONDS, throw, error)
-    elif loop:
-        message = "%s has stopped the workers, but the program is still running; stop its servers when run returns"
-        loop.call_later(AFTER_RUN_SECONDS, log.warning, message, signal.Signals(number).name)
+                Cleanup(functools.partial(throw, error))
+    elif loop and handler is not signal.SIG_IGN:
+        Cleanup(functools.partial(end_server, signal.Signals(number)))
+
+
+def end_server(number: signal.Signals) -> None:
+    """Ends a program that would never exit by itself. Any other may be finishing its work."""
+    if listeners:
+        return
+    if not has_listening_socket():
+        log.warning(
+            "%s has stopped the workers, but the program is still running; end it when run returns", number.name
+        )
+        return
+    log.warning(
+        "exiting after %s, although a server is still listening; handle the signal to end it yourself", number.name
+    )
+    raise KeyboardInterrupt if number == signal.SIGINT else SystemExit(128 + number)
+
+
+def has_listening_socket() -> bool:
+    """File descriptors reveal the servers of any framework and event loop."""
+    for descriptor in map(int, os.listdir("/dev/fd") if os.path.isdir("/dev/fd") else []):
+        with contextlib.suppress(OSError):
+            if stat.S_ISSOCK(os.fstat(descriptor).st_mode) and is_listening(descriptor):
+                return True
+    return False
+
+
+def is_listening(descriptor: int) -> bool:
+    is_blocking, borrowed = os.get_blocking(descriptor), socket.socket(fileno=descriptor)
+    try:
+        os.set_blocking(descriptor, is_blocking)  # The constructor applies `socket.setdefaulttimeout`.
+        return bool(borrowed.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN))
+    except OSError:
+        # macOS lacks that option.
+        with contextlib.suppress(OSError):
+            borrowed.getpeername()
+            return False
+        return borrowed.type == socket.SOCK_STREAM
+    finally:
+        borrowed.detach()
 
 
 def throw(error: BaseException) -> None:
