@@ -151,4 +151,5 @@ def text(value: bytes) -> str:
 
 
 def as_map(pairs: list[Any]) -> dict[str, Any]:
-    return dict(zip(map(text, pairs[::2]), pairs[1::2], strict=True))
+    words = iter(pairs)
+    return {name.decode("utf-8", "replace"): next(words) for name in words}

@@ -36,6 +36,8 @@ def needs_setup(error: Exception) -> bool:
 
 
 def is_in_use() -> bool:
+    if "django.db" not in sys.modules:
+        return False
     # Another thread may be in the middle of importing the modules.
     settings = getattr(sys.modules.get("django.conf"), "settings", None)
     return settings is not None and settings.configured and hasattr(sys.modules.get("django.db"), "reset_queries")

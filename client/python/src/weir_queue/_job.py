@@ -80,8 +80,17 @@ class Job(Generic[T]):
         self.last_error = text(reply["error"]) if reply["error"] else None
         self.fence = int(reply["receipt"].rpartition(b":")[2])
         """Increases with every delivery in the group, so another database can use it to reject a late worker."""
-        self.cancelled = threading.Event()
+
+    @property
+    def cancelled(self) -> threading.Event:
         """Set when the lease is lost, or the timeout or a shutdown's grace period ends. The result is then ignored."""
+        # An event is costly to create, and few jobs need one. `setdefault` is atomic.
+        event: threading.Event = vars(self).get("_cancelled") or vars(self).setdefault("_cancelled", threading.Event())
+        return event
+
+    @cancelled.setter
+    def cancelled(self, event: threading.Event) -> None:
+        self._cancelled = event
 
     def __repr__(self) -> str:
         return f"Job(id={self.id!r}, name={self.name!r}, key={self.key!r}, attempt={self.attempt})"

@@ -1,5 +1,6 @@
 """Sends the results of attempts to the server, and commits their writes."""
 
+import operator
 import time
 from collections import Counter
 from typing import Any
@@ -14,6 +15,7 @@ from ._held import TICK_SECONDS, HeldJobs
 PIPELINE_COMMANDS_MAX = 1000
 # Refused commits share one warning, until none has been refused for this long.
 FULL_QUIET_SECONDS = 60
+ORDER = operator.attrgetter("commit_at", "job.fence")
 OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "returned"}
 
 
@@ -29,7 +31,7 @@ class Results:
         commits: list[Attempt] = []
         transactions: list[Command] = []
         size, now = 0, time.monotonic()
-        for attempt in sorted(self.held.snapshot(), key=lambda attempt: (attempt.commit_at, attempt.job.fence)):
+        for attempt in sorted(self.held.snapshot(), key=ORDER):
             if len(plain) + len(transactions) >= PIPELINE_COMMANDS_MAX or size >= BYTES_MAX:
                 break
             if attempt.result is None or (attempt in self.held.running and now < attempt.settle_at):

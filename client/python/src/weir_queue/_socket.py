@@ -58,7 +58,7 @@ class Socket:
         self.redis.send_packed_command(packed)
         for _ in commands:
             try:
-                replies.append(self.redis.read_response())
+                replies.append(self.redis.read_response(disable_decoding=True))
             except redis.ResponseError as error:
                 replies.append(ServerError(str(error)))
         return replies

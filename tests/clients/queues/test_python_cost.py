@@ -1,0 +1,43 @@
+"""The work that the Python worker does per job. Unlike time, the number of calls hardly depends on the machine's load."""
+
+import sys
+
+import pytest
+from python_programs import only_python, write
+from released import extract
+from weir_queue import NewJob
+
+pytestmark = only_python
+
+JOBS = 1000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["def", "async def"])
+def test_an_empty_job_takes_no_more_calls_than_in_release_0_1_3(app, queue, tmp_path, kind: str) -> None:
+    source = f"""
+    import collections
+    calls = collections.Counter()
+
+    def count(frame, event, argument):
+        calls[frame.f_code] += 1
+
+    @q.worker(concurrency=50, lease="1h")
+    {kind} handle(job):
+        pass
+
+    threading.settrace(count)
+    sys.settrace(count)
+    q.run(drain=True)
+    sys.settrace(None)
+    emit("calls", per_job=sum(number // {JOBS} for number in list(calls.values())))
+    """
+    write(app, source)
+    (tmp_path / "opentelemetry.py").write_text("raise ImportError")
+    extract(tmp_path, "client/python/src")
+    counts = []
+    for variables in ({"PYTHONPATH": str(tmp_path / "client/python/src")}, {}):
+        queue.add_many([NewJob(None)] * JOBS)
+        counts.append(app.spawn([sys.executable, "program.py"], **variables).finish().events("calls")[0]["per_job"])
+    released, current = counts
+    assert current <= released
