@@ -87,7 +87,8 @@ def test_of_the_suspects_in_two_queues_only_the_culprit_dies(app, db, url, queue
         ]
 
 
-def test_suspects_run_one_at_a_time_beside_a_long_job(app, db, queue) -> None:
+@pytest.mark.parametrize("count", [100, pytest.param(500, marks=pytest.mark.slow)])
+def test_suspects_run_one_at_a_time_beside_a_long_job(app, db, queue, count: int) -> None:
     finished, alone, all_done = [], threading.Lock(), threading.Event()
 
     @queue.worker(concurrency=8, backoff="0s")
@@ -99,14 +100,14 @@ def test_suspects_run_one_at_a_time_beside_a_long_job(app, db, queue) -> None:
         job.cancelled.wait(0.001)
         finished.append(job.id)
         alone.release()
-        if len(finished) == 100:
+        if len(finished) == count:
             all_done.set()
 
     queue.run(drain=True)
-    queue.add_many(map(NewJob, [*range(100), "long"]))
-    db("XTAKE", queue.name, "workers", "crashed", "COUNT", 100)
+    queue.add_many(map(NewJob, [*range(count), "long"]))
+    db("XTAKE", queue.name, "workers", "crashed", "COUNT", count)
     db("XGROUP", "DELCONSUMER", queue.name, "workers", "crashed")
-    assert queue.run(drain=True) == Summary(done=101)
+    assert queue.run(drain=True) == Summary(done=count + 1)
 
 
 def test_a_crash_or_timeout_in_a_child_fails_only_its_job(app, db, queue) -> None:
@@ -236,3 +237,9 @@ def test_children_that_die_before_their_first_job_end_the_worker_and_cost_no_att
     queue.add(1)
     assert "a child process failed to start" in start(app, source, "--drain", "--grace=1h").finish(1).log
     assert queue.counts() == Counts(0, 0, 1, 0, dead=0)
+
+
+def test_children_run_their_jobs_at_the_same_time(app, queue) -> None:
+    queue.add_many([NewJob(1)] * 2)
+    worker = start(app, 'q.worker(lambda job: emit("job") or hang())', "--processes=2")
+    assert len({event["pid"] for event in worker.wait_for("job", 2)}) == 2

@@ -97,8 +97,11 @@ def test_a_child_that_crashes_or_times_out_fails_only_its_job(app, db, queue) ->
           stray: () => void Promise.reject(new Error("unhandled")),
           block: { timeout: "200ms", handler: block },
           count: (job) => job.write("APPEND", `${q.name}:count`, Buffer.from("é")),
-        });"""
-    assert command(app, source, "--drain", "--processes=2").summary() == {"done": 4, "failed": 4}
+        });
+        q.onDeadJob((dead) => emit("dead", dead.name));"""
+    worker = command(app, source, "--drain", "--processes=2")
+    assert worker.summary() == {"done": 8, "failed": 4}
+    assert set(values(worker, "dead")) == {"crash", "exit", "stray", "block"}
     assert db("GET", f"{app.name}:count") == "éééé"
     assert errors(db, app.name) == {
         "crash": "Crashed: the child process was killed by SIGKILL",
@@ -187,3 +190,9 @@ def test_a_program_outlives_a_blocked_event_loop(app, queue) -> None:
     until(lambda: "exitIfBlocked" in program.log)
     (app.directory / "released").touch()
     program.finish()
+
+
+def test_children_run_their_jobs_at_the_same_time(app, queue) -> None:
+    queue.add_many([NewJob(1)] * 2)
+    worker = command(app, 'q.worker(() => { emit("job"); block(); });', "--processes=2")
+    assert len({event["pid"] for event in worker.wait_for("job", 2)}) == 2
