@@ -1,4 +1,4 @@
-"""The work that the Python worker does per job. Unlike time, the number of calls hardly depends on the machine's load."""
+"""The work that the Python worker does to take and run a job. It counts calls, because times vary with the load."""
 
 import sys
 
@@ -9,6 +9,7 @@ from weir_queue import NewJob
 
 pytestmark = only_python
 
+# One take gets them all, so that the sizes of batches do not vary.
 JOBS = 1000
 
 
@@ -20,9 +21,13 @@ def test_an_empty_job_takes_no_more_calls_than_in_release_0_1_3(app, queue, tmp_
     calls = collections.Counter()
 
     def count(frame, event, argument):
-        calls[frame.f_code] += 1
+        # Periodic work, batches of results, and the starts and waits of threads depend on timing.
+        if threading.current_thread().name.startswith(("weir_renew", "weir_watch", "weir_runner", "weir_settle")):
+            sys.settrace(None)
+        elif frame.f_globals.get("__name__") not in ("threading", "_weakrefset"):
+            calls[frame.f_code] += 1
 
-    @q.worker(concurrency=50, lease="1h")
+    @q.worker(concurrency={JOBS}, lease="1h")
     {kind} handle(job):
         pass
 
