@@ -13,7 +13,8 @@ import { flushSpans } from "./tracing.js";
 // This runs in a thread, because a handler may block the event loop. It is text so that it survives bundlers.
 const WATCH_PARENT = `
   const die = () => process.kill(process.platform === "win32" ? process.pid : -process.pid, "SIGKILL");
-  new (require("node:net").Socket)({ fd: ${LIFELINE_FD} }).on("error", die).on("close", die).resume();`;
+  new (require("node:net").Socket)({ fd: ${LIFELINE_FD} }).on("error", die).on("close", die).resume();
+  require("node:worker_threads").parentPort.postMessage("watching");`;
 
 if (process.env[ASSIGNMENT_VARIABLE] && process.send) becomeChild();
 
@@ -23,7 +24,8 @@ export const isChildProcess: boolean = shared.assignment !== undefined;
 function becomeChild(): void {
   shared.assignment = process.env[ASSIGNMENT_VARIABLE];
   delete process.env[ASSIGNMENT_VARIABLE];
-  new Thread(WATCH_PARENT, { eval: true, execArgv: [], env: {} }).unref();
+  const watcher = new Thread(WATCH_PARENT, { eval: true, execArgv: [], env: {} });
+  shared.watchesParent = new Promise((resolve) => watcher.once("message", resolve)).then(() => watcher.unref());
   process.on("uncaughtExceptionMonitor", (error) => {
     if (process.listenerCount("uncaughtException") === 0) void report({ weir: "dying", error: describe(error) });
   });
@@ -41,6 +43,8 @@ export function serveParent(): Promise<never> {
 
 async function serve(definition: Definition): Promise<void> {
   const { hooks } = definition.origin;
+  // A handler that blocks would hide a failed start of the watcher, and could then outlive the parent.
+  await shared.watchesParent;
   await hooks.start();
   // A supervisor may signal all processes of a service, but the parent decides when its jobs end.
   for (const signal of SIGNALS) process.removeAllListeners(signal).on(signal, () => undefined);

@@ -15,6 +15,8 @@ interface Shared {
   handlers: number;
   /** In a child process, this identifies the worker that it serves. */
   assignment?: string;
+  /** In a child process, this resolves once a thread watches for the parent's end. */
+  watchesParent?: Promise<void>;
   isServing?: boolean;
 }
 

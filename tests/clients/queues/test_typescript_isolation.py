@@ -192,7 +192,13 @@ def test_a_program_outlives_a_blocked_event_loop(app, queue) -> None:
     program.finish()
 
 
-def test_children_run_their_jobs_at_the_same_time(app, queue) -> None:
+def test_children_run_their_jobs_at_the_same_time_and_end_with_the_parent(app, queue) -> None:
     queue.add_many([NewJob(1)] * 2)
-    worker = command(app, 'q.worker(() => { emit("job"); block(); });', "--processes=2")
-    assert len({event["pid"] for event in worker.wait_for("job", 2)}) == 2
+    # A thread of Node cannot start once the working directory is gone, as after a deploy.
+    source = """
+        import { mkdtempSync, rmdirSync } from "node:fs";
+        q.worker(() => { process.chdir(mkdtempSync("job")); rmdirSync(process.cwd()); emit("job"); block(); });"""
+    worker = command(app, source, "--processes=2")
+    assert len(children := {event["pid"] for event in worker.wait_for("job", 2)}) == 2
+    worker.process.kill()
+    until(lambda: all(map(has_ended, children)))
