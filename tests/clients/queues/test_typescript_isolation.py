@@ -199,6 +199,7 @@ def test_children_run_their_jobs_at_the_same_time_and_end_with_the_parent(app, q
         import { mkdtempSync, rmdirSync } from "node:fs";
         q.worker(() => { process.chdir(mkdtempSync("job")); rmdirSync(process.cwd()); emit("job"); block(); });"""
     worker = command(app, source, "--processes=2")
-    assert len(children := {event["pid"] for event in worker.wait_for("job", 2)}) == 2
+    children = {event["pid"] for event in worker.wait_for("job", 2)}
+    assert len(children) == 2
     worker.process.kill()
     until(lambda: all(map(has_ended, children)))
