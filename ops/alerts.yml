@@ -334,6 +334,14 @@ groups:
         annotations:
           summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} jobs are being retried, and fewer have finished lately; see weir pending"
           runbook_url: docs/runbooks.md#weirjobsfailing
+      # A job does not count for the moment in which a worker takes and returns it.
+      - alert: WeirUnknownTasks
+        expr: max_over_time(weir_group_unknown_task_entries[3m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} jobs wait for a worker that knows their task; see weir doctor"
+          runbook_url: docs/runbooks.md#weirunknowntasks
       # The shard's counter covers groups that have no series, or had their dead letters before their first scrape.
       - alert: WeirDeadLetters
         expr: |

@@ -36,7 +36,7 @@ export class Admission {
     attempt.isLastOfTask = taken.attempt === route.attempts && !isLastOfGroup;
     attempt.isLast = attempt.isLastOfTask || isLastOfGroup;
     if (attempt.runsApart && !shared.suspects.admit(this.jobs, attempt)) {
-      return { action: "SILENT", delayMs: attempt.isLast ? shared.suspects.postpone(Boolean(policy.rate?.[0])) : 0 };
+      return { action: "SILENT", delayMs: attempt.isLast ? shared.suspects.delayMs() : 0 };
     }
     return undefined;
   }

@@ -2,6 +2,7 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { decode } from "./execution.js";
+import { reasonOf } from "./exhaustion.js";
 import { checkedFunction } from "./hooks.js";
 import type { Job } from "./job.js";
 import { DEFAULT_GROUP, Definition, type Origin, type WorkerOptions } from "./options.js";
@@ -63,7 +64,8 @@ async function runCallback(letter: string, callback: DeadJobCallback, job: DeadJ
 }
 
 function deadJobOf(fields: Job["fields"]): DeadJob {
-  const { "dead-id": id = "", name, key, "dead-error": error, "dead-reason": reason = "" } = fields;
+  const { "dead-id": id = "", name, key, "dead-error": error, "dead-reason": stored = "" } = fields;
+  const reason = reasonOf(stored, error);
   return { id, name, key, data: dataOf(fields), error, reason, attempts: Number(fields["dead-deliveries"]) };
 }
 

@@ -1,6 +1,7 @@
 /** The jobs and schedules that a queue lists. */
 
 import { asMap } from "./connection.js";
+import { reasonOf } from "./exhaustion.js";
 import { type Duration, duration } from "./units.js";
 
 export const STATES = ["waiting", "running", "retrying", "scheduled", "dead"] as const;
@@ -23,7 +24,7 @@ export interface JobInfo<T = unknown> extends Listed<T> {
   /** The attempts so far, including a running one. */
   readonly attempts: number;
   readonly error?: string;
-  /** The `dead-reason` of a dead job. */
+  /** As in `DeadJob`. */
   readonly reason?: string;
   /** When a scheduled job joins the queue, or a back-off ends. */
   readonly due?: Date;
@@ -50,7 +51,8 @@ type ScheduleRow = Row & { every?: number; cron?: string; tz?: string; overlap?:
 
 export function decodeJob<T>(state: JobState, reply: unknown): JobInfo<T> {
   const row = asMap<JobRow>(reply);
-  const { group, attempts = 0, error, reason, cursor } = row;
+  const { group, attempts = 0, error, cursor } = row;
+  const reason = row.reason && reasonOf(row.reason, error);
   const due = row.due === undefined ? undefined : new Date(row.due);
   return { ...decodeListed<T>(row), state, group, attempts, error, reason, due, cursor };
 }

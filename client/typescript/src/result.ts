@@ -7,14 +7,20 @@ import { Fatal, RetryAfter } from "./job.js";
 const HEADLINE_CHARS_MAX = 300;
 
 export interface Result {
-  action: "DONE" | "FAIL" | "FATAL" | "SILENT";
+  action: "DONE" | "FAIL" | "FATAL" | "SILENT" | "UNSTARTED";
   error?: string;
   delayMs?: number;
 }
 
 export const DONE: Result = { action: "DONE" };
 export const RETURNED: Result = { action: "SILENT" };
-export const OUTCOMES = { DONE: "done", FAIL: "failed", FATAL: "failed", SILENT: "returned" } as const;
+export const OUTCOMES = {
+  DONE: "done",
+  FAIL: "failed",
+  FATAL: "failed",
+  SILENT: "returned",
+  UNSTARTED: "returned",
+} as const;
 
 export const failure = (error: string): Result => ({ action: "FAIL", error });
 

@@ -21,7 +21,9 @@ export class Starter {
     const result = this.jobs.isClosed ? RETURNED : this.admission.check(attempt);
     if (!result) return;
     if (attempt.runsApart && !this.jobs.isClosed) shared.suspects.refuse(attempt);
-    this.jobs.finish(attempt, result);
+    // A server that marks suspects can also give this job's share of the rate to another.
+    const isRefunded = result.action === "SILENT" && attempt.taken.suspect !== undefined;
+    this.jobs.finish(attempt, isRefunded ? { ...result, action: "UNSTARTED" } : result);
   }
 
   async start(attempts: Attempt[]): Promise<void> {

@@ -25,7 +25,6 @@ export interface Counts {
 export interface Policy {
   ackwait: number;
   maxdeliver: number;
-  rate?: [count: number, windowMs: number];
 }
 
 export class Stream {

@@ -23,12 +23,11 @@ export class Suspects {
   readonly #unsettled = new Set<object>();
   #owner: object | undefined;
   #turnEndsAt = 0;
-  #askAt = 0;
 
   /** Returns whether the worker's next request may ask for a suspect. `release(worker)` ends the request. */
   ask(worker: object, now = performance.now()): boolean {
     const hasTurn = worker === this.#owner || now >= this.#turnEndsAt;
-    if (!hasTurn || now < this.#askAt || !this.#hasRoom(now)) return false;
+    if (!hasTurn || !this.#hasRoom(now)) return false;
     this.#unsettled.add(worker);
     return true;
   }
@@ -47,10 +46,9 @@ export class Suspects {
 
   /**
    * Returns the delay for a last attempt that was not admitted. The server delivers the oldest first, so the delay grows
-   * until the worker can pass them all. If deliveries use up a rate, it slows down to leave some for ordinary jobs.
+   * until the worker can pass them all.
    */
-  postpone(hasRate: boolean, now = performance.now()): number {
-    if (hasRate) this.#askAt = now + TURN_MS;
+  delayMs(now = performance.now()): number {
     const [oldest] = this.#admitted.values();
     return Math.ceil(Math.min(Math.max(now - (oldest?.admittedAt ?? now), ALONE_MS), DELAY_MS_MAX));
   }

@@ -42,13 +42,11 @@ test("a worker keeps its turn between suspects, and then gives it up", () => {
   assert.ok(suspects.ask(one, 2) && !suspects.ask(other, 2) && suspects.ask(other, 1000));
 });
 
-test("last attempts wait longer as the running suspect ages, and are passed slowly only under a rate", () => {
+test("last attempts wait longer as the running suspect ages", () => {
   const suspects = running({});
   assert.deepEqual(
-    [0, 20_000, 3_600_000].map((now) => suspects.postpone(false, now)),
+    [0, 20_000, 3_600_000].map((now) => suspects.delayMs(now)),
     [ALONE_MS, 20_000, 60_000],
   );
   assert.ok(suspects.ask(one, ALONE_MS));
-  suspects.postpone(true, ALONE_MS);
-  assert.ok(!suspects.ask(one, ALONE_MS));
 });

@@ -220,6 +220,7 @@ def test_a_suspect_passes_others_that_cannot_start(app, db, queue, waiting: str)
     app.drain(backoff="0s")
     queue.add_many(NewJob({}, name=name) for name in ["long", *[waiting] * 100, "short"])
     db("XTAKE", app.name, "workers", "crashed", "COUNT", 102)
+    db("XGROUP", "POLICY", app.name, "workers", "RATE", 20, "1h")
     db("XGROUP", "DELCONSUMER", app.name, "workers", "crashed")
     start(app, source).wait_for("ran")
 

@@ -36,10 +36,11 @@ def test_an_async_queue_adds_and_schedules_tasks(url, queue) -> None:
 
             @jobs.task
             async def step(id: int) -> None:
-                jobs.stop() if id else await step.options(every="50ms").schedule("next", id=1)
+                jobs.stop() if id else await step.options(every="50ms", overlap="skip").schedule("next", id=1)
 
             await step.add(0)
             assert (await jobs.run()).done == 2
+            assert [each.overlap for each in await jobs.schedules()] == ["skip"]
 
     asyncio.run(main())
 

@@ -82,6 +82,7 @@ def test_a_suspect_passes_last_attempts_that_wait_for_a_long_one(app, db, queue)
     app.drain(backoff="0s")
     queue.add_many(NewJob({}, name=name) for name in ["long", *["last"] * 100, "short"])
     db("XTAKE", app.name, "workers", "crashed", "COUNT", 102)
+    db("XGROUP", "POLICY", app.name, "workers", "RATE", 20, "1h")
     db("XGROUP", "DELCONSUMER", app.name, "workers", "crashed")
     source = """
         q.tasks({ concurrency: 8 }, { long: hang, last: { attempts: 2, handler: crash }, short: () => emit("ran") });"""

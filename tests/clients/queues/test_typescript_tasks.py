@@ -18,11 +18,12 @@ def test_tasks_share_the_order_of_a_key_inside_their_middleware(app, db) -> None
         });
         await tasks.first.add({}, { key: "k" });
         await q.tasks().dated.addMany([new Date(1), "never"].map((at) => ({ data: { at }, key: "k" })));
-        await tasks.first.schedule("daily", {}, { every: "1d" });"""
+        await tasks.first.schedule("daily", {}, { every: "1d", overlap: "skip" });"""
     steps = values(command(app, source, "--drain").finish(), "step")
     assert " ".join(map(str, steps)) == "first inner end dated inner 1 end dated inner dated inner 2 end"
     assert "task dated: data.at:" in entries(db, f"{{{app.name}}}:dead")[0]["dead-error"]
-    assert "first" in str(db("XSCHEDULE", "LIST", app.name))
+    [(_, _, fields, rule)] = db("XSCHEDULE", "LIST", app.name, "WITHREPEAT")
+    assert "first" in fields and rule["overlap"] == "skip"
 
 
 def test_a_task_has_its_own_attempts_however_they_end(app, db, queue) -> None:

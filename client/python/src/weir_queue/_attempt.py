@@ -20,7 +20,7 @@ COMMIT_PAUSE_SECONDS_MIN, COMMIT_PAUSE_SECONDS_MAX = 0.1, 2.0
 
 
 class Result(NamedTuple):
-    action: Literal["DONE", "FAIL", "FATAL", "SILENT"]
+    action: Literal["DONE", "FAIL", "FATAL", "SILENT", "UNSTARTED"]
     error: str | None = None
     delay_ms: int | None = None
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any, Generic
 
 from ._entry import T
+from ._exhaustion import reason_of
 from ._hooks import Hooks
 from ._job import Fatal, Job
 from ._options import DEFAULT_GROUP, Definition, Handler, WorkerOptions
@@ -48,7 +49,8 @@ class Callback(Handler):
         # Several queues can share a dead-letter stream.
         if (fields.get("dead-stream"), fields.get("dead-group")) != self.origin:
             return None
-        error, reason, attempts = fields.get("dead-error"), fields["dead-reason"], int(fields["dead-deliveries"])
+        error, attempts = fields.get("dead-error"), int(fields["dead-deliveries"])
+        reason = reason_of(fields["dead-reason"], error)
         return self.function(DeadJob(fields["dead-id"], job.name, job.key, job.data, error, reason, attempts))
 
 

@@ -20,7 +20,6 @@ class Group:
         self.update(policy)
 
     def update(self, policy: dict[str, Any]) -> None:
-        self.has_rate = any(policy.get("rate") or [])
         self.attempts_max: int = policy["maxdeliver"]
         """0 means no limit."""
 

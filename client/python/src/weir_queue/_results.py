@@ -16,7 +16,7 @@ PIPELINE_COMMANDS_MAX = 1000
 # Refused commits share one warning, until none has been refused for this long.
 FULL_QUIET_SECONDS = 60
 ORDER = operator.attrgetter("commit_at", "job.fence")
-OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "returned"}
+OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "returned", "UNSTARTED": "returned"}
 
 
 class Results:

@@ -142,8 +142,8 @@ class Taker:
         result = RETURNED if is_stopping else self.admission.check(attempt, is_suspect, self.group.attempts_max)
         if result is None:
             attempt.span.start(self.definition.stream.name, self.definition.group, job.id, job.fields)
-        elif is_suspect and result.action == "SILENT" and self.group.has_rate:
-            # The next suspects probably cannot start either, and would use up the rate.
-            self.poll_suspects_at = time.monotonic() + SUSPECT_POLL_SECONDS
+        elif result.action == "SILENT" and "suspect" in job._reply:
+            # A server that marks suspects can also give this job's share of the rate to another.
+            result = result._replace(action="UNSTARTED")
         self.held.add(attempt, result)
         return result is None

@@ -126,7 +126,7 @@ row("xtake", -4, WRITE | BLOCKING, ONE, Update, jobs::xtake).doc(STREAM, REDIS_V
 "key group consumer [COUNT count] [BLOCK milliseconds] [TOKEN token] [SUSPECTS count]"),
 row("xsettle", -4, WRITE | FAST, ONE, Update, jobs::xsettle).doc(STREAM, REDIS_VERSION, "O(1) for each receipt",
 "Finishes, fails or renews jobs by their receipts; with GUARD, atomically with its transaction or script.",
-"key group [GUARD] DONE|FAIL|FATAL|SILENT|RENEW [DELAY milliseconds] [ERROR text] RECEIPTS count receipt \
+"key group [GUARD] DONE|FAIL|FATAL|SILENT|UNSTARTED|RENEW [DELAY milliseconds] [ERROR text] RECEIPTS count receipt \
          [receipt ...]"),
     row("xclaim", -6, WRITE | FAST, ONE, Update, pending::xclaim).doc(
         STREAM,

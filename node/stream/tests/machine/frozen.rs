@@ -31,7 +31,7 @@ frozen! {
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
         Xtake Xsettle Repack XtakeWithin;
-    SettleAction: Done Fail Fatal Silent Renew;
+    SettleAction: Done Fail Fatal Silent Renew Unstarted;
     JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect;
     PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate
         KeyRate PriorityField PriorityRatio Filter JitterPercent WidenOnly Narrow;
