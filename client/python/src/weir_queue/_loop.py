@@ -4,7 +4,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import time
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import Coroutine
 from typing import Any, Self, TypeVar
 
 from ._attempt import Attempt
@@ -15,14 +15,11 @@ HANDLER_TASK = "weir_handler"
 BEAT_SECONDS = 0.05
 BLOCKED_SECONDS = 0.15
 
-closing_hooks: dict[asyncio.AbstractEventLoop, AsyncIterator[None]] = {}
-
 
 class Loop:
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
         self.tasks: dict[Attempt, asyncio.Task[Any]] = {}
-        self.has_cancelled = False
 
     def is_blocked(self, seconds: float = BLOCKED_SECONDS) -> bool:
         return time.monotonic() - self.beat_at > seconds
@@ -51,7 +48,6 @@ class Loop:
         if not (task := self.tasks.get(attempt)):
             return
         task.cancel()
-        self.has_cancelled = True
         # The handler may leave a call of `asyncio.to_thread` behind, and a few of those would use up that pool for all
         # later jobs. The old pool finishes its work. One that the program has set stays.
         if getattr(getattr(self.loop, "_default_executor", None), "_thread_name_prefix", None) == "asyncio":
@@ -66,21 +62,6 @@ class Loop:
 
     def __exit__(self, *_: object) -> None:
         self.timer.cancel()
-
-
-async def skip_pool_at_close() -> None:
-    """Keeps `asyncio.run` from waiting for the loop's default pool. Just before that, it closes async generators."""
-    loop = asyncio.get_running_loop()
-
-    async def hook() -> AsyncIterator[None]:
-        try:
-            yield
-        finally:
-            del closing_hooks[loop]
-            loop.set_default_executor(concurrent.futures.ThreadPoolExecutor())
-
-    if loop not in closing_hooks:
-        await anext(closing_hooks.setdefault(loop, hook()))
 
 
 def run_loop(main: Coroutine[Any, Any, R]) -> R:

@@ -13,10 +13,10 @@ from ._child import serve_parent
 from ._connection import SOCKET_SECONDS, log
 from ._draining import Drain
 from ._errors import QueueError
-from ._exit import exit_now, pool_limit
+from ._exit import exit_now
 from ._fork_server import ForkServer
 from ._held import TICK_SECONDS
-from ._loop import Loop, run_loop, skip_pool_at_close
+from ._loop import Loop, run_loop
 from ._options import Definition
 from ._signals import listening, pass_on_signal
 from ._threads import Threads, outlast
@@ -90,7 +90,6 @@ class Runner:
             loop, threads = stack.enter_context(Loop()), stack.enter_context(Threads("weir_runner"))
             for definition, policy in zip(self.definitions, self.policies, strict=True):
                 self.workers.append(Worker(definition, policy, loop, forks.get(definition)))
-            stack.push_async_callback(self._limit_pools, loop)
             await outlast(threads.call(self._supervise, loop), self._on_cancel)
         for worker in self.workers:
             if worker.failure:
@@ -98,23 +97,12 @@ class Runner:
         return Summary(**sum((worker.results.outcomes for worker in self.workers), Counter[str]()))
 
     def exit_seconds(self, has_failed: bool) -> float | None:
-        """How long the command should wait for the program's threads after the run. None means until they end."""
+        """How long the process should wait for the program's threads after the run. None means until they end."""
         if any(worker.held.has_cancelled for worker in self.workers):
             return CLEANUP_SECONDS
         if not has_failed and not self.first_signal_at:
             return None
         return max(CLEANUP_SECONDS, self.stopped_at + self.grace - time.monotonic())
-
-    async def _limit_pools(self, loop: Loop) -> None:
-        """A call that a handler has left in a pool may never return, and the program's exit would wait for it."""
-        must_exit = self.first_signal_at or any(worker.failure for worker in self.workers)
-        local = [worker.held for worker in self.workers if not worker.definition.processes]
-        if not local or not (must_exit or any(held.has_cancelled for held in local)):
-            return
-        may_hang = loop.has_cancelled or any(held.abandoned for held in local)
-        rest = 0 if must_exit and may_hang else self.stopped_at + self.grace - time.monotonic()
-        pool_limit.set(max(CLEANUP_SECONDS, rest))
-        await skip_pool_at_close()
 
     def _supervise(self, loop: Loop) -> None:
         """Runs in a thread, because a handler can block the event loop."""

@@ -6,8 +6,6 @@ import functools
 import inspect
 import os
 import signal
-import socket
-import stat
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -54,46 +52,8 @@ def pass_on_signal(loop: asyncio.AbstractEventLoop | None = None) -> None:
             if loop:
                 Cleanup(functools.partial(throw, error))
     elif loop and handler is not signal.SIG_IGN:
-        Cleanup(functools.partial(end_server, signal.Signals(number)))
-
-
-def end_server(number: signal.Signals) -> None:
-    """Ends a program that would never exit by itself. Any other may be finishing its work."""
-    if listeners:
-        return
-    if not has_listening_socket():
-        log.warning(
-            "%s has stopped the workers, but the program is still running; end it when run returns", number.name
-        )
-        return
-    log.warning(
-        "exiting after %s, although a server is still listening; handle the signal to end it yourself", number.name
-    )
-    raise KeyboardInterrupt if number == signal.SIGINT else SystemExit(128 + number)
-
-
-def has_listening_socket() -> bool:
-    """File descriptors reveal the servers of any framework and event loop."""
-    for descriptor in map(int, os.listdir("/dev/fd") if os.path.isdir("/dev/fd") else []):
-        with contextlib.suppress(OSError):
-            if stat.S_ISSOCK(os.fstat(descriptor).st_mode) and is_listening(descriptor):
-                return True
-    return False
-
-
-def is_listening(descriptor: int) -> bool:
-    is_blocking, borrowed = os.get_blocking(descriptor), socket.socket(fileno=descriptor)
-    try:
-        os.set_blocking(descriptor, is_blocking)  # The constructor applies `socket.setdefaulttimeout`.
-        return bool(borrowed.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN))
-    except OSError:
-        # macOS lacks that option.
-        with contextlib.suppress(OSError):
-            borrowed.getpeername()
-            return False
-        return borrowed.type == socket.SOCK_STREAM
-    finally:
-        borrowed.detach()
+        message = "%s has stopped the workers, but the program is still running; stop its servers when run returns"
+        Cleanup(functools.partial(log.warning, message, signal.Signals(number).name))
 
 
 def throw(error: BaseException) -> None:
