@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import functools
 import inspect
 import os
 import signal
@@ -10,10 +9,10 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from ._cleanup import Cleanup
 from ._connection import log
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
+AFTER_RUN_SECONDS = 3
 
 listeners: list[Callable[[], None]] = []
 replaced: dict[int, Any] = {}
@@ -50,10 +49,16 @@ def pass_on_signal(loop: asyncio.AbstractEventLoop | None = None) -> None:
             handler(number, inspect.currentframe())
         except (SystemExit, KeyboardInterrupt) as error:
             if loop:
-                Cleanup(functools.partial(throw, error))
+                throw_after_cleanup(loop, error)
     elif loop and handler is not signal.SIG_IGN:
         message = "%s has stopped the workers, but the program is still running; stop its servers when run returns"
-        Cleanup(functools.partial(log.warning, message, signal.Signals(number).name))
+        loop.call_later(AFTER_RUN_SECONDS, log.warning, message, signal.Signals(number).name)
+
+
+def throw_after_cleanup(loop: asyncio.AbstractEventLoop, error: BaseException) -> None:
+    """The task that called `run` may take as long as it needs."""
+    if task := asyncio.current_task(loop):
+        task.add_done_callback(lambda _: loop.call_later(AFTER_RUN_SECONDS, throw, error))
 
 
 def throw(error: BaseException) -> None:
