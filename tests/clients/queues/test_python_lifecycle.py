@@ -144,3 +144,108 @@ def test_a_program_outlives_a_blocked_loop_and_holds_no_job_meanwhile(app, queue
     (app.directory / "released").touch()
     assert program.finish().log.count("blocks the event loop") == 1
     assert queue.counts() == Counts(0, 0, 0, 0, dead=1)
+
+
+def test_run_waits_for_the_calls_that_handlers_leave_in_the_loops_executor(app, queue) -> None:
+    source = """
+    uploaded = threading.Event()
+
+    @q.worker(lease="1s")
+    async def handle(job):
+        asyncio.get_running_loop().run_in_executor(None, lambda: time.sleep(1) or uploaded.set())
+
+    q.run(drain=True)
+    assert uploaded.is_set()
+    """
+    queue.add(1)
+    start(app, source, command=[sys.executable]).finish()
+
+
+def test_a_signal_also_stops_a_run_that_was_still_starting(app, queue) -> None:
+    source = """
+    q, other, signalled = AsyncQueue(URL, NAME), AsyncQueue(URL, NAME + ":2"), asyncio.Event()
+    other.on_start(signalled.wait)
+    other.worker(print)
+
+    async def main():
+        late = asyncio.create_task(other.run())
+
+        @q.worker
+        async def handle(job):
+            signal.raise_signal(signal.SIGTERM)
+            signalled.set()
+            await late
+
+        await q.run(grace="1h")
+
+    asyncio.run(main())
+    """
+    queue.add(1)
+    start(app, source, command=[sys.executable]).finish()
+
+
+def test_a_crash_is_noticed_although_another_thread_forked_while_the_child_started(app, queue) -> None:
+    source = """
+    parent, (reader, writer) = os.getpid(), os.pipe()
+
+    def fork_and_stay(*_):
+        if not os.fork():
+            os.close(writer)
+            os._exit(len(os.read(reader, 1)))
+
+    def before_fork():
+        if os.getppid() == parent:
+            os.kill(parent, signal.SIGUSR1)
+            time.sleep(0.3)
+
+    signal.signal(signal.SIGUSR1, fork_and_stay)
+    os.register_at_fork(before=before_fork)
+    q.worker(lambda job: os._exit(3), processes=1, attempts=1)
+    """
+    queue.add(1)
+    assert start(app, source, "--drain").summary() == {"failed": 1}
+
+
+def test_children_start_although_a_thread_was_printing_during_the_fork(app, queue) -> None:
+    source = """
+    import io
+    parent, writing, forked = os.getpid(), threading.Event(), threading.Event()
+
+    class Slow(io.FileIO):
+        def write(self, data):
+            writing.set()
+            forked.wait()
+            return len(data)
+
+    def before_fork():
+        if os.getpid() == parent:
+            threading.Thread(target=lambda: print(flush=True)).start()
+            writing.wait()
+
+    sys.stdout = io.TextIOWrapper(io.BufferedWriter(Slow(os.devnull, "w")))
+    os.register_at_fork(before=before_fork, after_in_parent=forked.set)
+    q.worker(lambda job: emit("job"), processes=1)
+    """
+    queue.add(1)
+    assert start(app, source, "--drain").finish().events("job")
+
+
+@pytest.mark.parametrize("processes", [None, 1])
+def test_django_needs_no_unused_driver_or_health_check_and_keeps_no_connection(app, queue, processes) -> None:
+    source = f"""
+    from django.conf import settings
+    from django.db import connections
+    from django.db.backends.sqlite3.base import DatabaseWrapper
+
+    del DatabaseWrapper.is_usable
+    default = dict(ENGINE="django.db.backends.sqlite3", NAME="db", CONN_MAX_AGE=None)
+    settings.configure(DATABASES=dict(default=default, legacy=dict(ENGINE="django.db.backends.oracle")))
+    used = []
+    q.worker(lambda job: used.append(connections["default"].cursor().db), attempts=1, processes={processes})
+    assert q.run(drain=True).done == 2
+    while any(each.connection for each in used):
+        time.sleep(0.01)
+    """
+    queue.add(1)
+    queue.add(2)
+    start(app, source, command=[sys.executable]).finish()

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from ._attempt import RETURNED, Attempt, Result
 from ._child import Reply, Request
-from ._connection import log
+from ._connection import WARN_EVERY_SECONDS, log
 from ._entry import size_of
 from ._errors import QueueError
 from ._fork_server import Child, ForkServer
@@ -85,6 +85,8 @@ class Children:
 
     def _await_start(self, child: Child) -> None:
         try:
+            while not child.pipe.poll(WARN_EVERY_SECONDS):
+                log.warning("%s: the child process %d has not finished on_start yet", self.definition.title, child.pid)
             error = child.pipe.recv()
         except (EOFError, OSError):
             error = f"it {describe_exit(self.forks.end(child))}"

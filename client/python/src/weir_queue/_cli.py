@@ -101,7 +101,7 @@ def work(options: argparse.Namespace) -> Summary:
             definition.processes = options.processes
     runner, status = Runner(defined, {"drain": options.drain, "grace": options.grace, "exit_if_blocked": True}), 1
     try:
-        summary, status = runner.run_blocking(), 0
+        summary, status = runner.run_blocking(waits_for_threads=False), 0
         return summary
     finally:
         if seconds := runner.exit_seconds(has_failed=status != 0):

@@ -47,8 +47,9 @@ def is_in_use() -> bool:
 def job_scope() -> Iterator[None]:
     """A thread keeps a connection for CONN_MAX_AGE. It is checked first, so that a restart costs no job an attempt."""
     for connection in open_connections():
-        if not connection.is_usable():
-            discard(connection)
+        with contextlib.suppress(NotImplementedError):  # MongoDB's backend has no such check.
+            if not connection.is_usable():
+                discard(connection)
     try:
         yield
     finally:
@@ -77,7 +78,7 @@ def clean_up(may_keep: bool) -> None:
             continue
         try:
             connection.close_if_unusable_or_obsolete()
-        except sys.modules["django.db"].Error:
+        except (sys.modules["django.db"].Error, NotImplementedError):
             discard(connection)
     sys.modules["django.db"].reset_queries()
     if close_caches := getattr(sys.modules.get("django.core.cache"), "close_caches", None):
@@ -85,7 +86,9 @@ def clean_up(may_keep: bool) -> None:
 
 
 def open_connections() -> list[Any]:
-    return [each for each in sys.modules["django.db"].connections.all() if each.connection is not None]
+    # The driver of a database that no job uses need not be installed.
+    options = {"initialized_only": True} if sys.modules["django"].VERSION >= (4, 1) else {}
+    return [each for each in sys.modules["django.db"].connections.all(**options) if each.connection is not None]
 
 
 def discard(connection: Any) -> None:
@@ -99,8 +102,11 @@ def discard(connection: Any) -> None:
 
 def leave_parent() -> None:
     """Makes a forked process open its own connections. Those without a pool belong to a thread that runs no handler."""
-    if is_in_use():
-        for connection in sys.modules["django.db"].connections.all():
+    if not is_in_use():
+        return
+    for alias in (connections := sys.modules["django.db"].connections):
+        with contextlib.suppress(ImportError, sys.modules["django.core.exceptions"].ImproperlyConfigured):
+            connection = connections[alias]
             pools = getattr(connection, "_connection_pools", {})
             inherited.extend([connection, *pools.values()])
             pools.clear()

@@ -38,7 +38,7 @@ class LocalExecutor:
         self, definition: Definition, loop: Loop, on_end: Callable[[Attempt, BaseException | None], None]
     ) -> None:
         self.definition, self.loop, self.on_end = definition, loop, on_end
-        self.context, self.threads = contextvars.copy_context(), Threads(definition.title)
+        self.context, self.threads = contextvars.copy_context(), Threads(definition.title, self._close_connections)
         self.layers = list(definition.middleware)
         self.loop_layers = max((index + 1 for index, layer in enumerate(self.layers) if layer.is_async), default=0)
         """Around a plain function, this many layers run on the loop, and the others in the function's thread."""
@@ -78,6 +78,11 @@ class LocalExecutor:
 
     def _uses_django(self) -> bool:
         return self.definition.manages_django and _django.is_in_use()
+
+    def _close_connections(self) -> None:
+        """Django cannot drop its test database while a connection to it is open."""
+        if self._uses_django():
+            _django.clean_up(may_keep=False)
 
     def _run(self, attempt: Attempt, handler: Handler) -> None:
         self._begin(attempt, handler)

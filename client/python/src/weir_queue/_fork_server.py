@@ -7,11 +7,13 @@ runs no handler, so it can always kill the children when the worker's process is
 
 import contextlib
 import gc
+import io
 import os
 import select
 import signal
 import socket
 import struct
+import sys
 import threading
 import traceback
 from collections.abc import Callable
@@ -23,7 +25,7 @@ from ._exit import flush_output
 from ._signals import ignore_signals
 
 PARENT_CHECK_SECONDS = 0.2
-# A request is a pid to kill, or FORK with the child's socket. The reply is the exit code, or the new pid.
+# A request is a pid to kill, or FORK. The reply is the exit code, or the new pid with a socket to that child.
 MESSAGE = struct.Struct("q")
 FORK = 0
 
@@ -40,27 +42,30 @@ class ForkServer:
         self.lock, parent = threading.Lock(), os.getpid()
         self.control, theirs = socket_pair()
         with theirs:
-            self.pid = fork(self.control, lambda: serve(theirs, parent, main))
+            self.pid = fork([self.control], lambda: serve(theirs, parent, main))
 
     def start(self) -> Child:
-        ours, theirs = socket_pair()
-        with ours, theirs:
-            return Child(self._request(FORK, [theirs.fileno()]), Connection(ours.detach()))
+        pid, descriptors = self._request(FORK)
+        if not descriptors:
+            raise QueueError("cannot open a socket to a child process; raise the limit on open files")
+        os.set_inheritable(descriptors[0], False)
+        return Child(pid, Connection(descriptors[0]))
 
     def end(self, child: Child) -> int:
         """Kills a child and the processes that it has started. Returns its exit code, which is negative for a signal."""
         with child.pipe:
             try:
-                return self._request(child.pid, [])
+                return self._request(child.pid)[0]
             except QueueError:
                 kill(child.pid)
                 raise
 
-    def _request(self, request: int, descriptors: list[int]) -> int:
+    def _request(self, request: int) -> tuple[int, list[int]]:
         try:
             with self.lock:
-                socket.send_fds(self.control, [MESSAGE.pack(request)], descriptors)
-                return int(MESSAGE.unpack(self.control.recv(MESSAGE.size, socket.MSG_WAITALL))[0])
+                self.control.sendall(MESSAGE.pack(request))
+                reply, descriptors, _, _ = socket.recv_fds(self.control, MESSAGE.size, 1)
+                return MESSAGE.unpack(reply)[0], descriptors
         except (OSError, struct.error) as error:
             raise QueueError(
                 "the process that starts child processes has exited, so the worker must restart"
@@ -88,17 +93,17 @@ def serve(control: socket.socket, parent: int, main: Callable[[Connection], None
         while os.getppid() == parent:
             if not requests.poll(1000 * PARENT_CHECK_SECONDS):
                 continue
-            message, descriptors, _, _ = socket.recv_fds(control, MESSAGE.size, 1)
-            if not message:
+            if not (message := control.recv(MESSAGE.size, socket.MSG_WAITALL)):
                 return
             if (pid := MESSAGE.unpack(message)[0]) == FORK:
-                os.set_inheritable(descriptors[0], False)
-                with Connection(descriptors[0]) as pipe:
-                    children.add(reply := fork(control, lambda: main(pipe)))
+                # In the worker's process, another thread's fork could copy the child's end, and so hide a crash.
+                ours, theirs = socket_pair()
+                with ours, Connection(theirs.detach()) as pipe:
+                    children.add(pid := fork([control, ours], lambda: main(pipe)))
+                    socket.send_fds(control, [MESSAGE.pack(pid)], [ours.fileno()])
             else:
                 children.remove(pid)
-                reply = reap(pid)
-            control.sendall(MESSAGE.pack(reply))
+                control.sendall(MESSAGE.pack(reap(pid)))
     finally:
         for pid in children:
             reap(pid)
@@ -111,7 +116,7 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
     return pair
 
 
-def fork(unused: socket.socket, main: Callable[[], None]) -> int:
+def fork(unused: list[socket.socket], main: Callable[[], None]) -> int:
     """Runs `main` in a process that leads its own session, so that signals to the caller's group do not reach it."""
     flush_output()
     if pid := os.fork():
@@ -119,7 +124,9 @@ def fork(unused: socket.socket, main: Callable[[], None]) -> int:
     status = 1
     try:
         os.setsid()
-        unused.close()
+        unlock_output()
+        for each in unused:
+            each.close()
         main()
         status = 0
     except BaseException:  # noqa: BLE001 - The process must never return to its parent's code.
@@ -127,6 +134,14 @@ def fork(unused: socket.socket, main: Callable[[], None]) -> int:
     finally:
         flush_output()
         os._exit(status)
+
+
+def unlock_output() -> None:
+    """A thread that was writing during the fork holds its stream's lock for good. Initializing a buffer replaces it."""
+    for stream in (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__):
+        with contextlib.suppress(OSError, ValueError):  # It is broken or closed.
+            if isinstance(buffer := getattr(stream, "buffer", None), io.BufferedWriter) and not buffer.closed:
+                io.BufferedWriter.__init__(buffer, buffer.raw)
 
 
 def kill(pid: int) -> None:

@@ -4,7 +4,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Self, TypeVar
 
 from ._attempt import Attempt
@@ -64,8 +64,8 @@ class Loop:
         self.timer.cancel()
 
 
-def run_loop(main: Coroutine[Any, Any, R]) -> R:
-    """Like `asyncio.run`, but it waits neither for a handler that ignores its cancellation, nor for threads."""
+def run_loop(main: Coroutine[Any, Any, R], waits_for_threads: Callable[[], bool] = lambda: False) -> R:
+    """Like `asyncio.run`, but it waits neither for a handler that ignores its cancellation, nor by default for threads."""
     runner = asyncio.Runner()
     loop = runner.get_loop()
     try:
@@ -80,5 +80,6 @@ def run_loop(main: Coroutine[Any, Any, R]) -> R:
             asyncio.set_event_loop(None)
             loop.close()
         else:
-            loop.set_default_executor(concurrent.futures.ThreadPoolExecutor())
+            if not waits_for_threads():
+                loop.set_default_executor(concurrent.futures.ThreadPoolExecutor())
             runner.close()

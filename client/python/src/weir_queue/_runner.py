@@ -65,10 +65,11 @@ class Runner:
         """All groups must exist before one starts, because the stream deletes the jobs that no group needs."""
         self.policies = [each.prepare() for each in self.definitions]
 
-    def run_blocking(self) -> Summary:
+    def run_blocking(self, waits_for_threads: bool = True) -> Summary:
+        """The code after the run may rely on calls that handlers have left in the loop's executor."""
         self.prepare()
         try:
-            return run_loop(self.run())
+            return run_loop(self.run(), lambda: waits_for_threads and self._has_ended_cleanly())
         finally:
             pass_on_signal()
 
@@ -147,6 +148,9 @@ class Runner:
                 )
         self.give_up_at = math.inf
         return None
+
+    def _has_ended_cleanly(self) -> bool:
+        return bool(self.workers) and not any(each.failure or each.held.has_cancelled for each in self.workers)
 
     def _is_stopping(self) -> bool:
         return any(worker.failure or worker.definition.stop_requested for worker in self.workers)

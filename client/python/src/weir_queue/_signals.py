@@ -24,6 +24,8 @@ def listening(listener: Callable[[], None]) -> Iterator[None]:
     """Only the main thread may call this."""
     listen(listener)
     try:
+        if received:  # A signal has reached another run while this one was starting.
+            listener()
         yield
     finally:
         listeners.remove(listener)

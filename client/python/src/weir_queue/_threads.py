@@ -30,8 +30,9 @@ def pool(_pid: int) -> concurrent.futures.Executor:
 class Threads:
     """Starts a thread whenever none is idle. They are daemons, so a call that hangs cannot prevent the exit."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, on_thread_end: Callable[[], None] = lambda: None) -> None:
         self.name, self.started, self.idle, self.lock = name, 0, 0, threading.Lock()
+        self.on_thread_end = on_thread_end
         self.inbox: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
 
     def submit(self, function: Callable[[], object], on_end: Callable[[BaseException | None], None]) -> None:
@@ -79,6 +80,7 @@ class Threads:
         while work := self.inbox.get():
             work()
             del work  # An idle thread must not keep its last job in memory.
+        self.on_thread_end()
 
     def __enter__(self) -> Self:
         return self
