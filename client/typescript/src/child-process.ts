@@ -6,6 +6,8 @@ import { ASSIGNMENT_VARIABLE, type Report, type Request } from "./messages.js";
 
 /** The program's arguments may be relative to this, and it may change its directory later. */
 const DIRECTORY = process.cwd();
+/** A program may consume its arguments, as with `process.argv.splice(2)`. */
+const ARGUMENTS = [...process.argv];
 const HAS_PROCESS_GROUPS = process.platform !== "win32";
 
 export class Child {
@@ -20,7 +22,7 @@ export class Child {
   #killTimer: NodeJS.Timeout | undefined;
 
   constructor(assignment: string) {
-    const [, program, ...words] = process.argv;
+    const [, program, ...words] = ARGUMENTS;
     if (!program) throw new QueueError("processes needs a program in a file, because each child process loads it");
     this.#process = fork(program, words, {
       cwd: DIRECTORY,

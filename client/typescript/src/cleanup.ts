@@ -20,6 +20,8 @@ export class Cleanup {
   });
 
   constructor() {
+    // Node opens these on first use and never closes them, so they would look like unfinished work.
+    void [process.stdout, process.stderr];
     process.nextTick(() => (this.#isStarting = false));
     this.#hook.enable();
   }

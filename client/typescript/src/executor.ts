@@ -20,7 +20,10 @@ export class InProcess implements Executor {
 
   run(attempt: Attempt): Promise<Result> {
     attempt.startTimeout();
-    if (attempt.timeoutMs === Infinity) return attempt.run();
-    return this.watchdog.watch(attempt.timeoutMs, attempt.definition.stream.log, () => attempt.run());
+    const { timeoutMs, definition } = attempt;
+    const run = (): Promise<Result> => attempt.run();
+    if (timeoutMs < Infinity) return this.watchdog.watch(timeoutMs, definition.stream.log, run);
+    // Programs of 0.1.3 rely on a handler of `worker()` finishing, however long it blocks.
+    return "handler" in definition.routes && !definition.isCallback ? this.watchdog.spare(run) : run();
   }
 }

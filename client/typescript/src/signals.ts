@@ -1,5 +1,6 @@
 /** Stops a run on SIGINT and SIGTERM, without keeping those signals from ending the program. */
 
+import { Server } from "node:net";
 import { constants } from "node:os";
 import { Cleanup } from "./cleanup.js";
 import type { Logger } from "./log.js";
@@ -61,7 +62,7 @@ export class Signals {
   /** Ends a process that would never exit by itself. Any other may be in the middle of its cleanup. */
   #passOn(signal: Signal): void {
     if (shared.signalListeners > 0) return;
-    const isListening = process.getActiveResourcesInfo().includes("TCPServerWrap");
+    const isListening = hasServer();
     if (!isListening && shared.handlers === 0) {
       return this.log.warn(`${signal} has stopped the workers, but the process still runs; end it when run() resolves`);
     }
@@ -71,6 +72,13 @@ export class Signals {
     // The first process of a container ignores the signals that it does not handle.
     process.exit(128 + constants.signals[signal]);
   }
+}
+
+function hasServer(): boolean {
+  if (process.getActiveResourcesInfo().includes("TCPServerWrap")) return true;
+  // That list does not tell a server on a Unix socket from a pipe.
+  const handles = (process as { _getActiveHandles?(): unknown[] })._getActiveHandles?.() ?? [];
+  return handles.some((handle) => handle instanceof Server && handle.listening);
 }
 
 /** Many packages load signal-exit, whose listeners end the process only if there are no others. It counts them here. */

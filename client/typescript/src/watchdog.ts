@@ -5,30 +5,39 @@ import type { Logger } from "./log.js";
 
 const BLOCKED_MS_MIN = 10_000;
 const BEAT_MS = 500;
-const [SILENT_BEATS, LIMIT] = [0, 1];
+const [SILENT_BEATS, LIMIT, SPARED] = [0, 1, 2];
 const CAUSE = "weir-queue: a handler has blocked the event loop beyond its timeout and lease";
 const REMEDY = "set processes so that a timeout kills only the handler";
 const EXITING = `${CAUSE}, so the worker must restart; ${REMEDY}\n`;
 const WAITING = `${CAUSE}; ${REMEDY}, or pass exitIfBlocked to run() so that the process ends\n`;
+const SPARING =
+  "weir-queue: the event loop is blocked, possibly by a worker without a timeout; give it one, or set processes\n";
 
 // This is text so that it survives bundlers. It counts beats instead of time, because a process can be suspended.
 const SOURCE = `
   const { cells, mayKill, message } = require("node:worker_threads").workerData;
+  function kill() {
+    if (process.pid !== 1) return process.kill(process.pid, "SIGKILL");
+    // The first process of a container cannot signal itself, and a thread cannot call process.abort.
+    require("node:v8").setFlagsFromString("--allow-natives-syntax");
+    require("node:vm").runInThisContext('%AbortJS("the event loop is blocked")');
+  }
   let isBlocked = false;
   setInterval(() => {
     const limit = Atomics.load(cells, ${LIMIT});
     const wasBlocked = isBlocked;
     isBlocked = Atomics.add(cells, ${SILENT_BEATS}, 1) > limit && limit > 0;
     if (!isBlocked || wasBlocked) return;
+    const isSpared = Atomics.load(cells, ${SPARED}) > 0;
     try {
-      require("node:fs").writeSync(2, message);
+      require("node:fs").writeSync(2, isSpared ? ${JSON.stringify(SPARING)} : message);
     } finally {
-      if (mayKill) process.kill(process.pid, "SIGKILL");
+      if (mayKill && !isSpared) kill();
     }
   }, ${BEAT_MS});`;
 
 export class Watchdog {
-  readonly #cells = new Int32Array(new SharedArrayBuffer(8));
+  readonly #cells = new Int32Array(new SharedArrayBuffer(12));
   /** The number of running handlers with each timeout. */
   readonly #timeouts = new Map<number, number>();
   #thread: Thread | undefined;
@@ -47,6 +56,16 @@ export class Watchdog {
       return await body();
     } finally {
       this.#count(timeoutMs, -1);
+    }
+  }
+
+  /** Runs a handler that may block for any time. The thread cannot tell who blocks, so it only reports meanwhile. */
+  async spare<R>(body: () => Promise<R>): Promise<R> {
+    Atomics.add(this.#cells, SPARED, 1);
+    try {
+      return await body();
+    } finally {
+      Atomics.sub(this.#cells, SPARED, 1);
     }
   }
 

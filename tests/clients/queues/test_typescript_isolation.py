@@ -204,3 +204,27 @@ def test_children_run_their_jobs_at_the_same_time_and_end_with_the_parent(app, q
     assert len(children) == 2
     worker.process.kill()
     until(lambda: all(map(has_ended, children)))
+
+
+def test_children_get_the_arguments_that_the_program_has_consumed(app, queue) -> None:
+    queue.add({})
+    source = 'const words = process.argv.splice(3); q.worker(() => emit("drains", words.includes("--drain")));'
+    assert values(command(app, source, "--drain", "--processes=1").finish(), "drains") == [True]
+
+
+@pytest.mark.slow
+def test_a_worker_without_a_timeout_may_block_beside_one_with_a_timeout(app, queue) -> None:
+    queue.add({})
+    source = """
+        import { existsSync } from "node:fs";
+        const started = new Promise((resolve) => {
+          q.worker({ group: "timed", timeout: "1ms", lease: "2s", attempts: 1 }, () => hang(resolve()));
+        });
+        q.worker({ lease: "2s" }, async () => {
+          await started;
+          while (!existsSync("released")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50);
+        });"""
+    worker = command(app, source, "--drain")
+    until(lambda: "weir-queue: " in worker.log)
+    (app.directory / "released").touch()
+    assert worker.summary()["done"] == 1

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 from node_programs import PACKAGE, command, only_typescript, script, values, write
+from programs import PATIENCE_SECONDS
 
 pytestmark = only_typescript
 
@@ -98,3 +99,18 @@ def test_a_script_ends_after_its_worker_gave_up_although_the_thread_pool_is_bloc
         q.worker({ timeout: "1ms", concurrency: 50, backoff: "1h", lease: "1s" }, () => readFile("pipe"));
         await q.run();"""
     assert "ERROR stopping:" in script(app, source).finish(-signal.SIGKILL).log
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("address", ['0, "127.0.0.1"', '"http.sock"'], ids=["tcp", "unix"])
+def test_a_signal_ends_a_server_whose_cleanup_first_uses_a_piped_output(app, queue, address) -> None:
+    queue.add({})
+    source = f"""
+        (await import("node:http")).createServer().listen({address});
+        q.worker(() => process.kill(process.pid));
+        await q.run();
+        console.log("stopped");"""
+    env = {**os.environ, "URL": app.config["url"], "QUEUE": app.name}
+    words = ["node", write(app, source)]
+    ended = subprocess.run(words, cwd=app.directory, env=env, capture_output=True, timeout=PATIENCE_SECONDS, check=False)
+    assert (ended.returncode, ended.stdout) == (-signal.SIGTERM, b"stopped\n")
