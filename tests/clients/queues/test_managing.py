@@ -93,6 +93,14 @@ def test_the_first_worker_applies_earlier_pauses_once(admin: Program, app: Progr
     assert app.drain().summary() == {"done": 1}
 
 
+def test_an_early_pause_can_end_after_another_client_has_created_the_group(db: Db, queue: Queue) -> None:
+    queue.pause()
+    db("XGROUP", "CREATE", queue.name, "workers", 0)
+    queue.resume()
+    queue._stream.prepare_group("workers", {})
+    assert not db("XINFO", "FLOW", queue.name, "workers")["paused"]
+
+
 def test_jobs_in_each_state_are_listed_retried_and_removed(admin: Program, queue: Queue, workers: Group) -> None:
     dead, retrying, running, waiting = queue.add_many(NewJob({"é": n}, key=n, name="mail") for n in range(4))
     delayed = queue.add({"é": 4}, key=4, name="mail", delay="1h", id="2027-01")

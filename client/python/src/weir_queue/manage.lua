@@ -227,7 +227,7 @@ local function no_group(group)
 end
 
 -- Records a pause for setup.lua. Creating the group instead would make a misspelt one keep all jobs in the stream.
-local function defer_pause(is_paused, group, key)
+local function defer_pause(is_paused, group, key, group_exists)
   local field, keys, was_paused = 'pauses:' .. group, {}, false
   for _, each in ipairs(cjson.decode(redis.call('HGET', declared, field) or '[]')) do
     if each == key then was_paused = true else table.insert(keys, each) end
@@ -237,7 +237,7 @@ local function defer_pause(is_paused, group, key)
     return refuse('ERR a group can have %d pauses before its first worker starts; start one', DEFERRED_PAUSES_MAX)
   end
   if is_paused ~= was_paused then redis.call('HSET', declared, field, cjson.encode(keys)) end
-  if is_paused or not was_paused then
+  if not group_exists and (is_paused or not was_paused) then
     local effect = is_paused and 'its first worker will apply the pause' or 'there is nothing to resume'
     warn('the queue has no group %q yet, so %s; if its workers are running, check the option `group`', group, effect)
   end
@@ -246,6 +246,10 @@ end
 
 local function set_pause(verb, group, key)
   if not groups_of(stream)[group] then return defer_pause(verb == 'PAUSE', group, key or '') end
+  -- setup.lua also applies the records to a group that another client has created without a lease.
+  if verb == 'RESUME' and (as_map(redis.call('XINFO', 'POLICY', stream, group) or {}).ackwait or 0) == 0 then
+    defer_pause(false, group, key or '', true)
+  end
   redis.call('XGROUP', verb, stream, group, unpack(key and { 'KEY', key } or {}))
   return 1
 end
