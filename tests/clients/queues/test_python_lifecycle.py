@@ -75,6 +75,22 @@ def test_after_a_drain_the_command_waits_for_the_programs_threads(app, queue) ->
 
 
 @pytest.mark.slow
+def test_an_earlier_timeout_leaves_the_programs_threads_their_grace(app, queue) -> None:
+    source = """
+    from concurrent.futures import ThreadPoolExecutor
+    uploads = ThreadPoolExecutor()
+
+    @q.worker(timeout="1s", backoff="0s")
+    async def handle(job):
+        if job.attempt == 1:
+            await asyncio.sleep(3600)
+        uploads.submit(lambda: time.sleep(4) or emit("uploaded"))
+    """
+    queue.add(1)
+    assert start(app, source, "--drain").finish().events("uploaded")
+
+
+@pytest.mark.slow
 def test_a_worker_goes_on_after_its_whole_process_has_stalled(app, queue) -> None:
     source = """
     import ctypes

@@ -99,9 +99,10 @@ class Runner:
 
     def exit_seconds(self, has_failed: bool) -> float | None:
         """How long the process should wait for the program's threads after the run. None means until they end."""
-        if any(worker.held.has_cancelled for worker in self.workers):
+        if any(worker.held.abandoned for worker in self.workers):
             return CLEANUP_SECONDS
-        if not has_failed and not self.first_signal_at:
+        # A cancelled handler that has ended may have left a call in a pool, which looks like any other work.
+        if not has_failed and not self.first_signal_at and self._has_ended_cleanly():
             return None
         return max(CLEANUP_SECONDS, self.stopped_at + self.grace - time.monotonic())
 
