@@ -51,6 +51,22 @@ def test_the_command_outlives_hung_thread_pools_and_still_exits(app, queue) -> N
 
 
 @pytest.mark.slow
+def test_hung_calls_do_not_use_up_the_thread_pool_of_uvloop(app, queue) -> None:
+    source = """
+    import uvloop
+    asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
+
+    @q.worker(timeout="2s", attempts=2, backoff="0s", concurrency=40)
+    async def handle(job):
+        if job.data == "hang" and job.attempt > 1:
+            raise Fatal("enough")
+        await asyncio.to_thread(hang if job.data == "hang" else int)
+    """
+    queue.add_many(map(NewJob, [*["hang"] * 40, "ok"]))
+    assert start(app, source, "--drain", "--grace=0s").summary().get("done") == 1
+
+
+@pytest.mark.slow
 def test_a_handler_that_blocks_the_loop_ends_the_worker_and_spares_its_neighbour(app, queue) -> None:
     source = """
     @q.worker(timeout="1s", attempts=1, concurrency=2, lease="5s")

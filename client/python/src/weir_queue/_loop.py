@@ -14,6 +14,7 @@ R = TypeVar("R")
 HANDLER_TASK = "weir_handler"
 BEAT_SECONDS = 0.05
 BLOCKED_SECONDS = 0.15
+PROBE_SECONDS = 1
 
 
 class Loop:
@@ -50,8 +51,15 @@ class Loop:
         task.cancel()
         # The handler may leave a call of `asyncio.to_thread` behind, and a few of those would use up that pool for all
         # later jobs. The old pool finishes its work. One that the program has set stays.
-        if getattr(getattr(self.loop, "_default_executor", None), "_thread_name_prefix", None) == "asyncio":
-            self.loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(thread_name_prefix="asyncio"))
+        if not hasattr(self.loop, "_default_executor"):
+            # uvloop hides whose pool it has, so that is replaced only if it starts no more calls.
+            probe = self.loop.run_in_executor(None, int)
+            self.loop.call_later(PROBE_SECONDS, lambda: None if probe.done() else self._replace_pool())
+        elif getattr(self.loop._default_executor, "_thread_name_prefix", None) == "asyncio":
+            self._replace_pool()
+
+    def _replace_pool(self) -> None:
+        self.loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(thread_name_prefix="asyncio"))
 
     def _beat(self) -> None:
         self.beat_at, self.timer = time.monotonic(), self.loop.call_later(BEAT_SECONDS, self._beat)
