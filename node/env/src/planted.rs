@@ -147,6 +147,9 @@ bugs! {
     NameOutlivesJob, "name-outlives-job", "The unique name of an ended job stays taken, and points to the next record";
     ReleaseEarly, "release-early", "A dependent job waits only for its first input";
     ReleaseTwice, "release-twice", "The repeated submission of a dependent job appends another entry";
+    EarlyCommit, "early-commit", "A job of a run commits although its predecessor is still pending";
+    ReturnSpendsAttempt, "return-spends-attempt", "A job that is returned with UNSTARTED has used an attempt";
+    AheadTakesAnything, "ahead-takes-anything", "XTAKE AHEAD also takes suspects and last attempts";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);
