@@ -460,11 +460,15 @@ impl Hasher {
                     self.put(Aspect::Pending, [group, b"TOKEN", &owner, &take.token], &[receipt.fence]);
                 }
             }
+            JobRow::Follows(id, Some(other)) => {
+                self.put(Aspect::Pending, [group, b"FOLLOWS"], &[id.ms, id.seq, other.ms, other.seq])
+            }
             JobRow::Settled(row, true) => self.put(Aspect::Idempotence, [group, b"SETTLED"], row),
             JobRow::Expiry(row, true) => self.put(Aspect::Idempotence, [group, b"EXPIRY"], row),
             JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) | JobRow::Suspect(..) => {}
             JobRow::Header(None)
             | JobRow::Lease(_, None)
+            | JobRow::Follows(_, None)
             | JobRow::Error(_, None)
             | JobRow::Payload(_, None)
             | JobRow::LastTake(_, None)

@@ -3,13 +3,14 @@
 use super::policy::{duration, unsigned};
 use super::*;
 use weir_stream::delivery::{
-    DeliveryCommand, DeliveryQuery, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, NOTE_BYTES_MAX, NOTES_MAX, Note,
-    SettleAction, TOKEN_BYTES_MAX, Xsettle, Xtake,
+    Ahead, DeliveryCommand, DeliveryQuery, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, NOTE_BYTES_MAX, NOTES_MAX,
+    Note, SettleAction, TOKEN_BYTES_MAX, Xsettle, Xtake,
 };
 use weir_stream::{Command, GroupReadId, Query, Xreadgroup};
 
 const BAD_RECEIPT: &str =
     "ERR invalid receipt: pass the receipt that XTAKE returned, which has the form id:fence";
+const BAD_COUNT: &str = "ERR COUNT must be a positive integer";
 const BAD_EACH_NOTE: &str = "ERR EACHNOTE takes a name, a count and one value for each receipt";
 const ACTIONS: [(&str, SettleAction); 6] = [
     ("DONE", SettleAction::Done),
@@ -22,11 +23,18 @@ const ACTIONS: [(&str, SettleAction); 6] = [
 
 pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
     let (mut count, mut block, mut token, mut suspects) = (None, None, None, None);
+    let (mut ahead, mut run) = (None, None);
     for option in args[4..].chunks(2) {
         match option {
             [word, arg] if is(word, "COUNT") && count.is_none() => {
-                count = Some(
-                    unsigned(arg).filter(|count| *count > 0).ok_or("ERR COUNT must be a positive integer")?,
+                count = Some(unsigned(arg).ok_or(BAD_COUNT)?);
+            }
+            [word, arg] if is(word, "AHEAD") && ahead.is_none() => {
+                ahead = Some(unsigned(arg).ok_or("ERR AHEAD must be 0 or a positive integer")?);
+            }
+            [word, arg] if is(word, "RUN") && run.is_none() => {
+                run = Some(
+                    unsigned(arg).filter(|length| *length > 0).ok_or("ERR RUN must be a positive integer")?,
                 );
             }
             [word, arg] if is(word, "BLOCK") && block.is_none() => block = Some(Block(timeout_ms(arg)?)),
@@ -37,21 +45,31 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
             _ => return Err(SYNTAX.into()),
         }
     }
+    let (slots, buffered) = (count.unwrap_or(1).min(JOBS_MAX as u64), ahead.unwrap_or(0));
+    if slots == 0 && buffered == 0 {
+        return Err(BAD_COUNT.into());
+    }
+    if slots == 0 && block.is_some() {
+        return Err(
+            "ERR BLOCK needs a positive COUNT, because a take that has waited gets no jobs ahead".into()
+        );
+    }
     if token.as_ref().is_some_and(|token| !(1..=TOKEN_BYTES_MAX).contains(&token.len())) {
         return Err(format!("ERR TOKEN must have between 1 and {TOKEN_BYTES_MAX} bytes").into());
     }
     let read = Xreadgroup {
         group: args[2].clone(),
         consumer: args[3].clone(),
-        count: Some(count.unwrap_or(1).min(JOBS_MAX as u64)),
+        count: Some(slots.saturating_add(buffered).min(JOBS_MAX as u64)),
         noack: false,
         keys: vec![(args[1].clone(), GroupReadId::New)],
         woken: false,
     };
     let take = Box::new(Xtake { read, token, max_size: None });
-    let command = match suspects {
-        Some(suspects) => Command::XtakeWithin { take, suspects },
-        None => Command::Xtake(take),
+    let ahead = ahead.or(run).map(|_| Ahead { slots, run: run.unwrap_or(1) });
+    let command = match (suspects, ahead) {
+        (None, None) => Command::Xtake(take),
+        _ => Command::XtakeWithin { take, suspects: suspects.unwrap_or(u64::MAX), ahead },
     };
     Ok(Request::Write(command, block))
 }

@@ -299,9 +299,11 @@ fn job_loss(row: &JobRow) -> Option<Loss> {
         | JobRow::Quota(_)
         | JobRow::Losses(_)
         | JobRow::WidenOnly(_) => None,
-        JobRow::Lease(..) | JobRow::Suspect(..) | JobRow::Settled(..) | JobRow::Expiry(..) => {
-            Some(Loss::Receipts)
-        }
+        JobRow::Lease(..)
+        | JobRow::Suspect(..)
+        | JobRow::Follows(..)
+        | JobRow::Settled(..)
+        | JobRow::Expiry(..) => Some(Loss::Receipts),
         JobRow::Error(..) => Some(Loss::ErrorTexts),
         JobRow::Payload(..) => Some(Loss::ReplayedEntries),
     }

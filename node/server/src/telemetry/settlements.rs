@@ -4,7 +4,7 @@ use weir_metrics::Counter;
 use weir_resp::ErrorKind;
 use weir_stream::Reply;
 
-const RESULTS: [&str; 3] = ["ok", "repeat", "stale"];
+const RESULTS: [&str; 4] = ["ok", "repeat", "stale", "early"];
 const REFUSALS: [(&str, ErrorKind); 2] = [("stale", ErrorKind::Stale), ("settled", ErrorKind::Settled)];
 
 #[derive(Debug, Default)]

@@ -59,6 +59,7 @@ fn is_dispensable(row: &JobRow) -> bool {
     match row {
         JobRow::Header(header) => header.is_none_or(|header| header.jitter_percent == 0),
         JobRow::Payload(_, fields) => fields.is_none(),
+        JobRow::Follows(..) => false,
         JobRow::Lease(..)
         | JobRow::Error(..)
         | JobRow::LastTake(..)

@@ -100,8 +100,8 @@ impl Machine {
             Command::Xackdel { key, group, refs, ids } => self.xackdel(unit, key, group, *refs, ids),
             Command::Repack(repack) => Ok(self.repack(repack)),
             Command::Xnack(nack) => self.xnack(unit, nack),
-            Command::Xtake(take) => self.xtake(unit, take, None),
-            Command::XtakeWithin { take, suspects } => self.xtake(unit, take, Some(*suspects)),
+            Command::Xtake(take) => self.xtake(unit, take, None, None),
+            Command::XtakeWithin { take, suspects, ahead } => self.xtake(unit, take, Some(*suspects), *ahead),
             Command::Xsettle(settle) => self.xsettle(unit, settle, &[]),
             Command::XsettleNoting { settle, notes } => self.xsettle(unit, settle, notes),
             Command::XreadgroupWithin { read, claim_min_idle_ms, limits } => {

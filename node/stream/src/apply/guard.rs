@@ -28,8 +28,9 @@ impl Machine {
                     .filter_map(|op| if let Op::Command(command) = op { Some(command) } else { None });
                 Err(match self.check_guards(unit.now_ms, commands) {
                     Verdict::Repeat => Refusal::settled(),
+                    Verdict::Ok if refusal == Refusal::early() => refusal,
                     Verdict::Ok if !refusal.is_guard_verdict() => refusal.aborting_exec(),
-                    Verdict::Ok | Verdict::Stale => Refusal::stale(),
+                    Verdict::Ok | Verdict::Stale | Verdict::Early => Refusal::stale(),
                 })
             }
         }
@@ -51,7 +52,8 @@ impl Machine {
                 all_settled = false;
                 continue;
             };
-            all_live &= verdict == Verdict::Ok;
+            // An earlier guard of the same transaction may finish the predecessor.
+            all_live &= matches!(verdict, Verdict::Ok | Verdict::Early);
             any_settled |= verdict == Verdict::Repeat;
             all_settled &= verdict == Verdict::Repeat || guard.action == SettleAction::Renew;
         }

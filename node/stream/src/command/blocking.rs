@@ -45,7 +45,7 @@ impl Command {
             }
             Command::EditList { .. } => Some(Awaited::Elements(1)),
             Command::EditSortedSet { .. } => Some(Awaited::Member),
-            Command::XtakeWithin { take, suspects: 0 } => {
+            Command::XtakeWithin { take, suspects: 0, .. } => {
                 Some(Awaited::OrdinaryEntries(take.read.group.clone()))
             }
             _ => self.group_read().map(|(read, claim_min_idle_ms)| {
@@ -60,6 +60,7 @@ impl Command {
         let at_most = |count: Option<u64>| count.filter(|count| *count > 0).unwrap_or(u64::MAX);
         match self.inner() {
             Command::Xreadgroup(read) => at_most(read.count),
+            Command::XtakeWithin { ahead: Some(ahead), .. } => ahead.slots.max(1),
             Command::Xtake(take) | Command::XtakeWithin { take, .. } => at_most(take.read.count),
             Command::XreadgroupWithin { read, limits, .. } => {
                 at_most(read.count).min(at_most(limits.max_count))

@@ -367,7 +367,9 @@ impl Fragment {
         self.changes.iter().any(|change| match change {
             Change::Flow { record, .. } => record.format() == Format::Level9,
             Change::Series(series) => series.iter().any(|(_, rule)| matches!(rule, Some(Repeat::Tracked(_)))),
-            Change::Jobs { rows, .. } => rows.iter().any(JobRow::is_advisory),
+            Change::Jobs { rows, .. } => {
+                rows.iter().any(|row| row.is_advisory() || matches!(row, JobRow::Follows(..)))
+            }
             Change::Records(_) => true,
             _ => false,
         })

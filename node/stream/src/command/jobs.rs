@@ -62,6 +62,15 @@ pub struct Xtake {
     pub max_size: Option<u64>,
 }
 
+/// AHEAD and RUN of an XTAKE, whose read then has the sum of COUNT and AHEAD as its count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ahead {
+    /// COUNT: the jobs that can start at once.
+    pub slots: u64,
+    /// RUN: the most jobs of one ordering key.
+    pub run: u64,
+}
+
 /// What XSETTLE does with an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SettleAction {
@@ -106,7 +115,7 @@ impl Command {
     pub fn job_take(&self) -> Option<(&Xtake, Option<u64>)> {
         match self.inner() {
             Command::Xtake(take) => Some((&**take, None)),
-            Command::XtakeWithin { take, suspects } => Some((&**take, Some(*suspects))),
+            Command::XtakeWithin { take, suspects, .. } => Some((&**take, Some(*suspects))),
             _ => None,
         }
     }
@@ -219,6 +228,8 @@ pub enum JobRow {
     WidenOnly(bool),
     /// Whether a leased entry was a suspect when it was taken. Needs format level 9.
     Suspect(EntryId, bool),
+    /// The predecessor of a leased entry in its run. Needs format level 9.
+    Follows(EntryId, Option<EntryId>),
 }
 
 impl JobRow {

@@ -71,7 +71,7 @@ pub use format::Format;
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use hyperloglog::HyperLogLogEdit;
 pub use jobs::{
-    ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobsHeader, LastTake, Lease, Losses, SettleAction,
+    Ahead, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobsHeader, LastTake, Lease, Losses, SettleAction,
     UNKNOWN_TASK, Xsettle, Xtake,
 };
 pub use keys::Keys;
@@ -271,9 +271,9 @@ pub enum Command {
     /// Replaces sparse blocks of a stream with dense ones. Needs format level 9.
     #[doc(hidden)]
     Repack(Box<Repack>),
-    /// XTAKE with SUSPECTS. Needs format level 9.
+    /// XTAKE with SUSPECTS, AHEAD or RUN. Needs format level 9.
     #[doc(hidden)]
-    XtakeWithin { take: Box<Xtake>, suspects: u64 },
+    XtakeWithin { take: Box<Xtake>, suspects: u64, ahead: Option<Ahead> },
     /// XSETTLE with NOTE or EACHNOTE. A single receipt gets all notes, and several get one each, in order.
     /// Needs format level 9.
     #[doc(hidden)]

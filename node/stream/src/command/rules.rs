@@ -131,6 +131,8 @@ pub enum Rule {
     LoadsNameStreams,
     /// Job records are available. Before, their commands fail with `TRYAGAIN`.
     JobRecords,
+    /// XTAKE has AHEAD and RUN, and DONE settles its receipts as one batch even if they are not in ID order.
+    Runs,
 }
 
 impl Rule {
@@ -174,6 +176,7 @@ impl Rule {
             | Rule::ScriptsCheckBeforeExpiry
             | Rule::LoadsNameStreams
             | Rule::JobRecords
+            | Rule::Runs
             | Rule::CountsLostJobs => Rules::Level9,
         }
     }

@@ -14,17 +14,17 @@ mod rules;
 mod sweep;
 mod timers;
 
+#[doc(hidden)]
+pub use crate::command::{
+    Ahead, Bookmark, Cadence, DeferralStep, DeferredRecord, ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter,
+    JOBS_MAX, JobReceipt, JobRow, JobsHeader, KeyLanes, LaneName, LaneRecord, LastTake, Lease, Losses,
+    PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement, PolicyOption, Quota, SchedulerState,
+    Selection, SelectionChange, SettleAction, TrackedSeries, UNKNOWN_TASK, Xsettle, Xtake,
+};
 pub use crate::command::{
     BACKOFF_STEPS_MAX, Cron, DeliveryCommand, DeliveryQuery, FlowRecord, FlowState, FlowTable, KeyRecord,
     LIMIT_MAX, Letter, Limits, LimitsChange, Occurrence, Policy, PolicyChange, PolicyState, Rate, Repeat,
     Rules, TOKEN_BYTES_MAX, TimerRecord, UnackedScan,
-};
-#[doc(hidden)]
-pub use crate::command::{
-    Bookmark, Cadence, DeferralStep, DeferredRecord, ERROR_BYTES_MAX, FILTER_PATTERNS_MAX, Filter, JOBS_MAX,
-    JobReceipt, JobRow, JobsHeader, KeyLanes, LaneName, LaneRecord, LastTake, Lease, Losses, PRIORITIES,
-    PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT, Placement, PolicyOption, Quota, SchedulerState, Selection,
-    SelectionChange, SettleAction, TrackedSeries, UNKNOWN_TASK, Xsettle, Xtake,
 };
 #[doc(hidden)]
 pub use crate::command::{

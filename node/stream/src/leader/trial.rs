@@ -368,7 +368,9 @@ impl Trial {
             }
             GuardState::NotReached | GuardState::Reached => return None,
             GuardState::Failed(refusal) if refusal.is_guard_verdict() => Refusal::stale(),
-            GuardState::Failed(refusal) if is_transaction => refusal.aborting_exec(),
+            GuardState::Failed(refusal) if is_transaction && refusal != Refusal::early() => {
+                refusal.aborting_exec()
+            }
             GuardState::Failed(refusal) => refusal,
         };
         let guards = Vec::from_iter(self.writes_since(mark).filter(|write| write.guard().is_some()).cloned());

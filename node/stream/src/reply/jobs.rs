@@ -5,6 +5,7 @@ use crate::command::JobReceipt;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::fmt::Write;
+use weir_types::EntryId;
 
 /// The usual length of a receipt's text.
 const RECEIPT_BYTES: usize = 34;
@@ -20,6 +21,10 @@ pub(crate) struct JobHead {
     pub(crate) is_suspect: Option<bool>,
     /// The ID of the job's record, and the number of its inputs.
     pub(crate) record: Option<(Bytes, u16)>,
+    /// The job's predecessor in its run.
+    pub(crate) follows: Option<EntryId>,
+    /// Whether the reply is in the order of fences, and not of IDs.
+    pub(crate) sorts_by_fence: bool,
 }
 
 /// Returns a map for each entry of `list` that has a head. The list must have no cold entries.
@@ -31,7 +36,8 @@ pub(super) fn job_maps(mut list: Entries, heads: Vec<Option<JobHead>>) -> Reply 
     let mut text = BytesMut::with_capacity(heads.len() * RECEIPT_BYTES);
     let mut jobs = Vec::with_capacity(heads.len());
     jobs.extend(list.iter().zip(heads).filter_map(|(entry, head)| {
-        let JobHead { receipt, attempt, lease_ms, error, is_suspect, record } = head?;
+        let JobHead { receipt, attempt, lease_ms, error, is_suspect, record, follows, sorts_by_fence } =
+            head?;
         write!(text, "{receipt}").ok()?;
         let pairs = [
             ("id", Reply::Id(entry.id)),
@@ -46,8 +52,11 @@ pub(super) fn job_maps(mut list: Entries, heads: Vec<Option<JobHead>>) -> Reply 
         let (job, inputs) = record.unzip();
         let pairs = pairs
             .chain(job.map(|id| ("job", Reply::Bulk(id))))
-            .chain(inputs.filter(|count| *count > 0).map(|count| ("after", int(count.into()))));
-        Some(Reply::Map(pairs.map(|(name, value)| (Reply::Bulk(name.into()), value)).collect()))
+            .chain(inputs.filter(|count| *count > 0).map(|count| ("after", int(count.into()))))
+            .chain(follows.map(|id| ("follows", Reply::Id(id))));
+        let job = Reply::Map(pairs.map(|(name, value)| (Reply::Bulk(name.into()), value)).collect());
+        Some((if sorts_by_fence { receipt.fence } else { 0 }, job))
     }));
-    Reply::Array(jobs)
+    jobs.sort_by_key(|(fence, _)| *fence);
+    Reply::Array(jobs.into_iter().map(|(_, job)| job).collect())
 }

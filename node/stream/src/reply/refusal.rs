@@ -42,6 +42,13 @@ impl Refusal {
         )
     }
 
+    pub(crate) fn early() -> Refusal {
+        Self::fixed(
+            "EARLY an earlier job of the run is unfinished, so nothing was changed. Settle that job, and then repeat \
+             this call",
+        )
+    }
+
     /// Whether this is `STALE` or `SETTLED`.
     pub(crate) fn is_guard_verdict(&self) -> bool {
         [Self::stale(), Self::settled()].contains(self)

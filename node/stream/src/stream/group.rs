@@ -148,7 +148,7 @@ impl Group {
         gained
     }
 
-    /// Updates the timeouts, leases and records that the new pending row of `id` affects.
+    /// Updates the timeouts, leases, runs and records that the new pending row of `id` affects.
     #[inline]
     fn end_earlier_attempts(&mut self, id: EntryId, nack: Nack) {
         if self.journal.is_open() {
@@ -156,6 +156,7 @@ impl Group {
             self.journal.log(id, event(nack.deliveries));
         }
         self.timed_out.remove(&id);
+        self.jobs.iter_mut().for_each(|jobs| jobs.runs.cut(id));
         match &mut self.jobs {
             Some(jobs) if nack.is_released() => jobs.note_released(id),
             Some(jobs) => {

@@ -66,7 +66,9 @@ impl Stream {
             if has_records {
                 group.journal.open();
             }
-            (change(entries, group), group.journal.close())
+            let result = change(entries, group);
+            group.return_followers(entries, None);
+            (result, group.journal.close())
         })?;
         if has_records {
             self.post_events(name, events);

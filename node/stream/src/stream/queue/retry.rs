@@ -159,7 +159,7 @@ impl Group {
         min_idle_ms: u64,
         claim: Claim,
     ) -> bool {
-        let is_idle = row.is_idle(now_ms, min_idle_ms);
+        let is_idle = row.is_idle(now_ms, min_idle_ms) && self.predecessor_of(id).is_none();
         let Some(policy) = self.policy() else { return is_idle };
         match row.is_released() {
             true if row.delivered_ms >= EXHAUSTED => claim == Claim::SetsCount,
@@ -186,15 +186,25 @@ impl Group {
         };
         let latest_ms = now_ms.checked_sub(after(0, wait_ms));
         let rows: Vec<_> = self.pending.oldest_owned_first(latest_ms).take(limit).collect();
+        let mut count = 0;
         for (id, row) in &rows {
-            self.fail(entries, *id, row.deliveries, row.delivered_ms.saturating_add(wait_ms), Cause::Timeout);
+            if count >= limit || !self.is_owned(*id) {
+                continue;
+            }
+            count += self.fail(
+                entries,
+                *id,
+                row.deliveries,
+                row.delivered_ms.saturating_add(wait_ms),
+                Cause::Timeout,
+            );
             if rules.has(Rule::RetryPrefersOtherConsumer)
                 && self.pending.get(*id).is_some_and(|row| row.delivered_ms < EXHAUSTED)
             {
                 self.timed_out.insert(*id, row.owner);
             }
         }
-        rows.len()
+        count.min(limit)
     }
 
     /// Releases up to `limit` entries of a consumer that is about to be removed, and returns their number.
@@ -206,10 +216,13 @@ impl Group {
         limit: usize,
     ) -> usize {
         let rows: Vec<_> = self.pending.iter_owned_from(owner, EntryId::MIN).take(limit).collect();
+        let mut count = 0;
         for (id, row) in &rows {
-            self.fail(entries, *id, row.deliveries, now_ms, Cause::ConsumerRemoved);
+            if count < limit && self.is_owned(*id) {
+                count += self.fail(entries, *id, row.deliveries, now_ms, Cause::ConsumerRemoved);
+            }
         }
-        rows.len()
+        count.min(limit)
     }
 
     /// Applies XNACK to one entry under a policy. Returns whether the entry was pending, or has become so through
@@ -349,10 +362,39 @@ impl Group {
         rows
     }
 
-    fn fail(&mut self, entries: &EntryStore, id: EntryId, attempt: u64, failed_ms: u64, cause: Cause) {
-        if !self.drop_if_gone(entries, id) {
+    fn is_owned(&self, id: EntryId) -> bool {
+        self.pending.get(id).is_some_and(|row| !row.is_released())
+    }
+
+    /// Ends an attempt that had no result, and the rest of its run. Returns the number of those jobs.
+    fn fail(
+        &mut self,
+        entries: &EntryStore,
+        id: EntryId,
+        attempt: u64,
+        failed_ms: u64,
+        cause: Cause,
+    ) -> usize {
+        let is_follower = self.end_run_at(id);
+        if !is_follower && !self.drop_if_gone(entries, id) {
             self.requeue(id, attempt, cause, self.retry_ms(id, attempt, failed_ms), failed_ms);
         }
+        usize::from(!is_follower) + self.return_followers(entries, Some(cause))
+    }
+
+    /// Releases a row that is in flight, due at once and without counting its attempt.
+    pub(super) fn release_unspent(&mut self, (id, row): (EntryId, Nack), cause: Cause) {
+        let deliveries = row.deliveries.saturating_sub(1);
+        match self.policy {
+            Some(_) => self.requeue(id, deliveries, cause, row.delivered_ms, row.delivered_ms),
+            None => self.release_without_policy(id, deliveries, cause),
+        }
+    }
+
+    /// Whether the next attempt of a pending entry would be its last.
+    pub(crate) fn awaits_last_attempt(&self, id: EntryId) -> bool {
+        let attempts = self.pending.get(id).map_or(0, |row| row.deliveries);
+        self.policy().is_some_and(|policy| policy.is_spent(attempts.saturating_add(1)))
     }
 
     fn retry_ms(&self, id: EntryId, attempt: u64, failed_ms: u64) -> u64 {

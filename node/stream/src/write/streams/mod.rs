@@ -3,6 +3,7 @@
 //! Four modules are shared. `refs` deletes and trims entries that groups may still need. `settle` updates a stream's
 //! queue state at the end of a command. `unacked` implements RETAIN-UNACKED. `losses` counts the jobs that trims delete.
 
+mod ahead;
 mod expire_records;
 mod losses;
 mod records;

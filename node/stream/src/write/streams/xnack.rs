@@ -12,9 +12,14 @@ impl Machine {
         self.group(&nack.key, &nack.group)?;
         let rules = self.rules;
         let released = self.change_group(&nack.key, &nack.group, |entries, group| {
-            let is_released = |id: &&EntryId| match group.policy {
-                Some(_) => group.nack(entries, nack, **id, unit.now_ms, rules),
-                None => release(entries, group, nack, **id),
+            let is_released = |id: &&EntryId| {
+                group.jobs.iter_mut().for_each(|jobs| jobs.runs.cut(**id));
+                let is_released = match group.policy {
+                    Some(_) => group.nack(entries, nack, **id, unit.now_ms, rules),
+                    None => release(entries, group, nack, **id),
+                };
+                group.return_followers(entries, None);
+                is_released
             };
             let released = nack.ids.iter().filter(is_released).count() as u64;
             nack.ids.iter().for_each(|id| group.end_lease(*id));

@@ -31,6 +31,15 @@ pub(super) struct ReadOptions {
     pub(super) suspects: Option<u64>,
     /// Whether to call [`Group::mark_suspect`] for each suspect that is delivered.
     pub(super) marks_suspects: bool,
+    pub(super) portion: Option<Portion>,
+}
+
+/// A part of a take with AHEAD or RUN, and the most jobs in it. They are collected in the order of their turns.
+#[derive(Clone, Copy)]
+pub(super) enum Portion {
+    Slots(u64),
+    /// It ends before a last attempt, so that no job dies without having run.
+    Buffer(u64),
 }
 
 /// The entries that a read has delivered.
@@ -220,7 +229,7 @@ pub(super) fn deliver(
     group: &mut Group,
     (unit, rules): (&Unit, Rules),
     read: &Xreadgroup,
-    ReadOptions { claim, suspects, marks_suspects }: ReadOptions,
+    ReadOptions { claim, suspects, marks_suspects, portion }: ReadOptions,
     budget: &mut Budget,
     ids: Option<&mut Delivered>,
 ) -> Option<Entries> {
@@ -230,7 +239,8 @@ pub(super) fn deliver(
         unit,
         rules,
         owner,
-        left: count_max(read),
+        left: portion.map_or(count_max(read), |(Portion::Slots(count) | Portion::Buffer(count))| count),
+        portion,
         suspects,
         marks_suspects,
         list: Entries::new(),
@@ -241,7 +251,7 @@ pub(super) fn deliver(
         ids,
         payloads: &payloads,
         with_delivery: claim.is_some(),
-        shares_budget: read.keys.len() > 1,
+        shares_budget: read.keys.len() > 1 || portion.is_some(),
     };
     if let Some(min_idle_ms) = claim {
         delivery.claim(entries, group, min_idle_ms, budget);
@@ -283,6 +293,7 @@ struct Delivery<'a> {
     /// How many of them may be suspects, if that is limited.
     suspects: Option<u64>,
     marks_suspects: bool,
+    portion: Option<Portion>,
     list: Entries,
     /// The number of pending entries that the consumer has gained through this read.
     gained: u64,
@@ -296,11 +307,15 @@ struct Delivery<'a> {
     payloads: &'a Payloads,
     /// Whether the reply includes each entry's idle time and earlier delivery count, as it does with CLAIM.
     with_delivery: bool,
-    /// Whether other streams are read with the same [`Budget`].
+    /// Whether other streams or portions are read with the same [`Budget`].
     shares_budget: bool,
 }
 
 impl Delivery<'_> {
+    fn is_for_buffer(&self) -> bool {
+        matches!(self.portion, Some(Portion::Buffer(_)))
+    }
+
     /// Claims idle pending entries from any consumer. They stay pending even with NOACK.
     fn claim(&mut self, entries: &EntryStore, group: &mut Group, min_idle_ms: u64, budget: &mut Budget) {
         let (now_ms, payloads) = (self.unit.now_ms, self.payloads);
@@ -355,6 +370,7 @@ impl Delivery<'_> {
             match payloads.entry(entries, id) {
                 None => gone.push(id),
                 Some(_) if !group.may_redeliver(id) => parked.push(id),
+                Some(_) if self.is_for_buffer() && group.awaits_last_attempt(id) => self.left = 0,
                 Some(entry) => {
                     self.left -= 1;
                     budget.spend(Some(&entry));
@@ -391,8 +407,10 @@ impl Delivery<'_> {
         let reader = Reader { consumer: self.owner, now_ms: self.unit.now_ms };
         let (mut started, mut taken, mut unmeasured, mut piece_bytes) =
             (Vec::new(), Vec::new(), Vec::new(), 0u64);
+        let (mut turns, for_buffer) = (Vec::new(), self.is_for_buffer());
         while self.left > 0 && !budget.is_spent() {
-            group.start_batch(reader, self.rules, &mut self.suspects, &mut started, |id| {
+            group.start_batch(reader, self.rules, (&mut self.suspects, for_buffer), &mut started, |id| {
+                turns.extend(self.portion.map(|_| id));
                 self.left -= 1;
                 budget.spend_count();
                 if budget.counts_bytes() {
@@ -420,6 +438,10 @@ impl Delivery<'_> {
                 self.take_queued(group, &ids);
                 taken.extend(ids.into_iter().map(|id| (id, None)));
             }
+        }
+        if let Some(all) = &mut self.ids {
+            all.ids.truncate(all.ids.len().saturating_sub(turns.len()));
+            all.ids.append(&mut turns);
         }
         if self.shares_budget || group.reads_at_cursor() {
             unmeasured.into_iter().for_each(|id| budget.spend_bytes(payloads.entry(entries, id).as_ref()));

@@ -37,13 +37,14 @@ impl Machine {
                 Verdict::Ok => {}
                 Verdict::Repeat => return Err(Refusal::settled()),
                 Verdict::Stale => return Err(Refusal::stale()),
+                Verdict::Early => return Err(Refusal::early()),
             }
         }
         let noted = self.check_notes(settle, notes)?;
         let verdicts = self.keyspace.change_stream(&settle.key, |stream| {
             let verdicts = stream.change_group(&settle.group, |entries, group| {
                 group.expire_receipts(now_ms, EXPIRED_MAX + settle.receipts.len());
-                group.settle(entries, settle, &cancelled, now_ms, until_ms)
+                group.settle(entries, settle, &cancelled, (now_ms, until_ms), self.rules)
             })?;
             // A change copies the whole record, so a receipt that is renewed many times stores only its last note.
             let accepted = noted.iter().filter(|new| verdicts[new.position] == Verdict::Ok);
@@ -123,7 +124,7 @@ impl Machine {
                 copy.expire_receipts(now_ms, EXPIRED_MAX);
                 copy.check_guard(settle, now_ms)
             }
-            Verdict::Ok if !cancelled_entries(stream, settle).is_empty() => Verdict::Stale,
+            Verdict::Ok | Verdict::Early if !cancelled_entries(stream, settle).is_empty() => Verdict::Stale,
             verdict => verdict,
         })
     }

@@ -1,7 +1,8 @@
 //! XTAKE: delivers what XREADGROUP with `>` would, and issues a receipt for each entry.
 
+use super::ahead::AheadTake;
 use super::xreadgroup::{Delivered, ReadOptions, deliver};
-use crate::command::{GroupReadId, Key, ReadLimits, Rule, Rules, Xtake};
+use crate::command::{Ahead, GroupReadId, Key, ReadLimits, Rule, Rules, Xtake};
 use crate::machine::{JobPhase, Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, JobHead, Refusal, Reply};
@@ -21,6 +22,7 @@ impl Machine {
         unit: &mut Unit,
         take: &Xtake,
         suspects: Option<u64>,
+        ahead: Option<Ahead>,
     ) -> Result<Reply, Refusal> {
         self.require_receipts()?;
         if suspects.is_some() && !self.rules.has(Rule::Suspects) {
@@ -34,7 +36,8 @@ impl Machine {
         if has_records && !self.expire_jobs(unit, key, &read.group) {
             return Ok(Reply::NilArray);
         }
-        let list = self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take, suspects));
+        let list =
+            self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take, suspects, ahead));
         if has_records {
             self.settle_records(unit, key);
         }
@@ -54,6 +57,8 @@ impl Machine {
                 error: group.error_of(id).cloned(),
                 is_suspect,
                 record,
+                follows: group.predecessor_of(id),
+                sorts_by_fence: ahead.is_some(),
             })
         }))
     }
@@ -83,8 +88,13 @@ impl Machine {
         key: &Key,
         take: &Xtake,
         suspects: Option<u64>,
+        ahead: Option<Ahead>,
     ) -> Option<Entries> {
-        let options = ReadOptions { claim: None, suspects, marks_suspects: self.rules.has(Rule::Suspects) };
+        let options = ReadOptions {
+            suspects,
+            marks_suspects: self.rules.has(Rule::Suspects),
+            ..ReadOptions::default()
+        };
         let read = &take.read;
         self.release_overdue(unit, key, &read.group);
         if read.woken && self.has_nothing(unit.now_ms, key, read, GroupReadId::New, options) {
@@ -93,7 +103,7 @@ impl Machine {
         self.notify_new_consumer(unit, key, &read.group, &read.consumer);
         let rules = self.rules;
         let list = self.change_group(key, &read.group, |entries, group| {
-            deliver_jobs(entries, group, unit, take, options, rules)
+            deliver_jobs(entries, group, unit, take, (options, ahead), rules)
         });
         self.settle_groups(unit, key, &[]);
         list?
@@ -105,16 +115,22 @@ fn deliver_jobs(
     group: &mut Group,
     unit: &mut Unit,
     take: &Xtake,
-    options: ReadOptions,
+    (options, ahead): (ReadOptions, Option<Ahead>),
     rules: Rules,
 ) -> Option<Entries> {
     let (mut budget, mut taken) =
         (Budget::new(ReadLimits { max_count: None, max_size: take.max_size }), Delivered::default());
-    let mut list =
-        deliver(entries, group, (&*unit, rules), &take.read, options, &mut budget, Some(&mut taken))?;
-    let Delivered { mut ids, mut retries } = taken;
-    ids.sort_unstable();
-    list.sort_by_id();
+    let list = if let Some(ahead) = ahead {
+        AheadTake { entries, group, read: &take.read, rules, budget: &mut budget, taken: &mut taken }
+            .deliver(unit, ahead, options)?
+    } else {
+        let mut list =
+            deliver(entries, group, (&*unit, rules), &take.read, options, &mut budget, Some(&mut taken))?;
+        taken.ids.sort_unstable();
+        list.sort_by_id();
+        list
+    };
+    let Delivered { ids, mut retries } = taken;
     let consumer = group.consumers.get(&take.read.consumer)?.number;
     group.issue_receipts(&ids, consumer, take.token.as_deref(), unit.now_ms);
     retries.sort_unstable();

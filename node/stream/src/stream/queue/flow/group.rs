@@ -91,7 +91,9 @@ impl Flow {
         candidates: impl Iterator<Item = EntryId>,
     ) -> Vec<EntryId> {
         const RELEASED: [Stage; 2] = [Stage::Released, Stage::Parked];
-        let Some(gate) = self.tag_of(id).and_then(|tag| self.gate(tag.key)).filter(Gate::is_overfull) else {
+        let may_overtake =
+            |gate: &Gate<'_>| gate.is_overfull() && gate.counts.pending() > gate.counts.of(Stage::InFlight);
+        let Some(gate) = self.tag_of(id).and_then(|tag| self.gate(tag.key)).filter(may_overtake) else {
             return Vec::new();
         };
         let key = gate.number;
@@ -216,6 +218,9 @@ impl Group {
 
     /// Whether a pending entry may be delivered again now.
     pub(crate) fn may_redeliver(&self, id: EntryId) -> bool {
+        if self.predecessor_of(id).is_some() {
+            return false;
+        }
         let Some(flow) = self.flow.as_deref() else { return true };
         let allows =
             |tag: Tag| {
@@ -304,12 +309,12 @@ impl Group {
     /// Takes queued entries and parked retries in their turn, and counts their deliveries. After each one, `wants_more`
     /// decides whether to go on. Adds them to `started` in ID order, with whether each is a retry. The caller then sets
     /// their pending rows with [`Group::assign`], and calls again until this adds nothing. Each suspect is subtracted from
-    /// `suspects`.
+    /// `suspects`. A batch `for_buffer` stops before a last attempt.
     pub(crate) fn start_batch(
         &mut self,
         reader: Reader,
         rules: Rules,
-        suspects: &mut Option<u64>,
+        (suspects, for_buffer): (&mut Option<u64>, bool),
         started: &mut Vec<(EntryId, bool)>,
         mut wants_more: impl FnMut(EntryId) -> bool,
     ) -> Option<()> {
@@ -325,6 +330,9 @@ impl Group {
             let choose =
                 |flow: &Flow, demand: Demand<'_>| flow.choose(&Demand { busy_lanes_keep_turns, ..demand });
             while let Some(choice) = self.with_demand(Some(reader), rooms, choose)? {
+                if for_buffer && choice.tag.stage == Stage::Parked && self.awaits_last_attempt(choice.id) {
+                    break;
+                }
                 let flow = self.flow.as_deref_mut()?;
                 if let Some(left) = suspects.as_mut()
                     && flow.is_suspect(choice.id, choice.tag)

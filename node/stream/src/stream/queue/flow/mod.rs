@@ -10,6 +10,7 @@
 //! | `admission`, `placement` | read the fields of entries, and put the entries into their lanes |
 //! | `deferred`, `eviction` | keep the ends of long lanes out of the index while memory is short |
 //! | `turns` | chooses the next entry |
+//! | `followers` | chooses the further entries of runs |
 //! | `rates` | everything that depends on time |
 //! | `batch` | starts and finishes the entries of one command, with shortcuts for the common cases |
 //! | `bulk` | changes to a large part of the index |
@@ -25,6 +26,7 @@ mod bulk;
 mod deferred;
 mod downgrade;
 mod eviction;
+mod followers;
 mod gate;
 mod group;
 mod key;

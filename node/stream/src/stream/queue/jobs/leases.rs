@@ -4,7 +4,7 @@
 //! list, or its consumer is removed. A timeout ends it only if another entry then takes its place in its ordering key.
 
 use super::Jobs;
-use crate::command::{JobReceipt, LastTake, Lease, SettleAction, Xsettle};
+use crate::command::{JobReceipt, LastTake, Lease, Rule, Rules, SettleAction, Xsettle};
 use crate::stream::queue::flow::Flow;
 use crate::stream::{EXHAUSTED, EntryStore, Group, Nack};
 use alloc::{vec, vec::Vec};
@@ -21,6 +21,8 @@ pub(crate) enum Verdict {
     /// The receipt was already settled with the same action.
     Repeat,
     Stale,
+    /// The receipt is live, but an earlier job of its run is unfinished.
+    Early,
 }
 
 impl Verdict {
@@ -29,6 +31,7 @@ impl Verdict {
             Verdict::Ok => "ok",
             Verdict::Repeat => "repeat",
             Verdict::Stale => "stale",
+            Verdict::Early => "early",
         }
     }
 }
@@ -51,7 +54,7 @@ impl Group {
         [policy.ack_wait_ms, policy.consumer_ttl_ms].into_iter().filter(|ms| *ms > 0).min()
     }
 
-    /// Issues a receipt for each of the entries that `consumer` has just received, which must be in ID order.
+    /// Issues a receipt for each of the entries that `consumer` has just received. The fences ascend in that order.
     pub(crate) fn issue_receipts(
         &mut self,
         ids: &[EntryId],
@@ -60,13 +63,14 @@ impl Group {
         now_ms: u64,
     ) {
         let jobs = self.jobs.get_or_insert_default();
-        let receipts = Vec::from_iter(ids.iter().map(|&id| {
+        let mut receipts = Vec::from_iter(ids.iter().map(|&id| {
             let fence = jobs.header.last_fence.saturating_add(1).max(now_ms.saturating_mul(FENCES_PER_MS));
             jobs.header.last_fence = fence;
             jobs.leases.insert(id, Lease { fence, consumer });
             JobReceipt { id, fence }
         }));
         if let Some(token) = token {
+            receipts.sort_unstable_by_key(|receipt| receipt.id);
             jobs.set_last_take(consumer, Some(LastTake { token: Bytes::copy_from_slice(token), receipts }));
         }
     }
@@ -126,6 +130,7 @@ impl Group {
             receipts().all(|receipt| self.live(receipt).is_some())
         };
         match passes {
+            true if self.has_early_receipts(settle) => Verdict::Early,
             true => Verdict::Ok,
             false if receipts().all(|receipt| self.was_settled(receipt, settle.action)) => Verdict::Repeat,
             false => Verdict::Stale,
@@ -139,13 +144,18 @@ impl Group {
         entries: &EntryStore,
         settle: &Xsettle,
         cancelled: &[EntryId],
-        now_ms: u64,
-        until_ms: u64,
+        (now_ms, until_ms): (u64, u64),
+        rules: Rules,
     ) -> Vec<Verdict> {
         let receipts = &settle.receipts;
-        let holder = (settle.action == SettleAction::Done && cancelled.is_empty())
-            .then(|| self.sole_holder(receipts))
-            .flatten();
+        let mut ids = Vec::from_iter(receipts.iter().map(|receipt| receipt.id));
+        if rules.has(Rule::Runs) {
+            ids.sort_unstable();
+        }
+        let is_batch =
+            settle.action == SettleAction::Done && cancelled.is_empty() && ids.is_sorted_by(|a, b| a < b);
+        let holder =
+            (is_batch && !self.has_early_receipts(settle)).then(|| self.sole_holder(receipts)).flatten();
         let (Some(holder), Some(jobs)) = (holder, &mut self.jobs) else {
             let settle_one =
                 |one: &JobReceipt| match (settle.action, cancelled.binary_search(&one.id).is_ok()) {
@@ -161,20 +171,20 @@ impl Group {
             return receipts.iter().map(settle_one).collect();
         };
         jobs.settled.insert(receipts, settle, until_ms, jobs.quota.as_ref());
-        self.acknowledge_all(&mut receipts.iter().map(|receipt| receipt.id).collect());
+        self.acknowledge_all(&mut ids);
         self.see_number(holder, now_ms);
         self.drop_finished_take(holder);
         vec![Verdict::Ok; receipts.len()]
     }
 
-    /// If the receipts are live, in ID order and of one consumer, as after a take, returns that consumer.
+    /// If the receipts are live and of one consumer, as after a take, returns that consumer.
     fn sole_holder(&self, receipts: &[JobReceipt]) -> Option<u32> {
         let (first, rest) = receipts.split_first()?;
         let (consumer, leases) = (self.live(*first)?.0.consumer, &self.jobs.as_ref()?.leases);
         let is_held = |one: &JobReceipt| {
             leases.get(&one.id).is_some_and(|lease| lease.fence == one.fence && lease.consumer == consumer)
         };
-        (receipts.is_sorted_by(|a, b| a.id < b.id) && rest.iter().all(is_held)).then_some(consumer)
+        rest.iter().all(is_held).then_some(consumer)
     }
 
     fn settle_one(
@@ -187,6 +197,9 @@ impl Group {
     ) -> Verdict {
         if settle.action == SettleAction::Renew {
             return if self.renew(receipt, now_ms) { Verdict::Ok } else { Verdict::Stale };
+        }
+        if self.is_early(settle, receipt.id) && self.is_live(receipt) {
+            return Verdict::Early;
         }
         let quota = self.quota_for_error(receipt.id, settle.action);
         let (Some((lease, row)), Some(jobs)) = (self.live(receipt), &mut self.jobs) else {
@@ -213,8 +226,11 @@ impl Group {
         match settle.action {
             SettleAction::Done => _ = self.acknowledge(receipt.id),
             action => {
-                self.end_attempt(entries, (receipt.id, row), action, settle.delay_ms, now_ms);
-                self.end_lease(receipt.id);
+                if !self.end_run_at(receipt.id) {
+                    self.end_attempt(entries, (receipt.id, row), action, settle.delay_ms, now_ms);
+                    self.end_lease(receipt.id);
+                }
+                self.return_followers(entries, None);
             }
         }
         self.see_number(lease.consumer, now_ms);

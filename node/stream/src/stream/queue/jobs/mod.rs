@@ -3,6 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `leases` | issues receipts, and applies XSETTLE to them |
+//! | `runs` | keeps the order among the leases of one ordering key |
 //! | `ages` | derives the start of an attempt from its receipt |
 //! | `settled` | remembers the settled receipts for a while |
 //! | `payloads` | holds the contents of replayed entries |
@@ -16,6 +17,7 @@ mod leases;
 mod payloads;
 mod quota;
 mod rows;
+mod runs;
 mod settled;
 
 pub(crate) use leases::Verdict;
@@ -28,6 +30,7 @@ use crate::stream::Group;
 use alloc::sync::Arc;
 use bytes::Bytes;
 use errors::Errors;
+use runs::Runs;
 use settled::Settled;
 use twox_hash::XxHash3_64;
 use weir_types::EntryId;
@@ -41,6 +44,7 @@ pub(crate) struct Jobs {
     leases: CowMap<EntryId, Lease>,
     /// The entries in `leases` that were suspects when they were taken. A pending row shows that only while it is released.
     suspects: CowMap<EntryId, ()>,
+    pub(crate) runs: Runs,
     errors: Errors,
     quota: Option<Quota>,
     losses: Losses,
@@ -62,6 +66,7 @@ impl Jobs {
         let values = self.payloads.0.len() + self.last_takes.len();
         let tables = size_of::<Jobs>() + (self.leases.len() + self.suspects.len()) * LEASE + values * VALUE;
         tables as u64
+            + self.runs.memory_bytes()
             + self.take_bytes
             + self.payload_bytes
             + self.errors.memory_bytes()
@@ -77,6 +82,7 @@ impl Jobs {
     /// Removes everything about an entry that has left the pending list.
     pub(crate) fn forget_entry(&mut self, id: EntryId) {
         self.end_lease(id);
+        self.runs.unlink(id);
         self.errors.set(id, None);
         self.set_payload(id, None);
     }
@@ -84,7 +90,7 @@ impl Jobs {
     /// Removes all receipts, live and settled. Later fences are still higher than theirs.
     pub(crate) fn forget_receipts(&mut self) {
         self.take_bytes -= self.last_takes.iter().map(|(_, take)| take.bytes() as u64).sum::<u64>();
-        (self.leases, self.suspects, self.last_takes, self.settled) = Default::default();
+        (self.leases, self.suspects, self.runs, self.last_takes, self.settled) = Default::default();
     }
 
     pub(crate) fn set_last_take(&mut self, consumer: u32, take: Option<LastTake>) {

@@ -21,9 +21,11 @@ pub(crate) struct RowPosition(usize, Tuple);
 fn key_of(row: &JobRow) -> Tuple {
     match row {
         JobRow::Header(_) | JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) => [0; 3],
-        JobRow::Lease(id, _) | JobRow::Error(id, _) | JobRow::Payload(id, _) | JobRow::Suspect(id, _) => {
-            [id.ms, id.seq, 0]
-        }
+        JobRow::Lease(id, _)
+        | JobRow::Error(id, _)
+        | JobRow::Payload(id, _)
+        | JobRow::Suspect(id, _)
+        | JobRow::Follows(id, _) => [id.ms, id.seq, 0],
         JobRow::LastTake(consumer, _) => [u64::from(*consumer), 0, 0],
         JobRow::Settled(row, _) | JobRow::Expiry(row, _) => *row,
     }
@@ -58,10 +60,13 @@ impl Jobs {
             }
             5 => Box::new(self.settled.by_fence.iter_from(key).map(|row| JobRow::Settled(row, true))),
             6 => Box::new(self.settled.by_expiry.iter_from(key).map(|row| JobRow::Expiry(row, true))),
-            7 => Box::new(self.quota.into_iter().map(|quota| JobRow::Quota(Some(quota)))),
-            8 => Box::new((self.losses.count > 0).then_some(JobRow::Losses(self.losses)).into_iter()),
-            9 => Box::new(self.suspects.iter_from(from).map(|(id, ())| JobRow::Suspect(*id, true))),
-            10 => Box::new(self.is_widen_only.then_some(JobRow::WidenOnly(true)).into_iter()),
+            7 => Box::new(
+                self.runs.predecessors.iter_from(from).map(|(id, other)| JobRow::Follows(*id, Some(*other))),
+            ),
+            8 => Box::new(self.quota.into_iter().map(|quota| JobRow::Quota(Some(quota)))),
+            9 => Box::new((self.losses.count > 0).then_some(JobRow::Losses(self.losses)).into_iter()),
+            10 => Box::new(self.suspects.iter_from(from).map(|(id, ())| JobRow::Suspect(*id, true))),
+            11 => Box::new(self.is_widen_only.then_some(JobRow::WidenOnly(true)).into_iter()),
             _ => return None,
         })
     }
@@ -75,6 +80,7 @@ impl Jobs {
         let settled = self.settled.by_fence.differences(old.map(|old| &old.settled.by_fence));
         let expiry = self.settled.by_expiry.differences(old.map(|old| &old.settled.by_expiry));
         let suspects = self.suspects.edits(old.map(|old| &old.suspects));
+        let links = self.runs.predecessors.edits(old.map(|old| &old.runs.predecessors));
         (leases.map(|(id, lease)| JobRow::Lease(id, lease.copied())))
             .chain(errors.map(|(id, text)| JobRow::Error(id, text.cloned())))
             .chain(payloads.map(|(id, block)| JobRow::Payload(id, block.map(|block| fields_of(block)))))
@@ -85,6 +91,7 @@ impl Jobs {
             )
             .chain(settled.map(|(row, present)| JobRow::Settled(row, present)))
             .chain(expiry.map(|(row, present)| JobRow::Expiry(row, present)))
+            .chain(links.map(|(id, predecessor)| JobRow::Follows(id, predecessor.copied())))
             .chain(
                 (old.is_some_and(|old| old.is_widen_only) != self.is_widen_only)
                     .then_some(JobRow::WidenOnly(self.is_widen_only)),
@@ -135,6 +142,8 @@ impl Group {
                 JobRow::Payload(_, Some(fields)) if fields.is_empty() || fields.len() % 2 == 1 => {
                     return None;
                 }
+                JobRow::Follows(id, Some(predecessor)) if id <= predecessor => return None,
+                JobRow::Follows(id, predecessor) => _ = jobs.runs.link(*id, *predecessor),
                 JobRow::Header(Some(header)) => jobs.header = *header,
                 JobRow::Quota(quota) => jobs.quota = *quota,
                 JobRow::Losses(losses) => jobs.losses = *losses,
