@@ -110,8 +110,8 @@ pub enum Error {
     )]
     StandbyLacksScheduler,
     #[error(
-        "the primary has job records, a NOOVERLAP series, or a consumer group that keeps a backlog outside its index, which the standby \
-         cannot store below format level 9: upgrade the standby, and run `weir upgrade finalize` there"
+        "the primary has job records, runs, a NOOVERLAP series, or a consumer group that keeps a backlog outside its index, which the \
+         standby cannot store below format level 9: upgrade the standby, and run `weir upgrade finalize` there"
     )]
     StandbyLacksLevel9,
     #[error("shard {} of the standby has reached maxmemory: raise it", .0.0)]

@@ -266,7 +266,7 @@ pub enum Command {
     EditHyperLogLog { keys: Vec<Key>, edit: HyperLogLogEdit },
     /// XTAKE. Returns an array of maps, or `Reply::NilArray` when there is nothing. Needs format level 8.
     Xtake(Box<Xtake>),
-    /// XSETTLE. Returns `ok`, `repeat` or `stale` for each receipt. Needs format level 8.
+    /// XSETTLE. Returns `ok`, `repeat`, `stale` or `early` for each receipt. Needs format level 8.
     Xsettle(Box<Xsettle>),
     /// Replaces sparse blocks of a stream with dense ones. Needs format level 9.
     #[doc(hidden)]

@@ -116,7 +116,8 @@ fn commands(node: &Node, page: &mut Page) {
 
 fn settlements(node: &Node, page: &mut Page) {
     for (result, count) in node.metrics.settlements.results() {
-        let help = "Receipts that clients passed to XSETTLE outside scripts, by result: ok, repeat or stale.";
+        let help =
+            "Receipts that clients passed to XSETTLE outside scripts, by result: ok, repeat, stale or early.";
         page.counter("weir_settle_results_total", help, &[("result", &result)], count);
     }
     for (reason, count) in node.metrics.settlements.refusals() {
