@@ -239,7 +239,8 @@ pub(super) fn deliver(
         unit,
         rules,
         owner,
-        left: portion.map_or(count_max(read), |(Portion::Slots(count) | Portion::Buffer(count))| count),
+        left: portion
+            .map_or_else(|| count_max(read), |(Portion::Slots(count) | Portion::Buffer(count))| count),
         portion,
         suspects,
         marks_suspects,
