@@ -1,11 +1,11 @@
 //! The ERROR of a failure reaches the job's next attempt or its dead letter, and the next attempt waits for DELAY.
 
-use super::{Evidence, evidence, receipts::History};
+use super::{
+    Evidence, evidence,
+    receipts::{FENCES_PER_MS, History},
+};
 
 pub(crate) const NAME: &str = "failures_are_recorded";
-
-/// A fence is at least this many times the cluster time of its take.
-const FENCES_PER_MS: u64 = 1024;
 
 pub(crate) fn check(history: &History) -> Result<(), Evidence> {
     for (index, request) in history.applied().filter(|(_, request)| request.settlement.error.is_some()) {

@@ -6,6 +6,7 @@ pub(crate) mod attempts_are_bounded;
 pub(crate) mod block_files_are_intact;
 pub(crate) mod blocked_readers_wake;
 pub(crate) mod bounds_are_kept;
+pub(crate) mod buffers_are_safe;
 pub(crate) mod caches_converge;
 pub(crate) mod cancellations_are_final;
 pub(crate) mod collections;
@@ -75,7 +76,9 @@ pub(crate) mod requests_make_progress;
 pub(crate) mod restores_are_exact;
 pub(crate) mod retention_follows_acks;
 pub(crate) mod retries_are_not_early;
+pub(crate) mod returns_spend_no_attempt;
 pub(crate) mod rollbacks_need_confirmation;
+pub(crate) mod runs_are_linked;
 pub(crate) mod search;
 pub(crate) mod series_do_not_overlap;
 pub(crate) mod series_fire_once;
@@ -147,7 +150,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 101] = [
+pub(crate) const WORDS: [(&str, &str); 104] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -283,6 +286,12 @@ pub(crate) const WORDS: [(&str, &str); 101] = [
         "ERROR reaches the next attempt or the dead letter, and a retry waits for DELAY",
     ),
     (suspects_are_limited::NAME, "XTAKE marks each suspect, and delivers at most SUSPECTS of them"),
+    (buffers_are_safe::NAME, "XTAKE keeps to AHEAD, and takes no suspect or last attempt ahead"),
+    (
+        runs_are_linked::NAME,
+        "a run has at most RUN consecutive jobs of a key, and only a follower can be early",
+    ),
+    (returns_spend_no_attempt::NAME, "a returned job, or a follower in a broken run, spends no attempt"),
     (records_end_once::NAME, "a job with a record ends exactly once, in a state that says how"),
     (cancellations_are_final::NAME, "nothing commits after a job's cancellation"),
     (names_follow_their_jobs::NAME, "a UNIQUE or DEBOUNCE name is taken exactly while its job is unfinished"),

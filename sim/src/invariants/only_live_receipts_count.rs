@@ -1,5 +1,6 @@
 //! A receipt has no effect once its attempt was settled or its job was delivered again. Until then, it is not rejected
-//! during its lease, even after a transaction with it has been aborted.
+//! during its lease, even after a transaction with it has been aborted, unless an earlier job of its run has failed or
+//! was returned.
 
 use weir_stream::delivery::SettleAction;
 
@@ -49,12 +50,16 @@ pub(crate) fn check(history: &History) -> Result<(), Evidence> {
 
 fn is_certainly_live(history: &History, request: &Request, attempt: &Attempt) -> bool {
     let step = request.settlement.step;
-    history
+    let leased = history
         .attempts(step)
-        .any(|(take, taken)| taken == attempt && history.is_within_lease(take, request.ended_us))
-        && !history
-            .maybe_applied()
-            .any(|other| other.sent_us < request.ended_us && other.settlement.ends(step, attempt))
+        .find(|(take, taken)| *taken == attempt && history.is_within_lease(take, request.ended_us));
+    let Some((take, _)) = leased else { return false };
+    !history.maybe_applied().filter(|other| other.sent_us < request.ended_us).any(|other| {
+        let other = &other.settlement;
+        let breaks_run = other.action != SettleAction::Done
+            && take.predecessors(*attempt).any(|before| other.ends(step, before));
+        breaks_run || other.ends(step, attempt)
+    })
 }
 
 #[cfg(test)]
@@ -77,6 +82,18 @@ mod tests {
         assert!(passes(&[(20, Renew, Outcome::Ok), failure, (210, Done, Outcome::Stale)]));
         assert!(!passes(&[(210, Renew, Outcome::Ok)]) && !passes(&[(190, Done, Outcome::Ok)]));
         assert!(!passes(&[failure, (160, Renew, Outcome::Ok)]) && !passes(&[failure, failure]));
+    }
+
+    #[test]
+    fn a_follower_is_stale_only_if_its_run_broke() {
+        for action in [Done, Fail] {
+            let run = run_of_two();
+            let requests = vec![
+                request(20, action, run.attempts[0], Outcome::Ok),
+                request(30, Done, run.attempts[1], Outcome::Stale),
+            ];
+            assert_eq!(check(&history(vec![run], requests)).is_ok(), action == Fail);
+        }
     }
 
     #[test]

@@ -5,9 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use weir_stream::delivery::{JobReceipt, SettleAction};
+use weir_stream::{
+    EntryId,
+    delivery::{JobReceipt, SettleAction},
+};
 
 pub(crate) const STEPS: usize = 2;
+/// A fence is at least this many times the cluster time of its take.
+pub(crate) const FENCES_PER_MS: u64 = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Job {
@@ -25,8 +30,18 @@ pub(crate) struct Attempt {
     pub(crate) number: u64,
     /// Error texts are numbers, each of which is used for one failure.
     pub(crate) error: Option<u64>,
-    /// `None` without SUSPECTS.
+    /// `None` without SUSPECTS, AHEAD and RUN.
     pub(crate) is_suspect: Option<bool>,
+    /// Its predecessor in a run.
+    pub(crate) follows: Option<EntryId>,
+}
+
+/// The COUNT, AHEAD and RUN of an XTAKE.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Room {
+    pub(crate) slots: usize,
+    pub(crate) ahead: usize,
+    pub(crate) run: usize,
 }
 
 /// An XTAKE that got a reply.
@@ -36,6 +51,8 @@ pub(crate) struct Take {
     pub(crate) token: u64,
     /// SUSPECTS. No earlier call with the token had a higher one.
     pub(crate) suspects: Option<usize>,
+    /// `None` without AHEAD and RUN. It is the same for all calls with the token.
+    pub(crate) room: Option<Room>,
     /// When the token was first sent. No receipt in the reply is older.
     pub(crate) first_sent_us: u64,
     pub(crate) sent_us: u64,
@@ -61,6 +78,8 @@ pub(crate) enum Outcome {
     /// `repeat` or `SETTLED`.
     Repeat,
     Stale,
+    /// The predecessor of a job is still pending.
+    Early,
     /// A command beside the guard failed.
     Aborted,
     /// It was not sent, or got a transient error.
@@ -92,6 +111,10 @@ pub(crate) struct Stored {
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(crate) lease_ms: u64,
+    /// The MAXDELIVER of each step.
+    pub(crate) deliveries_max: [u64; STEPS],
+    /// Whether the workers use AHEAD and RUN.
+    pub(crate) has_runs: bool,
     pub(crate) jobs: Vec<Job>,
     /// In the order of their replies.
     pub(crate) takes: Vec<Take>,
@@ -101,7 +124,28 @@ pub(crate) struct History {
     pub(crate) stored: Stored,
 }
 
+impl Take {
+    /// The jobs before `attempt` in its run.
+    pub(crate) fn predecessors(&self, attempt: Attempt) -> impl Iterator<Item = &Attempt> {
+        self.attempts.iter().filter(move |other| {
+            other.job.key == attempt.job.key && other.receipt.fence < attempt.receipt.fence
+        })
+    }
+}
+
 impl Settlement {
+    /// Whether it gives its jobs back without counting their attempts.
+    pub(crate) fn is_return(&self) -> bool {
+        matches!(self.action, SettleAction::Silent | SettleAction::Unstarted)
+    }
+
+    /// Whether it finishes the entry `id` if it is applied.
+    pub(crate) fn finishes(&self, step: usize, id: EntryId) -> bool {
+        self.step == step
+            && self.action == SettleAction::Done
+            && self.attempts.iter().any(|own| own.receipt.id == id)
+    }
+
     /// Whether it ends `attempt` if it is applied.
     pub(crate) fn ends(&self, step: usize, attempt: &Attempt) -> bool {
         self.step == step
@@ -160,6 +204,16 @@ impl History {
             .filter(move |(_, later)| later.receipt.id == receipt.id && later.receipt.fence > receipt.fence)
     }
 
+    /// The followers whose predecessor was delivered again, so that their turn never came, each with its step.
+    pub(crate) fn stranded_followers(&self) -> impl Iterator<Item = (usize, &Attempt)> {
+        let all = (0..STEPS).flat_map(move |step| self.attempts(step));
+        all.map(|(take, attempt)| (take.step, attempt)).filter(move |&(step, attempt)| {
+            attempt.follows.is_some_and(|id| {
+                self.attempts_after(step, JobReceipt { id, ..attempt.receipt }).next().is_some()
+            })
+        })
+    }
+
     /// Whether the leases of `take` cannot have expired by `at_us`. Half of a lease is left as a margin, because cluster
     /// time only estimates the true time.
     pub(crate) fn is_within_lease(&self, take: &Take, at_us: u64) -> bool {
@@ -173,8 +227,15 @@ pub(super) mod examples {
 
     /// An attempt whose receipt was issued at `ms`.
     pub(crate) fn attempt(number: u64, ms: u64) -> Attempt {
-        let receipt = JobReceipt { id: weir_stream::EntryId::new(number, 0), fence: ms * 1024 };
-        Attempt { job: Job { number, key: 0 }, receipt, number: 1, error: None, is_suspect: None }
+        let receipt = JobReceipt { id: EntryId::new(number, 0), fence: ms * FENCES_PER_MS };
+        Attempt {
+            job: Job { number, key: 0 },
+            receipt,
+            number: 1,
+            error: None,
+            is_suspect: None,
+            follows: None,
+        }
     }
 
     pub(crate) fn take(ms: u64, attempt: Attempt) -> Take {
@@ -183,10 +244,22 @@ pub(super) mod examples {
             step: 0,
             token: ms,
             suspects: None,
+            room: None,
             first_sent_us: us,
             sent_us: us,
             received_us: us + 1,
             attempts: vec![attempt],
+        }
+    }
+
+    /// A take at 10 ms for one slot, which gets the jobs 1 and 2 as a run.
+    pub(crate) fn run_of_two() -> Take {
+        let first = Attempt { is_suspect: Some(false), ..attempt(1, 10) };
+        let second = Attempt { is_suspect: Some(false), follows: Some(first.receipt.id), ..attempt(2, 11) };
+        Take {
+            room: Some(Room { slots: 1, ahead: 1, run: 2 }),
+            attempts: vec![first, second],
+            ..take(10, first)
         }
     }
 

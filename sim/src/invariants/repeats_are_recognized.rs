@@ -5,7 +5,7 @@ use weir_stream::delivery::SettleAction;
 
 use super::{
     Evidence, evidence,
-    receipts::{History, Outcome},
+    receipts::{History, Outcome, Settlement},
 };
 
 pub(crate) const NAME: &str = "repeats_are_recognized";
@@ -27,9 +27,7 @@ fn check_settlements(history: &History) -> Result<(), Evidence> {
                     "request {index} got {outcome:?}, but the equal request {twin} took effect"
                 ));
             }
-            (Outcome::Repeat, _)
-                if !ends_attempt || history.maybe_applied().all(|other| other.settlement != *settlement) =>
-            {
+            (Outcome::Repeat, _) if !ends_attempt || !may_be_repeat(history, settlement) => {
                 return Err(evidence!(
                     "request {index} counted as a repeat, but nothing settled its receipts that way"
                 ));
@@ -38,6 +36,16 @@ fn check_settlements(history: &History) -> Result<(), Evidence> {
         }
     }
     Ok(())
+}
+
+/// Whether each of its attempts may have ended with its action, alone or in any batch.
+fn may_be_repeat(history: &History, settlement: &Settlement) -> bool {
+    settlement.attempts.iter().all(|attempt| {
+        history.maybe_applied().map(|request| &request.settlement).any(|other| {
+            other.ends(settlement.step, attempt)
+                && (other.action == settlement.action || (other.is_return() && settlement.is_return()))
+        })
+    })
 }
 
 fn check_tokens(history: &History) -> Result<(), Evidence> {

@@ -22,7 +22,8 @@ pub(crate) fn check(history: &History) -> Result<(), Evidence> {
             let mut failed =
                 failures.iter().filter(|one| one.step == take.step).flat_map(|one| &one.attempts);
             let is_possible = match attempt.is_suspect {
-                Some(true) => attempt.number > 1,
+                // The followers in a run that timed out are suspects without an attempt.
+                Some(true) => attempt.number > 1 || history.has_runs,
                 Some(false) => attempt.number == 1 || failed.any(|earlier| precedes(earlier, attempt)),
                 None => false,
             };

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 117] = [
+const TOPICS: [(&str, &str); 120] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -47,6 +47,9 @@ const TOPICS: [(&str, &str); 117] = [
     ("repeats_are_recognized", "delivery"),
     ("failures_are_recorded", "delivery"),
     ("suspects_are_limited", "delivery"),
+    ("buffers_are_safe", "delivery"),
+    ("runs_are_linked", "delivery"),
+    ("returns_spend_no_attempt", "delivery"),
     ("records_end_once", "delivery"),
     ("cancellations_are_final", "delivery"),
     ("names_follow_their_jobs", "delivery"),

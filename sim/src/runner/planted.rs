@@ -107,6 +107,9 @@ impl Bug {
             | ServerBug::GuardAppliedTwice
             | ServerBug::UnlimitedSuspects
             | ServerBug::HalfAGuardedTransaction => Scenario::Receipts,
+            ServerBug::EarlyCommit | ServerBug::ReturnSpendsAttempt | ServerBug::AheadTakesAnything => {
+                Scenario::Runs
+            }
             ServerBug::DeletedJobIsDone
             | ServerBug::CommitAfterCancel
             | ServerBug::NameOutlivesJob
@@ -259,6 +262,9 @@ impl Bug {
                 &["counters_are_exact", "outputs_appear_once", "repeats_are_recognized"]
             }
             ServerBug::HalfAGuardedTransaction => &["guards_are_atomic"],
+            ServerBug::EarlyCommit => &["effects_keep_order"],
+            ServerBug::ReturnSpendsAttempt => &["returns_spend_no_attempt"],
+            ServerBug::AheadTakesAnything => &["buffers_are_safe"],
             ServerBug::DeletedJobIsDone => &["records_end_once"],
             ServerBug::CommitAfterCancel => &["cancellations_are_final"],
             ServerBug::NameOutlivesJob => &["names_follow_their_jobs"],

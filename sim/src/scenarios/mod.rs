@@ -39,6 +39,7 @@ mod replace;
 mod reshard;
 mod restore;
 mod retries;
+mod runs;
 mod silent_node;
 mod slow_cluster;
 mod slow_disk;
@@ -155,6 +156,8 @@ pub(crate) enum Scenario {
     Keys,
     /// A pipeline with receipts and guards while workers are late, nodes fail and slots move.
     Receipts,
+    /// Workers take jobs ahead and in runs of one key, while commits are refused, nodes fail and slots move.
+    Runs,
     /// Job records with flows, unique names and cancellations while nodes fail, clocks jump and slots move.
     Records,
     /// A queue's handlers fail for a while, on nodes with little memory and disk.
@@ -254,6 +257,7 @@ impl Scenario {
             Self::Retries => retries::draw,
             Self::Keys => keys::draw,
             Self::Receipts => receipts::draw,
+            Self::Runs => runs::draw,
             Self::Records => records::draw,
             Self::BadDay => bad_day::draw,
             Self::AllFeatures => all_features::draw,

@@ -118,6 +118,7 @@ impl Plan {
                 keyed_workers: 0,
                 true_time_rates: false,
                 guarded_workers: 0,
+                takes_ahead: false,
                 record_workers: 0,
                 bad_day: None,
                 queue_database: 0,

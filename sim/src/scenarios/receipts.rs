@@ -36,7 +36,10 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
             script.push(Action::Inject(fault));
             script.sleep(200..600);
         }
-        bad_day::maybe_add(&mut script);
+        // The memory limit of a bad day has no room for the bursts of jobs that runs need.
+        if !script.plan.crowd.takes_ahead {
+            bad_day::maybe_add(&mut script);
+        }
     }
     script.push(Action::Converge);
 }

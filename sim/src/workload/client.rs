@@ -201,22 +201,13 @@ impl Client {
 
     /// Runs `commands` between MULTI and EXEC. If one is rejected while it is queued, returns that error.
     pub(crate) async fn transact(&mut self, key: &str, commands: &[Vec<String>]) -> Fate {
-        let all = [&[vec!["MULTI".to_owned()]], commands, &[vec!["EXEC".to_owned()]]].concat();
-        let mut first_error = None;
-        let note = |number, fate| {
-            if let Fate::Refused(error) = fate {
-                first_error.get_or_insert((number, error));
-            }
-        };
-        match (self.pipeline(key, &all, note).await, first_error) {
-            // MULTI was rejected, so the commands may have run one by one.
-            (_, Some((0, error))) => Fate::Unknown(error),
-            (Some(Fate::Refused(_)), Some((_, error))) => {
-                self.leaders.extend(parse_moved(&error));
-                Fate::Refused(error)
-            }
-            (last, _) => last.unwrap_or(Fate::Unreachable),
+        let mut fates = Vec::new();
+        self.pipeline(key, &in_transaction(commands), |_, fate| fates.push(fate)).await;
+        let fate = transaction_fate(&fates);
+        if let Fate::Refused(error) = &fate {
+            self.leaders.extend(parse_moved(error));
         }
+        fate
     }
 
     /// Sends a command, and closes the connection if no reply has arrived within `after`. Returns `None` in that case.
@@ -382,6 +373,22 @@ impl Client {
             }
         }
     }
+}
+
+/// Puts `commands` between MULTI and EXEC.
+pub(super) fn in_transaction(commands: &[Vec<String>]) -> Vec<Vec<String>> {
+    [&[vec!["MULTI".to_owned()]], commands, &[vec!["EXEC".to_owned()]]].concat()
+}
+
+/// The outcome of a transaction, given those of its commands from MULTI to EXEC.
+pub(super) fn transaction_fate(fates: &[Fate]) -> Fate {
+    let decisive = match fates {
+        // MULTI was rejected, so the commands may have run one by one.
+        [Fate::Refused(error), ..] => return Fate::Unknown(error.clone()),
+        [.., Fate::Refused(_)] => fates.iter().find(|fate| matches!(fate, Fate::Refused(_))),
+        _ => fates.last(),
+    };
+    decisive.cloned().unwrap_or(Fate::Unreachable)
 }
 
 #[cfg(test)]

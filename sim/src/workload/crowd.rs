@@ -78,6 +78,9 @@ pub(crate) struct Crowd {
     /// The consumers of each step of a pipeline. They use XTAKE and guards, on cluster and plain ports.
     #[serde(default)]
     pub(crate) guarded_workers: usize,
+    /// Those consumers use AHEAD and RUN, and pipeline their settlements.
+    #[serde(default)]
+    pub(crate) takes_ahead: bool,
     /// The consumers of a queue whose jobs have records, on cluster and plain ports.
     #[serde(default)]
     pub(crate) record_workers: usize,

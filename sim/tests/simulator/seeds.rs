@@ -144,6 +144,25 @@ fn guarded_jobs_take_effect_once_despite_faults() {
 }
 
 #[test]
+fn runs_commit_once_and_in_order_despite_faults() {
+    exercises(
+        "runs",
+        &[
+            "jobs taken ahead",
+            "committed followers",
+            "failed followers",
+            "returned followers",
+            "stranded followers",
+            "timed-out followers",
+            "early settlements",
+            "aborted guards",
+            "commits without a reply",
+            "slot migrations",
+        ],
+    );
+}
+
+#[test]
 fn jobs_with_records_end_once_despite_faults() {
     exercises(
         "records",
@@ -408,6 +427,9 @@ mod system {
             "guard-applied-twice",
             "half-a-guarded-transaction",
             "unlimited-suspects",
+            "early-commit",
+            "return-spends-attempt",
+            "ahead-takes-anything",
         ] {
             catches(bug);
         }

@@ -169,8 +169,26 @@ fn faulty<'a>(
         Command::Xreadgroup(read) if planted(Bug::RetriesGoFirst) => {
             take_retry(machine, stamp, read).map_or(Cow::Borrowed(command), Cow::Owned)
         }
-        Command::XtakeWithin { take, .. } if planted(Bug::UnlimitedSuspects) => {
-            Cow::Owned(Command::XtakeWithin { take: take.clone(), suspects: u64::MAX })
+        Command::XtakeWithin { .. } if planted(Bug::UnlimitedSuspects) => {
+            let mut command = command.clone();
+            if let Command::XtakeWithin { suspects, .. } = &mut command {
+                *suspects = u64::MAX;
+            }
+            Cow::Owned(command)
+        }
+        Command::XtakeWithin { .. } if planted(Bug::AheadTakesAnything) => {
+            let mut command = command.clone();
+            if let Command::XtakeWithin { take, ahead: Some(ahead), .. } = &mut command {
+                ahead.slots = take.read.count.unwrap_or(ahead.slots);
+            }
+            Cow::Owned(command)
+        }
+        Command::Xsettle(settle)
+            if planted(Bug::ReturnSpendsAttempt) && settle.action == SettleAction::Unstarted =>
+        {
+            let mut settle = settle.clone();
+            settle.action = SettleAction::Fail;
+            Cow::Owned(Command::Xsettle(settle))
         }
         Command::Script { at_ms, seen, ops } if planted(Bug::NoRefund) => {
             let mut ops = ops.clone();

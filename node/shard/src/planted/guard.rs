@@ -1,10 +1,12 @@
-//! Bugs in transactions with `XSETTLE ... GUARD`. Each one mishandles one of the three errors of such a transaction.
+//! Bugs in transactions with `XSETTLE ... GUARD`. Each one mishandles one of the four errors of such a transaction.
 
+use bytes::Bytes;
 use weir_env::planted::{Bug, planted};
+use weir_stream::delivery::SettleAction;
 use weir_stream::{Command, Machine, Op, Reply, Stamp};
 
-pub(super) const BUGS: [Bug; 3] =
-    [Bug::StaleReceiptAccepted, Bug::GuardAppliedTwice, Bug::HalfAGuardedTransaction];
+pub(super) const BUGS: [Bug; 4] =
+    [Bug::StaleReceiptAccepted, Bug::GuardAppliedTwice, Bug::HalfAGuardedTransaction, Bug::EarlyCommit];
 
 /// The transaction to apply instead of `ops`.
 pub(super) fn faulty(machine: &mut Machine, stamp: Stamp, ops: &[Op]) -> Vec<Op> {
@@ -16,6 +18,9 @@ pub(super) fn faulty(machine: &mut Machine, stamp: Stamp, ops: &[Op]) -> Vec<Op>
     {
         return ops.iter().cloned().map(without_guard).collect();
     }
+    if planted(Bug::EarlyCommit) && fails_with("EARLY") {
+        return ops.iter().map(|op| guard_as_xack(op).unwrap_or_else(|| op.clone())).collect();
+    }
     if planted(Bug::HalfAGuardedTransaction)
         && fails_with("EXECABORT")
         && let Some(Op::Command(first)) = ops.iter().find(|op| !op.is_guard())
@@ -23,6 +28,14 @@ pub(super) fn faulty(machine: &mut Machine, stamp: Stamp, ops: &[Op]) -> Vec<Op>
         machine.apply(stamp, first, false);
     }
     ops.to_vec()
+}
+
+/// If `op` is a GUARD DONE, returns an XACK of its entries, which ignores the order of a run.
+fn guard_as_xack(op: &Op) -> Option<Op> {
+    let Op::Command(command) = op else { return None };
+    let settle = command.guard().filter(|settle| settle.action == SettleAction::Done)?;
+    let ids = settle.receipts.iter().map(|receipt| Bytes::from(receipt.id.to_string())).collect();
+    Some(Op::Command(Command::Xack { key: settle.key.clone(), group: settle.group.clone(), ids }))
 }
 
 fn without_guard(mut op: Op) -> Op {

@@ -5,10 +5,10 @@ use weir_stream::delivery::SettleAction;
 use super::{Pipeline, protocol};
 use crate::{
     invariants::{
-        counters_are_exact, effects_keep_order, failures_are_recorded, fences_rise, guards_are_atomic,
-        only_live_receipts_count, outputs_appear_once,
+        buffers_are_safe, counters_are_exact, effects_keep_order, failures_are_recorded, fences_rise,
+        guards_are_atomic, only_live_receipts_count, outputs_appear_once,
         receipts::{History, Outcome},
-        repeats_are_recognized, suspects_are_limited,
+        repeats_are_recognized, returns_spend_no_attempt, runs_are_linked, suspects_are_limited,
     },
     workload::{
         Worker,
@@ -34,9 +34,12 @@ pub(super) async fn run(me: &mut Worker, pipeline: &Pipeline) {
         (fences_rise::NAME, fences_rise::check(history)),
         (only_live_receipts_count::NAME, only_live_receipts_count::check(history)),
         (failures_are_recorded::NAME, failures_are_recorded::check(history)),
+        (buffers_are_safe::NAME, buffers_are_safe::check(history)),
+        (returns_spend_no_attempt::NAME, returns_spend_no_attempt::check(history)),
         (suspects_are_limited::NAME, suspects_are_limited::check(history)),
         (outputs_appear_once::NAME, outputs_appear_once::check(history)),
         (effects_keep_order::NAME, effects_keep_order::check(history)),
+        (runs_are_linked::NAME, runs_are_linked::check(history)),
         (counters_are_exact::NAME, counters_are_exact::check(history)),
     ] {
         if let Err(evidence) = result {
@@ -44,6 +47,35 @@ pub(super) async fn run(me: &mut Worker, pipeline: &Pipeline) {
         }
     }
     count_events(me, history);
+    if history.has_runs {
+        count_run_events(me, history);
+    }
+}
+
+fn count_run_events(me: &Worker, history: &History) {
+    let attempts = || history.takes.iter().flat_map(|take| &take.attempts);
+    let ahead = history.takes.iter().filter_map(|take| take.attempts.get(take.room?.slots..)).flatten();
+    let followers_with = |action: SettleAction| {
+        let applied = history.applied().filter(|(_, request)| request.settlement.action == action);
+        applied
+            .flat_map(|(_, request)| &request.settlement.attempts)
+            .filter(|one| one.follows.is_some())
+            .count()
+    };
+    for (event, count) in [
+        ("jobs taken ahead", ahead.filter(|one| one.follows.is_none()).count()),
+        ("committed followers", followers_with(SettleAction::Done)),
+        ("failed followers", followers_with(SettleAction::Fail)),
+        ("returned followers", followers_with(SettleAction::Unstarted)),
+        ("stranded followers", history.stranded_followers().count()),
+        (
+            "timed-out followers",
+            attempts().filter(|one| one.number == 1 && one.is_suspect == Some(true)).count(),
+        ),
+        ("early settlements", history.requests.iter().filter(|one| one.outcome == Outcome::Early).count()),
+    ] {
+        me.stage.recorder.count_events(event, count as u64);
+    }
 }
 
 fn count_events(me: &Worker, history: &History) {

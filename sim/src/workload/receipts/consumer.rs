@@ -3,7 +3,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use rand::Rng;
+use rand::{Rng, rngs::StdRng};
 use tokio::time::sleep;
 use weir_checker::reply::Fate;
 use weir_stream::delivery::SettleAction::{self, Done, Fail, Fatal, Renew, Silent};
@@ -13,7 +13,7 @@ use super::{
     protocol::{self, Call},
 };
 use crate::{
-    invariants::receipts::{Attempt, Outcome, Request, Settlement, Take},
+    invariants::receipts::{Attempt, Outcome, Request, Room, Settlement, Take},
     workload::{
         Phase, Worker, command,
         replies::{RETRY_AFTER, conclude, lacks_room, unexpected},
@@ -23,7 +23,7 @@ use crate::{
 
 const BLOCK_MS: u64 = 300;
 
-struct Consumer {
+pub(super) struct Consumer {
     me: Worker,
     pipeline: Rc<Pipeline>,
     step: usize,
@@ -32,12 +32,9 @@ struct Consumer {
 }
 
 /// Runs until the task is aborted.
-pub(super) async fn run(mut me: Worker, pipeline: Rc<Pipeline>, step: usize) {
-    me.stage.crowd.pause_ms_max /= 8;
-    let mut consumer = Consumer { me, pipeline, step, generation: 0 };
+pub(super) async fn run(mut consumer: Consumer) {
     loop {
-        consumer.me.again().await;
-        let attempts = consumer.take().await;
+        let attempts = consumer.take(None).await;
         let batch = if consumer.misbehaves(0.3) { 1 } else { attempts.len() };
         for attempts in attempts.chunks(batch) {
             consumer.work(attempts).await;
@@ -46,7 +43,16 @@ pub(super) async fn run(mut me: Worker, pipeline: Rc<Pipeline>, step: usize) {
 }
 
 impl Consumer {
-    fn misbehaves(&mut self, probability: f64) -> bool {
+    pub(super) fn new(mut me: Worker, pipeline: Rc<Pipeline>, step: usize) -> Self {
+        me.stage.crowd.pause_ms_max /= 8;
+        Self { me, pipeline, step, generation: 0 }
+    }
+
+    pub(super) fn rng(&mut self) -> &mut StdRng {
+        self.me.client.rng()
+    }
+
+    pub(super) fn misbehaves(&mut self, probability: f64) -> bool {
         self.me.stage.phase.get() < Phase::Heal && self.me.client.rng().random_bool(probability)
     }
 
@@ -56,16 +62,22 @@ impl Consumer {
         self.me.client.patience = if self.misbehaves(0.1) { short } else { usual };
     }
 
-    /// Repeats one token until it has at least one job.
-    async fn take(&mut self) -> Vec<Attempt> {
+    /// Pauses, and then repeats one token until it has at least one job. Without a free slot, it may return none.
+    pub(super) async fn take(&mut self, room: Option<Room>) -> Vec<Attempt> {
+        self.me.again().await;
+        let has_slots = room.is_none_or(|room| room.slots > 0);
         let (pipeline, step, recorder) = (self.pipeline.clone(), self.step, self.me.stage.recorder.clone());
         let (prefix, token, first_sent_us) = (&pipeline.prefix, recorder.token(), recorder.now());
         let name = format!("{}.{}", self.me.name, self.generation);
         let mut suspects: Option<usize> = *pick(self.me.client.rng(), &[None, Some(0), Some(1)]);
         loop {
             let rng = self.me.client.rng();
-            let block = if rng.random_bool(0.8) { format!(" BLOCK {BLOCK_MS}") } else { String::new() };
-            let count = rng.random_range(1..=4);
+            let block =
+                if has_slots && rng.random_bool(0.8) { format!(" BLOCK {BLOCK_MS}") } else { String::new() };
+            let count = match room {
+                Some(Room { slots, ahead, run }) => format!("{slots} AHEAD {ahead} RUN {run}"),
+                None => rng.random_range(1..=4i32).to_string(),
+            };
             let mut line = format!("XTAKE {prefix}:{step} {GROUP} {name} COUNT {count}{block} TOKEN {token}");
             line.extend(suspects.map(|limit| format!(" SUSPECTS {limit}")));
             self.set_patience(PATIENCE + Duration::from_millis(BLOCK_MS));
@@ -85,6 +97,7 @@ impl Consumer {
                 step,
                 token,
                 suspects,
+                room,
                 first_sent_us,
                 sent_us,
                 received_us: recorder.now(),
@@ -98,20 +111,31 @@ impl Consumer {
                     return attempts;
                 }
                 recorder.count_events("repeated tokens", 1);
+            } else if !has_slots {
+                return attempts;
             }
         }
     }
 
-    async fn work(&mut self, attempts: &[Attempt]) {
+    /// Sometimes the worker dies, or freezes for about a lease. Returns whether it still has its jobs.
+    pub(super) async fn survives(&mut self) -> bool {
         if self.misbehaves(0.04) {
             self.generation += 1;
             self.me.client.disconnect();
-            return self.me.stage.recorder.count_events("dead workers", 1);
+            self.me.stage.recorder.count_events("dead workers", 1);
+            return false;
         }
         if self.misbehaves(0.2) {
             let lease_ms = self.pipeline.history.borrow().lease_ms;
             sleep(Duration::from_millis(self.me.client.rng().random_range(lease_ms - 15..lease_ms + 100)))
                 .await;
+        }
+        true
+    }
+
+    async fn work(&mut self, attempts: &[Attempt]) {
+        if !self.survives().await {
+            return;
         }
         // The worker goes on even if it learns that it has lost the lease.
         if self.misbehaves(0.15) {
@@ -126,29 +150,65 @@ impl Consumer {
         }
     }
 
-    /// Repeats a settlement until its outcome is known, and sometimes beyond that.
-    async fn settle(&mut self, action: SettleAction, attempts: &[Attempt]) {
+    pub(super) async fn settle(&mut self, action: SettleAction, attempts: &[Attempt]) {
+        let settlement = self.settlement(action, attempts);
+        self.insist(&settlement).await;
+    }
+
+    /// Chooses the options of an XSETTLE.
+    pub(super) fn settlement(&mut self, action: SettleAction, attempts: &[Attempt]) -> Settlement {
+        // A follower that returns to the queue keeps no error text.
+        let has_error = matches!(action, Fail | Fatal)
+            || (action == Silent && attempts.iter().all(|one| one.follows.is_none()));
         let rng = self.me.client.rng();
-        let settlement = Settlement {
+        Settlement {
             step: self.step,
             action,
             is_guarded: action == Done || attempts.len() > 1 || rng.random(),
             delay_ms: pick(rng, &[None, Some(0), Some(30), Some(90)])
                 .filter(|_| matches!(action, Fail | Silent)),
-            error: matches!(action, Fail | Silent | Fatal).then(|| self.me.stage.recorder.token()),
+            error: has_error.then(|| self.me.stage.recorder.token()),
             attempts: attempts.to_vec(),
-        };
+        }
+    }
+
+    /// Repeats a settlement until its outcome is known, and sometimes beyond that.
+    pub(super) async fn insist(&mut self, settlement: &Settlement) -> Outcome {
         loop {
-            match self.send(&settlement).await {
+            let outcome = self.send(settlement).await;
+            match outcome {
                 Outcome::Rejected => sleep(RETRY_AFTER / 2).await,
                 Outcome::Unknown | Outcome::Aborted => {}
                 Outcome::Ok if self.misbehaves(0.12) => {}
-                Outcome::Ok | Outcome::Repeat | Outcome::Stale => return,
+                Outcome::Ok | Outcome::Repeat | Outcome::Stale | Outcome::Early => return outcome,
             }
         }
     }
 
     async fn send(&mut self, settlement: &Settlement) -> Outcome {
+        let (index, call) = self.begin_request(settlement);
+        let fate = match &call {
+            Call::Single(command) => self.me.client.attempt(&self.pipeline.prefix, command).await,
+            Call::Transaction(commands) => self.me.client.transact(&self.pipeline.prefix, commands).await,
+        };
+        self.end_request(index, &call, &fate)
+    }
+
+    /// Sends each settlement once, without waiting for the replies to those before it.
+    pub(super) async fn send_pipelined(&mut self, settlements: &[Settlement]) -> Vec<Outcome> {
+        let calls = Vec::from_iter(settlements.iter().map(|settlement| self.begin_request(settlement)));
+        let commands = Vec::from_iter(calls.iter().flat_map(|(_, call)| call.commands()));
+        let mut fates = Vec::new();
+        self.me.client.pipeline(&self.pipeline.prefix, &commands, |_, fate| fates.push(fate)).await;
+        let mut fates = fates.into_iter();
+        calls
+            .iter()
+            .map(|(index, call)| self.end_request(*index, call, &call.take_fate(&mut fates)))
+            .collect()
+    }
+
+    /// Adds a request to the history. Returns its index, and what to send.
+    fn begin_request(&mut self, settlement: &Settlement) -> (usize, Call) {
         let request = Request {
             settlement: settlement.clone(),
             has_failing_command: settlement.is_guarded && self.misbehaves(0.12),
@@ -161,18 +221,18 @@ impl Consumer {
         let index = history.borrow().requests.len();
         history.borrow_mut().requests.push(request.clone());
         let may_be_full = me.stage.crowd.fills_nodes();
-        let (form, fate) = match protocol::encode(prefix, index, &request, may_be_full, me.client.rng()) {
-            Call::Single(command) => (command[0].clone(), me.client.attempt(prefix, &command).await),
-            Call::Transaction(commands) => {
-                let names = Vec::from_iter(commands.iter().map(|command| command[0].as_str()));
-                (format!("MULTI {}", names.join(" ")), me.client.transact(prefix, &commands).await)
-            }
-        };
-        let line = format!("request {index} ({form}) {}", protocol::xsettle(prefix, settlement));
-        let outcome = match &fate {
+        (index, protocol::encode(prefix, index, &request, may_be_full, me.client.rng()))
+    }
+
+    fn end_request(&self, index: usize, call: &Call, fate: &Fate) -> Outcome {
+        let (me, Pipeline { prefix, history }) = (&self.me, &*self.pipeline);
+        let request = history.borrow().requests[index].clone();
+        let line =
+            format!("request {index} ({}) {}", call.form(), protocol::xsettle(prefix, &request.settlement));
+        let outcome = match fate {
             Fate::Refused(error) if lacks_room(me, &line, error) => Outcome::Rejected,
-            _ => protocol::outcome(&request, &fate).unwrap_or_else(|| {
-                unexpected(me, &line, &fate);
+            _ => protocol::outcome(&request, fate).unwrap_or_else(|| {
+                unexpected(me, &line, fate);
                 Outcome::Rejected
             }),
         };

@@ -20,20 +20,29 @@ use crate::{
 /// After recovery, every job must reach the end of the pipeline within this time.
 const DRAIN_MAX: Duration = Duration::from_secs(15);
 const DRAIN_POLL: Duration = Duration::from_millis(60);
+/// Runs need bursts of one key. After this many jobs the bursts stop, so that the backlog drains in time.
+const BURST_JOBS_MAX: u64 = 40;
 
 pub(super) async fn create(me: &mut Worker, pipeline: &Pipeline) {
     let (prefix, lease_ms) = (&pipeline.prefix, pipeline.history.borrow().lease_ms);
     for step in 0..STEPS {
         let rng = me.client.rng();
+        let retains = *pick(rng, &["yes", "no"]);
+        let backoff = *pick(rng, &["0", "10,40", "60"]);
+        let jitter = *pick(rng, &[0, 30, 100]);
+        // MAXDELIVER 1 turns AHEAD and RUN off, so it is rare with them.
+        let deliveries_max: u32 = if me.stage.crowd.takes_ahead {
+            *pick(rng, &[1, 2, 2, 2, 2, 3, 3, 3, 4, 4])
+        } else {
+            rng.random_range(1..=4)
+        };
+        pipeline.history.borrow_mut().deliveries_max[step] = u64::from(deliveries_max);
         let lines = [
             format!("XGROUP CREATE {prefix}:{step} {GROUP} 0 MKSTREAM"),
-            format!("XCFGSET {prefix}:{step} RETAIN-UNACKED {}", pick(rng, &["yes", "no"])),
+            format!("XCFGSET {prefix}:{step} RETAIN-UNACKED {retains}"),
             format!(
-                "XGROUP POLICY {prefix}:{step} {GROUP} ACKWAIT {lease_ms} BACKOFF {} JITTER {} MAXDELIVER {} \
-                 DEADLETTER {prefix}:dead KEYFIELD customer ONDEAD PAUSE",
-                pick(rng, &["0", "10,40", "60"]),
-                pick(rng, &[0, 30, 100]),
-                rng.random_range(1..=4),
+                "XGROUP POLICY {prefix}:{step} {GROUP} ACKWAIT {lease_ms} BACKOFF {backoff} JITTER {jitter} \
+                 MAXDELIVER {deliveries_max} DEADLETTER {prefix}:dead KEYFIELD customer ONDEAD PAUSE"
             ),
         ];
         for line in lines {
@@ -46,11 +55,16 @@ pub(super) async fn create(me: &mut Worker, pipeline: &Pipeline) {
 pub(super) async fn run(me: &mut Worker, pipeline: &Pipeline) {
     let (keys, mut added) = (me.client.rng().random_range(2..=5), 0);
     while me.again().await {
-        added += 1;
-        let job = Job { number: added, key: me.client.rng().random_range(0..keys) };
-        pipeline.history.borrow_mut().jobs.push(job);
-        let line = format!("XADD {}:0 {added}-0 {}", pipeline.prefix, protocol::fields(job));
-        write_once(me, pipeline, &line, ErrorKind::IdTooSmall).await;
+        let key: u8 = me.client.rng().random_range(0..keys);
+        let has_bursts = me.stage.crowd.takes_ahead && added < BURST_JOBS_MAX;
+        let burst: u32 = if has_bursts { me.client.rng().random_range(1..=5) } else { 1 };
+        for _ in 0..burst {
+            added += 1;
+            let job = Job { number: added, key };
+            pipeline.history.borrow_mut().jobs.push(job);
+            let line = format!("XADD {}:0 {added}-0 {}", pipeline.prefix, protocol::fields(job));
+            write_once(me, pipeline, &line, ErrorKind::IdTooSmall).await;
+        }
         if me.client.rng().random() {
             replay_letters(me, pipeline).await;
         }

@@ -1,7 +1,9 @@
 //! A pipeline of keyed jobs that must take effect exactly once. Each step has several [`consumer`]s, which use XTAKE and
 //! XSETTLE. One [`manager`] adds jobs and replays dead letters, and in the end the [`auditor`] checks the [`History`].
+//! With AHEAD and RUN, [`buffered`] drives the consumers.
 
 mod auditor;
+mod buffered;
 mod consumer;
 mod manager;
 mod protocol;
@@ -35,11 +37,16 @@ pub(super) async fn run(mut manager: Worker, mut consumers: Vec<Worker>) {
             worker.client.set_plain();
         }
     }
-    let history = History { lease_ms: manager.client.rng().random_range(60..160), ..History::default() };
+    let has_runs = manager.stage.crowd.takes_ahead;
+    let history =
+        History { has_runs, lease_ms: manager.client.rng().random_range(60..160), ..History::default() };
     let prefix = format!("{{{}}}:pipeline", manager.stage.keys[0]);
     let pipeline = Rc::new(Pipeline { prefix, history: RefCell::new(history) });
     manager::create(&mut manager, &pipeline).await;
-    let start = |(me, step)| spawn_local(consumer::run(me, pipeline.clone(), step));
+    let start = |(me, step)| {
+        let worker = consumer::Consumer::new(me, pipeline.clone(), step);
+        if has_runs { spawn_local(buffered::run(worker)) } else { spawn_local(consumer::run(worker)) }
+    };
     let consumers: Vec<_> = consumers.into_iter().zip((0..STEPS).cycle()).map(start).collect();
     manager::run(&mut manager, &pipeline).await;
     for consumer in consumers {

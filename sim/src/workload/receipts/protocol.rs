@@ -6,12 +6,16 @@ use weir_checker::{
     reply::{Fate, is_passing},
 };
 use weir_resp::{ErrorKind, Value};
-use weir_stream::delivery::{JobReceipt, SettleAction};
+use weir_stream::{
+    EntryId,
+    delivery::{JobReceipt, SettleAction},
+};
 
 use super::GROUP;
 use crate::{
     invariants::receipts::{Attempt, Job, Outcome, Request, STEPS, Settlement, Stored},
     workload::{
+        client::{in_transaction, transaction_fate},
         command, in_script,
         values::{count, entries, field, id, parse, text},
         words,
@@ -31,6 +35,35 @@ pub(super) struct Letter {
 pub(super) enum Call {
     Single(Vec<String>),
     Transaction(Vec<Vec<String>>),
+}
+
+impl Call {
+    /// Its commands as they are sent.
+    pub(super) fn commands(&self) -> Vec<Vec<String>> {
+        match self {
+            Call::Single(command) => vec![command.clone()],
+            Call::Transaction(commands) => in_transaction(commands),
+        }
+    }
+
+    /// Takes the outcomes of its commands from those of a pipeline, and returns its own.
+    pub(super) fn take_fate(&self, fates: &mut impl Iterator<Item = Fate>) -> Fate {
+        match self {
+            Call::Single(_) => fates.next().unwrap_or(Fate::Unreachable),
+            Call::Transaction(commands) => transaction_fate(&Vec::from_iter(fates.take(commands.len() + 2))),
+        }
+    }
+
+    /// The names of its commands, for the trace.
+    pub(super) fn form(&self) -> String {
+        match self {
+            Call::Single(command) => command[0].clone(),
+            Call::Transaction(commands) => {
+                let names = Vec::from_iter(commands.iter().map(|command| command[0].as_str()));
+                format!("MULTI {}", names.join(" "))
+            }
+        }
+    }
 }
 
 pub(super) fn fields(job: Job) -> String {
@@ -103,6 +136,7 @@ pub(super) fn outcome(request: &Request, fate: &Fate) -> Option<Outcome> {
             "ok" => Outcome::Ok,
             "repeat" => Outcome::Repeat,
             "stale" => Outcome::Stale,
+            "early" => Outcome::Early,
             _ => return None,
         },
         Fate::Refused(error) => match ErrorKind::of(error) {
@@ -111,6 +145,7 @@ pub(super) fn outcome(request: &Request, fate: &Fate) -> Option<Outcome> {
             ErrorKind::TransactionAborted | ErrorKind::WrongType if request.has_failing_command => {
                 Outcome::Aborted
             }
+            _ if is_guarded && error.starts_with("EARLY ") => Outcome::Early,
             _ if is_passing(error) => Outcome::Rejected,
             _ => return None,
         },
@@ -133,6 +168,7 @@ pub(super) fn attempts(reply: &Value) -> Option<Vec<Attempt>> {
             number: count(field(row, "attempt")?)?,
             error: parse(field(row, "error")?),
             is_suspect: field(row, "suspect").and_then(count).map(|mark| mark == 1),
+            follows: field(row, "follows").and_then(|before| EntryId::parse(before.bytes()?, 0).ok()),
         })
     };
     if reply.is_nil() { Some(Vec::new()) } else { reply.array()?.iter().map(attempt).collect() }
