@@ -155,6 +155,7 @@ fn runs_commit_once_and_in_order_despite_faults() {
             "stranded followers",
             "timed-out followers",
             "early settlements",
+            "installed snapshots",
             "aborted guards",
             "commits without a reply",
             "slot migrations",

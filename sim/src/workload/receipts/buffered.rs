@@ -27,10 +27,10 @@ pub(super) async fn run(mut consumer: Consumer) {
 async fn work(consumer: &mut Consumer, mut buffer: &[Attempt]) {
     while !buffer.is_empty() && consumer.survives().await {
         if consumer.misbehaves(0.2) {
-            // Renewing only one job lets the leases of a run expire at different times.
-            let one = [*pick(consumer.rng(), buffer)];
-            let renewed = if consumer.rng().random_bool(0.5) { buffer } else { &one[..] };
-            consumer.settle(Renew, renewed).await;
+            // A guarded renewal of a follower is early, so the leases of a run can expire at different times.
+            let renewals =
+                Vec::from_iter(buffer.iter().map(|attempt| consumer.settlement(Renew, &[*attempt])));
+            consumer.send_pipelined(&renewals).await;
         }
         if consumer.misbehaves(0.15) {
             let returned = [*pick(consumer.rng(), buffer)];
