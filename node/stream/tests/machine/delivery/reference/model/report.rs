@@ -1,7 +1,7 @@
-//! What XINFO FLOW and XINFO KEYS show of one group.
+//! What XPENDING and XINFO POLICY, FLOW and KEYS show of one group.
 
 use super::flow::{Key, PARKED};
-use super::{Group, Id, Name, list, text};
+use super::{Group, Id, Model, Name, list, text};
 
 /// The reasons that XINFO KEYS BLOCKED lists first, in its order.
 const BLOCKED: [Name; 4] = ["dead-letter", "exhausted", "paused", "backoff"];
@@ -92,5 +92,32 @@ impl Group {
             None if oldest.is_some() && !self.is_ready_below(key, 0) => "perkey",
             _ => "ready",
         }
+    }
+}
+
+impl Model {
+    pub(crate) fn show_pending(&self, group: Name) -> String {
+        list(self.groups[group].pending.iter().map(|(id, row)| match row.owner {
+            Some(owner) => format!("[{} {owner} {} {}]", text(*id), self.now - row.at, row.deliveries),
+            None => format!("[{}  -1 {}]", text(*id), row.deliveries),
+        }))
+    }
+
+    /// The counters of XINFO POLICY.
+    pub(crate) fn counters(&self, group: Name) -> [(Name, u64); 7] {
+        let none = Group::default();
+        let group = self.groups.get(group).filter(|group| group.policy.is_some()).unwrap_or(&none);
+        let count =
+            |exhausted| group.rows(|row| row.owner.is_none() && row.exhausted == exhausted).len() as u64;
+        let skipped = self.entries.keys().filter(|id| self.retain_unacked && !self.is_needed(**id)).count();
+        [
+            ("waiting", count(false)),
+            ("exhausted", count(true)),
+            ("redelivered", group.redelivered),
+            ("dead-lettered", group.dead_lettered),
+            ("dropped", group.dropped),
+            ("skipped", skipped as u64),
+            ("replayed", group.jobs.payloads.len() as u64),
+        ]
     }
 }
