@@ -438,6 +438,9 @@ groups:
       # Pending entries, apart from replayed ones.
       - record: weir:group:pending
         expr: weir_group_pending - weir_group_replayed_entries or weir_group_pending
+      # Leaves out groups whose workers settle that many jobs within a second, as when they take ahead.
+      - record: weir:group:slow_pending
+        expr: weir:group:pending unless weir:group:pending < rate(weir_group_run_seconds_count[5m])
       # Unlike weir_group_lag, this difference is never missing.
       - alert: WeirLagHigh
         expr: (weir_group_lag or (weir_group_backlog - weir_group_pending)) > scalar(weir:threshold:group_lag)
@@ -457,14 +460,14 @@ groups:
           summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: consumers are far behind the newest entry"
           runbook_url: docs/runbooks.md#weirgroupbehind
       - alert: WeirPendingHigh
-        expr: weir:group:pending > scalar(weir:threshold:group_pending)
+        expr: weir:group:slow_pending > scalar(weir:threshold:group_pending)
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Stream {{ $labels.stream }}{{ with $labels.db }} in database {{ . }}{{ end }}, group {{ $labels.group }}: {{ $value }} entries are delivered but unacknowledged"
           runbook_url: docs/runbooks.md#weirpendinghigh
       - alert: WeirPendingGrows
-        expr: weir:group:pending > scalar(weir:threshold:group_backlog_large) and deriv(weir_group_pending[10m]) > 0
+        expr: weir:group:slow_pending > scalar(weir:threshold:group_backlog_large) and deriv(weir_group_pending[10m]) > 0
         for: 10m
         labels: { severity: critical }
         annotations:

@@ -251,6 +251,26 @@ tests:
         alertname: WeirAttemptLong
         exp_alerts: []
 
+  # Workers take ahead, and finish 50,000 jobs per second until minute 20.
+  - interval: 1m
+    input_series:
+      - { series: 'weir_group_pending{instance="n1",shard="0",stream="s",group="g"}', values: 11000+10x40 }
+      - { series: 'weir_group_run_seconds_count{instance="n1",shard="0",stream="s",group="g"}', values: 0+3000000x20 60000000x20 }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: WeirPendingHigh
+        exp_alerts: []
+      - eval_time: 20m
+        alertname: WeirPendingGrows
+        exp_alerts: []
+      - eval_time: 31m
+        alertname: WeirPendingHigh
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1, shard: "0", stream: s, group: g }
+            exp_annotations:
+              summary: "Stream s, group g: 11310 entries are delivered but unacknowledged"
+              runbook_url: docs/runbooks.md#weirpendinghigh
+
   # A large replay.
   - interval: 1m
     input_series:

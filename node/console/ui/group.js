@@ -45,8 +45,8 @@ async function load(at, name) {
   // Without a DEADLETTER, the Rust worker writes the letters itself, to one of these keys.
   const byWorker = stream.dead_letters?.find(({ key }) => isDefaultDeadKey(at.key, key));
   const deadKey = rules.policy?.dead_letter ?? byWorker?.key;
-  const times = stream.work.find((one) => one.group === name)?.times;
-  return { ...row, ...rules, times, deadKey, now_ms: stream.now_ms, cost_us: stream.cost_us, samples: await recordSample(at, stream, row) };
+  const { times, failing } = stream.work.find((one) => one.group === name) ?? {};
+  return { ...row, ...rules, times, failing, deadKey, now_ms: stream.now_ms, cost_us: stream.cost_us, samples: await recordSample(at, stream, row) };
 }
 
 /** Only a policy counts its retries. Without one, they are the pending entries that no consumer has. */
@@ -89,7 +89,8 @@ function Navigation({ of, tab, group, ofStream, dead, page }) {
       <${Tabs} label="Jobs" kind="states" current=${tab} href=${href} tabs=${[
         ["waiting", "Waiting", `${group.lag_exact ? "" : "≤ "}${number(counts.waiting)}`],
         ["running", "Running", number(counts.running + exhaustedIn("running", group)), exhaustedIn("running", group) > 0 && "bad"],
-        ["retrying", "Retrying", number(counts.retrying), counts.retrying > 0 && "warn"],
+        // Healthy workers return jobs that they have taken ahead.
+        ["retrying", "Retrying", number(counts.retrying), counts.retrying > 0 && group.failing !== 0 && "warn"],
         ["scheduled", "Scheduled", number(ofStream.scheduled)],
         ["dead", "Dead", letterCount(allDead), allDead?.total > 0 && "bad"],
         // A count of 0 would suggest that a queue without records finishes nothing.
