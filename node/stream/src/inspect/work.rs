@@ -56,7 +56,16 @@ impl GroupView<'_> {
             false => row.deliveries > 1,
         };
         let seen = self.group.pending.iter().take(ROWS_MAX).filter(|(_, row)| is_failing(row)).count() as u64;
-        let stats = self.policy_stats().filter(|_| self.pending() > ROWS_MAX as u64);
+        // Beyond the sample, retries cannot be told from jobs that workers have returned unstarted.
+        let unspent = self
+            .group
+            .pending
+            .iter()
+            .take(ROWS_MAX)
+            .filter(|(_, row)| row.is_released() && row.deliveries == 0);
+        let stats = self
+            .policy_stats()
+            .filter(|_| self.pending() > ROWS_MAX as u64 && unspent.count() as u64 <= self.replayed());
         seen.max(stats.map_or(0, |stats| stats.waiting.saturating_sub(self.replayed())))
     }
 

@@ -62,14 +62,15 @@ impl AheadTake<'_> {
         let group = &*self.group;
         // After XGROUP SETID, the cursor could reach a retry that this take has already delivered.
         self.taken.retries.iter().all(|id| *id <= group.last_delivered_id)
+            && group.quota().is_none()
             && group.flow.as_ref().is_none_or(|flow| !flow.has_rate())
             && group.policy().is_some_and(|policy| !policy.is_spent(1))
     }
 
-    /// Followers leave half of MAXPENDING and all of a quota to other keys, because a crash keeps them pending.
+    /// Followers leave half of MAXPENDING to other keys, because a crash keeps them pending.
     fn room_for_followers(&self) -> u64 {
         match self.group.policy().map_or(0, |policy| policy.max_pending) {
-            _ if self.group.quota().is_some() || self.budget.is_spent() => 0,
+            _ if self.budget.is_spent() => 0,
             0 => self.left(),
             bound => self.left().min((bound / 2).saturating_sub(self.group.pending.len())),
         }

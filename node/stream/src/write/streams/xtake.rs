@@ -7,6 +7,7 @@ use crate::machine::{JobPhase, Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, JobHead, Refusal, Reply};
 use crate::stream::{EntryStore, Group, Part};
+use alloc::collections::BTreeSet;
 use bytes::Bytes;
 
 /// An ID that is older than this, or in the future, is taken to be a number that the producer chose, and not a time.
@@ -71,7 +72,14 @@ impl Machine {
             return None;
         }
         self.change_group(key, &read.group, |entries, group| {
-            held.retain(|receipt| group.has_entry(entries, receipt.id) && group.renew(*receipt, unit.now_ms));
+            // A follower could not be settled without the receipt of its predecessor.
+            let mut kept = BTreeSet::new();
+            held.retain(|receipt| {
+                group.predecessor_of(receipt.id).is_none_or(|id| kept.contains(&id))
+                    && group.has_entry(entries, receipt.id)
+                    && group.renew(*receipt, unit.now_ms)
+                    && kept.insert(receipt.id)
+            });
             let mut list = Entries::new();
             if unit.want_reply {
                 held.iter()
