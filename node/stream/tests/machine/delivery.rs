@@ -18,7 +18,7 @@ mod timers;
 mod unacked;
 mod work;
 
-pub(crate) use jobs::random::{any_workload, with_receipts};
+pub(crate) use jobs::random::{any_workload, start_runs, with_receipts};
 
 use crate::random::{any_group, any_key};
 use crate::support::*;
@@ -172,6 +172,16 @@ impl Shard {
     fn changes(&self) -> Vec<transfer::Change> {
         let keys = self.keys();
         keys.chunks(usize::MAX).flat_map(Result::unwrap).flat_map(|fragment| fragment.changes).collect()
+    }
+
+    /// The epoch of the only index, which no query shows.
+    fn index_epoch(&self) -> u64 {
+        self.changes()
+            .iter()
+            .find_map(|change| {
+                format!("{change:?}").split_once(" epoch: ")?.1.split_once(',')?.0.parse().ok()
+            })
+            .unwrap()
     }
 
     fn read(&mut self, consumer: &str) -> String {

@@ -36,7 +36,7 @@ frozen! {
     RecordQuery: Jobs Summary List;
     JobList: Scheduled Blocked Ended;
     SettleAction: Done Fail Fatal Silent Renew Unstarted;
-    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect;
+    JobRow: Header Lease Error Payload LastTake Settled Expiry Quota Losses WidenOnly Suspect Follows;
     PolicyOption: Reset AckWait Backoff MaxDeliver DeadLetter MaxPending ConsumerTtl KeyField PerKey PauseOnDead Rate
         KeyRate PriorityField PriorityRatio Filter JitterPercent WidenOnly Narrow;
     HyperLogLogEdit: Add Merge CacheCount;

@@ -1,7 +1,7 @@
 //! A standby's shard: it equals its primary after each round, through breaks, and changes nothing by itself.
 
 use crate::cold::Disk;
-use crate::delivery::{any_workload, with_receipts};
+use crate::delivery::{any_workload, start_runs, with_receipts};
 use crate::support::*;
 use crate::transfer::{contents, large_edit};
 use proptest::prelude::*;
@@ -383,4 +383,17 @@ fn a_standby_has_the_time_of_its_primary_and_hides_expired_keys_by_it() {
     standby.wait_ms(1);
     assert_eq!((read(standby), standby.machine.stats().keys), ("[nil]".to_owned(), 1));
     assert_eq!(standby.machine.last_stamp_ms(), pair.primary.now_ms);
+}
+
+#[test]
+fn the_links_of_runs_reach_the_standby() {
+    let mut pair = Pair::at_level_8(4096);
+    pair.standby.run(Command::switch_rules(Rules::Level9));
+    let failure = Command::Xnack(xnack("s", "g", NackMode::Fail, "1000000-0"));
+    for (command, links) in [(start_runs(), 3), (xack("s", "g", "1000000-1"), 2), (failure, 1)] {
+        pair.primary.run(command);
+        pair.round();
+        let fragments = Vec::from_iter(pair.standby.keys().chunks(usize::MAX).flat_map(Result::unwrap));
+        assert_eq!(format!("{fragments:?}").matches("Follows").count(), links);
+    }
 }

@@ -1,5 +1,6 @@
 //! XTAKE, XSETTLE and XGROUP REPLAY: the commands and helpers that their tests share.
 
+mod ahead;
 mod bounds;
 mod carriers;
 mod failures;
@@ -10,6 +11,7 @@ mod receipts;
 mod recorded;
 pub(crate) mod records;
 mod replays;
+mod runs;
 mod suspects;
 mod timing;
 
@@ -30,9 +32,26 @@ pub(super) fn xtake(group: &str, consumer: &str, count: u64, token: Option<&str>
 /// Adds SUSPECTS to an XTAKE.
 pub(super) fn with_suspects(take: Command, suspects: Option<u64>) -> Command {
     match (take, suspects) {
-        (Command::Xtake(take), Some(suspects)) => Command::XtakeWithin { take, suspects },
+        (Command::Xtake(take), Some(suspects)) => Command::XtakeWithin { take, suspects, ahead: None },
         (take, _) => take,
     }
+}
+
+/// Adds AHEAD and RUN to an XTAKE.
+pub(super) fn with_ahead(take: Command, extra: u64, run: u64) -> Command {
+    let (mut take, suspects) = match take {
+        Command::Xtake(take) => (take, u64::MAX),
+        Command::XtakeWithin { take, suspects, .. } => (take, suspects),
+        other => panic!("{other:?}"),
+    };
+    let slots = take.read.count.unwrap();
+    take.read.count = Some(slots + extra);
+    Command::XtakeWithin { take, suspects, ahead: Some(Ahead { slots, run }) }
+}
+
+/// XTAKE with COUNT, AHEAD and RUN, as the consumer `a`.
+fn xtake_ahead(count: u64, extra: u64, run: u64) -> Command {
+    with_ahead(xtake("g", "a", count, None), extra, run)
 }
 
 /// The arguments of an XSETTLE without options, in the group `g` of `s`.
@@ -113,6 +132,23 @@ impl Shard {
         shard
     }
 
+    /// A queue at format level 9 with PERKEY 1 and no back-off. Its entries, from `1-0` on, have these ordering keys.
+    fn with_ordered_jobs(keys: &str) -> Shard {
+        let mut shard =
+            Shard::with_options(Rules::Level9, ack_wait(LEASE_MS), super::keyed(1, None), Default::default());
+        for (n, name) in (1..).zip(keys.split_whitespace()) {
+            shard.run(xadd("s", &format!("{n}-0"), &format!("k {name}")));
+        }
+        shard
+    }
+
+    /// Takes a run of exactly `N` jobs as the consumer `a`.
+    #[track_caller]
+    fn take_run<const N: usize>(&mut self) -> [JobReceipt; N] {
+        let jobs = self.jobs(xtake_ahead(N as u64, 0, N as u64));
+        Vec::from_iter(jobs.iter().map(receipt_of)).try_into().unwrap()
+    }
+
     fn jobs(&mut self, take: Command) -> Vec<Reply> {
         jobs_of(self.machine.apply(Stamp { now_ms: self.now_ms }, &take, true).reply)
     }
@@ -126,7 +162,12 @@ impl Shard {
 
     /// Takes all jobs that are due as a new consumer, and returns the values of their fields that are in `names`.
     fn take_due(&mut self, names: &str) -> String {
-        let jobs = self.jobs(xtake("g", "other", 100, None));
+        self.taken(xtake("g", "other", 100, None), names)
+    }
+
+    /// Runs an XTAKE, and returns the values of its jobs' fields that are in `names`.
+    fn taken(&mut self, take: Command, names: &str) -> String {
+        let jobs = self.jobs(take);
         Vec::from_iter(jobs.iter().map(|job| values(job, names))).join(", ")
     }
 

@@ -4,6 +4,7 @@
 
 mod model;
 mod records;
+mod runs;
 mod shrinking;
 mod steps;
 
@@ -90,7 +91,7 @@ impl Run {
             _ => {}
         }
         let reply = shard.run(command_of(step, &self.model, &shard.machine));
-        if let Step::In(group, GroupStep::Job(JobStep::Take { suspects: Some(0), .. })) = *step
+        if let Step::In(group, GroupStep::Job(JobStep::Take { count: 1.., suspects: Some(0), .. })) = *step
             && reply == "nil-array"
         {
             same("a take without suspects spins", has_ordinary_jobs(shard, group), false)?;

@@ -12,7 +12,11 @@ fn increment(name: &str) -> Command {
 }
 
 /// Runs `script` as the leader does, and commits what remains of it. Returns its error.
-fn run_script(shard: &mut Shard, is_transaction: bool, script: impl FnOnce(&mut Trial)) -> Option<String> {
+pub(super) fn run_script(
+    shard: &mut Shard,
+    is_transaction: bool,
+    script: impl FnOnce(&mut Trial),
+) -> Option<String> {
     let mut trial = Trial::new(shard.machine.clone(), shard.now_ms);
     trial.begin_request();
     let mark = trial.mark();
@@ -23,7 +27,7 @@ fn run_script(shard: &mut Shard, is_transaction: bool, script: impl FnOnce(&mut 
 }
 
 /// Runs all commands despite their errors, as with `pcall`.
-fn call_all(trial: &mut Trial, commands: impl IntoIterator<Item = Command>) {
+pub(super) fn call_all(trial: &mut Trial, commands: impl IntoIterator<Item = Command>) {
     for command in commands {
         let reply = trial.write(command);
         trial.note_reply(&reply);

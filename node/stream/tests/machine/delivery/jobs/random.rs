@@ -16,7 +16,12 @@ use weir_stream::transfer::{Change, SlotSet};
 pub(crate) fn any_workload<S: Strategy>(
     input: impl Fn(BoxedStrategy<Command>) -> S,
 ) -> impl Strategy<Value = S::Value> {
-    prop_oneof![2 => input(any_command().boxed()), 1 => input(any_queue_command()), 1 => input(any_record_command())]
+    prop_oneof![
+        3 => input(any_command().boxed()),
+        1 => input(any_queue_command()),
+        1 => input(any_record_command()),
+        1 => input(any_run_command()),
+    ]
 }
 
 /// Creates the group `g` of `s` if necessary, gives it a policy, and takes some new jobs.
@@ -120,6 +125,30 @@ fn any_record_command() -> BoxedStrategy<Command> {
         2 => (1..9u32).prop_map(|limit| sweep(key("s"), limit)),
         1 => (0..99u64).prop_map(|bytes| on_records(RecordCommand::Shrink(bytes))),
         1 => (1..2000u64).prop_map(move |bytes| on_records(RecordCommand::Configure(config(bytes)))),
+    ]
+    .boxed()
+}
+
+/// Gives the group `g` of `s` a policy that allows runs, and adds and takes jobs of two keys.
+pub(crate) fn start_runs() -> Command {
+    let policy = PolicyChange { reset: true, ..ack_wait(LEASE_MS) };
+    let mut commands = vec![
+        Command::switch_rules(Rules::Level9),
+        xgroup_create("s", "g", "0"),
+        set_options("g", policy, keyed(1, None), priorities(2)),
+    ];
+    commands.extend(["k v", "k v p 1", "k v", "k w", "k w"].map(|fields| xadd("s", "*", fields)));
+    commands.push(xtake_ahead(1, 20, 4));
+    exec(commands)
+}
+
+/// The commands of a queue whose workers take ahead.
+fn any_run_command() -> BoxedStrategy<Command> {
+    prop_oneof![
+        12 => any_record_command(),
+        1 => Just(start_runs()),
+        2 => (1..3u64, 0..9u64, 1..5u64).prop_map(|(count, extra, run)| xtake_ahead(count, extra, run)),
+        3 => any_settle(false),
     ]
     .boxed()
 }

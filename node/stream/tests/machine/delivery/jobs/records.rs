@@ -5,6 +5,7 @@ mod endings;
 mod holding;
 mod notes;
 mod retention;
+mod runs;
 
 use super::*;
 

@@ -10,6 +10,7 @@ mod reads;
 mod records;
 mod report;
 mod retries;
+mod runs;
 mod step;
 mod timers;
 mod turns;
@@ -20,6 +21,8 @@ use jobs::Jobs;
 pub(super) use jobs::{JobStep, Settle};
 use records::Records;
 pub(super) use records::{DEBOUNCE_MS_MAX, JobName, Submission};
+pub(super) use runs::Ahead;
+use runs::Runs;
 use std::collections::BTreeMap;
 pub(super) use step::{GroupStep, Policy, Step};
 
@@ -56,6 +59,7 @@ pub(super) struct Group {
     quota: Option<(u64, u64)>,
     pub(super) flow: Flow,
     pub(super) jobs: Jobs,
+    runs: Runs,
     turns: u64,
     redelivered: u64,
     dead_lettered: u64,

@@ -19,7 +19,7 @@ impl Random {
         self.pick(&Vec::from_iter(likely.map(|(_, (id, _))| *id).chain([u64::MAX])))
     }
 
-    fn submission(&mut self, model: &Model) -> Submission {
+    pub(super) fn submission(&mut self, model: &Model) -> Submission {
         let repeated = Some(self.job_id(model)).filter(|id| *id < u64::MAX && self.below(10) == 0);
         let word = self.pick(&["x", "x", "y"]);
         let name = self.pick(&[None, None, None, Some(JobName::Unique(word)), Some(JobName::Debounce(word))]);
@@ -34,14 +34,14 @@ impl Random {
         }
     }
 
-    fn step_with_records(&mut self, model: &Model, allowed: fn(&Step) -> bool) -> Step {
+    pub(super) fn step_with_records(&mut self, model: &Model, allowed: fn(&Step) -> bool) -> Step {
         let dead = model.records.matching(|job| job.is_dead() && job.group == "g").pop();
         let dead = dead.and_then(|id| model.records.jobs[&id].entry);
         let in_group = |step| Step::In("g", GroupStep::Job(step));
         match (self.below(40), model.groups.get("g"), dead) {
             (0..2, ..) => Step::CancelJobs((0..=self.below(2)).map(|_| self.job_id(model)).collect()),
             (2..6, Some(_), _) => {
-                in_group(JobStep::Take { consumer: "a", count: 2, token: None, suspects: None })
+                in_group(JobStep::Take { consumer: "a", count: 2, token: None, suspects: None, ahead: None })
             }
             (6..10, Some(group), _) if !group.jobs.issued.is_empty() => {
                 in_group(JobStep::Note(self.settle(model, "g")))
@@ -61,7 +61,7 @@ impl Random {
 
 impl Run {
     /// Compares the jobs that ended a while ago only now and then.
-    fn compare_records(&self) -> Result<(), String> {
+    pub(super) fn compare_records(&self) -> Result<(), String> {
         let Run { shard, model, .. } = self;
         for (id, job) in &model.records.ids {
             let is_recent = model.records.jobs[job].ending.is_none_or(|(_, at)| at == model.now);

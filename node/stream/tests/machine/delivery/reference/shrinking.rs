@@ -15,7 +15,7 @@ impl Run {
     fn defer(&mut self, step: DeferralStep, ids: &[(u64, u64)]) -> Result<usize, String> {
         // After a rewind, apply may admit the open block again by itself.
         let is_eviction = matches!(step, DeferralStep::Evict { .. });
-        let epoch = self.epoch();
+        let epoch = self.shard.index_epoch();
         self.shard.run(command(DeliveryCommand::Deferral { key: key("s"), group: key("g"), epoch, step }));
         let deferred = self.shard.counters("g")("deferred") as usize;
         if is_eviction {
@@ -25,18 +25,6 @@ impl Run {
         self.model.defer("g", ids);
         self.step(&Step::Wait(0))?;
         Ok(deferred)
-    }
-
-    /// The epoch of the only index, which no query shows.
-    fn epoch(&self) -> u64 {
-        let keys = self.shard.keys();
-        let fragments = keys.chunks(usize::MAX).flat_map(Result::unwrap);
-        let mut changes = fragments.flat_map(|fragment| fragment.changes);
-        changes
-            .find_map(|change| {
-                format!("{change:?}").split_once(" epoch: ")?.1.split_once(',')?.0.parse().ok()
-            })
-            .unwrap()
     }
 
     /// Adds a large entry, and deletes it.

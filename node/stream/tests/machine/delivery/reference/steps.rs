@@ -5,7 +5,7 @@ use super::model::{
     Submission, fields, text,
 };
 use crate::delivery::jobs::records::{cancel_jobs, submit_job, with_notes};
-use crate::delivery::jobs::{replay, settling, with_suspects, xsettle, xtake};
+use crate::delivery::jobs::{replay, settling, with_ahead, with_suspects, xsettle, xtake};
 use crate::delivery::random::Random;
 use crate::delivery::{NO_BOUNDS, command, filter, retain_unacked, set_options, set_quota};
 use crate::dump::{dump, restore};
@@ -110,7 +110,7 @@ impl Random {
             _ => {
                 let suspects =
                     if model.is_level9 { self.pick(&[None, Some(0), Some(0), Some(1)]) } else { None };
-                JobStep::Take { consumer, count: 1 + self.below(4), token, suspects }
+                JobStep::Take { consumer, count: 1 + self.below(4), token, suspects, ahead: None }
             }
         }
     }
@@ -279,8 +279,12 @@ fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
 
 fn job_command(group: Name, step: &JobStep, number: u64) -> Command {
     match *step {
-        JobStep::Take { consumer, count, token, suspects } => {
-            with_suspects(xtake(group, consumer, count, token), suspects)
+        JobStep::Take { consumer, count, token, suspects, ahead } => {
+            let take = with_suspects(xtake(group, consumer, count, token), suspects);
+            match ahead {
+                Some(ahead) => with_ahead(take, ahead.extra, ahead.run),
+                None => take,
+            }
         }
         JobStep::Settle(ref settle) => settle_command(group, settle, false),
         JobStep::Note(ref settle) => with_notes(

@@ -37,6 +37,7 @@ impl Model {
 
     /// Applies the retention, drops the rows that wait for an entry that is gone, and updates the job records.
     pub(super) fn settle(&mut self) {
+        self.settle_runs();
         if self.retain_length > 0 {
             self.trim(self.retain_length);
         }

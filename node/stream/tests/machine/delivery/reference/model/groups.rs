@@ -76,6 +76,7 @@ impl Model {
                     _ => "nack",
                 };
                 group.jobs.make_stale(id);
+                group.cut_run_after(id);
                 if stream.contains(&id) {
                     self.records.reopen(name, id);
                 }
@@ -114,7 +115,7 @@ impl Model {
                     group.dropped += u64::from(
                         group.pending.remove(&id).is_some() && !self.records.is_withdrawn(name, id),
                     );
-                } else if is_heartbeat || is_allowed && may_start() {
+                } else if group.predecessor(id).is_none() && (is_heartbeat || is_allowed && may_start()) {
                     if !is_heartbeat {
                         group.flow.count_delivery(id, now);
                     }

@@ -1,7 +1,7 @@
 //! What receipts, tokens, guards, error texts and replays to one group promise.
 
 use super::flow::PARKED;
-use super::{Entry, FATAL, Group, Id, Model, Name, Row, TOKEN_LIFETIME_MS, fields, flag, list, text};
+use super::{Ahead, Entry, FATAL, Group, Id, Model, Name, Row, TOKEN_LIFETIME_MS, fields, flag, list, text};
 use std::collections::BTreeMap;
 
 /// An ID and a fence.
@@ -14,6 +14,7 @@ pub(crate) enum JobStep {
         count: u64,
         token: Option<Name>,
         suspects: Option<u64>,
+        ahead: Option<Ahead>,
     },
     Settle(Settle),
     /// XSETTLE with a note for each receipt: the number of the step plus the receipt's position.
@@ -53,7 +54,7 @@ pub(crate) struct Jobs {
     suspects: Vec<Receipt>,
     /// How many more suspects the current take may deliver, and those that it has delivered.
     pub(super) suspects_left: Option<u64>,
-    started_suspects: Vec<Id>,
+    pub(super) started_suspects: Vec<Id>,
 }
 
 impl Jobs {
@@ -140,6 +141,9 @@ impl Group {
         if action == "unstarted" && row.owner.is_some() && row.at == receipt.1 / 1024 {
             self.flow.refund(id, row.at);
         }
+        if self.cut_run_at(id) {
+            return;
+        }
         let row = match (action, delay) {
             // The timeout has already counted as this attempt's failure.
             ("fail", None) if row.owner.is_none() => return,
@@ -157,6 +161,17 @@ impl Group {
         }
     }
 
+    /// Whether this is a DONE that succeeds for all its receipts, and one consumer holds them.
+    fn is_batch(&self, settle: &Settle) -> bool {
+        let holder = self.jobs.live.get(&settle.receipts[0]);
+        let accepted = self.jobs.live.iter().filter(|(receipt, consumer)| {
+            Some(*consumer) == holder
+                && settle.receipts.contains(receipt)
+                && !self.jobs.cancelled.contains(&receipt.0)
+        });
+        settle.action == "done" && accepted.count() == settle.receipts.len() && !self.is_early_guard(settle)
+    }
+
     /// The error of a guard that does not pass.
     fn guard_error(&mut self, guard: &Settle, now: u64) -> Option<Name> {
         let before = (self.pending.clone(), self.seen.clone());
@@ -165,16 +180,20 @@ impl Group {
             _ => self.jobs.live.contains_key(receipt) && !self.jobs.cancelled.contains(&receipt.0),
         });
         (self.pending, self.seen) = before;
+        if passes {
+            return self.is_early_guard(guard).then_some("!EARLY");
+        }
         let is_repeat = guard.receipts.iter().all(|receipt| self.jobs.is_repeat(*receipt, guard.action, now));
-        (!passes).then_some(if is_repeat { "!SETTLED" } else { "!STALE" })
+        Some(if is_repeat { "!SETTLED" } else { "!STALE" })
     }
 }
 
 impl Model {
     pub(super) fn job_command(&mut self, name: Name, step: &JobStep) -> String {
         match *step {
-            JobStep::Take { consumer, count, token, suspects } => {
-                self.take(name, consumer, count as usize, token, suspects)
+            JobStep::Take { consumer, count, token, suspects, ahead } => {
+                let suspects = suspects.or_else(|| ahead.map(|_| u64::MAX));
+                self.take(name, consumer, count as usize, token, suspects, ahead)
             }
             JobStep::Settle(ref settle) => self.settle_receipts(name, settle),
             JobStep::Note(ref settle) => self.settle_with_note(name, settle),
@@ -198,23 +217,40 @@ impl Model {
         count: usize,
         token: Option<Name>,
         suspects: Option<u64>,
+        ahead: Option<Ahead>,
     ) -> String {
         let (group, entries, now) = (self.groups.get_mut(name).unwrap(), &self.entries, self.now);
         let Some(lease) = group.lease() else {
             return "!ERR".into();
         };
         let repeated = group.jobs.tokens.get(consumer).filter(|last| Some(last.0) == token);
-        let mut receipts = repeated.map(|last| last.1.clone()).unwrap_or_default();
-        receipts
-            .retain(|receipt| group.jobs.entry(entries, receipt.0).is_some() && group.renew(*receipt, now));
+        let mut held = repeated.map(|last| last.1.clone()).unwrap_or_default();
+        held.sort();
+        let mut receipts = Vec::<Receipt>::new();
+        for receipt @ (id, _) in held {
+            let is_in_order =
+                group.predecessor(id).is_none_or(|before| receipts.iter().any(|one| one.0 == before));
+            if is_in_order && group.jobs.entry(entries, id).is_some() && group.renew(receipt, now) {
+                receipts.push(receipt);
+            }
+        }
+        if ahead.is_some() {
+            receipts.sort_by_key(|(_, fence)| *fence);
+        }
         if receipts.is_empty() {
             (group.jobs.suspects_left, group.jobs.started_suspects) = (suspects, Vec::new());
-            let mut ids = group.read(&Vec::from_iter(entries.keys().copied()), consumer, count, false, now);
+            let stream = Vec::from_iter(entries.keys().copied());
+            let mut ids = match ahead {
+                Some(ahead) => group.read_ahead(&stream, consumer, count, ahead, now),
+                None => group.read(&stream, consumer, count, false, now),
+            };
             group.jobs.suspects_left = None;
             if ids.is_empty() {
                 return "nil-array".into();
             }
-            ids.sort();
+            if ahead.is_none() {
+                ids.sort();
+            }
             receipts = ids.into_iter().map(|id| group.jobs.issue(id, consumer, now)).collect();
             group.jobs.tokens.extend(token.map(|token| (consumer, (token, receipts.clone()))));
         }
@@ -226,6 +262,7 @@ impl Model {
                 mark += &format!(" job={job}");
                 mark.extend((inputs > 0).then(|| format!(" after={inputs}")));
             }
+            mark.extend(group.predecessor(id).map(|before| format!(" follows={}", text(before))));
             let (attempt, error) =
                 (group.pending[&id].deliveries, group.jobs.errors.get(&id).unwrap_or(&"nil"));
             let (fields, id) = (fields(group.jobs.entry(entries, id).unwrap().value), text(id));
@@ -243,7 +280,7 @@ impl Model {
         {
             return "!NOJOB".into();
         }
-        let mut verdicts = Vec::new();
+        let (mut verdicts, is_batch) = (Vec::new(), self.groups[name].is_batch(settle));
         for (note, receipt) in (self.steps..).zip(&settle.receipts) {
             let is_cancelled = self.groups[name].jobs.cancelled.contains(&receipt.0);
             let record = self.records.unfinished(name, receipt.0);
@@ -253,11 +290,20 @@ impl Model {
             }
             verdicts.push(verdict.to_owned());
         }
+        if is_batch {
+            self.records.sort_endings();
+        }
         list(verdicts.into_iter())
     }
 
     fn settle_receipts(&mut self, name: Name, settle: &Settle) -> String {
-        list(settle.receipts.iter().map(|receipt| self.settle_receipt(name, settle, *receipt).into()))
+        let is_batch = self.groups[name].is_batch(settle);
+        let verdicts =
+            list(settle.receipts.iter().map(|receipt| self.settle_receipt(name, settle, *receipt).into()));
+        if is_batch {
+            self.records.sort_endings();
+        }
+        verdicts
     }
 
     fn settle_receipt(&mut self, name: Name, settle: &Settle, receipt @ (id, _): Receipt) -> Name {
@@ -265,10 +311,19 @@ impl Model {
         if settle.action == "renew" {
             return if group.renew(receipt, now) { "ok" } else { "stale" };
         }
+        let is_withdrawn = settle.action == "done" && group.jobs.cancelled.contains(&id);
+        let must_wait = settle.delay.is_some() || matches!(settle.action, "done" | "fail" | "fatal");
+        if must_wait
+            && !is_withdrawn
+            && group.jobs.live.contains_key(&receipt)
+            && group.predecessor(id).is_some()
+        {
+            return "early";
+        }
         let Some(consumer) = group.jobs.live.remove(&receipt) else {
             return if group.jobs.is_repeat(receipt, settle.action, now) { "repeat" } else { "stale" };
         };
-        if settle.action == "done" && group.jobs.cancelled.contains(&id) {
+        if is_withdrawn {
             self.ack(name, id);
             return "stale";
         }
@@ -278,7 +333,10 @@ impl Model {
         group.jobs.errors.retain(|_, error| !error.is_empty());
         match settle.action {
             "done" => _ = self.ack(name, id),
-            action => group.give_back(receipt, action, settle.delay, now),
+            action => {
+                group.give_back(receipt, action, settle.delay, now);
+                group.return_followers("nack");
+            }
         }
         "ok"
     }

@@ -12,14 +12,32 @@ impl Group {
         noack: bool,
         now: u64,
     ) -> Vec<Id> {
+        let mut ids = self.read_unsorted(stream, consumer, count, noack, now);
+        if self.flow.is_level8 && self.flow.is_indexed() {
+            ids.sort();
+        }
+        ids
+    }
+
+    /// Like [`Group::read`], but leaves the entries in the order of their turns.
+    pub(super) fn read_unsorted(
+        &mut self,
+        stream: &[Id],
+        consumer: Name,
+        count: usize,
+        noack: bool,
+        now: u64,
+    ) -> Vec<Id> {
         self.seen.insert(consumer, now);
         if self.flow.is_level8 && self.flow.is_indexed() {
             return self.read_in_turns(consumer, count, noack, now);
         }
         let ((due, mut held), mut ids, cursor) =
             (self.retries(consumer, count, now), Vec::new(), self.cursor);
+        let is_stopped =
+            self.offered(consumer, now).iter().any(|(id, row)| !row.is_suspect() && self.stops_buffer(*id));
         // No reply has an entry twice.
-        let mut left = if due.last() > Some(&cursor) { 0 } else { count - due.len() };
+        let mut left = if is_stopped || due.last() > Some(&cursor) { 0 } else { count - due.len() };
         for id in due {
             match self.may_retry(id) {
                 true => ids.push(self.start(id, consumer, noack, now)),
@@ -78,6 +96,9 @@ impl Group {
         for (id, row) in self.offered(consumer, now) {
             suspects += u64::from(row.is_suspect());
             let is_skipped = row.is_suspect() && self.jobs.suspects_left.is_some_and(|left| suspects > left);
+            if !is_skipped && self.stops_buffer(id) {
+                break;
+            }
             if !is_skipped && ids.len() < count.min(room) {
                 if self.may_retry(id) { &mut ids } else { &mut held }.push(id);
             }
@@ -107,6 +128,7 @@ impl Group {
 
     pub(super) fn deliver(&mut self, id: Id, consumer: Name, deliveries: u64, now: u64) {
         self.jobs.make_stale(id);
+        self.cut_run_after(id);
         self.pending.insert(id, Row { owner: Some(consumer), deliveries, at: now, ..Row::default() });
         if let Some(key @ Some(_)) = self.flow.key_of.get(&id) {
             let (in_flight, overtaken) = self.pending_of(key);

@@ -137,6 +137,11 @@ impl Records {
         }
     }
 
+    /// Treats the jobs that have just ended as one batch, which the server finishes in ID order.
+    pub(super) fn sort_endings(&mut self) {
+        self.just_ended.sort_by_key(|id| self.jobs[id].entry);
+    }
+
     pub(super) fn reopen(&mut self, group: Name, entry: Id) {
         let Some(id) = self.of_entry(group, entry).filter(|id| self.jobs[id].is_dead()) else { return };
         if self.named(self.jobs[&id].name, |job| job.ending.is_none()).is_some() {

@@ -3,7 +3,7 @@
 use super::{FATAL, Group, Id, Model, Name, Policy, Row, fields, text};
 
 impl Group {
-    fn is_exhausted(&self, deliveries: u64, reason: Name) -> bool {
+    pub(super) fn is_exhausted(&self, deliveries: u64, reason: Name) -> bool {
         self.policy
             .as_ref()
             .is_some_and(|policy| reason == "fatal" || (1..=deliveries).contains(&policy.max_deliver))
@@ -29,6 +29,16 @@ impl Group {
         row
     }
 
+    /// Ends an attempt that had no result, and the rest of its run. Does nothing if an earlier job of the run has done so.
+    fn abandon(&mut self, id: Id, reason: Name, at: u64) {
+        let Some(owner) = self.pending[&id].owner else { return };
+        if !self.cut_run_at(id) {
+            self.fail(id, reason, at);
+        }
+        self.return_followers(reason);
+        self.pending.get_mut(&id).unwrap().timed_out_at = (reason == "ack-timeout").then_some(owner);
+    }
+
     pub(super) fn nack(&mut self, id: Id, mode: Name, now: u64) -> bool {
         let Some(row) = self.pending.get(&id).cloned() else {
             return false;
@@ -36,6 +46,7 @@ impl Group {
         let receipt = self.jobs.live.keys().find(|receipt| receipt.0 == id && mode == "silent");
         let reason = receipt.map_or("nack", |receipt| self.jobs.silent_reason(*receipt));
         self.jobs.make_stale(id);
+        self.cut_run_after(id);
         let deliveries = match mode {
             "silent" => row.deliveries.saturating_sub(1),
             "fatal" if self.policy.is_none() => FATAL,
@@ -56,7 +67,7 @@ impl Group {
             self.pending.keys().copied().filter(|id| self.pending[id].owner == Some(name)).collect();
         for id in &owned {
             match self.policy {
-                Some(_) => _ = self.fail(*id, "consumer-removed", now),
+                Some(_) => self.abandon(*id, "consumer-removed", now),
                 None => _ = self.pending.remove(id),
             }
         }
@@ -94,7 +105,7 @@ impl Group {
         self.flow.pass_time(now);
         let Policy { ack_wait, consumer_ttl, .. } = self.policy.clone().unwrap_or_default();
         for (id, row) in self.rows(|row| row.owner.is_some() && ack_wait > 0 && now > row.at + ack_wait) {
-            self.fail(id, "ack-timeout", row.at + ack_wait).timed_out_at = row.owner;
+            self.abandon(id, "ack-timeout", row.at + ack_wait);
         }
         for (name, seen) in self.seen.clone() {
             if consumer_ttl > 0 && now > seen + consumer_ttl + consumer_ttl / 16 {

@@ -36,7 +36,6 @@ impl Group {
                 self.pending.remove(&id);
             }
         }
-        ids.sort();
         ids
     }
 
@@ -115,7 +114,7 @@ impl Group {
     /// Makes one delivery, and counts the lower levels that it passes over.
     fn take_turn(&mut self, consumer: Name, now: u64) -> Option<Id> {
         let offers = self.offers(consumer, now);
-        let (level, offer) = self.choose(&offers)?;
+        let (level, offer) = self.choose(&offers).filter(|(_, offer)| !self.stops_buffer(offer.id))?;
         let (key, served, id) = (&offer.key, offer.level, offer.id);
         let was_ready_below = self.is_ready_below(key, served);
         self.flow.count_delivery_in(id, &[level, served], now);
