@@ -65,13 +65,16 @@ fn a_take_that_has_waited_gets_followers_but_no_other_keys() {
 }
 
 #[test]
-fn rates_and_a_single_attempt_allow_only_count() {
+fn rates_a_quota_and_a_single_attempt_allow_only_count() {
     let rate = Some(Rate { count: 100, window_ms: 1000 });
-    for limit in
-        [set_limits(LimitsChange { rate, ..Default::default() }), set_limits(keyed(1, rate)), max_deliver(1)]
-    {
+    for limit in [
+        set_limits(LimitsChange { rate, ..Default::default() }),
+        set_limits(keyed(1, rate)),
+        set_quota("g", Some(NO_BOUNDS)),
+        max_deliver(1),
+    ] {
         let mut shard = Shard::with_ordered_jobs("x y x y");
-        assert_eq!(shard.run(limit), "OK");
+        shard.run(limit);
         assert_eq!(shard.taken(xtake_ahead(1, 9, 9), "id"), "1-0");
         assert_eq!(shard.taken(xtake_ahead(9, 0, 9), "id"), "2-0");
     }
@@ -106,10 +109,9 @@ fn followers_fill_the_rest_of_a_take_in_rounds() {
 }
 
 #[test]
-fn followers_respect_perkey_a_quota_and_half_of_maxpending() {
+fn followers_respect_perkey_and_half_of_maxpending() {
     for (limit, expected) in [
         (set_limits(keyed(2, None)), "1-0, 2-0"),
-        (set_quota("g", Some(NO_BOUNDS)), "1-0"),
         (set_policy("s", PolicyChange { max_pending: Some(5), ..Default::default() }), "1-0, 2-0 1-0"),
     ] {
         let mut shard = Shard::with_ordered_jobs("x x x x");

@@ -35,7 +35,11 @@ impl Group {
         let mut ids = self.read_unsorted(stream, consumer, slots, false, now);
         let policy = self.policy.clone().unwrap();
         let has_rate = self.flow.limits.rate.0 > 0 || self.flow.limits.key_rate.0 > 0;
-        if has_rate || policy.max_deliver == 1 || ids.iter().any(|id| *id > self.cursor) {
+        if has_rate
+            || self.quota.is_some()
+            || policy.max_deliver == 1
+            || ids.iter().any(|id| *id > self.cursor)
+        {
             return ids;
         }
         if ids.len() == slots {
@@ -44,7 +48,6 @@ impl Group {
             self.runs.fills_buffer = false;
         }
         let pending_max = match policy.max_pending {
-            _ if self.quota.is_some() => 0,
             0 => usize::MAX,
             bound => bound as usize / 2,
         };
