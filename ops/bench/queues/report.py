@@ -44,6 +44,7 @@ class Report:
     cores: int
     seconds: int
     rows: list[Row] = field(default_factory=list)
+    cloud: bool = False
 
     def find(self, system: str, workload: Workload) -> Row | None:
         return next((row for row in self.rows if (row.system, row.workload) == (system, workload)), None)
@@ -54,4 +55,5 @@ class Report:
     @staticmethod
     def from_json(text: str) -> "Report":
         values = json.loads(text)
-        return Report(values["cores"], values["seconds"], [Row(**row) for row in values["rows"]])
+        rows = [Row(**row) for row in values["rows"]]
+        return Report(values["cores"], values["seconds"], rows, values.get("cloud", False))

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from lib import cloud
 from lib.driver import progress
 
 from queues import generator
@@ -24,12 +25,14 @@ class Schedule(NamedTuple):
     rounds: int
     seconds: int
     jvm_warm_up_seconds: int
+    cloud: bool
 
 
 class Runner:
     def __init__(self, schedule: Schedule, directory: Path) -> None:
         self.schedule, self.directory = schedule, directory
-        self.report = Report(len(os.sched_getaffinity(0)), schedule.seconds)
+        self.report = Report(len(os.sched_getaffinity(0)), schedule.seconds, cloud=schedule.cloud)
+        self.launcher = cloud.build_launcher(directory) if schedule.cloud else []
         self.paused: dict[Starter, Nodes] = {}
 
     def run(self) -> Report:
@@ -48,7 +51,7 @@ class Runner:
     def started(self, system: System) -> Iterator[Nodes]:
         directory = self.directory / system.name
         directory.mkdir()
-        with system.start(directory) as nodes:
+        with system.start(directory, self.launcher) as nodes:
             yield nodes
         shutil.rmtree(directory)
 
@@ -68,6 +71,8 @@ class Runner:
                 if self.exceeds_capacity(system, workload):
                     continue
                 result = generator.run(system, nodes, workload, self.schedule.seconds)
+                if self.schedule.cloud:
+                    cloud.check_commit(system.name, result["confirm_p50_ms"], system.syncs)
                 self.record(system, nodes.version, workload, result)
                 progress(
                     f"round {number} of {self.schedule.rounds}: {system.name}, {workload}: "

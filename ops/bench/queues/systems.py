@@ -9,7 +9,8 @@ from typing import NamedTuple
 from queues.servers import jetstream, kafka, rabbitmq, weir
 from queues.servers.nodes import Nodes
 
-Starter = Callable[[Path], AbstractContextManager[Nodes]]
+Starter = Callable[[Path, list[str]], AbstractContextManager[Nodes]]
+"""Takes a directory, and the words to put before each server's command."""
 
 
 class System(NamedTuple):

@@ -1,5 +1,6 @@
 """Prints one table per workload."""
 
+from lib import cloud
 from lib.results import print_table
 
 from queues.report import Report, Row
@@ -10,6 +11,8 @@ LATENCIES = ("delivery_p50", "delivery_p99", "confirm_p50", "confirm_p99")
 
 def print_tables(report: Report) -> None:
     print(f"Medians of rounds of {report.seconds} s on {report.cores} cores. Latency is in ms, and CPU time in µs per job.")
+    if report.cloud:
+        print(f"Cloud profile: {cloud.DESCRIPTION}.")
     for workload in sorted({row.workload for row in report.rows}, key=lambda each: (each.rate, each)):
         weir = report.find("weir", workload)
         lines = [cells(row, weir) for row in report.rows if row.workload == workload]

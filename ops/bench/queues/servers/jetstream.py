@@ -15,7 +15,7 @@ PROGRAM = ROOT / ".venv/bin/nats-server"
 
 
 @contextlib.contextmanager
-def start(directory: Path, sync: bool) -> Iterator[Nodes]:
+def start(directory: Path, launcher: list[str], sync: bool) -> Iterator[Nodes]:
     if not PROGRAM.exists():
         raise Failure("nats-server is not installed; run `ops/setup queues`")
     version = subprocess.check_output([PROGRAM, "--version"], text=True).split()[-1].removeprefix("v")
@@ -31,6 +31,6 @@ def start(directory: Path, sync: bool) -> Iterator[Nodes]:
                 "cluster": {"name": "bench", "listen": peers[index], "routes": [f"nats://{peer}" for peer in peers]},
             }
             (directory / f"{name}.conf").write_text(json.dumps(settings, indent=2))
-            nodes.spawn(name, port, [str(PROGRAM), "--config", f"{name}.conf"])
+            nodes.spawn(name, port, [*launcher, str(PROGRAM), "--config", f"{name}.conf"])
         nodes.wait_for_output("metadata leader")
         yield nodes

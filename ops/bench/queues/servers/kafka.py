@@ -40,7 +40,7 @@ SETTINGS = {
 
 
 @contextlib.contextmanager
-def start(directory: Path) -> Iterator[Nodes]:
+def start(directory: Path, launcher: list[str]) -> Iterator[Nodes]:
     jars, first_port = class_path(), free_ports(NODES)
     version = re.findall(r"kafka-server-([\d.]+)\.jar", jars)[0]
     for index, name in enumerate(NAMES):
@@ -49,7 +49,7 @@ def start(directory: Path) -> Iterator[Nodes]:
     format_storage(directory, jars)
     with contextlib.closing(Nodes(directory, version)) as nodes:
         for port, name in enumerate(NAMES, first_port):
-            nodes.spawn(name, port, ["java", *SERVER_FLAGS, "-cp", jars, "kafka.Kafka", f"{name}.properties"])
+            nodes.spawn(name, port, [*launcher, "java", *SERVER_FLAGS, "-cp", jars, "kafka.Kafka", f"{name}.properties"])
         nodes.wait_for_output("Kafka Server started")
         yield nodes
 

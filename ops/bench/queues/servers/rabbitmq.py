@@ -14,7 +14,7 @@ from queues.servers.nodes import NAMES, NODES, PAUSE_SECONDS_MAX, PEER_PORT_OFFS
 
 
 @contextlib.contextmanager
-def start(directory: Path) -> Iterator[Nodes]:
+def start(directory: Path, launcher: list[str]) -> Iterator[Nodes]:
     prefix, first_port = install(), free_ports(NODES)
     mapper_port = first_port + SPARE_PORT_OFFSET
     cookie = directory / ".erlang.cookie"
@@ -28,7 +28,7 @@ def start(directory: Path) -> Iterator[Nodes]:
         for port, name in enumerate(NAMES, first_port):
             (directory / f"{name}.conf").write_text("\n".join(settings(port)) + "\n")
             variables = environment(prefix, directory / name, port, mapper_port)
-            nodes.spawn(name, port, ["env", *variables, f"{prefix}/lib/rabbitmq/sbin/rabbitmq-server"])
+            nodes.spawn(name, port, [*launcher, "env", *variables, f"{prefix}/lib/rabbitmq/sbin/rabbitmq-server"])
             # Nodes that start together can form separate clusters.
             nodes.wait_for_output("Server startup complete")
         yield nodes

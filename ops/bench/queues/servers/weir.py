@@ -11,8 +11,8 @@ from queues.servers.nodes import NODES, Nodes
 
 
 @contextlib.contextmanager
-def start(directory: Path, program: Path) -> Iterator[Nodes]:
+def start(directory: Path, launcher: list[str], program: Path) -> Iterator[Nodes]:
     with contextlib.closing(Cluster(program, directory, NODES)) as cluster:
-        cluster.bootstrap(NODES, None)
+        cluster.bootstrap(NODES, None, launcher=launcher)
         version = subprocess.check_output([program, "--version"], text=True).split()[1]
         yield Nodes(directory, version, list(cluster.running.values()))
