@@ -56,7 +56,7 @@ BENCHMARKS = [
     Task("records", "the CPU cost of job records", f"ops/bench/record-bench {WEIR}", "workers"),
     Task("record-bytes", "the memory of job records, counted by the allocator",
          "/usr/bin/env cargo test --workspace --test record_footprint -- --ignored --nocapture"),
-    Task("workers", "weir-queue, compared with BullMQ and Celery on Redis", f"ops/bench/worker-bench {WEIR}", "frameworks"),
+    Task("workers", "the workers, compared with Graphile, River, BullMQ and Celery", f"ops/bench/worker-bench {WEIR}", "frameworks"),
     Task("replace", "replacing a node, compared with the full sync of a Redis replica", f"ops/bench/replace-bench {WRITERS}"),
     Task("migrate", "a slot migration, compared with that of Redis", f"ops/bench/migrate-bench {WRITERS}"),
     Task("transfer", "time and memory of import, export, backup and restore", f"ops/bench/transfer-bench {WEIR}"),

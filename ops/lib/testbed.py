@@ -139,11 +139,13 @@ def admin_page(client_port: int, path: str) -> str:
 
 
 @contextlib.contextmanager
-def redis_server(server: Path, directory: Path, settings: str, port: int | None = None) -> Iterator[Node]:
+def redis_server(
+    server: Path, directory: Path, settings: str, port: int | None = None, launcher: Sequence[str] = ()
+) -> Iterator[Node]:
     """Runs Redis in a new directory."""
     directory.mkdir()
     port = port or free_ports(1)
-    command = [str(server), "--bind", "127.0.0.1", "--port", str(port), *shlex.split(settings)]
+    command = [*launcher, str(server), "--bind", "127.0.0.1", "--port", str(port), *shlex.split(settings)]
     node = Node(directory.name, port, command, directory)
     try:
         wait_until("Redis is ready", lambda: "Ready to accept connections" in node.out_path.read_text(), [node])

@@ -1,27 +1,42 @@
-// A producer or worker of ops/bench/worker-bench: queue_load.mjs LIBRARY URL CONCURRENCY ROLE TALLY
-import { openSync, writeSync } from "node:fs";
-import * as bullmq from "bullmq";
-import { Queue } from "../../../client/typescript/dist/index.js";
+// A load program of ops/bench/workers/programs.py: queue_load.mjs LIBRARY URL CONCURRENCY ROLE [OPTION...]
+// LIBRARY is "BullMQ", or the path of weir-queue's index.js.
+import { writeSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { BULK_JOBS, count, DATA, repeat } from "./tally.mjs";
 
-const [library, url, slots, role, tally] = process.argv.slice(2);
+const IDLE_QUEUES = 100;
+const SHORT_JOB_MS = 5;
+const SLOW_JOB_MS = 1000;
+
+const [library, url, slots, role, ...options] = process.argv.slice(2);
 const concurrency = Number(slots);
-const file = openSync(tally, "a");
-const count = async () => void writeSync(file, ".");
-const data = { body: "x".repeat(89) };
+const [sleeps, writes, takeAhead, runs] = ["sleep", "write", "take_ahead", "runs"].map((name) => options.includes(name));
 
-function produce(add) {
-  return Promise.all(Array.from({ length: concurrency }, async () => {
-    for (;;) await add().then(count);
-  }));
+async function handle(job) {
+  if (job.name) writeSync(1, "!");
+  if (job.name === "slow") await sleep(SLOW_JOB_MS);
+  else if (sleeps) await sleep(SHORT_JOB_MS);
+  if (writes) job.write("SET", "last", "done");
+  count(1);
 }
 
-if (library === "weir-queue") {
+async function runWeir() {
+  const { Queue, run } = await import(library);
   const queue = new Queue(url, "load");
-  queue.worker({ concurrency }, count);
-  await (role === "worker" ? queue.run() : produce(() => queue.add(data)));
-} else if (role === "worker") {
-  new bullmq.Worker("load", count, { connection: { url }, concurrency, removeOnComplete: { count: 0 } });
-} else {
-  const queue = new bullmq.Queue("load", { connection: { url } });
-  await produce(() => queue.add("job", data));
+  if (role === "producer") return repeat(concurrency, 1, () => queue.add(DATA));
+  if (role === "bulk") return repeat(concurrency, BULK_JOBS, () => queue.addMany(Array(BULK_JOBS).fill({ data: DATA })));
+  const queues = role === "idle" ? Array.from({ length: IDLE_QUEUES }, (_, n) => new Queue(url, `idle-${n}`)) : [queue];
+  for (const each of queues) each.worker({ concurrency, ...(takeAhead && { takeAhead }), ...(runs && { runs }) }, handle);
+  return run();
 }
+
+async function runBullMQ() {
+  const { Queue, Worker } = await import("bullmq");
+  const connection = { url };
+  if (role === "worker") return new Worker("load", async () => count(1), { connection, concurrency, removeOnComplete: { count: 0 } });
+  const queue = new Queue("load", { connection });
+  return repeat(concurrency, 1, () => queue.add("job", DATA));
+}
+
+if (role === "handlers") await repeat(concurrency, 1, () => sleep(SHORT_JOB_MS));
+else await (library === "BullMQ" ? runBullMQ() : runWeir());
