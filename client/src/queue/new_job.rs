@@ -92,6 +92,8 @@ impl NewJob {
     }
 
     /// Starts no attempt later than this after the submission. A running attempt may still succeed.
+    ///
+    /// It must be longer than the [delay](Self::delay).
     pub fn expires(mut self, time: Duration) -> Self {
         self.options.expires = Some(time);
         self
@@ -178,6 +180,8 @@ impl JobOptions {
             invalid("debounce needs a delay, during which later submissions replace the job")
         } else if self.max_delay.is_some() && self.debounce.is_none() {
             invalid("max_delay needs debounce; to postpone a single job, use delay")
+        } else if self.expires.is_some_and(|time| millis(time) <= self.delay.map_or(0, millis)) {
+            invalid("the job would expire before it is due; make expires longer than delay")
         } else if self.allow_failures && self.after.is_none() {
             invalid("allow_failures needs after, which names the jobs that may fail")
         } else if self.priority.is_some_and(|priority| !(1..=5).contains(&priority)) {

@@ -141,6 +141,7 @@ async fn a_refused_submission_says_why_and_which_jobs_exist() -> Outcome {
         (job("b").priority(6), "priority"),
         (job("b").debounce("n"), "needs a delay"),
         (job("b").max_delay(HOUR), "needs debounce"),
+        (job("b").delay(HOUR).expires(HOUR), "expire before"),
         (job("b").allow_failures(), "needs after"),
         (job("b").unique("n").after(["a"]), "only one of"),
         (job("b").after(std::iter::repeat_n("a", 10_001)), "10,000 inputs"),
