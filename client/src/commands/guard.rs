@@ -5,6 +5,7 @@ use crate::client::Client;
 use crate::command::{Repeat, Target, Unit};
 use crate::error::Error;
 use std::sync::atomic::Ordering;
+use weir_env::time::{Instant, sleep};
 use weir_resp::{ErrorKind, Value};
 
 /// The result of [`XSettle::guard`].
@@ -27,6 +28,8 @@ impl XSettle {
     ///
     /// The call is retried after a lost reply, and commits at most once. [`Settle::Renew`] leaves its receipts valid, so
     /// it is retried only if every command is idempotent.
+    ///
+    /// In a [run](crate::WorkerBuilder::runs), the call waits within its timeout for the earlier jobs to commit.
     ///
     /// # Examples
     ///
@@ -57,7 +60,7 @@ impl XSettle {
             unit.repeat = Repeat::Idempotent;
         }
         client.check_multi(unit.target).await?;
-        let mut values = client.run(&unit, client.options().timeout).await?;
+        let mut values = client.run_in_turn(&unit).await?;
         match values.pop().unwrap_or(Value::Null) {
             Value::Array(mut replies) if replies.len() == transaction.cmds.len() => {
                 Ok(Guarded::Applied(replies.split_off(1)))
@@ -72,6 +75,23 @@ impl XSettle {
 }
 
 impl Client {
+    /// Repeats a guarded transaction while an earlier job of its run is unfinished.
+    async fn run_in_turn(&self, unit: &Unit) -> Result<Vec<Value>, Error> {
+        let (deadline, mut refusals) = (Instant::now() + self.options().timeout, 0);
+        loop {
+            let error = match self.run(unit, deadline.saturating_duration_since(Instant::now())).await {
+                Err(Error::Server(error)) if error.code() == "EARLY" => error,
+                result => return result,
+            };
+            refusals += 1;
+            let pause = self.inner.backoff(refusals);
+            if Instant::now() + pause >= deadline {
+                return Err(Error::Server(error));
+            }
+            sleep(pause).await;
+        }
+    }
+
     /// Runs an empty transaction before the first guarded one. If the user may not run `MULTI`, the commands that are
     /// pipelined after it would run unguarded.
     async fn check_multi(&self, target: Target) -> Result<(), Error> {

@@ -72,6 +72,8 @@ pub struct TakenJob {
     pub record_id: Option<Bytes>,
     /// The number of jobs that it was submitted to run after.
     pub input_count: u64,
+    /// Its predecessor in a run.
+    pub(crate) follows: Option<EntryId>,
 }
 
 impl FromValue for TakenJob {
@@ -86,6 +88,7 @@ impl FromValue for TakenJob {
             error: fields.text("error")?,
             record_id: fields.get("job")?,
             input_count: fields.get::<Option<u64>>("after")?.unwrap_or(0),
+            follows: fields.get("follows")?,
         })
     }
 }
@@ -118,6 +121,16 @@ impl XTake {
     /// A suspect may have crashed its last worker. The others keep their attempts, and wait for a later call.
     pub fn suspects(mut self, jobs: u64) -> Self {
         self.suspects = Some(jobs.min(i64::MAX as u64));
+        self
+    }
+
+    /// Adds `AHEAD` and `RUN`, each unless it is 0. They need format level 9.
+    pub(crate) fn ahead(mut self, jobs: usize, run_length: usize) -> Self {
+        for (option, value) in [("AHEAD", jobs), ("RUN", run_length)] {
+            if value > 0 {
+                self.cmd.args.push(option).push_int(value);
+            }
+        }
         self
     }
 

@@ -99,8 +99,8 @@ impl TopicConsumerBuilder {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Invalid`] if the member name is empty or the reserved name `:nobody`. Also
-    /// fails if the group cannot be created.
+    /// Returns [`Error::Invalid`] if the member name is empty or the reserved name `:nobody`, or if the
+    /// workers would take ahead. Also fails if the group cannot be created.
     pub async fn run<F, R, E>(self, handler: F) -> Result<TopicConsumer, Error>
     where
         F: Fn(Delivery) -> R + Send + Sync + 'static,
@@ -111,6 +111,13 @@ impl TopicConsumerBuilder {
             return Err(Error::Invalid("a member name must not be empty or `:nobody`".into()));
         }
         let client = self.topic.client.clone();
+        // Later entries of a partition could overtake those that a buffer returns.
+        if (self.configure)(client.worker(self.topic.stream_of(0), &self.group, &self.member))
+            .config
+            .takes_ahead()
+        {
+            return Err(Error::Invalid("a topic cannot have take_ahead or runs; use prefetch".into()));
+        }
         let owners = self.topic.owners();
         client.ensure_group(owners.as_ref(), &self.group, &["0"]).await?;
         let handler: Handler = Arc::new(move |delivery| {

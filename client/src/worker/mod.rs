@@ -1,12 +1,15 @@
 //! Consumer group workers, which read entries, run a handler for each, and acknowledge them.
 
+mod batch;
 mod delivery;
 mod ops;
 mod receipt_ops;
 #[cfg(feature = "serde")]
 mod results;
 mod runner;
+mod tally;
 
+pub use batch::BatchOutcome;
 pub use delivery::Delivery;
 
 use crate::client::Client;
@@ -30,6 +33,10 @@ const LEASE_MIN: Duration = Duration::from_millis(100);
 
 /// The application's handler, with its future and its error type erased.
 pub(crate) type Handler = Arc<dyn Fn(Delivery) -> BoxFuture<'static, Result<(), HandlerError>> + Send + Sync>;
+
+/// A handler for batches. Unless it fails as a whole, it returns the error text, if any, of each job.
+type BatchHandler = Arc<dyn Fn(Vec<Delivery>) -> BoxFuture<'static, BatchResult> + Send + Sync>;
+type BatchResult = Result<Vec<Option<String>>, HandlerError>;
 
 /// The error that the application's handler returned. Its type only has to implement `Display`, so only its text is kept.
 #[derive(Debug)]
@@ -59,6 +66,10 @@ pub(crate) struct Config {
     pub(crate) start: GroupStart,
     pub(crate) concurrency: usize,
     pub(crate) prefetch: usize,
+    pub(crate) take_ahead: bool,
+    pub(crate) runs: bool,
+    pub(crate) batch_size: usize,
+    pub(crate) batch_wait: Duration,
     pub(crate) lease: Duration,
     pub(crate) block: Duration,
     pub(crate) handler_timeout: Option<Duration>,
@@ -72,6 +83,12 @@ pub(crate) struct Config {
     pub(crate) exclusive: bool,
     /// The time at which the worker aborts. Extended whenever the partition's lease is renewed.
     pub(crate) valid_until: Option<watch::Receiver<Instant>>,
+}
+
+impl Config {
+    pub(crate) fn takes_ahead(&self) -> bool {
+        self.take_ahead || self.runs
+    }
 }
 
 impl Client {
@@ -145,6 +162,10 @@ impl Client {
                 start: GroupStart::First,
                 concurrency: 1,
                 prefetch: 0,
+                take_ahead: false,
+                runs: false,
+                batch_size: 100,
+                batch_wait: Duration::from_millis(50),
                 lease: Duration::from_secs(30),
                 block: Duration::from_secs(1),
                 handler_timeout: None,
@@ -193,6 +214,29 @@ impl WorkerBuilder {
     /// The default, and the minimum, is the [concurrency](Self::concurrency).
     pub fn prefetch(mut self, entries: usize) -> Self {
         self.config.prefetch = entries;
+        self
+    }
+
+    /// Takes jobs before slots are free, and starts the next job while the last one commits. It is off by default.
+    ///
+    /// The worker holds about as many extra jobs as it finishes during two commits, which is none if handlers are slow.
+    /// It returns those that have not started after 30 ms. A crash repeats up to 1,000 finished jobs, and a handler
+    /// may not see the [attached](Delivery::attach) writes of earlier jobs, except those of its ordering key.
+    ///
+    /// Without [receipts](Client::worker#receipts) and format level 9, the worker logs a warning and takes jobs only for
+    /// free slots. The option cannot be combined with [`prefetch`](Self::prefetch), or used in a topic.
+    pub fn take_ahead(mut self, enabled: bool) -> Self {
+        self.config.take_ahead = enabled;
+        self
+    }
+
+    /// Takes several consecutive jobs of an ordering key at once. It implies [`take_ahead`](Self::take_ahead), and is
+    /// off by default.
+    ///
+    /// They start and commit in order, but each starts before its predecessor has committed, so it may not see that
+    /// job's attached writes. After a crash or a refused commit, handlers repeat from the first unsettled job.
+    pub fn runs(mut self, enabled: bool) -> Self {
+        self.config.runs = enabled;
         self
     }
 
@@ -303,8 +347,8 @@ impl WorkerBuilder {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Invalid`] if the dead-letter stream is in a different slot. Also fails if the
-    /// group cannot be created, or if [required receipts](Self::require_receipts) are unavailable.
+    /// Returns [`Error::Invalid`] if the dead-letter stream is in a different slot, or options conflict. Also fails
+    /// if the group cannot be created, or if [required receipts](Self::require_receipts) are unavailable.
     pub async fn run<F, R, E>(self, handler: F) -> Result<Worker, Error>
     where
         F: Fn(Delivery) -> R + Send + Sync + 'static,
@@ -318,12 +362,23 @@ impl WorkerBuilder {
         self.run_boxed(handler, Handle::current()).await
     }
 
-    pub(crate) async fn run_boxed(
+    pub(crate) async fn run_boxed(self, handler: Handler, handler_runtime: Handle) -> Result<Worker, Error> {
+        self.launch(handler, None, handler_runtime).await
+    }
+
+    /// With a `batch_handler`, `handler` gets the batches of one job.
+    async fn launch(
         mut self,
         handler: Handler,
+        batch_handler: Option<BatchHandler>,
         handler_runtime: Handle,
     ) -> Result<Worker, Error> {
         let config = &mut self.config;
+        if config.takes_ahead() && config.prefetch > config.concurrency {
+            return Err(Error::Invalid(
+                "take_ahead and runs choose how many jobs to hold; remove prefetch".into(),
+            ));
+        }
         let crosses =
             config.dead_letters.as_ref().is_some_and(|dead| key_slot(dead) != key_slot(&config.stream));
         if crosses && self.client.options().is_sharded() {
@@ -334,7 +389,12 @@ impl WorkerBuilder {
         config.prefetch = config.prefetch.max(config.concurrency);
         ops::make_group(&self.client, config).await?;
         if config.require_receipts {
-            receipt_ops::require(&self.client, config).await?;
+            let policy = receipt_ops::require(&self.client, config).await?;
+            if batch_handler.is_some() && policy.deliveries_max == Some(1) {
+                let why =
+                    "a last attempt runs alone, so batches need a policy with a deliveries_max of at least 2";
+                return Err(Error::Invalid(why.into()));
+            }
         }
         let (stop, stopping) = watch::channel(Stop::No);
         let (ended, end) = oneshot::channel();
@@ -342,7 +402,8 @@ impl WorkerBuilder {
         let WorkerBuilder { client: Client { inner: router, io_thread }, config } = self;
         let work = io_thread.clone().run(router, move |inner| {
             let client = Client { inner, io_thread };
-            let runner = runner::Runner::new(client, config, handler, handler_runtime, stopping);
+            let runner =
+                runner::Runner::new(client, config, handler, batch_handler, handler_runtime, stopping);
             // The result must arrive even if the application's runtime is blocked.
             runner.run().map(move |result| drop(ended.send(result))).boxed()
         });
@@ -389,6 +450,7 @@ impl Worker {
     ///
     /// The worker stops reading, then handles and acknowledges the entries that it already holds. It
     /// does **not** drain the stream; the [quick start](crate#quick-start) shows how to wait for that.
+    /// Jobs that it has [taken ahead](WorkerBuilder::take_ahead), or that wait for a batch, return to the group.
     ///
     /// Entries that are waiting for a retry are released with `XNACK`. A new worker claims them
     /// immediately, and a running one within half a lease. If the server lacks `XNACK`, they stay

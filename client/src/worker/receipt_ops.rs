@@ -1,9 +1,13 @@
 //! The requests that a worker sends for jobs with receipts.
 
+use super::tally::Tally;
 use super::{Config, ops};
 use crate::command::Cmd;
 use crate::commands::records::{PROGRESS_NOTE, RESULT_NOTE};
-use crate::{Call, Client, EntryId, Error, Fate, Guarded, Receipt, ServerError, Settle, Settled};
+use crate::{
+    Call, Client, EntryId, Error, Fate, Guarded, Policy, Receipt, ServerError, Settle, Settled, Transaction,
+    XSettle,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -37,6 +41,7 @@ pub(super) struct Settlement {
 impl Settlement {
     pub(super) const DONE: Settlement = Settlement::of(Settle::Done);
     pub(super) const RENEW: Settlement = Settlement::of(Settle::Renew);
+    pub(super) const SILENT: Settlement = Settlement::of(Settle::Silent);
     /// Ends a job that is being cancelled. Unlike `SILENT`, it does not refund an attempt whose lease has merely expired.
     pub(super) const LET_GO: Settlement = Settlement::of(Settle::Fail);
 
@@ -120,6 +125,13 @@ pub(super) fn is_rejection(error: &Error) -> bool {
     matches!(kind, Some(ErrorKind::NoPermission | ErrorKind::UnknownCommand | ErrorKind::NeedsUpgrade))
 }
 
+/// Whether the server or its format level lacks an option of `XTAKE`.
+pub(super) fn is_unknown_option(error: &Error) -> bool {
+    error.server().is_some_and(|reply| {
+        reply.kind() == ErrorKind::NeedsUpgrade || reply.message().starts_with("syntax error")
+    })
+}
+
 /// Whether the group, or its `ACKWAIT`, has been removed.
 pub(super) fn is_removal(error: &Error) -> bool {
     let kind = error.server().map(ServerError::kind);
@@ -141,13 +153,13 @@ pub(super) async fn probe(client: Client, config: Config) -> Result<(), Error> {
     client.xsettle(&config.stream, &config.group, Settle::Renew, [NEVER_ISSUED]).await.map(drop)
 }
 
-/// Fails unless the group has `ACKWAIT` and guarded transactions work.
-pub(super) async fn require(client: &Client, config: &Config) -> Result<(), Error> {
+/// Returns the group's policy. Fails unless it has `ACKWAIT` and guarded transactions work.
+pub(super) async fn require(client: &Client, config: &Config) -> Result<Policy, Error> {
     let check = async {
         let policy = ops::read_policy(client.clone(), config.clone()).await?;
-        policy.and_then(|policy| policy.ack_wait).ok_or_else(unsupported)?;
+        let policy = policy.filter(|policy| policy.ack_wait.is_some()).ok_or_else(unsupported)?;
         let done = client.xsettle(&config.stream, &config.group, Settle::Done, [NEVER_ISSUED]);
-        done.guard(client.transaction()).await.map(drop)
+        done.guard(client.transaction()).await.map(|_| policy)
     };
     check.await.map_err(|error| if is_transient(&error) { error } else { unsupported() })
 }
@@ -210,6 +222,7 @@ pub(super) async fn commit(
     full_warning: FullWarning,
 ) -> Result<Guarded, Error> {
     let (receipt, mut failures, mut unknown) = (commit.receipt, 0, 0);
+    let mut waiting = None;
     loop {
         let error = match commit.send(&client, &config).await {
             Err(error) if commit.progress.is_some() && (error.is_full() || exceeds_notes_limit(&error)) => {
@@ -233,6 +246,7 @@ pub(super) async fn commit(
         }
         if error.is_full() {
             full_warning.report(&error);
+            waiting.get_or_insert_with(|| full_warning.waiting.charge(1));
         } else {
             tracing::warn!(target: "weir_client", id = %receipt.id, %error, "failed to commit a job; retrying");
         }
@@ -240,13 +254,30 @@ pub(super) async fn commit(
     }
 }
 
-/// Lets the refused commits of a worker share one warning. Holds the time of the last refusal.
+/// Acknowledges `count` jobs together with their writes. Returns `None` if that was refused, or its outcome is unknown.
+pub(super) async fn commit_many(done: XSettle, writes: Transaction, count: usize) -> Option<Vec<Settled>> {
+    if writes.cmds.is_empty() {
+        return done.await.ok().filter(|verdicts| verdicts.len() == count);
+    }
+    let guarded = done.guard(writes).await.ok()?;
+    (guarded != Guarded::Stale).then(|| vec![Settled::Applied; count])
+}
+
+/// Lets the refused commits of a worker share one warning.
 #[derive(Clone, Default)]
-pub(super) struct FullWarning(Arc<Mutex<Option<Instant>>>);
+pub(super) struct FullWarning {
+    last_refusal: Arc<Mutex<Option<Instant>>>,
+    /// The number of commits that wait for room.
+    waiting: Tally,
+}
 
 impl FullWarning {
+    pub(super) fn is_waiting(&self) -> bool {
+        self.waiting.total() > 0
+    }
+
     fn report(&self, error: &Error) {
-        let previous = self.0.lock().replace(Instant::now());
+        let previous = self.last_refusal.lock().replace(Instant::now());
         if previous.is_none_or(|refused| refused.elapsed() >= FULL_QUIET) {
             tracing::warn!(
                 target: "weir_client", %error,

@@ -1,8 +1,11 @@
 //! What a handler stores as JSON: its result, its progress, and further jobs.
 
-use super::{Delivery, Handler, HandlerError, Worker, WorkerBuilder};
+use super::batch::one_per_job;
+use super::delivery::Requests;
+use super::{BatchHandler, Delivery, Handler, HandlerError, Worker, WorkerBuilder};
 use crate::{Error, JobHandle, NewJob, Queue, Settle};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::Serialize;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -35,19 +38,58 @@ impl WorkerBuilder {
             Box::pin(async move {
                 let value = run.await.map_err(HandlerError::new)?;
                 let Some(requests) = requests else { return Ok(()) };
-                match encode("result", &value, RESULT_BYTES_MAX) {
-                    Ok(json) => {
-                        requests.lock().result = (json != "null").then_some(json);
-                        Ok(())
-                    }
-                    Err(error) => {
-                        requests.lock().on_error = Some((Settle::Fatal, None));
-                        Err(HandlerError::new(error))
-                    }
-                }
+                store_result(&requests.0, &value)
             })
         });
         self.require_receipts().run_boxed(handler, Handle::current()).await
+    }
+
+    /// Like [`run_batches`](Self::run_batches), but stores each `Ok` value as the [result](Self::run_with_results) of its
+    /// job. Needs the `serde` feature.
+    ///
+    /// # Errors
+    ///
+    /// As for [`run_batches`](Self::run_batches).
+    pub async fn run_batches_with_results<F, R, T, E>(self, handler: F) -> Result<Worker, Error>
+    where
+        F: Fn(Vec<Delivery>) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<Vec<Result<T, E>>, E>> + Send + 'static,
+        T: Serialize,
+        E: Display,
+    {
+        let handler: BatchHandler = Arc::new(move |jobs: Vec<Delivery>| {
+            let requests =
+                Vec::from_iter(jobs.iter().map(|job| job.record_id.is_some().then(|| job.requests.clone())));
+            let run = handler(jobs);
+            Box::pin(async move {
+                let outcomes = run.await.map_err(HandlerError::new)?;
+                let mut failures = Vec::new();
+                for job in one_per_job(outcomes, requests.len())?.into_iter().zip(requests) {
+                    failures.push(match job {
+                        (Err(error), _) => Some(error.to_string()),
+                        (Ok(value), Some(requests)) => {
+                            store_result(&requests.0, &value).err().map(|error| error.message)
+                        }
+                        (Ok(_), None) => None,
+                    });
+                }
+                Ok(failures)
+            })
+        });
+        self.run_boxed_batches(handler).await
+    }
+}
+
+fn store_result<T: Serialize>(requests: &Mutex<Requests>, value: &T) -> Result<(), HandlerError> {
+    match encode("result", value, RESULT_BYTES_MAX) {
+        Ok(json) => {
+            requests.lock().result = (json != "null").then_some(json);
+            Ok(())
+        }
+        Err(error) => {
+            requests.lock().on_error = Some((Settle::Fatal, None));
+            Err(HandlerError::new(error))
+        }
     }
 }
 

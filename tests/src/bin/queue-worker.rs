@@ -10,6 +10,16 @@ use weir_client::{Client, Delivery, JobStatus, NewJob};
 struct Scenario {
     url: String,
     name: String,
+    #[serde(default)]
+    worker: WorkerOptions,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct WorkerOptions {
+    concurrency: Option<usize>,
+    take_ahead: bool,
+    runs: bool,
 }
 
 #[derive(Deserialize, Default)]
@@ -63,6 +73,8 @@ async fn main() -> Result<()> {
     let client = Client::connect_url(&scenario.url).await?;
     let consumer = format!("rust-{}", std::process::id());
     let worker = client.worker(scenario.name.as_str(), "workers", consumer.as_str());
-    let _worker = worker.concurrency(16).run_with_results(move |job| handle(client.clone(), job)).await?;
+    let WorkerOptions { concurrency, take_ahead, runs } = scenario.worker;
+    let worker = worker.concurrency(concurrency.unwrap_or(16)).take_ahead(take_ahead).runs(runs);
+    let _worker = worker.run_with_results(move |job| handle(client.clone(), job)).await?;
     std::future::pending().await
 }

@@ -1,5 +1,7 @@
 //! The client's calls for policies, timers and retention, and its worker under a policy.
 
+mod ahead;
+mod batches;
 mod blocking;
 mod full_node;
 mod keys;

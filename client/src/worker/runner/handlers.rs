@@ -4,7 +4,7 @@ use super::{End, Runner};
 use crate::handler_scope::IN_HANDLER;
 use crate::worker::delivery::{Ownership, Requests};
 use crate::worker::{Delivery, HandlerError, Stop};
-use crate::{EntryId, Error, Receipt};
+use crate::{EntryId, Error, Receipt, Settle};
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -40,13 +40,21 @@ struct HandlerCall {
     requests: Arc<AssertUnwindSafe<Mutex<Requests>>>,
     ownership: Arc<Ownership>,
     began: Began,
+    is_in_batch: bool,
 }
 
 impl Watchdog {
-    fn add(&mut self, delivery: &Delivery) -> watch::Sender<Option<Instant>> {
+    fn add(&mut self, delivery: &Delivery, is_in_batch: bool) -> watch::Sender<Option<Instant>> {
         let (sender, began) = watch::channel(None);
         let (id, receipt, requests) = (delivery.entry.id, delivery.receipt, delivery.requests.clone());
-        self.calls.push(HandlerCall { id, receipt, requests, ownership: delivery.ownership.clone(), began });
+        self.calls.push(HandlerCall {
+            id,
+            receipt,
+            requests,
+            ownership: delivery.ownership.clone(),
+            began,
+            is_in_batch,
+        });
         self.next_check.get_or_insert_with(|| Instant::now() + CHECK_EVERY);
         sender
     }
@@ -57,7 +65,7 @@ impl Runner {
         let (id, receipt, requests) = (delivery.entry.id, delivery.receipt, delivery.requests.clone());
         let (handler, ends) = (self.handler.clone(), self.ends.0.clone());
         let limit = self.config.handler_timeout;
-        let watched = limit.map(|_| self.watchdog.add(&delivery));
+        let watched = limit.map(|_| self.watchdog.add(&delivery, false));
         let stuck = self.watchdog.stuck.get(&id).cloned();
         let inputs = self.look_up_inputs(&delivery);
         let call = async move {
@@ -75,28 +83,62 @@ impl Runner {
             if let Some(watched) = &watched {
                 watched.send_replace(Some(began));
             }
-            let run = AssertUnwindSafe(call).catch_unwind();
-            let outcome = match limit {
-                None => Some(run.await),
-                Some(limit) => timeout(limit, run).await.ok(),
-            };
+            let outcome = supervise(call, limit).await;
             let mut requests = requests.lock().close();
             if requests.closed {
                 return;
             }
             // A panic or a timeout is always an ordinary failure.
-            requests.on_error.take_if(|_| !matches!(outcome, Some(Ok(Err(_)))));
-            let failure = match outcome {
-                Some(Ok(Ok(()))) => None,
-                Some(Ok(Err(error))) => Some(error.message),
-                Some(Err(panic)) => Some(format!("panicked: {}", text_of(&*panic))),
-                None => Some(format!("not done within {:?}", limit.unwrap_or_default())),
-            };
+            requests.on_error.take_if(|_| !matches!(outcome, Ok(Err(_))));
+            let failure = outcome.flatten().err().map(|error| error.message);
             let _ = ends.send(End { id, took: began.elapsed(), failure, receipt, requests });
         };
         self.running += 1;
         self.last_progress = Instant::now();
         self.spawn_on_handler_runtime(Box::pin(task))
+    }
+
+    /// Spawns the batch handler, which reports one result per job. Returns `None` if there is nothing to call.
+    pub(super) fn spawn_batch(&mut self, mut deliveries: Vec<Delivery>) -> Option<TaskHandle> {
+        if deliveries.len() <= 1 {
+            return deliveries.pop().map(|delivery| self.spawn_handler(delivery));
+        }
+        let (handler, ends, limit) =
+            (self.batch_handler.clone()?, self.ends.0.clone(), self.config.handler_timeout);
+        let (mut jobs, mut watched) = (Vec::new(), Vec::new());
+        for delivery in &deliveries {
+            jobs.push((delivery.entry.id, delivery.receipt, delivery.requests.clone()));
+            if limit.is_some() {
+                watched.push(self.watchdog.add(delivery, true));
+            }
+        }
+        let call = async move { IN_HANDLER.scope((), handler(deliveries)).await };
+        let task = async move {
+            let began = Instant::now();
+            for watched in &watched {
+                watched.send_replace(Some(began));
+            }
+            let outcome = supervise(call, limit).await;
+            let took = began.elapsed();
+            for (index, (id, receipt, requests)) in jobs.into_iter().enumerate() {
+                let mut requests = requests.lock().close();
+                let failure = match &outcome {
+                    Ok(Ok(failures)) => failures.get(index).cloned().flatten(),
+                    // Any of the jobs may be the cause, so none fails permanently.
+                    Ok(Err(error)) | Err(error) => {
+                        requests.on_error.take_if(|(action, _)| outcome.is_err() || *action == Settle::Fatal);
+                        Some(error.message.clone())
+                    }
+                };
+                requests.on_error.take_if(|_| failure.is_none());
+                if !requests.closed {
+                    let _ = ends.send(End { id, took, failure, receipt, requests });
+                }
+            }
+        };
+        self.running += 1;
+        self.last_progress = Instant::now();
+        Some(self.spawn_on_handler_runtime(Box::pin(task)))
     }
 
     /// Reports the timeouts of stuck handlers, which frees their slots.
@@ -111,14 +153,17 @@ impl Runner {
                 calls.push(call);
                 continue;
             }
-            let HandlerCall { id, receipt, requests, ownership, began } = call;
+            let HandlerCall { id, receipt, requests, ownership, began, is_in_batch } = call;
             let has_result = requests.lock().close().closed;
             if !has_result {
                 // The failure ends the receipt. Without one, the worker may keep the entry for a retry.
                 if receipt.is_some() {
                     ownership.set_lost(true);
                 }
-                stuck.entry(id).or_insert(began);
+                // The retries of a batch must not wait for a thread that another of its jobs may be blocking.
+                if !is_in_batch {
+                    stuck.entry(id).or_insert(began);
+                }
                 let failure = Some(format!("not done within {limit:?}, and its thread is blocked"));
                 let _ = self.ends.0.send(End { id, took, failure, receipt, requests: Requests::default() });
             }
@@ -156,6 +201,18 @@ impl Runner {
         let _runtime = self.handler_runtime.enter();
         self.client.env().spawn.spawn("weir-client handler", task)
     }
+}
+
+/// Runs a handler call. Fails if it panics or exceeds `limit`.
+async fn supervise<F: Future>(call: F, limit: Option<Duration>) -> Result<F::Output, HandlerError> {
+    let run = AssertUnwindSafe(call).catch_unwind();
+    let outcome = match limit {
+        None => run.await,
+        Some(limit) => {
+            timeout(limit, run).await.map_err(|_| HandlerError::new(format!("not done within {limit:?}")))?
+        }
+    };
+    outcome.map_err(|panic| HandlerError::new(format!("panicked: {}", text_of(&*panic))))
 }
 
 /// Extracts the message from a panic payload.

@@ -10,12 +10,12 @@ mod receipts;
 
 use super::delivery::{Ownership, Requests};
 use super::ops::{self, Releases, Whose};
-use super::{Config, Delivery, Handler, Stop, Taken, WorkDone, receipt_ops};
+use super::{BatchHandler, Config, Delivery, Handler, Stop, Taken, WorkDone, receipt_ops};
 use crate::error::Error;
 use crate::{Entry, EntryId, Nack, Policy, Receipt, Settle};
 use crate::{client::Client, router::jittered};
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use handlers::Watchdog;
 use policy::Mode;
 use receipts::{ReceiptEvent, Receipts};
@@ -29,11 +29,14 @@ use weir_env::{BoxFuture, TaskHandle};
 
 /// The maximum number of IDs in one `XACK`.
 const ACKS_MAX: usize = 1000;
+/// How long the loop of a worker with a buffer may keep the connections on its thread waiting.
+const YIELD_EVERY: Duration = Duration::from_millis(1);
 
 pub(super) struct Runner {
     client: Client,
     config: Config,
     handler: Handler,
+    batch_handler: Option<BatchHandler>,
     handler_runtime: Handle,
     /// When a handler last started or finished, or the handlers' runtime last responded.
     last_progress: Instant,
@@ -139,6 +142,7 @@ impl Runner {
         client: Client,
         config: Config,
         handler: Handler,
+        batch_handler: Option<BatchHandler>,
         handler_runtime: Handle,
         stop: watch::Receiver<Stop>,
     ) -> Runner {
@@ -150,6 +154,7 @@ impl Runner {
             client,
             config,
             handler,
+            batch_handler,
             handler_runtime,
             last_progress: now,
             watchdog: Watchdog::default(),
@@ -184,6 +189,7 @@ impl Runner {
     }
 
     pub(super) async fn run(mut self) -> Result<WorkDone, Error> {
+        let mut yielded = Instant::now();
         loop {
             if let Err(error) = self.wait_for_stuck_runtime().await {
                 self.failed(&error);
@@ -216,6 +222,13 @@ impl Runner {
                 Some(event) = self.asked.next() => self.happened(event),
                 () = sleep_until(wake) => {}
             }
+            if self.has_buffer() {
+                if yielded.elapsed() >= YIELD_EVERY {
+                    tokio::task::yield_now().await;
+                    yielded = Instant::now();
+                }
+                self.drain_events();
+            }
         }
         for job in self.jobs.values() {
             if let State::Running(task) = &job.state {
@@ -226,6 +239,16 @@ impl Runner {
         match self.fatal {
             Some(error) => Err(error),
             None => Ok(self.done),
+        }
+    }
+
+    /// Handles all events that are ready. With a buffer, the results of handlers could otherwise starve the requests.
+    fn drain_events(&mut self) {
+        while let Ok(end) = self.ends.1.try_recv() {
+            self.ended(end);
+        }
+        while let Some(Some(event)) = self.asked.next().now_or_never() {
+            self.happened(event);
         }
     }
 
@@ -251,11 +274,15 @@ impl Runner {
     /// Returns how many more entries the worker can accept.
     fn room(&self) -> usize {
         // After a fallback, the jobs with receipts start before any other entry is read.
-        let is_draining = self.receipts.has_ready() && !self.uses_receipts(Instant::now());
+        let uses_receipts = self.uses_receipts(Instant::now());
+        let is_draining = !uses_receipts && self.receipts.has_ready();
         if is_draining
             || self.to_ack.len().max(self.to_release.len()).max(self.receipts.finished_count()) >= ACKS_MAX
         {
             0
+        } else if uses_receipts && self.has_buffer() {
+            // `plan_take` decides.
+            self.config.concurrency
         } else {
             self.config.prefetch.saturating_sub(self.jobs.len() + self.receipts.held_count())
         }
@@ -294,6 +321,7 @@ impl Runner {
         } else if self.uses_receipts(now) {
             self.take_jobs(now, room);
         } else if !self.reading {
+            self.warn_of_no_buffer();
             self.reading = true;
             let block = self.block(now);
             let read = ops::read_new(self.client.clone(), self.config.clone(), room, block, server_retries);
@@ -450,13 +478,18 @@ impl Runner {
     /// Reports a handler's result, and makes room for the next handler.
     fn free_slot(&mut self, end: &End) {
         self.client.options().observer.handled(&self.config.stream, end.id, end.took, end.failure.as_deref());
-        self.running -= 1;
+        // With a buffer, the slot was freed when the handler returned.
+        if end.receipt.is_none() || !self.has_buffer() {
+            self.running -= 1;
+        }
     }
 
     fn ended(&mut self, end: End) {
         self.last_progress = Instant::now();
-        if let Some(receipt) = end.receipt {
-            return self.attempt_ended(receipt, end);
+        match end.receipt {
+            Some(receipt) if self.has_buffer() => return self.buffered_attempt_ended(receipt, end),
+            Some(receipt) => return self.attempt_ended(receipt, end),
+            None => {}
         }
         self.free_slot(&end);
         let End { id, failure, requests, .. } = end;
@@ -497,6 +530,9 @@ impl Runner {
             sooner(at);
         }
         if let Some(at) = self.next_lease_timer() {
+            sooner(at);
+        }
+        if let Some(at) = self.next_buffer_timer(now) {
             sooner(at);
         }
         if let Some(check) = self.next_policy_check.filter(|_| !stopping) {

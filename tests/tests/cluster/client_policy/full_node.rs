@@ -6,7 +6,7 @@ use super::{Driven, Outcome, add, attempts, setup};
 use weir_client::{Client, EntryState, JobState};
 use weir_harness::testing::{PATIENCE, TestCluster, ask, connect, wait_until};
 
-async fn fill(cluster: &TestCluster, client: &Client) -> Outcome {
+pub(super) async fn fill(cluster: &TestCluster, client: &Client) -> Outcome {
     client.raw("SETRANGE").key("{s}ballast").arg("18000000").arg("x").query::<i64>().await?;
     ask(&mut connect(cluster, 0).await, "CONFIG SET maxmemory 1mb").await;
     let probe = async || client.raw("INCR").key("{s}probe").query::<i64>().await.is_err();

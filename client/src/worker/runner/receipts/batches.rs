@@ -7,10 +7,10 @@ use crate::worker::runner::{ACKS_MAX, End, Runner};
 use crate::{Error, Guarded, Settle, Settled};
 use bytes::Bytes;
 
-const BATCH_BYTES_MAX: usize = 256 << 10;
+pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
 
 impl Commit {
-    fn result_bytes(&self) -> usize {
+    pub(super) fn result_bytes(&self) -> usize {
         self.result.as_ref().map_or(0, Bytes::len)
     }
 

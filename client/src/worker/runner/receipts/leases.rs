@@ -26,23 +26,31 @@ impl Runner {
         Some(policy.ack_wait?.min(policy.consumer_ttl.unwrap_or(Duration::MAX)).max(LEASE_MIN))
     }
 
-    /// The attempts that can become overdue, each with the time at which it does.
-    fn deadlines(&self) -> impl Iterator<Item = (&Attempt, Instant)> {
-        let lease = self.server_lease();
-        let current = self.receipts.held.values().filter(|(attempt, _)| !attempt.ownership.is_overdue());
-        current.filter_map(move |(attempt, _)| Some((attempt, attempt.confirmed + lease?)))
+    /// No attempt becomes overdue before this time.
+    fn first_deadline(&self) -> Option<Instant> {
+        Some(self.receipts.oldest_confirmed? + self.server_lease()?)
+    }
+
+    fn mark_overdue(&mut self, now: Instant) {
+        let Some(lease) = self.server_lease() else { return };
+        let attempts = self.receipts.held.values().map(|(attempt, _)| attempt);
+        for attempt in attempts.clone().filter(|attempt| attempt.confirmed + lease <= now) {
+            attempt.ownership.set_overdue(true);
+        }
+        let current = attempts.filter(|attempt| !attempt.ownership.is_overdue());
+        self.receipts.oldest_confirmed = current.map(|attempt| attempt.confirmed).min();
     }
 
     /// When [`Runner::maintain_leases`] has work next.
     pub(in crate::worker::runner) fn next_lease_timer(&self) -> Option<Instant> {
         let renewal = self.receipts.next_renewal.filter(|_| !self.receipts.renewing);
-        self.deadlines().map(|(_, at)| at).chain(renewal).min()
+        self.first_deadline().into_iter().chain(renewal).min()
     }
 
     /// Marks the leases that are overdue, and renews all leases if that is due.
     pub(super) fn maintain_leases(&mut self, now: Instant) {
-        for (attempt, _) in self.deadlines().filter(|(_, at)| *at <= now) {
-            attempt.ownership.set_overdue(true);
+        if self.first_deadline().is_some_and(|at| at <= now) {
+            self.mark_overdue(now);
         }
         if self.receipts.renewing || self.receipts.next_renewal.take_if(|at| *at <= now).is_none() {
             return;
@@ -78,15 +86,13 @@ impl Runner {
             }
             Err(error) => {
                 tracing::warn!(target: "weir_client", %error, "cannot renew leases");
-                // Nothing will confirm these, so they could never start.
-                return self.receipts.held.retain(|_, (attempt, stage)| {
-                    !(matches!(stage, Stage::Ready(_)) && attempt.ownership.is_overdue())
-                });
+                return self.drop_overdue();
             }
         };
         stale.into_iter().for_each(|receipt| self.lose_lease(receipt));
         // The lease restarted at some time after `sent`, and the reply may have been delayed ever since.
         let is_overdue = self.server_lease().is_some_and(|lease| now - sent >= lease);
+        self.receipts.oldest_confirmed = Some(self.receipts.oldest_confirmed.map_or(sent, |at| at.min(sent)));
         for receipt in receipts {
             if let Some((attempt, _)) = self.receipts.held.get_mut(&receipt) {
                 attempt.confirmed = sent;
@@ -95,8 +101,23 @@ impl Runner {
         }
     }
 
+    /// Drops the unstarted attempts that are overdue. Without renewals they could never start.
+    fn drop_overdue(&mut self) {
+        let overdue = self.receipts.held.iter().filter(|(_, (attempt, stage))| {
+            matches!(stage, Stage::Ready(_)) && attempt.ownership.is_overdue()
+        });
+        let overdue = Vec::from_iter(overdue.map(|(receipt, _)| *receipt));
+        for receipt in overdue {
+            self.withdraw(receipt);
+            self.receipts.held.remove(&receipt);
+        }
+    }
+
     /// Notifies the handler of a stale receipt, or discards the attempt if it has not started.
     pub(super) fn lose_lease(&mut self, receipt: Receipt) {
+        if matches!(self.receipts.held.get(&receipt), Some((_, Stage::Ready(_) | Stage::Running(_)))) {
+            self.withdraw(receipt);
+        }
         if let Some((Attempt { record: Some(record), .. }, Stage::Running(_))) =
             self.receipts.held.get_mut(&receipt)
         {

@@ -12,10 +12,20 @@
 //! | `batches` | stores the results of many jobs with one command |
 //! | `suspects` | decides when the process may hold a job whose last attempt had no result |
 //! | `takeover` | does so for an ordered partition, without changing its order |
+//! | `buffer` | starts or returns the jobs of a worker that takes ahead or handles batches |
+//! | `demand` | decides what such a worker takes |
+//! | `pace` | sizes its buffer |
+//! | `runs` | keeps consecutive jobs of an ordering key in order |
+//! | `gather` | forms the batches of a batch handler |
 
 mod batches;
+mod buffer;
+mod demand;
+mod gather;
 mod leases;
+mod pace;
 mod records;
+mod runs;
 mod settle;
 mod suspects;
 mod take;
@@ -24,9 +34,13 @@ mod takeover;
 use super::{End, Runner};
 use crate::worker::delivery::Ownership;
 use crate::worker::receipt_ops::{Commit, FullWarning, Outcome, Settlement};
+use crate::worker::tally::Charge;
 use crate::{EntryId, Error, Guarded, JobStatus, PendingEntry, Receipt, Settled, TakenJob};
+use buffer::Buffer;
 use bytes::Bytes;
+use demand::Demand;
 use records::Record;
+use runs::Run;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -40,6 +54,10 @@ pub(super) struct Receipts {
     support: Support,
     suspects: Suspects,
     takeover: Takeover,
+    buffer: Buffer,
+    demand: Demand,
+    runs: BTreeMap<Receipt, Run>,
+    has_warned_of_no_buffer: bool,
     /// The attempts that wait for a handler, are being handled, or are committing their writes.
     held: BTreeMap<Receipt, (Attempt, Stage)>,
     /// The attempts whose results the server has yet to confirm.
@@ -60,6 +78,8 @@ pub(super) struct Receipts {
     failed_renewals: u32,
     /// When to renew next, or `None` if no attempt needs it.
     next_renewal: Option<Instant>,
+    /// A lower bound on `confirmed` of the held attempts that are not overdue.
+    oldest_confirmed: Option<Instant>,
     full_warning: FullWarning,
 }
 
@@ -82,6 +102,10 @@ struct Attempt {
     /// Set if the job is a suspect.
     permit: Option<Arc<Permit>>,
     record: Option<Record>,
+    /// The head of its run, if it is part of one.
+    run: Option<Receipt>,
+    /// Counts the bytes of its writes and result until it is settled.
+    _charge: Option<Charge>,
 }
 
 impl Attempt {
@@ -93,7 +117,7 @@ impl Attempt {
 
 enum Stage {
     Ready(TakenJob),
-    Running(TaskHandle),
+    Running(Arc<TaskHandle>),
     Committing,
 }
 
@@ -114,6 +138,7 @@ pub(super) enum ReceiptEvent {
     Settled(Vec<Receipt>, Outcome),
     Committed(Receipt, Box<End>, Result<Guarded, Error>),
     BatchCommitted(Vec<(Commit, End)>, Result<Vec<Settled>, Error>),
+    RunCommitted(Receipt, Vec<(Commit, End)>, Option<Vec<Settled>>),
     InputsRead(Receipt, Result<Vec<JobStatus>, Error>),
     /// A progress note found that its receipt is stale.
     Stale(Receipt),
@@ -167,10 +192,14 @@ fn receipts_of(id: EntryId) -> RangeInclusive<Receipt> {
 impl Runner {
     /// Starts the work that is due for the jobs that the worker has taken.
     pub(super) fn advance_attempts(&mut self, now: Instant, stopping: bool) {
+        self.maintain_leases(now);
+        if self.has_buffer() {
+            self.advance_buffer(now, stopping);
+        } else {
+            self.start_attempts();
+        }
         self.send_settlements(now);
         self.send_batches();
-        self.maintain_leases(now);
-        self.start_attempts();
         self.release_unreceived(now, stopping);
     }
 
@@ -182,7 +211,8 @@ impl Runner {
             ReceiptEvent::Taken { sent, result } => self.jobs_taken(sent, result),
             ReceiptEvent::Renewed { sent, receipts, outcome } => self.leases_renewed(sent, receipts, outcome),
             ReceiptEvent::Settled(receipts, outcome) => self.attempts_settled(&receipts, outcome),
-            ReceiptEvent::Committed(receipt, end, result) => self.committed(receipt, *end, result),
+            ReceiptEvent::Committed(receipt, end, result) => self.committed_alone(receipt, *end, result),
+            ReceiptEvent::RunCommitted(head, jobs, verdicts) => self.run_committed(head, jobs, verdicts),
             ReceiptEvent::BatchCommitted(batch, result) => self.batch_committed(batch, result),
             ReceiptEvent::InputsRead(receipt, result) => self.inputs_read(receipt, result),
             ReceiptEvent::Stale(receipt) => self.lose_lease(receipt),

@@ -146,6 +146,7 @@ impl Runner {
     }
 
     fn finish_held(&mut self, receipt: Receipt, settlement: Settlement) {
+        self.withdraw(receipt);
         if let Some((attempt, _)) = self.receipts.held.remove(&receipt) {
             self.receipts.finished.insert(receipt, (attempt, settlement));
         }

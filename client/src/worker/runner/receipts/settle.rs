@@ -8,6 +8,13 @@ use crate::{EntryId, Error, Guarded, Receipt, Settle};
 use std::collections::BTreeMap;
 use weir_env::time::Instant;
 
+impl End {
+    pub(super) fn take_commit(&mut self, receipt: Receipt, has_record: bool) -> Commit {
+        let (writes, result) = (std::mem::take(&mut self.requests.writes), self.requests.result.take());
+        Commit { receipt, has_record, writes, result, progress: self.requests.last_progress() }
+    }
+}
+
 impl Receipts {
     fn record(&self, receipt: Receipt) -> Option<&Record> {
         self.held.get(&receipt)?.0.record.as_ref()
@@ -23,6 +30,7 @@ impl Receipts {
         });
         if let Some((receipt, (attempt, _))) = next.and_then(|receipt| self.held.remove_entry(&receipt)) {
             *number = attempt.number;
+            self.buffer.remove(receipt);
             self.finished.insert(receipt, (attempt, Settlement::DONE));
         }
     }
@@ -42,11 +50,9 @@ impl Runner {
         if end.failure.is_some() || (end.requests.writes.is_empty() && end.requests.result.is_none()) {
             return self.queue_settlement(receipt, &end);
         }
-        // The commit keeps the handler's slot, so that at a concurrency of 1 each handler sees the writes of the last.
+        // Without a buffer the commit keeps the slot, so that at a concurrency of 1 each handler sees the writes of the last.
         self.receipts.held.entry(receipt).and_modify(|(_, stage)| *stage = Stage::Committing);
-        let (writes, result) = (std::mem::take(&mut end.requests.writes), end.requests.result.take());
-        let (has_record, progress) = (self.receipts.record(receipt).is_some(), end.requests.last_progress());
-        let commit = Commit { receipt, has_record, writes, result, progress };
+        let commit = end.take_commit(receipt, self.receipts.record(receipt).is_some());
         if commit.fits_batch() {
             self.receipts.unsent.push((commit, end));
         } else {
@@ -84,7 +90,9 @@ impl Runner {
 
     /// Frees the slot of a job with a record and a stale receipt. It may have been cancelled, which is not a failure.
     fn discard_outcome(&mut self, receipt: Receipt) {
-        self.running -= 1;
+        if !self.has_buffer() {
+            self.running -= 1;
+        }
         if let Some((attempt, _)) = self.receipts.held.get(&receipt) {
             self.report_stale(receipt, attempt);
         }

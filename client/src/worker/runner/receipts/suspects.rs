@@ -4,12 +4,12 @@
 //! taken until the server has its result.
 
 use crate::Error;
+use crate::worker::receipt_ops;
 use crate::worker::runner::policy::CHECK_REJECTED_EVERY;
 use parking_lot::Mutex;
 use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 use weir_env::time::Instant;
-use weir_resp::ErrorKind;
 
 /// After a suspect has been held for this long, the next may join it, unless either is on its last attempt. The time counts
 /// from the take, because a prefetched suspect can wait behind a long job.
@@ -92,10 +92,7 @@ impl Suspects {
     /// Returns whether a take that was `sent` at this time failed because the server lacks `SUSPECTS`. The next takes then
     /// leave it out.
     pub(super) fn note_rejection(&mut self, sent: Instant, error: &Error) -> bool {
-        let is_rejection = self.limit(sent) != Limit::Unsupported
-            && error.server().is_some_and(|reply| {
-                reply.kind() == ErrorKind::NeedsUpgrade || reply.message().starts_with("syntax error")
-            });
+        let is_rejection = self.limit(sent) != Limit::Unsupported && receipt_ops::is_unknown_option(error);
         if is_rejection && self.rejected.replace(Instant::now()).is_none() {
             tracing::warn!(
                 target: "weir_client", %error,

@@ -1,5 +1,6 @@
 //! Decides whether to use receipts, takes jobs, and starts their handlers.
 
+use super::demand::Portions;
 use super::suspects::Limit;
 use super::{Attempt, ReceiptEvent, Stage, Support, receipts_of};
 use crate::worker::delivery::Requests;
@@ -25,6 +26,12 @@ impl Runner {
         if self.reading || self.jobs.values().any(Job::is_ready) {
             return;
         }
+        let portions = if self.has_buffer() {
+            self.plan_take(now)
+        } else {
+            Some(Portions { count: room, ..Portions::default() })
+        };
+        let Some(Portions { count, ahead, run }) = portions else { return };
         // Once the server has this result, the take can ask for the next suspect.
         if self.receipts.finished.values().any(|(attempt, _)| attempt.permit.is_some()) {
             return;
@@ -46,9 +53,15 @@ impl Runner {
         let token = self.receipts.token.get_or_insert_with(|| self.client.random_token());
         let take =
             self.client.xtake(&self.config.stream, &self.config.group, &self.config.consumer).token(token);
-        let (take, block) = (take.count(room as u64), self.block(now));
+        let (take, mut block) = (take.count(count as u64).ahead(ahead, run), self.block(now));
+        // The batch then takes the slot that these jobs are for.
+        if let Some(at) = self.batch_deadline().filter(|at| *at > now) {
+            block = block.min(at - now);
+        }
         let take = match limit {
             _ if takes_over => take.count(1).suspects(1),
+            // A repeated token may return a suspect, which the reply marks because of `AHEAD`.
+            _ if count == 0 => take,
             Limit::One if !is_ordered => take.suspects(1).block(block),
             Limit::ZeroFor(time) if !is_ordered => take.suspects(0).block(block.min(time)),
             // With a limit, the new entries of a partition would overtake those whose leases have expired.
@@ -80,6 +93,11 @@ impl Runner {
                 if jobs.is_empty() && reserved.is_some() {
                     self.pause_takeover();
                 }
+                let mut buffered = Vec::new();
+                if self.has_buffer() {
+                    self.receipts.demand.note_reply(&jobs, sent);
+                    buffered.extend(jobs.iter().map(|job| (job.receipt, job.follows)));
+                }
                 for job in jobs {
                     let (receipt, is_suspect) = (job.receipt, job.is_suspect);
                     self.hold(job, sent);
@@ -89,11 +107,14 @@ impl Runner {
                         self.admit_suspect(receipt, Instant::now());
                     }
                 }
+                self.fill_buffer(buffered);
                 self.receipts.forget_stale_successes();
             }
             Err(error) => {
                 self.receipts.in_doubt |= error.fate() == Fate::Unknown;
-                if !self.receipts.suspects.note_rejection(sent, &error) {
+                if self.receipts.demand.note_rejection(&error) {
+                    self.warn_of_no_buffer();
+                } else if !self.receipts.suspects.note_rejection(sent, &error) {
                     self.take_failed(&error);
                 }
             }
@@ -147,8 +168,16 @@ impl Runner {
             policy.ack_wait = policy.ack_wait.min(Some(job.lease));
         }
         let record = self.open_record(&job);
-        let attempt =
-            Attempt { number: job.attempt, confirmed: now, ownership: Arc::default(), permit: None, record };
+        let attempt = Attempt {
+            number: job.attempt,
+            confirmed: now,
+            ownership: Arc::default(),
+            permit: None,
+            record,
+            run: None,
+            _charge: None,
+        };
+        self.receipts.oldest_confirmed.get_or_insert(now);
         // The lease began at some time after `sent`, and the reply may have been delayed ever since.
         attempt.ownership.set_overdue(now - sent >= job.lease);
         self.receipts.renew_by(sent + self.lease() / 3);
@@ -156,11 +185,14 @@ impl Runner {
         self.receipts.reuse_success(id);
     }
 
+    pub(super) fn is_last(&self, attempt: &Attempt) -> bool {
+        self.policy().and_then(|policy| policy.deliveries_max).is_some_and(|max| attempt.number >= max)
+    }
+
     /// Gives a suspect back if it may not run beside those that the process already holds.
     fn admit_suspect(&mut self, receipt: Receipt, now: Instant) {
         let Some((mut attempt, stage)) = self.receipts.held.remove(&receipt) else { return };
-        let is_last =
-            self.policy().and_then(|policy| policy.deliveries_max).is_some_and(|max| attempt.number >= max);
+        let is_last = self.is_last(&attempt);
         attempt.permit = self.receipts.suspects.admit(is_last, now);
         if attempt.permit.is_some() {
             self.receipts.held.insert(receipt, (attempt, stage));
@@ -184,20 +216,24 @@ impl Runner {
             if !can_start || self.running >= self.config.concurrency {
                 break;
             }
-            // A worker runs one handler per entry at a time.
-            if self.receipts.held.range(receipts_of(receipt.id)).count() == 1
-                && !self.jobs.contains_key(&receipt.id)
-            {
+            if self.is_only_attempt(receipt) {
                 self.start_attempt(receipt);
             }
         }
     }
 
-    fn start_attempt(&mut self, receipt: Receipt) {
-        let Some((mut attempt, Stage::Ready(job))) = self.receipts.held.remove(&receipt) else { return };
+    pub(super) fn start_attempt(&mut self, receipt: Receipt) {
+        let Some((attempt, delivery)) = self.open_delivery(receipt) else { return };
+        let task = Arc::new(self.spawn_handler(delivery));
+        self.receipts.held.insert(receipt, (attempt, Stage::Running(task)));
+    }
+
+    /// Removes an unstarted attempt, which the caller must hold again as running.
+    pub(super) fn open_delivery(&mut self, receipt: Receipt) -> Option<(Attempt, Delivery)> {
+        let Some((mut attempt, Stage::Ready(job))) = self.receipts.held.remove(&receipt) else { return None };
         let inputs = attempt.record.as_mut().and_then(|record| record.inputs.take());
         let progress = attempt.record.is_some().then(|| self.forward_progress(receipt));
-        let task = self.spawn_handler(Delivery {
+        let delivery = Delivery {
             stream: self.config.stream.clone(),
             entry: job.entry,
             deliveries: job.attempt,
@@ -207,7 +243,7 @@ impl Runner {
             inputs: inputs.map(Arc::from).unwrap_or_default(),
             ownership: attempt.ownership.clone(),
             requests: Arc::new(AssertUnwindSafe(Mutex::new(Requests { progress, ..Requests::default() }))),
-        });
-        self.receipts.held.insert(receipt, (attempt, Stage::Running(task)));
+        };
+        Some((attempt, delivery))
     }
 }

@@ -1,0 +1,106 @@
+//! Handlers that get many jobs at once.
+
+use super::{BatchHandler, Delivery, Handler, HandlerError, Worker, WorkerBuilder};
+use crate::Error;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+const SIZE_MAX: usize = 1000;
+
+/// The value of a [batch handler](WorkerBuilder::run_batches): `()` if all jobs succeeded, or one `Result` per job.
+pub trait BatchOutcome {
+    /// Returns the error text, if any, of each job in a batch of this size.
+    fn into_failures(self, size: usize) -> Vec<Option<String>>;
+}
+
+impl BatchOutcome for () {
+    fn into_failures(self, size: usize) -> Vec<Option<String>> {
+        vec![None; size]
+    }
+}
+
+impl<E: Display> BatchOutcome for Vec<Result<(), E>> {
+    fn into_failures(self, _size: usize) -> Vec<Option<String>> {
+        self.into_iter().map(|outcome| outcome.err().map(|error| error.to_string())).collect()
+    }
+}
+
+impl WorkerBuilder {
+    /// Sets the most jobs in a batch of [`run_batches`](Self::run_batches), from 1 to 1,000. The default is 100.
+    pub fn batch_size(mut self, jobs: usize) -> Self {
+        self.config.batch_size = jobs;
+        self
+    }
+
+    /// Sets how long the first job of a batch waits for the batch to fill. The default is 50 ms.
+    pub fn batch_wait(mut self, time: Duration) -> Self {
+        self.config.batch_wait = time;
+        self
+    }
+
+    /// Like [`run`](Self::run), but calls the handler with many jobs. The concurrency and the timeout apply to batches.
+    ///
+    /// The handler returns `Ok(())`, or `Ok` with one `Result` per job, in order. An `Err`, a panic, a timeout or a
+    /// list of another length fails all its jobs. [`Delivery::give_up`] is then ignored, unless the batch has only one.
+    /// Each retry is a batch of its own, so a bad job costs the others at most one attempt.
+    ///
+    /// With [`runs`](Self::runs), a batch can have consecutive jobs of an ordering key. Those after a failed one
+    /// return to the queue.
+    ///
+    /// # Errors
+    ///
+    /// As for [`run`](Self::run) with [`require_receipts`](Self::require_receipts), which this method implies. Returns
+    /// [`Error::Invalid`] if the size is out of range, the policy allows only one attempt, or the worker has
+    /// [`prefetch`](Self::prefetch), or [`take_ahead`](Self::take_ahead) without `runs`.
+    pub async fn run_batches<F, R, T, E>(self, handler: F) -> Result<Worker, Error>
+    where
+        F: Fn(Vec<Delivery>) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<T, E>> + Send + 'static,
+        T: BatchOutcome,
+        E: Display,
+    {
+        let handler: BatchHandler = Arc::new(move |jobs: Vec<Delivery>| {
+            let size = jobs.len();
+            let run = handler(jobs);
+            Box::pin(
+                async move { one_per_job(run.await.map_err(HandlerError::new)?.into_failures(size), size) },
+            )
+        });
+        self.run_boxed_batches(handler).await
+    }
+
+    pub(super) async fn run_boxed_batches(self, handler: BatchHandler) -> Result<Worker, Error> {
+        let config = &self.config;
+        if !(1..=SIZE_MAX).contains(&config.batch_size) {
+            return Err(Error::Invalid("batch_size must be from 1 to 1,000".into()));
+        }
+        if config.prefetch > config.concurrency || (config.take_ahead && !config.runs) {
+            let why =
+                "a batch handler cannot have prefetch or take_ahead; raise batch_size or concurrency instead";
+            return Err(Error::Invalid(why.into()));
+        }
+        let shared = handler.clone();
+        let single: Handler = Arc::new(move |job: Delivery| {
+            let run = shared(vec![job]);
+            Box::pin(async move {
+                match run.await?.pop().flatten() {
+                    Some(message) => Err(HandlerError { message }),
+                    None => Ok(()),
+                }
+            })
+        });
+        self.require_receipts().launch(single, Some(handler), Handle::current()).await
+    }
+}
+
+pub(super) fn one_per_job<T>(outcomes: Vec<T>, size: usize) -> Result<Vec<T>, HandlerError> {
+    if outcomes.len() == size {
+        return Ok(outcomes);
+    }
+    let count = outcomes.len();
+    Err(HandlerError::new(format!(
+        "the handler returned {count} outcomes for {size} jobs; return one per job, in order"
+    )))
+}

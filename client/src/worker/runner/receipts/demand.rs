@@ -1,0 +1,131 @@
+//! Decides when a worker with a buffer takes jobs, and how many.
+
+use super::pace::Pace;
+use super::suspects::Limit;
+use crate::worker::receipt_ops;
+use crate::worker::runner::Runner;
+use crate::worker::runner::policy::CHECK_REJECTED_EVERY;
+use crate::{Error, TakenJob};
+use std::time::Duration;
+use weir_env::time::Instant;
+
+/// Only a take for a free slot gets suspects, so the worker lets its buffer drain this often.
+const SUSPECT_POLL_EVERY: Duration = Duration::from_millis(250);
+
+/// The arguments of a take. `ahead` and `run` are left out if they are 0.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Portions {
+    pub(super) count: usize,
+    pub(super) ahead: usize,
+    pub(super) run: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Demand {
+    pub(super) pace: Pace,
+    /// What the last take asked for.
+    pub(super) asked: Portions,
+    /// Whether the last take could return a suspect.
+    has_polled: bool,
+    /// When to look for suspects again, or `None` while there may be some.
+    next_poll: Option<Instant>,
+    /// Whether the last reply was full. Otherwise a take that cannot block would only poll.
+    pub(super) has_backlog: bool,
+    /// Set by a reply with several jobs that cannot share a batch, and cleared by one with none.
+    has_retries: bool,
+    /// When the worker last found that it cannot take ahead.
+    rejected: Option<Instant>,
+}
+
+impl Demand {
+    pub(super) fn is_rejected(&self, now: Instant) -> bool {
+        self.rejected.is_some_and(|at| now < at + CHECK_REJECTED_EVERY)
+    }
+
+    /// Returns whether the last take failed because the server lacks `AHEAD` and `RUN`.
+    pub(super) fn note_rejection(&mut self, error: &Error) -> bool {
+        let is_rejection = self.asked.ahead + self.asked.run > 0 && receipt_ops::is_unknown_option(error);
+        if is_rejection {
+            self.rejected = Some(Instant::now());
+        }
+        is_rejection
+    }
+
+    pub(super) fn note_reply(&mut self, jobs: &[TakenJob], sent: Instant) {
+        let now = Instant::now();
+        let has_suspect = jobs.iter().any(|job| job.is_suspect);
+        self.has_backlog = jobs.len() >= self.asked.count.saturating_add(self.asked.ahead);
+        let retries = jobs.iter().filter(|job| job.is_suspect || job.attempt > 1).count();
+        self.has_retries = retries > 1 || (self.has_retries && retries > 0);
+        if self.has_polled {
+            self.next_poll = (!has_suspect).then(|| now + SUSPECT_POLL_EVERY);
+        }
+        let fields = jobs.iter().flat_map(|job| &job.entry.fields);
+        let bytes: usize = fields.map(|(name, value)| name.len() + value.len()).sum();
+        if let Some(job_bytes) = bytes.checked_div(jobs.len()) {
+            self.pace.note_take(now - sent, job_bytes);
+        }
+    }
+}
+
+impl Runner {
+    /// Returns what to take now, if anything. No take may be in flight.
+    pub(super) fn plan_take(&mut self, now: Instant) -> Option<Portions> {
+        let admits_suspect = self.receipts.suspects.limit(now) == Limit::One;
+        let portions = if self.batch_handler.is_some() {
+            self.plan_batches(now)
+        } else {
+            self.plan_ahead(now, admits_suspect)
+        };
+        self.receipts.demand.asked = portions;
+        self.receipts.demand.has_polled = admits_suspect && portions.count > 0;
+        (portions.count > 0 || portions.ahead > 0).then_some(portions)
+    }
+
+    fn plan_ahead(&mut self, now: Instant, admits_suspect: bool) -> Portions {
+        // These slots stay free until the reply, because a follower becomes ready only when its predecessor frees another.
+        let count = self.free_slots(now).saturating_sub(self.receipts.buffer.ready.len());
+        let (held, may_buffer) = (self.receipts.buffer.unstarted.len(), self.settles_behind(now));
+        let demand = &mut self.receipts.demand;
+        let is_poll_due = admits_suspect && demand.next_poll.is_none_or(|at| at <= now);
+        let refills = may_buffer && demand.has_backlog && !is_poll_due && held * 4 < demand.pace.size * 3;
+        if count == 0 && !refills {
+            // The jobs of a lost reply must not wait for a free slot.
+            let recovers = self.receipts.in_doubt && !demand.is_rejected(now);
+            return Portions { ahead: usize::from(recovers), ..Portions::default() };
+        }
+        demand.pace.resize(self.config.concurrency, self.config.runs);
+        // Otherwise a whole buffer would run between any two suspects.
+        if !may_buffer || (admits_suspect && demand.next_poll.is_none()) {
+            return Portions { count, ..Portions::default() };
+        }
+        // While slots are free, the unstarted jobs are followers, which keep only their own slots busy.
+        let bound = if count > 0 { demand.pace.size_max() } else { demand.pace.size };
+        let ahead = demand.pace.size.min(bound.saturating_sub(held));
+        Portions {
+            count,
+            ahead,
+            run: if self.config.runs && ahead > 0 { demand.pace.run_length() } else { 0 },
+        }
+    }
+
+    fn plan_batches(&self, now: Instant) -> Portions {
+        let (demand, size, slots) = (&self.receipts.demand, self.config.batch_size, self.free_slots(now));
+        let room = slots.saturating_mul(size).saturating_sub(self.receipts.buffer.unstarted.len());
+        // More retries are likely, and each needs a slot.
+        let count = if demand.has_retries { room.min(slots) } else { room };
+        let run = if self.config.runs && !demand.is_rejected(now) { size } else { 0 };
+        Portions { count: count.max(usize::from(self.receipts.in_doubt)), ahead: 0, run }
+    }
+
+    /// Reports once that the options for taking ahead have no effect.
+    pub(in crate::worker::runner) fn warn_of_no_buffer(&mut self) {
+        if self.config.takes_ahead() && !std::mem::replace(&mut self.receipts.has_warned_of_no_buffer, true) {
+            tracing::warn!(
+                target: "weir_client",
+                "taking jobs only for free slots; take_ahead and runs need a policy with ACKWAIT, format level 9, and \
+                 the permissions +xtake +xsettle"
+            );
+        }
+    }
+}
