@@ -55,12 +55,19 @@ impl Command {
         }
     }
 
-    /// The most entries, elements or members that a blocking command takes from one key.
+    /// How many new entries, elements or members of one key a woken command keeps from other blocked clients.
     pub fn demand(&self) -> u64 {
+        match self.inner() {
+            Command::XtakeWithin { ahead: Some(ahead), .. } => ahead.slots.max(1),
+            _ => self.taken_max(),
+        }
+    }
+
+    /// The most entries, elements or members that a blocking command takes from one key.
+    pub(crate) fn taken_max(&self) -> u64 {
         let at_most = |count: Option<u64>| count.filter(|count| *count > 0).unwrap_or(u64::MAX);
         match self.inner() {
             Command::Xreadgroup(read) => at_most(read.count),
-            Command::XtakeWithin { ahead: Some(ahead), .. } => ahead.slots.max(1),
             Command::Xtake(take) | Command::XtakeWithin { take, .. } => at_most(take.read.count),
             Command::XreadgroupWithin { read, limits, .. } => {
                 at_most(read.count).min(at_most(limits.max_count))

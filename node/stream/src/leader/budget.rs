@@ -448,7 +448,7 @@ impl Command {
                 Command::Xsettle(settle) | Command::XsettleNoting { settle, .. } => {
                     settle.error_bytes() + settle.receipts.len() as u64 * ATTEMPT_BYTES
                 }
-                _ if write.group_read().is_some() => write.demand().min(JOBS_MAX as u64) * ATTEMPT_BYTES,
+                _ if write.group_read().is_some() => write.taken_max().min(JOBS_MAX as u64) * ATTEMPT_BYTES,
                 _ => 0,
             };
         });

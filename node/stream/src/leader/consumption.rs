@@ -118,7 +118,7 @@ impl Machine {
                     edit: HashEdit::GetRemove { fields } | HashEdit::GetExpire { fields, .. },
                     ..
                 } => fields.len() as u64,
-                other => other.demand(),
+                other => other.taken_max(),
             };
             let values = leaf.keys().filter_map(|key| keys.get(key)).map(Item::extent);
             let mut sizes = values.map(|(len, bytes)| bytes / len.max(1) * wanted.min(len));

@@ -34,6 +34,13 @@ fn ahead_adds_to_count() {
 }
 
 #[test]
+fn the_estimates_of_memory_include_the_jobs_ahead() {
+    let [shard, ..] = queues();
+    let estimates = |take: Command| (take.job_forecast(false), shard.machine.consumed_bytes(&take));
+    assert_eq!(estimates(xtake_ahead(1, 4, 1)), estimates(xtake("g", "a", 5, None)));
+}
+
+#[test]
 fn a_buffer_passes_over_suspects() {
     for mut shard in queues() {
         shard.receipts::<2>("crashed");
