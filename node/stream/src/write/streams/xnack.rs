@@ -5,6 +5,7 @@ use crate::command::{NackMode, Xnack};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
 use crate::stream::{DELIVERIES_MAX, EntryStore, Group, NOBODY, Nack};
+use alloc::collections::BTreeSet;
 use weir_types::EntryId;
 
 impl Machine {
@@ -12,6 +13,11 @@ impl Machine {
         self.group(&nack.key, &nack.group)?;
         let rules = self.rules;
         let released = self.change_group(&nack.key, &nack.group, |entries, group| {
+            // An earlier ID may return these first. That is all that SILENT asks for, so they still count.
+            let mut followers = BTreeSet::<EntryId>::new();
+            if nack.mode == NackMode::Silent {
+                followers.extend(nack.ids.iter().copied().filter(|id| group.predecessor_of(*id).is_some()));
+            }
             let is_released = |id: &&EntryId| {
                 group.jobs.iter_mut().for_each(|jobs| jobs.runs.cut(**id));
                 let is_released = match group.policy {
@@ -19,7 +25,7 @@ impl Machine {
                     None => release(entries, group, nack, **id),
                 };
                 group.return_followers(entries, None);
-                is_released
+                followers.remove(*id) || is_released
             };
             let released = nack.ids.iter().filter(is_released).count() as u64;
             nack.ids.iter().for_each(|id| group.end_lease(*id));

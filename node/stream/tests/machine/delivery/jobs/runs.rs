@@ -135,6 +135,13 @@ fn a_returned_follower_takes_the_later_ones_with_it() {
 }
 
 #[test]
+fn giving_back_a_run_counts_all_its_jobs() {
+    let (mut shard, _) = running();
+    assert_eq!(shard.run(Command::Xnack(xnack("s", "g", NackMode::Silent, "1-0 2-0 3-0 4-0"))), "3");
+    assert_eq!(states(&shard), "retrying 0, waiting 0, waiting 0");
+}
+
+#[test]
 fn a_follower_cannot_be_claimed() {
     let (mut shard, run) = running();
     for justid in [false, true] {
