@@ -177,6 +177,26 @@ XINFO ENTRY crashed% g 2-1; XTAKE crashed% g eve SUSPECTS 0; XINFO POLICY %widen
 XINFO ENTRY refunded% g 1-1
 """
 
+TAKE_AND_SHORTEN_RUN = (
+    "local jobs = redis.call('XTAKE', KEYS[1], 'g', 'ann', 'AHEAD', 4, 'RUN', 5, 'TOKEN', 'first') "
+    "redis.call('XSETTLE', KEYS[1], 'g', 'DONE', 'RECEIPTS', 1, jobs[1][4]) "
+    "return redis.call('XSETTLE', KEYS[1], 'g', 'UNSTARTED', 'RECEIPTS', 1, jobs[4][4])"
+)
+
+# In "run%", 1-1 is done, 4-1 and 5-1 were returned, and 3-1 follows 2-1 until the lease expires, so no read shows the
+# state of those two. In "cut%", 2-1 is a suspect without an attempt.
+RUN_WRITES = f"""
+XGROUP CREATE run% g 0 MKSTREAM; XGROUP POLICY run% g ACKWAIT {YEAR_MS} KEYFIELD k
+{";".join(f"XADD run% {n}-1 k a" for n in range(1, 6))}; EVAL "{TAKE_AND_SHORTEN_RUN}" 1 run%
+XGROUP CREATE cut% g 0 MKSTREAM; XGROUP POLICY cut% g ACKWAIT {YEAR_MS} KEYFIELD k
+XADD cut% 1-1 k a; XADD cut% 2-1 k a; XTAKE cut% g ann COUNT 0 AHEAD 2 RUN 2; XGROUP DELCONSUMER cut% g ann
+"""
+
+# Only its link keeps a follower that is in flight from being claimed.
+RUN_READS = """
+XINFO ENTRY run% g 1-1; XINFO ENTRY run% g 4-1; XCLAIM run% g eve 0 3-1 JUSTID; XINFO ENTRY cut% g 1-1; XINFO ENTRY cut% g 2-1
+"""
+
 TAKE_AND_SETTLE = (
     "table.insert(ARGV, redis.call('XTAKE', KEYS[1], 'g', 'ann')[1][4]) "
     "return redis.call('XSETTLE', KEYS[1], 'g', unpack(ARGV))"
@@ -258,7 +278,7 @@ def write_receipts(node: redis.Connection, prefix: str) -> None:
 def write(node: redis.Connection, name: str) -> list[str]:
     """Uses every feature, and returns the commands that read the results."""
     prefix = f"{{{name}}}"
-    for writes in (WRITES, DELIVERY_WRITES, MEMBER_RANGE_WRITES, FLOW_WRITES, SCHEDULER_WRITES, WORKER_WRITES, RECORD_WRITES):
+    for writes in (WRITES, DELIVERY_WRITES, MEMBER_RANGE_WRITES, FLOW_WRITES, SCHEDULER_WRITES, WORKER_WRITES, RUN_WRITES, RECORD_WRITES):
         for command in commands(writes, prefix):
             call(node, *shlex.split(command))
     write_receipts(node, prefix)
@@ -272,7 +292,7 @@ def write(node: redis.Connection, name: str) -> list[str]:
     for key in sorted(show(call(node, "KEYS", prefix + "*"))[1:-1].split(", ")):
         reads.append(READS[show(call(node, "TYPE", key))].format(key))
     reads += [f"PEXPIRETIME {prefix}{key}" for key in ("counter", "ends", "b", "expired")]
-    for text in (DELIVERY_READS, FLOW_READS, SCHEDULER_READS, RECEIPT_READS, WORKER_READS, RECORD_READS):
+    for text in (DELIVERY_READS, FLOW_READS, SCHEDULER_READS, RECEIPT_READS, WORKER_READS, RUN_READS, RECORD_READS):
         reads += commands(text, prefix)
     return [*reads, f"HPEXPIRETIME {prefix}hash FIELDS 2 a b"]
 
