@@ -38,6 +38,7 @@ class Admission:
         is_last_of_group = 0 < attempts_max <= job.attempt
         attempt.is_last_of_task = job.attempt == handler.attempts and not is_last_of_group
         job.is_last_attempt = attempt.is_last_of_task or is_last_of_group
+        attempt.is_at_risk = is_suspect or job.is_last_attempt
         if is_suspect and not self.definition.processes and not gate.enter(attempt):
             return Result("SILENT", delay_ms=gate.delay_ms())
         return None

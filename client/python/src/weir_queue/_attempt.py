@@ -5,6 +5,7 @@ import os
 import random
 import time
 import traceback
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
@@ -33,10 +34,19 @@ class Result(NamedTuple):
 DONE = Result("DONE")
 RETURNED = Result("SILENT")
 CANCELLED = Result("SILENT", "Cancelled: the job was cancelled while it ran")
+UNSTARTED = Result("UNSTARTED")
 NOT_READY = Result("UNSTARTED", delay_ms=1000)
 
 
-@dataclass(eq=False)
+class BatchFailed(Exception):
+    """The error of a call with several jobs. Any of them may have caused it, so it is never permanent."""
+
+    def __init__(self, cause: BaseException) -> None:
+        result, self.__cause__ = result_of(cause), cause
+        self.result: Result = result._replace(action="FAIL") if result.action == "FATAL" else result
+
+
+@dataclass(eq=False, slots=True, repr=False)
 class Attempt:
     job: Job[Any]
     receipt: bytes
@@ -59,12 +69,57 @@ class Attempt:
     reported: dict[str, bytes] = field(default_factory=dict)
     """The notes that were last sent while the job ran."""
     settles_alone: bool = False
-    """Set when the server has refused a batch with this attempt's return value."""
+    """Set when the server has refused a settlement that this attempt shared with others."""
     omits_progress: bool = False
     """Set when the server has refused a settlement with all notes."""
+    is_at_risk: bool = False
+    """Whether it is a suspect or a last attempt, which must not wait in a buffer or share a batch."""
+    is_dropped: bool = False
+    turn: int = 0
+    started_at: float = 0
+    """When it left the buffer."""
+    previous: "Attempt | None" = None
+    follower: "Attempt | None" = None
+    """With `previous`, its unsettled neighbours in a run."""
+    batch: "Sequence[Attempt]" = ()
+
+    @property
+    def members(self) -> "Sequence[Attempt]":
+        """The attempts that share one call of the handler."""
+        return self.batch or (self,)
+
+    @property
+    def lead(self) -> "Attempt":
+        """The attempt by which an executor knows that call."""
+        return (self.batch or (self,))[0]
+
+    def followers(self) -> "Iterator[Attempt]":
+        attempt = self.follower
+        while attempt:
+            yield attempt
+            attempt = attempt.follower
+
+    def unlink(self) -> None:
+        if self.previous:
+            self.previous.follower = self.follower
+        if self.follower:
+            self.follower.previous = self.previous
+        self.previous = self.follower = None
+
+    def start_span(self, group: str) -> None:
+        self.span.start(self.job._stream.name, group, self.job.id, self.job.fields)
 
     def start_timeout(self) -> None:
-        self.timeout_at = time.monotonic() + self.timeout
+        self.set_deadline(time.monotonic() + self.timeout)
+
+    def set_deadline(self, timeout_at: float) -> None:
+        for each in self.members:
+            each.timeout_at = timeout_at
+
+    def drop(self) -> None:
+        """Returns a job that has not started, or that follows a failed one. The server may already have taken it back."""
+        self.is_dropped = self.omits_progress = True
+        self.result = UNSTARTED if "suspect" in self.job._reply else RETURNED
 
     def conclude(self, result: Result) -> None:
         if self.is_last_of_task and result.action == "FAIL":
@@ -94,6 +149,8 @@ def result_of(error: BaseException | None) -> Result:
     # A TaskGroup wraps the errors of its tasks. The first one has cancelled the others.
     if isinstance(error, BaseExceptionGroup):
         return result_of(error.exceptions[0])
+    if isinstance(error, BatchFailed):
+        return error.result
     if isinstance(error, InputsNotReady):
         return NOT_READY
     if isinstance(error, InputFailed):
@@ -106,7 +163,7 @@ def result_of(error: BaseException | None) -> Result:
 def log_failure(title: str, job: Job[Any], error: BaseException | None) -> None:
     if isinstance(error, InputFailed):  # Its traceback has none of the program's code.
         log.warning("%s: %r failed: %r", title, job, result_of(error).error)
-    else:
+    elif not isinstance(error, BatchFailed):  # It is logged once for all its jobs.
         log.warning("%s: %r failed", title, job, exc_info=error)
 
 

@@ -1,7 +1,8 @@
-"""The program of a child process: it runs one job at a time, and its parent reports the result.
+"""The program of a child process: it runs one job or batch at a time, and its parent reports the results.
 
 The child first sends None when it is ready, or the text of an error. It then answers each `Request` with None before
-the job and a `Reply` after it, until it receives None. In between, it sends the job's notes when they change.
+the call and a `Reply` after it, until it receives None. In between, it sends the jobs' notes when they change, and
+receives the indexes of a batch's cancelled jobs.
 """
 
 import asyncio
@@ -30,15 +31,20 @@ from ._tracing import flush_spans
 
 
 class Request(NamedTuple):
-    job: dict[str, Any]
+    jobs: list[dict[str, Any]]
     is_last_attempt: bool
     trace: dict[str, str]
 
 
-class Reply(NamedTuple):
+class Outcome(NamedTuple):
     result: Result
     writes: list[Command]
+    written_bytes: int
     value: bytes | None
+
+
+class Reply(NamedTuple):
+    outcomes: list[Outcome]
     resident_bytes: int
     stop_requested: bool
 
@@ -75,34 +81,44 @@ def run_jobs(
     definition = executor.definition
     pipe.send(None)
     while request := pipe.recv():
-        job: Job[Any] = Job(definition.stream, request.job)
-        job.is_last_attempt = request.is_last_attempt
-        attempt = Attempt(job, receipt=b"", lease=math.inf, renewed_at=0)
-        attempt.span.resume(request.trace)
+        if not isinstance(request, Request):
+            continue  # The batch ended before this cancellation arrived.
+        jobs: list[Job[Any]] = [Job(definition.stream, each) for each in request.jobs]
+        lead, *others = (Attempt(job, receipt=b"", lease=math.inf, renewed_at=0) for job in jobs)
+        lead.batch, lead.job.is_last_attempt = [lead, *others], request.is_last_attempt
+        lead.span.resume(request.trace)
         pipe.send(None)
-        executor.start([attempt])
-        result = result_of(error := await_handler(job, errors, pipe))
-        job._is_over = True
-        if result.action in ("FAIL", "FATAL"):
-            log_failure(definition.title, job, error)
+        executor.start([lead])
+        ends = [await_handler(jobs, errors, pipe), *(errors.get() for _ in others)]
+        outcomes = [conclude(definition, job, error) for job, error in zip(jobs, ends, strict=True)]
+        lead.batch = ()
         # A later job may get this process killed.
         flush_output()
         size = resident_bytes() if definition.child_bytes_max < math.inf else 0
-        pipe.send(Reply(result, job._writes, job._result, size, any(each.stop_requested for each in run)))
+        pipe.send(Reply(outcomes, size, any(each.stop_requested for each in run)))
+
+
+def conclude(definition: Definition, job: Job[Any], error: BaseException | None) -> Outcome:
+    result, job._is_over = result_of(error), True
+    if result.action in ("FAIL", "FATAL"):
+        log_failure(definition.title, job, error)
+    return Outcome(result, job._writes, job._written_bytes, job._result)
 
 
 def await_handler(
-    job: Job[Any], errors: queue.SimpleQueue[BaseException | None], pipe: Connection
+    jobs: list[Job[Any]], errors: queue.SimpleQueue[BaseException | None], pipe: Connection
 ) -> BaseException | None:
-    sent: dict[str, bytes] = {}
+    sent: dict[int, dict[str, bytes]] = {}
     while True:
         try:
-            return errors.get(timeout=TICK_SECONDS if job.record_id else None)
+            return errors.get(timeout=TICK_SECONDS if len(jobs) > 1 or jobs[0].record_id else None)
         except queue.Empty:
-            pass
+            for index in pipe.recv() if len(jobs) > 1 and pipe.poll() else ():
+                jobs[index].cancelled.set()
         finally:
-            if job._notes != sent:
-                pipe.send(sent := job._notes)
+            if changed := {index: job._notes for index, job in enumerate(jobs) if job._notes != sent.get(index, {})}:
+                pipe.send(changed)
+                sent |= changed
 
 
 def watch_fork_server(pid: int) -> None:

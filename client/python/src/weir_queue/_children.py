@@ -46,7 +46,7 @@ class Children:
             self.inbox.put(attempt)
 
     def cancel(self, attempt: Attempt) -> None:
-        """The child's thread watches `job.cancelled`."""
+        """The child's thread notices that by itself."""
 
     def is_held_up(self, attempt: Attempt) -> bool:
         return False
@@ -77,7 +77,12 @@ class Children:
                 self.fail(error)
         # The run is stopping, and no child may be left for these jobs.
         while not self.held.closed.is_set() and (attempt := self.inbox.get()):
-            self.held.ended(attempt, RETURNED)
+            self._end_call(attempt, RETURNED)
+
+    def _end_call(self, lead: Attempt, result: Result) -> None:
+        for attempt in lead.members:
+            if self.held.ended(attempt, result):
+                log.warning("%s: %r failed: %s", self.definition.title, attempt.job, result.error)
 
     def _start_error(self, cause: str) -> QueueError:
         return QueueError(f"{self.definition.title}: a child process failed to start; check on_start: {cause}")
@@ -98,28 +103,27 @@ class Children:
         """Returns when the child has ended. If it has died before its first job, the result says how."""
         jobs = 0
         while child in self.ready and (attempt := self.inbox.get()):
-            if attempt.job.cancelled.is_set():
-                self.held.ended(attempt, RETURNED)
+            if is_cancelled(attempt):
+                self._end_call(attempt, RETURNED)
                 continue
             if not hand_over(child, attempt):
                 # The child has died of something that its start or an earlier job left behind.
-                attempt.timeout_at = math.inf
+                attempt.set_deadline(math.inf)
                 self.inbox.put(attempt)
                 ending = self._end(child)
                 log.warning("%s: an idle child process %s", self.definition.title, ending)
                 return None if jobs else ending
             if not (reply := await_reply(child, attempt)):
-                crash = Result("FAIL", f"Crashed: the child process {self._end(child)}")
-                if self.held.ended(attempt, crash):
-                    log.warning("%s: %r failed: %s", self.definition.title, attempt.job, crash.error)
+                self._end_call(attempt, Result("FAIL", f"Crashed: the child process {self._end(child)}"))
                 return None
-            jobs += 1
+            jobs += len(reply.outcomes)
             if jobs >= self.definition.child_jobs_max or reply.resident_bytes > self.definition.child_bytes_max:
                 self.ready.discard(child)
             if reply.stop_requested:
                 self.definition.stop_requested = True
-            attempt.job._writes, attempt.job._result = reply.writes, reply.value
-            self.held.ended(attempt, reply.result)
+            for each, (result, writes, size, value) in zip(attempt.members, reply.outcomes, strict=True):
+                each.job._writes, each.job._written_bytes, each.job._result = writes, size, value
+                self.held.ended(each, result)
         with contextlib.suppress(OSError):
             child.pipe.send(None)
             child.pipe.poll(STOP_SECONDS)
@@ -138,7 +142,8 @@ def hand_over(child: Child, attempt: Attempt) -> bool:
         # A write to a dead child raises SIGPIPE, which the program may not ignore.
         if child.pipe.poll():
             return False
-        child.pipe.send(Request(attempt.job._reply, attempt.job.is_last_attempt, attempt.span.export()))
+        jobs = [each.job._reply for each in attempt.members]
+        child.pipe.send(Request(jobs, attempt.job.is_last_attempt, attempt.span.export()))
         receive(child, attempt)
     except (EOFError, OSError):
         return False
@@ -154,13 +159,24 @@ def await_reply(child: Child, attempt: Attempt) -> Reply | None:
 
 
 def receive(child: Child, attempt: Attempt) -> Reply | None:
-    while not attempt.job.cancelled.is_set():
+    members, announced = attempt.members, set[int]()
+    while not is_cancelled(attempt):
         if child.pipe.poll(TICK_SECONDS):
-            message: Reply | dict[str, bytes] | None = child.pipe.recv()
+            message: Reply | dict[int, dict[str, bytes]] | None = child.pipe.recv()
             if not isinstance(message, dict):
                 return message
-            attempt.job._notes = message
+            for index, notes in message.items():
+                members[index].job._notes = notes
+        cancelled = {index for index, each in enumerate(members) if each.result} - announced
+        if cancelled and not is_cancelled(attempt) and not child.pipe.poll():
+            child.pipe.send(cancelled)
+            announced |= cancelled
     return None
+
+
+def is_cancelled(lead: Attempt) -> bool:
+    """A batch continues while any of its jobs can still succeed."""
+    return all(each.result for each in lead.members)
 
 
 def describe_exit(code: int) -> str:

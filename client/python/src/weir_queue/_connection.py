@@ -15,7 +15,7 @@ import redis
 from redis.crc import key_slot
 
 from ._errors import ServerError, UnavailableError
-from ._socket import Endpoint, pool
+from ._socket import Endpoint, StopCheck, pool
 from ._url import Address, Url
 
 Argument: TypeAlias = str | bytes | int | float
@@ -53,14 +53,16 @@ class Connection:
                     raise
                 backoff.wait(error)
 
-    def send(self, commands: Sequence[Command], seconds: float = SOCKET_SECONDS) -> list[Any]:
+    def send(
+        self, commands: Sequence[Command], seconds: float = SOCKET_SECONDS, is_stopping: StopCheck = None
+    ) -> list[Any]:
         """Tries a pipeline once, and follows redirects. Permanent errors are returned among the replies."""
         turn, candidates = self.turn, [*self.url.seeds, *self.discovered]
         address = candidates[turn % len(candidates)]
         try:
             address = self.target or self._locate(address, seconds)
             for _ in range(REDIRECTS_MAX):
-                replies = self._exchange(address, commands, seconds)
+                replies = self._exchange(address, commands, seconds, is_stopping=is_stopping)
                 if not (moved := self._redirect(replies)):
                     self.target = address
                     return replies
@@ -114,10 +116,15 @@ class Connection:
             self.discovered = sorted(nodes - set(self.url.seeds))
 
     def _exchange(
-        self, address: Address, commands: Sequence[Command], seconds: float, is_sentinel: bool = False
+        self,
+        address: Address,
+        commands: Sequence[Command],
+        seconds: float,
+        is_sentinel: bool = False,
+        is_stopping: StopCheck = None,
     ) -> list[Any]:
         socket = pool.take(Endpoint(address, self.url, is_sentinel), self.identity)
-        replies = socket.exchange(commands, seconds)
+        replies = socket.exchange(commands, seconds, is_stopping)
         pool.put(socket, self.identity)
         return replies
 

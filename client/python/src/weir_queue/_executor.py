@@ -10,6 +10,7 @@ from typing import Any, Protocol, cast
 
 from . import _django
 from ._attempt import Attempt
+from ._batch import BatchHandler, Errors, share_error
 from ._context import current
 from ._hooks import Layer
 from ._inputs import has_inputs, load_inputs
@@ -18,8 +19,12 @@ from ._loop import Loop
 from ._options import Definition, Handler
 from ._threads import Threads, outlast
 
+STOPPED = "the worker stopped before the job began"
+
 
 class Executor(Protocol):
+    """The first attempt of a batch stands for all of it."""
+
     can_kill: bool
 
     def slots(self) -> int: ...
@@ -52,14 +57,18 @@ class LocalExecutor:
         on_loop = []
         for attempt in attempts:
             handler = cast(Handler, self.definition.handler_of(attempt.job))
-            if handler.is_async or self.loop_layers:
+            if isinstance(handler, BatchHandler):
+                errors: Errors = {}
+                call = functools.partial(self.context.copy().run, self._run_batch, attempt, handler, errors)
+                self.threads.submit(call, functools.partial(self._end_batch, attempt, errors))
+            elif handler.is_async or self.loop_layers:
                 attempt.needs_loop = True
                 on_loop.append((attempt, handler))
             else:
                 call = functools.partial(self.context.copy().run, self._run, attempt, handler)
                 self.threads.submit(call, functools.partial(self.on_end, attempt))
         if on_loop:
-            self.loop.loop.call_soon_threadsafe(self._create_tasks, on_loop, context=self.context)
+            self.loop.call_soon(functools.partial(self._create_tasks, on_loop), self.context)
 
     def cancel(self, attempt: Attempt) -> None:
         self.loop.cancel(attempt)
@@ -72,7 +81,7 @@ class LocalExecutor:
 
     def _begin(self, attempt: Attempt, handler: Handler) -> None:
         if attempt.result or self.definition.stop_requested:
-            raise RetryAfter("0s", "the worker stopped before the job began")
+            raise RetryAfter("0s", STOPPED)
         attempt.start_timeout()
         attempt.span.activate()
         current.set(attempt.job)
@@ -95,6 +104,24 @@ class LocalExecutor:
         else:
             self._call_handler(attempt, handler)
 
+    def _run_batch(self, lead: Attempt, handler: BatchHandler, errors: Errors) -> None:
+        errors |= handler.load([each.job for each in lead.members])
+        if all(each.result for each in lead.members) or self.definition.stop_requested:
+            raise RetryAfter("0s", STOPPED)
+        if jobs := [each.job for each in lead.members if each.job not in errors]:
+            lead.start_timeout()
+            lead.span.activate()
+            current.set(jobs)
+            with _django.job_scope() if self._uses_django() else contextlib.nullcontext():
+                errors |= handler.keep_results(jobs, self._resolve(lead, handler.function(list(jobs))))
+
+    def _end_batch(self, lead: Attempt, errors: Errors, error: BaseException | None) -> None:
+        if error is not None:
+            jobs = [each.job for each in lead.members if each.job not in errors]
+            errors |= share_error(self.definition.title, jobs, error)
+        for attempt in lead.members:
+            self.on_end(attempt, errors.get(attempt.job))
+
     def _call(self, attempt: Attempt, handler: Handler, layers: Sequence[Layer]) -> None:
         with contextlib.ExitStack() as stack:
             if self._uses_django():
@@ -104,25 +131,27 @@ class LocalExecutor:
             self._call_handler(attempt, handler)
 
     def _call_handler(self, attempt: Attempt, handler: Handler) -> None:
-        # A decorator or a lambda can hide an async function.
-        if (result := handler.call(attempt.job)) is not None and inspect.isawaitable(result):
-            attempt.needs_loop = True
-            error = asyncio.run_coroutine_threadsafe(self._await(attempt, handler, result), self.loop.loop).result()
-            if error is not None:
-                raise error
-        else:
-            handler.keep_result(attempt.job, result)
+        handler.keep_result(attempt.job, self._resolve(attempt, handler.call(attempt.job)))
 
-    async def _await(self, attempt: Attempt, handler: Handler, result: Awaitable[object]) -> BaseException | None:
+    def _resolve(self, attempt: Attempt, result: object) -> object:
+        """Awaits the result on the loop if necessary. A decorator or a lambda can hide an async function."""
+        if result is None or not inspect.isawaitable(result):
+            return result
+        attempt.needs_loop = True
+        value, error = asyncio.run_coroutine_threadsafe(self._await(attempt, result), self.loop.loop).result()
+        if error is not None:
+            raise error
+        return value
+
+    async def _await(self, attempt: Attempt, result: Awaitable[object]) -> tuple[object, BaseException | None]:
         self.loop.track(attempt, cast(asyncio.Task[Any], asyncio.current_task()))
         try:
             async with _django.async_job_scope() if self._uses_django() else contextlib.nullcontext():
-                handler.keep_result(attempt.job, await result)
+                return await result, None
         except BaseException as error:  # noqa: BLE001
-            return error
+            return None, error
         finally:
             self.loop.untrack(attempt)
-        return None
 
     def _create_tasks(self, calls: list[tuple[Attempt, Handler]]) -> None:
         for attempt, handler in calls:

@@ -18,11 +18,20 @@ class Group:
         self.words: Command = [definition.stream.name, definition.group]
         self.consumer = f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}"
         self.lease: float = policy["ackwait"] / 1000
+        self.commit_seconds = 0.0
+        """The recent round trip of a settlement."""
+        self.allows_ahead = True
         self.update(policy)
 
     def update(self, policy: dict[str, Any]) -> None:
         self.attempts_max: int = policy["maxdeliver"]
         """0 means no limit."""
+        self.has_retries: bool = policy.get("waiting") != 0
+        """Without any, there are no suspects either."""
+        self.has_rate = any(policy.get(name) and policy[name][0] for name in ("rate", "keyrate"))
+
+    def record_commit(self, seconds: float) -> None:
+        self.commit_seconds += (seconds - self.commit_seconds) / (4 if self.commit_seconds else 1)
 
     def xsettle(self, action: Command, attempts: list[Attempt]) -> Command:
         return ["XSETTLE", *self.words, *action, "RECEIPTS", len(attempts), *(each.receipt for each in attempts)]

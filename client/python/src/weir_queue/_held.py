@@ -1,6 +1,7 @@
 """The attempts that a worker holds. This is the state that its threads share."""
 
 import threading
+from collections.abc import Sequence
 
 from ._attempt import CANCELLED, Attempt, Result, log_failure, result_of
 from ._suspects import gate
@@ -20,6 +21,20 @@ class HeldJobs:
         """The running attempts that were cancelled."""
         self.has_cancelled = False
         self.has_room, self.has_results, self.closed = threading.Event(), threading.Event(), threading.Event()
+        self.has_jobs = threading.Event()
+
+    def tick(self, seconds: float = TICK_SECONDS) -> None:
+        """Waits until the worker holds a job, and then for `seconds`."""
+        with self.lock:
+            if not self.unsettled and not self.closed.is_set():
+                self.has_jobs.clear()
+        self.has_jobs.wait()
+        self.closed.wait(seconds)
+
+    def close(self) -> None:
+        with self.lock:
+            for event in (self.closed, self.has_jobs, self.has_results):
+                event.set()
 
     def snapshot(self) -> list[Attempt]:
         with self.lock:
@@ -30,16 +45,12 @@ class HeldJobs:
         with self.lock:
             return min(slots - len(self.active), 2 * slots - len(self.unsettled) + len(self.unsettled & self.abandoned))
 
-    def add(self, attempt: Attempt, result: Result | None) -> None:
+    def add(self, attempts: Sequence[Attempt]) -> None:
         """An attempt that already has a result does not run."""
         with self.lock:
-            attempt.result = result
-            self.unsettled.add(attempt)
-            if result:
-                self.has_results.set()
-            else:
-                self.active.add(attempt)
-                self.running.add(attempt)
+            self._hold(attempts)
+            self.active.update(admitted := [each for each in attempts if not each.result])
+            self.running.update(admitted)
 
     def handler_ended(self, attempt: Attempt, error: BaseException | None) -> None:
         if self.ended(attempt, result_of(error), error):
@@ -53,7 +64,7 @@ class HeldJobs:
         is_failure = result.action in ("FAIL", "FATAL")
         if is_failure and not attempt.result:
             attempt.span.exception = error
-        return self.finish(attempt, result) and is_failure
+        return self.finish(attempt, result) and is_failure and not attempt.is_dropped
 
     def finish(self, attempt: Attempt, result: Result, settle_at: float = 0) -> bool:
         """The first result wins, so a handler that returns early because it was cancelled does not finish its job."""
@@ -61,24 +72,54 @@ class HeldJobs:
             if attempt.result:
                 return False
             attempt.job._is_over, attempt.settle_at = True, settle_at
-            attempt.conclude(result)
-            if not attempt.has_commit() and result is not CANCELLED:
-                self.active.discard(attempt)
+            self._conclude(attempt, result)
             if attempt in self.running:
                 self.abandoned.add(attempt)
                 self.has_cancelled = True
-        for event in (self.has_results, self.has_room):
-            if not event.is_set():  # Setting takes a lock, for which all handler threads would compete.
-                event.set()
+        if attempt.batch and not attempt.members[-1].result and attempt not in self.running:
+            return True  # The rest of the batch follows at once.
+        if not self.has_results.is_set():  # Setting takes a lock, for which all handler threads would compete.
+            self.has_results.set()
+        self.advance()
         return True
 
-    def release(self, attempt: Attempt, is_accepted: bool) -> None:
-        """Removes an attempt whose result the server has accepted or rejected, or will not confirm."""
-        error = attempt.result.error if attempt.result else None
-        if error and error.startswith(("RetryAfter:", "Cancelled:")):
-            error = None
-        attempt.span.end(error or (None if is_accepted else "LeaseLost: the result was late, or was not confirmed"))
-        gate.leave(attempt)
+    def advance(self) -> None:
+        """Puts free slots to use."""
+        if not self.has_room.is_set():
+            self.has_room.set()
+
+    def postpone_commit(self, attempt: Attempt) -> None:
+        attempt.postpone_commit()
+
+    def end_run(self, attempt: Attempt) -> bool:
+        """Gives up the followers of an attempt that has not succeeded. Returns False while one of them still runs."""
+        return True
+
+    def release(self, verdicts: dict[Attempt, bool]) -> None:
+        """Removes attempts whose results the server has accepted or rejected, or will not confirm."""
+        for attempt, is_accepted in verdicts.items():
+            error = attempt.result.error if attempt.result else None
+            if error and error.startswith(("RetryAfter:", "Cancelled:")):
+                error = None
+            attempt.span.end(error or (None if is_accepted else "LeaseLost: the result was late, or was not confirmed"))
+            gate.leave(attempt)
         with self.lock:
-            self.unsettled.discard(attempt)
+            for attempt, is_accepted in verdicts.items():
+                self._remove(attempt, is_accepted)
+        self.advance()
+
+    def _hold(self, attempts: Sequence[Attempt]) -> None:
+        self.unsettled.update(attempts)
+        if not self.has_jobs.is_set():
+            self.has_jobs.set()
+        if any(each.result for each in attempts):
+            self.has_results.set()
+
+    def _conclude(self, attempt: Attempt, result: Result) -> None:
+        attempt.conclude(result)
+        if not attempt.has_commit() and result is not CANCELLED:
             self.active.discard(attempt)
+
+    def _remove(self, attempt: Attempt, is_accepted: bool) -> None:
+        self.unsettled.discard(attempt)
+        self.active.discard(attempt)

@@ -178,9 +178,10 @@ class Job(Generic[T]):
     def _attach(self, command: Command) -> None:
         if self._is_over:
             raise RuntimeError("the attempt is over, so nothing more can commit with it")
-        if len(self._writes) >= WRITES_MAX or self._written_bytes + size_of(command) > BYTES_MAX:
+        size = self._written_bytes + size_of(command)
+        if len(self._writes) >= WRITES_MAX or size > BYTES_MAX:
             raise ValueError(f"a job can commit at most {WRITES_MAX} writes and 8 MiB; split it into several jobs")
-        self._written_bytes += size_of(command)
+        self._written_bytes = size
         self._writes.append(command)
 
     def _decode(self) -> None:
@@ -194,7 +195,9 @@ class Job(Generic[T]):
 
 def current_job() -> Job[Any]:
     """Returns the job of the task, handler or middleware that is running."""
-    job: Job[Any] | None = current.get(None)
+    job: Job[Any] | list[Job[Any]] | None = current.get(None)
+    if isinstance(job, list):
+        raise RuntimeError("a batch has no single current job; use the jobs that the handler gets")  # noqa: TRY004
     if job is None:
         raise RuntimeError("no job is running here; in a test, call the task inside `with make_job():`")
     return job

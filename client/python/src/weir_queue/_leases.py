@@ -25,13 +25,14 @@ class Leases:
             else:
                 log.warning("%s: cancelled %r: %s", self.group.title, attempt.job, result.error)
             attempt.job.cancelled.set()
-            self.executor.cancel(attempt)
+            if all(each.result for each in attempt.members):
+                self.executor.cancel(attempt.lead)
 
     def watch(self) -> None:
-        self.held.closed.wait(TICK_SECONDS)
+        self.held.tick()
         now = time.monotonic()
         for attempt in self.held.snapshot():
-            if self.executor.is_held_up(attempt):
+            if self.executor.is_held_up(attempt.lead):
                 attempt.timeout_at = max(attempt.timeout_at, now) + TICK_SECONDS
             if now >= attempt.timeout_at:
                 # Later jobs of a key should not overtake a handler that is still running.
@@ -41,7 +42,7 @@ class Leases:
                 self.cancel(attempt, Result("FAIL", "LeaseLost: the worker could not renew the lease in time"))
 
     def renew(self) -> None:
-        self.held.closed.wait(TICK_SECONDS)
+        self.held.tick()
         now, attempts = time.monotonic(), self.held.snapshot()
         if any(now >= attempt.renewed_at + min(RENEW_SECONDS, attempt.lease / 3) for attempt in attempts):
             lost = self.extend(attempts)

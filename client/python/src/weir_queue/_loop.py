@@ -3,6 +3,8 @@
 import asyncio
 import concurrent.futures
 import contextlib
+import contextvars
+import threading
 import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Self, TypeVar
@@ -19,7 +21,7 @@ PROBE_SECONDS = 1
 
 class Loop:
     def __init__(self) -> None:
-        self.loop = asyncio.get_running_loop()
+        self.loop, self.thread = asyncio.get_running_loop(), threading.get_ident()
         self.tasks: dict[Attempt, asyncio.Task[Any]] = {}
 
     def is_blocked(self, seconds: float = BLOCKED_SECONDS) -> bool:
@@ -31,6 +33,14 @@ class Loop:
             return False
         blocker = asyncio.current_task(self.loop)
         return blocker is not None and blocker is not self.tasks.get(attempt) and blocker.get_name() == HANDLER_TASK
+
+    def call_soon(self, function: Callable[[], None], context: contextvars.Context) -> None:
+        """Calls a function that creates tasks. Any thread may use this."""
+        # With an eager task factory, each job would run inside the call that ends its predecessor.
+        if threading.get_ident() == self.thread and not self.loop.get_task_factory():
+            context.copy().run(function)
+        else:
+            self.loop.call_soon_threadsafe(function, context=context)
 
     def track(self, attempt: Attempt, task: asyncio.Task[Any]) -> None:
         if not task.done():  # An eager task factory has already run its first step.

@@ -11,7 +11,7 @@ from ._hooks import Hooks
 from ._job import Job
 from ._json import encode_json
 from ._stream import Stream
-from ._units import Duration, check_names, integer, label, milliseconds, rate, size
+from ._units import Duration, check_names, flag, integer, label, milliseconds, rate, size
 
 COUNT_MAX = 1_000_000
 PROCESSES_MAX = 256
@@ -22,6 +22,10 @@ class WorkerOptions(TypedDict, total=False):
 
     concurrency: int
     """The number of jobs that run at once. The default is 1."""
+    take_ahead: bool
+    """Takes short jobs before a slot is free, and does not wait for their commits. A crash then repeats more jobs."""
+    runs: bool
+    """Like `take_ahead`, also for consecutive jobs of a key. A job can start before its predecessor has committed."""
     timeout: Duration | None
     """Fails an attempt that takes longer. By default there is no limit."""
     processes: int | None
@@ -68,6 +72,9 @@ class Handler:
     def prepare(self) -> None:
         """Runs when the worker starts."""
 
+    def check(self, definition: "Definition") -> None:
+        """Raises an error if the handler cannot work with these options or middleware."""
+
     def unknown_arguments(self, job: Job[Any]) -> list[str]:
         return []
 
@@ -92,6 +99,10 @@ class Definition:
         self.group = label("group", options.get("group", DEFAULT_GROUP))
         self.title = f"{stream.name}/{self.group}"
         self.concurrency = integer("concurrency", options.get("concurrency", 1), 5000)
+        self.has_runs = flag("runs", options.get("runs", False))
+        self.takes_ahead = flag("take_ahead", options.get("take_ahead", self.has_runs))
+        if self.has_runs and not self.takes_ahead:
+            raise ValueError("runs needs take_ahead; leave out take_ahead=False")
         self.timeout = timeout_seconds(options.get("timeout"))
         self.manages_django = options.get("django", True)
         processes = options.get("processes")
@@ -104,10 +115,21 @@ class Definition:
         self.is_callback = False
         """Whether this is the worker of `on_dead_job`."""
         self.stop_requested = False
+        if handler:
+            handler.check(self)
 
     def prepare(self) -> dict[str, Any]:
         """Creates or updates the group, and returns the policy that is in force."""
+        if self.handler:
+            self.handler.check(self)
         for name, task in self.tasks.items():
+            if task.attempts == 1 and self.takes_ahead:
+                # After a crash, its buffered jobs would die without having run.
+                message = (
+                    "%s: not taking ahead, because the task %r has only one attempt; give it two, or its own queue"
+                )
+                log.warning(message, self.title, name)
+                self.takes_ahead = self.has_runs = False
             if not self._has_name(name):
                 raise ValueError(f"{self.title}: the task {name!r} would get no jobs; add it to names")
             if (task.attempts or 0) > (most := int(self.policy.get("maxdeliver", [str(COUNT_MAX)])[0])):

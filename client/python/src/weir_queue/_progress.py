@@ -13,7 +13,7 @@ class Progress:
         self.group, self.held = group, held
 
     def report(self) -> None:
-        self.held.closed.wait(REPORT_SECONDS)
+        self.held.tick(REPORT_SECONDS)
         changed = {
             each: each.job._notes
             for each in self.held.snapshot()

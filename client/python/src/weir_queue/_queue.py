@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, Self, TypeVar, Unpack, overload
 
 from . import _records
+from ._batch import BatchHandler
 from ._dead import DeadJob, callback_definition
 from ._entry import (
     DEFAULT_GROUP,
@@ -45,6 +46,10 @@ class Decorator(Protocol[T]):
     def __call__(self, handler: Callable[[Job[T]], R]) -> Callable[[Job[T]], R]: ...
 
 
+class BatchDecorator(Protocol[T]):
+    def __call__(self, handler: Callable[[list[Job[T]]], R]) -> Callable[[list[Job[T]]], R]: ...
+
+
 class BaseQueue(Destination[T]):
     def __init__(self, url: str, name: str, *, timeout: Duration = "30s") -> None:
         """Connects on first use. While no node is available, a request is retried for `timeout`."""
@@ -67,6 +72,33 @@ class BaseQueue(Destination[T]):
         if handler is None:
             return lambda handler: self.worker(handler, **options)
         self._define(Definition(self._stream, self._hooks, Handler(handler), options))
+        return handler
+
+    @overload
+    def batch_worker(
+        self,
+        handler: Callable[[list[Job[T]]], R],
+        /,
+        *,
+        size: int = 100,
+        wait: Duration = "50ms",
+        **options: Unpack[WorkerOptions],
+    ) -> Callable[[list[Job[T]]], R]: ...
+    @overload
+    def batch_worker(
+        self, /, *, size: int = 100, wait: Duration = "50ms", **options: Unpack[WorkerOptions]
+    ) -> BatchDecorator[T]: ...
+    def batch_worker(
+        self, handler: Any = None, /, *, size: int = 100, wait: Duration = "50ms", **options: Unpack[WorkerOptions]
+    ) -> Any:
+        """Like `worker`, but the handler gets a list of jobs, once there are `size` or the first has waited for `wait`.
+
+        It returns None, or one outcome per job: an exception fails that job, and anything else is its result. If it
+        raises, all jobs fail, and are retried one by one. `concurrency` and `timeout` apply to batches.
+        """
+        if handler is None:
+            return lambda handler: self.batch_worker(handler, size=size, wait=wait, **options)
+        self._define(Definition(self._stream, self._hooks, BatchHandler(handler, size, wait), options))
         return handler
 
     def configure_tasks(self, **options: Unpack[WorkerOptions]) -> None:

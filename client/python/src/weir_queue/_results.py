@@ -1,19 +1,19 @@
 """Sends the results of attempts to the server, and commits their writes."""
 
+import itertools
 import operator
 import re
 import time
 from collections import Counter
-from collections.abc import Iterator
 from typing import Any
 
-from ._attempt import CANCELLED, RETURNED, Attempt, Result
-from ._connection import as_map, log
+from ._attempt import CANCELLED, DONE, RETURNED, Attempt, Result
+from ._connection import as_map, checked, log
 from ._errors import ServerError
-from ._group import Group, accepted, is_removal
+from ._group import Group, is_removal
 from ._held import TICK_SECONDS, HeldJobs
 from ._records import explained
-from ._settlements import Settlements
+from ._settlements import Settlement, Settlements
 
 # Refused commits share one warning, until none has been refused for this long.
 FULL_QUIET_SECONDS = 60
@@ -23,66 +23,74 @@ OUTCOMES = {"DONE": "done", "FAIL": "failed", "FATAL": "failed", "SILENT": "retu
 
 
 class Results:
-    def __init__(self, group: Group, held: HeldJobs) -> None:
-        self.group, self.held = group, held
+    def __init__(self, group: Group, held: HeldJobs, shares_commits: bool) -> None:
+        self.group, self.held, self.shares_commits = group, held, shares_commits
         self.outcomes: Counter[str] = Counter()
         self.warn_full_at = 0.0
 
     def settle(self) -> None:
         self.held.has_results.clear()
-        sent = self._collect()
-        if not (commands := sent.commands()):
-            self.held.has_results.wait(TICK_SECONDS)
+        if not (pipeline := self._collect()):
+            if not self.held.closed.is_set():
+                self.held.has_results.wait(TICK_SECONDS if self.held.unsettled else None)
             return
         # The log says when a job has had its last attempt, and an operator may have changed that limit.
-        has_failure = any(result.action == "FAIL" for result in [*sent.batches, *map(concluded, sent.singles)])
+        has_failure = any(each.result.action == "FAIL" for each in pipeline)
         lookup = [["XINFO", "POLICY", *self.group.words]] if has_failure else []
-        received = self.group.send([*commands, *lookup])
+        requests, sent = [each.commands(self.group) for each in pipeline], time.monotonic()
+        received = self.group.send([*itertools.chain(*requests), *lookup])
+        self.group.record_commit(time.monotonic() - sent)
         if lookup and isinstance(received[-1], list):
             self.group.update(as_map(received[-1]))
-        self._release(dict(self._verdicts(sent, iter(received))))
-        self.held.has_room.set()
+        replies, verdicts = iter(received), dict[Attempt, bool]()
+        for settlement, commands in zip(pipeline, requests, strict=True):
+            self._judge(settlement, [next(replies) for _ in commands], verdicts)
+        self._release(verdicts)
 
-    def _collect(self) -> Settlements:
-        settlements, now = Settlements(self.group), time.monotonic()
-        for attempt in sorted(self.held.snapshot(), key=ORDER):
-            if attempt.result is None or (attempt in self.held.running and now < attempt.settle_at):
-                continue
-            if attempt.may_wait_for_room and now < attempt.commit_at:
-                continue
-            settlements.add(attempt, attempt.result)
-            if settlements.is_full():
-                break
-        return settlements
+    def _collect(self) -> list[Settlement]:
+        settlements, now = Settlements(self.shares_commits), time.monotonic()
+        for attempt in sorted((each for each in self.held.snapshot() if each.result), key=ORDER):
+            if attempt.is_dropped or self._is_due(attempt, settlements, now):
+                settlements.add(attempt, concluded(attempt))
+                if settlements.is_full():
+                    break
+        return settlements.pipeline
 
-    def _verdicts(self, sent: Settlements, replies: Iterator[Any]) -> Iterator[tuple[Attempt, bool]]:
-        for attempts in sent.batches.values():
-            yield from zip(attempts, accepted(next(replies), len(attempts)), strict=True)
-        if sent.values:
-            if isinstance(reply := next(replies), ServerError):
-                for attempt in sent.values:
-                    attempt.settles_alone = True
-            else:
-                yield from zip(sent.values, accepted(reply, len(sent.values)), strict=True)
-        for attempt, commands in sent.singles.items():
-            if (verdict := self._verdict(attempt, [next(replies) for _ in commands])) is not None:
-                yield attempt, verdict
-
-    def _verdict(self, attempt: Attempt, replies: list[Any]) -> bool | None:
-        """Returns whether the server has accepted the result, or None if the attempt needs another request."""
-        error = next((reply for reply in replies if isinstance(reply, ServerError)), None)
-        if not attempt.has_commit() and (error is None or is_removal(error)):
-            return accepted(replies[0], 1)[0]
-        if error is None or error.code == "SETTLED":
-            return True
-        if error.code != "STALE":
-            self._recover(attempt, error)
-        elif attempt.job.record_id:
-            # A guard that fails changes nothing, so a cancelled job would stay `cancelling` until its lease ends.
-            attempt.conclude(RETURNED)
-        else:
+    def _is_due(self, attempt: Attempt, settlements: Settlements, now: float) -> bool:
+        if attempt in self.held.running and now < attempt.settle_at:
             return False
-        return None
+        if attempt.may_wait_for_room and now < attempt.commit_at:
+            return False
+        if attempt.result == DONE:
+            return not attempt.previous or settlements.finishes(attempt.previous)
+        # Any other result frees the key.
+        return not attempt.previous and self.held.end_run(attempt)
+
+    def _judge(self, settlement: Settlement, replies: list[Any], verdicts: dict[Attempt, bool]) -> None:
+        """Records whether the server has accepted each result. An attempt without a verdict needs another request."""
+        attempts = settlement.attempts
+        error = next((reply for reply in replies if isinstance(reply, ServerError)), None)
+        if settlement.is_commit and (error is None or error.code == "SETTLED"):
+            verdicts.update(dict.fromkeys(attempts, True))
+        elif error and not settlement.is_commit and is_removal(error):
+            verdicts.update(dict.fromkeys(attempts, False))
+        elif error is None or settlement.is_plain():
+            for attempt, word in zip(attempts, checked(replies)[0], strict=True):
+                if word != b"early":
+                    verdicts[attempt] = word != b"stale" or attempt.is_dropped
+                elif is_first(attempt, verdicts):
+                    attempt.conclude(RETURNED)  # Its predecessor is no longer this worker's.
+        elif len(attempts) > 1:
+            for attempt in attempts:
+                attempt.settles_alone = True
+        elif is_first(attempt := attempts[0], verdicts):
+            if error.code not in ("STALE", "EARLY"):
+                self._recover(attempt, error)
+            elif attempt.job.record_id or error.code == "EARLY":
+                # A guard that fails changes nothing, so a cancelled job would stay `cancelling` until its lease ends.
+                attempt.conclude(RETURNED)
+            else:
+                verdicts[attempt] = False
 
     def _recover(self, attempt: Attempt, error: ServerError) -> None:
         has_output = attempt.has_commit() or "result" in attempt.notes()
@@ -91,7 +99,7 @@ class Results:
             return
         attempt.omits_progress = False
         if error.code == "OOM" and attempt.may_wait_for_room:
-            attempt.postpone_commit()
+            self.held.postpone_commit(attempt)
             self._warn_full(error)
         else:
             output = "writes" if attempt.has_commit() else "result"
@@ -108,18 +116,26 @@ class Results:
         alarming = {each for each, is_accepted in verdicts.items() if not is_accepted or self._is_fatal(each)}
         cancelled = self.group.cancelled(alarming)
         for attempt, is_accepted in verdicts.items():
+            if attempt.is_dropped and not attempt.started_at:
+                continue
             if attempt in cancelled:
-                attempt.result, is_accepted = CANCELLED, True
+                attempt.result = CANCELLED
+                verdicts[attempt] = is_accepted = True
             elif is_accepted and attempt in alarming:
                 log.error("%s: giving up on %r; `weir dlq list` shows dead jobs", self.group.title, attempt.job)
             elif not is_accepted and not attempt.job.cancelled.is_set():
                 log.warning("%s: the result of %r came too late, and was discarded", self.group.title, attempt.job)
             self.outcomes[OUTCOMES[concluded(attempt).action] if is_accepted else "lost"] += 1
-            self.held.release(attempt, is_accepted)
+        self.held.release(verdicts)
 
     def _is_fatal(self, attempt: Attempt) -> bool:
         action = concluded(attempt).action
         return action == "FATAL" or (action == "FAIL" and attempt.job.attempt == self.group.attempts_max)
+
+
+def is_first(attempt: Attempt, verdicts: dict[Attempt, bool]) -> bool:
+    """Whether no earlier job of its run is unsettled. Otherwise, a refusal says nothing about this attempt."""
+    return not attempt.previous or attempt.previous in verdicts
 
 
 def concluded(attempt: Attempt) -> Result:

@@ -131,12 +131,13 @@ class Runner:
             self.grace = 0
         elif error and not self.is_blocked:
             log.error("%s; async jobs wait until it returns, unless you pass exit_if_blocked to run", error)
-        self.is_blocked = error is not None
-        for worker in self.workers:
-            worker.set_loop_blocked(self.is_blocked)
+        if error or self.is_blocked:
+            self.is_blocked = error is not None
+            for worker in self.workers:
+                worker.set_loop_blocked(self.is_blocked)
 
     def _loop_error(self, loop: Loop) -> QueueError | None:
-        for worker in self.workers:
+        for worker in self.workers if loop.is_blocked() else ():
             is_blocked = loop.is_blocked(max(worker.group.lease, BLOCKED_SECONDS_MIN))
             if is_blocked and worker.held.abandoned & set(loop.tasks):
                 # If the whole process was paused, the loop has not had its turn yet.

@@ -4,20 +4,33 @@ No queue owns a socket between requests, so a queue that is never closed leaves 
 """
 
 import os
+import selectors
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 import redis
 from redis.connection import DefaultParser
+from redis.utils import HIREDIS_AVAILABLE
 
 from ._errors import ServerError
+from ._resp import encode_commands, read_replies
 from ._url import Address, Url
 
 # A large request gets extra time, for a link of at least this speed.
 UPLOAD_BYTES_PER_SECOND = 100_000
+STOP_CHECK_SECONDS = 1.1
+READ_BYTES = 64 << 10
 IDLE_SOCKETS_MAX = 128
 IDLE_SECONDS_MAX = 60
+
+StopCheck: TypeAlias = Callable[[], bool] | None
+# Unlike the default, these need no file descriptor of their own.
+Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+
+
+class Interrupted(Exception):
+    """The caller has stopped waiting for a blocked request, so its outcome is unknown."""
 
 
 class Endpoint(NamedTuple):
@@ -47,21 +60,45 @@ class Socket:
         self.endpoint, self.pid = endpoint, os.getpid()
         self.last_user: object = None
 
-    def exchange(self, commands: Sequence[Sequence[object]], seconds: float) -> list[Any]:
+    def exchange(
+        self, commands: Sequence[Sequence[object]], seconds: float, is_stopping: StopCheck = None
+    ) -> list[Any]:
         """Sends a pipeline. Error replies are returned among the others."""
-        packed, replies = self.redis.pack_commands(commands), []
+        packed = self.redis.pack_commands(commands) if HIREDIS_AVAILABLE else [encode_commands(commands)]
         seconds += sum(map(len, packed)) // UPLOAD_BYTES_PER_SECOND
         self.redis.socket_timeout = self.redis.socket_connect_timeout = seconds
         # redis-py 5 has no public way to change the timeout of an open connection.
         if (opened := self.redis._sock) and opened.gettimeout() != seconds:
             opened.settimeout(seconds)
         self.redis.send_packed_command(packed)
-        for _ in commands:
-            try:
-                replies.append(self.redis.read_response(disable_decoding=True))
-            except redis.ResponseError as error:
-                replies.append(ServerError(str(error)))
-        return replies
+        if is_stopping:
+            self._await_reply(time.monotonic() + seconds, is_stopping)
+        replies = [self._read_with_hiredis() for _ in commands] if HIREDIS_AVAILABLE else self._read(len(commands))
+        return [ServerError(str(each)) if isinstance(each, redis.ResponseError) else each for each in replies]
+
+    def _await_reply(self, deadline: float, is_stopping: Callable[[], bool]) -> None:
+        with Selector() as selector:
+            selector.register(self.redis._sock, selectors.EVENT_READ)
+            while not selector.select(min(STOP_CHECK_SECONDS, deadline - time.monotonic())):
+                if (is_late := time.monotonic() >= deadline) or is_stopping():
+                    self.redis.disconnect()
+                    raise redis.TimeoutError("cannot read the reply: timed out") if is_late else Interrupted()
+
+    def _read_with_hiredis(self) -> Any:
+        try:
+            return self.redis.read_response(disable_decoding=True)
+        except redis.ResponseError as error:
+            return error
+
+    def _read(self, count: int) -> list[Any]:
+        try:
+            with self.redis._sock.makefile("rb", READ_BYTES) as reader:
+                return read_replies(reader, count, Parser.parse_error)
+        except BaseException as error:
+            self.redis.disconnect()
+            if isinstance(error, OSError):
+                raise redis.ConnectionError(f"cannot read the reply: {error}") from error
+            raise
 
     def is_open(self) -> bool:
         try:

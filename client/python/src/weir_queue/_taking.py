@@ -1,13 +1,14 @@
 """Takes jobs for a worker's free slots, and starts them."""
 
+import contextlib
 import math
 import secrets
 import time
 from typing import Any
 
 from ._admission import Admission
-from ._attempt import RETURNED, Attempt
-from ._connection import Command, as_map, log
+from ._attempt import RETURNED, Attempt, Result
+from ._connection import SOCKET_SECONDS, Command, as_map, log
 from ._errors import QueueError, ServerError
 from ._executor import Executor
 from ._group import Group, is_removal
@@ -15,9 +16,12 @@ from ._held import TICK_SECONDS, HeldJobs
 from ._job import Job
 from ._leases import Leases
 from ._options import Definition
+from ._socket import Interrupted
 from ._suspects import gate
 
 BLOCK_SECONDS = 1.0
+# This is less than SOCKET_SECONDS, so a silent node is noticed as soon as by any other request.
+IDLE_BLOCK_SECONDS = 3.0
 SUSPECT_POLL_SECONDS = 0.25
 OLD_SERVER_SECONDS = 60
 POLICY_SECONDS = 1.0
@@ -36,6 +40,8 @@ class Taker:
         """Whether a lost reply may have delivered jobs under the token."""
         self.is_taking = True
         self.is_suspended = False
+        self.is_idle = False
+        """Whether the last take waited in vain, in a group without retries."""
         self.count_max = definition.processes or definition.concurrency
         self.stuck_at = math.inf
         self.poll_suspects_at = 0.0
@@ -49,11 +55,18 @@ class Taker:
             self.held.closed.wait()
             return
         self.held.has_room.clear()
-        count, now = min(self._free_slots(), self.count_max), time.monotonic()
-        if count <= 0:
+        block_seconds = min(IDLE_BLOCK_SECONDS if self.is_idle else BLOCK_SECONDS, self.group.lease / 4)
+        with contextlib.suppress(Interrupted):  # The next step repeats the take, which ends the blocked one.
+            self._take(0 if is_stopping else block_seconds)
+
+    def _take(self, block_seconds: float) -> None:
+        if self._may_take() and (count := min(self.held.free_slots(self.executor.slots()), self.count_max)) > 0:
+            self._take_for_slots(count, block_seconds)
+        else:
             self.held.has_room.wait(TICK_SECONDS)
-            return
-        block_ms = 1 if is_stopping else max(1, int(1000 * min(BLOCK_SECONDS, self.group.lease / 4)))
+
+    def _take_for_slots(self, count: int, block_seconds: float) -> None:
+        block_ms, now = max(1, math.ceil(1000 * block_seconds)), time.monotonic()
         if now < self.old_server_until:
             self._request(count, ["BLOCK", block_ms])
         elif self.definition.processes:
@@ -63,20 +76,20 @@ class Taker:
         else:
             self._poll_suspects(count)
 
-    def _free_slots(self) -> int:
+    def _may_take(self) -> bool:
         """Raises an error if too many cancelled handlers keep running for a whole lease."""
         if self.is_suspended:
-            return 0
+            return False
         if (hung := len(self.held.abandoned)) <= max(ABANDONED_MAX, self.definition.concurrency):
             self.stuck_at = math.inf
-            return self.held.free_slots(self.executor.slots())
+            return True
         self.stuck_at = min(self.stuck_at, time.monotonic() + self.group.lease)
         if time.monotonic() >= self.stuck_at:
             raise QueueError(
                 f"{self.group.title}: {hung} cancelled handlers have not returned, so the worker must restart; "
                 "give their calls a time limit, or set processes so that a timeout kills them"
             )
-        return 0
+        return False
 
     def _poll_suspects(self, count: int) -> None:
         """These requests do not block, because that would keep the turn from the other workers, or miss it."""
@@ -96,16 +109,23 @@ class Taker:
         sent, self.is_in_doubt = time.monotonic(), True
         # A job must know whether this is its last attempt, and an operator may have changed that limit.
         lookup = [["XINFO", "POLICY", *self.group.words]] if sent >= self.read_policy_at else []
-        reply, *policies = self.group.send([take, *lookup])
+        is_stopping = (lambda: self.definition.stop_requested) if self.is_idle else None
+        self.is_idle = False
+        reply, *policies = self.group.send([take, *lookup], SOCKET_SECONDS, is_stopping)
         self.is_in_doubt = False
         if policies and isinstance(policies[0], list):
             self.group.update(as_map(policies[0]))
-            self.read_policy_at = sent + POLICY_SECONDS
+            if reply:
+                self.read_policy_at = sent + POLICY_SECONDS
+            elif not self.group.has_retries:
+                # An idle worker reads the policy with each take, which saves it the request for suspects.
+                self.poll_suspects_at = time.monotonic() + SUSPECT_POLL_SECONDS
         if isinstance(reply, ServerError):
             self._recover(reply, options)
             return []
         if jobs := [as_map(job) for job in reply or []]:
             self._accept(jobs, sent)
+        self.is_idle = not jobs and "BLOCK" in options and not self.group.has_retries
         return jobs
 
     def _recover(self, error: ServerError, options: Command) -> None:
@@ -134,16 +154,22 @@ class Taker:
         else:
             self.count_max += 1
         self.token = secrets.token_hex(8)
-        self.executor.start([attempt for attempt in attempts if self._admit(attempt)])
+        for attempt in attempts:
+            attempt.result = self._admit(attempt)
+        self._start(attempts)
 
-    def _admit(self, attempt: Attempt) -> bool:
+    def _start(self, attempts: list[Attempt]) -> None:
+        for attempt in (admitted := [each for each in attempts if not each.result]):
+            attempt.start_span(self.definition.group)
+        self.held.add(attempts)
+        self.executor.start(admitted)
+
+    def _admit(self, attempt: Attempt) -> Result | None:
+        """Returns the result of an attempt that must not run."""
         job, is_suspect = attempt.job, bool(attempt.job._reply.get("suspect"))
         is_stopping = self.definition.stop_requested or self.held.closed.is_set()
         result = RETURNED if is_stopping else self.admission.check(attempt, is_suspect, self.group.attempts_max)
-        if result is None:
-            attempt.span.start(self.definition.stream.name, self.definition.group, job.id, job.fields)
-        elif result.action == "SILENT" and "suspect" in job._reply:
+        if result and result.action == "SILENT" and "suspect" in job._reply:
             # A server that marks suspects can also give this job's share of the rate to another.
             result = result._replace(action="UNSTARTED")
-        self.held.add(attempt, result)
-        return result is None
+        return result

@@ -10,6 +10,8 @@ try:
 except ImportError:
     tracer = None
 
+JOB_FIELDS = frozenset(["data", "name", "key", "priority"])
+
 
 def current_context() -> dict[str, str]:
     """Returns the fields to store with a new job, such as `traceparent`."""
@@ -49,7 +51,12 @@ class AttemptSpan:
     exception: BaseException | None = None
 
     def start(self, queue: str, group: str, job_id: str, fields: Mapping[str, str]) -> None:
-        if tracer:
+        if not tracer:
+            return
+        if fields.keys() <= JOB_FIELDS and isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
+            # There is nothing to record or pass on, and even a span that does nothing costs more than a short job.
+            self.inner = context.Context()
+        else:
             parent, attributes = propagate.extract(fields), attributes_of("process", queue)
             attributes |= {"messaging.consumer.group.name": group, "messaging.message.id": job_id}
             self.span = tracer.start_span(f"process {queue}", parent, trace.SpanKind.CONSUMER, attributes)

@@ -48,6 +48,12 @@ def integer(option: str, value: int, most: int) -> int:
     return int(value)
 
 
+def flag(option: str, value: bool) -> bool:
+    if not isinstance(value, bool):
+        raise TypeError(f"{option} must be True or False; got {value!r}")
+    return value
+
+
 def label(option: str, value: str | int) -> str:
     if isinstance(value, bool) or not isinstance(value, str | int):
         raise TypeError(f"{option} must be a string or an integer, not {type(value).__name__}")

@@ -7,6 +7,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._attempt import Result
+from ._batch import BatchHandler
+from ._batch_buffer import BatchBuffer
+from ._buffer import Buffer
 from ._children import Children
 from ._connection import Backoff, log
 from ._errors import QueueError, ServerError, UnavailableError
@@ -20,6 +23,7 @@ from ._options import Definition
 from ._progress import Progress
 from ._results import Results
 from ._taking import Taker
+from ._taking_ahead import AheadTaker
 
 CLEANUP_SECONDS = 2.0
 
@@ -40,22 +44,29 @@ class Worker:
     def __init__(self, definition: Definition, policy: dict[str, Any], loop: Loop, forks: ForkServer | None) -> None:
         self.definition = definition
         self.failure: Exception | None = None
-        self.group, self.held = Group(definition, policy), HeldJobs(definition.title)
+        self.group = Group(definition, policy)
+        self.buffer = self._make_buffer()
+        self.held = self.buffer or HeldJobs(definition.title)
         self.executor: Executor = (
             Children(definition, forks, self.held, self.fail)
             if forks
             else LocalExecutor(definition, loop, self.held.handler_ended)
         )
         self.leases = Leases(self.group, self.held, self.executor)
-        self.taker = Taker(definition, self.group, self.held, self.leases, self.executor)
-        self.results = Results(self.group, self.held)
+        if self.buffer:
+            self.buffer.executor = self.executor
+            self.taker: Taker = AheadTaker(definition, self.group, self.buffer, self.leases, self.executor)
+        else:
+            self.taker = Taker(definition, self.group, self.held, self.leases, self.executor)
+        self.results = Results(self.group, self.held, shares_commits=self.buffer is not None)
 
     def start(self) -> None:
         processes = self.definition.processes
         size = f"{processes} child processes" if processes else f"concurrency {self.definition.concurrency}"
         log.info("%s: started with %s", self.group.title, size)
         progress = Progress(self.group, self.held)
-        for step in (self.taker.take, self.results.settle, self.leases.renew, self.leases.watch, progress.report):
+        steps = [self.taker.take, self.results.settle, self.leases.renew, self.leases.watch, progress.report]
+        for step in [*steps, self.buffer.expire] if self.buffer else steps:
             threading.Thread(target=self._repeat, args=[step], name=f"weir_{step.__name__}", daemon=True).start()
 
     def fail(self, error: Exception) -> None:
@@ -64,6 +75,7 @@ class Worker:
 
     def return_jobs(self) -> None:
         result = Result("SILENT", "Shutdown: the worker stopped before the job was finished")
+        self.held.advance()  # This returns the buffer.
         for attempt in self.held.snapshot():
             attempt.settle_at, attempt.may_wait_for_room = 0, False
             self.leases.cancel(attempt, result, CLEANUP_SECONDS)
@@ -71,25 +83,28 @@ class Worker:
     def set_loop_blocked(self, is_blocked: bool) -> None:
         """A worker that needs the blocked event loop leaves its jobs to other processes."""
         with self.held.lock:
-            stuck = [attempt for attempt in self.held.running if attempt.needs_loop] if is_blocked else []
+            stuck = [attempt for attempt in self.held.running if attempt.lead.needs_loop] if is_blocked else []
         self.taker.is_suspended = bool(stuck)
         for attempt in stuck:
             self.leases.cancel(attempt, Result("SILENT", "Blocked: another handler has blocked the event loop"))
 
     def close(self) -> None:
-        self.held.closed.set()
-        self.held.has_results.set()
+        self.held.close()
         if unsettled := self.held.snapshot():
             self.results.outcomes["lost"] += len(unsettled)
             log.warning(
                 "%s: %d results are not confirmed, so those jobs may run again", self.group.title, len(unsettled)
             )
-            for attempt in unsettled:
-                self.held.release(attempt, is_accepted=False)
+            self.held.release(dict.fromkeys(unsettled, False))
         elif not self.taker.is_taking:
             with contextlib.suppress(QueueError):
                 self.group.send([["XGROUP", "DELCONSUMER", *self.group.words, self.group.consumer]])
         self.executor.close()
+
+    def _make_buffer(self) -> Buffer | None:
+        if isinstance(handler := self.definition.handler, BatchHandler):
+            return BatchBuffer(self.definition, handler, self.group, self.fail)
+        return Buffer(self.definition, self.group, self.fail) if self.definition.takes_ahead else None
 
     def _repeat(self, step: Callable[[], None]) -> None:
         backoff = Backoff()
