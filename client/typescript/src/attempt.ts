@@ -3,7 +3,9 @@
 import { Execution, type Taken } from "./execution.js";
 import { markExhausted } from "./exhaustion.js";
 import type { Definition } from "./options.js";
+import type { Ticket } from "./rescue.js";
 import { DONE, type Result } from "./result.js";
+import type { Place } from "./roster.js";
 
 const COMMIT_PAUSE_MS_MIN = 100;
 const COMMIT_PAUSE_MS_MAX = 2000;
@@ -11,6 +13,7 @@ const COMMIT_PAUSE_MS_MAX = 2000;
 const JOINING_NOTE_CHARS_MAX = 4096;
 
 export class Attempt extends Execution {
+  readonly places: (Place<Attempt> | undefined)[] = [undefined, undefined, undefined, undefined];
   leaseMs: number;
   timeoutMs = Infinity;
   timeoutAt = Infinity;
@@ -27,6 +30,18 @@ export class Attempt extends Execution {
   omitsProgress = false;
   /** Set after any refusal, so that the result holds up no others. */
   settlesAlone = false;
+  /** Its neighbours in a run. The link ends when the server has the predecessor's result. */
+  predecessor: Attempt | undefined;
+  follower: Attempt | undefined;
+  /** Whether an earlier job of its run has not succeeded, so that it must run again. */
+  isCut = false;
+  /** A later job of its run whose handler must end before the result frees their key. */
+  awaited: Attempt | undefined;
+  ticket: Ticket | undefined;
+  arrivedAt = 0;
+  startedAt = 0;
+  /** Its share of the worker's `unsettledBytes`. */
+  unsettledBytes = 0;
   #commitAt = 0;
   #commitPauseMs = COMMIT_PAUSE_MS_MIN;
 
@@ -43,6 +58,22 @@ export class Attempt extends Execution {
   /** Whether it must be kept apart from other suspects. */
   get runsApart(): boolean {
     return this.taken.suspect === 1 && !this.definition.processes;
+  }
+
+  /** Whether a crash beside it could be the end of its job. */
+  get isFragile(): boolean {
+    return this.isLast || this.taken.suspect === 1;
+  }
+
+  /** The approximate bytes of its entry, writes and result. */
+  get size(): number {
+    let size = this.writtenBytes + (this.notes.result?.length ?? 0);
+    for (const word of this.taken.fields) size += word.length;
+    return size;
+  }
+
+  get isPlainSuccess(): boolean {
+    return this.result === DONE && this.writes.length === 0 && !this.notes.result && !this.notes.progress;
   }
 
   get hasCommit(): boolean {
@@ -79,7 +110,7 @@ export class Attempt extends Execution {
   }
 
   startTimeout(): void {
-    this.timeoutAt = performance.now() + this.timeoutMs;
+    if (this.timeoutMs < Infinity) this.timeoutAt = performance.now() + this.timeoutMs;
   }
 
   setResult(result: Result): void {
@@ -88,5 +119,15 @@ export class Attempt extends Execution {
     this.result = isExhausted
       ? { action: "FATAL", error: markExhausted(result.error ?? "", attempt, attempt) }
       : result;
+  }
+}
+
+/** Links the followers of one reply to their predecessors. */
+export function linkRuns(attempts: Attempt[]): void {
+  if (!attempts.some(({ taken }) => taken.follows)) return;
+  const byId = new Map(attempts.map((attempt) => [attempt.taken.id, attempt]));
+  for (const attempt of attempts) {
+    attempt.predecessor = byId.get(attempt.taken.follows ?? "");
+    if (attempt.predecessor) attempt.predecessor.follower = attempt;
   }
 }

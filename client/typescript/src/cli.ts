@@ -78,8 +78,14 @@ async function main(): Promise<string> {
       "the files define no worker; define one with queue.worker() or queue.tasks(), using this release of weir-queue",
     );
   }
-  for (const definition of shared.definitions)
+  for (const definition of shared.definitions) {
     if (processes && !definition.isCallback) definition.processes = processes;
+    try {
+      definition.checkBatching();
+    } catch (error) {
+      fail(2, (error as Error).message);
+    }
+  }
   const summary = await run({ drain, grace, exitIfBlocked: true });
   return json
     ? JSON.stringify(summary)

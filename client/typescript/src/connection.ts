@@ -104,7 +104,7 @@ export class Connection {
     for (const [index, whole] of replies.entries()) {
       // A standby refuses a script only when it writes, so that error is inside the reply to EXEC.
       const reply = Array.isArray(whole) && whole[0] instanceof Error ? new ServerError(whole[0].message) : whole;
-      if (!(reply instanceof ServerError)) continue;
+      if (typeof reply === "string" || !(reply instanceof ServerError)) continue;
       if (TRANSIENT.has(reply.code)) throw new UnavailableError(reply.message);
       const [, slot, host = "", port] = /^MOVED (\d+) \[?(.*?)\]?:(\d+)$/.exec(reply.message) ?? [];
       if (Number(slot) === this.#slot) return { host, port: Number(port) };

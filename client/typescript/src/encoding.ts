@@ -6,12 +6,15 @@ import type { Logger } from "./log.js";
 const REFUSED = [Map, Set, Promise, Error, RegExp, ArrayBuffer, Uint8Array, Blob, FormData, Headers, URLSearchParams];
 /** Keys that differ from job to job would otherwise give endless new paths. */
 const WARNINGS_PER_KIND_MAX = 20;
+/** Deeper values may be circular. */
+const PLAIN_DEPTH_MAX = 8;
 
 const warned = new Map<string, Set<string>>();
 
 type Holder = Record<string, unknown>;
 
 export function encodeData(queue: string, data: unknown, log: Logger, part = "data"): string {
+  if (isPlainJson(data, PLAIN_DEPTH_MAX)) return JSON.stringify(data);
   // The steps from the root to the current value.
   const holders: Holder[] = [];
   const keys: string[] = [];
@@ -30,6 +33,18 @@ export function encodeData(queue: string, data: unknown, log: Logger, part = "da
   }) as string | undefined;
   if (encoded === undefined) throw new TypeError(`a job's ${part} must be JSON, not ${typeof data}`);
   return encoded;
+}
+
+/** Whether JSON certainly keeps a value as it is. This is much faster than a replacer. */
+function isPlainJson(value: unknown, depth: number): boolean {
+  if (typeof value !== "object")
+    return typeof value === "string" || typeof value === "boolean" || Number.isFinite(value);
+  if (value === null) return true;
+  if (depth === 0 || (value as Holder).toJSON !== undefined) return false;
+  if (!Array.isArray(value) && Object.getPrototypeOf(value) !== Object.prototype) return false;
+  for (const item of Array.isArray(value) ? value : Object.values(value))
+    if (!isPlainJson(item, depth - 1)) return false;
+  return true;
 }
 
 function refusal(value: unknown): string | undefined {

@@ -1,6 +1,6 @@
 /** Encodes jobs as stream entries and timers. The Python library uses the same format. */
 
-import { createHash, randomUUID } from "node:crypto";
+import { createHash, randomBytes, randomUUID } from "node:crypto";
 import { encodeData } from "./encoding.js";
 import { stderr } from "./log.js";
 import type { Argument, Command } from "./socket.js";
@@ -11,6 +11,7 @@ export const BYTES_MAX = 8 << 20;
 export const DEFAULT_GROUP = "workers";
 export const JOB_OPTIONS = ["name", "key", "priority", "id", "delay"] as const;
 export const RECORD_OPTIONS = ["expires", "unique", "debounce", "maxDelay", "after", "allowFailures", "group"] as const;
+const DIGEST_DIGITS = 25;
 const RECURRING_OPTIONS = ["every", "cron", "timezone", "overlap"] as const;
 
 interface FieldOptions {
@@ -61,17 +62,24 @@ export function encodeJob(
   checkNames(options, JOB_OPTIONS);
   const fields = [...encodeFields(encodeData(stream, data, log), options), ...currentContext()];
   const given = options.id == null ? undefined : label("id", options.id);
-  const id = given ?? randomUUID().replaceAll("-", "");
   if (options.delay != null) {
+    const id = given ?? randomUUID().replaceAll("-", "");
     const delay = milliseconds("delay", options.delay);
     return { command: ["XSCHEDULE", "ADD", stream, `job:${id}`, "IN", delay, ...fields], timerId: id };
   }
   // The server remembers 10,000 ids per producer name. 32 names stay just below its limit of 64 MiB per stream, and
   // generated ids have their own 16, so that they never displace the user's.
-  const digest = given ? createHash("sha256").update(id).digest("hex") : id;
-  const deduplication = ["IDMP", `${given ? "id" : "auto"}-${digest[0]}`, digest.slice(1, 25)];
+  const digest = given ? createHash("sha256").update(given).digest("hex") : randomDigest();
+  const deduplication = ["IDMP", `${given ? "id" : "auto"}-${digest[0]}`, digest.slice(1, DIGEST_DIGITS)];
   if (inCommit) return { command: ["XADD", stream, ...(given ? deduplication : []), "*", ...fields] };
   return { command: ["XADD", stream, "NOMKSTREAM", ...deduplication, "*", ...fields] };
+}
+
+let randomDigits = "";
+
+function randomDigest(): string {
+  randomDigits = randomDigits.slice(DIGEST_DIGITS) || randomBytes(128 * DIGEST_DIGITS).toString("hex");
+  return randomDigits.slice(0, DIGEST_DIGITS);
 }
 
 export function encodeSchedule(
@@ -100,7 +108,7 @@ export function refuseRecurring(options: object): void {
 }
 
 function refuse(options: object, names: readonly string[], advice: string): void {
-  const given = names.find((name) => Object.hasOwn(options ?? {}, name));
+  const given = Object.keys(options ?? {}).find((name) => names.includes(name));
   if (given) throw new TypeError(`${given} is an option of ${advice}`);
 }
 

@@ -24,6 +24,16 @@ const NO_INPUTS = "the job's record is gone or belongs to another group, so it h
 /** These would end the commit's transaction, or change its connection. */
 const FORBIDDEN = /^(|MULTI|EXEC|DISCARD|WATCH|SELECT|RESET|QUIT|AUTH|HELLO|CLIENT|MONITOR|\w*SUBSCRIBE)$/i;
 
+const CONTROLLER = Symbol("controller");
+/** Node creates a signal on first use, which is slow. So is a getter per job. */
+const SIGNAL: PropertyDescriptor = {
+  enumerable: true,
+  configurable: true,
+  get(this: { [CONTROLLER]: AbortController }) {
+    return this[CONTROLLER].signal;
+  },
+};
+
 /** One job of XTAKE's reply. */
 export interface Taken {
   id: string;
@@ -37,13 +47,17 @@ export interface Taken {
   job?: string;
   /** The number of its inputs. */
   after?: number;
+  /** The ID of its predecessor in a run. */
+  follows?: string;
 }
 
 export class Execution {
   readonly controller = new AbortController();
   readonly fields: Record<string, string>;
   readonly writes: Command[] = [];
-  readonly #destinations = new Set<Stream>();
+  #destinations: Set<Stream> | undefined;
+  /** Replaces the handler of its route. */
+  handler: ((job: RunningJob) => unknown) | undefined;
   writtenBytes = 0;
   notes: Notes = {};
   onProgress?: () => void;
@@ -65,12 +79,13 @@ export class Execution {
     try {
       const inputs = recordId && after ? await this.#loadInputs(recordId, after) : [];
       if (!Array.isArray(inputs)) return inputs;
-      const call = (): unknown => callAsHandler(() => this.definition.handle(this.#job(inputs)));
+      const job = this.#job(inputs);
+      const call = (): unknown => callAsHandler(() => (this.handler ? this.handler(job) : this.definition.handle(job)));
       // Without its own scope, a handler's `AsyncLocalStorage.enterWith` would reach all later jobs.
       const value = await new AsyncResource("weir-queue").runInAsyncScope(() => this.span.around(call));
       if (recordId) this.notes.result = encodeResult(stream.name, value, stream.log);
       // The commit reports such an error, and does not blame the job for an outage or a full server.
-      for (const destination of this.#destinations) await destination.prepare().catch(() => undefined);
+      for (const destination of this.#destinations ?? []) await destination.prepare().catch(() => undefined);
       return DONE;
     } catch (error) {
       return resultOf(error);
@@ -87,7 +102,7 @@ export class Execution {
 
   #job(inputs: JobStatus[]): RunningJob {
     const { taken, controller, fields } = this;
-    const job: RunningJob = {
+    const job: Omit<RunningJob, "signal"> & { [CONTROLLER]?: AbortController } = {
       id: taken.id,
       recordId: taken.job,
       inputs,
@@ -99,17 +114,14 @@ export class Execution {
       isLastAttempt: this.isLast,
       lastError: taken.error ?? undefined,
       fence: BigInt(taken.receipt.slice(taken.receipt.indexOf(":") + 1)),
-      // Node creates a signal on first use, which is slow.
-      get signal() {
-        return controller.signal;
-      },
       write: (command, ...words) => this.#attach(encodeWrite(command, words)),
       add: (queue, data, options = {}) => this.#add(queue, data, options),
       submit: (queue, data, options = {}) => this.#submit(queue, data, options),
       progress: (value) => this.#progress(value),
     };
+    job[CONTROLLER] = controller;
     if (fields.after && inputs.length === 0) throwOnRead(job, "inputs", new Fatal(NO_INPUTS));
-    return job;
+    return Object.defineProperty(job, "signal", SIGNAL) as RunningJob;
   }
 
   #add(queue: Destination<unknown>, given: unknown, givenOptions: JobOptions): void {
@@ -140,7 +152,7 @@ export class Execution {
     if (!isDeepStrictEqual(destination.connection.url, this.definition.stream.connection.url)) {
       throw new RangeError(`job.${method} needs a queue with the same URL; otherwise use queue.${method} with an id`);
     }
-    if (!destination.isPrepared) this.#destinations.add(destination);
+    if (!destination.isPrepared) (this.#destinations ??= new Set()).add(destination);
     return destination;
   }
 
@@ -157,7 +169,7 @@ export class Execution {
 export function decode(fields: Job["fields"]): unknown {
   if (fields.data === undefined) return fields;
   try {
-    return JSON.parse(fields.data.replace(/^\uFEFF/, ""));
+    return JSON.parse(fields.data.startsWith("\uFEFF") ? fields.data.slice(1) : fields.data);
   } catch (error) {
     throw new Fatal(`the data field is not JSON: ${(error as Error).message}`);
   }

@@ -1,11 +1,12 @@
 /** The attempts that one worker holds. Its loops for taking, leases and results share this state. */
 
 import type { Attempt } from "./attempt.js";
-import { asMap, checked } from "./connection.js";
+import { asMap } from "./connection.js";
 import { QueueError, ServerError } from "./errors.js";
 import type { Definition } from "./options.js";
 import { peek } from "./records.js";
-import { CANCELLED, type Result } from "./result.js";
+import { CANCELLED, DONE, type Result, RETURNED, UNSTARTED } from "./result.js";
+import { Roster } from "./roster.js";
 import { shared } from "./shared.js";
 import type { Argument, Command } from "./socket.js";
 import type { Policy } from "./stream.js";
@@ -14,11 +15,15 @@ export const TICK_MS = 50;
 
 export class Holdings {
   /** The attempts that are not settled. */
-  readonly held = new Set<Attempt>();
+  readonly held = new Roster<Attempt>(0);
   /** Those that use a slot, because they have no result yet, are committing writes or are `cancelling`. */
-  readonly active = new Set<Attempt>();
+  readonly active = new Roster<Attempt>(1);
+  /** Those that wait for a slot or a batch, in the order of their arrival. */
+  readonly buffered = new Roster<Attempt>(2);
+  /** Those whose commit a full server has refused. */
+  readonly awaitingRoom = new Set<Attempt>();
   /** The attempts whose handlers have not returned, even if they were cancelled. */
-  readonly running = new Set<Attempt>();
+  readonly running = new Roster<Attempt>(3);
   /** Those that were cancelled. */
   readonly abandoned = new Set<Attempt>();
   /** The stream and the group, as arguments of a command. */
@@ -28,6 +33,20 @@ export class Holdings {
   leaseMs: number;
   slots: number;
   isClosed = false;
+  /** Whether a commit frees its slot before it is confirmed. */
+  settlesBehind = false;
+  /** The size of the unconfirmed results that have done so. */
+  unsettledBytes = 0;
+  /** The usual round trip of a result. */
+  commitMs = 0;
+  /** Until then, the server is assumed to lack AHEAD and RUN. */
+  lacksAheadUntil = 0;
+  /** Called when buffered jobs may be able to start, other than after a handler. */
+  onRoom: (() => void) | undefined;
+  /** Ends a blocked take early. */
+  interrupt: (() => void) | undefined;
+  #awaitsTick = false;
+  readonly #idlers: ((now: number) => void)[] = [];
   readonly #sleepers: (() => void)[] = [];
 
   constructor(
@@ -40,32 +59,102 @@ export class Holdings {
     this.policyLookup = ["XINFO", "POLICY", ...this.group];
   }
 
+  get serverTakesAhead(): boolean {
+    return performance.now() >= this.lacksAheadUntil;
+  }
+
+  /** The number of held attempts, without those of cancelled handlers. */
+  get unconfirmed(): number {
+    const { held, abandoned } = this;
+    return held.size - (abandoned.size && [...abandoned].filter((attempt) => held.has(attempt)).length);
+  }
+
   updatePolicy(reply: unknown): void {
     if (!Array.isArray(reply)) return;
     this.policy = asMap(reply);
     this.policyReadAt = performance.now();
   }
 
-  /** Waits for the next result, free slot or tick. */
+  /** Waits for the next result, free slot or tick. A worker without jobs has no ticks. */
   changed(): Promise<void> {
     return new Promise((resolve) => this.#sleepers.push(resolve));
   }
 
+  /** Like `changed`, with a tick even if the worker has no jobs. */
+  async changedOrTick(): Promise<void> {
+    this.#awaitsTick = true;
+    this.#endIdleness();
+    await this.changed();
+    this.#awaitsTick = false;
+  }
+
+  /** Waits until the worker needs its timers, and returns that time. A handler may block before the caller resumes. */
+  busy(): Promise<number> {
+    if (this.held.size > 0 || this.#awaitsTick) return Promise.resolve(performance.now());
+    return new Promise((resolve) => this.#idlers.push(resolve));
+  }
+
+  #endIdleness(): void {
+    if (this.#idlers.length > 0) for (const wake of this.#idlers.splice(0)) wake(performance.now());
+  }
+
+  hold(attempt: Attempt, isBuffered: boolean): void {
+    this.held.add(attempt);
+    (isBuffered ? this.buffered : this.active).add(attempt);
+    this.#endIdleness();
+  }
+
+  activate(attempt: Attempt): void {
+    if (this.buffered.delete(attempt)) this.active.add(attempt);
+  }
+
   notify(): void {
-    for (const wake of this.#sleepers.splice(0)) wake();
+    if (this.#sleepers.length > 0) for (const wake of this.#sleepers.splice(0)) wake();
   }
 
   /** The first result wins, so a handler that returns early because it was cancelled does not finish its job. */
   finish(attempt: Attempt, result: Result): boolean {
     if (attempt.result) return false;
-    attempt.setResult(result);
-    if (!attempt.hasCommit && result !== CANCELLED) this.active.delete(attempt);
+    attempt.setResult(attempt.isCut ? RETURNED : result);
+    if (this.settlesBehind && !attempt.isFragile && result === DONE) {
+      this.unsettledBytes += attempt.unsettledBytes = attempt.size;
+      this.active.delete(attempt);
+    } else if (!attempt.hasCommit && result !== CANCELLED) {
+      this.active.delete(attempt);
+    }
+    if (result !== DONE) {
+      this.buffered.delete(attempt);
+      this.#cutRun(attempt);
+    }
     this.notify();
     return true;
   }
 
+  /** Replaces a success that the server has refused. */
+  revoke(attempt: Attempt, result: Result): void {
+    attempt.ticket?.close();
+    attempt.setResult(result);
+    this.#cutRun(attempt);
+  }
+
+  /** Returns the rest of a run. The results of its handlers are discarded. */
+  #cutRun(attempt: Attempt): void {
+    if (attempt.isCut) return;
+    for (let later = attempt.follower; later && this.held.has(later); later = later.follower) {
+      if (this.running.has(later)) attempt.awaited = later;
+      later.isCut = true;
+      if (this.buffered.delete(later)) {
+        later.setResult(UNSTARTED);
+      } else if (later.result && later.result !== UNSTARTED) {
+        later.ticket?.close();
+        later.setResult(RETURNED);
+      }
+    }
+  }
+
   /** The worker keeps the job until its handler returns, but for at most `keepMs`. */
   cancel(attempt: Attempt, result: Result, keepMs = 0): void {
+    if (this.buffered.has(attempt) && result !== CANCELLED) this.finish(attempt, UNSTARTED);
     if (!this.finish(attempt, result)) return;
     if (this.running.has(attempt)) this.abandoned.add(attempt);
     attempt.settleAt = performance.now() + keepMs;
@@ -83,6 +172,10 @@ export class Holdings {
     attempt.span.end(error ?? doubt);
     this.held.delete(attempt);
     this.active.delete(attempt);
+    if (this.awaitingRoom.size > 0) this.awaitingRoom.delete(attempt);
+    this.unsettledBytes -= attempt.unsettledBytes;
+    attempt.ticket?.close();
+    if (attempt.follower) attempt.follower.predecessor = undefined;
     if (attempt.runsApart) shared.suspects.release(attempt);
   }
 
@@ -114,8 +207,9 @@ export function isRemoval(error: ServerError): boolean {
   return error.code === "NOGROUP" || error.message.includes("needs a group with ACKWAIT");
 }
 
-/** Whether one receipt of an XSETTLE was valid. */
-export function isAccepted(reply: unknown, index: number): boolean {
-  if (reply instanceof ServerError && isRemoval(reply)) return false;
-  return (checked([reply])[0] as string[])[index] !== "stale";
+/** Returns the word of an XSETTLE for one receipt. */
+export function answerOf(reply: unknown, index: number): string | undefined {
+  if (Array.isArray(reply)) return reply[index] as string;
+  if (reply instanceof ServerError && !isRemoval(reply)) throw reply;
+  return "stale";
 }

@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Attempt } from "./attempt.js";
 import { asMap } from "./connection.js";
-import { type Holdings, isAccepted, TICK_MS } from "./holdings.js";
+import { answerOf, type Holdings, TICK_MS } from "./holdings.js";
 import { CANCELLED, failure } from "./result.js";
 import { type Command, SILENCE_MS } from "./socket.js";
 
@@ -18,6 +18,7 @@ export class Leases {
   constructor(readonly jobs: Holdings) {}
 
   async renew(): Promise<void> {
+    await this.jobs.busy();
     await sleep(TICK_MS);
     const now = performance.now();
     const attempts = [...this.jobs.held];
@@ -39,7 +40,7 @@ export class Leases {
     const sent = performance.now();
     const commands: Command[] = [this.jobs.xsettle(["RENEW"], attempts), this.jobs.policyLookup];
     const [reply, policy] = await this.jobs.definition.stream.connection.send(commands, this.#silenceMs);
-    const lost = attempts.filter((_, index) => !isAccepted(reply, index));
+    const lost = attempts.filter((_, index) => answerOf(reply, index) === "stale");
     // An operator may have changed the lease.
     const { ackwait, consumerttl } = asMap<Record<string, number>>(policy);
     for (const attempt of attempts) {
@@ -50,7 +51,7 @@ export class Leases {
   }
 
   async watch(): Promise<void> {
-    const before = performance.now();
+    const before = await this.jobs.busy();
     await sleep(TICK_MS);
     this.jobs.notify();
     const now = performance.now();
@@ -81,7 +82,8 @@ export class Leases {
         `the event loop was blocked for ${Math.round(tickMs)}ms; concurrency is ${this.jobs.slots} for now`,
       );
     } else if (now > this.#adaptedAt + this.jobs.leaseMs) {
-      this.jobs.slots = Math.min(2 * this.jobs.slots, this.jobs.definition.slots);
+      const leases = Math.floor((now - this.#adaptedAt) / this.jobs.leaseMs);
+      this.jobs.slots = Math.min(2 ** leases * this.jobs.slots, this.jobs.definition.slots);
       this.#adaptedAt = now;
     }
   }

@@ -2,12 +2,29 @@
 
 import { DEFAULT_GROUP } from "./entry.js";
 import type { Hooks } from "./hooks.js";
-import type { RunningHandler, RunningJob } from "./job.js";
+import type { BatchHandler, RunningHandler, RunningJob } from "./job.js";
 import type { Stream } from "./stream.js";
-import { checkNames, type Duration, integer, label, milliseconds, type Rate, rate, type Size, size } from "./units.js";
+import {
+  checkNames,
+  type Duration,
+  flag,
+  integer,
+  label,
+  milliseconds,
+  type Rate,
+  rate,
+  type Size,
+  size,
+} from "./units.js";
 
 export const COUNT_MAX = 1_000_000;
 export const PROCESSES_MAX = 256;
+const BATCH_JOBS_MAX = 1000;
+const WORKER_OPTIONS = [
+  ...(["concurrency", "timeout", "processes", "maxJobsPerChild", "maxMemoryPerChild", "takeAhead", "runs"] as const),
+  ...(["group", "names", "dropNames", "attempts", "backoff", "lease"] as const),
+  ...(["rate", "keyRate", "keyConcurrency", "onDead"] as const),
+];
 
 /** The options before `group` apply to one worker. The server enforces the others for the whole group. */
 export interface WorkerOptions {
@@ -21,6 +38,10 @@ export interface WorkerOptions {
   maxJobsPerChild?: number;
   /** Replaces a child process whose resident memory exceeds this after a job. */
   maxMemoryPerChild?: Size;
+  /** Buffers short jobs, and starts the next before a result is confirmed. A crash can then repeat finished jobs. */
+  takeAhead?: boolean;
+  /** Like `takeAhead`, also within one key: a job starts before its predecessor's writes have committed. */
+  runs?: boolean;
   /** Each group gets every job once. The default is "workers". */
   group?: string;
   /** The group gets only jobs with these names. A name may end in `*`. This requires `group`. */
@@ -41,6 +62,23 @@ export interface WorkerOptions {
   keyConcurrency?: number;
   /** With "pause", a dead job blocks its key until it is replayed. */
   onDead?: "release" | "pause";
+}
+
+/** `concurrency` counts batches, and `timeout` limits one batch. With `runs`, a batch can have several jobs of a key. */
+export interface BatchOptions extends Omit<
+  WorkerOptions,
+  "takeAhead" | "processes" | "maxJobsPerChild" | "maxMemoryPerChild"
+> {
+  /** The most jobs in a batch, up to 1,000. The default is 100. */
+  size?: number;
+  /** A smaller batch starts when its first job has waited this long. The default is 50 ms. */
+  wait?: Duration;
+}
+
+export interface Batching {
+  handler: BatchHandler<unknown>;
+  size: number;
+  waitMs: number;
 }
 
 /** The queue on which a worker was defined. */
@@ -68,7 +106,12 @@ export class Definition {
   readonly #names: string[];
   /** With 0, the handlers run in the worker's process. */
   processes: number;
-  stopRequested = false;
+  readonly hasRuns: boolean;
+  readonly #wantsAhead: boolean;
+  batching: Batching | undefined;
+  isDraining = false;
+  onStopRequest: (() => void) | undefined;
+  #stopRequested = false;
   /** Resolves when the latest run has shut down. */
   stopped: Promise<unknown> = Promise.resolve();
 
@@ -78,26 +121,7 @@ export class Definition {
     options: WorkerOptions,
     readonly stream = origin.stream,
   ) {
-    const shared = [
-      "names",
-      "dropNames",
-      "attempts",
-      "backoff",
-      "lease",
-      "rate",
-      "keyRate",
-      "keyConcurrency",
-      "onDead",
-    ] as const;
-    checkNames(options, [
-      "concurrency",
-      "timeout",
-      "processes",
-      "maxJobsPerChild",
-      "maxMemoryPerChild",
-      "group",
-      ...shared,
-    ]);
+    checkNames(options, WORKER_OPTIONS);
     this.group = label("group", options.group ?? DEFAULT_GROUP);
     this.title = `${stream.name}/${this.group}`;
     this.concurrency = integer("concurrency", options.concurrency ?? 1, 5000);
@@ -108,6 +132,24 @@ export class Definition {
     this.childJobsMax = jobs == null ? Infinity : integer("maxJobsPerChild", jobs, COUNT_MAX);
     this.childBytesMax = memory == null ? Infinity : size("maxMemoryPerChild", memory);
     this.#names = patternsOf("names", options.names);
+    this.hasRuns = flag("runs", options.runs ?? false);
+    this.#wantsAhead = flag("takeAhead", options.takeAhead ?? this.hasRuns);
+    if (this.hasRuns && !this.#wantsAhead) throw new TypeError("runs implies takeAhead; leave out takeAhead: false");
+  }
+
+  get stopRequested(): boolean {
+    return this.#stopRequested;
+  }
+
+  set stopRequested(isRequested: boolean) {
+    this.#stopRequested = isRequested;
+    if (isRequested) this.onStopRequest?.();
+  }
+
+  /** The server cannot keep a task's only attempt out of the buffer, where another job's crash would spend it. */
+  get takesAhead(): boolean {
+    const routes = "handler" in this.routes ? [] : [...this.routes.values()];
+    return this.#wantsAhead && !this.batching && routes.every(({ attempts }) => attempts !== 1);
   }
 
   get slots(): number {
@@ -134,7 +176,21 @@ export class Definition {
     return this.isCallback ? route.handler(job) : this.origin.hooks.around(job, route.handler);
   }
 
+  /** Middleware and `--processes` can be added after the worker is defined. */
+  checkBatching(): void {
+    if (!this.batching) return;
+    if (this.processes) {
+      throw new TypeError(`${this.title}: batches cannot run in child processes; start several workers instead`);
+    }
+    if (this.origin.hooks.middleware.length > 0) {
+      throw new TypeError(`${this.title}: middleware cannot wrap a batch; define this worker on its own Queue object`);
+    }
+  }
+
   warnOfIgnoredOptions(groupAttempts: number): void {
+    if (this.#wantsAhead && !this.takesAhead && !this.batching) {
+      this.warn("takeAhead and runs have no effect, because a task has only one attempt; give that task its own group");
+    }
     if (this.processes && this.concurrency !== 1 && this.concurrency !== this.processes) {
       this.warn("concurrency has no effect with processes, because each child runs one job at a time");
     }
@@ -152,6 +208,29 @@ export class Definition {
   warn(message: string): void {
     this.stream.log.warn(`${this.title}: ${message}`);
   }
+}
+
+export function defineBatches(
+  origin: Origin,
+  handler: BatchHandler<unknown>,
+  given: BatchOptions & WorkerOptions,
+): Definition {
+  checkNames(given, ["size", "wait", ...WORKER_OPTIONS]);
+  const { size, wait, ...options } = given;
+  if (options.attempts === 1) {
+    throw new RangeError("a last attempt runs alone, so attempts: 1 would leave no batches; allow at least 2 attempts");
+  }
+  if (options.takeAhead && !options.runs) {
+    throw new TypeError("takeAhead does not apply to batches; raise concurrency to take one batch while another runs");
+  }
+  const definition = new Definition(origin, { handler: (job) => handler([job]) }, options);
+  definition.batching = {
+    handler,
+    size: integer("size", size ?? 100, BATCH_JOBS_MAX),
+    waitMs: milliseconds("wait", wait ?? "50ms"),
+  };
+  definition.checkBatching();
+  return definition;
 }
 
 function* policyOf(options: WorkerOptions): Generator<[string, ...(string | number)[]]> {

@@ -7,6 +7,7 @@ import type { Holdings } from "./holdings.js";
 const REPORT_MS = 250;
 
 export async function reportProgress(jobs: Holdings): Promise<void> {
+  await jobs.busy();
   await sleep(REPORT_MS, undefined, { ref: false });
   const changes = [...jobs.held]
     .filter((attempt) => !attempt.result && attempt.notes.progress !== attempt.reportedProgress)

@@ -13,10 +13,10 @@ import {
 } from "./entry.js";
 import { JobHandle } from "./handle.js";
 import { checkedFunction, type Hook, Hooks, type Middleware } from "./hooks.js";
-import { type RunningHandler, STREAM } from "./job.js";
+import { type BatchHandler, type RunningHandler, STREAM } from "./job.js";
 import { type Logger, stderr } from "./log.js";
 import { Management } from "./management.js";
-import { Definition, type Origin, type WorkerOptions } from "./options.js";
+import { type BatchOptions, defineBatches, Definition, type Origin, type WorkerOptions } from "./options.js";
 import { Producer } from "./producer.js";
 import type { Summary } from "./results.js";
 import { Runner, type RunOptions } from "./runner.js";
@@ -136,6 +136,15 @@ export class Queue<Sent = unknown, T = Sent> extends Management<T> {
     const [options, handler] = parts.length === 1 ? [{}, parts[0]] : parts;
     const route = { handler: checkedFunction("the last argument of worker()", handler as RunningHandler<unknown>) };
     this.#define(new Definition(this.#origin, route, options));
+  }
+
+  /** Defines a group's handler for several jobs at once. A retry is a batch of its own. */
+  batchWorker(handler: BatchHandler<T>, options?: BatchOptions): void;
+  batchWorker(options: BatchOptions, handler: BatchHandler<T>): void;
+  batchWorker(first: BatchHandler<T> | BatchOptions, second?: BatchHandler<T> | BatchOptions): void {
+    const [handler, options = {}] = typeof first === "function" ? [first, second] : [second, first];
+    const checked = checkedFunction("the handler of batchWorker()", handler as BatchHandler<unknown>);
+    this.#define(defineBatches(this.#origin, checked, options as BatchOptions));
   }
 
   /** Returns tasks for a producer that has only their types, as in `tasks<typeof workerTasks>()`. */

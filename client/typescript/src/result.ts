@@ -14,6 +14,8 @@ export interface Result {
 
 export const DONE: Result = { action: "DONE" };
 export const RETURNED: Result = { action: "SILENT" };
+/** A job that goes back without having had a slot. It is no attempt, so nothing reports it. */
+export const UNSTARTED: Result = { action: "UNSTARTED" };
 export const CANCELLED: Result = { action: "SILENT", error: "Cancelled: the job was cancelled while it ran" };
 export const OUTCOMES = {
   DONE: "done",
@@ -31,7 +33,7 @@ export function resultOf(error: unknown): Result {
 }
 
 /** Under Jest, Node's own errors come from another realm. */
-const isError = (value: unknown): value is Error => value instanceof Error || isNativeError(value);
+export const isError = (value: unknown): value is Error => value instanceof Error || isNativeError(value);
 
 /** Returns a headline, the cause and the stack. The server cuts off the end of a long text. */
 export function describe(error: unknown): string {

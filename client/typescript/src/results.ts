@@ -3,11 +3,11 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { Attempt } from "./attempt.js";
 import { ServerError } from "./errors.js";
-import { type Holdings, isAccepted, isRemoval } from "./holdings.js";
+import { answerOf, type Holdings, isRemoval } from "./holdings.js";
 import { logError } from "./log.js";
 import { LARGE_RESULT_ADVICE } from "./notes.js";
 import { explained } from "./records.js";
-import { CANCELLED, DONE, OUTCOMES, type Result, RETURNED } from "./result.js";
+import { CANCELLED, DONE, OUTCOMES, type Result, RETURNED, UNSTARTED } from "./result.js";
 import { planSettlements, type Settlement } from "./settlements.js";
 import type { Command } from "./socket.js";
 
@@ -54,22 +54,35 @@ export class Results {
     if (hasFailure) this.jobs.updatePolicy(replies.pop());
     for (const each of settlements) this.#conclude(each, replies.splice(0, each.commands.length));
     this.jobs.notify();
+    this.jobs.onRoom?.();
   }
 
-  /** Settles `done`, and returns the other replies. `take` must not block, because all are awaited together. */
-  async acknowledgeWith(take: Command[], done: Attempt[]): Promise<unknown[]> {
-    const settlements = planSettlements(this.jobs, done);
+  /** Returns the settlements that may share a take's request. */
+  planForTake(): Settlement[] {
+    return planSettlements(
+      this.jobs,
+      [...this.jobs.held].filter((attempt) => attempt.mayJoinTake),
+    );
+  }
+
+  /** Returns the replies to `take`, which must not block, because all are awaited together. */
+  async acknowledgeWith(take: Command[], settlements: Settlement[]): Promise<unknown[]> {
     const replies = await this.#send(settlements, take);
     for (const each of settlements) this.#conclude(each, replies.splice(0, each.commands.length));
+    // A refused result, or the next of a run, may be ready now.
+    if (this.jobs.held.size > this.jobs.running.size) this.jobs.notify();
     return replies;
   }
 
   /** Keeps the other loop from sending the same results meanwhile. */
   async #send(settlements: Settlement[], more: Command[]): Promise<unknown[]> {
-    const attempts = settlements.flatMap((each) => each.attempts);
+    const attempts = ([] as Attempt[]).concat(...settlements.map((each) => each.attempts));
+    const sent = performance.now();
     for (const attempt of attempts) attempt.isSettling = true;
     try {
-      return await this.jobs.send(...settlements.flatMap((each) => each.commands), ...more);
+      const replies = await this.jobs.send(...settlements.flatMap((each) => each.commands), ...more);
+      this.jobs.commitMs += (performance.now() - sent - this.jobs.commitMs) / 4;
+      return replies;
     } finally {
       for (const attempt of attempts) attempt.isSettling = false;
     }
@@ -78,22 +91,34 @@ export class Results {
   #conclude({ kind, attempts, result }: Settlement, replies: unknown[]): void {
     const refusal = replies.find((reply) => reply instanceof ServerError);
     for (const [index, attempt] of attempts.entries()) {
-      if (kind === "commit") {
-        this.#committed(attempt, refusal);
-      } else if (kind === "plain" || !refusal || isRemoval(refusal)) {
-        this.#release(attempt, result, isAccepted(replies[0], index));
-      } else {
+      if (kind === "commit" && (!refusal || refusal.code === "SETTLED")) {
+        this.#release(attempt, DONE, true);
+      } else if (kind === "plain" || !refusal || (kind !== "commit" && isRemoval(refusal))) {
+        const answer = answerOf(replies[0], index);
+        if (answer === "early") this.#repeatLater(attempt);
+        // The end of an earlier job of the run may have returned this one already.
+        else this.#release(attempt, result, answer !== "stale" || (attempt.isCut && result === RETURNED));
+      } else if (attempts.length > 1) {
         attempt.settlesAlone = true;
-        if (kind === "notes") this.#recover(attempt, refusal);
+      } else if (attempt.predecessor || refusal.code === "EARLY") {
+        this.#repeatLater(attempt);
+      } else if (attempt.result === result) {
+        attempt.settlesAlone = true;
+        if (kind === "commit") this.#refuseCommit(attempt, refusal);
+        else this.#recover(attempt, refusal);
       }
     }
   }
 
-  #committed(attempt: Attempt, refusal: ServerError | undefined): void {
-    if (!refusal || refusal.code === "SETTLED") return this.#release(attempt, DONE, true);
+  /** The result is sent again after its predecessor's. If the worker no longer has that job, the run is over. */
+  #repeatLater(attempt: Attempt): void {
+    if (!attempt.predecessor) this.jobs.revoke(attempt, RETURNED);
+  }
+
+  #refuseCommit(attempt: Attempt, refusal: ServerError): void {
     if (refusal.code !== "STALE") return this.#recover(attempt, refusal);
     // A guard that fails changes nothing, so a cancelled job would stay `cancelling` until its lease ends.
-    if (attempt.taken.job) attempt.setResult(RETURNED);
+    if (attempt.taken.job) this.jobs.revoke(attempt, RETURNED);
     else this.#release(attempt, DONE, false);
   }
 
@@ -107,12 +132,14 @@ export class Results {
       const output = attempt.hasCommit ? "writes" : "result";
       this.jobs.definition.warn(`cannot commit the ${output} of ${attempt.title}: ${explained(refusal).message}`);
       attempt.omitsProgress = false;
-      attempt.setResult(failedCommit(refusal));
+      this.jobs.revoke(attempt, failedCommit(refusal));
     }
   }
 
   #waitForRoom(attempt: Attempt, { message }: ServerError): void {
     attempt.postponeCommit();
+    this.jobs.awaitingRoom.add(attempt);
+    if (this.jobs.settlesBehind) this.jobs.active.add(attempt);
     // Results are sent in the order of this set, so repeated commits starve no others.
     this.jobs.held.delete(attempt);
     this.jobs.held.add(attempt);
@@ -125,10 +152,18 @@ export class Results {
   }
 
   #release(attempt: Attempt, result: Result, wasAccepted: boolean): void {
+    if (result === UNSTARTED) return this.jobs.release(attempt);
+    if (!wasAccepted) this.#returnUnstarted(attempt);
     const verdict = { attempt, result, wasAccepted };
     if (!attempt.taken.job || (wasAccepted && !this.#isFatal(attempt, result))) return this.#report(verdict);
     attempt.isSettling = true;
     this.#unexplained.push(verdict);
+  }
+
+  /** After a stale result, the server decides about the followers that have started. */
+  #returnUnstarted({ follower }: Attempt): void {
+    while (follower && !this.jobs.buffered.has(follower)) follower = follower.follower;
+    if (follower) this.jobs.finish(follower, UNSTARTED);
   }
 
   async #explain(verdicts: Verdict[]): Promise<void> {

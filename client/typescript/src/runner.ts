@@ -7,6 +7,7 @@ import { TICK_MS } from "./holdings.js";
 import type { Hooks } from "./hooks.js";
 import { logError } from "./log.js";
 import type { Definition } from "./options.js";
+import { Rescuer } from "./rescue.js";
 import type { Summary } from "./results.js";
 import { Signals } from "./signals.js";
 import { SILENCE_MS } from "./socket.js";
@@ -31,6 +32,7 @@ export class Runner {
   readonly #workers: Worker[] = [];
   #graceMs: number;
   readonly #watchdog: Watchdog;
+  readonly #rescuer = new Rescuer();
 
   constructor(
     readonly definitions: Definition[],
@@ -43,6 +45,7 @@ export class Runner {
     const longestLeaseMs = (): number => Math.max(...this.#workers.map(({ jobs }) => jobs.leaseMs));
     this.#watchdog = new Watchdog(longestLeaseMs, options.exitIfBlocked === true);
     for (const definition of definitions) {
+      definition.checkBatching();
       const first = definitions.find((other) => other.title === definition.title);
       if (first !== definition)
         definition.warn("several handlers have this queue and group, and each job goes to only one");
@@ -53,6 +56,7 @@ export class Runner {
     const run = this.#run();
     for (const definition of this.definitions) {
       definition.stopRequested = false;
+      definition.isDraining = Boolean(this.options.drain);
       definition.stopped = run.catch(() => undefined);
     }
     return run;
@@ -63,7 +67,13 @@ export class Runner {
     // All groups must exist before one starts, because the stream deletes the jobs that no group needs.
     for (const each of this.definitions) {
       this.#workers.push(
-        new Worker(each, await each.stream.prepareGroup(each.group, each.policy), summary, this.#watchdog),
+        new Worker(
+          each,
+          await each.stream.prepareGroup(each.group, each.policy),
+          summary,
+          this.#watchdog,
+          this.#rescuer,
+        ),
       );
     }
     const local = this.definitions.filter(({ processes }) => !processes);
@@ -95,11 +105,21 @@ export class Runner {
   async #work(): Promise<void> {
     const drain = this.options.drain ? new Drain(this.#workers) : undefined;
     try {
+      const ahead = this.definitions.find(({ takesAhead }) => takesAhead);
+      if (ahead) await this.#rescuer.start(ahead.stream.log);
       for (const worker of this.#workers) worker.start();
-      while (!this.#isStopping() && !(await drain?.isComplete())) await sleep(TICK_MS);
+      while (!this.#isStopping() && !(drain && (await drain.isComplete()))) {
+        await (drain ? sleep(TICK_MS) : this.#stopRequest());
+      }
     } finally {
       await this.#shutDown();
     }
+  }
+
+  #stopRequest(): Promise<void> {
+    return new Promise((resolve) => {
+      for (const definition of this.definitions) definition.onStopRequest = resolve;
+    });
   }
 
   #isStopping(): boolean {
@@ -116,6 +136,7 @@ export class Runner {
 
   async #shutDown(): Promise<void> {
     this.#stop();
+    for (const worker of this.#workers) worker.stopTaking();
     for (const { definition, jobs, failure } of this.#workers) {
       // A program that runs the workers in the background may not look at the result for a long time.
       if (failure) logError(definition.stream.log, `stopping: ${failure.message}`);
@@ -131,5 +152,6 @@ export class Runner {
     while (isBusy() && performance.now() < deadline) await sleep(TICK_MS);
     await Promise.all(this.#workers.map((worker) => worker.close()));
     await this.#watchdog.close();
+    await this.#rescuer.close();
   }
 }

@@ -4,8 +4,9 @@ import { readdirSync, readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { join } from "node:path";
 import type { ConnectionOptions } from "node:tls";
-import ioredis from "ioredis";
+import ioredis, { Command as RedisCommand } from "ioredis";
 import { ServerError, UnavailableError } from "./errors.js";
+import { withStrings } from "./text.js";
 import type { Address, Tls, Url } from "./url.js";
 
 export type Argument = string | number | Uint8Array;
@@ -15,13 +16,17 @@ export type Command = [name: string, ...Argument[]];
 const Redis = ioredis.default;
 
 export const SILENCE_MS = 5000;
-const TICKS = 10;
+/** A silence is one long wait and these short ones, so that a blocked event loop does not look like a silent server. */
+const TICKS = 9;
+const TICK_SHARE = 1 / 30;
 /** A large request gets extra time, for a link of at least this speed. */
 const UPLOAD_BYTES_PER_MS = 100;
 
 export class Socket {
   readonly #redis: InstanceType<typeof Redis>;
   #failure: Error | undefined;
+  #silenceMs = 0;
+  #watchdog: NodeJS.Timeout | undefined;
 
   constructor(
     url: Url,
@@ -40,23 +45,13 @@ export class Socket {
 
   /** Sends a pipeline. Error replies are returned among the others. */
   async exchange(commands: Command[], silenceMs: number): Promise<unknown[]> {
-    // Ticks are counted instead of time, so that a blocked event loop does not look like a silent server.
-    let ticks = 0;
-    let bytes = 0;
     const uploadMs = commands.reduce((size, command) => size + sizeOf(command), 0) / UPLOAD_BYTES_PER_MS;
-    const watchdog = setInterval(
-      () => {
-        const stream = this.#redis.stream;
-        ticks = stream.bytesRead > bytes ? 1 : ticks + 1;
-        bytes = stream.bytesRead;
-        if (ticks >= TICKS) stream.destroy(new Error("no reply in time"));
-      },
-      Math.round((silenceMs + uploadMs) / TICKS),
-    );
+    this.#silenceMs = silenceMs + uploadMs;
+    this.#awaitBytes();
     try {
       if (!this.isReady) await this.#connect();
       this.#redis.stream.cork();
-      const replies = commands.map(([name, ...words]) => this.#redis.call(name, words as string[]).catch(errorReply));
+      const replies = commands.map((command) => this.#send(command));
       this.#redis.stream.uncork();
       return await Promise.all(replies);
     } catch (error) {
@@ -65,7 +60,8 @@ export class Socket {
       const isRefused = name === "ReplyError" && !message.includes("max number of clients");
       throw isRefused ? new ServerError(message) : new UnavailableError(message || code);
     } finally {
-      clearInterval(watchdog);
+      clearTimeout(this.#watchdog);
+      this.#watchdog = undefined;
     }
   }
 
@@ -73,8 +69,26 @@ export class Socket {
     this.#redis.disconnect();
   }
 
+  #send(command: Command): Promise<unknown> {
+    const words = command.slice(1) as (string | number | Buffer)[];
+    const isText = words.every((word) => typeof word !== "object");
+    // The constructor would flatten the arguments, which costs as much as sending them.
+    const request = new RedisCommand(command[0], isText ? [] : words);
+    if (isText) request.args = words.map((word) => (typeof word === "string" ? word : String(word)));
+    return (this.#redis.sendCommand(request) as Promise<unknown>).then(withStrings, errorReply);
+  }
+
+  #awaitBytes(ticks = 0): void {
+    clearTimeout(this.#watchdog);
+    if (ticks > TICKS) return void this.#redis.stream.destroy(new Error("no reply in time"));
+    const share = ticks === 0 ? 1 - TICKS * TICK_SHARE : TICK_SHARE;
+    this.#watchdog = setTimeout(() => this.#awaitBytes(ticks + 1), Math.round(this.#silenceMs * share));
+  }
+
   async #connect(): Promise<void> {
     await this.#redis.connect();
+    this.#awaitBytes();
+    this.#redis.stream.on("data", () => this.#watchdog && this.#awaitBytes());
     // After a refused SELECT, ioredis only emits an error, and goes on in database 0.
     await this.#redis.ping().catch(errorReply);
     if (this.#failure) throw this.#failure;

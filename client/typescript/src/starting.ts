@@ -5,21 +5,36 @@ import type { Admission } from "./admission.js";
 import type { Attempt } from "./attempt.js";
 import type { Executor } from "./executor.js";
 import { type Holdings, TICK_MS } from "./holdings.js";
-import { OUTCOMES, RETURNED } from "./result.js";
+import { OUTCOMES, RETURNED, UNSTARTED } from "./result.js";
 import { shared } from "./shared.js";
 
 export class Starter {
+  /** Called after each handler. Its result is not the attempt's if that was cancelled or cut from its run. */
+  onEnd: ((attempt: Attempt, isOwnResult: boolean) => void) | undefined;
+
   constructor(
     readonly jobs: Holdings,
     readonly admission: Admission,
     readonly executor: Executor,
   ) {}
 
-  admit(attempt: Attempt): void {
-    this.jobs.held.add(attempt);
-    this.jobs.active.add(attempt);
+  get freeSlots(): number {
+    return Math.min(this.jobs.slots, this.executor.slots) - this.jobs.active.size;
+  }
+
+  refuse(attempt: Attempt): void {
+    this.jobs.hold(attempt, true);
+    this.jobs.finish(attempt, UNSTARTED);
+  }
+
+  admit(attempt: Attempt, isBuffered = false): void {
+    const { taken, predecessor } = attempt;
+    if (taken.follows && (!predecessor || predecessor.result)) return this.refuse(attempt);
+    this.jobs.hold(attempt, isBuffered);
     const result = this.jobs.isClosed ? RETURNED : this.admission.check(attempt);
     if (!result) return;
+    // A follower gets its verdict when it is delivered as the first job of its key.
+    if (predecessor) return this.refuse(attempt);
     if (attempt.runsApart && !this.jobs.isClosed) shared.suspects.refuse(attempt);
     // A server that marks suspects can also give this job's share of the rate to another.
     const isRefunded = result.action === "SILENT" && attempt.taken.suspect !== undefined;
@@ -31,7 +46,7 @@ export class Starter {
     for (const attempt of attempts) {
       const isLate = performance.now() - attempt.renewedAt > (attempt.leaseMs * 2) / 3 && attempts.length > 1;
       if (isLate) this.jobs.finish(attempt, RETURNED);
-      void this.#run(attempt);
+      void this.run(attempt);
       // Handlers that compute must leave time for renewals, even if they first await something that is ready.
       await new Promise((resolve) => process.nextTick(resolve));
       if (performance.now() >= yieldAt) {
@@ -41,19 +56,21 @@ export class Starter {
     }
   }
 
-  async #run(attempt: Attempt): Promise<void> {
+  async run(attempt: Attempt, now = performance.now()): Promise<void> {
     const { jobs } = this;
     const { definition } = jobs;
     while (attempt.runsApart && !attempt.result && !shared.suspects.tryStart(attempt)) await jobs.changed();
     if (definition.stopRequested || jobs.isClosed) jobs.finish(attempt, RETURNED);
     if (attempt.result) return;
     attempt.span.start(definition.stream.name, definition.group, attempt.taken.id, attempt.fields);
+    attempt.startedAt = now;
     jobs.running.add(attempt);
     const result = await this.executor.run(attempt);
     jobs.running.delete(attempt);
     jobs.abandoned.delete(attempt);
-    if (jobs.finish(attempt, result) && OUTCOMES[result.action] === "failed") {
+    const isOwnResult = jobs.finish(attempt, result) && !attempt.isCut;
+    if (isOwnResult && OUTCOMES[result.action] === "failed")
       definition.warn(`${attempt.title} failed: ${result.error}`);
-    }
+    this.onEnd?.(attempt, isOwnResult);
   }
 }

@@ -17,10 +17,16 @@ interface Suspect {
   readonly isLast: boolean;
 }
 
+/** A worker whose request is in flight, or a suspect. */
+interface Unsettled {
+  readonly isLast?: boolean;
+  readonly interrupt?: (() => void) | undefined;
+}
+
 export class Suspects {
   readonly #admitted = new Map<Suspect, { admittedAt: number; startedAt: number }>();
   /** The workers whose request may deliver a suspect, and the suspects that are being returned. */
-  readonly #unsettled = new Set<object>();
+  readonly #unsettled = new Set<Unsettled>();
   #owner: object | undefined;
   #turnEndsAt = 0;
 
@@ -41,6 +47,7 @@ export class Suspects {
     if (!this.#hasRoom(now) || (suspect.isLast && this.#admitted.size > 0)) return false;
     this.#admitted.set(suspect, { admittedAt: now, startedAt: Infinity });
     this.#owner = worker;
+    for (const other of this.#unsettled) other.interrupt?.();
     return true;
   }
 

@@ -1,20 +1,23 @@
-/** Takes jobs for a worker's free slots. */
+/** Sends a worker's takes, and recovers their lost replies. */
 
 import { randomUUID } from "node:crypto";
 import { hostname } from "node:os";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { Attempt } from "./attempt.js";
+import { Attempt, linkRuns } from "./attempt.js";
 import { asMap } from "./connection.js";
 import { QueueError, ServerError } from "./errors.js";
 import type { Taken } from "./execution.js";
 import { type Holdings, isRemoval } from "./holdings.js";
+import type { Demand, Intake } from "./intake.js";
 import type { Leases } from "./leases.js";
 import type { Results } from "./results.js";
 import { shared } from "./shared.js";
-import type { Command } from "./socket.js";
-import type { Starter } from "./starting.js";
+import { type Command, SILENCE_MS } from "./socket.js";
 
 const BLOCK_MS = 1000;
+const IDLE_BLOCK_MS = 4500;
+/** A node has at least this long to reply after a block. */
+const REPLY_MS = 2500;
 const ABANDONED_MAX = 100;
 const OLD_SERVER_MS = 60_000;
 const POLICY_AGE_MS_MAX = 1000;
@@ -23,8 +26,9 @@ export class Taker {
   readonly consumer = `${hostname()}-${process.pid}-${randomUUID().slice(0, 8)}`;
   isTaking = true;
   #token = randomUUID();
-  /** Whether a lost reply may have delivered jobs under the token. */
-  #isInDoubt = false;
+  /** The demand of a take whose lost reply may have delivered jobs under the token. */
+  #inDoubt: Demand | undefined;
+  #isIdle = false;
   #countMax = Infinity;
   /** Until then, the server is assumed to lack SUSPECTS. */
   #oldServerUntil = 0;
@@ -34,42 +38,52 @@ export class Taker {
     readonly jobs: Holdings,
     readonly leases: Leases,
     readonly results: Results,
-    readonly starter: Starter,
+    readonly intake: Intake,
   ) {}
 
   async take(): Promise<void> {
     // The handlers that finish in this turn of the event loop share one request.
     await nextTurn();
-    const { jobs } = this;
-    if (jobs.definition.stopRequested && !this.#isInDoubt) this.isTaking = false;
-    if (!this.isTaking || this.#isClogged()) return jobs.changed();
-    const count = Math.min(this.#freeSlots(), this.#countMax);
+    const { jobs, intake } = this;
+    if (jobs.definition.stopRequested && !this.#inDoubt) this.isTaking = false;
+    if (!this.isTaking || this.#isClogged()) return jobs.changedOrTick();
     // After the event loop was blocked, a late result still counts unless this worker takes the job again first.
-    const [oldest] = jobs.held;
-    const isBehind = oldest && performance.now() >= oldest.renewedAt + oldest.leaseMs;
-    if (count <= 0 || isBehind) return jobs.changed();
-    let attempts: Attempt[];
+    const oldest = jobs.held.first;
+    if (oldest && performance.now() >= oldest.renewedAt + oldest.leaseMs) return jobs.changedOrTick();
+    const demand = this.#inDoubt ?? this.#nextDemand();
+    if (!demand) return jobs.changedOrTick();
+    let attempts: Attempt[] = [];
     try {
-      attempts = await this.#request(count);
-      for (const attempt of attempts) this.starter.admit(attempt);
+      attempts = await this.#request(demand);
     } finally {
+      if (!this.#inDoubt && !intake.admit(attempts, demand)) this.#token = randomUUID();
       shared.suspects.release(jobs);
     }
-    if (attempts.length > 0) await this.starter.start(attempts);
-    else if (shared.suspects.isNext(jobs) && ![...jobs.held].some((each) => each.mayJoinTake)) await jobs.changed();
+    await intake.start(attempts);
+    if (attempts.length > 0 || !shared.suspects.isNext(jobs)) return;
+    if (![...jobs.held].some((each) => each.mayJoinTake)) await jobs.changedOrTick();
   }
 
-  /** Cancelled handlers use no slot. Nor do unconfirmed results, until there are as many of them as slots. */
-  #freeSlots(): number {
-    const { held, active, abandoned, slots, definition } = this.jobs;
-    const unconfirmed = held.size - [...abandoned].filter((attempt) => held.has(attempt)).length;
-    return Math.min(Math.min(slots, this.starter.executor.slots) - active.size, 2 * definition.slots - unconfirmed);
+  #nextDemand(): Demand | undefined {
+    const demand = this.intake.demand();
+    if (!demand) return undefined;
+    demand.count = Math.min(demand.count, this.#countMax);
+    demand.ahead &&= Math.min(demand.ahead, this.#countMax - demand.count);
+    this.intake.expect?.(demand, [...this.#command({ count: 1 }), "SUSPECTS", 0, "BLOCK", 1]);
+    return demand;
+  }
+
+  #command({ count, ahead, run }: Demand): Command {
+    const take: Command = ["XTAKE", ...this.jobs.group, this.consumer, "COUNT", count, "TOKEN", this.#token];
+    if (ahead) take.push("AHEAD", ahead);
+    if (run) take.push("RUN", run);
+    return take;
   }
 
   /** Whether too many cancelled handlers are running. If that lasts for a lease, only a restart frees what they hold. */
   #isClogged(): boolean {
     const { abandoned, definition, leaseMs } = this.jobs;
-    if (abandoned.size <= Math.max(ABANDONED_MAX, definition.slots)) {
+    if (abandoned.size <= Math.max(ABANDONED_MAX, definition.slots) * (definition.batching?.size ?? 1)) {
       this.#cloggedAt = undefined;
       return false;
     }
@@ -81,34 +95,75 @@ export class Taker {
     );
   }
 
-  async #request(count: number): Promise<Attempt[]> {
+  async #request(demand: Demand): Promise<Attempt[]> {
     const { jobs } = this;
+    const { count } = demand;
     const sent = performance.now();
-    const take: Command = ["XTAKE", ...jobs.group, this.consumer, "COUNT", count, "TOKEN", this.#token];
+    const take = this.#command(demand);
     const limitsSuspects = sent >= this.#oldServerUntil;
-    if (limitsSuspects) take.push("SUSPECTS", jobs.definition.processes ? count : Number(shared.suspects.ask(jobs)));
+    const suspects =
+      limitsSuspects && count > 0 && !jobs.definition.processes ? Number(shared.suspects.ask(jobs)) : count;
+    if (limitsSuspects) take.push("SUSPECTS", suspects);
     // After an error, the take and the results are retried separately, so that neither holds up the other.
-    const done = this.#isInDoubt ? [] : [...jobs.held].filter((attempt) => attempt.mayJoinTake);
-    if (done.length === 0 && !shared.suspects.isNext(jobs)) {
-      take.push("BLOCK", jobs.definition.stopRequested ? 1 : Math.ceil(Math.min(BLOCK_MS, jobs.leaseMs / 4)));
-    }
+    const done = this.#inDoubt ? [] : this.results.planForTake();
+    const blockMs = done.length > 0 ? 0 : this.#blockMs(demand, suspects);
     // Which attempt is the last depends on a limit that an operator or a later release can change.
-    const commands = sent < jobs.policyReadAt + POLICY_AGE_MS_MAX ? [take] : [take, jobs.policyLookup];
-    this.#isInDoubt = true;
-    const [reply, policy] = await (done.length > 0
-      ? this.results.acknowledgeWith(commands, done)
-      : jobs.send(...commands));
-    this.#isInDoubt = false;
+    const isLong = blockMs > BLOCK_MS;
+    const lookup = isLong || sent < jobs.policyReadAt + POLICY_AGE_MS_MAX ? [] : [jobs.policyLookup];
+    this.#inDoubt = demand;
+    let replies: unknown[];
+    if (done.length > 0) replies = await this.results.acknowledgeWith([take, ...lookup], done);
+    else replies = await (blockMs > 0 ? this.#block(take, blockMs, lookup) : jobs.send(take, ...lookup));
+    if (isLong && Array.isArray(replies[0])) replies.push(...(await jobs.send(jobs.policyLookup)));
+    this.#inDoubt = undefined;
+    const [reply, policy] = replies;
+    this.#isIdle = blockMs > 0 && reply === null;
     jobs.updatePolicy(policy);
-    if (reply instanceof ServerError) await this.#recover(reply, limitsSuspects);
-    return Array.isArray(reply) ? this.#accept(reply.map(asMap<Taken>), sent) : [];
+    if (reply instanceof ServerError) await this.#recover(reply, demand, limitsSuspects);
+    return Array.isArray(reply) ? this.#accept(reply.map(asMap<Taken>), demand, sent) : [];
   }
 
-  async #recover(error: ServerError, limitedSuspects: boolean): Promise<void> {
+  #blockMs({ count, blockMsMax = Infinity }: Demand, suspects: number): number {
+    const { jobs } = this;
+    if (count === 0 || shared.suspects.isNext(jobs)) return 0;
+    if (jobs.definition.stopRequested) return 1;
+    // A take that asks for no suspect does not wake for one.
+    const isIdle = this.#isIdle && suspects > 0 && jobs.held.size === 0;
+    return Math.ceil(Math.min(isIdle ? IDLE_BLOCK_MS : BLOCK_MS, jobs.leaseMs / 4, blockMsMax));
+  }
+
+  /** A second take with the same token ends the first. If both get jobs, those are the same. */
+  async #block(take: Command, blockMs: number, lookup: Command[]): Promise<unknown[]> {
+    const { jobs } = this;
+    let repeat: Promise<unknown[]> | undefined;
+    jobs.interrupt = () => void (repeat ??= jobs.send([...take, "BLOCK", 1])).catch(() => undefined);
+    let replies: unknown[];
+    try {
+      const silenceMs = Math.max(SILENCE_MS, blockMs + REPLY_MS);
+      replies = await jobs.definition.stream.connection.send([[...take, "BLOCK", blockMs], ...lookup], silenceMs);
+    } finally {
+      jobs.interrupt = undefined;
+      if (repeat) await repeat;
+    }
+    const [second] = repeat ? await repeat : [];
+    return Array.isArray(second) ? replies.with(0, second) : replies;
+  }
+
+  async #recover(error: ServerError, { ahead, run }: Demand, limitedSuspects: boolean): Promise<void> {
     const { definition } = this.jobs;
     if (isRemoval(error)) {
       definition.warn(`setting the group up again after: ${error.message}`);
       return definition.stream.restoreGroups();
+    }
+    if (error.code === "ERR" && (ahead || run)) {
+      if (this.jobs.lacksAheadUntil === 0) {
+        definition.warn(
+          "the server cannot deliver jobs ahead or in runs, so this worker takes them only for free slots; " +
+            "upgrade the server and run `weir upgrade finalize`",
+        );
+      }
+      this.jobs.lacksAheadUntil = performance.now() + OLD_SERVER_MS;
+      return;
     }
     if (error.code !== "ERR" || !limitedSuspects) throw error;
     if (this.#oldServerUntil === 0 && !definition.processes) {
@@ -120,21 +175,22 @@ export class Taker {
     this.#oldServerUntil = performance.now() + OLD_SERVER_MS;
   }
 
-  async #accept(delivered: Taken[], sent: number): Promise<Attempt[]> {
+  async #accept(delivered: Taken[], demand: Demand, sent: number): Promise<Attempt[]> {
     const { jobs } = this;
     jobs.leaseMs = delivered[0]?.lease ?? jobs.leaseMs;
     let attempts = delivered.map((taken) => new Attempt(jobs.definition, taken, sent));
     if (performance.now() - sent > jobs.leaseMs / 2) {
       // Others may have these jobs by now. A slow link also needs smaller replies.
       this.#countMax = Math.ceil(delivered.length / 2);
-      this.#isInDoubt = true;
+      this.#inDoubt = demand;
       const lost = new Set(await this.leases.extend(attempts));
-      this.#isInDoubt = false;
+      this.#inDoubt = undefined;
       attempts = attempts.filter((attempt) => !lost.has(attempt));
     } else {
       this.#countMax++;
     }
     this.#token = randomUUID();
+    linkRuns(attempts);
     return attempts;
   }
 }

@@ -61,6 +61,11 @@ export function integer(option: string, value: number, most: number): number {
   throw new RangeError(`${option} must be an integer from 1 to ${most}; got ${inspect(value)}`);
 }
 
+export function flag(option: string, value: boolean): boolean {
+  if (typeof value === "boolean") return value;
+  throw new TypeError(`${option} must be true or false; got ${inspect(value)}`);
+}
+
 export function label(option: string, value: string | number): string {
   if (typeof value !== "string" && !Number.isSafeInteger(value)) {
     throw new TypeError(`${option} must be a string or a safe integer; got ${inspect(value)}`);

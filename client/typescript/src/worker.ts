@@ -5,14 +5,18 @@
  */
 
 import { Admission } from "./admission.js";
+import { AheadIntake } from "./ahead.js";
+import { BatchIntake } from "./batching.js";
 import { Children } from "./children.js";
 import { Backoff } from "./connection.js";
 import { ServerError, UnavailableError } from "./errors.js";
 import { type Executor, InProcess } from "./executor.js";
 import { Holdings } from "./holdings.js";
+import { type Intake, SlotIntake } from "./intake.js";
 import { Leases } from "./leases.js";
 import type { Definition } from "./options.js";
 import { reportProgress } from "./progress.js";
+import type { Rescuer } from "./rescue.js";
 import type { Result } from "./result.js";
 import { Results, type Summary } from "./results.js";
 import { Starter } from "./starting.js";
@@ -36,11 +40,12 @@ export class Worker {
     policy: Policy,
     readonly summary: Summary,
     watchdog: Watchdog,
+    rescuer: Rescuer,
   ) {
     this.jobs = new Holdings(definition, policy);
     this.admission = new Admission(this.jobs);
     this.executor = definition.processes
-      ? new Children(this.jobs, (error) => (this.failure ??= error))
+      ? new Children(this.jobs, (error) => this.#fail(error))
       : new InProcess(watchdog);
     this.#leases = new Leases(this.jobs);
     this.#results = new Results(this.jobs, summary);
@@ -48,7 +53,7 @@ export class Worker {
       this.jobs,
       this.#leases,
       this.#results,
-      new Starter(this.jobs, this.admission, this.executor),
+      intakeOf(new Starter(this.jobs, this.admission, this.executor), rescuer),
     );
   }
 
@@ -63,6 +68,12 @@ export class Worker {
     void this.#repeat(() => this.#leases.renew());
     void this.#repeat(() => this.#leases.watch());
     void this.#repeat(() => reportProgress(this.jobs));
+  }
+
+  stopTaking(): void {
+    this.jobs.interrupt?.();
+    this.taker.intake.stop?.();
+    this.jobs.notify();
   }
 
   returnJobs(): void {
@@ -86,6 +97,11 @@ export class Worker {
     await this.executor.close?.();
   }
 
+  #fail(error: Error): void {
+    this.failure ??= error;
+    this.definition.onStopRequest?.();
+  }
+
   async #repeat(step: () => Promise<void>): Promise<void> {
     let backoff: Backoff | undefined;
     while (!this.jobs.isClosed) {
@@ -94,10 +110,16 @@ export class Worker {
         backoff = undefined;
       } catch (error) {
         const isFull = error instanceof ServerError && error.code === "OOM";
-        if (!isFull && !(error instanceof UnavailableError)) this.failure ??= error as Error;
+        if (!isFull && !(error instanceof UnavailableError)) this.#fail(error as Error);
         backoff ??= new Backoff(this.definition.stream.log);
         await backoff.wait(error as Error);
       }
     }
   }
+}
+
+function intakeOf(starter: Starter, rescuer: Rescuer): Intake {
+  const { batching, takesAhead } = starter.jobs.definition;
+  if (batching) return new BatchIntake(starter, batching);
+  return takesAhead ? new AheadIntake(starter, rescuer) : new SlotIntake(starter);
 }

@@ -1,0 +1,201 @@
+/** Takes jobs ahead into a buffer, starts them as slots become free, and returns those that wait too long. */
+
+import { setImmediate } from "node:timers";
+import type { Attempt } from "./attempt.js";
+import { BYTES_MAX } from "./entry.js";
+import type { Holdings } from "./holdings.js";
+import { type Demand, type Intake, SlotIntake } from "./intake.js";
+import { Pace } from "./pace.js";
+import type { Rescuer, Ticket } from "./rescue.js";
+import type { Command } from "./socket.js";
+import { DONE, UNSTARTED } from "./result.js";
+import { settleAlone } from "./settlements.js";
+import { shared } from "./shared.js";
+import type { Starter } from "./starting.js";
+
+const OVERDUE_MS = 30;
+const UNSETTLED_MAX = 1000;
+/** Handlers that never wait must leave the event loop a turn this often, for results and takes. */
+const SLICE_MS = 2;
+/** Only a take for a free slot gets suspects, so the buffer drains this often. */
+const SUSPECT_POLL_MS = 500;
+
+/** The buffered jobs of one reply that wait only for a slot. */
+interface Line {
+  ready: Attempt[];
+  next: number;
+}
+
+export class AheadIntake implements Intake {
+  readonly #jobs: Holdings;
+  readonly #pace: Pace;
+  readonly #number: number;
+  /** By the number of their delivery. */
+  readonly #lines = new Map<number, Line>();
+  /** The finished suspects and last attempts, which keep a slot from the buffer until they are settled. */
+  readonly #fragile = new Set<Attempt>();
+  #take: { count: number; ticket?: Ticket } | undefined;
+  /** The jobs for free slots that have yet to start. The buffer waits for them. */
+  #first: Attempt[] = [];
+  #wasFull = false;
+  #wasEmpty = false;
+  #pollAt = 0;
+  #sliceEndsAt: number | undefined;
+
+  constructor(
+    readonly starter: Starter,
+    readonly rescuer: Rescuer,
+  ) {
+    const { definition, group } = (this.#jobs = starter.jobs);
+    this.#pace = new Pace(definition.hasRuns ? 4 : 2);
+    this.#number = rescuer.addWorker(definition.stream.connection.url, group, () => this.#check());
+    starter.onEnd = (attempt, isOwnResult) => this.#end(attempt, isOwnResult);
+    this.#jobs.onRoom = () => this.#dispatch();
+  }
+
+  demand(): Demand | undefined {
+    const [jobs, pace] = [this.#jobs, this.#pace];
+    jobs.settlesBehind = this.rescuer.isReady && jobs.serverTakesAhead;
+    if (!jobs.settlesBehind) return new SlotIntake(this.starter).demand();
+    if (jobs.awaitingRoom.size > 0 || shared.suspects.isNext(jobs)) this.stop();
+    pace.update(jobs.commitMs);
+    let count = Math.min(this.starter.freeSlots, this.#room);
+    for (const { ready, next } of this.#lines.values()) count -= ready.length - next;
+    const ahead = Math.max(0, pace.target - Math.max(0, jobs.buffered.size - pace.perCommit));
+    const mayRefill = this.#wasFull && ahead > pace.target / 4 && this.#room > 0 && performance.now() < this.#pollAt;
+    if (count <= 0 && !mayRefill) return undefined;
+    return { count: Math.max(count, 0), ahead, run: jobs.definition.hasRuns && ahead > 0 ? pace.runLength : 0 };
+  }
+
+  expect({ count, ahead }: Demand, repeat: Command): void {
+    const ticket = ahead ? this.rescuer.addTake(this.#number, repeat) : undefined;
+    this.#take = { count, ticket };
+  }
+
+  admit(attempts: Attempt[], { count, ahead = 0 }: Demand): boolean {
+    const isOurs = this.#take?.ticket?.claim() ?? true;
+    this.#take?.ticket?.close();
+    this.#take = undefined;
+    this.#wasFull = attempts.length >= count + ahead;
+    // An idle worker needs no beats, and its next jobs may be of another kind.
+    if (attempts.length === 0 && this.#wasEmpty && this.#jobs.held.size === 0) this.#pace.reset();
+    this.#wasEmpty = attempts.length === 0;
+    if (count > 0) this.#pollAt = performance.now() + SUSPECT_POLL_MS;
+    if (isOurs) {
+      if (attempts.length > 0) this.#hold(attempts, count);
+    } else {
+      for (const attempt of attempts) this.starter.refuse(attempt);
+      this.stop();
+    }
+    return isOurs;
+  }
+
+  async start(): Promise<void> {
+    await this.starter.start(this.#first);
+    this.#first = [];
+    this.#dispatch();
+  }
+
+  stop(): void {
+    for (const attempt of this.#jobs.buffered) this.#jobs.finish(attempt, UNSTARTED);
+    this.#lines.clear();
+    this.#pace.reset();
+    this.#wasFull = false;
+  }
+
+  /** The number of jobs that may start before more results are confirmed. */
+  get #room(): number {
+    const { unconfirmed, buffered, unsettledBytes, definition } = this.#jobs;
+    if (unsettledBytes >= BYTES_MAX) return 0;
+    return Math.max(UNSETTLED_MAX, 2 * definition.slots) - (unconfirmed - buffered.size);
+  }
+
+  #hold(attempts: Attempt[], count: number): void {
+    const now = performance.now();
+    this.#first = attempts.slice(0, count).filter(({ taken }) => !taken.follows);
+    const receipts = attempts.map(({ taken }) => taken.receipt);
+    const tickets = this.rescuer.addDelivery(this.#number, receipts, this.#first.length);
+    const ready: Attempt[] = [];
+    let mayBuffer = true;
+    let bytes = 0;
+    for (const [index, attempt] of attempts.entries()) {
+      const isBuffered = index >= this.#first.length;
+      attempt.ticket = tickets[index];
+      attempt.arrivedAt = now;
+      bytes += attempt.size;
+      this.starter.admit(attempt, isBuffered);
+      if (isBuffered && !attempt.predecessor) ready.push(attempt);
+      // The server does not know which attempt is a task's last.
+      if (isBuffered ? attempt.isLast || bytes > BYTES_MAX || this.#pace.target === 0 : attempt.taken.suspect) {
+        mayBuffer = false;
+      }
+    }
+    this.#lines.set(tickets[0]!.delivery, { ready, next: 0 });
+    this.#pace.recordTake(bytes / attempts.length);
+    if (!mayBuffer) this.stop();
+  }
+
+  #end(attempt: Attempt, isOwnResult: boolean): void {
+    const { ticket, result, follower } = attempt;
+    const now = performance.now();
+    if (!attempt.taken.suspect) this.#pace.recordJob(attempt.arrivedAt, attempt.startedAt, now);
+    if (isOwnResult && ticket && result) {
+      const commands = attempt.isPlainSuccess ? undefined : settleAlone(this.#jobs, attempt, result).commands;
+      this.rescuer.addResult(this.#number, ticket, commands);
+      if (attempt.isFragile && !attempt.hasCommit) this.#fragile.add(attempt);
+      if (follower && result === DONE) this.#lines.get(ticket.delivery)?.ready.push(follower);
+    }
+    this.#dispatch(now);
+  }
+
+  #dispatch(now = performance.now()): void {
+    const jobs = this.#jobs;
+    if (this.#fragile.size > 0) for (const each of this.#fragile) if (!jobs.held.has(each)) this.#fragile.delete(each);
+    while (this.#mayStart) {
+      if (now >= (this.#sliceEndsAt ?? Infinity)) return;
+      const attempt = this.#next();
+      if (!attempt) return;
+      const isWanted = !jobs.definition.stopRequested && jobs.awaitingRoom.size === 0;
+      if (!isWanted || now > attempt.arrivedAt + OVERDUE_MS || !attempt.ticket?.claim()) return this.stop();
+      this.#sliceEndsAt ??= this.#beginSlice(now);
+      jobs.activate(attempt);
+      void this.starter.run(attempt, now);
+      if (this.#mayStart) now = performance.now();
+    }
+  }
+
+  get #mayStart(): boolean {
+    if (this.#jobs.buffered.size === 0 || this.#first.length > 0) return false;
+    return this.starter.freeSlots > (this.#take?.count ?? 0) + this.#fragile.size && this.#room > 0;
+  }
+
+  #beginSlice(now: number): number {
+    setImmediate(() => {
+      this.#sliceEndsAt = undefined;
+      this.#dispatch();
+    });
+    return now + SLICE_MS;
+  }
+
+  #next(): Attempt | undefined {
+    for (const line of this.#lines.values()) {
+      while (line.next < line.ready.length) {
+        const attempt = line.ready[line.next++]!;
+        if (!attempt.result) return attempt;
+      }
+    }
+    return undefined;
+  }
+
+  /** Returns whether the worker has anything that a blocked event loop must not hold up. */
+  #check(): boolean {
+    const { buffered, held, running, isClosed } = this.#jobs;
+    const now = performance.now();
+    const oldest = buffered.first;
+    if (oldest && now > oldest.arrivedAt + OVERDUE_MS) this.stop();
+    const firstInUse = oldest?.ticket?.delivery ?? Infinity;
+    for (const delivery of this.#lines.keys()) if (delivery < firstInUse) this.#lines.delete(delivery);
+    if (isClosed) return false;
+    return Boolean(oldest ?? this.#take?.ticket) || [...held].some((attempt) => !running.has(attempt));
+  }
+}

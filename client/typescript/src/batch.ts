@@ -1,0 +1,60 @@
+/** One call of a handler for batches. Each job runs as an ordinary attempt whose handler waits for that call. */
+
+import { AsyncResource } from "node:async_hooks";
+import type { Attempt } from "./attempt.js";
+import { callAsHandler } from "./call-stack.js";
+import { type BatchHandler, Fatal, type RunningJob } from "./job.js";
+import { isError } from "./result.js";
+import type { Starter } from "./starting.js";
+
+interface Member {
+  job: RunningJob;
+  resolve: (value: unknown) => void;
+  reject: (error: unknown) => void;
+}
+
+export async function runBatch(starter: Starter, attempts: Attempt[], handler: BatchHandler<unknown>): Promise<void> {
+  const joined = new Map<Attempt, Member>();
+  const now = performance.now();
+  // An attempt can end without joining, as when its data is not JSON.
+  const join = (attempt: Attempt, proceed: () => void): void => {
+    attempt.handler = (job) => {
+      proceed();
+      return new Promise((resolve, reject) => joined.set(attempt, { job, resolve, reject }));
+    };
+    void starter.run(attempt, now).then(proceed);
+  };
+  await Promise.all(attempts.map((attempt) => new Promise<void>((proceed) => join(attempt, proceed))));
+  const members: Member[] = [];
+  for (const attempt of attempts) {
+    const member = joined.get(attempt);
+    // A handler that returns early because one job has timed out must not finish the others.
+    if (attempts.length > 1) attempt.timeoutAt = now + attempt.timeoutMs;
+    if (attempt.result || attempt.isCut) member?.resolve(undefined);
+    else if (member) members.push(member);
+  }
+  if (members.length > 0) await call(handler, members);
+}
+
+async function call(handler: BatchHandler<unknown>, members: Member[]): Promise<void> {
+  const jobs = members.map(({ job }) => job);
+  try {
+    const returned = await new AsyncResource("weir-queue").runInAsyncScope(() => callAsHandler(() => handler(jobs)));
+    const outcomes = checkedOutcomes(returned, members.length);
+    for (const [index, { resolve, reject }] of members.entries()) {
+      (isError(outcomes[index]) ? reject : resolve)(outcomes[index]);
+    }
+  } catch (cause) {
+    // The retries run alone, and so find the job that is to blame.
+    const isShared = cause instanceof Fatal && members.length > 1;
+    const error = isShared ? new Error(`a batch of ${members.length} jobs failed: ${cause.message}`, { cause }) : cause;
+    for (const { reject } of members) reject(error);
+  }
+}
+
+function checkedOutcomes(returned: unknown, count: number): unknown[] {
+  if (returned == null) return [];
+  if (Array.isArray(returned) && returned.length === count) return returned;
+  const found = Array.isArray(returned) ? `${returned.length} outcomes` : `a value of type ${typeof returned}`;
+  throw new TypeError(`the handler returned ${found} for ${count} jobs; return nothing, or one outcome per job`);
+}

@@ -1,0 +1,87 @@
+/** Collects jobs into batches. A slot runs one batch, and the worker takes jobs only while a slot is free. */
+
+import type { Attempt } from "./attempt.js";
+import { runBatch } from "./batch.js";
+import type { Holdings } from "./holdings.js";
+import type { Demand, Intake } from "./intake.js";
+import type { Batching } from "./options.js";
+import { UNSTARTED } from "./result.js";
+import type { Starter } from "./starting.js";
+
+const runsAlone = (attempt: Attempt): boolean => attempt.taken.attempt > 1 || attempt.isFragile;
+
+export class BatchIntake implements Intake {
+  readonly #jobs: Holdings;
+  #running: Attempt[][] = [];
+  /** The jobs of the last reply that are batches of their own. */
+  #singles: Attempt[] = [];
+  /** Retries come in series, and a take for a whole batch would have to return most of them. */
+  #countMax = Infinity;
+  #wasEmpty = false;
+
+  constructor(
+    readonly starter: Starter,
+    readonly batching: Batching,
+  ) {
+    this.#jobs = starter.jobs;
+  }
+
+  demand(): Demand | undefined {
+    const { buffered, definition, serverTakesAhead, unconfirmed } = this.#jobs;
+    const { size } = this.batching;
+    if (buffered.size > 0 && this.#waitMs() <= 0 && this.#freeSlots() > 0) this.#run([...buffered]);
+    if (this.#freeSlots() <= 0 || unconfirmed >= 2 * definition.slots * size) return undefined;
+    const count = Math.min(size - buffered.size, this.#countMax);
+    const blockMsMax = buffered.size > 0 && definition.isDraining ? 0 : this.#waitMs();
+    return { count, run: definition.hasRuns && serverTakesAhead ? count : 0, blockMsMax };
+  }
+
+  admit(attempts: Attempt[]): boolean {
+    const jobs = this.#jobs;
+    const now = performance.now();
+    for (const attempt of attempts) {
+      attempt.arrivedAt = now;
+      this.starter.admit(attempt, true);
+    }
+    this.#wasEmpty = attempts.length === 0;
+    this.#singles = attempts.filter((attempt) => !attempt.result && runsAlone(attempt));
+    for (const surplus of this.#singles.splice(Math.max(this.#freeSlots(), 0))) jobs.finish(surplus, UNSTARTED);
+    for (const single of this.#singles) jobs.activate(single);
+    this.#countMax = this.#singles.length > 0 ? jobs.slots : 4 * this.#countMax;
+    if (jobs.definition.stopRequested || this.#singles.some(({ taken }) => taken.suspect)) this.stop();
+    return true;
+  }
+
+  async start(): Promise<void> {
+    const jobs = this.#jobs;
+    if (this.#singles.length === 0) return;
+    // A crash must not cost the returned jobs an attempt, which may be their last.
+    while (!jobs.isClosed && [...jobs.held].some(({ result }) => result === UNSTARTED)) await jobs.changed();
+    for (const single of this.#singles.splice(0)) this.#run([single]);
+  }
+
+  stop(): void {
+    for (const attempt of this.#jobs.buffered) this.#jobs.finish(attempt, UNSTARTED);
+  }
+
+  /** Returns the time until the collected jobs must start. */
+  #waitMs(): number {
+    const { buffered, definition } = this.#jobs;
+    const { first } = buffered;
+    if (!first) return Infinity;
+    if (buffered.size >= this.batching.size || (definition.isDraining && this.#wasEmpty)) return 0;
+    return first.arrivedAt + this.batching.waitMs - performance.now();
+  }
+
+  #freeSlots(): number {
+    const { active, slots } = this.#jobs;
+    this.#running = this.#running.filter((batch) => batch.some((attempt) => active.has(attempt)));
+    return slots - this.#running.length;
+  }
+
+  #run(batch: Attempt[]): void {
+    for (const attempt of batch) this.#jobs.activate(attempt);
+    this.#running.push(batch);
+    void runBatch(this.starter, batch, this.batching.handler);
+  }
+}

@@ -1,0 +1,73 @@
+"""Taking ahead in the TypeScript library, where a handler can block the loop that sends results."""
+
+import pytest
+from node_programs import command, only_typescript, script, values
+from programs import until
+from weir_queue import NewJob
+
+pytestmark = only_typescript
+
+# The job with an amendment blocks until the file `go` exists. Results alternate between all kinds of command.
+BLOCKING = """
+    const { existsSync } = await import("node:fs");
+    q.worker(OPTIONS, ({ data: { n, amendment }, write, attempt }) => {
+      emit("ran", [n, attempt]);
+      if (existsSync(amendment)) {
+        emit("blocked");
+        while (!existsSync("go")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+      }
+      if (n % 2) write("RPUSH", `${q.name}:commits`, Buffer.from(String(n)));
+      return n % 4 < 2 ? undefined : n;
+    });"""
+
+
+@pytest.mark.parametrize(("options", "keys"), [("{ takeAhead: true }", 0), ("{ runs: true, concurrency: 4 }", 1)])
+def test_a_blocked_event_loop_holds_only_the_job_that_blocks_it(app, backlog, queue, tmp_path, options, keys) -> None:
+    app.config["url"] = backlog.url
+    worker = command(app, BLOCKING.replace("OPTIONS", f'{{ lease: "1h", ...{options} }}'))
+    with backlog.intercept(worker, keys=keys) as blocking:
+        backlog.amend(blocking)
+    worker.wait_for("blocked")
+    finished = [number for number, _ in values(worker, "ran")[:-1]]
+    until(lambda: queue.counts().running == 1)
+    assert backlog.unfinished() == backlog.size - len(finished)
+    (tmp_path / "go").touch()
+    assert backlog.finish(worker) == {"done": backlog.size}
+    assert sorted(values(worker, "ran")) == [[number, 1] for number in backlog.numbers()]
+    assert (backlog.commits() if keys else sorted(backlog.commits())) == backlog.numbers()[1::2]
+
+
+def test_a_reply_that_a_blocked_event_loop_cannot_read_is_returned(app, backlog, queue) -> None:
+    app.config["url"] = backlog.url
+    source = """
+        process.stdin.on("data", () => { emit("blocked"); block(); });
+        q.worker({ takeAhead: true, lease: "1h" }, () => emit("ran"));"""
+    worker = command(app, source)
+    with backlog.intercept(worker):
+        worker.send("block")
+        worker.wait_for("blocked")
+    until(lambda: queue.counts().running == 0)
+    assert backlog.unfinished() == backlog.size - len(worker.events("ran"))
+
+
+def test_runs_pass_through_child_processes(app, db, queue) -> None:
+    queue.add_many(NewJob(number, key="one") for number in range(100))
+    source = 'q.worker({ runs: true, processes: 2 }, (job) => job.write("RPUSH", "order", job.data));'
+    assert command(app, source, "--drain").summary() == {"done": 100}
+    assert db("LRANGE", "order", 0, -1) == list(map(str, range(100)))
+
+
+def test_an_idle_worker_has_only_the_timer_of_its_take(app) -> None:
+    source = """
+        let timers = 0;
+        q.worker(() => {});
+        const run = q.run();
+        const { createHook } = await import("node:async_hooks");
+        createHook({ init: (_, type) => void (timers += type === "Timeout") }).enable();
+        do {
+          timers = 0;
+          await sleep(300);
+        } while (timers > 1);
+        q.stop();
+        await run;"""
+    script(app, source).finish()
