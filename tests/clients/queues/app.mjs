@@ -1,5 +1,5 @@
 // The TypeScript library's side of the shared scenarios. app.py describes the protocol.
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -18,7 +18,9 @@ const emit = (event) => console.log(JSON.stringify({ ...event, trace: trace?.get
 
 function begin(job) {
   const { data, attempt, lastError: error = null, key = null, name = null } = job;
+  if (data.amendment && existsSync(data.amendment)) Object.assign(data, JSON.parse(readFileSync(data.amendment)));
   emit({ event: "start", data, attempt, error, key, name });
+  if (data.kill) process.kill(process.pid, data.kill);
   for (const words of data.writes ?? []) job.write(...words);
   if (data.next) job.add(queue, data.next);
   for (const value of data.progress ?? []) job.progress(value);
@@ -54,6 +56,13 @@ async function handle(job) {
   return conclude(job);
 }
 
+async function handleBatch(jobs) {
+  emit({ event: "batch", numbers: jobs.map(({ data }) => data.n) });
+  const outcomes = [];
+  for (const job of jobs) outcomes.push(await (job.data.fails_batch ? handle(job) : handle(job).catch((error) => error)));
+  return jobs.some(({ data }) => data.omits_outcome) ? outcomes.slice(1) : outcomes;
+}
+
 function call(method, words, options) {
   const target = method.startsWith("job.") ? queue.job(words.shift()) : queue;
   if (method === "submit_many") return queue.submitMany(words[0].map(camelKeys));
@@ -73,5 +82,6 @@ async function serve() {
 
 for (const id of config.schedules ?? []) await new Queue(config.url, config.name).schedule(id, {}, { every: "1d" });
 if (config.removes_dead_jobs) queue.onDeadJob({ attempts: 1 }, (dead) => sleep(1).then(() => queue.remove(dead.id)));
-if (config.worker) queue.worker(camelKeys(config.worker), handle);
+if (config.worker?.size !== undefined) queue.batchWorker(handleBatch, camelKeys(config.worker));
+else if (config.worker) queue.worker(camelKeys(config.worker), handle);
 else await (trace ? trace.getTracer("app").startActiveSpan("add", serve) : serve());

@@ -1,6 +1,7 @@
 """The Python side of the shared scenarios. app.mjs and tests/src/bin/queue-worker.rs follow the same protocol.
 
 The `weir-queue` command runs its worker, which does what each job's data says and prints events as JSON lines.
+The file that `amendment` names adds to that data, if it exists. With the option `size`, the worker handles batches.
 As a script, it calls one method of the queue for each line of stdin, and prints the result. The method `job.NAME`
 calls NAME on the handle of the id in its first argument.
 """
@@ -12,6 +13,7 @@ import json
 import os
 import sys
 import time
+from pathlib import Path
 
 from weir_queue import (
     AsyncJobHandle,
@@ -54,7 +56,11 @@ def emit(**event):
 
 
 def begin(job):
+    if "amendment" in job.data and os.path.exists(job.data["amendment"]):
+        job.data.update(json.loads(Path(job.data["amendment"]).read_text()))
     emit(event="start", data=job.data, attempt=job.attempt, error=job.last_error, key=job.key, name=job.name)
+    if "kill" in job.data:
+        os.kill(os.getpid(), job.data["kill"])
     for words in job.data.get("writes", []):
         job.write(*words)
     if "next" in job.data:
@@ -105,6 +111,23 @@ async def handle_async(job):
     return conclude(job)
 
 
+def handle_batch(jobs):
+    emit(event="batch", numbers=[job.data["n"] for job in jobs])
+    outcomes = []
+    for job in jobs:
+        try:
+            outcomes.append(handle(job))
+        except (ValueError, Fatal, RetryAfter) as error:
+            if "fails_batch" in job.data:
+                raise
+            outcomes.append(error)
+    return outcomes[1:] if any("omits_outcome" in job.data for job in jobs) else outcomes
+
+
+async def handle_batch_async(jobs):
+    return await asyncio.to_thread(handle_batch, jobs)
+
+
 def call(method, arguments, options):
     if method in ("add_many", "submit_many"):
         arguments = [[NewJob(**job) for job in arguments[0]]]
@@ -128,4 +151,7 @@ else:
         Queue(config["url"], config["name"]).schedule(schedule, {}, every="1d")
     if config.get("removes_dead_jobs"):
         queue.on_dead_job(lambda dead: queue.remove(dead.id), attempts=1)
-    queue.worker(handle_async if is_async else handle, **config["worker"])
+    if "size" in config["worker"]:
+        queue.batch_worker(**config["worker"])(handle_batch_async if is_async else handle_batch)
+    else:
+        queue.worker(handle_async if is_async else handle, **config["worker"])

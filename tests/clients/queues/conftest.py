@@ -7,16 +7,20 @@ from pathlib import Path
 
 import pytest
 import redis
+from backlog import Backlog
 from lib.testbed import Cluster
 from local_cluster import PLAIN
-from programs import LIBRARIES, ROOT, Programs
+from programs import LIBRARIES, ROOT, Programs, until
 from weir_queue import Queue
+
+MB = 1 << 20
 
 
 def pytest_addoption(parser):
     parser.addoption("--weir", default=ROOT / "target/release/weir", help="the server to test")
     parser.addoption("--rust-worker", default=ROOT / "target/release/queue-worker", help="the Rust worker")
     parser.addoption("--jobs", type=int, default=1000, help="jobs per language in the scenario with faults")
+    parser.addoption("--runs", action="store_true", help="take ahead and in runs in the scenario with faults")
     parser.addoption("--nodes", type=int, default=1, help="the size of the cluster that most scenarios use")
 
 
@@ -85,3 +89,38 @@ def language(request):
 def app(language, url, queue, tmp_path):
     with Programs(tmp_path, language=language, url=url, name=queue.name) as programs:
         yield programs
+
+
+@pytest.fixture
+def backlog(app, cluster, db, queue):
+    with contextlib.closing(Backlog(app, cluster.port(1) + PLAIN, db, queue)) as jobs:
+        yield jobs
+
+
+@pytest.fixture
+def full(cluster, db):
+    """Keeps the nodes about `excess` bytes above maxmemory."""
+    nodes = [redis.Redis(port=node.port) for node in cluster.running.values()]
+    limit = nodes[0].config_get("maxmemory")["maxmemory"]
+
+    def is_full():
+        try:
+            return not db("SET", "probe", 1)
+        except redis.OutOfMemoryError:
+            return True
+
+    @contextlib.contextmanager
+    def fill(excess):
+        db("SETRANGE", "ballast", MB + excess, "x")
+        try:
+            for node in nodes:
+                node.config_set("maxmemory", MB)
+            until(is_full)
+            yield
+        finally:
+            db("DEL", "ballast")
+            for node in nodes:
+                node.config_set("maxmemory", limit)
+            until(lambda: not is_full())
+
+    return fill

@@ -19,6 +19,7 @@ NODE_COMMAND = ["node", ROOT / "client/typescript/dist/cli.js"]
 PATIENCE_SECONDS = 90
 numbers = itertools.count()
 once_per_package = pytest.mark.parametrize("language", ["python", "typescript"])
+asyncio_at_night = pytest.mark.parametrize("language", ["python", pytest.param("asyncio", marks=pytest.mark.slow), "typescript"])
 
 
 def until(condition, seconds=PATIENCE_SECONDS):

@@ -16,7 +16,10 @@ from weir_queue import Queue
 # One process runs these tests, so that it installs the packages only once.
 pytestmark = [once_per_package, pytest.mark.xdist_group("examples")]
 SHOWN_URL = "redis://127.0.0.1:7000/1"
-PAGES = ["README.md", "docs/workers.md", "docs/job-records.md", "client/python/README.md", "client/typescript/README.md"]
+PAGES = [
+    "README.md", "docs/workers.md", "docs/job-records.md", "docs/throughput.md", "client/python/README.md",
+    "client/typescript/README.md",
+]
 EXTENSIONS = {"python": "py", "typescript": "ts"}
 
 

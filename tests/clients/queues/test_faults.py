@@ -17,26 +17,28 @@ from queue_drill import Drill
 
 PRODUCERS = {"python": "typescript", "asyncio": "typescript", "typescript": "python", "rust": "asyncio"}
 OPTIONS = {"concurrency": 16, "lease": "2s", "backoff": "10ms", "attempts": 100}
-KEYS = 50
+# Runs form only if a take has room for more jobs than there are keys.
+KEYS, KEYS_WITH_RUNS = 50, 5
 
 
 class Workload:
     """One queue with its producer, and a worker for each kind of URL."""
 
-    def __init__(self, programs, language, urls, drill):
+    def __init__(self, programs, language, urls, drill, runs):
         self.name, self.drill, self.added = programs.name, drill, 0
+        self.keys = KEYS_WITH_RUNS if runs else KEYS
         programs.worker("--drain", options=OPTIONS, language=PRODUCERS[language], url=urls[0]).finish()
         self.producer = programs.producer(language=PRODUCERS[language], url=urls[0])
         if language == "rust":
             urls = [url for url in urls * 2 if "sentinel" not in url][:3]
-        self.workers = [programs.worker(options=OPTIONS, language=language, url=url) for url in urls]
+        self.workers = [programs.worker(options={**OPTIONS, "runs": runs}, language=language, url=url) for url in urls]
         until(lambda: len(drill.call("XINFO", "CONSUMERS", self.name, "workers")) == len(urls))
 
     def add(self, **instructions):
         number, self.added = self.added, self.added + 1
-        writes = [["RPUSH", f"{self.name}:{number % KEYS}", str(number)], ["INCR", f"{self.name}:count"]]
+        writes = [["RPUSH", f"{self.name}:{number % self.keys}", str(number)], ["INCR", f"{self.name}:count"]]
         data = {"writes": writes, "failures": int(number % 20 == 7), **instructions}
-        self.producer.send("add", data, key=number % KEYS, priority=number % 3 + 1)
+        self.producer.send("add", data, key=number % self.keys, priority=number % 3 + 1)
 
     def produce(self, jobs, is_over):
         """Adds at least that many jobs, and goes on until the fault is over."""
@@ -65,12 +67,12 @@ class Workload:
 
     def check(self):
         assert self.drill.call("GET", f"{self.name}:count") == str(self.added)
-        for key in range(KEYS):
+        for key in range(self.keys):
             outputs = self.drill.call("LRANGE", f"{self.name}:{key}", 0, -1)
-            assert list(map(int, outputs)) == list(range(key, self.added, KEYS))
+            assert list(map(int, outputs)) == list(range(key, self.added, self.keys))
         assert [worker.process.poll() for worker in self.workers].count(None) == len(self.workers) - 1
-        runs = sum(len(worker.events("start")) for worker in self.workers)
-        print(f"{self.name}: {self.added} jobs in {runs} runs, each committed once and in order")
+        starts = sum(len(worker.events("start")) for worker in self.workers)
+        print(f"{self.name}: {self.added} jobs in {starts} attempts, each committed once and in order")
 
 
 def test_counters_stay_exact_and_keys_in_order(weir, tmp_path, pytestconfig):
@@ -89,7 +91,7 @@ def test_counters_stay_exact_and_keys_in_order(weir, tmp_path, pytestconfig):
         rust_worker, workloads = Path(pytestconfig.getoption("--rust-worker")).resolve(), []
         for index, language in enumerate(PRODUCERS):
             programs = stack.enter_context(Programs(tmp_path, rust_worker, name=f"{{jobs}}:{language}"))
-            workloads.append(Workload(programs, language, urls[index:] + urls[:index], drill))
+            workloads.append(Workload(programs, language, urls[index:] + urls[:index], drill, pytestconfig.getoption("--runs")))
 
         def switch_over():
             west.operate("standby", "promote")

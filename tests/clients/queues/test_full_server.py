@@ -1,9 +1,5 @@
 """Workers on nodes that are above maxmemory."""
 
-import contextlib
-
-import pytest
-import redis
 from programs import once_per_package, until
 from weir_queue import Counts, NewJob
 
@@ -11,35 +7,6 @@ pytestmark = once_per_package
 MB = 1 << 20
 WITHIN_RESERVE, BEYOND_RESERVE = MB, 16 * MB
 WARNING = "the server is full; keeping finished jobs"
-
-
-@pytest.fixture
-def full(cluster, db):
-    """Keeps the nodes about `excess` bytes above maxmemory."""
-    nodes = [redis.Redis(port=node.port) for node in cluster.running.values()]
-    limit = nodes[0].config_get("maxmemory")["maxmemory"]
-
-    def is_full():
-        try:
-            return not db("SET", "probe", 1)
-        except redis.OutOfMemoryError:
-            return True
-
-    @contextlib.contextmanager
-    def fill(excess):
-        db("SETRANGE", "ballast", MB + excess, "x")
-        try:
-            for node in nodes:
-                node.config_set("maxmemory", MB)
-            until(is_full)
-            yield
-        finally:
-            db("DEL", "ballast")
-            for node in nodes:
-                node.config_set("maxmemory", limit)
-            until(lambda: not is_full())
-
-    return fill
 
 
 def large_commit(app):

@@ -1,0 +1,88 @@
+"""Handlers that get a list of jobs."""
+
+import signal
+
+import pytest
+from programs import asyncio_at_night, until
+
+pytestmark = asyncio_at_night
+
+
+def batches(worker):
+    return [event["numbers"] for event in worker.events("batch")]
+
+
+def test_a_batch_waits_until_it_is_full_and_a_shutdown_returns_it(backlog, queue):
+    backlog.add(3)
+    worker = backlog.worker(size=4, wait="1h")
+    until(lambda: backlog.link.takes)
+    backlog.add(3)
+    until(lambda: backlog.unfinished() == queue.counts().running == 2)
+    worker.process.terminate()
+    assert (worker.summary(), batches(worker), queue.counts().running) == ({"done": 4}, [[0, 1, 2, 3]], 0)
+
+    impatient = backlog.worker(size=4, wait="10ms")
+    assert (backlog.finish(impatient), batches(impatient), backlog.retries()) == ({"done": 2}, [[4, 5]], [])
+
+
+def test_each_job_has_its_own_outcome(app, backlog, queue):
+    backlog.add(7)
+    backlog.amend(0, result="first", progress=[1])
+    backlog.amend(1, failures=1)
+    backlog.amend(2, fatal="no such user")
+    backlog.amend(3, retry_after="10ms")
+    backlog.amend(4, writes=[backlog.write(4), ["INCR", app.name]])
+    backlog.amend(6, result="last")
+    worker = backlog.worker("--drain", size=10, wait="1h", attempts=2)
+    assert worker.summary() == {"done": 5, "failed": 4, "returned": 1}
+    assert sorted(batches(worker)) == [backlog.numbers(), [1], [3], [4]]
+    assert (sorted(backlog.commits()), sorted(backlog.retries())) == (backlog.numbers(2, 4), [1, 4])
+    assert "no such user" in backlog.dead()[2] and "WRONGTYPE" in backlog.dead()[4]
+    statuses = [queue.job(number).status() for number in "056"]
+    assert [(each.result, each.progress) for each in statuses] == [("first", 1), (None, None), ("last", None)]
+
+
+@pytest.mark.parametrize("keys", [0, pytest.param(1, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "fault",
+    [
+        pytest.param({"fatal": "no", "fails_batch": True}, id="raise"),
+        pytest.param({"kill": signal.SIGKILL}, id="crash"),
+        pytest.param({"omits_outcome": True}, id="length", marks=pytest.mark.slow),
+        pytest.param({"sleep": 3600, "failures": 2}, id="hang", marks=pytest.mark.slow),
+    ],
+)
+def test_a_job_that_spoils_its_batch_dies_alone(backlog, fault, keys):
+    backlog.add(4, keys)
+    backlog.amend(1, **fault)
+    options = {"size": 4, "attempts": 2, "runs": bool(keys), "timeout": "2s" if "sleep" in fault else "1h"}
+    worker = backlog.worker("--drain", **options)
+    backlog.supervise(worker, **options)
+    assert batches(worker)[0] == backlog.numbers()
+    assert (list(backlog.dead()), backlog.commits() if keys else sorted(backlog.commits())) == ([1], [0, 2, 3])
+
+
+def test_a_cancellation_spares_the_rest_of_the_batch(backlog, queue, tmp_path):
+    backlog.add(3, wait_for_file="go")
+    worker = backlog.worker("--drain", size=3)
+    worker.wait_for("batch")
+    queue.job("1").cancel()
+    (tmp_path / "go").touch()
+    assert batches(worker.finish()) == [[0, 1, 2]]
+    assert (sorted(backlog.commits()), queue.job("1").status().state) == ([0, 2], "cancelled")
+
+
+def test_a_failure_returns_the_later_jobs_of_its_key(backlog):
+    backlog.add(8, keys=2)
+    backlog.amend(2, failures=1)
+    worker = backlog.worker("--drain", size=8, runs=True).finish()
+    assert (batches(worker)[:2], backlog.starts()[8:]) == ([backlog.numbers(), [2]], [2, 4, 6])
+    assert sorted(backlog.commits(), key=lambda number: number % 2) == [0, 2, 4, 6, 1, 3, 5, 7]
+    assert backlog.retries() == [2]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("option", "value"), [("size", 0), ("size", 1001), ("wait", 50), ("attempts", 1)])
+def test_bad_options_change_nothing(app, db, option, value):
+    assert option in app.worker(options={"size": 10, option: value}).finish(status=1).log
+    assert db("EXISTS", app.name) == 0
