@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator
 
 from pipeline_worker import COUNTERS, COUNTERS_PER_STAGE, ENTRY_ID, FIELDS, STREAMS
 from queue_drill import PAGE, Drill, as_map
-from retry_audit import key_of
 from text_client import TextClient
 
 
@@ -36,9 +35,8 @@ def audit_stage(keys: list[int], numbers: Iterable[int], counters: dict[int, int
     }
 
 
-def violations(drill: Drill, jobs: int) -> dict[str, int]:
+def violations(drill: Drill, keys: list[int]) -> dict[str, int]:
     """The totals over all stages, which are all 0 after exactly-once processing."""
-    keys = [key_of(job) for job in range(1, jobs + 1)]
     totals: Counter[str] = Counter()
     for stream, name in zip(STREAMS[1:], COUNTERS, strict=True):
         counters = {int(key): int(count) for key, count in as_map(drill.call("HGETALL", name)).items()}

@@ -1,4 +1,4 @@
-"""A worker of receipt-drill: pipeline_worker.py STAGE METHOD FAULT_CHANCE PORTS PORT CONSUMER
+"""A worker of receipt-drill: pipeline_worker.py STAGE METHOD RUN_LENGTH FAULT_CHANCE PORTS PORT CONSUMER
 
 For each job, it appends to the next stage's stream and adds to one of the stage's counters. It injects its own
 faults, so that they strike while it holds jobs, and writes one line for each event to stdout.
@@ -28,6 +28,7 @@ BATCH = 100
 # The longest rest after a short batch. Without it, idle workers would split the jobs into ever smaller batches.
 REST_SECONDS = 0.5
 READ_OPTIONS = ["COUNT", BATCH, "BLOCK", 1000]
+AHEAD_OPTIONS = ["COUNT", BATCH // 10, "AHEAD", BATCH - BATCH // 10, "BLOCK", 1000]
 # The guard comes last, so that a stale one has writes to roll back.
 SCRIPT = f"""
 local receipts, counts = {{}}, {{}}
@@ -56,9 +57,10 @@ def log(event: str) -> None:
 
 
 class Worker:
-    def __init__(self, stage: int, method: str, fault_chance: float, ports: list[int], name: str) -> None:
+    def __init__(self, stage: int, method: str, run_length: int, fault_chance: float, ports: list[int], name: str) -> None:
         self.source, self.target, self.counters = STREAMS[stage], STREAMS[stage + 1], COUNTERS[stage]
         self.method, self.fault_chance, self.name = method, fault_chance, name
+        self.take_options = [*AHEAD_OPTIONS, "RUN", run_length] if run_length > 1 else READ_OPTIONS
         self.client = TextClient(ports)
 
     def suffers(self, fault: str, jobs: list[Job]) -> bool:
@@ -76,8 +78,10 @@ class Worker:
         if self.method == "xack":
             pattern, command = ENTRY_ID, ["XREADGROUP", "GROUP", GROUP, self.name, *READ_OPTIONS, "STREAMS", self.source, ">"]
         else:
-            pattern, command = RECEIPT, ["XTAKE", self.source, GROUP, self.name, *READ_OPTIONS, "TOKEN", token]
+            pattern, command = RECEIPT, ["XTAKE", self.source, GROUP, self.name, *self.take_options, "TOKEN", token]
         reply = self.client.call([command])
+        if "\nfollows\r" in reply:
+            log("takes_with_runs")
         return [Job(handle, *fields) for handle, fields in zip(pattern.findall(reply), FIELDS.findall(reply), strict=True)]
 
     def take(self) -> list[Job]:
@@ -140,8 +144,8 @@ class Worker:
 
 
 def main() -> None:
-    stage, method, fault_chance, ports, _, name = sys.argv[1:]
-    Worker(int(stage), method, float(fault_chance), [int(port) for port in ports.split(",")], name).run()
+    stage, method, run_length, fault_chance, ports, _, name = sys.argv[1:]
+    Worker(int(stage), method, int(run_length), float(fault_chance), [int(port) for port in ports.split(",")], name).run()
 
 
 if __name__ == "__main__":

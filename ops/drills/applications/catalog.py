@@ -58,6 +58,7 @@ queue.middleware(async (job, next) => {
 PYTHON_TASK = Edit("@queue.task", "@queue.task\ndef remind(email: str) -> None:\n    invite(email)\n\n@queue.task")
 NODE_TIMES = Edit('timeout: "30s"', 'timeout: "2s", lease: "3s", backoff: "2s"')
 NODE_TASK = Edit("{ invite }", "{ invite, remind: invite }")
+RUNS = {"python": Edit("lease=", "runs=True, lease="), "typescript": Edit("lease:", "runs: true, lease:")}
 
 DJANGO = Example(
     "python", "django-app", "invites/tasks.py", PYTHON_TIMES, PYTHON_FAULTS, PYTHON_TASK, has_database=True

@@ -8,14 +8,14 @@ from pathlib import Path
 
 from lib.driver import ROOT, Failure, progress
 
-from .catalog import Edit, Example
+from .catalog import RUNS, Edit, Example
 
 STEP_SECONDS = 600
 BUILT = shutil.ignore_patterns("node_modules", "dist", ".venv", "__pycache__")
 
 
 class Installation:
-    def __init__(self, example: Example, parent: Path, weir: Path) -> None:
+    def __init__(self, example: Example, parent: Path, weir: Path, runs: bool) -> None:
         self.example, self.weir = example, weir
         self.source = ROOT / "client" / example.language / "examples" / example.folder
         self.directory = parent / example.folder
@@ -33,7 +33,9 @@ class Installation:
             self.run("npm", "test")
 
         tasks = self._edit((self.source / example.tasks_file).read_text(), example.short_times) + example.faults
-        self.options = next(line for line in tasks.splitlines() if example.short_times.new in line)
+        if runs:
+            tasks = self._edit(tasks, RUNS[example.language])
+        self.options = next(line for line in tasks.splitlines() if "backoff" in line)
         self.old_release = self._release("old", tasks)
         self.new_release = self._release("new", self._edit(tasks, example.new_task))
 

@@ -45,7 +45,7 @@ class Application:
         return self._library(language, "producer", numbers=[first, end], **limits, **jobs)
 
     def worker(self, language: str, drain: bool = False) -> Node:
-        options = {"concurrency": round(self.in_flight * SHARES[language]), "attempts": 2, "backoff": "2s"}
+        options = {"concurrency": round(self.in_flight * SHARES[language]), "attempts": 2, "backoff": "2s", "runs": self.plan.runs}
         return self._library(language, "worker", worker=options, drain=drain, counters_per_key=COUNTERS_PER_KEY)
 
     def replay(self, address: str) -> Node:

@@ -24,7 +24,7 @@ class Wait(NamedTuple):
 class HealthyQueue:
     """Times one job after another from `add` to its handler. They share a key, so a slow commit delays the next."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, runs: bool) -> None:
         self.queue: Queue[int] = Queue(url, HEALTHY_QUEUE, timeout="2m")
         self.waits: list[Wait] = []
         self.refused_adds = self.worker_refusals = 0
@@ -32,7 +32,7 @@ class HealthyQueue:
         self.started: SimpleQueue[int] = SimpleQueue()
         self.stopping = threading.Event()
         logging.getLogger("weir_queue").addFilter(self._on_warning)
-        self.queue.worker(self._handle)
+        self.queue.worker(self._handle, runs=runs)
         self.threads = [threading.Thread(target=task, daemon=True) for task in (self._work, self._produce)]
         for thread in self.threads:
             thread.start()

@@ -21,6 +21,7 @@ class Plan(NamedTuple):
     record_seconds: int | None
     volume_mb: int | None
     wait_seconds: int
+    runs: bool
 
     @property
     def reserve(self) -> int:

@@ -50,7 +50,7 @@ class Rig:
         self.application = stack.enter_context(contextlib.closing(Application(plan, url, directory)))
         self.queue: Queue[object] = Queue(url, QUEUE, timeout="2m")
         self.counts = self.queue.counts()
-        self.healthy, self.alerts = HealthyQueue(url), Alerts(self.prometheus, plan)
+        self.healthy, self.alerts = HealthyQueue(url, plan.runs), Alerts(self.prometheus, plan)
         self.pinned_max = self.rss_max = self.dead_max = 0
         self.memory: dict[str, int] = {}
 

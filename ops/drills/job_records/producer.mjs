@@ -1,4 +1,4 @@
-// Submits flows and awaits them: producer.mjs URL FLOWS CONCURRENCY
+// Submits flows and awaits them: producer.mjs URL FLOWS CONCURRENCY HAS_KEYS
 //
 // It stops once it has run that many flows and has got SIGUSR2. Its output is the journal that evidence.py reads.
 import { randomInt } from "node:crypto";
@@ -8,7 +8,7 @@ import { JobFailed, Queue } from "../../../client/typescript/dist/index.js";
 const PAGES = 8;
 // Only jobs without writes settle in batches.
 const OUTPUTS = ["row", "row", "result", "nothing"];
-const [flowsMin, concurrency] = process.argv.slice(3).map(Number);
+const [flowsMin, concurrency, hasKeys] = process.argv.slice(3).map((word) => JSON.parse(word));
 const queue = new Queue(process.argv[2], "jobs", { timeout: "2m" });
 let flows = 0;
 let mayStop = false;
@@ -16,11 +16,12 @@ let mayStop = false;
 const chance = (share) => Math.random() < share;
 const journal = (...event) => console.log(JSON.stringify(event));
 
-function page(id) {
+function page(id, key) {
   const delayMs = chance(0.05) ? randomInt(1, 200) : 0;
   return {
     id,
     data: { id, failures: Number(chance(0.02)), fatal: chance(0.005), output: OUTPUTS[randomInt(OUTPUTS.length)] },
+    ...(hasKeys && { key }),
     ...(delayMs > 0 && { delay: `${delayMs}ms` }),
     ...(chance(0.02) && { expires: `${delayMs + randomInt(1, chance(0.5) ? 5 : 200)}ms` }),
   };
@@ -34,7 +35,7 @@ function named(prefix, number) {
 }
 
 function newFlow(number) {
-  const pages = Array.from({ length: PAGES }, (_, index) => page(`${number}.${index}`));
+  const pages = Array.from({ length: PAGES }, (_, index) => page(`${number}.${index}`, number));
   const [bind, publish] = [`${number}.bind`, `${number}.publish`];
   return [
     ...pages,
