@@ -86,8 +86,12 @@ impl Runner {
         // These slots stay free until the reply, because a follower becomes ready only when its predecessor frees another.
         let count = self.free_slots(now).saturating_sub(self.receipts.buffer.ready.len());
         let (held, may_buffer) = (self.receipts.buffer.unstarted.len(), self.settles_behind(now));
+        // A suspect that runs for long does not disable the buffer.
+        let holds_new_suspect =
+            matches!(self.receipts.suspects.limit(now), Limit::ZeroFor(age) if age < SUSPECT_POLL_EVERY);
         let demand = &mut self.receipts.demand;
-        let is_poll_due = admits_suspect && demand.next_poll.is_none_or(|at| at <= now);
+        let drains_suspects = demand.next_poll.is_none() && (admits_suspect || holds_new_suspect);
+        let is_poll_due = demand.next_poll.map_or(drains_suspects, |at| admits_suspect && at <= now);
         let refills = may_buffer && demand.has_backlog && !is_poll_due && held * 4 < demand.pace.size * 3;
         if count == 0 && !refills {
             // The jobs of a lost reply must not wait for a free slot.
@@ -96,7 +100,7 @@ impl Runner {
         }
         demand.pace.resize(self.config.concurrency, self.config.runs);
         // Otherwise a whole buffer would run between any two suspects.
-        if !may_buffer || (admits_suspect && demand.next_poll.is_none()) {
+        if !may_buffer || drains_suspects {
             return Portions { count, ..Portions::default() };
         }
         // While slots are free, the unstarted jobs are followers, which keep only their own slots busy.
