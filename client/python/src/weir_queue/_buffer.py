@@ -249,6 +249,9 @@ class Buffer(HeldJobs):
             self._return([each for each in attempt.followers() if each in self.waiting])
 
     def _conclude(self, attempt: Attempt, result: Result) -> None:
+        if attempt in self.waiting:
+            self._return([attempt])
+            return
         attempt.conclude(result)
         if attempt.previous and attempt.previous.result not in (None, DONE) and attempt not in self.running:
             attempt.drop()
@@ -256,8 +259,6 @@ class Buffer(HeldJobs):
             self._stop_run(attempt)
         elif attempt.follower:
             self._mark_ready(attempt.follower)
-        if self.waiting.pop(attempt, None) is not None:
-            return
         if attempt.lead is attempt:
             self.window.record_call(time.monotonic() - attempt.started_at, len(attempt.batch) or 1)
         size = self.finished[attempt] = attempt.job._written_bytes + len(attempt.job._result or b"")

@@ -15,7 +15,8 @@ import redis
 from redis.crc import key_slot
 
 from ._errors import ServerError, UnavailableError
-from ._socket import Endpoint, StopCheck, pool
+from ._interrupt import Interrupt
+from ._socket import Endpoint, pool
 from ._url import Address, Url
 
 Argument: TypeAlias = str | bytes | int | float
@@ -54,7 +55,7 @@ class Connection:
                 backoff.wait(error)
 
     def send(
-        self, commands: Sequence[Command], seconds: float = SOCKET_SECONDS, is_stopping: StopCheck = None
+        self, commands: Sequence[Command], seconds: float = SOCKET_SECONDS, interrupt: Interrupt | None = None
     ) -> list[Any]:
         """Tries a pipeline once, and follows redirects. Permanent errors are returned among the replies."""
         turn, candidates = self.turn, [*self.url.seeds, *self.discovered]
@@ -62,7 +63,7 @@ class Connection:
         try:
             address = self.target or self._locate(address, seconds)
             for _ in range(REDIRECTS_MAX):
-                replies = self._exchange(address, commands, seconds, is_stopping=is_stopping)
+                replies = self._exchange(address, commands, seconds, interrupt=interrupt)
                 if not (moved := self._redirect(replies)):
                     self.target = address
                     return replies
@@ -121,10 +122,10 @@ class Connection:
         commands: Sequence[Command],
         seconds: float,
         is_sentinel: bool = False,
-        is_stopping: StopCheck = None,
+        interrupt: Interrupt | None = None,
     ) -> list[Any]:
         socket = pool.take(Endpoint(address, self.url, is_sentinel), self.identity)
-        replies = socket.exchange(commands, seconds, is_stopping)
+        replies = socket.exchange(commands, seconds, interrupt)
         pool.put(socket, self.identity)
         return replies
 

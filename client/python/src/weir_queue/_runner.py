@@ -16,6 +16,7 @@ from ._errors import QueueError
 from ._exit import exit_now
 from ._fork_server import ForkServer
 from ._held import TICK_SECONDS
+from ._interrupt import Interrupt
 from ._loop import Loop, run_loop
 from ._options import Definition
 from ._signals import listening, pass_on_signal
@@ -91,7 +92,8 @@ class Runner:
             loop, threads = stack.enter_context(Loop()), stack.enter_context(Threads("weir_runner"))
             for definition, policy in zip(self.definitions, self.policies, strict=True):
                 self.workers.append(Worker(definition, policy, loop, forks.get(definition)))
-            await outlast(threads.call(self._supervise, loop), self._on_cancel)
+            interrupt = stack.enter_context(contextlib.closing(Interrupt()))
+            await outlast(threads.call(self._supervise, loop, interrupt), self._on_cancel)
         for worker in self.workers:
             if worker.failure:
                 raise worker.failure
@@ -106,17 +108,17 @@ class Runner:
             return None
         return max(CLEANUP_SECONDS, self.stopped_at + self.grace - time.monotonic())
 
-    def _supervise(self, loop: Loop) -> None:
+    def _supervise(self, loop: Loop, interrupt: Interrupt) -> None:
         """Runs in a thread, because a handler can block the event loop."""
         drain = Drain(self.workers) if self.options.get("drain") else None
         try:
             for worker in self.workers:
-                worker.start()
+                worker.start(interrupt)
             while not self._is_stopping() and not (drain and drain.is_complete()):
                 self._check_loop(loop)
                 time.sleep(TICK_SECONDS)
         finally:
-            self._shut_down()
+            self._shut_down(interrupt)
         while loop.loop.is_running() and loop.is_blocked() and any(worker.held.abandoned for worker in self.workers):
             if (self.options.get("exit_if_blocked") or self.first_signal_at) and (error := self._loop_error(loop)):
                 # `run` cannot raise an error while its thread is blocked.
@@ -161,8 +163,9 @@ class Runner:
         for definition in self.definitions:
             definition.stop_requested = True
 
-    def _shut_down(self) -> None:
+    def _shut_down(self, interrupt: Interrupt) -> None:
         self._stop()
+        interrupt.set()
         self.stopped_at = time.monotonic()
         for worker in self.workers:
             if worker.failure:

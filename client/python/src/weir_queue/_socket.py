@@ -4,33 +4,24 @@ No queue owns a socket between requests, so a queue that is never closed leaves 
 """
 
 import os
-import selectors
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 import redis
 from redis.connection import DefaultParser
 from redis.utils import HIREDIS_AVAILABLE
 
 from ._errors import ServerError
+from ._interrupt import Interrupt
 from ._resp import encode_commands, read_replies
 from ._url import Address, Url
 
 # A large request gets extra time, for a link of at least this speed.
 UPLOAD_BYTES_PER_SECOND = 100_000
-STOP_CHECK_SECONDS = 1.1
 READ_BYTES = 64 << 10
 IDLE_SOCKETS_MAX = 128
 IDLE_SECONDS_MAX = 60
-
-StopCheck: TypeAlias = Callable[[], bool] | None
-# Unlike the default, these need no file descriptor of their own.
-Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
-
-
-class Interrupted(Exception):
-    """The caller has stopped waiting for a blocked request, so its outcome is unknown."""
 
 
 class Endpoint(NamedTuple):
@@ -61,7 +52,7 @@ class Socket:
         self.last_user: object = None
 
     def exchange(
-        self, commands: Sequence[Sequence[object]], seconds: float, is_stopping: StopCheck = None
+        self, commands: Sequence[Sequence[object]], seconds: float, interrupt: Interrupt | None = None
     ) -> list[Any]:
         """Sends a pipeline. Error replies are returned among the others."""
         packed = self.redis.pack_commands(commands) if HIREDIS_AVAILABLE else [encode_commands(commands)]
@@ -71,34 +62,28 @@ class Socket:
         if (opened := self.redis._sock) and opened.gettimeout() != seconds:
             opened.settimeout(seconds)
         self.redis.send_packed_command(packed)
-        if is_stopping:
-            self._await_reply(time.monotonic() + seconds, is_stopping)
-        replies = [self._read_with_hiredis() for _ in commands] if HIREDIS_AVAILABLE else self._read(len(commands))
+        try:
+            if interrupt:
+                interrupt.await_reply(self.redis._sock, seconds)
+            replies = self._read(len(commands))
+        except BaseException as error:
+            self.redis.disconnect()
+            if isinstance(error, OSError):
+                raise redis.ConnectionError(f"cannot read the reply: {error}") from error
+            raise
         return [ServerError(str(each)) if isinstance(each, redis.ResponseError) else each for each in replies]
 
-    def _await_reply(self, deadline: float, is_stopping: Callable[[], bool]) -> None:
-        with Selector() as selector:
-            selector.register(self.redis._sock, selectors.EVENT_READ)
-            while not selector.select(min(STOP_CHECK_SECONDS, deadline - time.monotonic())):
-                if (is_late := time.monotonic() >= deadline) or is_stopping():
-                    self.redis.disconnect()
-                    raise redis.TimeoutError("cannot read the reply: timed out") if is_late else Interrupted()
+    def _read(self, count: int) -> list[Any]:
+        if HIREDIS_AVAILABLE:
+            return [self._read_with_hiredis() for _ in range(count)]
+        with self.redis._sock.makefile("rb", READ_BYTES) as reader:
+            return read_replies(reader, count, Parser.parse_error)
 
     def _read_with_hiredis(self) -> Any:
         try:
             return self.redis.read_response(disable_decoding=True)
         except redis.ResponseError as error:
             return error
-
-    def _read(self, count: int) -> list[Any]:
-        try:
-            with self.redis._sock.makefile("rb", READ_BYTES) as reader:
-                return read_replies(reader, count, Parser.parse_error)
-        except BaseException as error:
-            self.redis.disconnect()
-            if isinstance(error, OSError):
-                raise redis.ConnectionError(f"cannot read the reply: {error}") from error
-            raise
 
     def is_open(self) -> bool:
         try:

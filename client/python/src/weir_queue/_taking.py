@@ -13,10 +13,10 @@ from ._errors import QueueError, ServerError
 from ._executor import Executor
 from ._group import Group, is_removal
 from ._held import TICK_SECONDS, HeldJobs
+from ._interrupt import Interrupt, Interrupted
 from ._job import Job
 from ._leases import Leases
 from ._options import Definition
-from ._socket import Interrupted
 from ._suspects import gate
 
 BLOCK_SECONDS = 1.0
@@ -40,6 +40,7 @@ class Taker:
         """Whether a lost reply may have delivered jobs under the token."""
         self.is_taking = True
         self.is_suspended = False
+        self.interrupt: Interrupt | None = None
         self.is_idle = False
         """Whether the last take waited in vain, in a group without retries."""
         self.count_max = definition.processes or definition.concurrency
@@ -109,9 +110,9 @@ class Taker:
         sent, self.is_in_doubt = time.monotonic(), True
         # A job must know whether this is its last attempt, and an operator may have changed that limit.
         lookup = [["XINFO", "POLICY", *self.group.words]] if sent >= self.read_policy_at else []
-        is_stopping = (lambda: self.definition.stop_requested) if self.is_idle else None
+        interrupt = self.interrupt if self.is_idle else None
         self.is_idle = False
-        reply, *policies = self.group.send([take, *lookup], SOCKET_SECONDS, is_stopping)
+        reply, *policies = self.group.send([take, *lookup], SOCKET_SECONDS, interrupt)
         self.is_in_doubt = False
         if policies and isinstance(policies[0], list):
             self.group.update(as_map(policies[0]))

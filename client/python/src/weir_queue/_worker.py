@@ -17,6 +17,7 @@ from ._executor import Executor, LocalExecutor
 from ._fork_server import ForkServer
 from ._group import Group
 from ._held import HeldJobs
+from ._interrupt import Interrupt
 from ._leases import Leases
 from ._loop import Loop
 from ._options import Definition
@@ -60,7 +61,8 @@ class Worker:
             self.taker = Taker(definition, self.group, self.held, self.leases, self.executor)
         self.results = Results(self.group, self.held, shares_commits=self.buffer is not None)
 
-    def start(self) -> None:
+    def start(self, interrupt: Interrupt) -> None:
+        self.taker.interrupt = interrupt
         processes = self.definition.processes
         size = f"{processes} child processes" if processes else f"concurrency {self.definition.concurrency}"
         log.info("%s: started with %s", self.group.title, size)
