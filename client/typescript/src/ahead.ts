@@ -90,7 +90,8 @@ export class AheadIntake implements Intake {
     return isOurs;
   }
 
-  async start(): Promise<void> {
+  async start(attempts: Attempt[]): Promise<void> {
+    if (attempts.some((attempt) => attempt.isFragile)) await this.#jobs.returnsConfirmed();
     await this.starter.start(this.#first);
     this.#first = [];
     this.#dispatch();

@@ -53,10 +53,7 @@ export class BatchIntake implements Intake {
   }
 
   async start(): Promise<void> {
-    const jobs = this.#jobs;
-    if (this.#singles.length === 0) return;
-    // A crash must not cost the returned jobs an attempt, which may be their last.
-    while (!jobs.isClosed && [...jobs.held].some(({ result }) => result === UNSTARTED)) await jobs.changed();
+    if (this.#singles.length > 0) await this.#jobs.returnsConfirmed();
     for (const single of this.#singles.splice(0)) this.#run([single]);
   }
 

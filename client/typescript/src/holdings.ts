@@ -98,6 +98,11 @@ export class Holdings {
     if (this.#idlers.length > 0) for (const wake of this.#idlers.splice(0)) wake(performance.now());
   }
 
+  /** After this, a crash costs the jobs that were returned unstarted no attempt. */
+  async returnsConfirmed(): Promise<void> {
+    while (!this.isClosed && [...this.held].some(({ result }) => result === UNSTARTED)) await this.changed();
+  }
+
   hold(attempt: Attempt, isBuffered: boolean): void {
     this.held.add(attempt);
     (isBuffered ? this.buffered : this.active).add(attempt);

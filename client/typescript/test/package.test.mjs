@@ -37,3 +37,10 @@ test("errors are recognized across both forms", () => {
     }
   }
 });
+
+test("the thread for takeAhead starts from the CommonJS form", async () => {
+  const rescuer = new (require("../dist/cjs/rescue.js").Rescuer)();
+  await rescuer.start({ warn: assert.fail });
+  assert.ok(rescuer.isReady);
+  await rescuer.close();
+});
