@@ -127,7 +127,7 @@ def handlers(subject: Subject) -> Samples:
 
 
 def idle(subject: Subject) -> Samples:
-    """Percent of a core. One worker runs through all rounds, whose samples leave no gaps for periodic work to hide in."""
+    """Percent of a core. An idle worker wakes only every few seconds, so each sample covers all rounds so far."""
     streams = " ".join(f"idle-{number}" for number in range(IDLE_QUEUES))
     with subject.program.running("idle") as worker:
 
@@ -138,10 +138,10 @@ def idle(subject: Subject) -> Samples:
 
         time_when("all queues exist", lambda: subject.weir.call(f"EXISTS {streams}") == IDLE_QUEUES, 0.1)
         time.sleep(IDLE_AFTER_SECONDS)
-        wall, cpu = clocks()
+        wall_before, cpu_before = clocks()
         while True:
             time.sleep(2 * subject.seconds)
-            (wall_before, cpu_before), (wall, cpu) = (wall, cpu), clocks()
+            wall, cpu = clocks()
             yield 100 * (cpu - cpu_before) / (wall - wall_before)
 
 

@@ -91,7 +91,7 @@ class Runner:
             program = program._replace(concurrency=RIVER_WORKERS)
         seconds = max(self.seconds, RIVER_SECONDS_MIN) if system == "River" else self.seconds
         guess = BUFFERED_RATE_GUESS
-        if not option and system not in SCHEMAS:
+        if "sleep" in row.work or not (option or system in SCHEMAS):
             guess = min(guess, RATE_GUESS_PER_SLOT * row.concurrency)
         return (handlers if system == NO_QUEUE else row.measure)(Subject(store, program, seconds, guess))
 
