@@ -6,6 +6,7 @@ import os
 import shutil
 import statistics
 import tempfile
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -102,17 +103,17 @@ class Runner:
     def start(self, deployment: Deployment) -> Servers:
         system, launcher = deployment.system, self.cloud_launcher if deployment.cloud else []
         directory = Path(tempfile.mkdtemp(prefix=f"{system}-", dir=self.directory))
-        starting: contextlib.AbstractContextManager[Store]
-        if system in self.releases:
-            starting = start_weir(self.releases[system].server, deployment.at_leader, directory, launcher)
-        elif system in SCHEMAS:
-            starting = start_postgres(self.postgres or conda_programs("postgresql"), system, directory, launcher)
-        else:
-            starting = start_redis(directory, launcher)
         with contextlib.ExitStack() as processes:
-            store: Store = processes.enter_context(starting)
+            store = processes.enter_context(self.open_store(deployment, directory, launcher))
             times = store.commit_times_ms()
             progress(f"{system}, {'cloud' if launcher else 'local'}: a commit takes {statistics.median(times):.1f} ms")
             if launcher:
                 cloud.check_commit(system, min(times), replicates=system not in REDIS_RIVALS.values())
             return Servers(store, directory, processes.pop_all())
+
+    def open_store(self, deployment: Deployment, directory: Path, launcher: list[str]) -> AbstractContextManager[Store]:
+        if release := self.releases.get(deployment.system):
+            return start_weir(release.server, deployment.at_leader, directory, launcher)
+        if deployment.system in SCHEMAS:
+            return start_postgres(self.postgres or conda_programs("postgresql"), deployment.system, directory, launcher)
+        return start_redis(directory, launcher)
