@@ -92,7 +92,9 @@ impl Runner {
         let demand = &mut self.receipts.demand;
         let drains_suspects = demand.next_poll.is_none() && (admits_suspect || holds_new_suspect);
         let is_poll_due = demand.next_poll.map_or(drains_suspects, |at| admits_suspect && at <= now);
-        let refills = may_buffer && demand.has_backlog && !is_poll_due && held * 4 < demand.pace.size * 3;
+        let is_low = demand.pace.left_at_reply(held) * 4 < demand.pace.size * 3
+            && held * 4 < demand.pace.size_max() * 3;
+        let refills = may_buffer && demand.has_backlog && !is_poll_due && is_low;
         if count == 0 && !refills {
             // The jobs of a lost reply must not wait for a free slot.
             let recovers = self.receipts.in_doubt && !demand.is_rejected(now);
@@ -104,8 +106,8 @@ impl Runner {
             return Portions { count, ..Portions::default() };
         }
         // While slots are free, the unstarted jobs are followers, which keep only their own slots busy.
-        let bound = if count > 0 { demand.pace.size_max() } else { demand.pace.size };
-        let ahead = demand.pace.size.min(bound.saturating_sub(held));
+        let left = if count > 0 { 0 } else { demand.pace.left_at_reply(held) };
+        let ahead = demand.pace.size.saturating_sub(left).min(demand.pace.size_max().saturating_sub(held));
         Portions {
             count,
             ahead,

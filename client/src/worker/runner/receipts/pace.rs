@@ -18,6 +18,8 @@ pub(super) struct Pace {
     pub(super) size: usize,
     /// The number of jobs that one slot finishes while the buffer lasts.
     per_slot: usize,
+    /// The share of a full buffer that starts during one round trip.
+    share_per_trip: f64,
     /// The average time for which a job occupies its slot.
     slot_time: Option<Duration>,
     /// The calls since the last resize, and their total time.
@@ -48,6 +50,7 @@ impl Pace {
             let horizon = self.round_trip.mul_f64(trips).clamp(HORIZON_MIN, HORIZON_MAX);
             let per_slot = if slot_time < HORIZON_MAX { horizon.div_duration_f64(slot_time) } else { 0.0 };
             self.size = ((per_slot * concurrency as f64) as usize).min(self.size.max(1) * GROWTH_PER_TAKE);
+            self.share_per_trip = self.round_trip.div_duration_f64(horizon);
             (self.slot_time, self.per_slot) = (Some(slot_time), per_slot as usize);
         }
         self.size = self.size.min(self.size_max());
@@ -57,6 +60,11 @@ impl Pace {
     pub(super) fn shrink(&mut self, has_slow_handler: bool) {
         self.size = if has_slow_handler { 0 } else { self.size / 2 };
         (self.calls, self.calls_time) = (0, Duration::ZERO);
+    }
+
+    /// How many of the `held` jobs will still be unstarted when the reply to a take arrives.
+    pub(super) fn left_at_reply(&self, held: usize) -> usize {
+        held.saturating_sub((self.size as f64 * self.share_per_trip) as usize)
     }
 
     pub(super) fn size_max(&self) -> usize {
