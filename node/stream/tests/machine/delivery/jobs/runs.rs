@@ -110,7 +110,7 @@ fn a_failure_or_claim_queues_the_followers_with_no_attempt_spent() {
         (guard(Unstarted, &[first]), "retrying 0"),
         (nack("1-0 2-0 3-0"), "retrying 1"),
         (Command::Xclaim(xclaim("s", "g", "b", 0, "1-0 2-0 3-0")), "running 2"),
-        (xautoclaim("s", "g", "b", 0, "0-0", 9), "running 2"),
+        (xautoclaim("s", "g", "b", 0, "0-0", 9), "running 1"),
         (xreadgroup_claim("g", "b", "s", 0), "running 2"),
     ] {
         let ((mut shard, [_, second, third]), case) = (running(), format!("{ending:?}"));
