@@ -41,15 +41,31 @@ async function call(handler: BatchHandler<unknown>, members: Member[]): Promise<
   try {
     const returned = await new AsyncResource("weir-queue").runInAsyncScope(() => callAsHandler(() => handler(jobs)));
     const outcomes = checkedOutcomes(returned, members.length);
-    for (const [index, { resolve, reject }] of members.entries()) {
-      (isError(outcomes[index]) ? reject : resolve)(outcomes[index]);
+    if (jobs.length === outcomes.length && members.some(({ job }, index) => job !== jobs[index])) {
+      throw new TypeError("the handler reordered its jobs; sort a copy, and return the outcomes in the original order");
     }
+    for (const [index, member] of members.entries()) conclude(member, outcomes[index]);
   } catch (cause) {
     // The retries run alone, and so find the job that is to blame.
     const isShared = cause instanceof Fatal && members.length > 1;
     const error = isShared ? new Error(`a batch of ${members.length} jobs failed: ${cause.message}`, { cause }) : cause;
     for (const { reject } of members) reject(error);
   }
+}
+
+function conclude({ resolve, reject }: Member, outcome: unknown): void {
+  if (isFromAllSettled(outcome)) {
+    if (outcome.status === "rejected") return reject(outcome.reason);
+    outcome = outcome.value;
+  }
+  (isError(outcome) ? reject : resolve)(outcome);
+}
+
+function isFromAllSettled(outcome: unknown): outcome is PromiseSettledResult<unknown> {
+  if (typeof outcome !== "object" || !outcome || !("status" in outcome)) return false;
+  const keys = Object.keys(outcome).join();
+  if (outcome.status === "fulfilled") return keys === "status,value";
+  return outcome.status === "rejected" && keys === "status,reason";
 }
 
 function checkedOutcomes(returned: unknown, count: number): unknown[] {

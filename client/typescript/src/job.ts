@@ -13,7 +13,10 @@ import { type Duration, milliseconds } from "./units.js";
 export type Handler<T> = (job: Job<T>) => unknown;
 /** A handler that can use its job's record. With a record, its return value is the job's result. */
 export type RunningHandler<T> = (job: RunningJob<T>) => unknown;
-/** Returns nothing if all jobs have succeeded, or one outcome per job: an Error that fails it, or its result. */
+/**
+ * Returns nothing if all jobs have succeeded, or one outcome per job, in their original order: an Error that fails it,
+ * its result, or an element of `Promise.allSettled`.
+ */
 export type BatchHandler<T> = (jobs: RunningJob<T>[]) => BatchOutcomes | PromiseLike<BatchOutcomes>;
 type BatchOutcomes = void | readonly unknown[];
 

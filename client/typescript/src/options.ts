@@ -110,7 +110,8 @@ export class Definition {
   readonly #wantsAhead: boolean;
   batching: Batching | undefined;
   isDraining = false;
-  onStopRequest: (() => void) | undefined;
+  /** Wakes each run of this worker, after a request to stop or a permanent error. */
+  readonly wakers = new Set<() => void>();
   #stopRequested = false;
   /** Resolves when the latest run has shut down. */
   stopped: Promise<unknown> = Promise.resolve();
@@ -143,7 +144,12 @@ export class Definition {
 
   set stopRequested(isRequested: boolean) {
     this.#stopRequested = isRequested;
-    if (isRequested) this.onStopRequest?.();
+    if (isRequested) this.wakeRuns();
+  }
+
+  wakeRuns(): void {
+    for (const wake of this.wakers) wake();
+    this.wakers.clear();
   }
 
   /** The server cannot keep a task's only attempt out of the buffer, where another job's crash would spend it. */

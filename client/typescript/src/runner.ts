@@ -118,7 +118,7 @@ export class Runner {
 
   #stopRequest(): Promise<void> {
     return new Promise((resolve) => {
-      for (const definition of this.definitions) definition.onStopRequest = resolve;
+      for (const definition of this.definitions) definition.wakers.add(resolve);
     });
   }
 

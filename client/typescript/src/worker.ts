@@ -99,7 +99,7 @@ export class Worker {
 
   #fail(error: Error): void {
     this.failure ??= error;
-    this.definition.onStopRequest?.();
+    this.definition.wakeRuns();
   }
 
   async #repeat(step: () => Promise<void>): Promise<void> {

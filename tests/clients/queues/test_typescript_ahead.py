@@ -71,3 +71,30 @@ def test_an_idle_worker_has_only_the_timer_of_its_take(app) -> None:
         q.stop();
         await run;"""
     script(app, source).finish()
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        pytest.param("Promise.allSettled(jobs.map(handle))", id="settled"),
+        pytest.param("Promise.all(jobs.reverse().map((job) => handle(job).catch((error) => error)))", id="reordered"),
+    ],
+)
+def test_a_failure_in_a_batch_reaches_its_own_job(app, queue, body) -> None:
+    bad, good = queue.submit("bad"), queue.submit("good")
+    source = """
+        const handle = async ({ data }) => (data === "bad" ? Promise.reject(new Fatal("no")) : data);
+        q.batchWorker({ backoff: "0s" }, (jobs) => BODY);"""
+    command(app, source.replace("BODY", body), "--drain").finish()
+    assert (bad.status().state, good.status().result) == ("dead", "good")
+
+
+def test_a_stop_ends_every_run_of_a_worker(app) -> None:
+    source = """
+        let started = 0;
+        q.worker(async () => {
+          for (started++; started < 2; ) await sleep(5);
+          q.stop();
+        });
+        await Promise.all([q.add(1), q.add(2), q.run(), q.run()]);"""
+    script(app, source).finish()
