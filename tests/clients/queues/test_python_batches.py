@@ -1,6 +1,7 @@
 """Python's batch handlers: their return values, child processes, and what they do not support."""
 
 import asyncio
+import threading
 
 import pytest
 from programs import until
@@ -11,7 +12,6 @@ from weir_queue import Fatal, NewJob, Summary, current_job
 def test_bad_data_and_bad_outcomes_fail_only_their_jobs(db, queue) -> None:
     @queue.batch_worker(size=4, wait="1h")
     async def handle(jobs):
-        jobs.clear()
         return "fine", Fatal, {"no JSON"}
 
     handles = queue.submit_many(map(NewJob, range(3)))
@@ -30,6 +30,17 @@ def test_a_mistake_in_the_handler_is_explained(db, queue, handler, error: str) -
     assert [error in each for each in dead_errors(db, queue)] == [True, True]
 
 
+def test_the_outcomes_of_a_reordered_list_finish_no_job(queue, caplog) -> None:
+    @queue.batch_worker(size=2, backoff="0s")
+    def handle(jobs):
+        jobs.reverse()
+        return [Fatal(f"job {job.data}") if job.data else None for job in jobs]
+
+    queue.add_many(map(NewJob, range(2)))
+    assert queue.run(drain=True) == Summary(done=1, failed=3)
+    assert "has changed its list" in caplog.text
+
+
 def test_a_timeout_cancels_an_async_batch(queue) -> None:
     sizes = []
 
@@ -43,6 +54,51 @@ def test_a_timeout_cancels_an_async_batch(queue) -> None:
 
     queue.add_many(map(NewJob, range(3)))
     assert (queue.run(), sizes) == (Summary(failed=3), [3])
+
+
+def test_a_timeout_that_precedes_the_first_step_of_a_coroutine_cancels_it(queue) -> None:
+    outcomes = []
+
+    async def hang():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            outcomes.append("cancelled")
+
+    @queue.batch_worker(size=1, timeout="10ms", backoff="1h")
+    def handle(jobs):
+        until(lambda: queue.counts().retrying)
+        return hang()
+
+    queue.add(1)
+    (runner := threading.Thread(target=queue.run, daemon=True)).start()
+    until(lambda: outcomes)
+    queue.stop()
+    runner.join()
+
+
+def test_a_batch_that_returns_at_its_timeout_finishes_no_job(queue) -> None:
+    @queue.batch_worker(size=300, timeout="10ms", backoff="1h")
+    def handle(jobs):
+        jobs[0].cancelled.wait()
+        queue.stop()
+
+    queue.add_many(map(NewJob, range(300)))
+    assert queue.run() == Summary(failed=300)
+
+
+def test_a_large_batch_that_hangs_counts_as_one_handler(queue) -> None:
+    retried = threading.Event()
+
+    @queue.batch_worker(size=101, timeout="10ms", backoff="0s")
+    def handle(jobs):
+        if len(jobs) == 1:
+            queue.stop()
+            retried.set()
+        retried.wait()
+
+    queue.add_many(map(NewJob, range(101)))
+    assert queue.run().failed >= 101
 
 
 def test_a_run_settles_in_order_whatever_its_jobs_store(db, queue) -> None:

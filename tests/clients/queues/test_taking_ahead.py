@@ -75,7 +75,10 @@ def test_a_shutdown_commits_the_finished_jobs_and_returns_the_others(backlog, qu
     worker = backlog.worker(take_ahead=True, runs=runs)
     with backlog.intercept(worker, keys=int(runs)) as last:
         backlog.amend(last, kill=signal.SIGTERM, sleep=0.01)
-    assert worker.summary() == {"done": len(backlog.starts())}
+    summary = worker.summary()
+    # The signal can arrive just after the next job has left the buffer.
+    assert summary.pop("returned", 0) <= 1
+    assert summary == {"done": len(backlog.starts())}
     assert queue.counts().running == 0
     backlog.worker("--drain", runs=True).finish()
     assert sorted(backlog.starts()) == commits(backlog, runs) == backlog.numbers()

@@ -57,6 +57,8 @@ class Attempt:
     is_last_of_task: bool = False
     """Whether the task allows no further attempt, although the group does."""
     needs_loop: bool = False
+    has_missed_cancel: bool = False
+    """Whether it was cancelled before it had a task on the loop."""
     span: AttemptSpan = field(default_factory=AttemptSpan)
     timeout_at: float = math.inf
     result: Result | None = None

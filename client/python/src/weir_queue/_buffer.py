@@ -62,22 +62,12 @@ class Buffer(HeldJobs):
 
     def reserve(self, may_refill: bool) -> Demand | None:
         """Returns what to take now. With `may_refill`, that needs no free slot. `unreserve` or `add` must follow."""
-        self._dispatch()
         with self.lock:
-            self.refill_at = -1
-            if self._is_backed_up():
-                return None
-            free, plan = max(0, self._free()), self._plan()
-            # Beside a free slot, only followers wait, and they get the slots of their predecessors.
-            left = 0 if free else max(0, len(self.waiting) - plan.per_commit)
-            ahead = max(0, min(plan.size - left, self._capacity() - len(self.waiting)))
-            if not free and not (may_refill and ahead > plan.size // 4):
-                if may_refill and plan.size:
-                    self.refill_at = min(plan.size // 2 + plan.per_commit, len(self.waiting) // 2)
-                return None
-            self.window.record_take(plan)
-            self.reserved = free
-            return self._demand(free, ahead, plan)
+            # Waiting jobs get the free slots first, because a take can block while it has them.
+            calls = self._fill_slots(time.monotonic())
+            demand = self._reserve(may_refill)
+        self._start(calls)
+        return demand
 
     def unreserve(self) -> None:
         self.reserved = 0
@@ -138,6 +128,22 @@ class Buffer(HeldJobs):
     def close(self) -> None:
         super().close()
         self.has_waiting.set()
+
+    def _reserve(self, may_refill: bool) -> Demand | None:
+        self.refill_at = -1
+        if self._is_backed_up():
+            return None
+        free, plan = max(0, self._free()), self._plan()
+        # Beside a free slot, only followers wait, and they get the slots of their predecessors.
+        left = 0 if free else max(0, len(self.waiting) - plan.per_commit)
+        ahead = max(0, min(plan.size - left, self._capacity() - len(self.waiting)))
+        if not free and not (may_refill and ahead > plan.size // 4):
+            if may_refill and plan.size:
+                self.refill_at = min(plan.size // 2 + plan.per_commit, len(self.waiting) // 2)
+            return None
+        self.window.record_take(plan)
+        self.reserved = free
+        return self._demand(free, ahead, plan)
 
     def _free(self) -> int:
         refused = len({each.lead for each in self.refused} - self.calls.keys()) if self.refused else 0

@@ -20,6 +20,7 @@ from ._options import Definition, Handler
 from ._threads import Threads, outlast
 
 STOPPED = "the worker stopped before the job began"
+CHANGED_LIST = "the batch handler has changed its list; change a copy, and return the outcomes in the original order"
 
 
 class Executor(Protocol):
@@ -113,7 +114,10 @@ class LocalExecutor:
             lead.span.activate()
             current.set(jobs)
             with _django.job_scope() if self._uses_django() else contextlib.nullcontext():
-                errors |= handler.keep_results(jobs, self._resolve(lead, handler.function(list(jobs))))
+                outcomes = self._resolve(lead, handler.function(argument := list(jobs)))
+                if outcomes is not None and argument != jobs:
+                    raise ValueError(CHANGED_LIST)
+                errors |= handler.keep_results(jobs, outcomes)
 
     def _end_batch(self, lead: Attempt, errors: Errors, error: BaseException | None) -> None:
         if error is not None:

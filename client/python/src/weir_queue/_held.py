@@ -45,6 +45,10 @@ class HeldJobs:
         with self.lock:
             return min(slots - len(self.active), 2 * slots - len(self.unsettled) + len(self.unsettled & self.abandoned))
 
+    def abandoned_calls(self) -> int:
+        with self.lock:
+            return len({each.lead for each in self.abandoned})
+
     def add(self, attempts: Sequence[Attempt]) -> None:
         """An attempt that already has a result does not run."""
         with self.lock:

@@ -1,6 +1,7 @@
 """Renews leases, and cancels the attempts that lose theirs or exceed their timeout."""
 
 import time
+from collections.abc import Sequence
 
 from ._attempt import CANCELLED, Attempt, Result
 from ._connection import SOCKET_SECONDS, as_map, log
@@ -18,15 +19,21 @@ class Leases:
         self.group, self.held, self.executor = group, held, executor
 
     def cancel(self, attempt: Attempt, result: Result, seconds: float = 0) -> None:
-        """The worker keeps the job until its handler returns, but for at most `seconds`."""
-        if self.held.finish(attempt, result, time.monotonic() + seconds):
+        """Cancels a job with its whole batch. The worker keeps them until the handler returns, for at most `seconds`."""
+        if not attempt.result:
+            self._cancel(attempt.members, result, seconds)
+
+    def _cancel(self, members: Sequence[Attempt], result: Result, seconds: float) -> None:
+        # All need their result before the handler can notice, because its early return would finish the others.
+        cancelled = [each for each in members if self.held.finish(each, result, time.monotonic() + seconds)]
+        for attempt in cancelled:
             if result == CANCELLED:
                 log.info("%s: %r was cancelled", self.group.title, attempt.job)
             else:
                 log.warning("%s: cancelled %r: %s", self.group.title, attempt.job, result.error)
             attempt.job.cancelled.set()
-            if all(each.result for each in attempt.members):
-                self.executor.cancel(attempt.lead)
+        if cancelled and all(each.result for each in cancelled[0].members):
+            self.executor.cancel(cancelled[0].lead)
 
     def watch(self) -> None:
         self.held.tick()
@@ -34,10 +41,11 @@ class Leases:
         for attempt in self.held.snapshot():
             if self.executor.is_held_up(attempt.lead):
                 attempt.timeout_at = max(attempt.timeout_at, now) + TICK_SECONDS
-            if now >= attempt.timeout_at:
+            if now >= attempt.timeout_at and not attempt.result:
                 # Later jobs of a key should not overtake a handler that is still running.
                 result = Result("FAIL", f"Timeout: the handler took over {attempt.timeout:g}s")
-                self.cancel(attempt, result, attempt.lease if attempt.job.key or self.executor.can_kill else 0)
+                has_key = any(each.job.key for each in attempt.members)
+                self.cancel(attempt, result, attempt.lease if has_key or self.executor.can_kill else 0)
             elif now >= attempt.renewed_at + attempt.lease:
                 self.cancel(attempt, Result("FAIL", "LeaseLost: the worker could not renew the lease in time"))
 
@@ -52,7 +60,7 @@ class Leases:
                 attempt.may_wait_for_room = False
                 # A cancelled job keeps its key and its unique name until the worker sends a result.
                 seconds = attempt.lease if attempt.job.record_id else 0
-                self.cancel(attempt, CANCELLED if attempt in cancelled else TAKEN_BACK, seconds)
+                self._cancel([attempt], CANCELLED if attempt in cancelled else TAKEN_BACK, seconds)
 
     def extend(self, attempts: list[Attempt]) -> set[Attempt]:
         """Renews leases, and returns the attempts that have lost theirs."""

@@ -46,6 +46,8 @@ class Loop:
         if not task.done():  # An eager task factory has already run its first step.
             self.tasks[attempt] = task
         task.set_name(HANDLER_TASK)
+        if attempt.has_missed_cancel:
+            self.cancel(attempt)
 
     def untrack(self, attempt: Attempt) -> None:
         self.tasks.pop(attempt, None)
@@ -57,6 +59,7 @@ class Loop:
 
     def _cancel(self, attempt: Attempt) -> None:
         if not (task := self.tasks.get(attempt)):
+            attempt.has_missed_cancel = True
             return
         task.cancel()
         # The handler may leave a call of `asyncio.to_thread` behind, and a few of those would use up that pool for all

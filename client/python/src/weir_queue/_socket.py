@@ -10,16 +10,13 @@ from typing import Any, NamedTuple
 
 import redis
 from redis.connection import DefaultParser
-from redis.utils import HIREDIS_AVAILABLE
 
 from ._errors import ServerError
 from ._interrupt import Interrupt
-from ._resp import encode_commands, read_replies
 from ._url import Address, Url
 
 # A large request gets extra time, for a link of at least this speed.
 UPLOAD_BYTES_PER_SECOND = 100_000
-READ_BYTES = 64 << 10
 IDLE_SOCKETS_MAX = 128
 IDLE_SECONDS_MAX = 60
 
@@ -55,35 +52,25 @@ class Socket:
         self, commands: Sequence[Sequence[object]], seconds: float, interrupt: Interrupt | None = None
     ) -> list[Any]:
         """Sends a pipeline. Error replies are returned among the others."""
-        packed = self.redis.pack_commands(commands) if HIREDIS_AVAILABLE else [encode_commands(commands)]
+        packed, replies = self.redis.pack_commands(commands), []
         seconds += sum(map(len, packed)) // UPLOAD_BYTES_PER_SECOND
         self.redis.socket_timeout = self.redis.socket_connect_timeout = seconds
         # redis-py 5 has no public way to change the timeout of an open connection.
         if (opened := self.redis._sock) and opened.gettimeout() != seconds:
             opened.settimeout(seconds)
         self.redis.send_packed_command(packed)
-        try:
-            if interrupt:
+        if interrupt:
+            try:
                 interrupt.await_reply(self.redis._sock, seconds)
-            replies = self._read(len(commands))
-        except BaseException as error:
-            self.redis.disconnect()
-            if isinstance(error, OSError):
-                raise redis.ConnectionError(f"cannot read the reply: {error}") from error
-            raise
-        return [ServerError(str(each)) if isinstance(each, redis.ResponseError) else each for each in replies]
-
-    def _read(self, count: int) -> list[Any]:
-        if HIREDIS_AVAILABLE:
-            return [self._read_with_hiredis() for _ in range(count)]
-        with self.redis._sock.makefile("rb", READ_BYTES) as reader:
-            return read_replies(reader, count, Parser.parse_error)
-
-    def _read_with_hiredis(self) -> Any:
-        try:
-            return self.redis.read_response(disable_decoding=True)
-        except redis.ResponseError as error:
-            return error
+            except BaseException:
+                self.redis.disconnect()
+                raise
+        for _ in commands:
+            try:
+                replies.append(self.redis.read_response(disable_decoding=True))
+            except redis.ResponseError as error:
+                replies.append(ServerError(str(error)))
+        return replies
 
     def is_open(self) -> bool:
         try:

@@ -81,7 +81,7 @@ class Taker:
         """Raises an error if too many cancelled handlers keep running for a whole lease."""
         if self.is_suspended:
             return False
-        if (hung := len(self.held.abandoned)) <= max(ABANDONED_MAX, self.definition.concurrency):
+        if (hung := self.held.abandoned_calls()) <= max(ABANDONED_MAX, self.definition.concurrency):
             self.stuck_at = math.inf
             return True
         self.stuck_at = min(self.stuck_at, time.monotonic() + self.group.lease)

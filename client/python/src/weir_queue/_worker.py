@@ -78,8 +78,9 @@ class Worker:
     def return_jobs(self) -> None:
         result = Result("SILENT", "Shutdown: the worker stopped before the job was finished")
         self.held.advance()  # This returns the buffer.
-        for attempt in self.held.snapshot():
+        for attempt in (attempts := self.held.snapshot()):
             attempt.settle_at, attempt.may_wait_for_room = 0, False
+        for attempt in attempts:
             self.leases.cancel(attempt, result, CLEANUP_SECONDS)
 
     def set_loop_blocked(self, is_blocked: bool) -> None:
