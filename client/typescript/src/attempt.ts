@@ -37,6 +37,8 @@ export class Attempt extends Execution {
   isCut = false;
   /** A later job of its run whose handler must end before the result frees their key. */
   awaited: Attempt | undefined;
+  /** The attempts that share its call of a batch handler, including itself. */
+  batch: Attempt[] | undefined;
   ticket: Ticket | undefined;
   arrivedAt = 0;
   startedAt = 0;

@@ -18,6 +18,7 @@ export async function runBatch(starter: Starter, attempts: Attempt[], handler: B
   const now = performance.now();
   // An attempt can end without joining, as when its data is not JSON.
   const join = (attempt: Attempt, proceed: () => void): void => {
+    attempt.batch = attempts;
     attempt.handler = (job) => {
       proceed();
       return new Promise((resolve, reject) => joined.set(attempt, { job, resolve, reject }));
@@ -41,8 +42,8 @@ async function call(handler: BatchHandler<unknown>, members: Member[]): Promise<
   try {
     const returned = await new AsyncResource("weir-queue").runInAsyncScope(() => callAsHandler(() => handler(jobs)));
     const outcomes = checkedOutcomes(returned, members.length);
-    if (jobs.length === outcomes.length && members.some(({ job }, index) => job !== jobs[index])) {
-      throw new TypeError("the handler reordered its jobs; sort a copy, and return the outcomes in the original order");
+    if (outcomes.length > 1 && members.some(({ job }, index) => job !== jobs[index])) {
+      throw new TypeError("the handler changed its list; change a copy, and return the outcomes in the original order");
     }
     for (const [index, member] of members.entries()) conclude(member, outcomes[index]);
   } catch (cause) {
@@ -53,7 +54,9 @@ async function call(handler: BatchHandler<unknown>, members: Member[]): Promise<
   }
 }
 
-function conclude({ resolve, reject }: Member, outcome: unknown): void {
+function conclude(member: Member, outcome: unknown): void {
+  const { resolve, reject } = member;
+  if (outcome instanceof Promise) return void outcome.then((value) => conclude(member, value)).catch(reject);
   if (isFromAllSettled(outcome)) {
     if (outcome.status === "rejected") return reject(outcome.reason);
     outcome = outcome.value;

@@ -9,6 +9,7 @@ import { type Command, SILENCE_MS } from "./socket.js";
 
 /** Frequent renewals notice a lost lease early, and survive an operator who shortens it. */
 const RENEW_MS = 1000;
+const NOT_RENEWED = failure("LeaseLost: the worker could not renew the lease in time");
 const TAKEN_BACK = failure("LeaseLost: the server has taken the job back");
 
 export class Leases {
@@ -63,7 +64,8 @@ export class Leases {
         this.jobs.cancel(attempt, failure(`Timeout: the handler took over ${attempt.timeoutMs / 1000}s`), keepMs);
       } else if (now >= attempt.renewedAt + attempt.leaseMs && now >= this.#blockedAt + RENEW_MS) {
         // After a blocked event loop, a renewal has had its chance to revive the lease.
-        this.jobs.cancel(attempt, failure("LeaseLost: the worker could not renew the lease in time"));
+        // A batch ends as a whole, because its handler's early return would finish the jobs that arrived later.
+        if (!attempt.result) for (const each of attempt.batch ?? [attempt]) this.jobs.cancel(each, NOT_RENEWED);
       }
     }
   }

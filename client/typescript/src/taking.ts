@@ -83,14 +83,15 @@ export class Taker {
   /** Whether too many cancelled handlers are running. If that lasts for a lease, only a restart frees what they hold. */
   #isClogged(): boolean {
     const { abandoned, definition, leaseMs } = this.jobs;
-    if (abandoned.size <= Math.max(ABANDONED_MAX, definition.slots) * (definition.batching?.size ?? 1)) {
+    const calls = abandoned.size && new Set([...abandoned].map((attempt) => attempt.batch ?? attempt)).size;
+    if (calls <= Math.max(ABANDONED_MAX, definition.slots)) {
       this.#cloggedAt = undefined;
       return false;
     }
     this.#cloggedAt ??= performance.now();
     if (performance.now() < this.#cloggedAt + leaseMs) return true;
     throw new QueueError(
-      `${definition.title}: ${abandoned.size} cancelled handlers have not returned, so the worker must restart; ` +
+      `${definition.title}: ${calls} cancelled handlers have not returned, so the worker must restart; ` +
         "pass job.signal to their calls, or set processes so that a timeout kills them",
     );
   }

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from concurrent.futures import Future
 
 import pytest
 from programs import until
@@ -39,6 +40,30 @@ def test_the_outcomes_of_a_reordered_list_finish_no_job(queue, caplog) -> None:
     queue.add_many(map(NewJob, range(2)))
     assert queue.run(drain=True) == Summary(done=1, failed=3)
     assert "has changed its list" in caplog.text
+
+
+def test_a_future_is_no_outcome(db, queue) -> None:
+    queue.batch_worker(lambda jobs: [Future() for _ in jobs], attempts=2, backoff="0s")
+    queue.add(1)
+    assert queue.run(drain=True) == Summary(failed=2)
+    assert "wait for it" in dead_errors(db, queue)[0]
+
+
+@only_python
+def test_a_crash_spares_the_last_attempts_that_found_no_slot(app, backlog, queue) -> None:
+    source = """
+    @q.batch_worker(size=5, wait="1h", attempts=2, backoff="0s", rate="1000/1s")
+    def handle(jobs):
+        if jobs[0].is_last_attempt:
+            os._exit(3)
+        q.stop()
+        raise ValueError
+    """
+    backlog.add(5)
+    assert start(app, source).summary() == {"failed": 5}
+    app.config["url"] = backlog.url
+    start(app, source).finish(3)
+    assert queue.counts().running == 1
 
 
 def test_a_timeout_cancels_an_async_batch(queue) -> None:

@@ -78,6 +78,8 @@ def test_an_idle_worker_has_only_the_timer_of_its_take(app) -> None:
     [
         pytest.param("Promise.allSettled(jobs.map(handle))", id="settled"),
         pytest.param("Promise.all(jobs.reverse().map((job) => handle(job).catch((error) => error)))", id="reordered"),
+        pytest.param("Promise.allSettled(jobs.splice(0).reverse().map(handle))", id="emptied"),
+        pytest.param("jobs.map((job) => handle(job).catch((error) => error))", id="promises"),
     ],
 )
 def test_a_failure_in_a_batch_reaches_its_own_job(app, queue, body) -> None:
@@ -87,6 +89,14 @@ def test_a_failure_in_a_batch_reaches_its_own_job(app, queue, body) -> None:
         q.batchWorker({ backoff: "0s" }, (jobs) => BODY);"""
     command(app, source.replace("BODY", body), "--drain").finish()
     assert (bad.status().state, good.status().result) == ("dead", "good")
+
+
+def test_each_hung_retry_of_a_batch_counts_as_a_handler(app, queue) -> None:
+    queue.add_many(map(NewJob, range(120)))
+    options = '{ size: 120, concurrency: 60, timeout: "10ms", backoff: "0s", lease: "1s", attempts: 3 }'
+    worker = command(app, f"q.batchWorker({options}, hang);", "--drain")
+    worker.finish(1)
+    assert "cancelled handlers have not returned" in worker.log
 
 
 def test_a_stop_ends_every_run_of_a_worker(app) -> None:

@@ -1,6 +1,7 @@
 """Calls a handler with a list of jobs, and turns its return value into one outcome per job."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Future
 from typing import Any, TypeAlias
 
 from ._attempt import BatchFailed
@@ -59,6 +60,8 @@ class BatchHandler(Handler):
                     errors[job] = outcome
                 elif isinstance(outcome, type) and issubclass(outcome, BaseException):
                     errors[job] = outcome()
+                elif isinstance(outcome, (Awaitable, Future)):
+                    errors[job] = TypeError(f"the outcome is a {type(outcome).__name__}; wait for it in the handler")
                 else:
                     self.keep_result(job, outcome)
             except Exception as error:  # noqa: BLE001 - It fails only this job.

@@ -54,6 +54,10 @@ class Buffer(HeldJobs):
         """The unsettled attempts that have run, with the size of their output."""
         self.refused: set[Attempt] = set()
         """The commits that wait for room on the server. Each uses a slot, so the other slots can still free space."""
+        self.returning: set[Attempt] = set()
+        """The last attempts and suspects that found no slot. Until the server has them back, a crash could end them."""
+        self.deferred: list[Attempt] = []
+        """The calls that have a slot, and start after that."""
         self.finished_bytes, self.job_bytes = 0, 1
         self.refill_at = -1
         """The taker wakes when only this many jobs wait."""
@@ -87,7 +91,11 @@ class Buffer(HeldJobs):
             self.reserved = 0
             calls = self._fill_slots(now)
             # The server does not know a task's own limit, and a repeated take may find the slots in use.
-            self._return([each for each in attempts if each.is_at_risk and each in self.waiting])
+            if surplus := [each for each in attempts if each.is_at_risk and each in self.waiting]:
+                self._return(surplus)
+                self.window.reset()
+                self.returning.update(surplus)
+                self.deferred, calls = self.deferred + calls, []
             if self.waiting:
                 self.has_waiting.set()
         self._start(calls)
@@ -150,7 +158,7 @@ class Buffer(HeldJobs):
         return self.executor.slots() - len(self.calls) - self.reserved - refused
 
     def _is_backed_up(self) -> bool:
-        return len(self.finished) >= FINISHED_MAX or self.finished_bytes >= BYTES_MAX
+        return bool(self.returning) or len(self.finished) >= FINISHED_MAX or self.finished_bytes >= BYTES_MAX
 
     def _capacity(self) -> int:
         return min(JOBS_MAX, BYTES_MAX // self.job_bytes)
@@ -225,6 +233,8 @@ class Buffer(HeldJobs):
         """Starts what can start, and returns whether the taker may have work."""
         with self.lock:
             calls = self._fill_slots(time.monotonic())
+            if self.deferred and not self.returning:
+                calls, self.deferred = self.deferred + calls, []
             has_room = len(self.waiting) <= self.refill_at or self._free() > 0
         self._start(calls)
         return has_room
@@ -290,4 +300,5 @@ class Buffer(HeldJobs):
             attempt.batch = ()  # This cycle would keep the data in memory.
         self.unsettled.discard(attempt)
         self.refused.discard(attempt)
+        self.returning.discard(attempt)
         self.finished_bytes -= self.finished.pop(attempt, 0)

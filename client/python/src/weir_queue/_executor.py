@@ -115,7 +115,7 @@ class LocalExecutor:
             current.set(jobs)
             with _django.job_scope() if self._uses_django() else contextlib.nullcontext():
                 outcomes = self._resolve(lead, handler.function(argument := list(jobs)))
-                if outcomes is not None and argument != jobs:
+                if outcomes is not None and len(jobs) > 1 and argument != jobs:
                     raise ValueError(CHANGED_LIST)
                 errors |= handler.keep_results(jobs, outcomes)
 
