@@ -18,7 +18,9 @@ impl Runner {
 
     pub(super) fn advance_batches(&mut self, now: Instant) {
         while self.may_start(now) {
-            let single = self.ready_jobs().find(|receipt| self.must_run_alone(*receipt));
+            // Last attempts go first, so that none waits beside a suspect.
+            let last = self.ready_jobs().find(|receipt| self.is_ordinary_last_attempt(*receipt));
+            let single = last.or_else(|| self.ready_jobs().find(|receipt| self.must_run_alone(*receipt)));
             match single {
                 Some(receipt) if self.is_prepared(receipt) => {
                     self.leave_buffer(receipt, now);
@@ -37,6 +39,11 @@ impl Runner {
             }
         }
         self.return_due(now);
+    }
+
+    fn is_ordinary_last_attempt(&self, receipt: Receipt) -> bool {
+        self.is_at_risk(receipt)
+            && self.receipts.held.get(&receipt).is_some_and(|(attempt, _)| attempt.permit.is_none())
     }
 
     /// A job that fails its whole batch thus costs the others at most one attempt.
