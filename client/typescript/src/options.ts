@@ -136,6 +136,9 @@ export class Definition {
     this.hasRuns = flag("runs", options.runs ?? false);
     this.#wantsAhead = flag("takeAhead", options.takeAhead ?? this.hasRuns);
     if (this.hasRuns && !this.#wantsAhead) throw new TypeError("runs implies takeAhead; leave out takeAhead: false");
+    if (this.hasRuns && (options.keyConcurrency ?? 1) !== 1) {
+      throw new TypeError("runs needs keyConcurrency: 1; use takeAhead for keys without an order");
+    }
   }
 
   get stopRequested(): boolean {

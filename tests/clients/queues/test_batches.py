@@ -86,3 +86,7 @@ def test_a_failure_returns_the_later_jobs_of_its_key(backlog):
 def test_bad_options_change_nothing(app, db, option, value):
     assert option in app.worker(options={"size": 10, option: value}).finish(status=1).log
     assert db("EXISTS", app.name) == 0
+
+
+def test_runs_need_an_order(app):
+    assert "runs needs key" in app.worker(options={"runs": True, "key_concurrency": 4}).finish(status=1).log

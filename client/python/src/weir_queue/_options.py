@@ -103,6 +103,8 @@ class Definition:
         self.takes_ahead = flag("take_ahead", options.get("take_ahead", self.has_runs))
         if self.has_runs and not self.takes_ahead:
             raise ValueError("runs needs take_ahead; leave out take_ahead=False")
+        if self.has_runs and options.get("key_concurrency", 1) != 1:
+            raise ValueError("runs needs key_concurrency=1; use take_ahead for keys without an order")
         self.timeout = timeout_seconds(options.get("timeout"))
         self.manages_django = options.get("django", True)
         processes = options.get("processes")
