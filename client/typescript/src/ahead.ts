@@ -14,6 +14,7 @@ import { shared } from "./shared.js";
 import type { Starter } from "./starting.js";
 
 const OVERDUE_MS = 30;
+const PRIORITY_DEFAULT = 3;
 const UNSETTLED_MAX = 1000;
 /** Handlers that never wait must leave the event loop a turn this often, for results and takes. */
 const SLICE_MS = 2;
@@ -24,6 +25,11 @@ const SUSPECT_POLL_MS = 500;
 interface Line {
   ready: Attempt[];
   next: number;
+}
+
+function priorityOf({ taken: { fields } }: Attempt): number {
+  const value = fields.find((_, at) => at % 2 === 1 && fields[at - 1] === "priority") ?? "";
+  return /^[1-5]$/.test(value) ? Number(value) : PRIORITY_DEFAULT;
 }
 
 export class AheadIntake implements Intake {
@@ -37,6 +43,9 @@ export class AheadIntake implements Intake {
   #take: { count: number; ticket?: Ticket } | undefined;
   /** The jobs for free slots that have yet to start. The buffer waits for them. */
   #first: Attempt[] = [];
+  /** The jobs that overtake the buffer. Only the start of a reply does, so lower priorities keep their share. */
+  #urgent: Attempt[] = [];
+  #lastPriority = 0;
   #wasFull = false;
   #wasEmpty = false;
   #pollAt = 0;
@@ -59,7 +68,7 @@ export class AheadIntake implements Intake {
     if (!jobs.settlesBehind) return new SlotIntake(this.starter).demand();
     if (jobs.awaitingRoom.size > 0 || shared.suspects.isNext(jobs)) this.stop();
     pace.update(jobs.commitMs);
-    let count = Math.min(this.starter.freeSlots, this.#room);
+    let count = Math.min(this.starter.freeSlots, this.#room) - this.#urgent.filter((each) => !each.result).length;
     for (const { ready, next } of this.#lines.values()) count -= ready.length - next;
     const ahead = Math.max(0, pace.target - Math.max(0, jobs.buffered.size - pace.perCommit));
     const mayRefill = this.#wasFull && ahead > pace.target / 4 && this.#room > 0 && performance.now() < this.#pollAt;
@@ -100,6 +109,7 @@ export class AheadIntake implements Intake {
   stop(): void {
     for (const attempt of this.#jobs.buffered) this.#jobs.finish(attempt, UNSTARTED);
     this.#lines.clear();
+    this.#urgent = [];
     this.#pace.reset();
     this.#wasFull = false;
   }
@@ -131,6 +141,9 @@ export class AheadIntake implements Intake {
         mayBuffer = false;
       }
     }
+    const ordinary = ready.findIndex((attempt) => priorityOf(attempt) >= this.#lastPriority);
+    this.#urgent.push(...ready.splice(0, ordinary < 0 ? ready.length : ordinary));
+    this.#lastPriority = priorityOf(attempts.at(-1)!);
     this.#lines.set(tickets[0]!.delivery, { ready, next: 0 });
     this.#pace.recordTake(bytes / attempts.length);
     if (!mayBuffer) this.stop();
@@ -179,6 +192,7 @@ export class AheadIntake implements Intake {
   }
 
   #next(): Attempt | undefined {
+    for (let attempt; (attempt = this.#urgent.shift()); ) if (!attempt.result) return attempt;
     for (const line of this.#lines.values()) {
       while (line.next < line.ready.length) {
         const attempt = line.ready[line.next++]!;

@@ -21,6 +21,13 @@ from ._window import HORIZON_SECONDS, JOBS_MAX, Plan, Window
 
 OVERDUE_SECONDS = 0.03
 FINISHED_MAX = 1000
+URGENT_TURNS = 1 << 62
+PRIORITIES = {str(level): level for level in range(1, 6)}
+PRIORITY_DEFAULT = 3
+
+
+def priority_of(attempt: Attempt) -> int:
+    return PRIORITIES.get(attempt.job.fields.get("priority", ""), PRIORITY_DEFAULT)
 
 
 class Demand(NamedTuple):
@@ -83,7 +90,9 @@ class Buffer(HeldJobs):
             now, earlier = time.monotonic(), dict[bytes, Attempt]()
             if self.waiting:
                 self._return_overdue(now)
-            for attempt in attempts:
+            urgent = self._count_urgent(attempts)
+            for index, attempt in enumerate(attempts):
+                attempt.turn = next(self.turns) - (URGENT_TURNS if index < urgent else 0)
                 self._enqueue(attempt, earlier, now)
                 earlier[attempt.job._reply["id"]] = attempt
             size = sum(sum(map(len, each.job._reply["fields"])) for each in attempts)
@@ -175,6 +184,11 @@ class Buffer(HeldJobs):
     def _demand(self, free: int, ahead: int, plan: Plan) -> Demand:
         return Demand(free, ahead, plan.run_length)
 
+    def _count_urgent(self, attempts: Sequence[Attempt]) -> int:
+        """The jobs that overtake the buffer. Only the start of a reply does, so lower priorities keep their share."""
+        last = priority_of(next(reversed(self.waiting))) if self.waiting else 0
+        return sum(1 for _ in itertools.takewhile(lambda each: priority_of(each) < last, attempts))
+
     def _enqueue(self, attempt: Attempt, earlier: dict[bytes, Attempt], now: float) -> None:
         if follows := attempt.job._reply.get("follows"):
             if attempt.result or (previous := earlier.get(follows)) is None or previous.result:
@@ -183,7 +197,7 @@ class Buffer(HeldJobs):
                 return
             attempt.previous, previous.follower = previous, attempt
         if not attempt.result:
-            self.waiting[attempt], attempt.turn = now, next(self.turns)
+            self.waiting[attempt] = now
             if not follows:
                 self._mark_ready(attempt)
 
