@@ -107,11 +107,22 @@ export class AheadIntake implements Intake {
   }
 
   stop(): void {
+    this.#returnBuffer();
+    this.#pace.reset();
+    this.#wasFull = false;
+  }
+
+  /** A pause of the process, as for garbage collection, says nothing about the handlers, so the pace stays. */
+  #returnOverdue(now: number): void {
+    const oldest = this.#jobs.running.first;
+    if (this.#pace.isOutdated(oldest ? now - oldest.startedAt : 0)) this.stop();
+    else this.#returnBuffer();
+  }
+
+  #returnBuffer(): void {
     for (const attempt of this.#jobs.buffered) this.#jobs.finish(attempt, UNSTARTED);
     this.#lines.clear();
     this.#urgent = [];
-    this.#pace.reset();
-    this.#wasFull = false;
   }
 
   /** The number of jobs that may start before more results are confirmed. */
@@ -170,7 +181,8 @@ export class AheadIntake implements Intake {
       const attempt = this.#next();
       if (!attempt) return;
       const isWanted = !jobs.definition.stopRequested && jobs.awaitingRoom.size === 0;
-      if (!isWanted || now > attempt.arrivedAt + OVERDUE_MS || !attempt.ticket?.claim()) return this.stop();
+      if (isWanted && now > attempt.arrivedAt + OVERDUE_MS) return this.#returnOverdue(now);
+      if (!isWanted || !attempt.ticket?.claim()) return this.stop();
       this.#sliceEndsAt ??= this.#beginSlice(now);
       jobs.activate(attempt);
       void this.starter.run(attempt, now);
@@ -207,7 +219,7 @@ export class AheadIntake implements Intake {
     const { buffered, held, running, isClosed } = this.#jobs;
     const now = performance.now();
     const oldest = buffered.first;
-    if (oldest && now > oldest.arrivedAt + OVERDUE_MS) this.stop();
+    if (oldest && now > oldest.arrivedAt + OVERDUE_MS) this.#returnOverdue(now);
     const firstInUse = oldest?.ticket?.delivery ?? Infinity;
     for (const delivery of this.#lines.keys()) if (delivery < firstInUse) this.#lines.delete(delivery);
     if (isClosed) return false;

@@ -7,6 +7,8 @@ const TAKE_JOBS_MAX = 500;
 const TAKE_BYTES_MAX = BYTES_MAX / 2;
 /** A buffer holds at most this much work, and a handler that takes longer gets none. */
 const HORIZON_MS = 16;
+/** A handler has become slower if it takes this much more than twice the average. */
+const JITTER_MS = 2;
 const GROWTH = 4;
 /** The weight that earlier measurements keep at each take. */
 const DECAY = 0.75;
@@ -24,12 +26,14 @@ export class Pace {
   #busyMs = 0;
   #handlerMs = 0;
   #endedAt = 0;
+  #lastHandlerMs = 0;
 
   constructor(readonly commits: number) {}
 
   recordJob(arrivedAt: number, startedAt: number, now: number): void {
     this.#jobs++;
-    this.#handlerMs += now - startedAt;
+    this.#lastHandlerMs = now - startedAt;
+    this.#handlerMs += this.#lastHandlerMs;
     this.#busyMs += now - Math.max(arrivedAt, this.#endedAt);
     this.#endedAt = now;
   }
@@ -52,6 +56,11 @@ export class Pace {
     this.target = fitting(this.#busyMs);
     this.runLength = 1 + fitting(this.#handlerMs);
     this.perCommit = this.target && Math.min(this.target, Math.round((commitMs * this.#jobs) / this.#busyMs) || 0);
+  }
+
+  /** Whether the last handler, or one that has run for `runningMs`, contradicts the measurements. */
+  isOutdated(runningMs: number): boolean {
+    return (Math.max(runningMs, this.#lastHandlerMs) - JITTER_MS) * this.#jobs >= 2 * this.#handlerMs;
   }
 
   /** Nothing is taken ahead until new measurements allow it. */
