@@ -40,7 +40,7 @@ export class AheadIntake implements Intake {
   readonly #lines = new Map<number, Line>();
   /** The finished suspects and last attempts, which keep a slot from the buffer until they are settled. */
   readonly #fragile = new Set<Attempt>();
-  #take: { count: number; ticket?: Ticket } | undefined;
+  #take: { count: number; ticket?: Ticket; isOurs?: boolean } | undefined;
   /** The jobs for free slots that have yet to start. The buffer waits for them. */
   #first: Attempt[] = [];
   /** The jobs that overtake the buffer. Only the start of a reply does, so lower priorities keep their share. */
@@ -81,8 +81,15 @@ export class AheadIntake implements Intake {
     this.#take = { count, ticket };
   }
 
+  claim(): Promise<void> | undefined {
+    const take = this.#take;
+    if (!take?.ticket || take.isOurs !== undefined) return undefined;
+    take.isOurs = take.ticket.claim();
+    return take.isOurs ? undefined : this.rescuer.recallTake(take.ticket);
+  }
+
   admit(attempts: Attempt[], { count, ahead = 0 }: Demand): boolean {
-    const isOurs = this.#take?.ticket?.claim() ?? true;
+    const isOurs = this.#take?.isOurs ?? this.#take?.ticket?.claim() ?? true;
     this.#take?.ticket?.close();
     this.#take = undefined;
     this.#wasFull = attempts.length >= count + ahead;
@@ -204,7 +211,7 @@ export class AheadIntake implements Intake {
   }
 
   #next(): Attempt | undefined {
-    for (let attempt; (attempt = this.#urgent.shift()); ) if (!attempt.result) return attempt;
+    for (let attempt; (attempt = this.#urgent.shift());) if (!attempt.result) return attempt;
     for (const line of this.#lines.values()) {
       while (line.next < line.ready.length) {
         const attempt = line.ready[line.next++]!;

@@ -18,6 +18,8 @@ export interface Intake {
   demand(): Demand | undefined;
   /** `repeat` would end the take and return its jobs. */
   expect?(demand: Demand, repeat: Command): void;
+  /** Follows a reply. If another thread has used its token, returns a promise for the end of that. */
+  claim?(): Promise<void> | undefined;
   /** Returns false if something else has used the take's token. */
   admit(attempts: Attempt[], demand: Demand): boolean;
   start(attempts: Attempt[]): Promise<void>;

@@ -14,6 +14,9 @@ export const RESCUED = 2;
 export const SUCCEEDED = 3;
 export const CLOSED = 4;
 
+/** The index of a take's second cell, which is 1 while the thread may be sending its token. */
+export const TOKEN_IN_USE = 1;
+
 export type Notice = { worker: number } & (
   | { kind: "worker"; url: Url; group: string[] }
   | { kind: "take"; cells: Int32Array; repeat: Command }

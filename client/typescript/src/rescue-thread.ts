@@ -10,7 +10,17 @@ import { parentPort, receiveMessageOnPort, workerData } from "node:worker_thread
 import { asMap, Connection } from "./connection.js";
 import { QueueError } from "./errors.js";
 import { stderr } from "./log.js";
-import { BEAT_MS, CLAIMED, CLOSED, type Notice, OPEN, type RescueData, RESCUED, SUCCEEDED } from "./rescue-protocol.js";
+import {
+  BEAT_MS,
+  CLAIMED,
+  CLOSED,
+  type Notice,
+  OPEN,
+  type RescueData,
+  RESCUED,
+  SUCCEEDED,
+  TOKEN_IN_USE,
+} from "./rescue-protocol.js";
 import type { Command } from "./socket.js";
 
 const BLOCKED_BEATS = 3;
@@ -40,6 +50,8 @@ class Ward {
   }
 
   async rescue(): Promise<void> {
+    const { take } = this;
+    if (take) Atomics.store(take.cells, TOKEN_IN_USE, 1);
     try {
       // The take must end first, or it could get the returned jobs.
       const unread = await this.#endTake();
@@ -50,6 +62,7 @@ class Ward {
       if (!(error instanceof QueueError)) throw error;
     } finally {
       this.connection.close();
+      if (take) Atomics.store(take.cells, TOKEN_IN_USE, 0);
     }
   }
 

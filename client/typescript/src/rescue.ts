@@ -2,6 +2,7 @@
 
 import { once } from "node:events";
 import { clearInterval, setInterval } from "node:timers";
+import { setTimeout as sleep } from "node:timers/promises";
 import { MessageChannel, type MessagePort, Worker as Thread } from "node:worker_threads";
 import type { Logger } from "./log.js";
 import {
@@ -13,6 +14,7 @@ import {
   type RescueData,
   sharedCells,
   SUCCEEDED,
+  TOKEN_IN_USE,
 } from "./rescue-protocol.js";
 import type { Command } from "./socket.js";
 import { RESCUE_THREAD } from "./setup.js";
@@ -81,9 +83,15 @@ export class Rescuer {
   }
 
   addTake(worker: number, repeat: Command): Ticket {
-    const cells = sharedCells(1);
+    const cells = sharedCells(2);
     this.#post({ kind: "take", worker, cells, repeat });
     return new Ticket(cells);
+  }
+
+  /** Resolves once the thread has stopped repeating a take. */
+  async recallTake(ticket: Ticket): Promise<void> {
+    ticket.close();
+    while (this.isReady && Atomics.load(ticket.cells, TOKEN_IN_USE)) await sleep(BEAT_MS);
   }
 
   /** The first `claimed` jobs are for free slots, so the thread does not return them. */

@@ -54,7 +54,15 @@ export class Taker {
     if (!demand) return jobs.changedOrTick();
     let attempts: Attempt[] = [];
     try {
+      const token = this.#token;
       attempts = await this.#request(demand);
+      const rescue = intake.claim?.();
+      if (rescue) {
+        // The server keeps one token, so the thread's late repeat must not follow a new take. It may also lose its reply.
+        this.#token = token;
+        this.#inDoubt = { count: 1, blockMsMax: 0 };
+        return await rescue;
+      }
     } finally {
       if (!this.#inDoubt && !intake.admit(attempts, demand)) this.#token = randomUUID();
       shared.suspects.release(jobs);
