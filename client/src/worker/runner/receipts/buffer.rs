@@ -17,6 +17,7 @@ use weir_env::time::Instant;
 
 /// How long a job may wait for a slot before it is returned.
 const WAIT_MAX: Duration = Duration::from_millis(30);
+const PRIORITY_DEFAULT: u8 = 3;
 
 /// Sorts receipts in the order of their delivery.
 pub(super) type Turn = (u64, Receipt);
@@ -30,6 +31,8 @@ pub(super) struct Buffer {
     pub(super) unstarted: BTreeMap<Turn, Unstarted>,
     /// The unstarted jobs that do not wait for a predecessor.
     pub(super) ready: BTreeSet<Turn>,
+    /// The unstarted jobs that overtake the others.
+    urgent: BTreeSet<Turn>,
     /// When each running job started.
     started: BTreeMap<Receipt, Instant>,
     /// Finished jobs that keep their slots until they are settled, because the next job could crash the process.
@@ -41,12 +44,31 @@ pub(super) struct Unstarted {
     pub(super) arrived: Instant,
     /// Whether it was taken for a free slot, and is therefore never returned.
     has_slot: bool,
+    priority: u8,
 }
 
 impl Buffer {
     pub(super) fn remove(&mut self, receipt: Receipt) {
         self.unstarted.remove(&turn(receipt));
         self.ready.remove(&turn(receipt));
+        self.urgent.remove(&turn(receipt));
+    }
+
+    /// Lets the reply that begins with `first` overtake the buffer. Only its start can, so lower priorities keep their share.
+    fn mark_urgent(&mut self, first: Receipt) {
+        let Some((_, last)) = self.unstarted.range(..turn(first)).next_back() else { return };
+        let reply = self.unstarted.range(turn(first)..);
+        let urgent =
+            reply.take_while(|(turn, job)| job.priority < last.priority && self.ready.contains(turn));
+        self.urgent.extend(urgent.map(|(turn, _)| *turn));
+    }
+
+    /// Nothing overtakes a job that was taken for a free slot, because that one is never returned.
+    fn next_job(&self, may_run: impl Fn(Receipt) -> bool) -> Option<Receipt> {
+        let first_of = |turns: &BTreeSet<Turn>| turns.iter().map(|(_, job)| *job).find(|job| may_run(*job));
+        let oldest = first_of(&self.ready)?;
+        let has_slot = || self.unstarted.get(&turn(oldest)).is_some_and(|job| job.has_slot);
+        Some(first_of(&self.urgent).filter(|_| !has_slot()).unwrap_or(oldest))
     }
 
     /// The oldest job without a slot, and when it must be returned.
@@ -65,6 +87,7 @@ impl Runner {
     pub(super) fn fill_buffer(&mut self, jobs: Vec<(Receipt, Option<EntryId>)>) {
         let arrived = Instant::now();
         let slots = if self.batch_handler.is_some() { 0 } else { self.receipts.demand.asked.count };
+        let Some(&(first, _)) = jobs.first() else { return };
         for (index, (receipt, follows)) in jobs.into_iter().enumerate() {
             if !self.receipts.held.contains_key(&receipt) {
                 continue;
@@ -79,7 +102,19 @@ impl Runner {
                 }
             }
             let has_slot = index < slots && follows.is_none();
-            self.receipts.buffer.unstarted.insert(turn(receipt), Unstarted { arrived, has_slot });
+            let priority = self.priority_of(receipt).unwrap_or(PRIORITY_DEFAULT);
+            self.receipts.buffer.unstarted.insert(turn(receipt), Unstarted { arrived, has_slot, priority });
+        }
+        self.receipts.buffer.mark_urgent(first);
+    }
+
+    /// The priority of an unstarted job, if it has a valid one.
+    fn priority_of(&self, receipt: Receipt) -> Option<u8> {
+        let field = self.policy()?.priority_field.as_ref()?;
+        let (_, Stage::Ready(job)) = self.receipts.held.get(&receipt)? else { return None };
+        match job.entry.get(field) {
+            Some([digit @ b'1'..=b'5']) => Some(digit - b'0'),
+            _ => None,
         }
     }
 
@@ -160,7 +195,8 @@ impl Runner {
             self.receipts.demand.has_backlog = false;
         }
         while self.may_start(now) {
-            let Some(receipt) = self.ready_jobs().next().filter(|next| self.is_prepared(*next)) else {
+            let next = self.receipts.buffer.next_job(|receipt| self.is_only_attempt(receipt));
+            let Some(receipt) = next.filter(|next| self.is_prepared(*next)) else {
                 break;
             };
             self.leave_buffer(receipt, now);
@@ -226,5 +262,26 @@ impl Runner {
     pub(in crate::worker::runner) fn next_buffer_timer(&self, now: Instant) -> Option<Instant> {
         let (_, next_return) = self.receipts.buffer.next_return()?;
         [Some(next_return), self.batch_deadline()].into_iter().flatten().filter(|at| *at > now).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_urgent_start_of_a_reply_overtakes_all_jobs_without_a_slot() {
+        let receipt = |fence| Receipt { id: EntryId::MIN, fence };
+        let mut buffer = Buffer::default();
+        for (fence, priority) in (0..).zip([3, 3, 3, 1, 2, 3, 1]) {
+            let job = Unstarted { arrived: Instant::now(), has_slot: fence == 0, priority };
+            buffer.unstarted.insert(turn(receipt(fence)), job);
+            buffer.ready.insert(turn(receipt(fence)));
+        }
+        buffer.mark_urgent(receipt(3));
+        for fence in [0, 3, 4, 1, 2, 5, 6] {
+            assert_eq!(buffer.next_job(|_| true), Some(receipt(fence)));
+            buffer.remove(receipt(fence));
+        }
     }
 }
