@@ -158,4 +158,4 @@ pub use topic::{Topic, TopicConsumer, TopicConsumerBuilder, TopicProducer};
 pub use weir_env::Env;
 pub use weir_resp::Value;
 pub use weir_tls::{Error as TlsError, Reason as TlsReason};
-pub use worker::{BatchOutcome, Delivery, WorkDone, Worker, WorkerBuilder};
+pub use worker::{Batch, BatchOutcome, Delivery, WorkDone, Worker, WorkerBuilder};

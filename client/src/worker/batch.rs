@@ -3,11 +3,47 @@
 use super::{BatchHandler, Delivery, Handler, HandlerError, Worker, WorkerBuilder};
 use crate::Error;
 use std::fmt::Display;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
 const SIZE_MAX: usize = 1000;
+
+/// The jobs of one call of a [batch handler](WorkerBuilder::run_batches).
+///
+/// Outcomes are matched to jobs by their position, so a batch is a read-only slice:
+///
+/// ```compile_fail,E0596
+/// fn handle(mut jobs: weir_client::Batch) {
+///     jobs.reverse();
+/// }
+/// ```
+#[derive(Debug)]
+pub struct Batch(Vec<Delivery>);
+
+impl From<Vec<Delivery>> for Batch {
+    fn from(jobs: Vec<Delivery>) -> Batch {
+        Batch(jobs)
+    }
+}
+
+impl Deref for Batch {
+    type Target = [Delivery];
+
+    fn deref(&self) -> &[Delivery] {
+        &self.0
+    }
+}
+
+impl<'a> IntoIterator for &'a Batch {
+    type Item = &'a Delivery;
+    type IntoIter = std::slice::Iter<'a, Delivery>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.iter()
+    }
+}
 
 /// The value of a [batch handler](WorkerBuilder::run_batches): `()` if all jobs succeeded, or one `Result` per job.
 pub trait BatchOutcome {
@@ -56,14 +92,14 @@ impl WorkerBuilder {
     /// [`prefetch`](Self::prefetch), or [`take_ahead`](Self::take_ahead) without `runs`.
     pub async fn run_batches<F, R, T, E>(self, handler: F) -> Result<Worker, Error>
     where
-        F: Fn(Vec<Delivery>) -> R + Send + Sync + 'static,
+        F: Fn(Batch) -> R + Send + Sync + 'static,
         R: Future<Output = Result<T, E>> + Send + 'static,
         T: BatchOutcome,
         E: Display,
     {
         let handler: BatchHandler = Arc::new(move |jobs: Vec<Delivery>| {
             let size = jobs.len();
-            let run = handler(jobs);
+            let run = handler(jobs.into());
             Box::pin(
                 async move { one_per_job(run.await.map_err(HandlerError::new)?.into_failures(size), size) },
             )

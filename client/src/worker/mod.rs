@@ -9,7 +9,7 @@ mod results;
 mod runner;
 mod tally;
 
-pub use batch::BatchOutcome;
+pub use batch::{Batch, BatchOutcome};
 pub use delivery::Delivery;
 
 use crate::client::Client;
@@ -219,7 +219,7 @@ impl WorkerBuilder {
 
     /// Takes jobs before slots are free, and starts the next job while the last one commits. It is off by default.
     ///
-    /// The worker holds about as many extra jobs as it finishes during two commits, which is none if handlers are slow.
+    /// The worker holds about as many extra jobs as it finishes during a few commits, and none if handlers are slow.
     /// It returns those that have not started after 30 ms. A crash repeats up to 1,000 finished jobs, and a handler
     /// may not see the [attached](Delivery::attach) writes of earlier jobs, except those of its ordering key.
     ///

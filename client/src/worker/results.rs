@@ -2,7 +2,7 @@
 
 use super::batch::one_per_job;
 use super::delivery::Requests;
-use super::{BatchHandler, Delivery, Handler, HandlerError, Worker, WorkerBuilder};
+use super::{Batch, BatchHandler, Delivery, Handler, HandlerError, Worker, WorkerBuilder};
 use crate::{Error, JobHandle, NewJob, Queue, Settle};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -52,7 +52,7 @@ impl WorkerBuilder {
     /// As for [`run_batches`](Self::run_batches).
     pub async fn run_batches_with_results<F, R, T, E>(self, handler: F) -> Result<Worker, Error>
     where
-        F: Fn(Vec<Delivery>) -> R + Send + Sync + 'static,
+        F: Fn(Batch) -> R + Send + Sync + 'static,
         R: Future<Output = Result<Vec<Result<T, E>>, E>> + Send + 'static,
         T: Serialize,
         E: Display,
@@ -60,7 +60,7 @@ impl WorkerBuilder {
         let handler: BatchHandler = Arc::new(move |jobs: Vec<Delivery>| {
             let requests =
                 Vec::from_iter(jobs.iter().map(|job| job.record_id.is_some().then(|| job.requests.clone())));
-            let run = handler(jobs);
+            let run = handler(jobs.into());
             Box::pin(async move {
                 let outcomes = run.await.map_err(HandlerError::new)?;
                 let mut failures = Vec::new();

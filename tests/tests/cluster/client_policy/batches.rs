@@ -5,18 +5,18 @@ use super::full_node::fill;
 use super::{HOUR, MS, Outcome, attempts, setup};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
-use weir_client::{Client, Delivery, Error, JobState, NewJob, Worker, WorkerBuilder};
+use weir_client::{Batch, Client, Error, JobState, NewJob, Settle, TakenJob, Worker, WorkerBuilder};
 use weir_harness::testing::{PATIENCE, ask, assert_has, connect, wait_until};
 
 type Results = Vec<Result<u64, &'static str>>;
 
 /// A handler call, which fails as a whole when this is dropped.
-struct Batch {
-    jobs: Vec<Delivery>,
+struct Call {
+    jobs: Batch,
     results: oneshot::Sender<Results>,
 }
 
-impl Batch {
+impl Call {
     /// Logs each job, and makes its number its result unless it is `failing`.
     fn finish(self, client: &Client, failing: &[u64]) {
         self.jobs.iter().for_each(|job| append(client, job, "{s}log"));
@@ -28,15 +28,15 @@ impl Batch {
 
 struct Batches {
     worker: Worker,
-    calls: mpsc::UnboundedReceiver<Batch>,
+    calls: mpsc::UnboundedReceiver<Call>,
 }
 
 impl Batches {
     async fn start(builder: WorkerBuilder) -> Batches {
         let (started, calls) = mpsc::unbounded_channel();
-        let handler = move |jobs: Vec<Delivery>| {
+        let handler = move |jobs: Batch| {
             let (results, finished) = oneshot::channel::<Results>();
-            let _ = started.send(Batch { jobs, results });
+            let _ = started.send(Call { jobs, results });
             async move { finished.await.map_err(|_| "dropped") }
         };
         Batches {
@@ -45,11 +45,11 @@ impl Batches {
         }
     }
 
-    async fn next(&mut self) -> Batch {
+    async fn next(&mut self) -> Call {
         timeout(PATIENCE, self.calls.recv()).await.expect("a batch in time").expect("the worker runs")
     }
 
-    async fn expect(&mut self, numbers: &[u64], attempt: u64) -> Batch {
+    async fn expect(&mut self, numbers: &[u64], attempt: u64) -> Call {
         let batch = self.next().await;
         assert_eq!(Vec::from_iter(batch.jobs.iter().map(number)), numbers);
         assert!(batch.jobs.iter().all(|job| job.deliveries == attempt));
@@ -93,6 +93,23 @@ async fn the_jobs_of_a_failed_batch_are_retried_alone() -> Outcome {
         }
         assert_eq!(batches.worker.stop().await?.acknowledged, 3);
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_last_attempt_does_not_wait_behind_another_retry() -> Outcome {
+    let (_cluster, client) = setup(Some(attempts(3))).await;
+    add_jobs(&client, 2, 1).await;
+    let take = async || client.xtake("s", "g", "other").count(2).await.expect("taken");
+    let fail = async |job: &TakenJob| client.xsettle("s", "g", Settle::Fail, [job.receipt]).await;
+    let first = take().await;
+    fail(&first[1]).await?;
+    let second = take().await;
+    fail(&first[0]).await?;
+    fail(&second[0]).await?;
+    let mut batches = Batches::start(client.worker("s", "g", "c")).await;
+    batches.expect(&[1], 3).await.finish(&client, &[]);
+    batches.expect(&[0], 2).await;
     Ok(())
 }
 
