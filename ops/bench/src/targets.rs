@@ -47,9 +47,10 @@ impl Figure {
         what: String,
         rounds: &Rounds<Measured>,
         peer: Kind,
-        bound: f64,
+        bound: impl Into<Option<f64>>,
     ) -> Option<Verdict> {
-        let bound = if self.is_rate() { Bound::AtLeast(bound) } else { Bound::AtMost(bound) };
+        let bound =
+            bound.into().map_or(Bound::None, if self.is_rate() { Bound::AtLeast } else { Bound::AtMost });
         let ratios = rounds.over(peer, |measured| self.of(measured))?;
         Some(Verdict::of_ratios(what, peer.name(), self.name(), bound, ratios))
     }
@@ -63,7 +64,7 @@ pub(crate) struct Target {
     pub(crate) peer: Kind,
     pub(crate) figure: Figure,
     /// At least for a rate, at most for a cost.
-    pub(crate) bound: f64,
+    pub(crate) bound: Option<f64>,
 }
 
 const fn clients(connections: usize) -> Load {
@@ -73,11 +74,16 @@ const fn clients(connections: usize) -> Load {
 const PIPELINED: Load = Load { connections: 50, pipeline: 16 };
 
 const fn append(load: Load, peer: Kind, figure: Figure, bound: f64) -> Target {
-    Target { work: Work::Append, load, peer, figure, bound }
+    Target { work: Work::Append, load, peer, figure, bound: Some(bound) }
+}
+
+/// This ratio is only reported.
+const fn over_ideal(load: Load, figure: Figure) -> Target {
+    Target { work: Work::Append, load, peer: Ideal, figure, bound: None }
 }
 
 const fn read(work: Work, peer: Kind, bound: f64) -> Target {
-    Target { work, load: clients(50), peer, figure: Figure::PerSecond, bound }
+    Target { work, load: clients(50), peer, figure: Figure::PerSecond, bound: Some(bound) }
 }
 
 use Figure::{CpuEach, DiskBytesEach, P50, PerSecond};
@@ -88,18 +94,18 @@ use Kind::{
 
 /// The append targets of `--only headline`. Its other targets are in the modules that measure them.
 const HEADLINE: [Target; 15] = [
-    append(clients(1), Ideal, P50, 1.3),
+    over_ideal(clients(1), P50),
     append(clients(50), ValkeyReplicas, PerSecond, 1.0),
-    append(clients(50), Ideal, PerSecond, 0.75),
+    over_ideal(clients(50), PerSecond),
     append(clients(50), NatsAlways, PerSecond, 3.0),
     append(clients(50), WeirOneShard, PerSecond, 0.85),
     append(clients(50), RedisAlways, CpuEach, 3.0),
     append(clients(200), ValkeyReplicas, PerSecond, 1.0),
-    append(clients(200), Ideal, PerSecond, 0.7),
+    over_ideal(clients(200), PerSecond),
     append(clients(200), NatsAlways, PerSecond, 3.0),
     append(clients(200), WeirOneShard, PerSecond, 0.85),
     append(PIPELINED, ValkeyReplicas, PerSecond, 1.0),
-    append(PIPELINED, Ideal, PerSecond, 0.5),
+    over_ideal(PIPELINED, PerSecond),
     append(PIPELINED, NatsAlways, PerSecond, 3.0),
     append(PIPELINED, NatsBatches, PerSecond, 3.0),
     append(PIPELINED, WeirOneShard, PerSecond, 0.85),

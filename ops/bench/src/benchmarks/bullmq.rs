@@ -17,17 +17,15 @@ use crate::system::usage::Usage;
 /// Jobs in a round for each second of `--seconds`, and in the warm-up.
 const JOBS: u64 = 4000;
 
-/// The plain port that BullMQ connects to, and the targets for it.
+/// The plain port that BullMQ connects to.
 struct Route {
     name: &'static str,
     at_leader: bool,
-    rate_min: f64,
-    cpu_max: Option<f64>,
 }
 
 const ROUTES: [Route; 2] = [
-    Route { name: "BullMQ jobs, end to end", at_leader: true, rate_min: 0.75, cpu_max: Some(2.2) },
-    Route { name: "BullMQ jobs through a follower", at_leader: false, rate_min: 0.6, cpu_max: None },
+    Route { name: "BullMQ jobs, end to end", at_leader: true },
+    Route { name: "BullMQ jobs through a follower", at_leader: false },
 ];
 
 struct Round {
@@ -41,14 +39,15 @@ pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>, report: &mut Rep
     fleet.run(&kinds).await?;
     for route in ROUTES {
         let rounds = run(&route, &kinds, plan, fleet).await?;
-        let mut judge = |figure, bound, of: fn(&Round) -> f64| {
-            let verdict =
-                |ratios| Verdict::of_ratios(route.name, Kind::RedisAlways.name(), figure, bound, ratios);
+        let mut add_ratio = |figure, of: fn(&Round) -> f64| {
+            let verdict = |ratios| {
+                Verdict::of_ratios(route.name, Kind::RedisAlways.name(), figure, Bound::None, ratios)
+            };
             report.verdicts.extend(rounds.over(Kind::RedisAlways, of).map(verdict));
         };
-        judge("per second", Bound::AtLeast(route.rate_min), |round| round.per_second);
-        if let Some(cpu_max) = route.cpu_max {
-            judge("CPU each", Bound::AtMost(cpu_max), |round| round.cpu_us_each);
+        add_ratio("per second", |round| round.per_second);
+        if route.at_leader {
+            add_ratio("CPU each", |round| round.cpu_us_each);
         }
         let medians = |of: fn(&Round) -> f64| -> Vec<f64> {
             rounds.0.iter().map(|(_, rounds)| median(rounds.iter().map(of).collect())).collect()

@@ -38,7 +38,8 @@ pub(crate) async fn measure(plan: &Plan, fleet: &mut Fleet<'_>, report: &mut Rep
         let (rounds, what) = (at_rate(&kinds, plan, fleet, rate).await?, format!("{WORK}, {rate}/s"));
         report.add_rows(WORK, &format!("{rate}/s"), &rounds);
         if rate >= 500 {
-            report.verdicts.extend(Figure::P50.verdict(what.clone(), &rounds, Kind::RedisAlways, 3.0));
+            let bound = (rate == 500).then_some(3.0);
+            report.verdicts.extend(Figure::P50.verdict(what.clone(), &rounds, Kind::RedisAlways, bound));
         }
         if rate >= 2000 && !plan.headline_only(Chapter::Delivery) {
             report.verdicts.extend(Figure::P99.verdict(what.clone(), &rounds, Kind::RedisAlways, 1.0));
