@@ -3,7 +3,7 @@
 import type { Attempt } from "./attempt.js";
 import { runBatch } from "./batch.js";
 import type { Holdings } from "./holdings.js";
-import type { Demand, Intake } from "./intake.js";
+import { type Demand, type Intake, OVERDUE_MS } from "./intake.js";
 import type { Batching } from "./options.js";
 import { UNSTARTED } from "./result.js";
 import type { Starter } from "./starting.js";
@@ -18,6 +18,9 @@ export class BatchIntake implements Intake {
   /** Retries come in series, and a take for a whole batch would have to return most of them. */
   #countMax = Infinity;
   #wasEmpty = false;
+  #repliedAt = 0;
+  /** Whether retries have displaced the collected jobs. The next batch then goes first, so that it cannot starve. */
+  #wasDisplaced = false;
 
   constructor(
     readonly starter: Starter,
@@ -29,7 +32,7 @@ export class BatchIntake implements Intake {
   demand(): Demand | undefined {
     const { buffered, definition, serverTakesAhead, unconfirmed } = this.#jobs;
     const { size } = this.batching;
-    if (buffered.size > 0 && this.#waitMs() <= 0 && this.#freeSlots() > 0) this.#run([...buffered]);
+    if (buffered.size > 0) this.#startOrReturnCollected();
     if (this.#freeSlots() <= 0 || unconfirmed >= 2 * definition.slots * size) return undefined;
     const count = Math.min(size - buffered.size, this.#countMax);
     const blockMsMax = buffered.size > 0 && definition.isDraining ? 0 : this.#waitMs();
@@ -38,14 +41,15 @@ export class BatchIntake implements Intake {
 
   admit(attempts: Attempt[]): boolean {
     const jobs = this.#jobs;
-    const now = performance.now();
+    this.#repliedAt = performance.now();
     for (const attempt of attempts) {
-      attempt.arrivedAt = now;
+      attempt.arrivedAt = this.#repliedAt;
       this.starter.admit(attempt, true);
     }
     this.#wasEmpty = attempts.length === 0;
     this.#singles = attempts.filter((attempt) => !attempt.result && runsAlone(attempt));
-    for (const surplus of this.#singles.splice(Math.max(this.#freeSlots(), 0))) jobs.finish(surplus, UNSTARTED);
+    const slots = this.#freeSlots() - Number(this.#wasDisplaced && jobs.buffered.size > this.#singles.length);
+    for (const surplus of this.#singles.splice(Math.max(slots, 0))) jobs.finish(surplus, UNSTARTED);
     for (const single of this.#singles) jobs.activate(single);
     this.#countMax = this.#singles.length > 0 ? jobs.slots : 4 * this.#countMax;
     if (jobs.definition.stopRequested || this.#singles.some(({ taken }) => taken.suspect)) this.stop();
@@ -53,12 +57,24 @@ export class BatchIntake implements Intake {
   }
 
   async start(): Promise<void> {
-    if (this.#singles.length > 0) await this.#jobs.returnsConfirmed();
+    if (this.#singles.length > 0 || this.#wasDisplaced) await this.#jobs.returnsConfirmed();
     for (const single of this.#singles.splice(0)) this.#run([single]);
   }
 
   stop(): void {
     for (const attempt of this.#jobs.buffered) this.#jobs.finish(attempt, UNSTARTED);
+  }
+
+  #startOrReturnCollected(): void {
+    if (this.#freeSlots() > 0) {
+      if (!this.#wasDisplaced && this.#waitMs() > 0) return;
+      this.#wasDisplaced = false;
+      this.#run([...this.#jobs.buffered]);
+    } else if (performance.now() > this.#repliedAt + OVERDUE_MS) {
+      this.#wasDisplaced = true;
+      this.#countMax = Infinity;
+      this.stop();
+    }
   }
 
   /** Returns the time until the collected jobs must start. */

@@ -4,6 +4,9 @@ import type { Attempt } from "./attempt.js";
 import type { Command } from "./socket.js";
 import type { Starter } from "./starting.js";
 
+/** A job that has waited this long for a slot is returned. */
+export const OVERDUE_MS = 30;
+
 /** The options of the next XTAKE. */
 export interface Demand {
   count: number;

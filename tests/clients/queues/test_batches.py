@@ -62,6 +62,21 @@ def test_a_job_that_spoils_its_batch_dies_alone(backlog, fault, keys):
     assert (list(backlog.dead()), backlog.commits() if keys else sorted(backlog.commits())) == ([1], [0, 2, 3])
 
 
+def test_an_incomplete_batch_does_not_wait_behind_a_long_retry(app, backlog, db, tmp_path):
+    backlog.worker("--drain", size=4).finish()
+    backlog.add(3)
+    backlog.amend(0, wait_for_file="go")
+    [job] = db("XTAKE", app.name, "workers", "other")
+    worker = backlog.worker(size=4, wait="1h")
+    until(lambda: backlog.link.takes)
+    db("XSETTLE", app.name, "workers", "FAIL", "RECEIPTS", 1, job["receipt"])
+    worker.wait_for("batch")
+    backlog.worker(size=4)
+    until(lambda: backlog.unfinished() == 1)
+    (tmp_path / "go").touch()
+    assert (backlog.finish(worker), backlog.retries()) == ({"done": 1}, [0])
+
+
 def test_a_cancellation_spares_the_rest_of_the_batch(backlog, queue, tmp_path):
     backlog.add(3, wait_for_file="go")
     worker = backlog.worker("--drain", size=3)
