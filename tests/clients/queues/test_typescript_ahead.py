@@ -1,5 +1,8 @@
 """Taking ahead in the TypeScript library, where a handler can block the loop that sends results."""
 
+import asyncio
+import re
+
 import pytest
 from node_programs import command, only_typescript, script, values
 from programs import until
@@ -48,6 +51,35 @@ def test_a_reply_that_a_blocked_event_loop_cannot_read_is_returned(app, backlog,
         worker.wait_for("blocked")
     until(lambda: queue.counts().running == 0)
     assert backlog.unfinished() == backlog.size - len(worker.events("ran"))
+
+
+def test_a_rescued_take_is_repeated_before_the_next_token(app, backlog) -> None:
+    """The thread's repeat arrives late. After a newer take, it would get a job that nobody knows about."""
+    tokens, delayed = [], []
+
+    async def request(data: bytes) -> bytes:
+        if not delayed and b"SUSPECTS\r\n$1\r\n0\r\n$5\r\nBLOCK\r\n$1\r\n1\r\n" in data:
+            delayed.append(data)
+            (app.directory / "go").touch()
+            await asyncio.sleep(0.5)
+        tokens.extend(re.findall(rb"TOKEN\r\n\S+\r\n(\S+)", data))
+        return data
+
+    backlog.link.request, app.config["url"] = request, backlog.url
+    source = """
+        const { existsSync } = await import("node:fs");
+        process.stdin.once("data", () => {
+          emit("blocked");
+          while (!existsSync("go")) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+        });
+        q.worker({ takeAhead: true, lease: "1h" }, () => {});"""
+    worker = command(app, source)
+    with backlog.intercept(worker):
+        worker.send("block")
+        worker.wait_for("blocked")
+    until(lambda: delayed and sum(token in delayed[0] for token in tokens) > 1)
+    assert backlog.finish(worker) == {"done": backlog.size}
+    assert tokens == sorted(tokens, key=tokens.index)
 
 
 def test_runs_pass_through_child_processes(app, db, queue) -> None:
