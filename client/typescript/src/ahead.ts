@@ -4,7 +4,7 @@ import { setImmediate } from "node:timers";
 import type { Attempt } from "./attempt.js";
 import { BYTES_MAX } from "./entry.js";
 import type { Holdings } from "./holdings.js";
-import { type Demand, type Intake, SlotIntake } from "./intake.js";
+import { type Demand, type Intake, OVERDUE_MS, SlotIntake } from "./intake.js";
 import { Pace } from "./pace.js";
 import type { Rescuer, Ticket } from "./rescue.js";
 import type { Command } from "./socket.js";
@@ -13,12 +13,11 @@ import { settleAlone } from "./settlements.js";
 import { shared } from "./shared.js";
 import type { Starter } from "./starting.js";
 
-const OVERDUE_MS = 30;
 const PRIORITY_DEFAULT = 3;
 const UNSETTLED_MAX = 1000;
 /** Handlers that never wait must leave the event loop a turn this often, for results and takes. */
 const SLICE_MS = 2;
-/** Only a take for a free slot gets suspects, so the buffer drains this often. */
+/** Only a take for a free slot gets suspects, so the buffer drains this often while the group has retries. */
 const SUSPECT_POLL_MS = 500;
 
 /** The buffered jobs of one reply that wait only for a slot. */
@@ -48,6 +47,7 @@ export class AheadIntake implements Intake {
   #lastPriority = 0;
   #wasFull = false;
   #wasEmpty = false;
+  #awaitsTake = false;
   #pollAt = 0;
   #sliceEndsAt: number | undefined;
 
@@ -56,7 +56,7 @@ export class AheadIntake implements Intake {
     readonly rescuer: Rescuer,
   ) {
     const { definition, group } = (this.#jobs = starter.jobs);
-    this.#pace = new Pace(definition.hasRuns ? 4 : 2);
+    this.#pace = new Pace(definition.hasRuns ? 4 : 3);
     this.#number = rescuer.addWorker(definition.stream.connection.url, group, () => this.#check());
     starter.onEnd = (attempt, isOwnResult) => this.#end(attempt, isOwnResult);
     this.#jobs.onRoom = () => this.#dispatch();
@@ -71,7 +71,8 @@ export class AheadIntake implements Intake {
     let count = Math.min(this.starter.freeSlots, this.#room) - this.#urgent.filter((each) => !each.result).length;
     for (const { ready, next } of this.#lines.values()) count -= ready.length - next;
     const ahead = Math.max(0, pace.target - Math.max(0, jobs.buffered.size - pace.perCommit));
-    const mayRefill = this.#wasFull && ahead > pace.target / 4 && this.#room > 0 && performance.now() < this.#pollAt;
+    const isPollDue = jobs.policy.waiting !== 0 && performance.now() >= this.#pollAt;
+    const mayRefill = this.#wasFull && ahead > pace.target / 4 && this.#room > 0 && !isPollDue;
     if (count <= 0 && !mayRefill) return undefined;
     return { count: Math.max(count, 0), ahead, run: jobs.definition.hasRuns && ahead > 0 ? pace.runLength : 0 };
   }
@@ -109,6 +110,7 @@ export class AheadIntake implements Intake {
   async start(attempts: Attempt[]): Promise<void> {
     if (attempts.some((attempt) => attempt.isFragile)) await this.#jobs.returnsConfirmed();
     await this.starter.start(this.#first);
+    if (this.#wasFull) this.#awaitNextTake();
     this.#first = [];
     this.#dispatch();
   }
@@ -117,6 +119,16 @@ export class AheadIntake implements Intake {
     this.#returnBuffer();
     this.#pace.reset();
     this.#wasFull = false;
+  }
+
+  /** The next take is sent after one turn. If the buffer starts after that, the server works while the handlers do. */
+  #awaitNextTake(): void {
+    const resume = (): void => {
+      this.#awaitsTake = false;
+      this.#dispatch();
+    };
+    this.#awaitsTake = true;
+    setImmediate(() => setImmediate(resume));
   }
 
   /** A pause of the process, as for garbage collection, says nothing about the handlers, so the pace stays. */
@@ -199,6 +211,7 @@ export class AheadIntake implements Intake {
 
   get #mayStart(): boolean {
     if (this.#jobs.buffered.size === 0 || this.#first.length > 0) return false;
+    if (this.#awaitsTake && this.#urgent.length === 0) return false;
     return this.starter.freeSlots > (this.#take?.count ?? 0) + this.#fragile.size && this.#room > 0;
   }
 

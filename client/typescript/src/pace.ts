@@ -2,8 +2,8 @@
 
 import { BYTES_MAX } from "./entry.js";
 
-/** One such take is buffered while the next is in flight. */
-const TAKE_JOBS_MAX = 500;
+/** One such take is buffered while the next is in flight. An urgent job waits for up to two round trips. */
+const TAKE_JOBS_MAX = 350;
 const TAKE_BYTES_MAX = BYTES_MAX / 2;
 /** A buffer holds at most this much work, and a handler that takes longer gets none. */
 const HORIZON_MS = 16;
@@ -27,13 +27,17 @@ export class Pace {
   #handlerMs = 0;
   #endedAt = 0;
   #lastHandlerMs = 0;
+  /** The same without single short outliers, which preemption and garbage collection cause. */
+  #recentHandlerMs = 0;
 
   constructor(readonly commits: number) {}
 
   recordJob(arrivedAt: number, startedAt: number, now: number): void {
     this.#jobs++;
-    this.#lastHandlerMs = now - startedAt;
-    this.#handlerMs += this.#lastHandlerMs;
+    const tookMs = now - startedAt;
+    this.#recentHandlerMs = tookMs < HORIZON_MS ? Math.min(tookMs, this.#lastHandlerMs) : tookMs;
+    this.#lastHandlerMs = tookMs;
+    this.#handlerMs += tookMs;
     this.#busyMs += now - Math.max(arrivedAt, this.#endedAt);
     this.#endedAt = now;
   }
@@ -58,9 +62,9 @@ export class Pace {
     this.perCommit = this.target && Math.min(this.target, Math.round((commitMs * this.#jobs) / this.#busyMs) || 0);
   }
 
-  /** Whether the last handler, or one that has run for `runningMs`, contradicts the measurements. */
+  /** Whether the last handlers, or one that has run for `runningMs`, contradict the measurements. */
   isOutdated(runningMs: number): boolean {
-    return (Math.max(runningMs, this.#lastHandlerMs) - JITTER_MS) * this.#jobs >= 2 * this.#handlerMs;
+    return (Math.max(runningMs, this.#recentHandlerMs) - JITTER_MS) * this.#jobs >= 2 * this.#handlerMs;
   }
 
   /** Nothing is taken ahead until new measurements allow it. */

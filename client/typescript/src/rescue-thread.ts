@@ -23,7 +23,8 @@ import {
 } from "./rescue-protocol.js";
 import type { Command } from "./socket.js";
 
-const BLOCKED_BEATS = 3;
+/** Garbage collection and compilation cause shorter pauses, after which a rescue would only delay the worker. */
+const BLOCKED_BEATS = 6;
 /** While the block lasts, a rescue is repeated after growing pauses, because a node may have been down or full. */
 const REPEAT_BEATS_MAX = 500;
 

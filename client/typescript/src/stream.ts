@@ -24,6 +24,8 @@ export interface Counts {
 }
 
 export interface Policy {
+  /** The number of retries. Without any, there are no suspects either. */
+  waiting?: number;
   ackwait: number;
   maxdeliver: number;
 }

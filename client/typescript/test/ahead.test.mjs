@@ -17,7 +17,7 @@ function targets({ handlerMs, commitMs = 4, slots = 1, bytes = 100 }, pace = new
 }
 
 test("a buffer grows from nothing to two commits of work, within its bounds", () => {
-  assert.deepEqual(targets({ handlerMs: 0.001 }), [0, 4, 16, 64, 256, 500]);
+  assert.deepEqual(targets({ handlerMs: 0.001 }), [0, 4, 16, 64, 256, 350]);
   assert.equal(targets({ handlerMs: 5, slots: 16 }).at(-1), 26);
   assert.equal(targets({ handlerMs: 3, commitMs: 50 }).at(-1), 5);
   assert.equal(targets({ handlerMs: 0.001, bytes: 2 << 20 }).at(-1), 2);
@@ -31,6 +31,16 @@ test("a run has the length for one slot, and a return discards the measurements"
   pace.reset();
   pace.update(4);
   assert.equal(pace.target, 0);
+});
+
+test("one short outlier does not contradict the measurements, but two or a slow handler do", () => {
+  const outdated = [[8], [8, 8], [30]].map((times) => {
+    const pace = new Pace(2);
+    targets({ handlerMs: 0.01, slots: 100 }, pace);
+    for (const ms of times) pace.recordJob(1, 1, 1 + ms);
+    return pace.isOutdated(0);
+  });
+  assert.deepEqual(outdated, [false, true, true]);
 });
 
 test("unsupported combinations are refused before any request", () => {

@@ -1,0 +1,40 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { Attempt } from "../dist/attempt.js";
+import { Queue } from "../dist/index.js";
+import { Rescuer } from "../dist/rescue.js";
+import { shared } from "../dist/shared.js";
+import { Watchdog } from "../dist/watchdog.js";
+import { Worker } from "../dist/worker.js";
+
+test("urgent jobs at the start of a reply overtake the buffer, which waits for the next take", async (t) => {
+  // With the clock stopped, no job becomes overdue.
+  t.mock.method(performance, "now", () => 1);
+  const started = [];
+  new Queue("redis://weir.invalid", "q").worker({ takeAhead: true }, (job) => void started.push(job.fence));
+  const [definition] = shared.definitions;
+  const rescuer = Object.assign(new Rescuer(), { isReady: true });
+  t.after(() => rescuer.close());
+  const { jobs, taker } = new Worker(definition, { ackwait: 30_000, maxdeliver: 10 }, {}, new Watchdog(), rescuer);
+  let fence = 0;
+  function deliver(count, priorities) {
+    const attempts = priorities.map((priority) => {
+      const taken = { receipt: `1-0:${fence++}`, attempt: 1, lease: 30_000, fields: ["priority", String(priority)] };
+      return new Attempt(definition, taken, 1);
+    });
+    taker.intake.demand();
+    taker.intake.admit(attempts, { count, ahead: attempts.length - count });
+    return taker.intake.start(attempts);
+  }
+
+  jobs.commitMs = 5;
+  await deliver(1, [3]);
+  for (let turn = 0; turn < 3; turn++) await nextTurn();
+  await deliver(0, [3, 3]);
+  await deliver(0, [1, 2, 3, 1]);
+  await nextTurn();
+  assert.equal(started.join(" "), "0 3 4");
+  while (jobs.buffered.size > 0) await nextTurn();
+  assert.equal(started.join(" "), "0 3 4 1 2 5 6");
+});
