@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import threading
 
 import pytest
 from node_programs import command, only_typescript, script, values
@@ -55,13 +56,13 @@ def test_a_reply_that_a_blocked_event_loop_cannot_read_is_returned(app, backlog,
 
 def test_a_rescued_take_is_repeated_before_the_next_token(app, backlog) -> None:
     """The thread's repeat arrives late. After a newer take, it would get a job that nobody knows about."""
-    tokens, delayed = [], []
+    tokens, go, was_repeated = [], app.directory / "go", threading.Event()
 
     async def request(data: bytes) -> bytes:
-        if not delayed and b"SUSPECTS\r\n$1\r\n0\r\n$5\r\nBLOCK\r\n$1\r\n1\r\n" in data:
-            delayed.append(data)
-            (app.directory / "go").touch()
+        if not go.exists() and b"SUSPECTS\r\n$1\r\n0\r\n$5\r\nBLOCK\r\n$1\r\n1\r\n" in data:
+            go.touch()
             await asyncio.sleep(0.5)
+            was_repeated.set()
         tokens.extend(re.findall(rb"TOKEN\r\n\S+\r\n(\S+)", data))
         return data
 
@@ -77,7 +78,7 @@ def test_a_rescued_take_is_repeated_before_the_next_token(app, backlog) -> None:
     with backlog.intercept(worker):
         worker.send("block")
         worker.wait_for("blocked")
-    until(lambda: delayed and sum(token in delayed[0] for token in tokens) > 1)
+    until(was_repeated.is_set)
     assert backlog.finish(worker) == {"done": backlog.size}
     assert tokens == sorted(tokens, key=tokens.index)
 
