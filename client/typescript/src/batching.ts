@@ -19,8 +19,8 @@ export class BatchIntake implements Intake {
   #countMax = Infinity;
   #wasEmpty = false;
   #repliedAt = 0;
-  /** Whether retries have displaced the collected jobs. The next batch then goes first, so that it cannot starve. */
-  #wasDisplaced = false;
+  /** The deadline of a batch that was returned because retries had all slots. It applies when the jobs come back. */
+  #displacedDueAt = Infinity;
 
   constructor(
     readonly starter: Starter,
@@ -48,7 +48,8 @@ export class BatchIntake implements Intake {
     }
     this.#wasEmpty = attempts.length === 0;
     this.#singles = attempts.filter((attempt) => !attempt.result && runsAlone(attempt));
-    const slots = this.#freeSlots() - Number(this.#wasDisplaced && jobs.buffered.size > this.#singles.length);
+    if (this.#wasEmpty && jobs.buffered.size === 0) this.#displacedDueAt = Infinity;
+    const slots = this.#freeSlots() - Number(this.#owesSlot && jobs.buffered.size > this.#singles.length);
     for (const surplus of this.#singles.splice(Math.max(slots, 0))) jobs.finish(surplus, UNSTARTED);
     for (const single of this.#singles) jobs.activate(single);
     this.#countMax = this.#singles.length > 0 ? jobs.slots : 4 * this.#countMax;
@@ -57,7 +58,7 @@ export class BatchIntake implements Intake {
   }
 
   async start(): Promise<void> {
-    if (this.#singles.length > 0 || this.#wasDisplaced) await this.#jobs.returnsConfirmed();
+    if (this.#singles.length > 0 || this.#owesSlot) await this.#jobs.returnsConfirmed();
     for (const single of this.#singles.splice(0)) this.#run([single]);
   }
 
@@ -65,13 +66,18 @@ export class BatchIntake implements Intake {
     for (const attempt of this.#jobs.buffered) this.#jobs.finish(attempt, UNSTARTED);
   }
 
+  /** A displaced batch that is due goes before the retries that arrive with it. */
+  get #owesSlot(): boolean {
+    return this.#repliedAt >= this.#displacedDueAt;
+  }
+
   #startOrReturnCollected(): void {
     if (this.#freeSlots() > 0) {
-      if (!this.#wasDisplaced && this.#waitMs() > 0) return;
-      this.#wasDisplaced = false;
+      if (this.#waitMs() > 0) return;
+      this.#displacedDueAt = Infinity;
       this.#run([...this.#jobs.buffered]);
     } else if (performance.now() > this.#repliedAt + OVERDUE_MS) {
-      this.#wasDisplaced = true;
+      this.#displacedDueAt = performance.now() + this.#waitMs();
       this.#countMax = Infinity;
       this.stop();
     }
@@ -83,7 +89,7 @@ export class BatchIntake implements Intake {
     const { first } = buffered;
     if (!first) return Infinity;
     if (buffered.size >= this.batching.size || (definition.isDraining && this.#wasEmpty)) return 0;
-    return first.arrivedAt + this.batching.waitMs - performance.now();
+    return Math.min(first.arrivedAt + this.batching.waitMs, this.#displacedDueAt) - performance.now();
   }
 
   #freeSlots(): number {
