@@ -49,6 +49,7 @@ export class AheadIntake implements Intake {
   #wasEmpty = false;
   #awaitsTake = false;
   #pollAt = 0;
+  #expectsSuspectsUntil = 0;
   #sliceEndsAt: number | undefined;
 
   constructor(
@@ -71,8 +72,7 @@ export class AheadIntake implements Intake {
     let count = Math.min(this.starter.freeSlots, this.#room) - this.#urgent.filter((each) => !each.result).length;
     for (const { ready, next } of this.#lines.values()) count -= ready.length - next;
     const ahead = Math.max(0, pace.target - Math.max(0, jobs.buffered.size - pace.perCommit));
-    const isPollDue = jobs.policy.waiting !== 0 && performance.now() >= this.#pollAt;
-    const mayRefill = this.#wasFull && ahead > pace.target / 4 && this.#room > 0 && !isPollDue;
+    const mayRefill = this.#wasFull && ahead > pace.target / 4 && this.#room > 0 && !this.#isPollDue;
     if (count <= 0 && !mayRefill) return undefined;
     return { count: Math.max(count, 0), ahead, run: jobs.definition.hasRuns && ahead > 0 ? pace.runLength : 0 };
   }
@@ -98,6 +98,7 @@ export class AheadIntake implements Intake {
     if (attempts.length === 0 && this.#wasEmpty && this.#jobs.held.size === 0) this.#pace.reset();
     this.#wasEmpty = attempts.length === 0;
     if (count > 0) this.#pollAt = performance.now() + SUSPECT_POLL_MS;
+    if (attempts.some(({ taken }) => taken.suspect)) this.#expectsSuspectsUntil = performance.now() + SUSPECT_POLL_MS;
     if (isOurs) {
       if (attempts.length > 0) this.#hold(attempts, count);
     } else {
@@ -119,6 +120,12 @@ export class AheadIntake implements Intake {
     this.#returnBuffer();
     this.#pace.reset();
     this.#wasFull = false;
+  }
+
+  /** The suspects of a crashed run become due one after another, and must not wait for a poll each. */
+  get #isPollDue(): boolean {
+    const now = performance.now();
+    return now < this.#expectsSuspectsUntil || (this.#jobs.policy.waiting !== 0 && now >= this.#pollAt);
   }
 
   /** The next take is sent after one turn. If the buffer starts after that, the server works while the handlers do. */

@@ -29,6 +29,7 @@ pub(super) struct Demand {
     has_polled: bool,
     /// When to look for suspects again, or `None` while there may be some.
     next_poll: Option<Instant>,
+    last_suspect: Option<Instant>,
     /// Whether the last reply was full. Otherwise a take that cannot block would only poll.
     pub(super) has_backlog: bool,
     /// Set by a reply with several jobs that cannot share a batch, and cleared by one with none.
@@ -51,6 +52,15 @@ impl Demand {
         is_rejection
     }
 
+    /// The suspects of a crashed run come with the turns of their key, so one poll without any does not end the series.
+    fn note_poll(&mut self, has_suspect: bool, now: Instant) {
+        if has_suspect {
+            self.last_suspect = Some(now);
+        }
+        let expects_more = self.last_suspect.is_some_and(|at| now < at + SUSPECT_POLL_EVERY);
+        self.next_poll = (!expects_more).then(|| now + SUSPECT_POLL_EVERY);
+    }
+
     pub(super) fn note_reply(&mut self, jobs: &[TakenJob], sent: Instant) {
         let now = Instant::now();
         let has_suspect = jobs.iter().any(|job| job.is_suspect);
@@ -58,7 +68,7 @@ impl Demand {
         let retries = jobs.iter().filter(|job| job.is_suspect || job.attempt > 1).count();
         self.has_retries = retries > 1 || (self.has_retries && retries > 0);
         if self.has_polled {
-            self.next_poll = (!has_suspect).then(|| now + SUSPECT_POLL_EVERY);
+            self.note_poll(has_suspect, now);
         }
         let fields = jobs.iter().flat_map(|job| &job.entry.fields);
         let bytes: usize = fields.map(|(name, value)| name.len() + value.len()).sum();
@@ -133,5 +143,20 @@ impl Runner {
                  the permissions +xtake +xsettle"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn polls_continue_for_a_while_after_a_suspect() {
+        let (mut demand, start) = (Demand::default(), Instant::now());
+        demand.note_poll(true, start);
+        demand.note_poll(false, start + SUSPECT_POLL_EVERY / 2);
+        assert_eq!(demand.next_poll, None);
+        demand.note_poll(false, start + SUSPECT_POLL_EVERY);
+        assert_eq!(demand.next_poll, Some(start + 2 * SUSPECT_POLL_EVERY));
     }
 }
