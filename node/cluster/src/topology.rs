@@ -374,7 +374,13 @@ impl Topology {
 
     /// Records that a peer replied to a call.
     pub fn heard_from(&self, node: NodeId) {
-        self.change_link(node, Link::replied);
+        self.replied_after(node, Duration::ZERO);
+    }
+
+    /// Like [`Topology::heard_from`], with the duration of the call.
+    #[doc(hidden)]
+    pub fn replied_after(&self, node: NodeId, round_trip: Duration) {
+        self.change_link(node, |link, now| link.replied(now, round_trip));
     }
 
     /// Records a call from a peer. That does not show that this node can call the peer.
@@ -388,7 +394,7 @@ impl Topology {
         self.change_link(node, Link::missed);
     }
 
-    fn change_link(&self, node: NodeId, change: fn(&mut Link, Instant)) {
+    fn change_link(&self, node: NodeId, change: impl FnOnce(&mut Link, Instant)) {
         let mut soft = self.0.soft.lock();
         let view = self.view();
         if view.map.is_removed(node) {
@@ -416,10 +422,12 @@ impl Topology {
         });
     }
 
-    /// The time since a peer last replied or called. `None` if it never has.
+    /// The time since a peer last replied or called, less the delay of its link. `None` if it never has.
     #[doc(hidden)]
     pub fn silence(&self, node: NodeId) -> Option<Duration> {
-        Some(self.0.soft.lock().links.get(&node)?.heard_at?.elapsed())
+        let soft = self.0.soft.lock();
+        let link = soft.links.get(&node)?;
+        Some(link.heard_at?.elapsed().saturating_sub(link.delay()))
     }
 
     /// Stores a node's health report. Signals a change only if this node has news for its peers.

@@ -46,6 +46,12 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
         Ok(())
     }
 
+    /// How many bytes fill one TCP segment, if that is known.
+    #[doc(hidden)]
+    fn segment_bytes(&self) -> Option<usize> {
+        None
+    }
+
     /// The other end's TLS certificate. An accepted connection has it after its first read.
     fn peer_certificate(&self) -> Option<Box<dyn Certificate>> {
         None

@@ -130,6 +130,11 @@ impl Stream for TcpStream {
         let probes = TcpKeepalive::new().with_time(idle).with_interval(interval);
         socket.set_tcp_keepalive(&probes.with_retries(KEEPALIVE_PROBES))
     }
+
+    #[cfg(unix)]
+    fn segment_bytes(&self) -> Option<usize> {
+        SockRef::from(self).tcp_mss().ok().map(|bytes| bytes as usize)
+    }
 }
 
 struct SystemSpawn;

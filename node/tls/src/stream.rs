@@ -87,6 +87,11 @@ impl Stream for Secured {
         copied(&self.local)
     }
 
+    fn segment_bytes(&self) -> Option<usize> {
+        let Stage::Open(stream) = &self.stage else { return None };
+        stream.get_ref().0.segment_bytes()
+    }
+
     fn peer_certificate(&self) -> Option<Box<dyn Certificate>> {
         let Stage::Open(stream) = &self.stage else { return None };
         Some(Box::new(EndEntity(stream.get_ref().1.peer_certificates()?.first()?.clone())))

@@ -8,6 +8,7 @@ import collections
 import concurrent.futures
 import contextlib
 import dataclasses
+import functools
 import json
 import os
 import subprocess
@@ -16,7 +17,7 @@ import threading
 import time
 from pathlib import Path
 
-from lib.delayed_network import enter_sandbox
+from lib.delayed_network import MTU, enter_sandbox
 from lib.driver import Failure
 
 from sick_node import checks, clients, watchers
@@ -64,9 +65,10 @@ class Run:
         # To the other end of a cut link, the sick node is simply down.
         is_cut = case.fault == "cut-link"
         self.witnesses = [number for number in self.healthy if not (is_cut and number == self.target.partner)]
-        self.judged_writers = [Writer("cluster", clients.cluster_client(self.witnesses[0]), self.keys)]
+        self.new_writer = functools.partial(Writer, keys=self.keys, mtu=cluster.network.mtu)
+        self.judged_writers = [self.new_writer("cluster", clients.cluster_client(self.witnesses[0]))]
         for number in self.healthy:
-            self.judged_writers.append(Writer(f"plain-{name(number)}", clients.plain_client(number), self.keys))
+            self.judged_writers.append(self.new_writer(f"plain-{name(number)}", clients.plain_client(number)))
         self.writers = list(self.judged_writers)
 
     def begin_watching(self) -> None:
@@ -119,7 +121,7 @@ class Run:
         fault = FAULTS[self.case.fault]
         self.result.sick = name(self.target.sick)
         fallback = clients.plain_client(self.witnesses[0])
-        self.writers.append(Writer("leaving", clients.impatient_client(self.target.sick), self.keys, fallback))
+        self.writers.append(self.new_writer("leaving", clients.impatient_client(self.target.sick), fallback=fallback))
         # A node that is thawed finds the requests that the command has meanwhile repeated elsewhere.
         seed = self.target.sick if self.case.fault == "frozen" else self.witnesses[0]
         publisher = Publisher(self.cluster, seed, self.shard)
@@ -195,7 +197,8 @@ def main() -> None:
     case = Case(**order["case"])
     result = Result()
     try:
-        cluster = Cluster(Path(order["weir"]), Path(order["preload"]), Path(order["directory"]), case.nodes)
+        mtu = MTU if case.role == ALL else FAULTS[case.fault].mtu
+        cluster = Cluster(Path(order["weir"]), Path(order["preload"]), Path(order["directory"]), case.nodes, mtu)
         run = Run(case, cluster, result)
         if case.role == ALL:
             run.run_control()

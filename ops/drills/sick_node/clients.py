@@ -21,7 +21,7 @@ INTERVAL_SECONDS = 0.05
 STALL_SECONDS = 0.25
 # Some entries need more than one packet. The period is prime, so that each shard gets them.
 LARGE_EVERY = 11
-LARGE_BYTES = 4000
+LARGE_PACKETS = 2.7
 PAGE_ENTRIES = 1000
 READ_SECONDS_MAX = 60
 ERRORS = (RedisError, RedisClusterException)
@@ -64,11 +64,12 @@ class Writer:
     """
 
     def __init__(
-        self, name: str, client: Redis | RedisCluster, keys: Mapping[int, str], fallback: Redis | None = None
+        self, name: str, client: Redis | RedisCluster, keys: Mapping[int, str], mtu: int, fallback: Redis | None = None
     ) -> None:
         self.name = name
         self.client = client
         self.keys = keys
+        self.large_bytes = round(LARGE_PACKETS * mtu)
         self.fallback = fallback
         self.successes: list[Success] = []
         self.errors: collections.Counter[str] = collections.Counter()
@@ -89,7 +90,7 @@ class Writer:
 
     def append(self, sequence: int) -> bool:
         payload = f"{self.name}/{sequence}"
-        padding = "." * (LARGE_BYTES if sequence % LARGE_EVERY == 0 else 1)
+        padding = "." * (self.large_bytes if sequence % LARGE_EVERY == 0 else 1)
         key = self.keys[self.current_shard]
         try:
             self.client.xadd(key, {"payload": payload, "padding": padding}, idmp=(self.name, payload.encode()))

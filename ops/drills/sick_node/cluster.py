@@ -49,12 +49,12 @@ def url(number: int) -> str:
 class Cluster:
     """`preload` is the library that slows down syncs."""
 
-    def __init__(self, weir: Path, preload: Path, directory: Path, size: int) -> None:
+    def __init__(self, weir: Path, preload: Path, directory: Path, size: int, mtu: int) -> None:
         self.weir = weir
         self.preload = preload
         self.directory = directory
         self.numbers = list(range(1, size + 1))
-        self.network = network.Network(self.numbers)
+        self.network = network.Network(self.numbers, mtu)
         self.running: dict[int, Node] = {}
         self.environment = {key: value for key, value in os.environ.items() if not key.startswith("WEIR_")}
         self.hosts = LOCALHOST + "".join(f"{network.address(n)} {host_name(n)}\n" for n in self.numbers)

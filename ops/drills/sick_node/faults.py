@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
+from lib.delayed_network import MTU
 from lib.testbed import kill
 
 from sick_node.cluster import HEALTHY_SYNC_MS, PEER_PORT, Cluster
@@ -21,6 +22,8 @@ SLOW_SYNC_MS = 500
 SLOW_LINK_SECONDS = 0.15
 LOSS_RATE = 0.3
 BLACK_HOLE_BYTES = 1400
+JUMBO_BLACK_HOLE_BYTES = 8500
+JUMBO_MTU = 9000
 STARVED_STOP_SECONDS = 0.36
 STARVED_RUN_SECONDS = 0.04
 EVEN_SYNC_MS = 100
@@ -173,6 +176,11 @@ def mtu_black_hole(target: Target) -> Iterator[None]:
         yield
 
 
+def jumbo_black_hole(target: Target) -> Iterator[None]:
+    with diverted(target, target.peer_links(), lambda packet: None if packet.size > JUMBO_BLACK_HOLE_BYTES else 0):
+        yield
+
+
 def cpu_starved(target: Target) -> Iterator[None]:
     def starve(is_over: threading.Event) -> None:
         target.signal(signal.SIGSTOP)
@@ -201,6 +209,7 @@ class Fault(NamedTuple):
     """Injects the fault, yields once, and heals it."""
     codes: set[str]
     """Status must name the sick node in a warning with one of these codes."""
+    mtu: int = MTU
 
 
 # Faults that are likely to end in a long probation come first, so that the wait overlaps with other cases.
@@ -212,6 +221,9 @@ FAULTS = {
     ),
     "mtu-black-hole": Fault(
         mtu_black_hole, {"slow-node", "unstable-node", "node-down", "replica-behind", "one-way-link"}
+    ),
+    "jumbo-black-hole": Fault(
+        jumbo_black_hole, {"slow-node", "unstable-node", "node-down", "replica-behind", "one-way-link"}, JUMBO_MTU
     ),
     "no-dns": Fault(no_dns, {"one-way-link"}),
     "no-outgoing": Fault(no_outgoing, {"one-way-link"}),

@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from lib.delayed_network import IFF_TUN_NO_PI, MTU, TUNSETIFF
+from lib.delayed_network import IFF_TUN_NO_PI, TUNSETIFF
 
 # The host of the drill itself, with all clients.
 CLIENTS = 100
@@ -72,14 +72,18 @@ def parse(data: bytes) -> Packet | None:
 class Network:
     """Lasts as long as the namespaces of this process."""
 
-    def __init__(self, nodes: Sequence[int]) -> None:
+    def __init__(self, nodes: Sequence[int], mtu: int) -> None:
+        self.mtu = mtu
         self.rule: Rule = lambda _: 0
         self.diversions: list[str] = []
         self.device = os.open("/dev/net/tun", os.O_RDWR)
         fcntl.ioctl(self.device, TUNSETIFF, struct.pack("16sH", b"relay", IFF_TUN_NO_PI))
         configure(None, [f"netns add {name}" for name in (ROUTER_NAMESPACE, *map(namespace, nodes))])
         configure(None, [f"link set relay netns {ROUTER_NAMESPACE}"])
-        configure(ROUTER_NAMESPACE, ["link set relay up", f"route add default dev relay table {DIVERTED_TABLE}"])
+        configure(ROUTER_NAMESPACE, [
+            f"link set relay mtu {mtu} up",
+            f"route add default dev relay table {DIVERTED_TABLE}",
+        ])
         for host in (*nodes, CLIENTS):
             self.connect(host)
         subprocess.run(["ip", "netns", "exec", ROUTER_NAMESPACE, "sh", "-ec", ROUTER_SETTINGS], check=True)
@@ -91,12 +95,12 @@ class Network:
             f"link add eth0 type veth peer name to{host} netns {ROUTER_NAMESPACE}",
             f"address add {address(host)} peer {address(ROUTER)} dev eth0",
             "link set lo up",
-            "link set eth0 up",
+            f"link set eth0 mtu {self.mtu} up",
             f"route add {address(0)}/24 via {address(ROUTER)}",
         ])
         configure(ROUTER_NAMESPACE, [
             f"address add {address(ROUTER)} peer {address(host)} dev to{host}",
-            f"link set to{host} up",
+            f"link set to{host} mtu {self.mtu} up",
         ])
 
     def divert(self, pairs: Iterable[tuple[int, int]], rule: Rule) -> None:
@@ -119,7 +123,7 @@ class Network:
         while True:
             timeout = max(0.0, in_flight[0][0] - time.monotonic()) if in_flight else None
             if select.select([self.device], [], [], timeout)[0]:
-                data = os.read(self.device, MTU)
+                data = os.read(self.device, self.mtu)
                 packet = parse(data)
                 delay = self.rule(packet) if packet else None
                 if delay is not None:

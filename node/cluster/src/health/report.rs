@@ -9,7 +9,7 @@ use weir_raft::{DiskSpeed, LinkSpeed, NodeId};
 pub struct Report {
     /// The peers to which its calls fail.
     pub cannot_call: BTreeSet<NodeId>,
-    /// The peers that have not replied to it lately. Unlike a timeout, that limit does not grow with latency.
+    /// The peers that have not replied to it lately. Unlike a timeout, that limit grows only with a steady delay.
     pub overdue: BTreeSet<NodeId>,
     /// It has lately been unable to call a majority.
     pub was_cut_off: bool,

@@ -52,7 +52,8 @@ fn describe(survey: &Survey, node: NodeId, symptom: &Symptom) -> Option<(&'stati
             (
                 "data-lost",
                 format!(
-                    "{name} has lost files of its data directory, and no longer counts as a copy: {remedy}"
+                    "{name} has lost files of its data directory, and no longer counts as a copy: {remedy}. If a rename \
+                     or a mount only hides the files, undo that and restart the node instead"
                 ),
             )
         }

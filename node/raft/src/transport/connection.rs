@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::Uri;
@@ -144,6 +145,7 @@ impl Dialer {
                 );
             }
             path.connected(took);
+            path.segment_bytes.store(stream.segment_bytes().unwrap_or(0), Ordering::Relaxed);
             Ok(stream)
         });
         let slack = || self.path.connect_slack() + self.path.reply_slack();

@@ -170,6 +170,8 @@ pub(crate) struct Path {
     late_replies: Mutex<LateReplies>,
     is_timing_out: AtomicBool,
     connect: Mutex<Duration>,
+    /// The size of a full TCP segment on the newest connection, or 0 if it is unknown.
+    pub(crate) segment_bytes: AtomicUsize,
     unacknowledged: AtomicUsize,
     /// When a socket last accepted some of those bytes.
     wrote_at: Mutex<Instant>,
@@ -190,6 +192,7 @@ impl Path {
             late_replies: Mutex::default(),
             is_timing_out: AtomicBool::new(false),
             connect: Mutex::default(),
+            segment_bytes: AtomicUsize::new(0),
             unacknowledged: AtomicUsize::new(0),
             wrote_at: Mutex::new(Instant::now()),
             progress_at: Mutex::default(),

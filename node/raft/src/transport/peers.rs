@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -125,6 +126,12 @@ impl Peers {
     /// The measured round-trip time to a peer. It is zero until the peer's first reply.
     pub fn round_trip(&self, to: NodeId) -> Duration {
         self.path(to).round_trip()
+    }
+
+    /// How many bytes fill one TCP segment to a peer, or 0 if that is unknown.
+    #[doc(hidden)]
+    pub fn segment_bytes(&self, to: NodeId) -> usize {
+        self.path(to).segment_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns how much longer a WAL write plus a round trip to the farthest reachable peer take than they would on a

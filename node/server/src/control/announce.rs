@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 use weir_cluster::ShardId;
@@ -30,8 +31,9 @@ const RETRY: Duration = Duration::from_millis(200);
 const RETRY_DISCONNECTED: Duration = Duration::from_millis(20);
 /// A peer that has not called for this long may be unable to. Its replies then say so, and are fetched at [`RETRY`].
 const CALL_OVERDUE: Duration = Duration::from_millis(1300);
-/// An announcement is padded to this size, which fills a packet. It then fails on a link that loses only full packets.
-const MESSAGE_BYTES_MIN: usize = 1500;
+/// An announcement is padded to fill a packet, so that it fails on a link that loses only full packets. These are the sizes
+/// of an Ethernet frame and of the largest usual jumbo frame.
+const PADDED_BYTES: RangeInclusive<usize> = 1500..=9216;
 /// Changes closer together than this go out as one announcement.
 const GATHER: Duration = Duration::from_millis(5);
 /// A reply counts as a measurement of the peer's clock only if its round trip took at most this long.
@@ -101,7 +103,8 @@ struct Usage {
 }
 
 impl Message {
-    fn encode(env: &Env, topology: &Topology, clock: Option<&StampClock>) -> Bytes {
+    fn encode(env: &Env, topology: &Topology, clock: Option<&StampClock>, packet_bytes: usize) -> Bytes {
+        let padded_bytes = packet_bytes.clamp(*PADDED_BYTES.start(), *PADDED_BYTES.end());
         let (view, none) = (topology.view(), ReplicaReports::new());
         let (announcement, replicas) =
             (Announcement::of(env, topology), view.reports(view.me).unwrap_or(&none));
@@ -114,7 +117,7 @@ impl Message {
         let encoded =
             postcard::to_allocvec(&(announcement, replicas, ports, usage, time, health)).and_then(|bytes| {
                 // The padding has a length, so that a later release can append further parts.
-                let padding = "\0".repeat(MESSAGE_BYTES_MIN.saturating_sub(bytes.len()));
+                let padding = "\0".repeat(padded_bytes.saturating_sub(bytes.len()));
                 postcard::to_extend(&padding, bytes)
             });
         match encoded {
@@ -198,7 +201,7 @@ pub fn answer(
     }
     message.apply(topology, from);
     topology.called_by(from);
-    Ok(Message::encode(env, topology, clock))
+    Ok(Message::encode(env, topology, clock, payload.len()))
 }
 
 /// Exchanges announcements with all peers.
@@ -318,14 +321,16 @@ impl Announcer {
 
     async fn exchange(&self, to: NodeId) -> Result<(), ExchangeError> {
         report_replicas(&self.topology, &self.shards);
-        let payload = Message::encode(&self.env, &self.topology, Some(&*self.clock));
+        let packet_bytes = self.peers.segment_bytes(to);
+        let payload = Message::encode(&self.env, &self.topology, Some(&*self.clock), packet_bytes);
         let sent = self.env.clock.mono();
         let answer = self.peers.call(to, Rpc::Announce.number(), payload, CALL_TIMEOUT).await;
         let message = answer
             .map_err(ExchangeError::Call)
             .and_then(|bytes| Message::decode(&bytes))
             .inspect_err(|_| self.topology.missed(to))?;
-        let round_trip_ms = (self.env.clock.mono() - sent).as_millis() as u64;
+        let round_trip = self.env.clock.mono() - sent;
+        let round_trip_ms = round_trip.as_millis() as u64;
         // The peer read its clock at some point during the round trip, so a slow round trip gives only a lower bound.
         message.update_clock(
             &self.clock,
@@ -337,7 +342,7 @@ impl Announcer {
         );
         self.clock.heard_reply(to, message.time, sent);
         message.apply(&self.topology, to);
-        self.topology.heard_from(to);
+        self.topology.replied_after(to, round_trip);
         Ok(())
     }
 }
@@ -352,7 +357,7 @@ mod tests {
         let reports = ReplicaReports::from([(ShardId(3), ReplicaReport { applied: 900, caught_up: true })]);
         sender.set_reports(1, Some(reports.clone()));
         sender.set_disk_reserve_used(1, Some(3));
-        let bytes = Message::encode(&env, &sender, None);
+        let bytes = Message::encode(&env, &sender, None, 0);
         answer(&env, &receiver, None, 1, &bytes).unwrap();
         assert_eq!(receiver.view().reports(1), Some(&reports));
         assert_eq!(receiver.view().disk_reserve_used(1), Some(3));
@@ -367,12 +372,24 @@ mod tests {
     }
 
     #[test]
+    fn an_announcement_and_its_reply_each_fill_a_packet() {
+        let (env, topology) = (Env::system(), Topology::new(1));
+        for (packet_bytes, expected) in [(0, 1500), (1448, 1500), (8948, 8948), (65_483, 9216)] {
+            let call = Message::encode(&env, &topology, None, packet_bytes);
+            let reply = answer(&env, &Topology::new(2), None, 1, &call).unwrap();
+            for message in [call, reply] {
+                assert!((expected..expected + 8).contains(&message.len()), "{} bytes", message.len());
+            }
+        }
+    }
+
+    #[test]
     fn one_announcement_gives_a_starting_node_the_cluster_time() {
         let env = Env::system();
         let [running, starting] = [0, 1].map(|peers| StampClock::new(env.clock.clone(), 500, peers));
         let ahead_ms = env.clock.wall_ms() + 3_600_000;
         running.saw(ahead_ms);
-        let bytes = Message::encode(&env, &Topology::new(1), Some(&running));
+        let bytes = Message::encode(&env, &Topology::new(1), Some(&running), 0);
         answer(&env, &Topology::new(2), Some(&starting), 1, &bytes).unwrap();
         assert!(starting.is_known() && starting.stamp_ms() >= ahead_ms);
     }
@@ -386,7 +403,7 @@ mod tests {
             topology.set_map(map.into());
         };
         let received = || {
-            answer(&env, &receiver, None, 1, &Message::encode(&env, &sender, None)).unwrap();
+            answer(&env, &receiver, None, 1, &Message::encode(&env, &sender, None, 0)).unwrap();
             receiver.view().replica_ports(1)
         };
         let ports = ReplicaPorts { plaintext: 7101, tls: 7201 };
