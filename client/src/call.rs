@@ -1,6 +1,6 @@
 //! The retry loop of a call: routing, classifying replies, and backoff.
 
-use crate::command::{Args, Repeat, Unit};
+use crate::command::{Args, Repeat, Target, Unit};
 use crate::connection::{Broken, Connection, NotAfter, OpenError};
 use crate::error::{Error, ServerError};
 use crate::nodes::Lent;
@@ -240,14 +240,17 @@ impl<'a> Call<'a> {
             inner.nodes.set_aside(&connection).await;
             return Attempt::NotSent(format!("{at} is a standby"));
         }
-        let written = slot.filter(|_| self.unit.repeat != Repeat::Read);
+        let is_write = self.unit.repeat != Repeat::Read;
+        let guessed =
+            (is_write && self.unit.target == Target::Any).then(|| inner.guess_written_slots(self.unit));
+        let slots = guessed.as_deref().unwrap_or(slot.as_slice());
         // The transaction of a watch follows on the same connection.
-        if let Some(slot) = slot.filter(|_| written.is_some() || self.keep_connection)
-            && let Err(failed) = self.revoke_unanswered(&connection, slot, until).await
+        if (is_write || self.keep_connection)
+            && let Err(failed) = self.revoke_unanswered(&connection, slots, until).await
         {
             return failed;
         }
-        let sent = written.map(|slot| inner.writes.begin(slot, connection.session()));
+        let sent = is_write.then(|| inner.writes.begin(slots, connection.session()));
         let frame = self.by_source.as_ref().unwrap_or(&self.unit.frame);
         let frame = if ask { asking(frame) } else { frame.clone() };
         let replies = self.unit.replies + usize::from(ask);
@@ -303,33 +306,49 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Makes sure that no earlier write to `slot` that got no reply can still take effect.
+    /// Makes sure that no earlier write to `slots` that got no reply can still take effect.
     async fn revoke_unanswered(
         &self,
         connection: &Connection,
-        slot: u16,
+        slots: &[u16],
         until: Instant,
     ) -> Result<(), Attempt> {
         let inner = self.inner;
-        while let Some(session) = inner.writes.to_revoke(slot) {
-            if Some(session) == connection.session() {
+        let _turn = match slots.len() >= usize::from(crate::SLOTS) {
+            true => Some(timeout_at(until, inner.writes.revoking_all.lock()).await.map_err(|_| {
+                Attempt::NotSent("timed out waiting for the revocation of earlier writes".into())
+            })?),
+            false => None,
+        };
+        while let revocations = inner.writes.to_revoke(slots)
+            && !revocations.is_empty()
+        {
+            if revocations.iter().any(|(_, session)| Some(*session) == connection.session()) {
                 inner.nodes.renew_sessions(connection).await;
                 return Err(Attempt::NoSession);
             }
+            let mut frame = Vec::new();
+            revocations.iter().for_each(|(slot, session)| session.revoke(*slot).args.encode(&mut frame));
             // It is safe to repeat, so it need not wait as long as the write may.
             let until = until.min(Instant::now() + inner.options.attempt_timeout * self.attempts.max(1));
-            match connection.call(session.revoke(slot).unit().frame, 1, None, until).await {
-                Ok(values) if values.first().and_then(ErrorKind::of_value) == Some(ErrorKind::ReadOnly) => {
-                    return Err(Attempt::Answered(values));
-                }
-                // A permanent error comes from a cluster that has no sessions yet.
-                Ok(values) if verdict(&values) == Verdict::Final => inner.writes.revoked(slot, session),
-                Ok(values) => return Err(Attempt::Answered(values)),
+            let replies = match connection.call(frame.into(), revocations.len(), None, until).await {
+                Ok(replies) => replies,
                 Err(broken) => {
                     inner.nodes.set_aside(connection).await;
                     return Err(Attempt::NotSent(broken.to_string()));
                 }
+            };
+            let mut refusal = None;
+            for ((slot, session), reply) in revocations.into_iter().zip(replies) {
+                match verdict(std::slice::from_ref(&reply)) {
+                    // A permanent error comes from a cluster that has no sessions yet.
+                    Verdict::Final => inner.writes.revoked(slot, session),
+                    // The write itself has not been sent.
+                    Verdict::Unknown(why) => refusal = Some(Attempt::NotSent(why)),
+                    _ => refusal = Some(Attempt::Answered(vec![reply])),
+                }
             }
+            refusal.map_or(Ok(()), Err)?;
         }
         Ok(())
     }

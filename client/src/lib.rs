@@ -100,6 +100,7 @@ mod error;
 mod fan_in;
 mod handler_scope;
 mod io_thread;
+mod keyless;
 mod nodes;
 mod observe;
 mod options;

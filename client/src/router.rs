@@ -4,10 +4,11 @@ use crate::command::{Cmd, Unit};
 use crate::connection::{Connection, OpenError};
 use crate::contacts::Contacts;
 use crate::error::Error;
+use crate::keyless;
 use crate::nodes::Nodes;
 use crate::options::Options;
 use crate::topology::{Topology, is_client_port, is_read_only_map, is_standalone, is_standby};
-use crate::writes::Writes;
+use crate::writes::{METADATA, Writes};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
@@ -103,6 +104,16 @@ impl Router {
     /// Returns the slot that routes a unit. All calls to a database that is not sharded share one route.
     pub(crate) fn slot_of(&self, unit: &Unit) -> Result<Option<u16>, Error> {
         if self.options.is_sharded() { unit.slot() } else { Ok(Some(0)) }
+    }
+
+    /// The slots to which a unit without keys may write.
+    pub(crate) fn guess_written_slots(&self, unit: &Unit) -> Vec<u16> {
+        let mut slots = keyless::written_slots(&unit.frame);
+        if !self.options.is_sharded() {
+            slots.iter_mut().filter(|slot| **slot != METADATA).for_each(|slot| *slot = 0);
+            slots.dedup();
+        }
+        slots
     }
 
     /// Picks the slot's leader if it is known, otherwise a random node. Skips `avoid` if possible.

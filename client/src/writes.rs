@@ -11,6 +11,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use weir_resp::Value;
 
 const WORD_BITS: u16 = u64::BITS as u16;
+/// Stands for the users, functions and settings in a list of slots.
+pub(crate) const METADATA: u16 = SLOTS;
+/// The most revocations that are sent at once.
+const REVOCATIONS_MAX: usize = 1024;
 
 /// The ID of a connection's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +28,8 @@ impl Session {
     }
 
     pub(crate) fn revoke(self, slot: u16) -> Cmd {
-        Cmd::read("CLIENT REVOKE").arg(format!("{:032x}", self.0)).int(slot)
+        let cmd = Cmd::read("CLIENT REVOKE").arg(format!("{:032x}", self.0));
+        if slot == METADATA { cmd } else { cmd.int(slot) }
     }
 }
 
@@ -35,23 +40,32 @@ pub(crate) struct Writes {
     /// The slots and sessions of the writes that got no reply. A slot's entries go before its next write is sent.
     unanswered: Mutex<BTreeSet<(u16, Session)>>,
     has_unanswered: AtomicBool,
+    /// Held while a call revokes sessions in all slots, so that concurrent calls do not repeat that work.
+    pub(crate) revoking_all: tokio::sync::Mutex<()>,
 }
 
 impl Default for Writes {
     fn default() -> Writes {
         let slots = (0..SLOTS / WORD_BITS).map(|_| AtomicU64::new(0)).collect();
-        Writes { slots, unanswered: Mutex::default(), has_unanswered: AtomicBool::new(false) }
+        Writes {
+            slots,
+            unanswered: Mutex::default(),
+            has_unanswered: AtomicBool::new(false),
+            revoking_all: Default::default(),
+        }
     }
 }
 
 impl Writes {
     /// Records a write that is about to be sent. It counts as unanswered unless [`SentWrite::settle`] is called.
-    pub(crate) fn begin(&self, slot: u16, session: Option<Session>) -> SentWrite<'_> {
-        let (word, bit) = (&self.slots[usize::from(slot / WORD_BITS)], 1 << (slot % WORD_BITS));
-        if word.load(Ordering::Relaxed) & bit == 0 {
-            word.fetch_or(bit, Ordering::Relaxed);
+    pub(crate) fn begin<'a>(&'a self, slots: &'a [u16], session: Option<Session>) -> SentWrite<'a> {
+        for slot in slots.iter().filter(|slot| **slot != METADATA) {
+            let (word, bit) = (&self.slots[usize::from(slot / WORD_BITS)], 1 << (slot % WORD_BITS));
+            if word.load(Ordering::Relaxed) & bit == 0 {
+                word.fetch_or(bit, Ordering::Relaxed);
+            }
         }
-        SentWrite { writes: self, slot, session }
+        SentWrite { writes: self, slots, session }
     }
 
     /// Records a command without keys that may write anywhere, such as `FLUSHALL`.
@@ -59,13 +73,14 @@ impl Writes {
         self.slots.iter().for_each(|word| word.store(u64::MAX, Ordering::Relaxed));
     }
 
-    /// Returns a session that must be revoked before the next write to `slot`.
-    pub(crate) fn to_revoke(&self, slot: u16) -> Option<Session> {
+    /// Returns the next revocations that must precede a write to `slots`.
+    pub(crate) fn to_revoke(&self, slots: &[u16]) -> Vec<(u16, Session)> {
         if !self.has_unanswered.load(Ordering::Acquire) {
-            return None;
+            return Vec::new();
         }
-        let of_slot = (slot, Session(0))..=(slot, Session(u128::MAX));
-        self.unanswered.lock().range(of_slot).next().map(|(_, session)| *session)
+        let unanswered = self.unanswered.lock();
+        let of_slot = |slot: &u16| unanswered.range((*slot, Session(0))..=(*slot, Session(u128::MAX)));
+        slots.iter().flat_map(of_slot).take(REVOCATIONS_MAX).copied().collect()
     }
 
     pub(crate) fn revoked(&self, slot: u16, session: Session) {
@@ -97,7 +112,7 @@ pub(crate) fn adopting(ranges: &[(u16, u16)], wait: Unit) -> Unit {
 /// A write in flight.
 pub(crate) struct SentWrite<'a> {
     writes: &'a Writes,
-    slot: u16,
+    slots: &'a [u16],
     session: Option<Session>,
 }
 
@@ -112,8 +127,8 @@ impl Drop for SentWrite<'_> {
     fn drop(&mut self) {
         if let Some(session) = self.session {
             let mut unanswered = self.writes.unanswered.lock();
-            unanswered.insert((self.slot, session));
-            self.writes.has_unanswered.store(true, Ordering::Release);
+            unanswered.extend(self.slots.iter().map(|slot| (*slot, session)));
+            self.writes.has_unanswered.store(!unanswered.is_empty(), Ordering::Release);
         }
     }
 }
@@ -125,19 +140,19 @@ mod tests {
     #[test]
     fn only_an_unanswered_write_has_its_session_revoked_and_only_for_its_slot() {
         let (writes, session) = (Writes::default(), Session(7));
-        writes.begin(5, Some(session)).settle();
-        assert_eq!(writes.to_revoke(5), None);
-        drop(writes.begin(5, Some(session)));
-        assert_eq!((writes.to_revoke(5), writes.to_revoke(6)), (Some(session), None));
+        writes.begin(&[5], Some(session)).settle();
+        assert_eq!(writes.to_revoke(&[5]), []);
+        drop(writes.begin(&[5, METADATA], Some(session)));
+        assert_eq!(writes.to_revoke(&[4, 5, 6]), [(5, session)]);
         writes.revoked(5, session);
-        assert_eq!(writes.to_revoke(5), None);
+        assert_eq!(writes.to_revoke(&[5, METADATA]), [(METADATA, session)]);
     }
 
     #[test]
     fn ranges_cover_the_written_slots() {
         let writes = Writes::default();
         for slot in [3, 9, 64, SLOTS - 1] {
-            writes.begin(slot, None).settle();
+            writes.begin(&[slot], None).settle();
         }
         assert_eq!(writes.slot_ranges(), [(3, 9), (64, 64), (SLOTS - 1, SLOTS - 1)]);
     }

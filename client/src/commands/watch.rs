@@ -61,10 +61,10 @@ impl Watch {
             Err(_) => return lost_watch(),
         }
         // An unanswered write may yet change a watched key. The caller's next attempt revokes it.
-        if slot.is_some_and(|slot| inner.writes.to_revoke(slot).is_some()) {
+        if !inner.writes.to_revoke(slot.as_slice()).is_empty() {
             return lost_watch();
         }
-        let sent = slot.map(|slot| inner.writes.begin(slot, connection.session()));
+        let sent = inner.writes.begin(slot.as_slice(), connection.session());
         let mut values = match connection.call(rest, unit.replies - 1, None, deadline).await {
             Ok(values) => values,
             Err(Broken::NotSent(_)) => return lost_watch(),
@@ -74,9 +74,7 @@ impl Watch {
         if let Verdict::Unknown(why) = verdict {
             return Err(Error::unknown(why));
         }
-        if let Some(sent) = sent {
-            sent.settle();
-        }
+        sent.settle();
         if verdict == Verdict::NoSession {
             inner.nodes.renew_sessions(connection).await;
         }

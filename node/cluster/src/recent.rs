@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// How many change IDs are remembered.
-const MAX: usize = 64;
+pub(crate) const MAX: usize = 64;
 
 /// Ids of the last changes, oldest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ pub mod acl {
             node: &Arc<Node>,
             edit: impl Fn(&BTreeMap<Vec<u8>, super::user::User>) -> Result<(Edit, T), String> + Send,
         ) -> Result<T, String> {
-            crate::control::users::change(&node.metadata, &node.acl, edit).await
+            crate::control::users::change(&node.metadata, &node.acl, None, edit).await
         }
     }
     pub mod check {

@@ -5,12 +5,13 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
-use weir_client::{Client, Error, Options};
+use weir_client::{Client, Error, Value};
 use weir_harness::connection::words;
 use weir_harness::gate::Gates;
+use weir_harness::process::Cluster;
 use weir_harness::proxy::{Action, serve_gated};
 use weir_harness::testing::{
-    ask, assert_has, connect, leader_of, metric, plain, receive, script, start, wait_until,
+    ask, ask_until, assert_has, connect, leader_of, metric, plain, receive, script, start, wait_until,
 };
 
 const SETTINGS: &str = "--shards 1 --plain-port {plain-port}";
@@ -116,6 +117,39 @@ async fn a_thawed_node_also_checks_pipelines_that_exceed_its_buffers() -> Result
 }
 
 #[tokio::test]
+async fn a_blocked_client_above_the_buffer_limits_holds_up_no_other_after_a_thaw() -> Result<()> {
+    const PADDING_COMMANDS: usize = 12_000;
+    let mut cluster = start(1, &format!("{SETTINGS} --maxmemory 4mb --client-output-buffer-limit 4mb")).await;
+    let padding = format!("EXISTS {}\r\n", "x".repeat(1000)).repeat(PADDING_COMMANDS);
+    let address = ("127.0.0.1", cluster.plain_port(0));
+    let mut clients = Vec::new();
+    for first in ["BLPOP q 0", "RPUSH q job"] {
+        let mut client = TcpStream::connect(address).await?;
+        cluster.pause(0)?;
+        let pipeline = format!("{first}\r\n{padding}");
+        let thaw = async {
+            sleep(FREEZE).await;
+            cluster.resume(0)
+        };
+        let (sent, thawed) = tokio::join!(client.write_all(pipeline.as_bytes()), thaw);
+        sent?;
+        thawed?;
+        clients.push(client);
+        if clients.len() == 1 {
+            wait_until("it blocks", async || metric(&cluster, 0, "weir_waiters", &[]).await == Some(1.0))
+                .await;
+        }
+    }
+    for (client, first) in clients.iter_mut().zip(["*2\r\n$1\r\nq\r\n$3\r\njob\r\n", ":1\r\n"]).rev() {
+        let expected = format!("{first}{}", ":0\r\n".repeat(PADDING_COMMANDS));
+        let mut replies = vec![0; expected.len()];
+        client.read_exact(&mut replies).await?;
+        assert!(replies == expected.as_bytes());
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_revoked_session_writes_nothing_on_any_node() -> Result<()> {
     let cluster = start(3, SETTINGS).await;
     for node in 0..3 {
@@ -138,26 +172,74 @@ async fn a_revoked_session_writes_nothing_on_any_node() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_revoked_session_flushes_nothing_and_changes_no_metadata() -> Result<()> {
+    let cluster = start(3, SETTINGS).await;
+    let leader = leader_of(&cluster, "k").await;
+    let mut other = plain(&cluster, (leader + 2) % 3).await;
+    script(&mut other, "ACL SETUSER reader on nopass +get => OK").await;
+    for mut late in [connect(&cluster, leader).await, plain(&cluster, (leader + 1) % 3).await] {
+        let session = ask(&mut late, "CLIENT SESSION").await;
+        script(&mut other, &format!("CLIENT REVOKE {session} 0 => OK\nSET k 1 => OK")).await;
+        assert_has(&ask(&mut late, "FLUSHALL").await, "-NOSESSION");
+
+        // Neither that revocation nor one by a user without such rights covers the metadata.
+        let mut reader = plain(&cluster, leader).await;
+        script(&mut reader, &format!("AUTH reader any => OK\nCLIENT REVOKE {session} => OK")).await;
+        script(&mut late, "ACL SETUSER u off => OK").await;
+        script(&mut other, &format!("CLIENT REVOKE {session} => OK")).await;
+        // The node may get the revocation's map a moment later.
+        ask_until(&mut late, "FUNCTION FLUSH", |reply| reply.starts_with("-NOSESSION")).await;
+        for change in ["ACL DELUSER u", "CONFIG SET maxmemory 1gb"] {
+            assert_has(&ask(&mut late, change).await, "-NOSESSION");
+        }
+        script(&mut other, "GET k => 1\nACL USERS => [default, reader, u]").await;
+        ask(&mut late, "CLIENT SESSION").await;
+        script(&mut late, "FLUSHALL => OK\nACL DELUSER u => 1\nGET k => nil").await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_write_that_a_proxy_delays_does_not_undo_the_next_one() -> Result<()> {
     let cluster = start(1, SETTINGS).await;
+    let set = async |client: &Client| client.set("k", 3).await.map(drop);
+    let unkeyed = |command: &'static str| {
+        async move |client: &Client| client.raw(command).query::<Value>().await.map(drop)
+    };
+    let keyed = async |client: &Client| client.set("k", 2).await.map(drop);
+    delay_one_call(&cluster, keyed, set, "GET k => 3").await?;
+    for late in ["DEL k", "FLUSHALL", "EVAL return(redis.call('DEL','k')) 0"] {
+        delay_one_call(&cluster, unkeyed(late), set, "GET k => 3").await?;
+    }
+    delay_one_call(&cluster, keyed, unkeyed("FLUSHALL"), "GET k => nil").await?;
+    // The later call changes nothing.
+    delay_one_call(&cluster, unkeyed("ACL SETUSER u"), unkeyed("ACL DELUSER u"), "ACL USERS => [default]")
+        .await
+}
+
+/// Holds the call `late` in a proxy until its client has given up on it and made the call `next`. Then runs `check`.
+async fn delay_one_call(
+    cluster: &Cluster,
+    late: impl AsyncFn(&Client) -> Result<(), Error>,
+    next: impl AsyncFn(&Client) -> Result<(), Error>,
+    check: &str,
+) -> Result<()> {
     let (listener, gates) = (TcpListener::bind("127.0.0.1:0").await?, Gates::default());
     let (address, server) =
         (listener.local_addr()?.to_string(), ([127, 0, 0, 1], cluster.plain_port(0)).into());
     let rules = || [|_| Action::DeliverAt(Instant::now()); 2];
     let scenario = async {
-        let client =
-            Client::connect_with([address], Options::default().timeout(Duration::from_secs(1))).await?;
+        let client = Client::connect([address]).await?;
         client.set("k", 1).await?;
         gates.hold_randomly(1.0, &mut rand::SeedableRng::seed_from_u64(0));
-        let abandoned = client.set("k", 2).await;
-        assert!(matches!(abandoned, Err(Error::Unknown { .. })), "{abandoned:?}");
-        // The client may need a few attempts to give up on the old connection.
-        wait_until("the next write succeeds", async || client.set("k", 3).await.is_ok()).await;
+        let abandoned = timeout(Duration::from_millis(100), late(&client)).await;
+        assert!(abandoned.is_err(), "{abandoned:?}");
+        next(&client).await?;
         gates.open();
-        let mut reader = plain(&cluster, 0).await;
+        let mut reader = plain(cluster, 0).await;
         for _ in 0..10 {
             sleep(Duration::from_millis(20)).await;
-            script(&mut reader, "GET k => 3").await;
+            script(&mut reader, check).await;
         }
         Ok(())
     };

@@ -69,6 +69,12 @@ impl Checked {
         self.may_all
     }
 
+    /// Whether the user may run the command `row`, whatever its keys and channels.
+    #[doc(hidden)]
+    pub fn may_run(&self, row: &'static Row) -> bool {
+        self.selectors.iter().any(|selector| selector.may_run(row, &[]))
+    }
+
     /// Whether the user may access the channel `name`. With `is_pattern`, `name` is a subscription pattern, which must
     /// equal one of the user's channel patterns.
     pub fn may_hear(&self, name: &[u8], is_pattern: bool) -> bool {

@@ -50,6 +50,12 @@ impl SharedSettings {
     pub fn made(&self, id: u64) -> bool {
         self.recent.has(id)
     }
+
+    /// Whether the change with this ID may have been applied since `version`.
+    #[doc(hidden)]
+    pub fn may_have_made(&self, id: u64, version: u64) -> bool {
+        self.made(id) || self.version > version + crate::recent::MAX as u64
+    }
 }
 
 impl ClusterMap {

@@ -164,7 +164,12 @@ pub(crate) fn revoke(args: &[Bytes]) -> Parsed {
     let Some(session) = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok()) else {
         return Err(Refused::from("ERR invalid session ID: pass the reply of CLIENT SESSION"));
     };
-    call(ClientCall::Revoke { session, slot: slot(&args[3])? })
+    let slot = match &args[3..] {
+        [] => None,
+        [number] => Some(slot(number)?),
+        _ => return Err(crate::errors::wrong_arity("client|revoke")),
+    };
+    call(ClientCall::Revoke { session, slot })
 }
 
 pub(crate) fn adopt(args: &[Bytes]) -> Parsed {
@@ -283,8 +288,8 @@ pub(crate) fn help(_: &[Bytes]) -> Parsed {
             "    Describe the tracking options of this connection.",
             "SESSION",
             "    Bind this connection's writes to the current leaders, and return a session ID.",
-            "REVOKE <session> <slot>",
-            "    Keep the late writes of a session to a slot from taking effect.",
+            "REVOKE <session> [<slot>]",
+            "    Keep the late writes of a session to a slot, or else to users, functions and settings, from taking effect.",
             "ADOPT <first-slot> <last-slot> [<first-slot> <last-slot> ...]",
             "    Make WAIT on this connection cover all earlier writes to these slots.",
             "UNPAUSE",

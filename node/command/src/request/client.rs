@@ -53,8 +53,8 @@ pub enum ClientCall {
     Revoke {
         /// The ID that SESSION returned.
         session: u128,
-        /// The slot to which the session may have written.
-        slot: Slot,
+        /// The slot to which the session may have written. `None` stands for the users, functions and settings.
+        slot: Option<Slot>,
     },
     /// ADOPT.
     #[doc(hidden)]

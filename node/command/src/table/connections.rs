@@ -145,12 +145,12 @@ const CLIENT: &[Row] = &[
         "Binds this connection's writes to the current leaders, and returns a session ID.",
         "",
     ),
-    plain("client|revoke", 4, ANYTIME, client::revoke).doc(
+    plain("client|revoke", -3, ANYTIME, client::revoke).doc(
         CONNECTION,
         REDIS_VERSION,
         "O(1)",
-        "Keeps the late writes of a session to a slot from taking effect.",
-        "session slot",
+        "Keeps the late writes of a session from taking effect.",
+        "session [slot]",
     ),
     plain("client|adopt", -4, ANYTIME, client::adopt).doc(
         CONNECTION,

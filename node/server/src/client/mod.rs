@@ -3,6 +3,7 @@
 pub(crate) mod binding;
 pub(crate) mod drain;
 pub mod inbox;
+pub(crate) mod overdraft;
 pub mod pause;
 pub(crate) mod stalls;
 
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use drain::{Drain, Phase};
 use futures_util::task::AtomicWaker;
 use inbox::{Delivery, Inbox};
+use overdraft::Overdrafts;
 use parking_lot::Mutex;
 use stalls::Stalls;
 use std::collections::BTreeMap;
@@ -39,6 +41,7 @@ pub struct Clients {
     pub(crate) memory: Arc<ClientMemory>,
     pub(crate) drain: Drain,
     pub(crate) stalls: Arc<Stalls>,
+    pub(crate) overdrafts: Overdrafts,
 }
 
 #[derive(Debug, Default)]
@@ -78,7 +81,7 @@ pub struct Client {
     stalls: Arc<Stalls>,
     /// The connection was found open after this many of the node's stalls.
     checked_stalls: AtomicU64,
-    binding: Mutex<Option<Binding>>,
+    binding: Mutex<Option<Arc<Binding>>>,
     waker: AtomicWaker,
 }
 
@@ -345,7 +348,12 @@ impl Client {
 
     /// Opens or ends the connection's session.
     pub(crate) fn set_binding(&self, binding: Option<Binding>) {
-        *self.binding.lock() = binding;
+        *self.binding.lock() = binding.map(Arc::new);
+    }
+
+    /// The connection's session, if it has one.
+    pub(crate) fn binding(&self) -> Option<Arc<Binding>> {
+        self.binding.lock().clone()
     }
 
     /// What the leader of `shard` needs to check the connection's writes, if it has a session.

@@ -6,12 +6,10 @@
 
 use crate::planted;
 use parking_lot::Mutex;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use weir_env::BoxFuture;
-use weir_env::time::{Instant, timeout};
+use tokio::sync::watch;
+use weir_env::time::Instant;
 
 /// How often [`Stalls::tick`] must be called.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -19,8 +17,8 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 const STALL_MIN: Duration = Duration::from_millis(400);
 /// After this much silence, a socket has delivered everything that arrived during a stall.
 pub(crate) const QUIET: Duration = Duration::from_millis(20);
-/// How long a connection waits for [`Stalls::overdraft`]. Its holder may be blocked.
-const OVERDRAFT_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The most input that the sockets of both ends of a connection are assumed to hold.
+pub(crate) const UNREAD_BYTES_MAX: usize = 16 << 20;
 
 /// Counts the stalls of one node.
 #[derive(Debug)]
@@ -33,7 +31,6 @@ pub(crate) struct Stalls {
     counting: Mutex<()>,
     /// The count at the last tick.
     ticked: watch::Sender<u64>,
-    overdraft: Arc<Semaphore>,
 }
 
 impl Default for Stalls {
@@ -44,7 +41,6 @@ impl Default for Stalls {
             count: AtomicU64::new(0),
             counting: Mutex::new(()),
             ticked: watch::Sender::new(0),
-            overdraft: Arc::new(Semaphore::new(1)),
         }
     }
 }
@@ -68,12 +64,6 @@ impl Stalls {
     /// Waits until there have been more than `count` stalls, and returns their number.
     pub(crate) async fn more_than(&self, count: u64) -> u64 {
         self.ticked.subscribe().wait_for(|ticked| *ticked > count).await.map_or(count, |ticked| *ticked)
-    }
-
-    /// Waits for the right to buffer input beyond the limits, which one connection has at a time. `None` after a timeout.
-    pub(crate) fn overdraft(&self) -> BoxFuture<'static, Option<OwnedSemaphorePermit>> {
-        let permit = self.overdraft.clone().acquire_owned();
-        Box::pin(async { timeout(OVERDRAFT_WAIT_MAX, permit).await.ok()?.ok() })
     }
 
     fn now_ms(&self) -> u64 {

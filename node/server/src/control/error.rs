@@ -1,5 +1,6 @@
 //! The errors of changes to the cluster map.
 
+use crate::client::binding::NO_SESSION;
 use crate::routing::redirect::NO_LEADER;
 use weir_command::errors::UNKNOWN;
 use weir_stream::Cause;
@@ -18,6 +19,9 @@ pub(crate) enum ChangeError {
     /// The cluster's role in a standby pair forbids the change.
     #[error("{}", Cause::ReadOnly.text())]
     ReadOnly,
+    /// The client's session was revoked.
+    #[error("{}", NO_SESSION)]
+    NoSession,
     #[error("ERR a script that the cluster is to know has at most {bytes_max} bytes")]
     ScriptTooLarge { bytes_max: usize },
     #[error("ERR too many users, at most {max}")]

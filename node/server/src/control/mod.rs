@@ -9,6 +9,7 @@ pub(crate) mod health;
 pub(crate) mod map;
 pub(crate) mod metadata;
 pub(crate) mod migration;
+mod revocation;
 pub(crate) mod scripts;
 pub(crate) mod settings;
 pub(crate) mod standby;

@@ -2,6 +2,7 @@
 
 use super::error::ChangeError;
 use super::metadata::MetadataClient;
+use crate::client::binding::Binding;
 use crate::planted;
 use weir_cluster::map::MetaCommand;
 use weir_cluster::map::settings::{SettingsChange, SharedSettings};
@@ -14,13 +15,14 @@ use weir_env::time::Instant;
 /// The meta group has no leader, or the outcome is unknown.
 pub(crate) async fn change(
     metadata: &MetadataClient,
+    session: Option<&Binding>,
     values: Vec<(String, Option<String>)>,
 ) -> Result<(), ChangeError> {
     let queued_at = (Instant::now(), metadata.topology.map().epoch);
     let turn = metadata.settings_change.lock().await;
     let until = metadata.deadline(queued_at);
     loop {
-        let (id, base) = (metadata.env.rng.u64(), metadata.topology.map().shared_settings.version());
+        let (id, base) = (metadata.env.rng.u64(), metadata.map_for(session)?.shared_settings.version());
         let command = MetaCommand::ChangeSettings(SettingsChange { id, base, values: values.clone() });
         metadata.propose_until_seen(&command, until, |map| map.shared_settings.version() != base).await?;
         if metadata.topology.map().shared_settings.made(id) {

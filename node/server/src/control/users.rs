@@ -3,6 +3,7 @@
 
 use super::error::ChangeError;
 use super::metadata::MetadataClient;
+use crate::client::binding::Binding;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use weir_cluster::acl::directory::{Directory, UserChange};
@@ -34,11 +35,12 @@ pub struct Edit {
 pub(crate) async fn change<T, E: From<ChangeError>>(
     metadata: &MetadataClient,
     directory: &Directory,
+    session: Option<&Binding>,
     edit: impl Fn(&BTreeMap<Vec<u8>, User>) -> Result<(Edit, T), E> + Send,
 ) -> Result<T, E> {
     let until = Instant::now() + metadata.timeout();
     loop {
-        let users = metadata.topology.map().users.clone();
+        let users = metadata.map_for(session)?.users.clone();
         let list = users.list(directory.required());
         let (edit, answer) = edit(&list)?;
         if edit.put.is_empty() && edit.remove.is_empty() {

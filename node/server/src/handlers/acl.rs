@@ -1,6 +1,7 @@
 //! The ACL command.
 
 use super::error_reply;
+use crate::client::binding::Binding;
 use crate::control::error::ChangeError;
 use crate::control::users::{Edit, change};
 use crate::node::Node;
@@ -70,10 +71,10 @@ pub(super) fn now(node: &Node, user: &Bytes, call: AclCall) -> Result<Reply, Acl
 }
 
 /// Executes ACL SETUSER or DELUSER, which change the users of the whole cluster.
-pub(super) async fn later(node: &Arc<Node>, call: AclCall) -> Reply {
+pub(super) async fn later(node: &Arc<Node>, call: AclCall, session: Option<&Binding>) -> Reply {
     let changed: Result<Reply, AclError> = match call {
         AclCall::SetUser { name, rules } => {
-            change(&node.metadata, &node.acl, |users| {
+            change(&node.metadata, &node.acl, session, |users| {
                 let rules: Vec<&[u8]> = rules.iter().map(|rule| &rule[..]).collect();
                 let old = users.get(&name[..]).cloned().unwrap_or_default();
                 let new = old.with_rules(&rules).map_err(AclError::InvalidRule)?;
@@ -86,7 +87,7 @@ pub(super) async fn later(node: &Arc<Node>, call: AclCall) -> Reply {
             .await
         }
         AclCall::DelUser(names) => {
-            change(&node.metadata, &node.acl, |users| {
+            change(&node.metadata, &node.acl, session, |users| {
                 let mut remove: Vec<Bytes> =
                     names.iter().filter(|name| users.contains_key(&name[..])).cloned().collect();
                 remove.sort();

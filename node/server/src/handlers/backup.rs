@@ -68,7 +68,7 @@ pub(super) async fn restore_settings(node: &Arc<Node>, pairs: &[(Bytes, Bytes)])
             return weir_command::error(format!("ERR '{name}' is not a setting of the whole cluster"));
         }
     }
-    config::set(node, pairs, true).await
+    config::set(node, pairs, true, None).await
 }
 
 async fn change(

@@ -3,6 +3,7 @@
 mod redis_names;
 
 use super::{acl, bulk, info};
+use crate::client::binding::Binding;
 use crate::control;
 use crate::node::Node;
 use bytes::Bytes;
@@ -49,7 +50,15 @@ pub(super) fn get(node: &Node, patterns: &[Bytes], is_plain_port: bool) -> Reply
 
 /// CONFIG SET, which applies either all pairs or none. On the plain port, settings of [`Scope::Cluster`] change on all
 /// nodes.
-pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: bool) -> Reply {
+pub(super) async fn set(
+    node: &Arc<Node>,
+    pairs: &[(Bytes, Bytes)],
+    plain_port: bool,
+    session: Option<&Binding>,
+) -> Reply {
+    if let Err(why) = node.metadata.map_for(session) {
+        return error(why);
+    }
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let failed = |key: &str, why: &str| {
         error(format!("ERR CONFIG SET failed (possibly related to argument '{key}') - {why}"))
@@ -126,7 +135,7 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
         }
     }
     let changes_map = !shared.is_empty();
-    if changes_map && let Err(why) = control::settings::change(&node.metadata, shared).await {
+    if changes_map && let Err(why) = control::settings::change(&node.metadata, session, shared).await {
         return error(why);
     }
     if let Some(password) = password {
@@ -136,7 +145,7 @@ pub(super) async fn set(node: &Arc<Node>, pairs: &[(Bytes, Bytes)], plain_port: 
             false => vec![Bytes::from_static(b"resetpass"), format!(">{password}").into()],
         };
         let change = AclCall::SetUser { name: Bytes::from_static(DEFAULT), rules };
-        match acl::later(node, change).await {
+        match acl::later(node, change, session).await {
             Reply::Ok => {}
             // Any other error would claim that nothing has changed.
             _ if changes_map => return error(UNKNOWN),

@@ -7,6 +7,7 @@ use super::plain_port::{self, NO_CLUSTER};
 use super::wait::Wait;
 use super::{acl, bulk, client, cluster, config, diagnostics, functions, info, scan, scripts, weir};
 use crate::client::Kind;
+use crate::client::binding::Binding;
 use crate::node::Node;
 use crate::session::{Session, Written};
 use bytes::Bytes;
@@ -140,18 +141,20 @@ pub(crate) async fn later(
     written: Written,
     kind: Kind,
     caller: Caller,
+    session: Option<Arc<Binding>>,
 ) -> (Reply, Written) {
+    let session = session.as_deref();
     let is_plain_port = kind == Kind::Whole;
     let scope = || Scope::of(&node, is_plain_port, caller);
     let reply = match call {
         Control::Info(sections) => Reply::text(info::info_for(&node, &sections, is_plain_port, caller)),
         Control::Cluster(args) => cluster::execute_for(&node, &args, caller).await,
-        Control::Acl(call) => acl::later(&node, call).await,
+        Control::Acl(call) => acl::later(&node, call, session).await,
         Control::Scripting(call) => scripts::later(&node, call).await,
         Control::Function(FunctionCall::Change(change)) => {
-            functions::change(&node, change, is_plain_port).await
+            functions::change(&node, change, is_plain_port, session).await
         }
-        Control::ConfigSet(pairs) => config::set(&node, &pairs, is_plain_port).await,
+        Control::ConfigSet(pairs) => config::set(&node, &pairs, is_plain_port, session).await,
         Control::ConfigRewrite => config::rewrite(&node).await,
         Control::Observe(call) => diagnostics::later(&node, call).await,
         Control::Weir(call) => Box::pin(weir::execute(&node, call)).await,
@@ -165,7 +168,11 @@ pub(crate) async fn later(
         Control::Flush | Control::FlushDb if caller.replica_port => error(LEADS_NOTHING),
         Control::Flush | Control::FlushDb => {
             let all = matches!(call, Control::Flush) && node.topology.map().level().has(Feature::Databases);
-            return if is_plain_port { plain_port::flush(&node, all).await } else { flush(&node, all).await };
+            return if is_plain_port {
+                plain_port::flush(&node, all, session).await
+            } else {
+                flush(&node, all, session).await
+            };
         }
         Control::Wait { replicas, timeout } => {
             let wait = Wait::start(&node, written, is_plain_port, timeout, replicas > 0).await;
@@ -180,8 +187,14 @@ pub(crate) async fn later(
     (reply, Written::default())
 }
 
-/// Executes ACL, SCRIPT, FUNCTION or CONFIG for `user`, without the connection's session.
-pub(crate) async fn metadata(node: Arc<Node>, call: Control, user: Bytes, kind: Kind) -> Reply {
+/// Executes ACL, SCRIPT, FUNCTION or CONFIG for `user`, without the connection's other state.
+pub(crate) async fn metadata(
+    node: Arc<Node>,
+    call: Control,
+    user: Bytes,
+    kind: Kind,
+    session: Option<Arc<Binding>>,
+) -> Reply {
     let now = match call {
         Control::Acl(call) => acl::now(&node, &user, call).map_err(Control::Acl),
         Control::Scripting(call) => scripts::now(&node, call).map_err(Control::Scripting),
@@ -191,7 +204,9 @@ pub(crate) async fn metadata(node: Arc<Node>, call: Control, user: Bytes, kind: 
     };
     match now {
         Ok(reply) => reply,
-        Err(call) => Box::pin(later(node, call, Written::default(), kind, Caller::default())).await.0,
+        Err(call) => {
+            Box::pin(later(node, call, Written::default(), kind, Caller::default(), session)).await.0
+        }
     }
 }
 

@@ -1,11 +1,13 @@
 //! FLUSHALL and FLUSHDB on the shards that this node leads.
 
 use super::cluster::lines;
+use crate::client::binding::{Binding, NO_SESSION, expired, is_expired};
 use crate::node::Node;
 use crate::routing::redirect::{NO_LEADER, Redirect};
 use crate::session::Written;
 use futures_util::future::join_all;
 use std::time::Duration;
+use weir_cluster::ShardId;
 use weir_command::error;
 use weir_command::errors::{BUSY, DISK_FULL, UNKNOWN};
 use weir_env::time::Instant;
@@ -26,6 +28,8 @@ pub(super) enum FlushError {
     Unknown,
     #[error("{}", Cause::ReadOnly.text())]
     ReadOnly,
+    #[error("{}", NO_SESSION)]
+    NoSession,
     #[error("{}", DISK_FULL)]
     DiskFull,
     #[error("{}", BUSY)]
@@ -36,13 +40,21 @@ pub(super) enum FlushError {
 }
 
 /// Empties database 0, or `all` databases, with one log entry in each shard that this node leads.
-pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
+pub(super) async fn flush(node: &Node, all: bool, session: Option<&Binding>) -> (Reply, Written) {
     let command = if all { Command::FlushAll } else { Command::Flush };
     let until = Instant::now() + node.router.hold_max();
     let led: Vec<ShardHandle> = node.shards.all().into_iter().filter(is_leader).collect();
+    if let Err(failure) = check_session(node, session, led.iter().map(ShardHandle::id)) {
+        return (error(failure.to_string()), Written::default());
+    }
+    let mut is_repeated = false;
     let answers = loop {
-        let round = join_all(led.iter().map(|shard| flush_shard(shard, &command, until))).await;
+        let round = join_all(led.iter().map(|shard| flush_shard(shard, &command, session, until))).await;
         let (mut answers, handovers): (Vec<_>, Vec<_>) = round.into_iter().unzip();
+        if std::mem::replace(&mut is_repeated, true) && combined_outcome(&answers).is_err() {
+            // The earlier round has taken effect.
+            answers.push(Answer::Unknown);
+        }
         // A handover may have taken keys to a shard that was already empty.
         if !handovers.contains(&true) || combined_outcome(&answers).is_err() {
             break answers;
@@ -78,6 +90,17 @@ pub(super) async fn flush(node: &Node, all: bool) -> (Reply, Written) {
     (refusal.map_or(Reply::Ok, error), written)
 }
 
+/// Refuses a session that has ended for one of the shards. Otherwise the others would be flushed, and the outcome be unknown.
+pub(super) fn check_session(
+    node: &Node,
+    session: Option<&Binding>,
+    shards: impl IntoIterator<Item = ShardId>,
+) -> Result<(), FlushError> {
+    let view = node.topology.view();
+    let is_current = |session: &Binding| shards.into_iter().all(|shard| session.is_current(&view, shard));
+    if session.is_none_or(is_current) { Ok(()) } else { Err(FlushError::NoSession) }
+}
+
 /// Whether this node serves the shard, or knows another live leader of it.
 fn has_leader(node: &Node, shard: &ShardHandle) -> bool {
     let view = node.topology.view();
@@ -96,11 +119,23 @@ fn is_leader(shard: &ShardHandle) -> bool {
 
 /// Empties one shard, and retries while this node leads the shard but cannot serve it. Also returns whether it waited
 /// for a slot handover.
-async fn flush_shard(shard: &ShardHandle, command: &Command, until: Instant) -> (Answer, bool) {
+async fn flush_shard(
+    shard: &ShardHandle,
+    command: &Command,
+    session: Option<&Binding>,
+    until: Instant,
+) -> (Answer, bool) {
     let mut handover = false;
     loop {
-        let answer = match shard.write(command.clone(), None, None).await {
-            answer if is_read_only(&answer) => answer,
+        let admitted = match session {
+            Some(session) => shard.for_session(session.claim(shard.id())),
+            None => Some(shard.clone()),
+        };
+        let Some(write) = admitted.map(|shard| shard.write(command.clone(), None, None)) else {
+            return (expired(), handover);
+        };
+        let answer = match write.await {
+            answer if is_refused(&answer) => answer,
             Answer::Reply { reply: Reply::Error(_), .. } => {
                 handover = true;
                 Answer::Moved
@@ -116,7 +151,12 @@ async fn flush_shard(shard: &ShardHandle, command: &Command, until: Instant) -> 
     }
 }
 
-pub(super) fn is_read_only(answer: &Answer) -> bool {
+/// Whether the shard has replied that it will not flush.
+pub(super) fn is_refused(answer: &Answer) -> bool {
+    is_read_only(answer) || is_expired(answer)
+}
+
+fn is_read_only(answer: &Answer) -> bool {
     matches!(answer, Answer::Reply { reply: Reply::Error(Refusal::Known(Cause::ReadOnly)), .. })
 }
 
@@ -124,13 +164,15 @@ pub(super) fn is_read_only(answer: &Answer) -> bool {
 /// shard was changed.
 pub(super) fn combined_outcome(answers: &[Answer]) -> Result<(), FlushError> {
     let any = |is: fn(&Answer) -> bool| answers.iter().any(is);
-    let is_done = |answer: &Answer| matches!(answer, Answer::Reply { .. }) && !is_read_only(answer);
+    let is_done = |answer: &Answer| matches!(answer, Answer::Reply { .. }) && !is_refused(answer);
     if answers.iter().all(is_done) {
         Ok(())
     } else if any(is_done) || any(|answer| matches!(answer, Answer::Unknown)) {
         Err(FlushError::Unknown)
     } else if any(is_read_only) {
         Err(FlushError::ReadOnly)
+    } else if any(is_expired) {
+        Err(FlushError::NoSession)
     } else if any(|answer| matches!(answer, Answer::OutOfSpace)) {
         Err(FlushError::DiskFull)
     } else if any(|answer| matches!(answer, Answer::Busy)) {
@@ -149,10 +191,11 @@ mod tests {
         let done = || Answer::Reply { reply: Reply::Ok, index: 3 };
         assert_eq!(combined_outcome(&[]), Ok(()), "a node that leads nothing has nothing to do");
         assert_eq!(combined_outcome(&[done(), done()]), Ok(()));
-        for refused in [|| Answer::Moved, || Answer::Busy, || Answer::OutOfSpace] {
+        for refused in [|| Answer::Moved, || Answer::Busy, || Answer::OutOfSpace, expired] {
             assert_eq!(combined_outcome(&[done(), refused()]), Err(FlushError::Unknown));
             assert_eq!(combined_outcome(&[refused(), Answer::Unknown]), Err(FlushError::Unknown));
         }
+        assert_eq!(combined_outcome(&[expired(), Answer::Busy]), Err(FlushError::NoSession));
         assert_eq!(combined_outcome(&[Answer::Moved, Answer::Busy]), Err(FlushError::Busy));
         assert_eq!(combined_outcome(&[Answer::OutOfSpace, Answer::Busy]), Err(FlushError::DiskFull));
         assert_eq!(combined_outcome(&[Answer::Moved, Answer::Moved]), Err(FlushError::NoLeader));

@@ -5,6 +5,7 @@
 
 use super::error_reply;
 use super::scripts::kill;
+use crate::client::binding::Binding;
 use crate::control::error::ChangeError;
 use crate::node::Node;
 use bytes::Bytes;
@@ -115,11 +116,21 @@ pub(super) fn stats(node: &Node, functions: &Functions) -> Reply {
 
 /// Changes the libraries of the whole cluster. A client of the plain port sends a change only once, so it gets the
 /// errors of a standalone Redis for a repeated one.
-pub(super) async fn change(node: &Arc<Node>, change: Change, is_plain_port: bool) -> Reply {
-    try_change(node, change, is_plain_port).await.unwrap_or_else(error_reply)
+pub(super) async fn change(
+    node: &Arc<Node>,
+    change: Change,
+    is_plain_port: bool,
+    session: Option<&Binding>,
+) -> Reply {
+    try_change(node, change, is_plain_port, session).await.unwrap_or_else(error_reply)
 }
 
-async fn try_change(node: &Arc<Node>, change: Change, is_plain_port: bool) -> Result<Reply, FunctionError> {
+async fn try_change(
+    node: &Arc<Node>,
+    change: Change,
+    is_plain_port: bool,
+    session: Option<&Binding>,
+) -> Result<Reply, FunctionError> {
     let (given, policy) = match &change {
         Change::Load { text, replace } => {
             let current = node.topology.map().functions.clone();
@@ -151,7 +162,7 @@ async fn try_change(node: &Arc<Node>, change: Change, is_plain_port: bool) -> Re
         if node.topology.map().pairing.is_read_only() {
             return Err(ChangeError::ReadOnly.into());
         }
-        let functions = node.topology.map().functions.clone();
+        let functions = node.metadata.map_for(session)?.functions.clone();
         let (libraries, deleted) = match &change {
             Change::Delete(name) => {
                 let name = String::from_utf8_lossy(name).into_owned();

@@ -2,7 +2,8 @@
 //! nodes.
 
 use super::cluster::scope::{Scope, read_replica};
-use super::flush::{FlushError, combined_outcome, is_read_only, no_leader};
+use super::flush::{FlushError, check_session, combined_outcome, is_refused, no_leader};
+use crate::client::binding::Binding;
 use crate::node::Node;
 use crate::routing::forward::{Forwarded, Tried};
 use crate::routing::redirect::NO_LEADER;
@@ -131,7 +132,10 @@ pub(crate) async fn plain_database_problem(node: &Arc<Node>) -> Option<String> {
 }
 
 /// Empties database 0, or `all` databases: one log entry for each shard, and more if slots move meanwhile.
-pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
+pub(super) async fn flush(node: &Arc<Node>, all: bool, session: Option<&Binding>) -> (Reply, Written) {
+    if let Err(failure) = check_session(node, session, owners(node)) {
+        return (error(failure.to_string()), Written::default());
+    }
     let until = Instant::now() + node.router.hold_max();
     let reports_slots = node.topology.map().level().has(Feature::DataMovement);
     let transfer = if all { Transfer::FlushAll } else { Transfer::Flush };
@@ -141,13 +145,15 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool) -> (Reply, Written) {
         let map = node.topology.map();
         let shards = map.shards.iter().filter(|shard| left.overlaps(&SlotSet::new(shard.slots.clone())));
         let flush = async |shard| {
-            (shard, node.forwarder.insist(shard, Forwarded::Write(command.clone(), None), until).await)
+            let (work, claim) =
+                (Forwarded::Write(command.clone(), None), session.map(|session| session.claim(shard)));
+            (shard, node.forwarder.insist_for(claim, shard, work, until).await)
         };
         let flushed: Vec<_> = shards.map(|shard| flush(shard.id)).collect();
         for (shard, answer) in join_all(flushed).await {
             let answer = answer.unwrap_or(Answer::Moved);
             match &answer {
-                answer if is_read_only(answer) => {}
+                answer if is_refused(answer) => {}
                 // A migration is handing slots over.
                 Answer::Reply { reply: Reply::Error(_), .. } => continue,
                 Answer::Reply { reply, index } => {

@@ -10,11 +10,23 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use weir_cluster::level::Feature;
 use weir_command::error;
+use weir_command::table::find_full;
 use weir_env::BoxFuture;
 use weir_env::time::Instant;
 use weir_shard::{Answer, SessionId};
 use weir_stream::transfer::SlotSet;
 use weir_stream::{Reply, Slot, SlotRange};
+
+/// The commands that CLIENT REVOKE covers without a slot.
+const MAP_CHANGES: [&str; 7] = [
+    "acl|deluser",
+    "acl|setuser",
+    "config|set",
+    "function|delete",
+    "function|flush",
+    "function|load",
+    "function|restore",
+];
 
 /// CLIENT SESSION. It works at any format level, so that a connection is protected from the finalize on.
 pub(super) fn open(node: &Node, session: &Session) -> Reply {
@@ -29,10 +41,15 @@ pub(crate) fn start_revoke(
     node: &Arc<Node>,
     session: &Session,
     id: u128,
-    slot: Slot,
+    slot: Option<Slot>,
 ) -> BoxFuture<'static, Reply> {
+    // Such a user has nothing to revoke, and must not be able to hold up the changes of others.
+    let may_run = |name: &&str| find_full(name.as_bytes()).is_some_and(|row| session.user.may_run(row));
+    if slot.is_none() && !MAP_CHANGES.iter().any(may_run) {
+        return Box::pin(std::future::ready(Reply::Ok));
+    }
     let (mut done, reply) = oneshot::channel();
-    let (owned, slot) = (node.clone(), session.database.home_slot().unwrap_or(slot));
+    let (owned, slot) = (node.clone(), slot.map(|slot| session.database.home_slot().unwrap_or(slot)));
     let task = async move {
         tokio::select! {
             biased;
@@ -44,10 +61,13 @@ pub(crate) fn start_revoke(
     Box::pin(async move { reply.await.unwrap_or_else(|_| error(NO_LEADER.to_string())) })
 }
 
-async fn revoke(node: &Node, id: SessionId, slot: Slot) -> Reply {
+async fn revoke(node: &Node, id: SessionId, slot: Option<Slot>) -> Reply {
     if let Err(why) = node.topology.map().level().require(Feature::Level10) {
         return error(format!("ERR {why}"));
     }
+    let Some(slot) = slot else {
+        return node.metadata.revoke(id).await.map_or_else(error, |()| Reply::Ok);
+    };
     // The client may know both clusters of a pair, and its write has gone to the other one.
     if node.topology.map().pairing.is_read_only() {
         return error("READONLY a standby cannot revoke a session: ask the primary");

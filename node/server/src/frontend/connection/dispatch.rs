@@ -328,7 +328,8 @@ impl Connection {
         }
         let kind = self.session.client.kind;
         let caller = Caller::of(&self.node.config, &self.session.client);
-        let handler = dispatch::later(self.node.clone(), control, self.session.written.clone(), kind, caller);
+        let (written, binding) = (self.session.written.clone(), self.session.client.binding());
+        let handler = dispatch::later(self.node.clone(), control, written, kind, caller, binding);
         let stage = Stage::Future(Box::pin(async move {
             let (reply, written_more) = handler.await;
             let is_failed_write = row.is(WRITE) && reply == error(UNKNOWN);

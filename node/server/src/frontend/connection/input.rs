@@ -10,6 +10,8 @@ use super::output::Output;
 use super::pipeline::Pipeline;
 use super::{OUTPUT_PAUSE_BYTES, READ_AHEAD_BYTES};
 use crate::client::Kind;
+use crate::client::overdraft::Overdraft;
+use crate::client::stalls::UNREAD_BYTES_MAX;
 use crate::node::Node;
 use crate::session::Session;
 use bytes::{Bytes, BytesMut};
@@ -21,10 +23,9 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
 use weir_config::settings::Settings;
 use weir_env::time::{Instant, Sleep, sleep_until};
-use weir_env::{BoxStream, in_place};
+use weir_env::{BoxFuture, BoxStream, in_place};
 use weir_resp::{Decoder, Limits, ProtocolError};
 
 /// The size of the stack buffer that [`poll_chunk`] reads into.
@@ -33,8 +34,6 @@ const READ_BYTES: usize = 16 * 1024;
 const QUEUE_BYTES_MIN: usize = 1 << 20;
 /// With more input than this behind a blocking command, an exhausted budget closes the connection.
 const BLOCKED_BYTES_MAX: usize = 64 << 20;
-/// How much of a client's pipeline is assumed to wait in the network while the connection does not read.
-pub(super) const UNREAD_BYTES_MAX: u64 = 16 << 20;
 /// A larger buffer is grown off the runtime's threads, because copying it may take milliseconds.
 const GROW_INLINE_BYTES_MAX: usize = 1 << 20;
 /// A client that accepts no output for this long has stopped reading.
@@ -96,8 +95,8 @@ struct Flow {
     stall: Option<(Instant, Pin<Box<Sleep>>)>,
     /// The rest of the client's pipeline was rejected.
     rejected: bool,
-    /// The right to exceed the limits until the queue is empty, and the bytes that may be buffered meanwhile.
-    overdraft: Option<(OwnedSemaphorePermit, usize)>,
+    /// The right to exceed the limits until the queue is empty.
+    overdraft: Option<Overdraft>,
 }
 
 impl Flow {
@@ -173,12 +172,16 @@ impl Input {
 
     /// The position in the received bytes at which the last decoded command ends.
     pub(super) fn decoded_bytes(&self) -> u64 {
-        self.received_bytes - (self.buffer.len() + self.flow.queue_bytes) as u64
+        self.received_bytes - self.buffered_bytes() as u64
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.buffer.len() + self.flow.queue_bytes
     }
 
     /// Records that a write has failed, and that the client has not been sent the error yet.
     pub(super) fn note_failed_write(&mut self) {
-        let unread_bytes = if self.is_socket_empty { 0 } else { UNREAD_BYTES_MAX };
+        let unread_bytes = if self.is_socket_empty { 0 } else { UNREAD_BYTES_MAX as u64 };
         self.bytes_before_failure = self.received_bytes + unread_bytes;
     }
 
@@ -237,6 +240,16 @@ impl Input {
         if self.flow.rejected && self.flow.is_stalled_for(CLOSE_AFTER, cx) {
             return Err(io::ErrorKind::TimedOut.into());
         }
+        if self.is_overdraft_recalled(cx, node) {
+            tracing::warn!(
+                client = %session.client.addr,
+                input_bytes = self.buffered_bytes(),
+                "closing client connection: after a stall, its input exceeds the buffer limits and does not run \
+                 (client-query-buffer-limit, maxmemory)"
+            );
+            self.reject_pipeline();
+            return Ok(Received::Rejected(PIPELINE_TOO_LONG));
+        }
         if self.has_ended || session.closing && output.len() == 0 {
             return Ok(Received::Nothing);
         }
@@ -291,21 +304,39 @@ impl Input {
 
     /// Whether no more input may be read ahead.
     pub(super) fn is_full(&self, node: &Node) -> bool {
-        let bytes = self.buffer.len() + self.flow.queue_bytes;
+        let bytes = self.buffered_bytes();
         let within_limit = !self.before_login && bytes < node.settings.client_query_buffer_limit.size();
-        let within_overdraft = self.flow.overdraft.as_ref().is_some_and(|(_, bytes_max)| bytes < *bytes_max);
+        let within_overdraft =
+            self.flow.overdraft.as_ref().is_some_and(|overdraft| bytes < overdraft.bytes_max);
         bytes >= QUEUE_BYTES_MIN && !within_overdraft && !(within_limit && node_has_room(node))
     }
 
-    /// Whether [`Input::overdraw`] may be called.
-    pub(super) fn may_overdraw(&self) -> bool {
-        !self.before_login && self.flow.overdraft.is_none()
+    /// Obtains the right to read all input that may wait in the network, whatever the limits. Returns `false` if there is no
+    /// room for that. `turn` holds the wait between calls.
+    pub(super) fn poll_overdraft(
+        &mut self,
+        cx: &mut Context<'_>,
+        node: &Node,
+        turn: &mut Option<BoxFuture<'static, Overdraft>>,
+    ) -> Poll<bool> {
+        if self.before_login {
+            return Poll::Ready(false);
+        }
+        if let Some(held) = &mut self.flow.overdraft {
+            return Poll::Ready(node.clients.overdrafts.extend(held));
+        }
+        let turn = turn.get_or_insert_with(|| node.clients.overdrafts.wait(self.buffered_bytes()));
+        self.flow.overdraft = Some(ready!(turn.as_mut().poll(cx)));
+        Poll::Ready(true)
     }
 
-    /// Allows reading all input that may wait in the network, whatever the limits.
-    pub(super) fn overdraw(&mut self, permit: OwnedSemaphorePermit) {
-        let bytes_max = self.buffer.len() + self.flow.queue_bytes + UNREAD_BYTES_MAX as usize;
-        self.flow.overdraft = Some((permit, bytes_max));
+    fn is_overdraft_recalled(&mut self, cx: &mut Context<'_>, node: &Node) -> bool {
+        // A large command makes progress as it moves to the decoder's buffer.
+        let dequeued_bytes = self.received_bytes - self.flow.queue_bytes as u64;
+        self.flow
+            .overdraft
+            .as_mut()
+            .is_some_and(|held| node.clients.overdrafts.recalls(held, dequeued_bytes, cx))
     }
 
     /// Passes the overdraft on if nothing is queued.
@@ -356,7 +387,7 @@ impl Input {
         output: &Output,
         pipeline: &Pipeline,
     ) -> io::Result<bool> {
-        let bytes = self.buffer.len() + self.flow.queue_bytes;
+        let bytes = self.buffered_bytes();
         let within_limit = !self.before_login && bytes < node.settings.client_query_buffer_limit.size();
         let fits = within_limit && (bytes < QUEUE_BYTES_MIN || node_has_room(node));
         if !self.has_output_room(node, output) {
@@ -364,7 +395,14 @@ impl Input {
                 return Ok(self.flow.is_stalled_for(STALLED_AFTER, cx));
             }
             if self.flow.is_stalled_for(REJECT_AFTER, cx) {
-                self.reject_pipeline(session, output, bytes);
+                tracing::warn!(
+                    client = %session.client.addr,
+                    input_bytes = bytes,
+                    output_bytes = output.len(),
+                    "closing client connection: it keeps sending without reading its replies \
+                     (client-query-buffer-limit)"
+                );
+                self.reject_pipeline();
             }
             return Ok(false);
         }
@@ -383,14 +421,7 @@ impl Input {
         Ok(blocked && fits)
     }
 
-    fn reject_pipeline(&mut self, session: &Session, output: &Output, input_bytes: usize) {
-        tracing::warn!(
-            client = %session.client.addr,
-            input_bytes,
-            output_bytes = output.len(),
-            "closing client connection: it keeps sending without reading its replies \
-             (client-query-buffer-limit)"
-        );
+    fn reject_pipeline(&mut self) {
         // Freeing a long queue takes time.
         in_place(|| self.flow = Flow { rejected: true, ..Flow::default() });
         self.buffer.clear();

@@ -3,14 +3,14 @@
 //! The end of a connection arrives after its input, so the check reads all input before any of it runs. If that does not
 //! fit into the node's budget for client buffers, the connections take turns to exceed the budget.
 
-use super::input::{Input, Received, UNREAD_BYTES_MAX};
-use crate::client::stalls::QUIET;
+use super::input::{Input, Received};
+use crate::client::overdraft::Overdraft;
+use crate::client::stalls::{QUIET, UNREAD_BYTES_MAX};
 use crate::node::Node;
 use crate::session::Session;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use weir_env::time::{Instant, Sleep, sleep};
 use weir_env::{BoxFuture, BoxStream};
 
@@ -33,7 +33,7 @@ struct Running {
     /// The same when the socket was last found empty.
     emptied_at: Option<u64>,
     /// The wait for its turn to exceed the budget.
-    turn: Option<BoxFuture<'static, Option<OwnedSemaphorePermit>>>,
+    turn: Option<BoxFuture<'static, Overdraft>>,
     /// Whether [`AFTER_FULL_BUFFER`] applies.
     is_extended: bool,
     end: Pin<Box<Sleep>>,
@@ -61,7 +61,8 @@ impl StallCheck {
         let Some(stall) = session.client.unchecked_stalls() else { return Poll::Ready(Peer::Connected) };
         // If a stall interrupts the check, the wait for the rest of the input has gone on meanwhile. Starting over would
         // starve large commands on a node that stalls often.
-        let interrupted = self.0.take_if(|running| running.stall != stall);
+        let mut interrupted = self.0.take_if(|running| running.stall != stall);
+        let turn = interrupted.as_mut().and_then(|old| old.turn.take());
         let running = self.0.get_or_insert_with(|| {
             Box::new(Running {
                 stall,
@@ -70,23 +71,15 @@ impl StallCheck {
                     .unwrap_or_else(|| input.decoded_bytes()),
                 emptied_at: None,
                 received_bytes: input.received_bytes(),
-                turn: None,
+                turn,
                 is_extended: false,
                 end: Box::pin(sleep(QUIET)),
             })
         });
         // A client that sends more than the sockets of both ends can hold is connected.
-        while input.received_bytes() - running.received_bytes < UNREAD_BYTES_MAX {
-            if input.is_full(node) {
-                if !input.may_overdraw() {
-                    return Poll::Ready(Peer::Gone);
-                }
-                let turn = running.turn.get_or_insert_with(|| node.clients.stalls.overdraft());
-                let Some(permit) = ready!(turn.as_mut().poll(cx)) else {
-                    running.turn = None;
-                    return Poll::Ready(Peer::Gone);
-                };
-                input.overdraw(permit);
+        while input.received_bytes() - running.received_bytes < UNREAD_BYTES_MAX as u64 {
+            if input.is_full(node) && !ready!(input.poll_overdraft(cx, node, &mut running.turn)) {
+                return Poll::Ready(Peer::Gone);
             }
             // The time spent waiting for room does not count.
             if running.turn.take().is_some() {

@@ -250,13 +250,26 @@ impl Forwarder {
         &self,
         shard: ShardId,
         work: Forwarded,
+        until: Instant,
+    ) -> Result<Answer, Redirect> {
+        self.insist_for(None, shard, work, until).await
+    }
+
+    /// Like [`Self::insist`], for a client that may have a session.
+    pub(crate) async fn insist_for(
+        &self,
+        session: Option<SessionClaim>,
+        shard: ShardId,
+        work: Forwarded,
         mut until: Instant,
     ) -> Result<Answer, Redirect> {
         let mut lost_leaders = 0;
         let until_max = if until > Instant::now() { until + self.write_timeout() } else { until };
         loop {
             let (mut changed, began) = (self.router.topology.changed(), Instant::now());
-            if let Some(Tried::Answered(answer)) = self.attempt(shard, vec![work.clone()]).await.pop() {
+            if let Some(Tried::Answered(answer)) =
+                self.call(shard, vec![work.clone()], session).await.tried.pop()
+            {
                 return Ok(answer);
             }
             if began.elapsed() > RETRY_PAUSE
@@ -337,13 +350,17 @@ impl Forwarder {
                     };
                     work.into_task().map(pipelined).map_or(Started::Left, Started::Pending)
                 }
-                Forwarded::Write(command, wait) => Started::Pending(admitted.write_forwarded(
-                    command,
-                    wait.map(park),
-                    backlog.clone(),
-                    tag(position),
-                    presence.cloned(),
-                )),
+                Forwarded::Write(command, wait) => {
+                    // The caller waits for no receipt of these.
+                    let tag = tag(position).filter(|_| !matches!(command, Command::Transfer(_)));
+                    Started::Pending(admitted.write_forwarded(
+                        command,
+                        wait.map(park),
+                        backlog.clone(),
+                        tag,
+                        presence.cloned(),
+                    ))
+                }
                 Forwarded::Read(query, wait) => {
                     let read = shard.read(query, ReadMode::Leader, wait.map(park), backlog.clone());
                     Started::Pending(read)

@@ -73,12 +73,14 @@ fn is_recovered(work: &Forwarded) -> bool {
 }
 
 impl<'a> Recovery<'a> {
-    /// Gives the commands of `work` their IDs, and registers them with the local replica if that follows `leader`.
+    /// Gives the commands of `work` their IDs, and registers them with the local replica if that follows `leader`. A session
+    /// travels with the IDs, so its commands get them even if none is recovered.
     pub(super) fn prepare(
         forwarder: &'a Forwarder,
         leader: NodeId,
         shard: ShardId,
         work: &[Forwarded],
+        has_session: bool,
     ) -> Self {
         let (router, ids) = (&forwarder.router, &forwarder.request_ids);
         let mut recovery = Recovery {
@@ -91,7 +93,7 @@ impl<'a> Recovery<'a> {
             reported: Vec::new(),
         };
         let level = router.topology.map().level();
-        if !work.iter().any(is_recovered)
+        if !(has_session || work.iter().any(is_recovered))
             || !level.has(Feature::Receipts)
             || work.len() > Tag::CALL_COMMANDS_MAX
         {

@@ -69,7 +69,7 @@ impl Forwarder {
             .map(|until| until.map_or(WAIT_MAX, |until| until.saturating_duration_since(now)))
             .max();
         let limit = longest.unwrap_or_default().min(WAIT_MAX) + self.write_timeout() + MARGIN;
-        let recovery = Recovery::prepare(self, leader, shard, &work);
+        let recovery = Recovery::prepare(self, leader, shard, &work, session.is_some());
         let tracking = recovery.tracking.map(|tracking| Tracking {
             session,
             seen_stalls: Some(self.stalls.of(leader)),

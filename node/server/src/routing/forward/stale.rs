@@ -4,14 +4,11 @@
 //! A call with another number may be older than the last stall, and its client may have left since.
 
 use super::wire::Tracking;
-use crate::client::stalls::Stalls;
+use crate::client::stalls::{Stalls, UNREAD_BYTES_MAX};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_raft::NodeId;
-
-/// A larger call does not fit into the sockets. Receiving it may itself stall a node, so it might never run if it were checked.
-const CHECKED_BYTES_MAX: usize = 16 << 20;
 
 /// The stalls of this node and of the leaders that it calls.
 pub(crate) struct StallCounts {
@@ -40,6 +37,7 @@ impl StallCounts {
     /// Whether a call of this size must go back to its caller.
     pub(super) fn is_stale(&self, tracking: Option<Tracking>, bytes: usize) -> bool {
         let seen = tracking.and_then(|tracking| tracking.seen_stalls);
-        bytes <= CHECKED_BYTES_MAX && seen.is_some_and(|seen| seen != self.own())
+        // A larger call cannot have waited in the sockets. Receiving it may itself stall a node, so it might never run.
+        bytes <= UNREAD_BYTES_MAX && seen.is_some_and(|seen| seen != self.own())
     }
 }

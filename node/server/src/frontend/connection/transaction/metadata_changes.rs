@@ -68,7 +68,13 @@ impl DeferredChanges {
                 session.client.update(|state| state.leaving = true);
             }
             let (user, kind) = (session.user.name.clone(), session.client.kind);
-            Started::Deferred(Box::pin(dispatch::metadata(node.clone(), call, user, kind)))
+            Started::Deferred(Box::pin(dispatch::metadata(
+                node.clone(),
+                call,
+                user,
+                kind,
+                session.client.binding(),
+            )))
         }))
     }
 
