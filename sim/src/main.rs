@@ -18,8 +18,12 @@
 //! | [`cluster`] | real nodes on simulated machines |
 //! | [`invariants`] | safety and liveness checks |
 //! | [`world`] | simulated clocks, network and disks |
+//! | [`stdout`] | printing |
 
 #![deny(unsafe_code)]
+
+#[macro_use]
+mod stdout;
 
 mod cli;
 mod cluster;

@@ -18,6 +18,17 @@ fn what_cannot_be_carried_out_is_2() {
 }
 
 #[test]
+fn a_reader_that_has_left_causes_no_panic() {
+    for command in ["list", "invariants", "example"] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut weir_sim = std::process::Command::new(env!("CARGO_BIN_EXE_weir-sim"));
+        let output = weir_sim.arg(command).stdout(writer).output().expect("weir-sim runs");
+        assert_eq!((output.status.code(), &*String::from_utf8_lossy(&output.stderr)), (Some(141), ""));
+    }
+}
+
+#[test]
 fn a_failure_prints_a_command_that_reproduces_it() {
     let found = expect_status(1, &["explore", "wal", "--seeds", "1..21", "--jobs", "1", "--break", "fsync"]);
     let replay = found.lines().find_map(|line| line.strip_prefix("replay: ")).expect("a replay command");
