@@ -45,7 +45,17 @@ pub(crate) struct Machine {
     pub(super) recorder: RefCell<Option<Recorder>>,
     /// Weak, because a crash must drop everything that the process held.
     node: RefCell<Weak<Node>>,
-    transfers: RefCell<Option<mpsc::UnboundedSender<(u32, NodeId)>>>,
+    orders: RefCell<Option<mpsc::UnboundedSender<Order>>>,
+}
+
+/// What the simulator asks of a running process.
+pub(super) enum Order {
+    Transfer {
+        shard: u32,
+        to: NodeId,
+    },
+    /// As SIGTERM.
+    Stop,
 }
 
 impl Machine {
@@ -58,7 +68,7 @@ impl Machine {
             starts: Cell::default(),
             recorder: RefCell::default(),
             node: RefCell::default(),
-            transfers: RefCell::default(),
+            orders: RefCell::default(),
         })
     }
 
@@ -66,9 +76,9 @@ impl Machine {
         self.node.borrow().upgrade()
     }
 
-    /// Asks the process to transfer its leadership of `shard`. Returns `false` if it does not run.
-    pub(super) fn transfer(&self, shard: u32, to: NodeId) -> bool {
-        self.transfers.borrow().as_ref().is_some_and(|transfers| transfers.send((shard, to)).is_ok())
+    /// Returns `false` if no process runs, or if it is still starting or already stopping.
+    pub(super) fn order(&self, order: Order) -> bool {
+        self.orders.borrow().as_ref().is_some_and(|orders| orders.send(order).is_ok())
     }
 
     /// Returns a new process. Like the `weir` binary, it starts the node again if `--replace` can repair it.
@@ -93,20 +103,21 @@ impl Machine {
         self.starts.set(self.starts.get() + 1);
         let recorder = self.recorder.borrow().clone();
         let _recording = recorder.map(|recorder| recorder.start(running.node()));
-        let (sender, transfers) = mpsc::unbounded_channel();
-        self.transfers.replace(Some(sender));
+        let (sender, orders) = mpsc::unbounded_channel();
+        self.orders.replace(Some(sender));
         tokio::select! {
-        end = running.stopped() => return end.map_err(Exit::Stopped),
+            end = running.stopped() => return end.map_err(Exit::Stopped),
             () = running.asked_to_stop() => {}
-        () = transfer_leaders(running.node(), transfers) => {}
+            () = follow_orders(running.node(), orders) => {}
         }
         running.shutdown().await;
         Ok(())
     }
 }
 
-async fn transfer_leaders(node: &Node, mut transfers: mpsc::UnboundedReceiver<(u32, NodeId)>) {
-    while let Some((shard, to)) = transfers.recv().await {
+/// Returns at [`Order::Stop`].
+async fn follow_orders(node: &Node, mut orders: mpsc::UnboundedReceiver<Order>) {
+    while let Some(Order::Transfer { shard, to }) = orders.recv().await {
         if let Some(replica) = node.shards.get(ShardId(shard)) {
             // The replica may have lost its leadership since the request, so an error is ignored.
             let _ = replica.group().transfer_leader(to).await;

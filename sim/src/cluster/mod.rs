@@ -21,7 +21,7 @@ use weir_raft::{Group, NodeId};
 use weir_server::node::Node;
 use weir_shard::ShardHandle;
 
-use self::machine::Machine;
+use self::machine::{Machine, Order};
 pub(crate) use self::{
     config::{ClusterConfig, Layout, Limits},
     states::Recording,
@@ -242,7 +242,17 @@ impl Cluster {
         else {
             return false;
         };
-        self.machines[leader].transfer(shard, to)
+        self.machines[leader].order(Order::Transfer { shard, to })
+    }
+
+    /// Asks a node to shut down, as SIGTERM does. Returns `false` if it is not serving.
+    pub(crate) fn terminate(&self, index: usize) -> bool {
+        self.machines[index].order(Order::Stop)
+    }
+
+    /// How often a node has started on the machine.
+    pub(crate) fn starts(&self, index: usize) -> u32 {
+        self.machines[index].starts.get()
     }
 
     pub(crate) fn node(&self, index: usize) -> Option<Arc<Node>> {

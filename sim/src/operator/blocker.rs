@@ -45,6 +45,10 @@ pub(crate) enum NodeBlocker {
     StillRunning,
     #[error("is not ready")]
     NotReady,
+    #[error("has not restarted")]
+    NotRestarted,
+    #[error("has a replica that is behind")]
+    Behind,
     #[error("has an old cluster map")]
     OldMap,
     #[error("still has a replica of a removed shard")]

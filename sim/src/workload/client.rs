@@ -47,6 +47,11 @@ impl From<ErrorReply> for Evidence {
     }
 }
 
+/// The address of the plain port of the node whose client port is at `address`.
+pub(crate) fn plain_address(address: &str) -> String {
+    format!("{}:{PLAIN_PORT}", address.rsplit_once(':').map_or(address, |(host, _)| host))
+}
+
 /// One client. Runs one call at a time.
 pub(crate) struct Client {
     nodes: Vec<String>,
@@ -300,10 +305,7 @@ impl Client {
         if self.connections.contains_key(at) {
             return Ok(());
         }
-        let to = match (self.plain, at.rsplit_once(':')) {
-            (true, Some((host, _))) => format!("{host}:{PLAIN_PORT}"),
-            _ => at.to_owned(),
-        };
+        let to = if self.plain { plain_address(at) } else { at.to_owned() };
         let dialed = timeout(self.patience.min(CONNECT_MAX), dial(&self.grid, &to)).await;
         let stream = dialed.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         let mut connection = Connection::new(stream);

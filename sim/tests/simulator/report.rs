@@ -116,6 +116,29 @@ fn a_leader_crash_costs_its_lease_and_less_than_a_random_timeout_more() {
 }
 
 #[test]
+fn a_rolling_restart_costs_less_than_a_failover_and_the_plain_port_adds_a_hop() {
+    let spec = [
+        SMALL.replace("producers = 1", "producers = 3\nclient = \"at-least-once\""),
+        "[[event]]\nat-s = 0.2\nkind = \"rolling-restart\"\ndown-s = 0.5\n".to_owned(),
+        variant("client", ""),
+        variant("plain", "port = \"plain\""),
+    ];
+    let Report { text, json, .. } = report(0, &spec.concat(), &[]);
+    let of = |variant: u32, field: &str| number(&json, &format!("/variants/{variant}/{field}"));
+    for variant in 0..2 {
+        assert!(
+            of(variant, "events/0/duration/p50_ms") > 1500.0 && of(variant, "events/0/unfinished") == 0.0,
+            "{text}"
+        );
+        assert!(
+            of(variant, "longest_gaps/longest_ms") < 200.0 && of(variant, "writes/lost") == 0.0,
+            "{text}"
+        );
+    }
+    assert!(of(1, "appends/p50_ms") > of(0, "appends/p50_ms") + 0.5, "{text}");
+}
+
+#[test]
 fn a_write_on_a_slow_link_does_not_wait_for_the_batch_in_flight() {
     let links = [("a", "b"), ("a", "c"), ("b", "c")]
         .map(|(one, other)| format!("{{ zones = [\"{one}\", \"{other}\"], rtt-ms = 80 }}"));

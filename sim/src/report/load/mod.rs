@@ -21,9 +21,12 @@ use weir_env::Env;
 use weir_resp::ErrorKind;
 
 use self::ledger::{Ledger, SetupError};
-use super::spec::Spec;
+use super::spec::{Port, Spec};
 use crate::{
-    workload::{client::Client, keys_of_every_shard, words},
+    workload::{
+        client::{Client, plain_address},
+        keys_of_every_shard, words,
+    },
     world::{disk::medium::lock, net::Grid},
 };
 
@@ -108,7 +111,11 @@ impl Clients {
         }
         drop(first);
         let options = Options::default().env(env).timeout(RETRY_MAX).attempt_timeout(Duration::from_secs(1));
-        let seeds = [&self.nodes[..self.spec.initial_nodes], &self.nodes[self.spec.standby_nodes()]].concat();
+        let mut seeds =
+            [&self.nodes[..self.spec.initial_nodes], &self.nodes[self.spec.standby_nodes()]].concat();
+        if self.spec.port == Port::Plain {
+            seeds = seeds.iter().map(|seed| plain_address(seed)).collect();
+        }
         let library = weir_client::Client::connect_with(seeds, options).await?;
         let mut workers = Vec::new();
         for number in self.on_host(host, self.spec.consumers) {
@@ -135,9 +142,13 @@ impl Clients {
         if streams <= count { vec![number % streams] } else { (number..streams).step_by(count).collect() }
     }
 
-    /// A RESP client. `id` varies its random choices.
+    /// A RESP client of the load. `id` varies its random choices.
     fn client(&self, id: u64) -> Client {
-        self.client_of(&self.nodes, id)
+        let mut client = self.client_of(&self.nodes, id);
+        if self.spec.port == Port::Plain {
+            client.set_plain();
+        }
+        client
     }
 
     fn client_of(&self, nodes: &[String], id: u64) -> Client {

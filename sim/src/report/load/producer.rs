@@ -16,7 +16,7 @@ use weir_resp::Value;
 
 use super::{Clients, Phase, RETRY_MAX, RETRY_PAUSE, is_passing, ledger::Outcome, now, words};
 use crate::{
-    report::spec::{ClientKind, Confirm},
+    report::spec::{ClientKind, Confirm, Port},
     workload::client::Client,
 };
 
@@ -65,12 +65,16 @@ impl Clients {
                 Sender::Library(library.producer(key).open().await?)
             } else {
                 let leader = library.leader_of(key);
+                let node = match self.spec.port {
+                    Port::Client => {
+                        self.nodes.iter().position(|node| Some(node) == leader.as_ref()).unwrap_or(0)
+                    }
+                    Port::Plain => number % self.spec.initial_nodes,
+                };
                 Sender::Pool(Pool {
                     idle: RefCell::default(),
                     capacity: Semaphore::new(CONNECTIONS_MAX / self.spec.producers.max(self.spec.streams)),
-                    node: Cell::new(
-                        self.nodes.iter().position(|node| Some(node) == leader.as_ref()).unwrap_or(0),
-                    ),
+                    node: Cell::new(node),
                 })
             };
             sinks.push(Rc::new(Sink { stream, sender }));

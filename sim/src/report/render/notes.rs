@@ -1,7 +1,10 @@
 //! The sentences of a report, as plain text.
 
 use super::{Results, counted};
-use crate::report::{spec::Spec, statistics::Figures};
+use crate::report::{
+    spec::{Port, Spec},
+    statistics::Figures,
+};
 
 /// The cluster, the load and the runs.
 pub(super) fn about(results: &Results<'_>) -> String {
@@ -30,8 +33,9 @@ pub(super) fn configuration(spec: &Spec) -> String {
         spec.confirm.map(|confirm| format!(", {}", confirm.command().join(" "))).unwrap_or_default();
     let standby =
         spec.standby.as_ref().map(|standby| format!(", a standby of {}", counted(standby.nodes, "node")));
+    let port = if spec.port == Port::Plain { ", plain port" } else { "" };
     format!(
-        "{shards} of {replicas}, durability {}{confirm}{}",
+        "{shards} of {replicas}, durability {}{port}{confirm}{}",
         spec.durability.name(),
         standby.unwrap_or_default()
     )

@@ -1,6 +1,6 @@
 //! Carries out the events of a specification with the simulated operator's console, and times them against its goal.
 
-use std::{rc::Rc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 use weir_admin::{MoveOptions, Operation};
 use weir_cluster::map::ClusterMap;
@@ -8,8 +8,12 @@ use weir_raft::NodeId;
 
 use super::faults::Faults;
 use crate::{
-    cluster::Cluster,
-    operator::{blocker::Blocker, console::Console, goal::Goal},
+    cluster::{Cluster, groups_of},
+    operator::{
+        blocker::{Blocker, NodeBlocker},
+        console::Console,
+        goal::Goal,
+    },
     report::spec::{Change, Spec},
 };
 
@@ -30,6 +34,13 @@ pub(super) enum Stage {
     Sent(Operation),
     /// The cluster works towards the goal, which it has learned in this map epoch.
     Converging(u64),
+    /// The members from this machine on have yet to be restarted. The cluster must be healthy first.
+    Rolling(usize),
+    /// The node has been asked to stop, after this many starts.
+    Restarting {
+        node: usize,
+        starts: u32,
+    },
     Ended {
         at: Duration,
         finished: bool,
@@ -40,18 +51,23 @@ pub(super) struct Events<'a> {
     spec: &'a Spec,
     console: Rc<Console>,
     goal: Goal,
+    /// The nodes that are shutting down for a restart, and how long each will be down.
+    stopping: BTreeMap<usize, Duration>,
+    /// Those that have exited, and when each starts again.
+    stopped: BTreeMap<usize, Duration>,
     /// In the order of the specification.
     pub(super) begun: Vec<Progress>,
 }
 
 impl<'a> Events<'a> {
     pub(super) fn new(spec: &'a Spec, cluster: &Cluster, console: Rc<Console>) -> Self {
-        Self { spec, console, goal: Goal::new(cluster), begun: Vec::new() }
+        let (stopping, stopped) = Default::default();
+        Self { spec, console, goal: Goal::new(cluster), stopping, stopped, begun: Vec::new() }
     }
 
     pub(super) fn are_over(&self) -> bool {
         let ended = |progress: &Progress| matches!(progress.stage, Stage::Ended { .. });
-        self.begun.len() == self.spec.events.len() && self.begun.iter().all(ended)
+        self.begun.len() == self.spec.events.len() && self.begun.iter().all(ended) && self.stopped.is_empty()
     }
 
     /// Begins the events that are due. The load began at `start`.
@@ -63,6 +79,9 @@ impl<'a> Events<'a> {
         start: Duration,
     ) {
         let now = cluster.world.now();
+        for (node, _) in self.stopped.extract_if(.., |_, at| *at <= now) {
+            faults.set_in_service(node, true, cluster);
+        }
         while let Some(event) = self.spec.events.get(self.begun.len()).filter(|event| start + event.at <= now)
         {
             let stage = match event.change {
@@ -79,6 +98,7 @@ impl<'a> Events<'a> {
                     Stage::Joining(node)
                 }
                 Change::Remove(node) => Stage::Queued(Operation::Remove(self.spec.nodes[node].host())),
+                Change::RollingRestart(_) => Stage::Rolling(0),
                 Change::Reshard(shards) => {
                     let options = MoveOptions { accept_crossslot_errors: true, ..MoveOptions::default() };
                     Stage::Queued(Operation::Reshard { shards, replicas: None, options })
@@ -153,13 +173,55 @@ impl<'a> Events<'a> {
                 self.goal.check(cluster, map)?;
                 Stage::Ended { at: cluster.world.now(), finished: true }
             }
+            (Stage::Rolling(from), Change::RollingRestart(down)) => {
+                self.check_members(cluster, map)?;
+                match (*from..cluster.nodes()).find(|node| self.goal.includes(*node)) {
+                    Some(node) if cluster.terminate(node) => {
+                        self.stopping.insert(node, down);
+                        Stage::Restarting { node, starts: cluster.starts(node) }
+                    }
+                    Some(node) => return Err(self.blocked_by(node, NodeBlocker::NotReady)),
+                    None => Stage::Ended { at: cluster.world.now(), finished: true },
+                }
+            }
+            (Stage::Restarting { node, starts }, _) => {
+                if cluster.starts(*node) == *starts {
+                    return Err(self.blocked_by(*node, NodeBlocker::NotRestarted));
+                }
+                // A fault may have ended the process before it could exit.
+                self.stopping.remove(node);
+                Stage::Rolling(node + 1)
+            }
             _ => return Ok(None),
         };
         Ok(Some(next))
     }
 
+    /// Checks what an operator waits for between two restarts: every member is up, and its replicas have caught up.
+    fn check_members(&self, cluster: &Cluster, map: &ClusterMap) -> Result<(), Blocker> {
+        self.goal.check(cluster, map)?;
+        (0..cluster.nodes()).filter(|node| self.goal.includes(*node)).try_for_each(|index| {
+            let node = cluster
+                .node(index)
+                .filter(|_| !cluster.machines[index].parked.get() && !self.stopping.contains_key(&index));
+            let node = node.ok_or_else(|| self.blocked_by(index, NodeBlocker::NotReady))?;
+            match groups_of(&node).iter().all(|group| group.is_caught_up()) {
+                true => Ok(()),
+                false => Err(self.blocked_by(index, NodeBlocker::Behind)),
+            }
+        })
+    }
+
+    fn blocked_by(&self, node: usize, cause: NodeBlocker) -> Blocker {
+        Blocker::Node { name: self.spec.nodes[node].name.clone(), cause }
+    }
+
     /// Handles a node that exited by itself. Returns `false` if no event explains that.
     pub(super) fn exited(&mut self, node: usize, message: &str, now: Duration) -> bool {
+        if let Some(down) = self.stopping.remove(&node) {
+            self.stopped.insert(node, now + down);
+            return true;
+        }
         let mut explained = false;
         for (progress, event) in self.begun.iter_mut().zip(&self.spec.events) {
             match (event.change, &progress.stage) {

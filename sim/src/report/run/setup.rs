@@ -8,7 +8,7 @@ use crate::{
     operator::console::Console,
     report::{
         load::Clients,
-        spec::{Node, Spec},
+        spec::{Node, Port, Spec},
     },
     world::{LinkTime, World, disk::SimDisk, trace::Trace},
 };
@@ -62,6 +62,7 @@ pub(super) fn build(spec: &Spec, seed: u64) -> (Cluster, Clients, Rc<Console>, R
 
 fn cluster_config(spec: &Spec) -> ClusterConfig {
     let mut config = ClusterConfig::new(spec.initial_nodes, spec.shards);
+    config.plain_port = spec.port == Port::Plain;
     config.layout.spares = spec.standby_nodes().start - spec.initial_nodes;
     config.layout.zones = spec.nodes.iter().map(|node| node.zone.clone()).collect();
     let own = FILE_SIZES.into_iter().chain([("replicas", spec.replicas as u64)]);

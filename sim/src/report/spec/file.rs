@@ -77,6 +77,7 @@ pub(super) struct Load {
     pub(super) producers: Spanned<usize>,
     pub(super) rate: Spanned<f64>,
     pub(super) client: Option<ClientKind>,
+    pub(super) port: Option<Port>,
     pub(super) confirm: Option<Spanned<String>>,
     pub(super) consumers: Spanned<usize>,
     pub(super) work_ms: Option<Spanned<f64>>,
@@ -90,6 +91,17 @@ pub(super) struct Load {
     pub(super) writers_at_once: Vec<Spanned<usize>>,
     #[serde(default)]
     pub(super) zones: Vec<Spanned<String>>,
+}
+
+/// The port that the clients connect to.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Port {
+    /// They follow redirects to each shard's leader.
+    #[default]
+    Client,
+    /// Each stays with one node, which forwards its commands.
+    Plain,
 }
 
 /// What a producer does with an append whose outcome is unknown.
@@ -154,6 +166,7 @@ pub(super) enum EventKind {
     AddNode,
     RemoveNode,
     Reshard,
+    RollingRestart,
 }
 
 /// Overrides of `[cluster]` and `[load]`.
@@ -164,6 +177,7 @@ pub(super) struct Variant {
     #[serde(default)]
     pub(super) settings: Settings,
     pub(super) client: Option<ClientKind>,
+    pub(super) port: Option<Port>,
     pub(super) confirm: Option<Spanned<String>>,
     /// The cluster's members, if they are not all nodes outside `standby`.
     pub(super) nodes: Option<Vec<Spanned<String>>>,

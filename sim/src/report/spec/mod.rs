@@ -17,7 +17,7 @@ use weir_config::Durability;
 pub(crate) use self::diagnostics::SpecError;
 pub(crate) use self::{
     confirm::Confirm,
-    file::{ClientKind, FaultKind, Node},
+    file::{ClientKind, FaultKind, Node, Port},
     placement::Standby,
     timeline::{Change, Event, Fault, Target},
 };
@@ -56,6 +56,7 @@ pub(crate) struct Spec {
     /// Appends per second of all producers together.
     pub(crate) rate: f64,
     pub(crate) client: ClientKind,
+    pub(crate) port: Port,
     pub(crate) confirm: Option<Confirm>,
     pub(crate) consumers: usize,
     /// A consumer's processing time per entry.
@@ -169,6 +170,7 @@ fn check(file: &File, variant: Option<&Variant>, source: &Source<'_>) -> Result<
         producers: source.within(&load.producers, "producers", 1, 1000)?,
         rate,
         client,
+        port: variant.and_then(|variant| variant.port).or(load.port).unwrap_or_default(),
         confirm,
         consumers: source.within(&load.consumers, "consumers", 0, 1000)?,
         work: Duration::from_secs_f64(work_ms.abs() / 1000.0),

@@ -54,6 +54,8 @@ pub(crate) enum Change {
     Add(usize),
     Remove(usize),
     Reshard(u32),
+    /// Each member in turn shuts down, starts again after this time, and catches up.
+    RollingRestart(Duration),
 }
 
 /// What faults and events can refer to.
@@ -87,7 +89,7 @@ impl Context<'_> {
                     target: Target::Nodes(vec![node]),
                     name: format!("{}: disk lost", self.nodes[node].name),
                 }),
-                Change::Add(_) | Change::Remove(_) => {}
+                Change::Add(_) | Change::Remove(_) | Change::RollingRestart(_) => {}
             }
         }
         for fault in &file.faults {
@@ -164,19 +166,24 @@ impl Context<'_> {
                 let shards = self.source.within(shards, "shards", 1, SHARDS_MAX)?;
                 (Change::Reshard(shards), format!("reshard to {shards}"))
             }
+            (EventKind::RollingRestart, None, None, None, down) => {
+                (Change::RollingRestart(down.unwrap_or_default()), "rolling restart".to_owned())
+            }
             _ => {
                 let keys = match kind {
                     EventKind::ReplaceNode => "replace-node takes `node` and, optionally, `down-s`",
                     EventKind::AddNode => "add-node takes `node` and `zone`",
                     EventKind::RemoveNode => "remove-node takes `node`",
                     EventKind::Reshard => "reshard takes `shards`",
+                    EventKind::RollingRestart => "rolling-restart takes only `down-s`, which is optional",
                 };
                 let message = format!("besides `at-s` and `timeout-s`, {keys}");
                 return Err(self.source.error(&event.kind.span(), &message));
             }
         };
         let timeout = self.duration(&event.timeout_s, "timeout-s")?;
-        let timeout = down.unwrap_or_default() + timeout.unwrap_or(EVENT_TIMEOUT);
+        let stops = if kind == EventKind::RollingRestart { self.nodes.len() as u32 } else { 1 };
+        let timeout = down.unwrap_or_default() * stops + timeout.unwrap_or(EVENT_TIMEOUT);
         Ok(Event { at: self.start(&event.at_s)?, timeout, change, name })
     }
 
