@@ -1,4 +1,4 @@
-/** Runs a real one-node Weir for an application's tests. */
+/** Runs a real Weir for an application's tests. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
@@ -11,9 +11,22 @@ import { UnavailableError } from "./errors.js";
 /** The ports that operating systems assign can be above the highest client port that Weir accepts. */
 const PORTS = [22_100, 27_900] as const;
 const PORT_FLAGS = ["port", "plain-port", "peer-port", "admin-port"];
+/** With three nodes, the peer and admin ports have their default distances of 10,000 and 20,000. */
+const CLUSTER_PORTS = [2100, 12_700] as const;
 const PORT_ATTEMPTS = 5;
 const START_MS = 60_000;
+const STOP_MS = 30_000;
 const POLL_MS = 20;
+
+export interface TestServerOptions {
+  /**
+   * Runs `weir dev --faults`, whose report `stop` writes to stderr. The default is to inject faults if `seed` or
+   * WEIR_FAULT_SEED is set.
+   */
+  readonly faults?: boolean;
+  /** Repeats the choices of an earlier run with faults. */
+  readonly seed?: number;
+}
 
 export interface TestServer {
   readonly url: string;
@@ -22,12 +35,20 @@ export interface TestServer {
 }
 
 /** Starts an empty server. It runs the program that WEIR_BIN names, or `weir` from the PATH. */
-export async function startWeir(): Promise<TestServer> {
+export async function startWeir(options: TestServerOptions = {}): Promise<TestServer> {
   const program = process.env.WEIR_BIN || "weir";
+  const seed = String(options.seed ?? process.env.WEIR_FAULT_SEED ?? "");
+  const hasFaults = options.faults ?? seed !== "";
   for (let attempt = 1; ; attempt++) {
-    const port = randomInt(...PORTS);
-    const server = new Server(program, port);
-    if (await server.becomesReady()) return { url: `redis://127.0.0.1:${port + 1}/1`, stop: server.stop };
+    const port = hasFaults ? randomInt(...CLUSTER_PORTS) : randomInt(...PORTS);
+    const plainPort = port + (hasFaults ? 3 : 1);
+    const flags = hasFaults
+      ? ["--faults", ...(seed ? [`--seed=${seed}`] : []), `--plain-port=${plainPort}`, `--port=${port}`]
+      : ["--nodes=1", ...PORT_FLAGS.map((flag, index) => `--${flag}=${port + index}`)];
+    const server = new Server(program, flags);
+    if (await server.becomesReady()) {
+      return { url: `redis://127.0.0.1:${plainPort}/1`, stop: hasFaults ? server.stopWithReport : server.stop };
+    }
     const output = server.output;
     await server.stop();
     if (server.child.pid === undefined) {
@@ -44,12 +65,12 @@ class Server {
   readonly #directory = mkdtempSync(join(tmpdir(), "weir-test-"));
   readonly #log = join(this.#directory, "log");
   readonly #exited: Promise<unknown>;
+  #isReported = false;
 
-  constructor(program: string, port: number) {
+  constructor(program: string, flags: string[]) {
     // The server reads its settings from these variables, which may be meant for another one.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("WEIR_")));
-    const ports = PORT_FLAGS.map((flag, index) => `--${flag}=${port + index}`);
-    const words = ["dev", "--nodes=1", "--durability=os", `--dir=${this.#directory}`, ...ports];
+    const words = ["dev", "--durability=os", `--dir=${this.#directory}`, ...flags];
     const log = openSync(this.#log, "w");
     this.child = spawn(program, words, { env, stdio: ["ignore", log, log] });
     closeSync(log);
@@ -75,6 +96,16 @@ class Server {
     await this.#exited;
     process.off("exit", this.#discard);
     this.#discard();
+  };
+
+  readonly stopWithReport = async (): Promise<void> => {
+    if (this.#isReported) return this.stop();
+    this.#isReported = true;
+    this.child.kill("SIGTERM");
+    await Promise.race([this.#exited, sleep(STOP_MS, undefined, { ref: false })]);
+    const output = this.output;
+    process.stderr.write(output.slice(Math.max(0, output.indexOf("weir: injected "))));
+    await this.stop();
   };
 
   readonly #discard = (): void => {

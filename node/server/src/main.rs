@@ -21,20 +21,21 @@ fn main() -> ExitCode {
         report(&error.to_string());
     }
     output::drain();
-    if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    result.unwrap_or(ExitCode::FAILURE)
 }
 
-fn run(matches: &ArgMatches) -> anyhow::Result<()> {
+fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     let hooks = Hooks::of(variables()).map_err(anyhow::Error::msg)?;
-    match matches.subcommand() {
-        Some(("dev", matches)) => launch::dev::run(matches, &hooks),
+    let result = match matches.subcommand() {
+        Some(("dev", matches)) => return launch::dev::run(matches, &hooks),
         Some(("start", matches)) => launch::start::run(matches, &hooks),
         Some(("config", matches)) => match matches.get_one::<String>("check") {
             Some(file) => cli::check::run(file),
             None => print_settings(matches.get_one("redis-conf")),
         },
         _ => weir_cli::run(matches, cli::flags::command()),
-    }
+    };
+    result.map(|()| ExitCode::SUCCESS)
 }
 
 /// Prints the default settings file, or the translation of a `redis.conf` into Weir's settings.

@@ -22,6 +22,7 @@ mod corrected_replies;
 mod costs;
 mod data_directory;
 mod databases;
+mod dev_command;
 mod dlq;
 mod doctor;
 mod documents;

@@ -34,7 +34,12 @@ Peers connect to --port + 10000, or to --peer-port. The admin endpoints (/health
 const DEV_EXAMPLES: &str = "Examples:
   weir dev                         # three nodes on ports 7001-7003; data is deleted on exit
   weir dev --dir data              # keep data across restarts
-  weir dev --port 7101 --nodes 5   # five nodes on ports 7101-7105";
+  weir dev --port 7101 --nodes 5   # five nodes on ports 7101-7105
+  weir dev -- pytest tests/        # run a command against a temporary cluster
+  weir dev --faults -- npm test    # the same, during failovers and with lost replies
+
+The command gets the cluster's address in WEIR_URL, and its exit code becomes that of weir.
+With a command and without --port, the cluster uses free ports.";
 
 const CONFIG_EXAMPLES: &str = "Examples:
   weir config > weir.toml                           # start from the defaults
@@ -77,6 +82,7 @@ pub(crate) fn command() -> Command {
                         .value_parser(clap::value_parser!(u16).range(1..=9))
                         .help("Number of nodes, on consecutive ports starting at --port"),
                 )
+                .args(dev_arguments())
                 .after_help(DEV_EXAMPLES),
         )
         .subcommand(
@@ -108,6 +114,27 @@ pub(crate) fn command() -> Command {
         )
         .subcommands(weir_cli::commands());
     super::overview::with_sections(root)
+}
+
+fn dev_arguments() -> [Arg; 4] {
+    let switch = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    [
+        switch("faults")
+            .help("Inject failovers, frozen nodes, lost and late replies, and repeated deliveries"),
+        Arg::new("seed")
+            .long("seed")
+            .value_name("N")
+            .requires("faults")
+            .value_parser(clap::value_parser!(u64))
+            .help("Repeat the choices of an earlier run with --faults, though not its timing"),
+        switch("json").requires("faults").help("Print the report of --faults as one line of JSON"),
+        Arg::new("command")
+            .value_name("COMMAND")
+            .num_args(1..)
+            .last(true)
+            .value_parser(clap::value_parser!(std::ffi::OsString))
+            .help("Run this once the cluster is ready, and stop the cluster when it exits"),
+    ]
 }
 
 /// Adds one flag per setting. The short help shows the settings that a new user needs, and `--help` shows all.

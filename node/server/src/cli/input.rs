@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use weir_config::Sources;
 use weir_config::environment::{is_service_link, key_of};
 
+/// `weir dev --faults` sets this for its command, and the libraries' test servers then inject faults too. No node reads it.
+pub(crate) const FAULT_SEED: &str = "WEIR_FAULT_SEED";
+
 /// Collects all sources of settings.
 pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
     let from_variable = || std::env::var_os("WEIR_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
@@ -21,7 +24,8 @@ pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
         }
     }
     let (environment, others) = Sources::environment_of(variables());
-    for name in others.iter().filter(|name| !weir_cli::VARIABLES.contains(&name.as_str())) {
+    let is_known = |name: &str| weir_cli::VARIABLES.contains(&name) || name == FAULT_SEED;
+    for name in others.iter().filter(|name| !is_known(name)) {
         report(&format!("{name} is not a setting and is ignored; `weir config` lists all settings"));
     }
     for (name, _) in std::env::vars_os().filter(|(_, value)| value.to_str().is_none()) {

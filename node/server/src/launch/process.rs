@@ -28,12 +28,8 @@ pub(super) fn hints(config: &Config) -> String {
     if config.plain_port != 0 {
         let plain = target(config.plain_port, config.plain_port_tls);
         text.push_str(&format!("  or:   redis-cli {plain} (for clients without cluster support)\n"));
-        let scheme = if config.plain_port_tls { "rediss" } else { "redis" };
-        let address = authority(&local_host(&config.bind), config.plain_port);
-        let database = if config.plain_database == 0 { "/1" } else { "" };
-        text.push_str(&format!(
-            "  URL:  {scheme}://{address}{database} (acts as a single Redis, for any application)\n"
-        ));
+        let url = url(config, "");
+        text.push_str(&format!("  URL:  {url} (acts as a single Redis, for any application)\n"));
     }
     if config.sentinel_port != 0 {
         let (sentinel, name) = (target(config.sentinel_port, config.plain_port_tls), &config.sentinel_name);
@@ -47,6 +43,16 @@ pub(super) fn hints(config: &Config) -> String {
         text.push_str(&format!("  open: {scheme}://{admin}/console/\n"));
     }
     format!("{text}  see:  curl {admin}/metrics")
+}
+
+/// The URL of the node's plain port, or else of its client port. `login` is empty, or ends with `@`.
+pub(super) fn url(config: &Config, login: &str) -> String {
+    let (port, tls, database) = match config.plain_port {
+        0 => (config.port, config.tls_port == config.port, ""),
+        port => (port, config.plain_port_tls, if config.plain_database == 0 { "/1" } else { "" }),
+    };
+    let scheme = if tls { "rediss" } else { "redis" };
+    format!("{scheme}://{login}{}{database}", authority(&local_host(&config.bind), port))
 }
 
 /// Creates the node's environment, and logs a warning if test hooks are enabled.
@@ -99,14 +105,17 @@ pub(super) fn worker_threads(config: &Config, nodes: usize) -> usize {
     }
 }
 
-pub(super) fn run_to_end(
-    threads: usize,
-    body: impl Future<Output = anyhow::Result<()>>,
-) -> anyhow::Result<()> {
+pub(super) fn new_runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     // The stacks are large because Lua scripts can nest C calls. Stack pages that are never touched use no memory.
-    let runtime =
-        runtime.worker_threads(threads).thread_stack_size(THREAD_STACK_BYTES).enable_all().build()?;
+    runtime.worker_threads(threads).thread_stack_size(THREAD_STACK_BYTES).enable_all().build()
+}
+
+pub(super) fn run_to_end<T>(
+    threads: usize,
+    body: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let runtime = new_runtime(threads)?;
     let ran = runtime.block_on(body);
     runtime.shutdown_timeout(LEAVE_MAX);
     ran

@@ -1,12 +1,19 @@
 //! `weir dev`: a local cluster in one process.
 
-use super::process::{asked_to_stop, first_end, hints, run_to_end, stop, worker_threads, world};
+mod faults;
+mod session;
+
+use super::process::{asked_to_stop, first_end, run_to_end, stop, worker_threads, world};
 use crate::cli::input::sources;
 use crate::cli::open_files;
-use crate::cli::output::{announce, report, start_logging};
+use crate::cli::output::{report, start_logging};
 use crate::cli::signals::Signals;
 use clap::ArgMatches;
-use std::path::Path;
+use session::Session;
+use std::ffi::OsString;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
+use std::process::ExitCode;
 use weir_config::Config;
 use weir_config::address::{authority, local_host};
 use weir_config::descriptors::{Budget, warn_if_short};
@@ -14,14 +21,29 @@ use weir_env::Env;
 use weir_env::hooks::Hooks;
 use weir_server::runtime::{RunningNode, start_node};
 
+/// The first client port of a cluster for a command. Its peer and admin ports are then below the ephemeral ports.
+const FREE_PORTS: Range<u16> = 2100..12_700;
+const FREE_PORT_ATTEMPTS: usize = 100;
+
 /// Each node preallocates three WAL segments. With the default size, a local cluster would take 600 MB before its first
 /// write.
 const DEV_SEGMENT_BYTES: u64 = 8 << 20;
 
-pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
+pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<ExitCode> {
     let mut sources = sources(matches)?;
     let nodes = *matches.get_one::<u16>("nodes").unwrap_or(&3);
+    let command: Vec<OsString> = matches.get_many("command").into_iter().flatten().cloned().collect();
+    let faults = faults::Options::of(matches);
+    if !command.is_empty() && !sources.sets("port") {
+        sources.flags.insert("port".to_owned(), run_to_end(1, free_port(nodes))?.to_string());
+    }
+    if (!command.is_empty() || faults.is_some()) && !sources.sets("log") {
+        sources.flags.insert("log".to_owned(), "error".to_owned());
+    }
     let first = Config::load(&sources)?;
+    if faults.is_some() {
+        faults::check(&first, nodes)?;
+    }
     let last = first.port.checked_add(nodes - 1).filter(|port| *port <= weir_config::PORT_MAX);
     anyhow::ensure!(
         last.is_some(),
@@ -90,7 +112,16 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<()> {
         if plain_port.is_none() {
             leave_out_taken_port(&mut configs[0]).await;
         }
-        run_dev(configs, &dir, temporary.is_some(), hooks).await
+        let session = Session::new(&configs, command, dir, temporary.is_some());
+        let mut signals = Signals::new()?;
+        tokio::select! {
+            free = check_ports(&configs) => free?,
+            () = signals.wait(&[]) => return Ok(session.interrupted()),
+        }
+        match faults {
+            Some(options) => faults::run(options, configs, hooks, &session, &mut signals).await,
+            None => run_without_faults(configs, hooks, &session, &mut signals).await,
+        }
     });
     if let Some(temporary) = temporary {
         let path = temporary.path().to_owned();
@@ -116,8 +147,8 @@ fn fit_maxclients(configs: &mut [Config], is_chosen: bool) {
 /// Turns the plain port off if its default number is in use. The user did not ask for that port, so this is not an
 /// error.
 async fn leave_out_taken_port(first: &mut Config) {
-    let ip = local_host(&first.bind).parse().unwrap_or_else(|_| std::net::Ipv4Addr::LOCALHOST.into());
-    let address = std::net::SocketAddr::new(ip, first.plain_port);
+    let ip = local_host(&first.bind).parse().unwrap_or_else(|_| Ipv4Addr::LOCALHOST.into());
+    let address = SocketAddr::new(ip, first.plain_port);
     if first.plain_port != 0 && Env::system().net.bind(address).await.is_err() {
         tracing::warn!(
             port = first.plain_port,
@@ -127,59 +158,59 @@ async fn leave_out_taken_port(first: &mut Config) {
     }
 }
 
-async fn run_dev(configs: Vec<Config>, dir: &Path, temporary: bool, hooks: &Hooks) -> anyhow::Result<()> {
-    let mut signals = Signals::new()?;
-    let (host, hints) = (local_host(&configs[0].bind), hints(&configs[0]));
-    let ports: Vec<u16> = configs.iter().map(|c| c.port).collect();
-    let ports_free = async {
-        // Otherwise a node whose ports are free would take another cluster's nodes for its peers.
-        for config in &configs {
-            weir_server::net::check_ports(&Env::system(), config).await?;
+/// Returns a first client port for which all default ports of `nodes` nodes are free.
+async fn free_port(nodes: u16) -> anyhow::Result<u16> {
+    let env = Env::system();
+    'attempts: for _ in 0..FREE_PORT_ATTEMPTS {
+        let first = FREE_PORTS.start + (env.rng.u64() % FREE_PORTS.len() as u64) as u16;
+        for port in (first - 1..first + nodes).flat_map(|port| [port, port + 10_000, port + 20_000]) {
+            if env.net.bind((Ipv4Addr::LOCALHOST, port).into()).await.is_err() {
+                continue 'attempts;
+            }
         }
-        anyhow::Ok(())
-    };
-    tokio::select! {
-        free = ports_free => free?,
-        () = signals.wait(&[]) => return Ok(()),
+        return Ok(first);
     }
+    anyhow::bail!("found no free ports on 127.0.0.1: choose one with --port")
+}
+
+/// Without this check, a node whose ports are free would take another cluster's nodes for its peers.
+async fn check_ports(configs: &[Config]) -> anyhow::Result<()> {
+    for config in configs {
+        weir_server::net::check_ports(&Env::system(), config).await?;
+    }
+    Ok(())
+}
+
+async fn run_without_faults(
+    configs: Vec<Config>,
+    hooks: &Hooks,
+    session: &Session,
+    signals: &mut Signals,
+) -> anyhow::Result<ExitCode> {
     let starting = configs.into_iter().map(|config| {
         start_node(world(hooks), Config { stream_cache_bytes: hooks.stream_cache_bytes(), ..config })
     });
     let running = tokio::select! {
         started = futures_util::future::try_join_all(starting) => started?,
-        () = signals.wait(&[]) => return Ok(()),
+        () = signals.wait(&[]) => return Ok(session.interrupted()),
     };
     let nodes: Vec<&RunningNode> = running.iter().collect();
-    let created = nodes[0].node().identity.founding.as_ref().map_or(0, |founding| founding.nodes.len());
-    if created > nodes.len() && nodes[0].node().topology.map().nodes.len() > nodes.len() {
-        stop(&nodes).await?;
-        anyhow::bail!("{} holds a larger cluster: use --nodes {created}, or another --dir", dir.display());
-    }
-    let served = async {
+    let record_history = async {
         for node in &nodes {
             node.ready().await;
         }
-        let shown: Vec<String> = ports.iter().map(u16::to_string).collect();
-        let data = match temporary {
-            true => format!("deletes the data in {}; use --dir DIR to keep data", dir.display()),
-            false => format!("data is kept in {}", dir.display()),
-        };
-        let ready = format!("ready {} nodes on {host}, client ports {}", nodes.len(), shown.join(", "));
-        let note = match env!("BUILD_OPT_LEVEL") {
-            "0" | "1" => {
-                "\n  note: this build is too slow for benchmarks; use `cargo run --release -- dev` for those"
-            }
-            _ => "",
-        };
-        announce(&format!("{ready}\n{hints}\n  stop: Ctrl-C ({data}){note}"));
-        let histories = nodes.iter().map(|node| weir_server::admin::record_history(node.node()));
-        futures_util::future::select_all(histories).await;
-        std::future::pending::<()>().await;
+        futures_util::future::join_all(
+            nodes.iter().map(|node| weir_server::admin::record_history(node.node())),
+        )
+        .await;
+        std::future::pending().await
     };
-    tokio::select! {
-        () = served => Ok(()),
-        ended = first_end(&nodes) => Err(anyhow::Error::msg(ended)),
-        () = signals.wait(&nodes) => stop(&nodes).await,
-        () = asked_to_stop(&nodes) => stop(&nodes).await,
-    }
+    let result = tokio::select! {
+        result = session.run(&nodes, None, signals) => result,
+        ended = first_end(&nodes) => return Err(anyhow::Error::msg(ended)),
+        () = asked_to_stop(&nodes) => session.shut_down(),
+        never = record_history => never,
+    };
+    stop(&nodes).await?;
+    result
 }

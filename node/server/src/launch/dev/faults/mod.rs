@@ -1,0 +1,121 @@
+//! `weir dev --faults`: injects the faults of production into the traffic of a local cluster. See `docs/testing.md`.
+//!
+//! The nodes run unchanged. Only the binary has this module, and only `weir dev` calls it. Each module uses those below it:
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | [`report`] | the summary at the end |
+//! | [`relay`] | one client's connection, on which the faults strike |
+//! | [`cluster`] | the nodes, and crashing and freezing them |
+//! | [`ledger`] | the timeline, and the writes that were applied again |
+//! | [`schedule`] | which command meets which fault |
+//! | [`requests`] | what a client's commands mean |
+//! | [`ports`], [`freezer`] | the parts of a node's `Env` that are replaced |
+
+mod cluster;
+mod freezer;
+mod ledger;
+mod ports;
+mod relay;
+mod report;
+mod requests;
+mod schedule;
+
+use super::session::Session;
+use crate::cli::signals::Signals;
+use clap::ArgMatches;
+use cluster::{Cluster, End};
+use ledger::Ledger;
+use parking_lot::Mutex;
+use ports::{Accepted, Ports};
+use relay::{Injector, Relay};
+use schedule::Schedule;
+use std::process::ExitCode;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use weir_config::Config;
+use weir_env::Env;
+use weir_env::console::STDERR;
+use weir_env::hooks::Hooks;
+
+/// A seed that was not given is below this, so that it is easy to type.
+const RANDOM_SEEDS: u64 = 1_000_000;
+
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    seed: u64,
+    json: bool,
+}
+
+impl Options {
+    /// `None` without `--faults`.
+    pub(super) fn of(matches: &ArgMatches) -> Option<Options> {
+        let seed = matches.get_one("seed").copied().unwrap_or_else(|| Env::system().rng.u64() % RANDOM_SEEDS);
+        matches.get_flag("faults").then_some(Options { seed, json: matches.get_flag("json") })
+    }
+}
+
+/// Refuses the settings with which faults cannot be injected.
+pub(super) fn check(config: &Config, nodes: u16) -> anyhow::Result<()> {
+    anyhow::ensure!(nodes >= 3, "--faults needs at least three nodes for a failover: leave out --nodes");
+    anyhow::ensure!(
+        config.tls_port == 0 && config.tls_replica_port == 0 && !config.plain_port_tls,
+        "--faults cannot read encrypted traffic: leave out tls-port, tls-replica-port and plain-port-tls"
+    );
+    Ok(())
+}
+
+pub(super) async fn run(
+    options: Options,
+    configs: Vec<Config>,
+    hooks: &Hooks,
+    session: &Session,
+    signals: &mut Signals,
+) -> anyhow::Result<ExitCode> {
+    let (ports, accepted) = Ports::new();
+    let (cluster, mut ends) = Cluster::new(configs, hooks.clone(), ports);
+    tokio::select! {
+        started = cluster.start() => started?,
+        () = signals.wait(&[]) => return Ok(session.interrupted()),
+    }
+    let injector = Arc::new(Injector {
+        cluster: cluster.clone(),
+        schedule: Mutex::new(Schedule::new(options.seed)),
+        ledger: Mutex::new(Ledger::new(!session.has_command() && !options.json)),
+    });
+    let result = {
+        let first_nodes = cluster.nodes();
+        let first_nodes: Vec<_> = first_nodes.iter().map(|node| &**node).collect();
+        tokio::select! {
+            result = session.run(&first_nodes, Some(options.seed), signals) => result,
+            () = relay_connections(accepted, &injector) => unreachable!("the ports stay open"),
+            Some(end) = ends.recv() => match end {
+                End::Shutdown => session.shut_down(),
+                End::Failed(error) => return Err(error),
+            },
+        }
+    };
+    cluster.heal().await;
+    if result.is_ok() {
+        let report = report::Report::collect(options.seed, &injector).await;
+        STDERR.write_urgent(&if options.json {
+            serde_json::to_string(&report)?
+        } else {
+            report.to_string().trim_end().to_owned()
+        });
+    }
+    cluster.stop().await?;
+    result
+}
+
+async fn relay_connections(mut accepted: mpsc::Receiver<Accepted>, injector: &Arc<Injector>) {
+    let env = Env::system();
+    while let Some(client) = accepted.recv().await {
+        // A connection to a node that is down is closed.
+        if let Some(server) = injector.cluster.connect(client.listener, client.peer) {
+            injector.ledger.lock().note_connection();
+            env.spawn
+                .spawn("relay", Box::pin(Relay::new(injector.clone(), &server).run(client.stream, server)));
+        }
+    }
+}

@@ -1,0 +1,100 @@
+"""`weir dev --faults`: the programs of docs/testing.md, and the test servers of both packages."""
+
+import json
+import os
+import re
+import subprocess
+import sys
+
+import pytest
+from programs import ROOT
+
+GUIDE = (ROOT / "docs/testing.md").read_text()
+PROGRAMS = dict(re.findall(r"```python\n# (\S+)\n(.*?)```", GUIDE, re.DOTALL))
+CORRECTIONS = re.findall(r"```diff\n-(.*)\n\+(.*)\n```", GUIDE)
+MISTAKES = ["producer.py", "consumer.py", "handler.py"]
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+ENVIRONMENT["PYTHONPATH"] = str(ROOT / "client/python/src")
+
+PYTEST_SUITE = """
+import pytest
+from weir_queue import Queue
+
+@pytest.mark.parametrize("run", range(2))
+def test_adding(weir_url, run):
+    queue = Queue(weir_url, "q")
+    for number in range(5):
+        queue.add(number)
+    assert queue.counts().waiting == 5
+"""
+NODE_SUITE = """
+const { Queue } = require("weir-queue");
+const { startWeir } = require("weir-queue/testing");
+
+(async () => {
+  const { url, stop } = await startWeir({ faults: true, seed: 7 });
+  const queue = new Queue(url, "q");
+  for (let number = 0; number < 5; number++) await queue.add(number);
+  await stop();
+  await stop();
+  process.exit();
+})();
+"""
+
+
+def run_program(weir, directory, name, seed, is_corrected):
+    """Returns the exit code and the report."""
+    for file, text in PROGRAMS.items():
+        for wrong, right in CORRECTIONS if is_corrected else []:
+            text = text.replace(wrong, right)
+        (directory / file).write_text(text)
+    command = [weir, "dev", "--faults", f"--seed={seed}", "--json", "--", sys.executable, name]
+    result = subprocess.run(command, cwd=directory, env=ENVIRONMENT, capture_output=True, text=True, check=False)
+    print(result.stderr)
+    assert result.returncode == 0 or "AssertionError" in result.stderr
+    return result.returncode, json.loads(result.stderr.splitlines()[-1])
+
+
+def seeds(count):
+    return [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, count + 1))]
+
+
+@pytest.mark.parametrize("seed", seeds(10))
+@pytest.mark.parametrize("name", MISTAKES)
+def test_each_mistake_of_the_guide_fails_and_is_reported(weir, tmp_path, name, seed):
+    status, report = run_program(weir, tmp_path, name, seed, is_corrected=False)
+    assert status == 1
+    if name == "producer.py":
+        assert [(row["command"], row["key"], row["twice"] > 0) for row in report["applied_again"]] == [("XADD", "orders", True)]
+    elif name == "consumer.py":
+        assert [(row["stream"], row["pending"] > 0) for row in report["unfinished_jobs"]] == [("mail", True)]
+    else:
+        assert report["faults"]["repeated-delivery"] > 0
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("name", MISTAKES)
+def test_each_corrected_program_passes_with_a_clean_report(weir, tmp_path, name, seed):
+    status, report = run_program(weir, tmp_path, name, seed, is_corrected=True)
+    assert (status, report["applied_again"], report["unfinished_jobs"], report["dead_jobs"]) == (0, [], [], [])
+    assert report["faults"]["lost-reply"] > 0
+
+
+@pytest.mark.parametrize("switch", ["pytest", "variable", "typescript"])
+def test_the_test_servers_inject_faults_and_print_the_report(weir, tmp_path, switch):
+    (tmp_path / "test_application.py").write_text(PYTEST_SUITE)
+    command, directory = [sys.executable, "-m", "pytest", "-p", "weir_queue._pytest_plugin"], tmp_path
+    environment = {**ENVIRONMENT, "WEIR_BIN": str(weir), "TMPDIR": str(tmp_path)}
+    if switch == "pytest":
+        command.append("--weir-faults")
+    elif switch == "variable":
+        environment["WEIR_FAULT_SEED"] = "7"
+    else:
+        command, directory = ["node", "--eval", NODE_SUITE], ROOT / "client/typescript"
+    result = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
+    output = result.stdout + result.stderr
+    assert result.returncode == 0, output
+    assert output.count("weir: injected ") == 1
+    assert "lost reply" in output
+    assert switch == "pytest" or "--seed 7 " in output
+    assert not list(tmp_path.glob("weir-test-*"))
