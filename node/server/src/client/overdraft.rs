@@ -76,6 +76,13 @@ pub(crate) struct Overdraft {
     period: Option<(u64, Pin<Box<Sleep>>)>,
 }
 
+impl Overdraft {
+    /// Keeps the time of a stall from counting against the holder.
+    pub(crate) fn restart_period(&mut self) {
+        self.period = None;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -339,9 +339,10 @@ impl Input {
             .is_some_and(|held| node.clients.overdrafts.recalls(held, dequeued_bytes, cx))
     }
 
-    /// Passes the overdraft on if nothing is queued.
+    /// Passes the overdraft on if nothing is queued. Otherwise its holder gets a new period in which to make progress.
     pub(super) fn release_overdraft(&mut self) {
         self.flow.overdraft.take_if(|_| self.flow.queue.is_empty());
+        self.flow.overdraft.iter_mut().for_each(Overdraft::restart_period);
     }
 
     /// Drops the input that has not been executed, and returns whether there was any.
