@@ -65,7 +65,8 @@ def test_each_mistake_of_the_guide_fails_and_is_reported(weir, tmp_path, name, s
     status, report = run_program(weir, tmp_path, name, seed, is_corrected=False)
     assert status == 1
     if name == "producer.py":
-        assert [(row["command"], row["key"], row["twice"] > 0) for row in report["applied_again"]] == [("XADD", "orders", True)]
+        rows = [(row["command"], row["key"], row["twice"] > 0) for row in report["unsafe_writes"]]
+        assert rows == [("XADD", "orders", True)]
     elif name == "consumer.py":
         assert [(row["stream"], row["pending"] > 0) for row in report["unfinished_jobs"]] == [("mail", True)]
     else:
@@ -76,7 +77,7 @@ def test_each_mistake_of_the_guide_fails_and_is_reported(weir, tmp_path, name, s
 @pytest.mark.parametrize("name", MISTAKES)
 def test_each_corrected_program_passes_with_a_clean_report(weir, tmp_path, name, seed):
     status, report = run_program(weir, tmp_path, name, seed, is_corrected=True)
-    assert (status, report["applied_again"], report["unfinished_jobs"], report["dead_jobs"]) == (0, [], [], [])
+    assert (status, report["unsafe_writes"], report["unfinished_jobs"], report["dead_jobs"]) == (0, [], [], [])
     assert report["faults"]["lost-reply"] > 0
 
 
@@ -96,5 +97,7 @@ def test_the_test_servers_inject_faults_and_print_the_report(weir, tmp_path, swi
     assert result.returncode == 0, output
     assert output.count("weir: injected ") == 1
     assert "lost reply" in output
+    # The first test's jobs count although the fixture has flushed them.
+    assert re.search(rf"^q +1 +\S+ +{5 if switch == 'typescript' else 10} +0$", output, re.MULTILINE), output
     assert switch == "pytest" or "--seed 7 " in output
     assert not list(tmp_path.glob("weir-test-*"))

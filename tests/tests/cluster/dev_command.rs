@@ -16,7 +16,7 @@ async fn dev(flags: &str, script: &str) -> Result<(Option<i32>, String, String)>
         .args(flags.split_whitespace())
         .args(["--", "sh", "-ec", script])
         .arg(&weir);
-    let output = command.kill_on_drop(true).output().await?;
+    let output = command.stdin(std::process::Stdio::null()).kill_on_drop(true).output().await?;
     Ok((output.status.code(), String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?))
 }
 
@@ -25,8 +25,8 @@ async fn the_command_gets_the_url_with_its_password_and_decides_the_exit_code() 
     let (code, output, messages) = dev("--nodes 1 --requirepass a@b/c", r#""$0" streams; exit 7"#).await?;
     assert_eq!(code, Some(7), "{messages}");
     assert!(output.starts_with("No streams") && !messages.contains("a%40b"), "{output}{messages}");
-    // A signal to `weir dev` is passed on.
-    assert_eq!(dev("--nodes 1", "kill $PPID; exec sleep 600").await?.0, Some(128 + 15));
+    // A signal to `weir dev` is passed on, also to the child that would keep the output open.
+    assert_eq!(dev("--nodes 1", "sleep 600 & kill $PPID; wait").await?.0, Some(128 + 15));
     Ok(())
 }
 
@@ -42,13 +42,14 @@ async fn faults_are_refused_where_they_cannot_work() -> Result<()> {
 
 #[tokio::test]
 async fn the_rust_client_adds_each_job_once_through_lost_replies_and_the_failure_of_a_node() -> Result<()> {
-    let script = r#"seq 200 | sed 's/.*/{"n": &}/' | "$0" publish jobs --create --jsonl - >&2; "$0" streams jobs --json"#;
+    let script = r#"for n in $(seq 25); do echo "{\"n\": $n}" | "$0" publish jobs --create --jsonl >&2; done
+                    "$0" streams jobs --json"#;
     let (code, output, messages) = dev("--faults --seed 1 --json", script).await?;
     assert_eq!(code, Some(0), "{messages}");
-    assert_eq!(serde_json::from_str::<Value>(&output)?["totals"]["length"], 200);
+    assert_eq!(serde_json::from_str::<Value>(&output)?["totals"]["length"], 25);
     let report: Value = serde_json::from_str(messages.lines().last().unwrap_or_default())?;
     let count = |fault: &str| report["faults"][fault].as_u64().unwrap_or(0);
     assert!(count("lost-reply") > 0 && count("failover") + count("frozen-node") > 0, "{report}");
-    assert_eq!(report["applied_again"], serde_json::json!([]));
+    assert_eq!(report["unsafe_writes"], serde_json::json!([]));
     Ok(())
 }

@@ -9,12 +9,17 @@ import redis
 from ._test_server import fault_flags, run_server
 
 FLUSH_SECONDS = 60
+RETRY_SECONDS = 10
+TRANSIENT = (redis.ConnectionError, redis.exceptions.ClusterDownError, redis.exceptions.TryAgainError)
 FAULT_REPORT = pytest.StashKey[str]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.getgroup("weir").addoption(
-        "--weir-faults", action="store_true", default=None, help="inject faults into the server of the weir_url fixture"
+        "--weir-faults",
+        action="store_true",
+        default=None,
+        help="inject faults into the server of the weir_url fixture; WEIR_FAULT_SEED sets their seed",
     )
 
 
@@ -35,7 +40,7 @@ def weir_session_url(pytestconfig: pytest.Config) -> Iterator[str]:
 @pytest.fixture
 def weir_url(weir_session_url: str) -> str:
     """The URL of a real Weir, emptied for this test. All tests of a process get the same URL."""
-    deadline = time.monotonic() + FLUSH_SECONDS
+    deadline = time.monotonic() + RETRY_SECONDS
     with redis.Redis.from_url(weir_session_url, socket_timeout=FLUSH_SECONDS) as client:
         while True:
             try:
@@ -43,7 +48,7 @@ def weir_url(weir_session_url: str) -> str:
                 return weir_session_url
             except redis.RedisError as error:
                 # A failover that the last test has met may still be under way.
-                is_transient = isinstance(error, redis.exceptions.ClusterDownError | redis.exceptions.TryAgainError)
-                if not (is_transient or str(error).startswith("UNKNOWN")) or time.monotonic() > deadline:
+                is_transient = isinstance(error, TRANSIENT) or str(error).startswith("UNKNOWN")
+                if not is_transient or time.monotonic() > deadline:
                     raise
                 time.sleep(0.05)

@@ -126,7 +126,7 @@ fn dev_arguments() -> [Arg; 4] {
             .value_name("N")
             .requires("faults")
             .value_parser(clap::value_parser!(u64))
-            .help("Repeat the choices of an earlier run with --faults, though not its timing"),
+            .help("Repeat the choices of an earlier run with --faults, though not its timing [env: WEIR_FAULT_SEED]"),
         switch("json").requires("faults").help("Print the report of --faults as one line of JSON"),
         Arg::new("command")
             .value_name("COMMAND")

@@ -9,6 +9,8 @@ use weir_config::environment::{is_service_link, key_of};
 
 /// `weir dev --faults` sets this for its command, and the libraries' test servers then inject faults too. No node reads it.
 pub(crate) const FAULT_SEED: &str = "WEIR_FAULT_SEED";
+/// The program that those test servers run.
+const TEST_SERVER_PROGRAM: &str = "WEIR_BIN";
 
 /// Collects all sources of settings.
 pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
@@ -24,7 +26,8 @@ pub(crate) fn sources(matches: &ArgMatches) -> anyhow::Result<Sources> {
         }
     }
     let (environment, others) = Sources::environment_of(variables());
-    let is_known = |name: &str| weir_cli::VARIABLES.contains(&name) || name == FAULT_SEED;
+    let is_known =
+        |name: &str| weir_cli::VARIABLES.contains(&name) || [FAULT_SEED, TEST_SERVER_PROGRAM].contains(&name);
     for name in others.iter().filter(|name| !is_known(name)) {
         report(&format!("{name} is not a setting and is ignored; `weir config` lists all settings"));
     }

@@ -33,7 +33,7 @@ pub(crate) fn run(matches: &ArgMatches, hooks: &Hooks) -> anyhow::Result<ExitCod
     let mut sources = sources(matches)?;
     let nodes = *matches.get_one::<u16>("nodes").unwrap_or(&3);
     let command: Vec<OsString> = matches.get_many("command").into_iter().flatten().cloned().collect();
-    let faults = faults::Options::of(matches);
+    let faults = faults::Options::of(matches)?;
     if !command.is_empty() && !sources.sets("port") {
         sources.flags.insert("port".to_owned(), run_to_end(1, free_port(nodes))?.to_string());
     }

@@ -5,10 +5,10 @@ use crate::cli::output::{announce, drain, report};
 use crate::cli::signals::Signals;
 use crate::launch::process::{hints, url};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use std::ffi::OsString;
-use std::io::ErrorKind;
-use std::os::unix::process::ExitStatusExt;
+use std::io::{ErrorKind, IsTerminal};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use weir_env::Env;
 use weir_env::time::sleep;
 use weir_server::runtime::RunningNode;
 
-/// Ctrl-C reaches the command too, so it gets this long to exit before it is sent SIGTERM.
+/// In a terminal, Ctrl-C reaches the command too, so it gets this long to exit before it is sent SIGTERM.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 /// The exit codes that shells use.
 const CANNOT_EXECUTE: u8 = 126;
@@ -118,6 +118,11 @@ impl Session {
         let mut command = Command::new(&self.command[0]);
         command.args(&self.command[1..]).env("WEIR_URL", url(&self.first, &login));
         command.envs(fault_seed.map(|seed| (FAULT_SEED, seed.to_string())));
+        // Signals should also reach the command's children. But only the foreground group may read from a terminal.
+        let has_group = !std::io::stdin().is_terminal();
+        if has_group {
+            command.process_group(0);
+        }
         let mut child = match command.spawn() {
             Ok(child) => child,
             Err(error) => {
@@ -127,11 +132,13 @@ impl Session {
                 );
             }
         };
-        let mut process = Process(Some(Pid::from_child(&child)));
+        let mut process = Process { id: Some(Pid::from_child(&child)), has_group };
         let exited = Env::system().spawn.compute("command", move || child.wait());
         let pass_on_signals = async {
             signals.wait(nodes).await;
-            sleep(INTERRUPT_GRACE).await;
+            if !has_group {
+                sleep(INTERRUPT_GRACE).await;
+            }
             process.signal(Signal::TERM);
             signals.wait(nodes).await;
             process.signal(Signal::KILL);
@@ -141,20 +148,24 @@ impl Session {
             status = exited => status??,
             never = pass_on_signals => never,
         };
-        process.0 = None;
-        let code = status.code().or(status.signal().map(|signal| i32::from(SIGNALED) + signal));
+        process.id = None;
+        let code = status.code().or_else(|| status.signal().map(|signal| i32::from(SIGNALED) + signal));
         Ok(code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
     }
 }
 
-/// The command while it runs.
-struct Process(Option<Pid>);
+struct Process {
+    /// `None` once it has exited.
+    id: Option<Pid>,
+    /// It leads a process group of its own.
+    has_group: bool,
+}
 
 impl Process {
     fn signal(&self, signal: Signal) {
-        if let Some(pid) = self.0 {
+        if let Some(pid) = self.id {
             // It may just have exited.
-            let _ = kill_process(pid, signal);
+            let _ = if self.has_group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
         }
     }
 }

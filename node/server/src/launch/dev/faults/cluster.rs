@@ -145,12 +145,16 @@ impl Cluster {
         })
     }
 
-    /// A connection to a client port that meets no faults, and the password for it.
+    /// A connection that meets no faults, and the password for it. It leads to the plain port, if there is one.
     pub(super) fn connect_directly(&self) -> Option<(DuplexStream, &str)> {
-        let config = &self.members[0].config;
-        let stream =
-            self.ports.connect(0, self.ports.address(0, config.port)?, (Ipv4Addr::LOCALHOST, 0).into())?;
-        Some((stream, config.requirepass.get()))
+        let members = self.members.iter().enumerate().filter(|(_, member)| !member.freezer.is_frozen());
+        members.map(|(node, member)| (node, &member.config)).find_map(|(node, config)| {
+            let addr = self
+                .ports
+                .address(node, config.plain_port)
+                .or_else(|| self.ports.address(node, config.port))?;
+            Some((self.ports.connect(node, addr, (Ipv4Addr::LOCALHOST, 0).into())?, config.requirepass.get()))
+        })
     }
 
     /// Crashes or freezes the leader of `key`, as the node `asked` knows it. Returns that leader, or `None` if the cluster has

@@ -6,14 +6,18 @@
 //! |---|---|
 //! | [`report`] | the summary at the end |
 //! | [`relay`] | one client's connection, on which the faults strike |
+//! | [`injector`] | starting and recording the faults |
+//! | [`ledger`] | the timeline, and the writes that lost their reply |
+//! | [`jobs`] | the unfinished and dead jobs |
 //! | [`cluster`] | the nodes, and crashing and freezing them |
-//! | [`ledger`] | the timeline, and the writes that were applied again |
 //! | [`schedule`] | which command meets which fault |
 //! | [`requests`] | what a client's commands mean |
 //! | [`ports`], [`freezer`] | the parts of a node's `Env` that are replaced |
 
 mod cluster;
 mod freezer;
+mod injector;
+mod jobs;
 mod ledger;
 mod ports;
 mod relay;
@@ -22,13 +26,14 @@ mod requests;
 mod schedule;
 
 use super::session::Session;
+use crate::cli::input::FAULT_SEED;
 use crate::cli::signals::Signals;
 use clap::ArgMatches;
 use cluster::{Cluster, End};
+use injector::Injector;
 use ledger::Ledger;
-use parking_lot::Mutex;
 use ports::{Accepted, Ports};
-use relay::{Injector, Relay};
+use relay::Relay;
 use schedule::Schedule;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -49,9 +54,19 @@ pub(super) struct Options {
 
 impl Options {
     /// `None` without `--faults`.
-    pub(super) fn of(matches: &ArgMatches) -> Option<Options> {
-        let seed = matches.get_one("seed").copied().unwrap_or_else(|| Env::system().rng.u64() % RANDOM_SEEDS);
-        matches.get_flag("faults").then_some(Options { seed, json: matches.get_flag("json") })
+    pub(super) fn of(matches: &ArgMatches) -> anyhow::Result<Option<Options>> {
+        if !matches.get_flag("faults") {
+            return Ok(None);
+        }
+        let variable = std::env::var(FAULT_SEED).ok().filter(|text| !text.is_empty());
+        let seed = match (matches.get_one("seed"), variable) {
+            (Some(seed), _) => *seed,
+            (None, Some(text)) => {
+                text.parse().map_err(|_| anyhow::anyhow!("{FAULT_SEED} is not a seed: set it to a number"))?
+            }
+            (None, None) => Env::system().rng.u64() % RANDOM_SEEDS,
+        };
+        Ok(Some(Options { seed, json: matches.get_flag("json") }))
     }
 }
 
@@ -78,11 +93,8 @@ pub(super) async fn run(
         started = cluster.start() => started?,
         () = signals.wait(&[]) => return Ok(session.interrupted()),
     }
-    let injector = Arc::new(Injector {
-        cluster: cluster.clone(),
-        schedule: Mutex::new(Schedule::new(options.seed)),
-        ledger: Mutex::new(Ledger::new(!session.has_command() && !options.json)),
-    });
+    let ledger = Ledger::new(!session.has_command() && !options.json);
+    let injector = Arc::new(Injector::new(cluster.clone(), Schedule::new(options.seed), ledger));
     let result = {
         let first_nodes = cluster.nodes();
         let first_nodes: Vec<_> = first_nodes.iter().map(|node| &**node).collect();
@@ -97,7 +109,8 @@ pub(super) async fn run(
     };
     cluster.heal().await;
     if result.is_ok() {
-        let report = report::Report::collect(options.seed, &injector).await;
+        injector.record_jobs(None).await;
+        let report = report::Report::new(options.seed, &injector.ledger.lock());
         STDERR.write_urgent(&if options.json {
             serde_json::to_string(&report)?
         } else {

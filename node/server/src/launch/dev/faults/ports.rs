@@ -28,13 +28,16 @@ pub(super) struct Accepted {
     pub(super) peer: SocketAddr,
 }
 
+/// Takes the connections that a listener has yet to accept, with the address of each client.
+type Backlog = mpsc::Sender<(BoxStream, SocketAddr)>;
+
 pub(super) struct Ports {
     /// The runtime that never freezes.
     runtime: Handle,
     accepted: mpsc::Sender<Accepted>,
     open: tokio::sync::Mutex<BTreeSet<SocketAddr>>,
     /// The nodes' listeners, by node and address.
-    listeners: Mutex<BTreeMap<(usize, SocketAddr), mpsc::Sender<(BoxStream, SocketAddr)>>>,
+    listeners: Mutex<BTreeMap<(usize, SocketAddr), Backlog>>,
 }
 
 impl Ports {

@@ -1,30 +1,25 @@
 //! Relays one client's connection to a node, and injects the faults that the schedule chooses.
 
-use super::cluster::{Cluster, Outage, Server};
-use super::ledger::{Ledger, short};
-use super::requests::{Acknowledgement, Expected, Operation, Requests};
-use super::schedule::{Fault, Point, Schedule};
+use super::cluster::Server;
+use super::injector::{Injector, Withhold};
+use super::ledger::short;
+use super::requests::{Acknowledgement, Expected, Operation, Requests, StreamUse};
+use super::schedule::Fault;
 use bytes::{Buf, Bytes, BytesMut};
-use parking_lot::Mutex;
+use futures_util::future::OptionFuture;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use weir_env::BoxStream;
-use weir_env::time::{Instant, sleep_until};
+use weir_env::time::{Instant, sleep, sleep_until};
+use weir_env::{BoxFuture, BoxStream};
 use weir_resp::{Decoder, Value, decode_value, encode_command, value_end};
+use weir_stream::Database;
 
 /// The relay stops reading from one end while this much waits for the other.
 const WAITING_BYTES_MAX: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;
-
-/// What all relays share.
-pub(super) struct Injector {
-    pub(super) cluster: Arc<Cluster>,
-    pub(super) schedule: Mutex<Schedule>,
-    pub(super) ledger: Mutex<Ledger>,
-}
 
 pub(super) struct Relay {
     injector: Arc<Injector>,
@@ -38,8 +33,8 @@ pub(super) struct Relay {
     /// Commands are no longer followed, and meet no faults.
     is_unpaired: bool,
     steps: VecDeque<Step>,
-    /// The end of a [`Step::Pause`].
-    paused_until: Option<Instant>,
+    /// No step is taken until this is ready.
+    pause: Option<BoxFuture<'static, ()>>,
     to_server: BytesMut,
     /// One element for each reply that the node owes.
     awaited: VecDeque<Awaited>,
@@ -52,14 +47,15 @@ pub(super) struct Relay {
 enum Step {
     Send(Bytes, Option<Awaited>),
     Pause(Duration),
-    /// Closes the connection after this time.
-    Cut(Duration),
+    /// Records the jobs that a flush is about to delete.
+    Flush(Option<Database>),
+    Withhold(Withhold),
 }
 
 enum Awaited {
     Client(Expected),
     /// The reply to the relay's own command, which has released a job. The text describes that.
-    Release(String),
+    Release(String, StreamUse),
 }
 
 /// Replies that are being kept from the client.
@@ -82,7 +78,7 @@ impl Relay {
             undecoded: BytesMut::new(),
             is_unpaired: false,
             steps: VecDeque::new(),
-            paused_until: None,
+            pause: None,
             to_server: BytesMut::new(),
             awaited: VecDeque::new(),
             from_server: BytesMut::new(),
@@ -113,6 +109,14 @@ impl Relay {
             if has_server_ended && self.hold.is_none() && self.to_client.is_empty() {
                 return Ok(());
             }
+            // The replies to the rest of a pipeline are lost too, and the report needs them.
+            let is_awaited = |awaited: &Awaited| matches!(awaited, Awaited::Client(Expected::Result(_)));
+            if self.hold.as_ref().is_some_and(|hold| hold.is_loss)
+                && self.to_client.is_empty()
+                && !self.awaited.iter().any(is_awaited)
+            {
+                return Ok(());
+            }
             let unsent_bytes = self.to_client.len() + self.hold.as_ref().map_or(0, |hold| hold.bytes.len());
             let reads_server = !has_server_ended && unsent_bytes < WAITING_BYTES_MAX;
             let reads_client =
@@ -130,9 +134,7 @@ impl Relay {
                         None => return Ok(()),
                     }
                 }
-                () = sleep_until(self.paused_until.unwrap_or_else(Instant::now)), if self.paused_until.is_some() => {
-                    self.paused_until = None;
-                }
+                Some(()) = OptionFuture::from(self.pause.as_mut()) => self.pause = None,
                 written = client_writer.write(&self.to_client), if !self.to_client.is_empty() => self.to_client.advance(written?),
                 written = server_writer.write(&self.to_server), if !self.to_server.is_empty() => match written {
                     Ok(bytes) => self.to_server.advance(bytes),
@@ -180,7 +182,15 @@ impl Relay {
                 self.on_acknowledgement(at, acknowledgement);
             }
             let expected = self.requests.next(words);
-            self.is_unpaired = matches!(expected, Expected::Unpaired);
+            match &expected {
+                Expected::Unpaired => self.is_unpaired = true,
+                Expected::Flush(database) => self.steps.push_back(Step::Flush(*database)),
+                Expected::Result(operation) => {
+                    let reclaiming = operation.writes.iter().filter(|write| write.reclaims());
+                    reclaiming.for_each(|write| self.injector.note_reclaimed(&write.key));
+                }
+                Expected::Other => {}
+            }
             let command = self.from_client.split_to(self.from_client.len() - self.undecoded.len());
             self.steps.push_back(Step::Send(command.freeze(), Some(Awaited::Client(expected))));
         }
@@ -188,40 +198,46 @@ impl Relay {
     }
 
     /// May insert a fault before the step `at`.
-    fn on_acknowledgement(
-        &mut self,
-        at: usize,
-        Acknowledgement { name, key, jobs, id, release }: Acknowledgement,
-    ) {
-        let chosen = self.injector.schedule.lock().next(Point::Acknowledgement(name), jobs, Instant::now());
-        let Some((fault, duration)) = chosen else { return };
-        let (command, key, id) = (name.to_uppercase(), short(&key), short(id.as_bytes()));
+    fn on_acknowledgement(&mut self, at: usize, acknowledgement: Acknowledgement) {
+        let Some((fault, duration)) = self.injector.before(&acknowledgement) else { return };
+        let Acknowledgement { name, key, id, release, stream_use } = &acknowledgement;
+        let (command, key, id) = (name.to_uppercase(), short(key), short(id.as_bytes()));
         if fault == Fault::LostAcknowledgement {
-            self.injector.ledger.lock().note_fault(fault, format!("{command} {key} {id} does not arrive"));
-            return self.steps.insert(at, Step::Cut(duration));
+            self.injector.schedule.lock().note_struck(stream_use.clone());
+            self.injector
+                .ledger
+                .lock()
+                .note_fault(fault, format!("the {command} of job {id} of {key} does not arrive"));
+            return self.steps.insert(at, Step::Withhold(Withhold::Lose(duration)));
         }
         // A receipt is stale at once.
-        if name != "xsettle" {
+        if !acknowledgement.has_receipts() {
             self.steps.insert(at, Step::Pause(duration));
         }
         let mut bytes = Vec::new();
-        encode_command(&release, &mut bytes);
+        encode_command(release, &mut bytes);
         let detail = format!("job {id} of {key} returns to its group before its {command} arrives");
-        self.steps.insert(at, Step::Send(bytes.into(), Some(Awaited::Release(detail))));
+        self.steps.insert(at, Step::Send(bytes.into(), Some(Awaited::Release(detail, stream_use.clone()))));
     }
 
     fn take_steps(&mut self) {
-        while self.paused_until.is_none()
+        while self.pause.is_none()
             && self.hold.as_ref().is_none_or(|hold| !hold.is_loss)
-            && let Some(step) = self.steps.pop_front()
+            // The commands before a flush may still finish jobs.
+            && let Some(step) = self.steps.pop_front_if(|step| !matches!(step, Step::Flush(_)) || self.awaited.is_empty())
         {
             match step {
                 Step::Send(bytes, awaited) => {
                     self.to_server.extend_from_slice(&bytes);
                     self.awaited.extend(awaited);
                 }
-                Step::Pause(duration) => self.paused_until = Some(Instant::now() + duration),
-                Step::Cut(after) => self.hold_replies(after, true),
+                Step::Pause(duration) => self.pause = Some(Box::pin(sleep(duration))),
+                Step::Flush(database) => {
+                    let injector = self.injector.clone();
+                    injector.schedule.lock().restart();
+                    self.pause = Some(Box::pin(async move { injector.record_jobs(database).await }));
+                }
+                Step::Withhold(withhold) => self.withhold(withhold),
             }
         }
     }
@@ -246,10 +262,11 @@ impl Relay {
             let value = || decode_value(&mut bytes.clone()).ok().flatten().unwrap_or(Value::Null);
             let is_push = bytes[0] == b'>';
             match self.awaited.pop_front_if(|_| !is_push) {
-                Some(Awaited::Release(detail)) => {
+                Some(Awaited::Release(detail, stream_use)) => {
                     if value() == Value::Int(1)
                         || value().items().first().and_then(Value::bytes).is_some_and(|word| word == "ok")
                     {
+                        self.injector.schedule.lock().note_struck(stream_use);
                         self.injector.ledger.lock().note_fault(Fault::RepeatedDelivery, detail);
                     }
                     continue;
@@ -263,71 +280,27 @@ impl Relay {
 
     fn on_result(&mut self, operation: Operation, reply: Value) {
         if reply.error().is_some_and(|text| text.starts_with(b"UNKNOWN")) {
-            return self.injector.ledger.lock().note_unanswered(operation, None);
+            return self.injector.note_unanswered(operation, None);
         }
-        let effects = operation.effects(&reply);
-        if effects == 0 {
+        if !operation.has_effect(&reply) {
             return;
         }
         self.injector.ledger.lock().note_applied(&operation, &reply);
-        if self.hold.is_none() {
-            let chosen = {
-                let mut schedule = self.injector.schedule.lock();
-                schedule
-                    .next(Point::Reply(operation.name()), effects, Instant::now())
-                    .or_else(|| schedule.postponed.take())
-            };
-            if let Some((fault, duration)) = chosen {
-                self.inject(fault, duration, &operation);
-            }
+        if self.hold.is_none()
+            && let Some(withhold) = self.injector.after(&operation, self.node)
+        {
+            self.withhold(withhold);
         }
         if let Some(hold) = &mut self.hold {
             hold.results.push((operation, reply));
         }
     }
 
-    /// Starts a fault before the reply to `operation` is delivered.
-    fn inject(&mut self, fault: Fault, duration: Duration, operation: &Operation) {
-        let (injector, key) = (self.injector.clone(), &operation.writes[0].key);
-        let (command, seconds) =
-            (format!("{} {}", operation.name().to_uppercase(), short(key)), duration.as_secs_f64());
-        let detail = match fault {
-            Fault::Failover | Fault::FrozenNode => {
-                let outage = if fault == Fault::Failover { Outage::Crash } else { Outage::Freeze };
-                let struck = injector.cluster.strike(outage, duration, self.node, (operation.database, key));
-                let Some(leader) = struck else {
-                    // A short test should meet both kinds.
-                    if !injector.ledger.lock().counts.contains_key(&fault) {
-                        injector.schedule.lock().postponed = Some((fault, duration));
-                    }
-                    return;
-                };
-                if leader == self.node {
-                    self.hold_replies(duration, outage == Outage::Crash);
-                }
-                let state = if outage == Outage::Crash { "down" } else { "frozen" };
-                format!(
-                    "the leader {} is {state} for {seconds:.1} s after {command}",
-                    injector.cluster.name(leader)
-                )
-            }
-            Fault::LateReply => {
-                self.hold_replies(duration, false);
-                format!("the reply to {command} takes {seconds:.1} s")
-            }
-            _ => {
-                self.hold_replies(duration, true);
-                format!("{command} takes effect, and the connection breaks")
-            }
-        };
-        injector.ledger.lock().note_fault(fault, detail);
-    }
-
-    fn hold_replies(&mut self, duration: Duration, is_loss: bool) {
-        let until = Instant::now() + duration;
-        let hold =
-            self.hold.get_or_insert(Hold { until, is_loss, bytes: BytesMut::new(), results: Vec::new() });
-        hold.is_loss |= is_loss;
+    fn withhold(&mut self, withhold: Withhold) {
+        let (Withhold::Delay(duration) | Withhold::Lose(duration)) = withhold;
+        let (until, bytes, results) = (Instant::now() + duration, BytesMut::new(), Vec::new());
+        let hold = self.hold.get_or_insert(Hold { until, is_loss: false, bytes, results });
+        hold.is_loss |= matches!(withhold, Withhold::Lose(_));
     }
 
     fn deliver(&mut self, bytes: &[u8]) {
@@ -336,9 +309,8 @@ impl Relay {
 
     /// Records the operations whose results the client has not got.
     fn note_unanswered(&mut self) {
-        let mut ledger = self.injector.ledger.lock();
         for (operation, reply) in self.hold.take().into_iter().flat_map(|hold| hold.results) {
-            ledger.note_unanswered(operation, Some(reply));
+            self.injector.note_unanswered(operation, Some(reply));
         }
         for awaited in
             self.awaited.iter_mut().filter(|awaited| matches!(awaited, Awaited::Client(Expected::Result(_))))
@@ -346,7 +318,7 @@ impl Relay {
             if let Awaited::Client(Expected::Result(operation)) =
                 std::mem::replace(awaited, Awaited::Client(Expected::Other))
             {
-                ledger.note_unanswered(operation, None);
+                self.injector.note_unanswered(operation, None);
             }
         }
     }

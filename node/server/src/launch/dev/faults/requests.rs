@@ -19,7 +19,7 @@ const UNPAIRED: [&str; 8] = [
 ];
 
 /// A command that may change a key.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Write {
     /// The name in the command table.
     pub(super) name: &'static str,
@@ -30,7 +30,7 @@ pub(super) struct Write {
 }
 
 /// One write, or the writes of one transaction.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Operation {
     pub(super) database: Database,
     /// Never empty.
@@ -39,10 +39,21 @@ pub(super) struct Operation {
     pub(super) has_session: bool,
 }
 
+/// One way in which clients use a stream.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StreamUse {
+    command: &'static str,
+    key: Vec<u8>,
+    /// The group, or whether an XADD has `IDMP`.
+    variant: Vec<u8>,
+}
+
 /// What the reply to a command will be.
 pub(super) enum Expected {
     Other,
     Result(Operation),
+    /// That of a flush of this database, or of all.
+    Flush(Option<Database>),
     /// Replies cannot be followed from here on.
     Unpaired,
 }
@@ -51,7 +62,7 @@ pub(super) enum Expected {
 pub(super) struct Acknowledgement {
     pub(super) name: &'static str,
     pub(super) key: Bytes,
-    pub(super) jobs: usize,
+    pub(super) stream_use: StreamUse,
     /// The entry ID of the first job.
     pub(super) id: String,
     /// The command that returns the first job to its group, without counting the attempt.
@@ -87,6 +98,10 @@ impl Requests {
                 return Expected::Other;
             }
             "exec" => writes = self.transaction.take().map(|(_, writes)| writes).unwrap_or_default(),
+            "flushall" | "flushdb" => {
+                self.transaction.iter_mut().for_each(|(queued, _)| *queued += 1);
+                return Expected::Flush((row.name == "flushdb").then_some(self.database));
+            }
             "discard" => self.transaction = None,
             "reset" => *self = Requests::new(self.zero),
             "client|session" => self.has_session = true,
@@ -120,25 +135,58 @@ impl Operation {
         if self.writes[0].position.is_some() { "exec" } else { self.writes[0].name }
     }
 
-    /// How many jobs it has delivered or writes it has made. 0 for an error, or if there was nothing to deliver.
-    pub(super) fn effects(&self, reply: &Value) -> usize {
-        let count = |entries: Option<&Value>| entries.map_or(0, |entries| entries.items().len());
+    /// How it adds or delivers jobs, if it does.
+    pub(super) fn stream_use(&self) -> Option<StreamUse> {
+        self.writes.iter().find_map(|write| {
+            let variant = match write.name {
+                "xadd" => vec![u8::from(write.is_idempotent_append())],
+                "xsubmit" | "xreadgroup" | "xtake" => write.words[2].to_vec(),
+                _ => return None,
+            };
+            Some(StreamUse { command: write.name, key: write.key.to_vec(), variant })
+        })
+    }
+
+    /// False after an error, or if there was nothing to deliver.
+    pub(super) fn has_effect(&self, reply: &Value) -> bool {
+        let has_entries =
+            |entries: Option<&Value>| entries.is_some_and(|entries| !entries.items().is_empty());
         match (self.name(), reply) {
-            _ if reply.error().is_some() || reply.is_nil() => 0,
+            ("exec", _) => reply.array().is_some(),
+            _ if !self.writes[0].has_effect(reply) => false,
+            ("xsettle", _) => reply.items().iter().any(|word| word.bytes().is_some_and(|word| word == "ok")),
             // With another ID, it only repeats what the consumer already has.
-            ("xreadgroup", _) if self.writes[0].words.last().is_none_or(|id| &id[..] != b">") => 0,
-            ("xreadgroup", Value::Map(streams)) => {
-                streams.iter().map(|(_, entries)| entries.items().len()).sum()
-            }
-            ("xreadgroup", _) => reply.items().iter().map(|stream| count(stream.items().get(1))).sum(),
-            ("xautoclaim", _) => count(reply.items().get(1)),
-            ("xtake" | "xclaim", _) => reply.items().len(),
-            _ => self.writes.len(),
+            ("xreadgroup", _) => self.writes[0].words.last().is_some_and(|id| &id[..] == b">"),
+            ("xautoclaim", _) => has_entries(reply.items().get(1)),
+            ("xtake" | "xclaim", _) => has_entries(Some(reply)),
+            _ => true,
         }
     }
 }
 
 impl Write {
+    pub(super) fn has_word(&self, word: &str) -> bool {
+        self.words.iter().skip(2).any(|other| other.eq_ignore_ascii_case(word.as_bytes()))
+    }
+
+    pub(super) fn is_idempotent_append(&self) -> bool {
+        self.name == "xadd" && (self.has_word("IDMP") || self.has_word("IDMPAUTO"))
+    }
+
+    /// Whether this reply shows that it may have changed something.
+    pub(super) fn has_effect(&self, reply: &Value) -> bool {
+        let returns_anything = SCRIPTS.contains(&self.name)
+            || self.name == "getset"
+            || self.name == "set" && self.has_word("GET");
+        reply.error().is_none() && (returns_anything || !reply.is_nil())
+    }
+
+    /// Whether it shows that the pending entries of its stream are delivered again.
+    pub(super) fn reclaims(&self) -> bool {
+        matches!(self.name, "xclaim" | "xautoclaim" | "xgroup|policy")
+            || self.name == "xreadgroup" && self.has_word("CLAIM")
+    }
+
     /// Its part of the reply to its operation.
     pub(super) fn reply_in<'a>(&self, reply: &'a Value) -> Option<&'a Value> {
         self.position.map_or(Some(reply), |at| reply.items().get(at))
@@ -146,6 +194,10 @@ impl Write {
 }
 
 impl Acknowledgement {
+    pub(super) fn has_receipts(&self) -> bool {
+        self.name == "xsettle"
+    }
+
     pub(super) fn of(words: &[Bytes]) -> Option<Acknowledgement> {
         let name = table::resolve(words).ok()?.name;
         let find =
@@ -159,9 +211,10 @@ impl Acknowledgement {
         };
         let (key, group, first) = (words[1].clone(), words[2].clone(), jobs.first()?.clone());
         let id = String::from_utf8_lossy(first.split(|byte| *byte == b':').next()?).into_owned();
+        let stream_use = StreamUse { command: name, key: key.to_vec(), variant: group.to_vec() };
         let release =
             vec![command.into(), key.clone(), group, "SILENT".into(), list.into(), "1".into(), first];
-        Some(Acknowledgement { name, key, jobs: jobs.len(), id, release })
+        Some(Acknowledgement { name, key, stream_use, id, release })
     }
 }
 
@@ -198,11 +251,18 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn nil_is_an_effect_only_of_commands_that_can_return_anything() {
+        let effects = |commands| operation(commands).unwrap().has_effect(&Value::Null);
+        assert_eq!(["EVAL x 1 k", "SET k v GET"].map(effects), [true; 2]);
+        assert_eq!(["LPOP k", "SET k v NX", "MULTI, EVAL x 1 k, EXEC"].map(effects), [false; 3]);
+    }
+
+    #[test]
     fn an_acknowledgement_releases_its_first_job() {
-        let release = |command| Acknowledgement::of(&words(command)).map(|found| (found.jobs, found.release));
-        assert_eq!(release("xack s g 1-1 2-2"), Some((2, words("XNACK s g SILENT IDS 1 1-1"))));
-        assert_eq!(release("XACKDEL s g ACKED IDS 1 1-1"), Some((1, words("XNACK s g SILENT IDS 1 1-1"))));
-        let settle = Some((1, words("XSETTLE s g SILENT RECEIPTS 1 1-1:4")));
+        let release = |command| Acknowledgement::of(&words(command)).map(|found| found.release);
+        assert_eq!(release("xack s g 1-1 2-2"), Some(words("XNACK s g SILENT IDS 1 1-1")));
+        assert_eq!(release("XACKDEL s g ACKED IDS 1 1-1"), Some(words("XNACK s g SILENT IDS 1 1-1")));
+        let settle = Some(words("XSETTLE s g SILENT RECEIPTS 1 1-1:4"));
         assert_eq!(release("XSETTLE s g GUARD DONE NOTE a receipts RECEIPTS 1 1-1:4"), settle);
         for command in
             ["XSETTLE s g RENEW RECEIPTS 1 1-1:4", "XSETTLE s g DONE RECEIPTS", "XACK s g", "GET k"]

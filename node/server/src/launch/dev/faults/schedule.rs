@@ -1,27 +1,32 @@
 //! Decides which command meets which fault.
 //!
-//! Each command name has its own sequence of choices, so a seed repeats them however the clients' commands interleave. A
-//! sequence starts with every kind of fault within a few commands, so that a short test meets them, and then slows down.
+//! The first job that is added to a stream, delivered to a group or acknowledged meets the fault that exposes the most mistakes.
+//!
+//! Beyond that, each command name has its own sequence of choices, so a seed repeats them however the clients' commands
+//! interleave. A sequence opens with every kind of fault within a few commands, so that a short test meets them. After that,
+//! all sequences share quiet periods between their faults. A flush starts the next test, and so everything again.
 
+use super::requests::StreamUse;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use weir_env::time::Instant;
 
-/// The commands that add, deliver and finish jobs.
-const JOB_COMMANDS: [&str; 7] = ["xadd", "xsubmit", "xreadgroup", "xtake", "xack", "xackdel", "xsettle"];
-/// Which job meets the first fault of such a command.
-const FIRST_JOB: RangeInclusive<usize> = 1..=2;
-/// Which write meets the first fault of another command. One that only sets a test up mostly meets none.
-const FIRST_OTHER: RangeInclusive<usize> = 3..=6;
-/// The commands from one fault to the next in the first round. A retry never meets the next fault.
+/// So many first jobs in a row meet a fault, and then one in each [`FIRST_JOB_EVERY`].
+const FIRST_JOBS_BURST: u32 = 32;
+const FIRST_JOB_EVERY: Duration = Duration::from_millis(200);
+/// The most uses of streams that are remembered. Further ones get no fault for their first job.
+const USES_MAX: usize = 100_000;
+/// The commands from one fault to the next in the opening round. One that only sets a test up mostly meets none.
 const FIRST_GAPS: RangeInclusive<usize> = 3..=6;
-/// The same in later rounds, counted after [`QUIET`].
+/// The same in later rounds, counted outside the quiet periods.
 const LATER_GAPS: RangeInclusive<usize> = 5..=40;
+/// The unit of the quiet periods, which last 1, 2, 1, 4, 1, 2, 1, 8 and so on. So faults stay frequent, and work that starts
+/// over after each of them still finishes.
 const QUIET: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -53,8 +58,8 @@ impl Fault {
             Fault::Failover | Fault::FrozenNode => 700..=1500,
             // The time in which another consumer can take the job.
             Fault::RepeatedDelivery => 200..=200,
-            // The time in which the replies to the rest of a pipeline arrive, to be lost too.
-            Fault::LostReply | Fault::LostAcknowledgement => 20..=20,
+            // The longest wait for the replies to the rest of a pipeline.
+            Fault::LostReply | Fault::LostAcknowledgement => 300..=300,
         }
     }
 }
@@ -72,9 +77,7 @@ impl Point {
     /// The faults of one round. The first one exposes the most mistakes.
     fn faults(self) -> &'static [Fault] {
         match self {
-            Point::Reply(_) => {
-                &[Fault::LostReply, Fault::Failover, Fault::FrozenNode, Fault::LateReply, Fault::LostReply]
-            }
+            Point::Reply(_) => &[Fault::LostReply, Fault::Failover, Fault::FrozenNode, Fault::LateReply],
             Point::Acknowledgement("xsettle") => &[Fault::RepeatedDelivery; 2],
             // Unlike a receipt, the entry's ID stays valid. So a single consumer gets it again only if the request is lost.
             Point::Acknowledgement(_) => &[Fault::LostAcknowledgement, Fault::RepeatedDelivery],
@@ -84,9 +87,18 @@ impl Point {
 
 pub(super) struct Schedule {
     seed: u64,
+    flushes: u64,
     sequences: BTreeMap<Point, Sequence>,
     /// A fault that could not strike yet.
-    pub(super) postponed: Option<(Fault, Duration)>,
+    postponed: Option<(Fault, Duration)>,
+    /// The quiet periods since the last flush.
+    quiet_periods: u32,
+    /// When the first command after the last fault came, which begins a quiet period.
+    resumed_at: Option<Instant>,
+    /// The uses whose first job has met its fault.
+    struck: BTreeSet<StreamUse>,
+    /// When the faults of first jobs so far are paid off.
+    first_jobs_due: Option<Instant>,
 }
 
 struct Sequence {
@@ -96,46 +108,93 @@ struct Sequence {
     drawn: usize,
     /// The commands until the next fault.
     gap: usize,
-    /// When the first command after the last fault came.
-    resumed_at: Option<Instant>,
 }
 
 impl Schedule {
     pub(super) fn new(seed: u64) -> Schedule {
-        Schedule { seed, sequences: BTreeMap::new(), postponed: None }
+        let (sequences, postponed, resumed_at, struck, first_jobs_due) = Default::default();
+        Schedule {
+            seed,
+            flushes: 0,
+            sequences,
+            postponed,
+            quiet_periods: 1,
+            resumed_at,
+            struck,
+            first_jobs_due,
+        }
     }
 
-    /// Counts a command that affects this many jobs or keys. Returns its fault, if any, and that fault's duration.
-    pub(super) fn next(&mut self, point: Point, effects: usize, now: Instant) -> Option<(Fault, Duration)> {
-        let sequence = self.sequences.entry(point).or_insert_with(|| Sequence::new(self.seed, point));
-        let (faults, resumed_at) = (point.faults(), *sequence.resumed_at.get_or_insert(now));
-        if sequence.drawn >= faults.len() && now < resumed_at + QUIET {
+    /// Starts new sequences.
+    pub(super) fn restart(&mut self) {
+        *self = Schedule { flushes: self.flushes + 1, postponed: self.postponed, ..Schedule::new(self.seed) };
+    }
+
+    /// Makes the next write meet this fault.
+    pub(super) fn postpone(&mut self, fault: Fault, duration: Duration) {
+        self.postponed = Some((fault, duration));
+    }
+
+    /// Returns the fault of a first job, and its duration. It is repeated until [`Schedule::note_struck`] is called.
+    pub(super) fn first_job(
+        &mut self,
+        point: Point,
+        stream: &StreamUse,
+        now: Instant,
+    ) -> Option<(Fault, Duration)> {
+        let due = self.first_jobs_due.map_or(now, |due| due.max(now));
+        if self.struck.contains(stream)
+            || self.struck.len() >= USES_MAX
+            || due >= now + FIRST_JOB_EVERY * FIRST_JOBS_BURST
+        {
             return None;
         }
-        sequence.gap = sequence.gap.saturating_sub(if sequence.drawn == 0 { effects } else { 1 });
-        if sequence.gap > 0 {
-            return None;
+        self.first_jobs_due = Some(due + FIRST_JOB_EVERY);
+        let fault = point.faults()[0];
+        Some((fault, Duration::from_millis(*fault.durations_ms().end())))
+    }
+
+    pub(super) fn note_struck(&mut self, stream: StreamUse) {
+        if self.struck.len() < USES_MAX {
+            self.struck.insert(stream);
         }
-        if sequence.round.is_empty() {
-            sequence.round = faults.to_vec();
-            sequence.round[1..].shuffle(&mut sequence.rng);
-            sequence.round.reverse();
-        }
-        let fault = sequence.round.pop()?;
-        sequence.drawn += 1;
-        sequence.gap =
-            sequence.rng.random_range(if sequence.drawn < faults.len() { FIRST_GAPS } else { LATER_GAPS });
-        sequence.resumed_at = None;
-        Some((fault, Duration::from_millis(sequence.rng.random_range(fault.durations_ms()))))
+    }
+
+    /// Counts a command. Returns its fault, if any, and that fault's duration.
+    pub(super) fn next(&mut self, point: Point, now: Instant) -> Option<(Fault, Duration)> {
+        let is_quiet =
+            now < *self.resumed_at.get_or_insert(now) + QUIET * (1 << self.quiet_periods.trailing_zeros());
+        let sequence = self.sequences.entry(point).or_insert_with(|| {
+            let mut rng =
+                StdRng::from_seed(Sha256::digest(format!("{} {} {point:?}", self.seed, self.flushes)).into());
+            Sequence { gap: rng.random_range(FIRST_GAPS), rng, round: Vec::new(), drawn: 0 }
+        });
+        let is_opening = sequence.drawn < point.faults().len();
+        let Some(chosen) = (is_opening || !is_quiet).then(|| sequence.next(point)).flatten() else {
+            return self.postponed.take_if(|_| matches!(point, Point::Reply(_)));
+        };
+        self.quiet_periods += u32::from(!is_opening);
+        self.resumed_at = None;
+        Some(chosen)
     }
 }
 
 impl Sequence {
-    fn new(seed: u64, point: Point) -> Sequence {
-        let mut rng = StdRng::from_seed(Sha256::digest(format!("{seed} {point:?}")).into());
-        let (Point::Reply(name) | Point::Acknowledgement(name)) = point;
-        let gap = rng.random_range(if JOB_COMMANDS.contains(&name) { FIRST_JOB } else { FIRST_OTHER });
-        Sequence { rng, round: Vec::new(), drawn: 0, gap, resumed_at: None }
+    fn next(&mut self, point: Point) -> Option<(Fault, Duration)> {
+        self.gap -= 1;
+        if self.gap > 0 {
+            return None;
+        }
+        if self.round.is_empty() {
+            self.round = point.faults().to_vec();
+            self.round[1..].shuffle(&mut self.rng);
+            self.round.reverse();
+        }
+        let fault = self.round.pop()?;
+        self.drawn += 1;
+        self.gap =
+            self.rng.random_range(if self.drawn < point.faults().len() { FIRST_GAPS } else { LATER_GAPS });
+        Some((fault, Duration::from_millis(self.rng.random_range(fault.durations_ms()))))
     }
 }
 
@@ -143,38 +202,63 @@ impl Sequence {
 mod tests {
     use super::*;
 
-    /// The faults of 1,000 XADDs that are `pause` apart, with their positions.
-    fn faults(seed: u64, pause: Duration, has_other_commands: bool) -> Vec<(u32, (Fault, Duration))> {
-        let (mut schedule, start) = (Schedule::new(seed), Instant::now());
-        let fault = |at| {
-            if has_other_commands {
-                schedule.next(Point::Reply("set"), 1, start + pause * at);
-            }
-            Some((at, schedule.next(Point::Reply("xadd"), 1, start + pause * at)?))
-        };
-        (0..1000).filter_map(fault).collect()
+    const XADD: Point = Point::Reply("xadd");
+
+    /// The faults of 3,000 rounds of the commands, which are `pause` apart. Each has its round and its command.
+    fn faults(schedule: &mut Schedule, points: &[Point], pause: Duration) -> Vec<(u32, Point, Fault)> {
+        let start = Instant::now();
+        let commands = (0..3000).flat_map(|round| points.iter().map(move |point| (round, *point)));
+        commands
+            .filter_map(|(round, point)| Some((round, point, schedule.next(point, start + pause * round)?.0)))
+            .collect()
     }
 
     #[test]
-    fn a_short_test_meets_every_fault_and_no_retry_meets_one() {
-        for seed in 0..100 {
-            let met = faults(seed, Duration::ZERO, false);
-            assert!(met[0].0 < 2 && met[0].1.0 == Fault::LostReply);
-            assert!(met.len() == 5 && met[4].0 < 26 && met.windows(2).all(|pair| pair[1].0 > pair[0].0 + 1));
-            assert!(
-                Point::Reply("xadd")
-                    .faults()
-                    .iter()
-                    .all(|fault| met.iter().any(|(_, (other, _))| other == fault))
-            );
+    fn each_short_test_meets_every_fault() {
+        let mut schedule = Schedule::new(1);
+        for _ in 0..100 {
+            let met = faults(&mut schedule, &[XADD], Duration::ZERO);
+            assert!(met[0].2 == Fault::LostReply && met.len() == 4 && met[3].0 < 24);
+            assert!(XADD.faults().iter().all(|fault| met.iter().any(|(.., other)| other == fault)));
+            schedule.restart();
         }
     }
 
     #[test]
-    fn a_seed_repeats_its_choices_whatever_the_other_commands() {
-        let pause = Duration::from_millis(10);
-        assert!(faults(1, pause, false).len() > 10);
-        assert_eq!(faults(1, pause, false), faults(1, pause, true));
-        assert_ne!(faults(1, pause, false), faults(2, pause, false));
+    fn the_first_job_of_each_stream_loses_its_reply_up_to_a_rate() {
+        let (mut schedule, now) = (Schedule::new(1), Instant::now());
+        let mut strikes = |command: String, now| {
+            let stream = super::super::requests::tests::operation(&command).unwrap().stream_use().unwrap();
+            let fault = schedule.first_job(XADD, &stream, now).map(|(fault, _)| fault);
+            fault.inspect(|_| schedule.note_struck(stream)) == Some(Fault::LostReply)
+        };
+        let commands = [
+            "XADD s IDMP p 1 * f v",
+            "XADD s IDMP p 2 * f v",
+            "MULTI, INCR n, XADD s * f v, EXEC",
+            "XADD s * f v",
+        ];
+        assert_eq!(commands.map(|command| strikes(command.to_owned(), now)), [true, false, true, false]);
+        assert_eq!((0..100).filter(|number| strikes(format!("XADD s{number} * f v"), now)).count(), 30);
+        assert!(strikes("XADD later * f v".to_owned(), now + FIRST_JOB_EVERY));
+    }
+
+    #[test]
+    fn long_work_gets_its_time_however_many_commands_it_has() {
+        let points = ["set", "hset", "sadd", "zadd"].map(Point::Reply);
+        let met = faults(&mut Schedule::new(1), &points, Duration::from_millis(10));
+        assert!(met.len() > 25 && met.windows(2).any(|pair| pair[1].0 - pair[0].0 >= 400), "{met:?}");
+    }
+
+    #[test]
+    fn a_seed_repeats_the_choices_of_a_command_whatever_the_others() {
+        let choices = |seed, points: &[Point]| {
+            let met = faults(&mut Schedule::new(seed), points, Duration::from_secs(1));
+            Vec::from_iter(
+                met.into_iter().filter(|(_, point, _)| *point == XADD).map(|(.., fault)| fault).take(20),
+            )
+        };
+        assert_eq!(choices(1, &[XADD]), choices(1, &[Point::Reply("set"), XADD]));
+        assert_ne!(choices(1, &[XADD]), choices(2, &[XADD]));
     }
 }
