@@ -43,6 +43,8 @@ pub(crate) struct Reports {
     pub(crate) sick: Option<Episode>,
     /// The nodes that have been sick.
     pub(crate) sick_so_far: BTreeSet<usize>,
+    /// The client library has not finished its jobs.
+    pub(crate) is_library_running: bool,
 }
 
 impl Reports {

@@ -19,7 +19,7 @@ use crate::{
     invariants::damaged_nodes_stop::{self, Excuse},
     workload::recorder::Recorder,
     world::{
-        Filter, Loss,
+        CLEAN_EXIT, Filter, Loss,
         disk::{Changes, DiskStep, is_block_file},
         sickness::{Episode, Sickness},
     },
@@ -75,6 +75,8 @@ pub(crate) struct Injector {
     down_since: BTreeMap<usize, Duration>,
     /// For each node with a scheduled crash: the name of the fault, and how long the node then stays down.
     ordered: BTreeMap<usize, (String, Duration)>,
+    /// The nodes that are shutting down: since when, and how long each then stays down.
+    stopping: BTreeMap<usize, (Duration, Duration)>,
     /// The step at which each node was last ordered to lose power.
     steps: BTreeMap<usize, DiskStep>,
     /// The sync that was last ordered to fail on each node.
@@ -110,6 +112,7 @@ impl Injector {
             damaged: BTreeSet::new(),
             down_since: BTreeMap::new(),
             ordered: BTreeMap::new(),
+            stopping: BTreeMap::new(),
             steps: BTreeMap::new(),
             failing: BTreeMap::new(),
             cuts,
@@ -126,12 +129,13 @@ impl Injector {
 
     /// Whether all faults have been injected and have ended.
     pub(crate) fn over(&self) -> bool {
-        self.next == self.planned.len() && self.undo.is_empty()
+        self.next == self.planned.len() && self.undo.is_empty() && self.stopping.is_empty()
     }
 
     /// Whether a fault is in effect, or may still take effect by itself.
     pub(crate) fn is_active(&self) -> bool {
         !(self.undo.is_empty()
+            && self.stopping.is_empty()
             && self.down_since.is_empty()
             && self.excuses.is_empty()
             && self.lost_nodes.is_empty()
@@ -219,7 +223,13 @@ impl Injector {
     pub(crate) fn ended(&mut self, node: usize, said: &str, cluster: &mut Cluster) -> Option<Violation> {
         let name = cluster.world.nodes[node].name.clone();
         let now = cluster.world.now();
+        let stopping = self.stopping.get(&node).copied();
         self.went_down(node, now);
+        if let Some((_, down)) = stopping.filter(|_| said == CLEAN_EXIT) {
+            self.disturbed(now, now + down);
+            self.undo.push((now + down, Undo::Start(node)));
+            return None;
+        }
         let excuse = match self.excuses.get(&node) {
             Some((excuse, _)) => Some(*excuse),
             None if self.damaged.contains(&node) => Some(Excuse::Damaged),
@@ -420,6 +430,12 @@ impl Injector {
                 let links = cluster.world.links_of(node, false, true);
                 self.undo.push((end, Undo::Mend(cluster.world.filter(&links, Filter::OpenConnections))));
             }
+            Fault::Terminate { who, down_ms } => {
+                let Some(node) = find(*who, cluster).filter(|node| cluster.terminate(*node)) else {
+                    return false;
+                };
+                self.stopping.insert(node, (now, Duration::from_millis(*down_ms)));
+            }
             Fault::CutClients => self.cuts.set(self.cuts.get() + 1),
             Fault::SlowSyncs { only: Some(who), sync_ms } => {
                 let Some(node) = find(*who, cluster) else { return false };
@@ -472,7 +488,12 @@ impl Injector {
     }
 
     fn went_down(&mut self, node: usize, now: Duration) {
-        self.down_since.entry(node).or_insert(now);
+        // A node that shuts down has been refusing clients for a while.
+        let since = self.stopping.remove(&node).map_or(now, |(since, _)| since);
+        if since < now {
+            self.disturbed(since, now);
+        }
+        self.down_since.entry(node).or_insert(since);
     }
 
     fn crash(&mut self, node: usize, how: Crash, down: Duration, cluster: &mut Cluster) {

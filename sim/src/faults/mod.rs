@@ -70,6 +70,8 @@ pub(crate) enum Fault {
     Sick { who: Who, sickness: Sickness, ms: u64 },
     /// The open connections between a node and its clients deliver nothing until the end. New ones work.
     StrandRequests { who: Who, ms: u64 },
+    /// A node gets SIGTERM, and starts again this long after its exit.
+    Terminate { who: Who, down_ms: u64 },
 }
 
 /// A fault, and the time after the start of the workload at which it is injected.
@@ -154,7 +156,9 @@ impl Fault {
     pub(crate) fn lasts_ms(&self) -> u64 {
         match self {
             Self::Crash { how, down_ms, .. } => how.waits_ms() + down_ms,
-            Self::Damage { down_ms, .. } | Self::Wipe { down_ms, .. } => *down_ms,
+            Self::Damage { down_ms, .. } | Self::Wipe { down_ms, .. } | Self::Terminate { down_ms, .. } => {
+                *down_ms
+            }
             Self::FailSync { down_ms, .. } | Self::FailBlockSync { down_ms, .. } => *down_ms + 500,
             Self::PowerLossOfAll { down_ms } | Self::KillAll { down_ms } => {
                 down_ms.iter().copied().max().unwrap_or(0)
@@ -208,6 +212,7 @@ impl Fault {
             Self::LoseLinks { .. } => "lost links".to_owned(),
             Self::Sick { sickness, .. } => format!("sick: {}", sickness.name()),
             Self::StrandRequests { .. } => "stranded requests".to_owned(),
+            Self::Terminate { who, .. } => format!("terminate {}", who.role()),
         }
     }
 }

@@ -122,7 +122,7 @@ impl Run {
                 + 150_000
                 + conditions.map_or(0, |conditions| micros(conditions.stall_max())),
             wait_late_max: there_and_back,
-            expected_errors: plan.scenario.expected_errors(),
+            expected_errors: plan.expected_errors(),
             ..History::default()
         };
         let stage = Stage {
@@ -185,6 +185,10 @@ impl Run {
             let env = cluster.world.bare_env(SimDisk::new(plan.seed));
             cluster.world.add_client("library", workload::late_requests::use_library(stage.clone(), env));
         }
+        if plan.crowd.library {
+            let env = cluster.world.bare_env(SimDisk::new(plan.seed));
+            cluster.world.add_client("jobs", workload::library::run(stage.clone(), env));
+        }
         // The plan's faults start with the workload, so this injector has none.
         let injector = Injector::new(Vec::new(), Duration::ZERO, stage.cuts.clone(), stage.recorder.clone());
         Self {
@@ -241,6 +245,10 @@ impl Run {
         self.healed_in = self.plan.conditions.is_none().then(|| self.cluster.world.now() - from);
         let otherwise = "the streams could not be read back and acknowledged";
         self.until(READING_MAX + slowness, otherwise, || phase.get() == Phase::Finished)?;
+        let reports = self.stage.reports.clone();
+        self.until(READING_MAX + slowness, "the client library did not finish its jobs", || {
+            !reports.borrow().is_library_running
+        })?;
         self.monitor = None;
         self.converge()?;
         self.converge_settings()?;

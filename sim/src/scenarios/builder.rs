@@ -58,9 +58,14 @@ impl<'a> Builder<'a> {
         if rng.random_bool(0.25) {
             plan.set("cluster-secret", "secret of the simulated cluster");
         }
-        let mut builder = Self { plan, rng, fault_ms_max: 1200, power_losses_left: None };
+        let mut builder = Self::extending(plan, rng);
         builder.sleep(300..1000);
         builder
+    }
+
+    /// Keeps the plan's cluster, clients and settings.
+    pub(super) fn extending(plan: &'a mut Plan, rng: &'a mut StdRng) -> Self {
+        Self { plan, rng, fault_ms_max: 1200, power_losses_left: None }
     }
 
     pub(super) fn script(&mut self) -> &mut Script {

@@ -49,6 +49,7 @@ mod small_disk;
 mod smoke;
 mod snapshot_catch_up;
 mod stale_copy;
+mod swarm;
 mod transactions;
 mod wait;
 mod zone_loss;
@@ -174,6 +175,8 @@ pub(crate) enum Scenario {
     /// All features at once, while slots move, the membership changes and nodes fail.
     #[value(alias = "all-features")]
     AllFeatures,
+    /// Each seed draws its own cluster, workloads, faults, operations and settings.
+    Swarm,
     /// Two clusters: switchovers, forced promotions, breaks, rollbacks and resharding, while nodes and the link fail.
     Standby,
     /// Raft alone, with a minimal state machine: crashes, power losses and partitions.
@@ -219,7 +222,11 @@ impl Scenario {
     }
 
     fn work_ms_min(self) -> u64 {
-        if self == Self::ColdStreams { cold_streams::WORK_MS } else { WORK_MS_MIN }
+        match self {
+            Self::ColdStreams => cold_streams::WORK_MS,
+            Self::Swarm => 0,
+            _ => WORK_MS_MIN,
+        }
     }
 
     fn act(self, seed: u64, rng: &mut StdRng) -> Option<Plan> {
@@ -271,22 +278,12 @@ impl Scenario {
             Self::Records => records::draw,
             Self::BadDay => bad_day::draw,
             Self::AllFeatures => all_features::draw,
+            Self::Swarm => swarm::draw,
             Self::Standby | Self::Raft | Self::Power | Self::Wal => return None,
         };
         draw(&mut plan, rng);
         late::add_holds(&mut plan, rng);
         Some(plan)
-    }
-
-    /// First words of error replies that the scenario may cause, besides those of outages.
-    pub(crate) fn expected_errors(self) -> Vec<String> {
-        let words: &[&str] = match self {
-            Self::DiskFaults | Self::Mixed => &["OOM"],
-            // Too many blocked clients.
-            Self::Overload => &["ERR"],
-            _ => &[],
-        };
-        words.iter().map(|&word| word.to_owned()).collect()
     }
 }
 

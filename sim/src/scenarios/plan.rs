@@ -16,6 +16,9 @@ use crate::{
 /// The version of the plan file format. Raise it when an older file would give a different run, or become invalid.
 pub(crate) const FORMAT: u32 = 1;
 
+/// No generated plan has more clients.
+const CLIENTS_MAX: u64 = 200;
+
 /// Everything that determines a run. The same plan always gives the same timeline, byte for byte.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -110,6 +113,7 @@ impl Plan {
                 idle_workers: false,
                 bystanders: false,
                 late_requests: false,
+                library: false,
                 pollers: 0,
                 cross_checkers: 0,
                 pipeliners: 0,
@@ -156,6 +160,16 @@ impl Plan {
             }
         }
         Some(worst)
+    }
+
+    /// The codes of the error replies that the plan may cause, besides those of outages.
+    pub(crate) fn expected_errors(&self) -> Vec<String> {
+        let fills_disk = self.faults.iter().any(|planned| matches!(planned.fault, Fault::DiskFull { .. }));
+        let limits_blocking = self.settings.iter().any(|(name, value)| {
+            name == "blocked-clients-max" && value.parse().is_ok_and(|most: u64| most < CLIENTS_MAX)
+        });
+        let codes = [fills_disk.then_some("OOM"), limits_blocking.then_some("ERR")];
+        codes.into_iter().flatten().map(str::to_owned).collect()
     }
 
     /// The cluster that this plan runs on.

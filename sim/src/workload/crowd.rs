@@ -106,6 +106,9 @@ pub(crate) struct Crowd {
     /// Clients that give up on requests, and workers that stay blocked throughout. Only for plans without crashes.
     #[serde(default)]
     pub(crate) late_requests: bool,
+    /// The client library's producer and worker.
+    #[serde(default)]
+    pub(crate) library: bool,
     /// Poll empty streams of their own.
     #[serde(default)]
     pub(crate) pollers: usize,

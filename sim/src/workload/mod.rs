@@ -21,6 +21,7 @@ mod idle_workers;
 mod keyed;
 pub(crate) mod late_requests;
 mod leaseholder;
+pub(crate) mod library;
 mod overwriter;
 pub(crate) mod pair;
 mod pipeliner;

@@ -55,6 +55,9 @@ pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// After a pause, some of a node's tasks wait up to this long for a thread.
 const RESUME_MS_MAX: u64 = 100;
 
+/// The exit message of a process that has stopped without an error.
+pub(crate) const CLEAN_EXIT: &str = "ended";
+
 /// A simulated time in microseconds, the unit of histories.
 pub(crate) fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
@@ -184,7 +187,7 @@ impl World {
             let end_slot = end_slot.clone();
             async move {
                 let end = match software.await {
-                    Ok(()) => "ended".to_owned(),
+                    Ok(()) => CLEAN_EXIT.to_owned(),
                     Err(error) => error.to_string(),
                 };
                 *lock(&end_slot) = Some(end);
