@@ -27,6 +27,21 @@ def test_adding(weir_url, run):
         queue.add(number)
     assert queue.counts().waiting == 5
 """
+REFUSED_FLUSHES = """
+import contextlib, redis
+from connection import r, retry
+
+retry(r.xgroup_create, "s", "g", mkstream=True)
+retry(r.xadd, "s", {"n": 1}, idmp=("p", b"1"))
+for _ in range(3):
+    with contextlib.suppress(redis.ResponseError):
+        r.execute_command("FLUSHALL", "BOGUS")
+pipeline = r.pipeline(transaction=False)
+for number in range(10):
+    pipeline.xack("s", "g", number)
+with contextlib.suppress(redis.ConnectionError):
+    pipeline.execute()
+"""
 NODE_SUITE = """
 const { Queue } = require("weir-queue");
 const { startWeir } = require("weir-queue/testing");
@@ -79,6 +94,15 @@ def test_each_corrected_program_passes_with_a_clean_report(weir, tmp_path, name,
     status, report = run_program(weir, tmp_path, name, seed, is_corrected=True)
     assert (status, report["unsafe_writes"], report["unfinished_jobs"], report["dead_jobs"]) == (0, [], [], [])
     assert report["faults"]["lost-reply"] > 0
+
+
+def test_the_report_counts_only_what_has_happened(weir, tmp_path):
+    (tmp_path / "connection.py").write_text(PROGRAMS["connection.py"])
+    command = [weir, "dev", "--faults", "--seed=1", "--json", "--", sys.executable, "-c", REFUSED_FLUSHES]
+    result = subprocess.run(command, cwd=tmp_path, env=ENVIRONMENT, capture_output=True, text=True, check=True)
+    report = json.loads(result.stderr.splitlines()[-1])
+    assert [row["waiting"] for row in report["unfinished_jobs"]] == [1]
+    assert report["faults"]["lost-acknowledgement"] == 1
 
 
 @pytest.mark.parametrize("switch", ["pytest", "variable", "typescript"])

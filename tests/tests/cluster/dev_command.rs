@@ -25,8 +25,8 @@ async fn the_command_gets_the_url_with_its_password_and_decides_the_exit_code() 
     let (code, output, messages) = dev("--nodes 1 --requirepass a@b/c", r#""$0" streams; exit 7"#).await?;
     assert_eq!(code, Some(7), "{messages}");
     assert!(output.starts_with("No streams") && !messages.contains("a%40b"), "{output}{messages}");
-    // A signal to `weir dev` is passed on, also to the child that would keep the output open.
-    assert_eq!(dev("--nodes 1", "sleep 600 & kill $PPID; wait").await?.0, Some(128 + 15));
+    // A signal to `weir dev` is passed on.
+    assert_eq!(dev("--nodes 1", "kill $PPID; exec sleep 600").await?.0, Some(128 + 15));
     Ok(())
 }
 

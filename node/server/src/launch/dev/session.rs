@@ -5,10 +5,10 @@ use crate::cli::output::{announce, drain, report};
 use crate::cli::signals::Signals;
 use crate::launch::process::{hints, url};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
-use std::io::{ErrorKind, IsTerminal};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::io::ErrorKind;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use weir_env::Env;
 use weir_env::time::sleep;
 use weir_server::runtime::RunningNode;
 
-/// In a terminal, Ctrl-C reaches the command too, so it gets this long to exit before it is sent SIGTERM.
+/// The command stays in this process group, so Ctrl-C reaches it too. It gets this long to exit before it is sent SIGTERM.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 /// The exit codes that shells use.
 const CANNOT_EXECUTE: u8 = 126;
@@ -118,11 +118,6 @@ impl Session {
         let mut command = Command::new(&self.command[0]);
         command.args(&self.command[1..]).env("WEIR_URL", url(&self.first, &login));
         command.envs(fault_seed.map(|seed| (FAULT_SEED, seed.to_string())));
-        // Signals should also reach the command's children. But only the foreground group may read from a terminal.
-        let has_group = !std::io::stdin().is_terminal();
-        if has_group {
-            command.process_group(0);
-        }
         let mut child = match command.spawn() {
             Ok(child) => child,
             Err(error) => {
@@ -132,13 +127,11 @@ impl Session {
                 );
             }
         };
-        let mut process = Process { id: Some(Pid::from_child(&child)), has_group };
+        let mut process = Process { id: Some(Pid::from_child(&child)) };
         let exited = Env::system().spawn.compute("command", move || child.wait());
         let pass_on_signals = async {
             signals.wait(nodes).await;
-            if !has_group {
-                sleep(INTERRUPT_GRACE).await;
-            }
+            sleep(INTERRUPT_GRACE).await;
             process.signal(Signal::TERM);
             signals.wait(nodes).await;
             process.signal(Signal::KILL);
@@ -157,15 +150,13 @@ impl Session {
 struct Process {
     /// `None` once it has exited.
     id: Option<Pid>,
-    /// It leads a process group of its own.
-    has_group: bool,
 }
 
 impl Process {
     fn signal(&self, signal: Signal) {
         if let Some(pid) = self.id {
             // It may just have exited.
-            let _ = if self.has_group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
+            let _ = kill_process(pid, signal);
         }
     }
 }

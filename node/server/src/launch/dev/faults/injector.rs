@@ -1,7 +1,7 @@
 //! What all relays share: it turns the schedule's choices into faults, and records them.
 
 use super::cluster::{Cluster, Outage};
-use super::jobs;
+use super::jobs::Jobs;
 use super::ledger::{Ledger, short};
 use super::requests::{Acknowledgement, Operation};
 use super::schedule::{Fault, Point, Schedule};
@@ -63,6 +63,9 @@ impl Injector {
             retries.clear();
         }
         retries.insert(digest(&operation));
+        if reply.is_some() {
+            self.schedule.lock().note_interrupted(operation.name());
+        }
         self.ledger.lock().note_unanswered(operation, reply);
     }
 
@@ -118,6 +121,7 @@ impl Injector {
         let (point, now) = (Point::Reply(operation.name()), Instant::now());
         let is_retry = self.retries.lock().remove(&digest(operation));
         let mut schedule = self.schedule.lock();
+        schedule.note_succeeded(operation.name());
         if let Some(stream) = operation.stream_use()
             && let Some(chosen) = schedule.first_job(point, &stream, now)
         {
@@ -128,10 +132,11 @@ impl Injector {
         if is_retry { None } else { schedule.next(point, now) }
     }
 
-    /// Records the unfinished and dead jobs of one database or all, before they are flushed or the run ends.
-    pub(super) async fn record_jobs(&self, database: Option<Database>) {
-        let found = jobs::survey(&self.cluster, database).await;
-        self.ledger.lock().jobs.add(found);
+    /// Records that one database or all have been flushed, and had these jobs.
+    pub(super) fn note_flush(&self, database: Option<Database>, jobs: Jobs) {
+        self.retries.lock().clear();
+        self.schedule.lock().note_flush(database);
+        self.ledger.lock().note_flush(database, jobs);
     }
 }
 

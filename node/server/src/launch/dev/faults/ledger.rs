@@ -9,6 +9,7 @@ use std::time::Duration;
 use weir_admin::Name;
 use weir_env::time::Instant;
 use weir_resp::Value;
+use weir_stream::Database;
 
 /// The faults that the timeline lists. Later ones are only counted.
 const TIMELINE_MAX: usize = 12;
@@ -136,6 +137,12 @@ impl Ledger {
                 self.first_connection.map_or(0.0, |first| first.elapsed().as_millis() as f64 / 1000.0);
             self.timeline.push(Event { seconds, fault, detail });
         }
+    }
+
+    /// After a flush, the same write is no retry, and adds nothing twice.
+    pub(super) fn note_flush(&mut self, database: Option<Database>, jobs: Jobs) {
+        self.jobs.add(jobs);
+        self.unanswered.retain(|operation, _| database.is_some_and(|flushed| flushed != operation.database));
     }
 
     /// Records that the client has not got the result of `operation`.
@@ -297,6 +304,15 @@ mod tests {
         ledger.note_unanswered(operation.clone(), first);
         later.iter().for_each(|reply| ledger.note_applied(&operation, reply));
         ledger.unsafe_writes().map(|row| [row.unanswered, row.twice, row.maybe_twice]).collect()
+    }
+
+    #[test]
+    fn a_write_after_a_flush_is_no_retry() {
+        let (mut ledger, operation) = (Ledger::new(false), operation("XADD s * f v").unwrap());
+        ledger.note_unanswered(operation.clone(), Some(Value::Bulk("1-0".into())));
+        ledger.note_flush(None, Jobs::default());
+        ledger.note_applied(&operation, &Value::Bulk("2-0".into()));
+        assert_eq!(Vec::from_iter(ledger.unsafe_writes().map(|row| (row.unanswered, row.twice))), [(1, 0)]);
     }
 
     #[test]

@@ -109,7 +109,8 @@ pub(super) async fn run(
     };
     cluster.heal().await;
     if result.is_ok() {
-        injector.record_jobs(None).await;
+        let jobs = jobs::survey(&cluster, None).await;
+        injector.ledger.lock().jobs.add(jobs);
         let report = report::Report::new(options.seed, &injector.ledger.lock());
         STDERR.write_urgent(&if options.json {
             serde_json::to_string(&report)?

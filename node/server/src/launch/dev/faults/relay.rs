@@ -2,11 +2,12 @@
 
 use super::cluster::Server;
 use super::injector::{Injector, Withhold};
+use super::jobs::{self, Jobs};
 use super::ledger::short;
 use super::requests::{Acknowledgement, Expected, Operation, Requests, StreamUse};
 use super::schedule::Fault;
 use bytes::{Buf, Bytes, BytesMut};
-use futures_util::future::OptionFuture;
+use futures_util::future::{FutureExt, OptionFuture};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -34,7 +35,9 @@ pub(super) struct Relay {
     is_unpaired: bool,
     steps: VecDeque<Step>,
     /// No step is taken until this is ready.
-    pause: Option<BoxFuture<'static, ()>>,
+    pause: Option<BoxFuture<'static, Option<Jobs>>>,
+    /// The jobs that the flush in progress deletes, if it succeeds.
+    flushed_jobs: Option<Jobs>,
     to_server: BytesMut,
     /// One element for each reply that the node owes.
     awaited: VecDeque<Awaited>,
@@ -79,6 +82,7 @@ impl Relay {
             is_unpaired: false,
             steps: VecDeque::new(),
             pause: None,
+            flushed_jobs: None,
             to_server: BytesMut::new(),
             awaited: VecDeque::new(),
             from_server: BytesMut::new(),
@@ -134,7 +138,10 @@ impl Relay {
                         None => return Ok(()),
                     }
                 }
-                Some(()) = OptionFuture::from(self.pause.as_mut()) => self.pause = None,
+                Some(surveyed) = OptionFuture::from(self.pause.as_mut()) => {
+                    self.pause = None;
+                    self.flushed_jobs = surveyed.or_else(|| self.flushed_jobs.take());
+                }
                 written = client_writer.write(&self.to_client), if !self.to_client.is_empty() => self.to_client.advance(written?),
                 written = server_writer.write(&self.to_server), if !self.to_server.is_empty() => match written {
                     Ok(bytes) => self.to_server.advance(bytes),
@@ -178,7 +185,9 @@ impl Relay {
             if !self.requests.is_in_transaction() {
                 outside = Some(self.steps.len());
             }
-            if let Some((at, acknowledgement)) = outside.zip(Acknowledgement::of(&words)) {
+            if let Some((at, acknowledgement)) =
+                outside.zip(Acknowledgement::of(&words, self.requests.database()))
+            {
                 self.on_acknowledgement(at, acknowledgement);
             }
             let expected = self.requests.next(words);
@@ -199,11 +208,18 @@ impl Relay {
 
     /// May insert a fault before the step `at`.
     fn on_acknowledgement(&mut self, at: usize, acknowledgement: Acknowledgement) {
+        // Nothing after a loss is sent.
+        if self.hold.as_ref().is_some_and(|hold| hold.is_loss)
+            || self.steps.iter().any(|step| matches!(step, Step::Withhold(Withhold::Lose(_))))
+        {
+            return;
+        }
         let Some((fault, duration)) = self.injector.before(&acknowledgement) else { return };
         let Acknowledgement { name, key, id, release, stream_use } = &acknowledgement;
         let (command, key, id) = (name.to_uppercase(), short(key), short(id.as_bytes()));
         if fault == Fault::LostAcknowledgement {
             self.injector.schedule.lock().note_struck(stream_use.clone());
+            self.injector.schedule.lock().note_interrupted(name);
             self.injector
                 .ledger
                 .lock()
@@ -231,11 +247,10 @@ impl Relay {
                     self.to_server.extend_from_slice(&bytes);
                     self.awaited.extend(awaited);
                 }
-                Step::Pause(duration) => self.pause = Some(Box::pin(sleep(duration))),
+                Step::Pause(duration) => self.pause = Some(Box::pin(sleep(duration).map(|()| None))),
                 Step::Flush(database) => {
-                    let injector = self.injector.clone();
-                    injector.schedule.lock().restart();
-                    self.pause = Some(Box::pin(async move { injector.record_jobs(database).await }));
+                    let cluster = self.injector.cluster.clone();
+                    self.pause = Some(Box::pin(async move { Some(jobs::survey(&cluster, database).await) }));
                 }
                 Step::Withhold(withhold) => self.withhold(withhold),
             }
@@ -272,6 +287,9 @@ impl Relay {
                     continue;
                 }
                 Some(Awaited::Client(Expected::Result(operation))) => self.on_result(operation, value()),
+                Some(Awaited::Client(Expected::Flush(database))) if value().error().is_none() => {
+                    self.injector.note_flush(database, self.flushed_jobs.take().unwrap_or_default());
+                }
                 _ => {}
             }
             self.deliver(&bytes);

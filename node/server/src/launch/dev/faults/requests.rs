@@ -42,6 +42,7 @@ pub(super) struct Operation {
 /// One way in which clients use a stream.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct StreamUse {
+    pub(super) database: Database,
     command: &'static str,
     key: Vec<u8>,
     /// The group, or whether an XADD has `IDMP`.
@@ -81,6 +82,10 @@ impl Requests {
     /// The client knows `zero` as database 0.
     pub(super) fn new(zero: Database) -> Requests {
         Requests { zero, database: zero, has_session: false, transaction: None }
+    }
+
+    pub(super) fn database(&self) -> Database {
+        self.database
     }
 
     pub(super) fn is_in_transaction(&self) -> bool {
@@ -143,7 +148,7 @@ impl Operation {
                 "xsubmit" | "xreadgroup" | "xtake" => write.words[2].to_vec(),
                 _ => return None,
             };
-            Some(StreamUse { command: write.name, key: write.key.to_vec(), variant })
+            Some(StreamUse { database: self.database, command: write.name, key: write.key.to_vec(), variant })
         })
     }
 
@@ -198,7 +203,7 @@ impl Acknowledgement {
         self.name == "xsettle"
     }
 
-    pub(super) fn of(words: &[Bytes]) -> Option<Acknowledgement> {
+    pub(super) fn of(words: &[Bytes], database: Database) -> Option<Acknowledgement> {
         let name = table::resolve(words).ok()?.name;
         let find =
             |word: &str| words.iter().skip(3).rposition(|other| other.eq_ignore_ascii_case(word.as_bytes()));
@@ -211,7 +216,7 @@ impl Acknowledgement {
         };
         let (key, group, first) = (words[1].clone(), words[2].clone(), jobs.first()?.clone());
         let id = String::from_utf8_lossy(first.split(|byte| *byte == b':').next()?).into_owned();
-        let stream_use = StreamUse { command: name, key: key.to_vec(), variant: group.to_vec() };
+        let stream_use = StreamUse { database, command: name, key: key.to_vec(), variant: group.to_vec() };
         let release =
             vec![command.into(), key.clone(), group, "SILENT".into(), list.into(), "1".into(), first];
         Some(Acknowledgement { name, key, stream_use, id, release })
@@ -259,7 +264,8 @@ pub(super) mod tests {
 
     #[test]
     fn an_acknowledgement_releases_its_first_job() {
-        let release = |command| Acknowledgement::of(&words(command)).map(|found| found.release);
+        let release =
+            |command| Acknowledgement::of(&words(command), Database::default()).map(|found| found.release);
         assert_eq!(release("xack s g 1-1 2-2"), Some(words("XNACK s g SILENT IDS 1 1-1")));
         assert_eq!(release("XACKDEL s g ACKED IDS 1 1-1"), Some(words("XNACK s g SILENT IDS 1 1-1")));
         let settle = Some(words("XSETTLE s g SILENT RECEIPTS 1 1-1:4"));

@@ -4,7 +4,8 @@
 //!
 //! Beyond that, each command name has its own sequence of choices, so a seed repeats them however the clients' commands
 //! interleave. A sequence opens with every kind of fault within a few commands, so that a short test meets them. After that,
-//! all sequences share quiet periods between their faults. A flush starts the next test, and so everything again.
+//! all sequences share quiet periods between their faults. A flush starts the next test, and so everything again,
+//! unless it is the client's reaction to a fault.
 
 use super::requests::StreamUse;
 use rand::rngs::StdRng;
@@ -15,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 use weir_env::time::Instant;
+use weir_stream::Database;
 
 /// So many first jobs in a row meet a fault, and then one in each [`FIRST_JOB_EVERY`].
 const FIRST_JOBS_BURST: u32 = 32;
@@ -91,6 +93,8 @@ pub(super) struct Schedule {
     sequences: BTreeMap<Point, Sequence>,
     /// A fault that could not strike yet.
     postponed: Option<(Fault, Duration)>,
+    /// The last command whose connection a fault has broken, until a command of that name succeeds.
+    interrupted: Option<&'static str>,
     /// The quiet periods since the last flush.
     quiet_periods: u32,
     /// When the first command after the last fault came, which begins a quiet period.
@@ -118,6 +122,7 @@ impl Schedule {
             flushes: 0,
             sequences,
             postponed,
+            interrupted: None,
             quiet_periods: 1,
             resumed_at,
             struck,
@@ -125,9 +130,24 @@ impl Schedule {
         }
     }
 
-    /// Starts new sequences.
-    pub(super) fn restart(&mut self) {
-        *self = Schedule { flushes: self.flushes + 1, postponed: self.postponed, ..Schedule::new(self.seed) };
+    /// Starts new sequences after a flush of this database, or of all. Work that starts over after a fault keeps the old ones,
+    /// or it would meet their first fault for ever.
+    pub(super) fn note_flush(&mut self, database: Option<Database>) {
+        if self.interrupted.take().is_some() {
+            return;
+        }
+        let mut struck = std::mem::take(&mut self.struck);
+        struck.retain(|stream| database.is_some_and(|flushed| flushed != stream.database));
+        let (flushes, postponed) = (self.flushes + 1, self.postponed);
+        *self = Schedule { flushes, postponed, struck, ..Schedule::new(self.seed) };
+    }
+
+    pub(super) fn note_interrupted(&mut self, command: &'static str) {
+        self.interrupted = Some(command);
+    }
+
+    pub(super) fn note_succeeded(&mut self, command: &'static str) {
+        self.interrupted.take_if(|interrupted| *interrupted == command);
     }
 
     /// Makes the next write meet this fault.
@@ -220,8 +240,20 @@ mod tests {
             let met = faults(&mut schedule, &[XADD], Duration::ZERO);
             assert!(met[0].2 == Fault::LostReply && met.len() == 4 && met[3].0 < 24);
             assert!(XADD.faults().iter().all(|fault| met.iter().any(|(.., other)| other == fault)));
-            schedule.restart();
+            schedule.note_flush(None);
         }
+    }
+
+    #[test]
+    fn work_that_starts_over_with_a_flush_finishes() {
+        let (mut schedule, now) = (Schedule::new(1), Instant::now());
+        let finishes = |_: &u32| {
+            schedule.note_flush(None);
+            let has_failed = (0..10).any(|_| schedule.next(XADD, now).is_some());
+            schedule.note_interrupted("xadd");
+            !has_failed
+        };
+        assert!((0..10).find(finishes).is_some());
     }
 
     #[test]
