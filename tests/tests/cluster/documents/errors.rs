@@ -8,7 +8,7 @@ const INDEX: &str = "docs/errors.md";
 /// Files and folders under `node` whose strings are not error replies.
 const NOT_REPLIES: [&str; 4] = ["cli", "rdb", "env", "table"];
 /// Words in capitals that start other strings, such as log messages. Command names need no entry.
-const NOT_CODES: [&str; 7] = ["ANYONE", "BACKOFF", "BCAST", "POSIX", "STILL", "TLS", "WAL"];
+const NOT_CODES: [&str; 8] = ["ANYONE", "BACKOFF", "BCAST", "LAST", "POSIX", "STILL", "TLS", "WAL"];
 
 /// The start of each reply in the first column of the index.
 fn documented() -> Vec<String> {
