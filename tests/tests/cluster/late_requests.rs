@@ -124,16 +124,16 @@ async fn a_blocked_client_above_the_buffer_limits_holds_up_no_other_after_a_thaw
     let address = ("127.0.0.1", cluster.plain_port(0));
     let mut clients = Vec::new();
     for first in ["BLPOP q 0", "RPUSH q job"] {
-        let mut client = TcpStream::connect(address).await?;
+        let (client, mut sender) = TcpStream::connect(address).await?.into_split();
         cluster.pause(0)?;
         let pipeline = format!("{first}\r\n{padding}");
-        let thaw = async {
-            sleep(FREEZE).await;
-            cluster.resume(0)
-        };
-        let (sent, thawed) = tokio::join!(client.write_all(pipeline.as_bytes()), thaw);
-        sent?;
-        thawed?;
+        // The node holds back what a blocked client sends after the check, so nothing may wait for this.
+        tokio::spawn(async move {
+            sender.write_all(pipeline.as_bytes()).await.expect("the node reads the whole pipeline");
+            sender.forget();
+        });
+        sleep(FREEZE).await;
+        cluster.resume(0)?;
         clients.push(client);
         if clients.len() == 1 {
             wait_until("it blocks", async || metric(&cluster, 0, "weir_waiters", &[]).await == Some(1.0))

@@ -18,6 +18,8 @@ use weir_env::{BoxFuture, BoxStream};
 const FULL_BUFFER_BYTES: u64 = 32 << 10;
 /// In that case the check lasts this long, and not [`QUIET`].
 const AFTER_FULL_BUFFER: Duration = Duration::from_millis(400);
+/// The last part of either wait, for [`Ending::Polling`].
+const POLLING: Duration = Duration::from_millis(1);
 
 /// The check of one connection.
 #[derive(Default)]
@@ -36,7 +38,18 @@ struct Running {
     turn: Option<BoxFuture<'static, Overdraft>>,
     /// Whether [`AFTER_FULL_BUFFER`] applies.
     is_extended: bool,
+    ending: Ending,
     end: Pin<Box<Sleep>>,
+}
+
+/// The steps of the wait for more input. A read finds nothing until the runtime has polled the socket, and on a busy machine
+/// any time can pass between that poll, the read and the timer. So one expired timer does not show that the socket is empty.
+enum Ending {
+    Waiting,
+    /// A second timer runs. The runtime polls all sockets again before it fires that one.
+    Polling,
+    /// Both timers have expired, so the next read is conclusive.
+    LastRead,
 }
 
 /// The result of a check.
@@ -73,7 +86,8 @@ impl StallCheck {
                 received_bytes: input.received_bytes(),
                 turn,
                 is_extended: false,
-                end: Box::pin(sleep(QUIET)),
+                ending: Ending::Waiting,
+                end: Box::pin(sleep(QUIET.saturating_sub(POLLING))),
             })
         });
         // A client that sends more than the sockets of both ends can hold is connected.
@@ -91,10 +105,21 @@ impl StallCheck {
                     let waiting = input.received_bytes() - running.stalled_from;
                     if !running.is_extended && waiting >= FULL_BUFFER_BYTES {
                         running.is_extended = true;
-                        running.end.as_mut().reset(Instant::now() + AFTER_FULL_BUFFER);
+                        running.ending = Ending::Waiting;
+                        running
+                            .end
+                            .as_mut()
+                            .reset(Instant::now() + AFTER_FULL_BUFFER.saturating_sub(POLLING));
                     }
                     ready!(running.end.as_mut().poll(cx));
-                    break;
+                    running.ending = match running.ending {
+                        Ending::Waiting => {
+                            running.end.as_mut().reset(Instant::now() + POLLING);
+                            Ending::Polling
+                        }
+                        Ending::Polling => Ending::LastRead,
+                        Ending::LastRead => break,
+                    };
                 }
                 Ok(Received::Bytes) => {}
                 Ok(Received::End | Received::Rejected(_)) | Err(_) => return Poll::Ready(Peer::Gone),
