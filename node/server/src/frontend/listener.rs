@@ -109,7 +109,8 @@ struct AcceptBacklog<'a> {
 
 impl<'a> AcceptBacklog<'a> {
     fn new(stalls: &'a Stalls) -> Self {
-        AcceptBacklog { stalls, emptied_after: stalls.count(), emptying: None }
+        // The port has been open since before any stall, even if nothing has accepted on it yet.
+        AcceptBacklog { stalls, emptied_after: 0, emptying: None }
     }
 
     /// The number of stalls that had certainly ended when the connection that was just accepted was made.
@@ -184,4 +185,21 @@ async fn refuse(mut stream: BoxStream, why: &'static str) {
         stream.shutdown().await
     };
     let _ = weir_env::time::timeout(Duration::from_secs(1), send).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stall_before_the_first_accept_counts() {
+        let stalls = Stalls::default();
+        stalls.tick();
+        weir_env::time::sleep(Duration::from_millis(500)).await;
+        assert!(stalls.tick());
+        let mut backlog = AcceptBacklog::new(&stalls);
+        assert_eq!(backlog.stalls_before_connect(), 0);
+        backlog.emptied().await;
+        assert!(backlog.stalls_before_connect() > 0);
+    }
 }
