@@ -85,6 +85,44 @@ async fn a_command_that_was_forwarded_to_a_frozen_leader_ends_with_its_client() 
 }
 
 #[tokio::test]
+async fn a_frozen_leader_runs_neither_a_long_pipeline_nor_a_large_command_of_a_closed_connection()
+-> Result<()> {
+    const PADDING_COMMANDS: usize = 2000;
+    let timeouts = "--election-timeout-ms-min 3000 --election-timeout-ms-max 4000";
+    let mut cluster = start(3, &format!("{SETTINGS} {timeouts}")).await;
+    let leader = leader_of(&cluster, "q").await;
+    let follower = (leader + 1) % 3;
+    let mut client = plain(&cluster, follower).await;
+    script(&mut client, "LPUSH q a b c => 3").await;
+    let address = ("127.0.0.1", cluster.plain_port(follower));
+    let padding = format!("EXISTS {}\r\n", "x".repeat(1000)).repeat(PADDING_COMMANDS);
+    let value = "x".repeat(17 << 20);
+    let large = format!("*3\r\n$5\r\nLPUSH\r\n$1\r\nq\r\n${}\r\n{value}\r\n", value.len());
+
+    cluster.pause(leader)?;
+    let (mut patient, mut sender) = TcpStream::connect(address).await?.into_split();
+    let pipeline = format!("SET patient 1\r\n{padding}");
+    let sent = tokio::spawn(async move { sender.write_all(pipeline.as_bytes()).await.map(|()| sender) });
+    let (mut long, mut single) = (TcpStream::connect(address).await?, TcpStream::connect(address).await?);
+    single.write_all(large.as_bytes()).await?;
+    // It sends as much as the kernel accepts.
+    let _ = timeout(FREEZE, long.write_all(format!("RPOP q\r\nRPOP q\r\n{padding}").as_bytes())).await;
+    sleep(FREEZE).await;
+    drop((long, single));
+    cluster.resume(leader)?;
+
+    let expected = format!("+OK\r\n{}", ":0\r\n".repeat(PADDING_COMMANDS));
+    let mut replies = vec![0; expected.len()];
+    patient.read_exact(&mut replies).await?;
+    assert!(replies == expected.as_bytes());
+    drop(sent.await??);
+    let is_alone = async || ask(&mut client, "INFO clients").await.contains("connected_clients:1");
+    wait_until("the others have left", is_alone).await;
+    script(&mut client, "LLEN q => 3").await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_thawed_node_also_checks_pipelines_that_exceed_its_buffers() -> Result<()> {
     const PADDING_COMMANDS: usize = 2000;
     let mut cluster = start(1, &format!("{SETTINGS} --client-query-buffer-limit 1mb")).await;

@@ -78,6 +78,8 @@ pub struct Client {
     is_draining: AtomicBool,
     /// The client has closed the connection after waiting in vain for a reply.
     has_given_up: AtomicBool,
+    /// A failed leader has delayed its commands, and the connection has not noticed that yet.
+    is_delayed: AtomicBool,
     stalls: Arc<Stalls>,
     /// The connection was found open after this many of the node's stalls.
     checked_stalls: AtomicU64,
@@ -165,6 +167,7 @@ impl Clients {
             dismissed: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
             has_given_up: AtomicBool::new(false),
+            is_delayed: AtomicBool::new(false),
             stalls: self.stalls.clone(),
             checked_stalls: AtomicU64::new(self.stalls.count()),
             binding: Mutex::new(None),
@@ -335,6 +338,27 @@ impl Client {
 
     pub(crate) fn set_given_up(&self) {
         self.has_given_up.store(true, Ordering::Relaxed);
+    }
+
+    /// Asks the connection to find out whether the client is still waiting, because a failed leader has delayed its commands.
+    pub(crate) fn set_delayed(&self) {
+        self.is_delayed.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+
+    /// Answers [`Self::set_delayed`]. Unless the client `is_waiting` for certain, it is checked as after a stall of this node.
+    pub(crate) fn settle_delay(&self, is_waiting: impl FnOnce() -> bool) {
+        if self.is_delayed.load(Ordering::Acquire) {
+            if !is_waiting() {
+                self.set_checked_stalls(u64::MAX);
+            }
+            self.is_delayed.store(false, Ordering::Release);
+        }
+    }
+
+    /// Whether its commands must wait until the connection has been found open.
+    pub(crate) fn awaits_check(&self) -> bool {
+        self.is_delayed.load(Ordering::Acquire) || self.unchecked_stalls().is_some()
     }
 
     /// Returns the number of the node's stalls, unless the connection has been found open since the last.

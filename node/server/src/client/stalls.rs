@@ -14,7 +14,7 @@ use weir_env::time::Instant;
 /// How often [`Stalls::tick`] must be called.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// The node was stalled if there has been no tick for this long.
-const STALL_MIN: Duration = Duration::from_millis(400);
+pub(crate) const STALL_MIN: Duration = Duration::from_millis(400);
 /// After this much silence, a socket has delivered everything that arrived during a stall.
 pub(crate) const QUIET: Duration = Duration::from_millis(20);
 /// The most input that the sockets of both ends of a connection are assumed to hold.

@@ -124,6 +124,8 @@ impl<'a> AcceptBacklog<'a> {
         self.emptying.take_if(|(stall, _)| *stall != count);
         let (_, at) = *self.emptying.get_or_insert_with(|| (count, Instant::now() + QUIET));
         weir_env::time::sleep_until(at).await;
+        // The caller may have looked for a connection long before the timer fired. This makes it look again.
+        tokio::task::yield_now().await;
         self.emptied_after = count;
     }
 }

@@ -166,6 +166,11 @@ impl Input {
         !self.buffer.is_empty() || !self.flow.queue.is_empty()
     }
 
+    /// Whether no end of the connection can be waiting behind unread input.
+    pub(super) fn has_read_all(&self) -> bool {
+        self.has_ended || self.is_socket_empty
+    }
+
     pub(super) fn received_bytes(&self) -> u64 {
         self.received_bytes
     }

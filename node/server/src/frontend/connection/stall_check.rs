@@ -1,4 +1,4 @@
-//! After the node was stalled, finds out whether the client is still connected. See `client/stalls.rs`.
+//! After this node or a leader was stalled, finds out whether the client is still connected. See `client/stalls.rs`.
 //!
 //! The end of a connection arrives after its input, so the check reads all input before any of it runs. If that does not
 //! fit into the node's budget for client buffers, the connections take turns to exceed the budget.
@@ -71,6 +71,7 @@ impl StallCheck {
         node: &Node,
         session: &Session,
     ) -> Poll<Peer> {
+        session.client.settle_delay(|| input.has_read_all() && !session.client.has_given_up());
         let Some(stall) = session.client.unchecked_stalls() else { return Poll::Ready(Peer::Connected) };
         // If a stall interrupts the check, the wait for the rest of the input has gone on meanwhile. Starting over would
         // starve large commands on a node that stalls often.

@@ -3,6 +3,7 @@
 //! Commands are forwarded in the order in which they arrived. Those that queue up while a call is in flight form the next
 //! batch, which is sent as one call per shard. Scripts for a leader on this node need not wait for that; see [`scripts`].
 
+mod delays;
 pub(crate) mod failures;
 mod scripts;
 pub(crate) mod stages;
@@ -189,7 +190,7 @@ async fn run(forwarder: Arc<Forwarder>, client: Arc<Client>, mut queue: mpsc::Un
             batch.push(next);
         }
         if let Some(leader) = scripts::local_leader(&forwarder, &batch) {
-            await_stall_check(&client, &batch).await;
+            delays::await_check(&client, &batch).await;
             (batch, taken) = scripts::run(&forwarder, &client, &leader, batch, &mut queue).await;
             await_reader(&batch).await;
         }
@@ -202,13 +203,6 @@ async fn run(forwarder: Arc<Forwarder>, client: Arc<Client>, mut queue: mpsc::Un
     }
 }
 
-/// After the node was stalled, waits until the connection has found out whether its client still waits for `items`.
-async fn await_stall_check(client: &Client, items: &[Item]) {
-    while client.unchecked_stalls().is_some() && items.iter().any(|item| !item.done.is_closed()) {
-        sleep(RETRY_PAUSE).await;
-    }
-}
-
 /// Forwards the commands in `left` until each has a result. Those that certainly had no effect are retried in order,
 /// unless the client has given up on them.
 async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>) {
@@ -218,8 +212,18 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
     let mut overdue_rounds = 0;
     let mut sick_leader_since = None;
     let mut is_retry = false;
+    let mut returns = 0;
+    let mut checked = since;
     loop {
-        await_stall_check(client, &left).await;
+        if is_retry && delays::is_long(checked, &left) && left.iter().any(|item| has_leader(forwarder, item))
+        {
+            let began = Instant::now();
+            client.set_delayed();
+            delays::await_check(client, &left).await;
+            checked = Instant::now();
+            since += checked - began;
+        }
+        delays::await_check(client, &left).await;
         // Skip commands whose connection no longer waits for the reply.
         left.retain(|item| !item.done.is_closed());
         if is_retry && client.has_given_up() {
@@ -231,7 +235,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
         }
         let mut changed = forwarder.router.topology.changed();
         let began = Instant::now();
-        let rounds = at_shards(forwarder, client, std::mem::take(&mut left)).await;
+        let rounds = at_shards(forwarder, client, std::mem::take(&mut left), returns).await;
         if rounds.iter().all(|round| round.left.is_empty()) {
             return;
         }
@@ -248,6 +252,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
             // A command may have been blocked for a long time before its leader was lost. That was no wait for a leader.
             since += began.elapsed();
         }
+        returns += u32::from(rounds.iter().any(|round| round.begun));
         left = rounds.into_iter().flat_map(|round| round.left).collect();
         // The call made progress. What remains is the rest of a mixed pipeline, postponed reads or a resolved XREAD, so
         // continue at once.
@@ -284,14 +289,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
             return;
         }
         sleep(RETRY_PAUSE).await;
-        let now = forwarder.router.topology.view();
-        let led = left.iter().all(|item| {
-            now.shard_of(item.slot).is_some_and(|shard| {
-                forwarder.router.shards.get(shard.id).is_some_and(|shard| shard.serving())
-                    || now.live_leader(shard.id).is_some()
-            })
-        });
-        if !led {
+        if !left.iter().all(|item| has_leader(forwarder, item)) {
             // A blocking command waits for a leader even past its own timeout. A nil reply would claim that there is no data,
             // and some workers exit on any error.
             let _ = timeout_at(until.min(Instant::now() + HOLD_RECHECK), changed.changed()).await;
@@ -299,15 +297,28 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
     }
 }
 
+fn has_leader(forwarder: &Forwarder, item: &Item) -> bool {
+    let view = forwarder.router.topology.view();
+    view.shard_of(item.slot).is_some_and(|shard| {
+        forwarder.router.shards.get(shard.id).is_some_and(|shard| shard.serving())
+            || view.live_leader(shard.id).is_some()
+    })
+}
+
 /// Groups `items` by shard, and calls all these shards concurrently.
-async fn at_shards(forwarder: &Arc<Forwarder>, client: &Client, items: Vec<Item>) -> Vec<Round> {
+async fn at_shards(
+    forwarder: &Arc<Forwarder>,
+    client: &Client,
+    items: Vec<Item>,
+    returns: u32,
+) -> Vec<Round> {
     let view = forwarder.router.topology.view();
     let shard_of = |item: &Item| view.shard_of(item.slot).map(|shard| shard.id);
     if let Some(shard) = items.first().and_then(shard_of)
         && items[1..].iter().all(|item| shard_of(item) == Some(shard))
     {
         drop(view);
-        return vec![at_shard(forwarder, client, shard, items).await];
+        return vec![at_shard(forwarder, client, shard, items, returns).await];
     }
     let mut by_shard: BTreeMap<ShardId, Vec<Item>> = BTreeMap::new();
     for item in items {
@@ -317,7 +328,8 @@ async fn at_shards(forwarder: &Arc<Forwarder>, client: &Client, items: Vec<Item>
         }
     }
     drop(view);
-    join_all(by_shard.into_iter().map(|(shard, items)| at_shard(forwarder, client, shard, items))).await
+    join_all(by_shard.into_iter().map(|(shard, items)| at_shard(forwarder, client, shard, items, returns)))
+        .await
 }
 
 /// The result of one call to one shard.
@@ -335,12 +347,14 @@ async fn at_shard(
     client: &Client,
     shard: ShardId,
     mut items: Vec<Item>,
+    returns: u32,
 ) -> Round {
     // The leader cannot order other commands after reads that begin a call, so those commands wait for the next call.
     let reads = items.iter().take_while(|item| item.work.is_read()).count();
     let later = if reads > 0 { items.split_off(reads) } else { Vec::new() };
     let work = items.iter().map(|item| item.work.clone()).collect();
-    let attempt = forwarder.call(shard, work, client.claim(shard).filter(|_| reads == 0));
+    let began = Instant::now();
+    let attempt = forwarder.call(shard, work, client.claim(shard).filter(|_| reads == 0), returns);
     // A blocking command runs alone. If its client disconnects, dropping the call cancels it at the leader.
     let attempt = match &mut items[..] {
         [alone] if alone.work.blocks_until().is_some() => {
@@ -352,6 +366,11 @@ async fn at_shard(
         }
         _ => attempt.await,
     };
+    // Commands that get their results now are not retried, but those behind them are just as late.
+    let is_answered = || attempt.tried.iter().any(|tried| matches!(tried, Tried::Answered(_)));
+    if attempt.is_interrupted && is_answered() && delays::is_long(began, &items) {
+        client.set_delayed();
+    }
     let mut round = conclude(forwarder, shard, items, attempt);
     round.left.extend(later);
     round
@@ -359,7 +378,7 @@ async fn at_shard(
 
 /// Passes the results of `items` to their client, except for the commands that must be sent again.
 fn conclude(forwarder: &Forwarder, shard: ShardId, items: Vec<Item>, attempt: Attempt) -> Round {
-    let Attempt { tried, reflected } = attempt;
+    let Attempt { tried, reflected, .. } = attempt;
     let is_final = |tried: &Tried| matches!(tried, Tried::Answered(answer) if !End::is_redirect(answer));
     if tried.iter().all(is_final) {
         for (item, tried) in items.into_iter().zip(tried) {

@@ -186,12 +186,23 @@ struct Attempt {
     tried: Vec<Tried>,
     /// A log index that all replies reflect, if the leader named one.
     reflected: Option<u64>,
+    /// The leader has failed or was stalled, perhaps during this call.
+    is_interrupted: bool,
 }
 
 impl Attempt {
+    fn new(tried: Vec<Tried>, reflected: Option<u64>) -> Attempt {
+        Attempt { tried, reflected, is_interrupted: false }
+    }
+
+    /// An attempt whose results were found without the leader's reply.
+    fn recovered(tried: Vec<Tried>) -> Attempt {
+        Attempt { tried, reflected: None, is_interrupted: true }
+    }
+
     /// An attempt in which each command of `work` has the same result.
     fn all(work: &[Forwarded], tried: impl Fn() -> Tried) -> Attempt {
-        Attempt { tried: work.iter().map(|_| tried()).collect(), reflected: None }
+        Attempt::new(work.iter().map(|_| tried()).collect(), None)
     }
 }
 
@@ -219,17 +230,23 @@ impl Forwarder {
 
     /// Makes one attempt to execute `work` in order at the leader of `shard`. Returns one result per command.
     pub(crate) async fn attempt(&self, shard: ShardId, work: Vec<Forwarded>) -> Vec<Tried> {
-        self.call(shard, work, None).await.tried
+        self.call(shard, work, None, 0).await.tried
     }
 
-    /// `session` is set if `work` has writes of a client that has one.
-    async fn call(&self, shard: ShardId, work: Vec<Forwarded>, session: Option<SessionClaim>) -> Attempt {
+    /// `session` is set if `work` has writes of a client that has one. Leaders have returned `work` unexecuted `returns` times.
+    async fn call(
+        &self,
+        shard: ShardId,
+        work: Vec<Forwarded>,
+        session: Option<SessionClaim>,
+        returns: u32,
+    ) -> Attempt {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
             let reflected = Some(local.reflected_index());
-            return Attempt {
-                tried: Box::pin(self.run_locally(&local, work, None, None, session)).await,
+            return Attempt::new(
+                Box::pin(self.run_locally(&local, work, None, None, session)).await,
                 reflected,
-            };
+            );
         }
         let view = self.router.topology.view();
         let Some(leader) =
@@ -238,7 +255,7 @@ impl Forwarder {
             return Attempt::all(&work, || Tried::NotReached);
         };
         drop(view);
-        self.run_remotely(leader, shard, work, session).await
+        self.run_remotely(leader, shard, work, session, returns).await
     }
 
     /// Like [`Self::attempt`] for one command, but retries until a leader replies or the deadline `until` has passed. The
@@ -263,14 +280,14 @@ impl Forwarder {
         work: Forwarded,
         mut until: Instant,
     ) -> Result<Answer, Redirect> {
-        let mut lost_leaders = 0;
+        let (mut lost_leaders, mut returns) = (0, 0);
         let until_max = if until > Instant::now() { until + self.write_timeout() } else { until };
         loop {
             let (mut changed, began) = (self.router.topology.changed(), Instant::now());
-            if let Some(Tried::Answered(answer)) =
-                self.call(shard, vec![work.clone()], session).await.tried.pop()
-            {
-                return Ok(answer);
+            match self.call(shard, vec![work.clone()], session, returns).await.tried.pop() {
+                Some(Tried::Answered(answer)) => return Ok(answer),
+                Some(Tried::Moved) => returns += 1,
+                Some(Tried::NotReached) | None => {}
             }
             if began.elapsed() > RETRY_PAUSE
                 && lost_leaders < LOST_LEADERS_MAX
@@ -440,7 +457,7 @@ impl Forwarder {
             .map(|job| self.scripts.recorder().record(job))
             .collect();
         let reads = work.iter().all(Forwarded::is_read);
-        let all = if self.stalls.is_stale(tracking, payload.len()) {
+        let all = if self.stalls.is_stale(tracking) {
             // Only the caller knows whether the client is still waiting. If so, it repeats the call.
             work.iter().map(|_| Tried::Moved).collect()
         } else if !reads && self.router.shards.out_of_memory(&self.settings) {

@@ -4,7 +4,7 @@ use super::recovery::Recovery;
 use super::wire::{Outcome, Request, Tracking};
 use super::{
     Attempt, BLOCKED_HOLD_MAX, Forwarded, Forwarder, Tried, buffers_full, error, is_script_without_memory,
-    planted,
+    planted, stale,
 };
 use crate::client::binding;
 use bytes::Bytes;
@@ -51,6 +51,7 @@ impl Forwarder {
         shard: ShardId,
         work: Vec<Forwarded>,
         session: Option<SessionClaim>,
+        returns: u32,
     ) -> Attempt {
         let (view, now) = (self.router.topology.view(), Instant::now());
         let (level, term) = (view.map.level(), view.leadership(shard).term);
@@ -70,9 +71,11 @@ impl Forwarder {
             .max();
         let limit = longest.unwrap_or_default().min(WAIT_MAX) + self.write_timeout() + MARGIN;
         let recovery = Recovery::prepare(self, leader, shard, &work, session.is_some());
+        let bytes = || Request::of(shard, &work, now, true).encode().len();
+        let known_stalls = self.stalls.of(leader);
         let tracking = recovery.tracking.map(|tracking| Tracking {
             session,
-            seen_stalls: Some(self.stalls.of(leader)),
+            seen_stalls: Some(known_stalls).filter(|_| stale::is_checked(returns, bytes)),
             ..tracking
         });
         let mut call = RemoteCall {
@@ -112,7 +115,7 @@ impl Forwarder {
             () = outlived => None,
         };
         match result {
-            Some(Ok(bytes)) => call.read_reply(bytes).await,
+            Some(Ok(bytes)) => call.read_reply(bytes, known_stalls).await,
             // Nothing was executed: the call was not sent, the peer refused the connection, or its `serve` returned an error.
             Some(Err(
                 weir_raft::Error::NotConnected { .. }
@@ -132,9 +135,9 @@ impl Forwarder {
                     let tried = call.recover_next(until).await;
                     call.found.push(tried);
                 }
-                Attempt { tried: call.found, reflected: None }
+                Attempt::recovered(call.found)
             }
-            None => Attempt { tried: call.found, reflected: None },
+            None => Attempt::recovered(call.found),
         }
     }
 
@@ -184,7 +187,8 @@ impl RemoteCall<'_> {
         }
     }
 
-    async fn read_reply(mut self, bytes: Bytes) -> Attempt {
+    /// `known_stalls` is the number of the leader's stalls before the call.
+    async fn read_reply(mut self, bytes: Bytes, known_stalls: u64) -> Attempt {
         let Forwarder { memory, settings, scripts, .. } = self.forwarder;
         let work = self.work;
         if bytes.len() > REPLY_BYTES_MIN
@@ -222,6 +226,6 @@ impl RemoteCall<'_> {
                 };
             }
         }
-        Attempt { tried: all, reflected: trailer.reflected }
+        Attempt { tried: all, reflected: trailer.reflected, is_interrupted: trailer.stalls != known_stalls }
     }
 }

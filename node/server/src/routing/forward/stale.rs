@@ -10,6 +10,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use weir_raft::NodeId;
 
+/// Receiving a very large call may itself stall a leader. Once it has been returned this often, it runs whatever happens.
+const LARGE_RETURNS_MAX: u32 = 3;
+
+/// Whether the leader may refuse a call as stale that has been returned `returns` times.
+pub(super) fn is_checked(returns: u32, bytes: impl FnOnce() -> usize) -> bool {
+    returns < LARGE_RETURNS_MAX || bytes() <= UNREAD_BYTES_MAX
+}
+
 /// The stalls of this node and of the leaders that it calls.
 pub(crate) struct StallCounts {
     own: Arc<Stalls>,
@@ -34,10 +42,20 @@ impl StallCounts {
         self.leaders.lock().insert(leader, stalls);
     }
 
-    /// Whether a call of this size must go back to its caller.
-    pub(super) fn is_stale(&self, tracking: Option<Tracking>, bytes: usize) -> bool {
-        let seen = tracking.and_then(|tracking| tracking.seen_stalls);
-        // A larger call cannot have waited in the sockets. Receiving it may itself stall a node, so it might never run.
-        bytes <= UNREAD_BYTES_MAX && seen.is_some_and(|seen| seen != self.own())
+    /// Whether a call must go back to its caller.
+    pub(super) fn is_stale(&self, tracking: Option<Tracking>) -> bool {
+        tracking.and_then(|tracking| tracking.seen_stalls).is_some_and(|seen| seen != self.own())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_call_that_is_returned_again_and_again_stops_being_checked() {
+        assert!(is_checked(100, || UNREAD_BYTES_MAX));
+        assert!(is_checked(LARGE_RETURNS_MAX - 1, || usize::MAX));
+        assert!(!is_checked(LARGE_RETURNS_MAX, || usize::MAX));
     }
 }
