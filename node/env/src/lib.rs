@@ -17,6 +17,7 @@ mod env;
 #[cfg(target_os = "linux")]
 mod forgetful;
 pub mod hooks;
+pub mod marks;
 mod net;
 pub mod planted;
 mod resolver;

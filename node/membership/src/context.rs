@@ -59,7 +59,7 @@ impl Context {
     pub(crate) async fn map_at(&self, version: u64, base: Duration) -> Option<Arc<ClusterMap>> {
         let mut maps = self.maps.subscribe();
         let reached = maps.wait_for(|map| map.membership.version >= version);
-        Some(weir_env::time::timeout(self.patience(base), reached).await.ok()?.ok()?.clone())
+        Some(weir_env::time::timeout!(self.patience(base), reached).await.ok()?.ok()?.clone())
     }
 }
 
@@ -106,7 +106,7 @@ impl Cluster {
         // Avoid the heartbeat connection: these calls can wait, and the wait would be measured as network
         // latency.
         let call = self.peers.call_work(to, Rpc::Membership.number(), encode(&request), timeout);
-        let reply = weir_env::time::timeout(self.patience(timeout), call).await;
+        let reply = weir_env::time::timeout!(self.patience(timeout), call).await;
         let name = self.map().name_of(to);
         let advice = "check `weir status` and try again";
         reply.map_err(|_| Refusal::Unknown(format!("{name} did not reply in time: {advice}")))?.map_err(|error| match error {

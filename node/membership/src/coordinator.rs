@@ -37,7 +37,7 @@ impl Coordinator {
             meta.applied().reached(meta.read_index().await.ok()?).await;
             Some(self.cluster.map()).filter(|map| map.epoch > 0)
         };
-        timeout(self.cluster.patience(COMMIT_TIMEOUT), read).await.ok().flatten().ok_or_else(no_meta_leader)
+        timeout!(self.cluster.patience(COMMIT_TIMEOUT), read).await.ok().flatten().ok_or_else(no_meta_leader)
     }
 
     async fn changeable(&self) -> Result<Arc<ClusterMap>, Refusal> {

@@ -40,7 +40,7 @@ impl Intake {
         } else if !self.claim(id, index, Instant::now(), applied) {
             return Err(Refusal::Unavailable("the node is receiving another replica".to_owned()));
         }
-        Ok(timeout(wait, group.applied().reached(index)).await.is_ok())
+        Ok(timeout!(wait, group.applied().reached(index)).await.is_ok())
     }
 
     fn claim(

@@ -229,7 +229,7 @@ impl Reconciler<'_> {
                         sleep(PROGRESS_POLL).await;
                     }
                 };
-                Some((*node, applied && timeout(wait, stored).await.is_ok()))
+                Some((*node, applied && timeout!(wait, stored).await.is_ok()))
             },
         );
         join_all(calls).await.into_iter().flatten().collect()
@@ -238,7 +238,7 @@ impl Reconciler<'_> {
     async fn commit(&self, from: &Roster, voters: Vec<Nodes>, learners: Nodes) -> Option<()> {
         let group = self.group.id().0;
         tracing::info!(group, ?voters, ?learners, "changing Raft membership");
-        let result = timeout(self.cluster.patience(SLOW), self.group.reconfigure(from, voters, learners))
+        let result = timeout!(self.cluster.patience(SLOW), self.group.reconfigure(from, voters, learners))
             .await
             .ok()?;
         result

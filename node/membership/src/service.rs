@@ -101,8 +101,9 @@ impl Service {
             };
             // The caller's next command should see the change.
             let mut changed = self.cluster.topology.changed();
-            let _ = timeout(RETRY * 5, changed.wait_for(|_| self.cluster.topology.map().epoch >= plan.epoch))
-                .await;
+            let _ =
+                timeout!(RETRY * 5, changed.wait_for(|_| self.cluster.topology.map().epoch >= plan.epoch))
+                    .await;
             Ok(plan)
         })
     }

@@ -172,7 +172,7 @@ impl Run<'_> {
                     }
                 };
                 let patience = if last { DRAIN_LAST } else { DRAIN * round };
-                if timeout_at(Instant::now() + patience, drained).await.is_ok() || last {
+                if timeout_at!(Instant::now() + patience, drained).await.is_ok() || last {
                     break;
                 }
             } else if weight > before / 4 * 3 {
@@ -295,7 +295,7 @@ impl Run<'_> {
             let due = began + pace.interval(bytes, took, fastest);
             if due > began + took {
                 let mut changed = self.topology.changed();
-                let _ = timeout_at(due, changed.wait_for(|_| self.check_wanted().is_err())).await;
+                let _ = timeout_at!(due, changed.wait_for(|_| self.check_wanted().is_err())).await;
             }
         }
         drop(chunks);

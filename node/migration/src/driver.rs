@@ -12,6 +12,7 @@ use std::time::Duration;
 use weir_cluster::map::migration::{End, Migration};
 use weir_cluster::topology::Topology;
 use weir_env::BoxFuture;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, timeout};
 use weir_shard::{ShardHandle, Shards};
 use weir_stream::transfer::{Attempt, Decision, SlotSet, Transfer};
@@ -63,7 +64,7 @@ impl Migrations {
                 self.drive(migration, &source).await;
                 *self.progress.lock() = None;
             }
-            let _ = timeout(RECHECK, changed.changed()).await;
+            let _ = timeout!(RECHECK, changed.changed()).await;
         }
     }
 
@@ -86,6 +87,7 @@ impl Migrations {
             if run.is_current() && !run.is_cancelled() {
                 run.report(|progress| {
                     if progress.last_error.as_ref() != Some(&reason) {
+                        mark!("migration is interrupted");
                         tracing::warn!(
                             migration = migration.id,
                             reason,
@@ -131,6 +133,7 @@ async fn advance(run: &mut Run<'_>) -> Result<(), Error> {
             // it again.
             commit(source, Transfer::Close { migration: id, activated_ms: None }).await?;
             end(run, End { ended_ms: source.now_ms(), ..End::default() }).await?;
+            mark!("migration is cancelled");
             tracing::info!(migration = id, "slot migration was cancelled");
             if let Some(attempt) = attempt {
                 // If this fails, the destination frees its staging by itself.
@@ -154,6 +157,7 @@ async fn finish(run: &mut Run<'_>, activated_ms: u64) -> Result<(), Error> {
     end(run, End { moved: true, ended_ms, pause_ms, ..End::default() }).await?;
     run.resume();
     let slots = SlotSet::new(ranges.clone());
+    mark!("migration is done");
     tracing::info!(migration = id, from = from.0, to = to.0, %slots, pause_ms, "slots have moved");
     commit(run.source, Transfer::Close { migration: *id, activated_ms: Some(activated_ms) }).await.map(drop)
 }

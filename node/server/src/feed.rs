@@ -84,7 +84,7 @@ impl<T: Clone> Feed<T> {
         let mut grown = self.grown.subscribe();
         match self.since(cursor) {
             (next, _) if next == cursor => {
-                let _ = timeout(wait, grown.changed()).await;
+                let _ = timeout!(wait, grown.changed()).await;
                 self.since(cursor)
             }
             news => news,

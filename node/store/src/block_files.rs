@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use weir_env::mark;
 use weir_env::{Disk, File, OpenMode};
 
 use crate::error::Error;
@@ -299,6 +300,7 @@ impl BlockFiles {
     fn report_damage(&self, file: &BlockFile, what: &str) {
         if !file.damaged.swap(true, Relaxed) {
             self.0.damaged_files.fetch_add(1, Relaxed);
+            mark!("block file is damaged");
             tracing::error!(file = %self.path(file.number).display(), what, "a block file is damaged; check the disk");
         }
     }

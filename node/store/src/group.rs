@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::error::Error;
 use crate::position::{GroupId, LogEntry, LogPosition};
 use crate::record::record_bytes;
+use weir_env::mark;
 
 /// The current state of a group's log.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -146,6 +147,7 @@ impl GroupState {
                 (Planned::Disk(index, location), location.len as usize)
             };
             if !planned.is_empty() && bytes + len > bytes_max {
+                mark!("log read is full");
                 break;
             }
             bytes += len;

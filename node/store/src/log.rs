@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
+use weir_env::mark;
 use weir_env::{Disk, Env};
 
 use crate::error::Error;
@@ -382,6 +383,7 @@ impl GroupLog {
             let Err(rejected) = self.queue_append(entries, sync, done) else {
                 self.handle.shared.wake.wake();
                 if logged {
+                    mark!("WAL has space again");
                     tracing::info!(group = self.group.id.0, "disk space is available for the WAL again");
                 }
                 return;
@@ -391,6 +393,7 @@ impl GroupLog {
             }
             if !logged {
                 logged = true;
+                mark!("WAL is out of space");
                 tracing::error!(
                     group = self.group.id.0,
                     "{}; this replica is paused until space is available",

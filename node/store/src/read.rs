@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use weir_env::mark;
 use weir_env::{Env, File, OpenMode};
 
 use crate::error::Error;
@@ -72,6 +73,7 @@ impl Readers {
                     .into();
                 let mut open = self.open.lock();
                 if open.len() >= OPEN_FILES_MAX {
+                    mark!("too many open segments");
                     open.pop_first();
                 }
                 open.entry(segment).or_insert(file).clone()

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use weir_env::mark;
 use weir_env::{Disk, Env, OpenMode};
 
 use crate::budget::{self, FREE_BYTES_MAX};
@@ -435,6 +436,7 @@ fn make_safe(disk: &dyn Disk, links: &[Link], contents: &Contents) -> Result<(),
             return Err(Error::corrupt(&link.path, link.len, "the file is truncated"));
         }
         if total <= REWRITE_BYTES_MAX && start < end {
+            mark!("recovered tail is rewritten");
             let mut bytes = vec![0; (end - start) as usize];
             file.read_exact_at(&mut bytes, start).map_err(|e| Error::io("read", &link.path, e))?;
             file.write_at(&bytes, start).map_err(|e| Error::io("write", &link.path, e))?;

@@ -229,7 +229,7 @@ impl GroupSpace {
                     Verdict::Compact | Verdict::Wait => {}
                 }
             }
-            let _ = timeout(RECHECK, changed).await;
+            let _ = timeout!(RECHECK, changed).await;
         }
     }
 
@@ -261,7 +261,7 @@ impl GroupSpace {
             if let Some(missing) = self.try_begin_snapshot() {
                 break missing;
             }
-            let _ = timeout(RECHECK, changed).await;
+            let _ = timeout!(RECHECK, changed).await;
         };
         let permit = SnapshotPermit { space: self, borrowed: missing > 0 };
         if missing > 0 {

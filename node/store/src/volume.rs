@@ -8,6 +8,7 @@ use crate::budget::{self, Budget, FREE_BYTES_MAX, Files};
 use crate::queue::Shared;
 use crate::reserve::DiskReserve;
 use crate::writer::Writer;
+use weir_env::mark;
 
 /// How often the volume is measured to notice other programs' files.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
@@ -94,8 +95,10 @@ impl Shared {
         if self.space_low.send_if_modified(|was| std::mem::replace(was, low) != low) {
             let (free, capacity) = (budget.free, budget.capacity());
             if low {
+                mark!("disk space is low");
                 tracing::warn!(free, capacity, dir = %self.dir.display(), "disk space is low");
             } else {
+                mark!("disk space has recovered");
                 tracing::info!(free, "disk space is no longer low");
             }
         }

@@ -27,6 +27,7 @@ use std::time::Duration;
 use step::{STEP_US_MIN, StepDetector};
 use tokio::sync::{Notify, watch};
 use weir_env::Clock;
+use weir_env::mark;
 use weir_raft::NodeId;
 use weir_stream::transfer::ClockStart;
 
@@ -407,6 +408,7 @@ impl StampClock {
             let peer_us = micros_of(time.time_ms);
             let ahead_us = state.value_us + sent.saturating_sub(state.at).as_micros() as i64 - peer_us;
             if ahead_us > self.tolerance_us() {
+                mark!("monotonic clock ran ahead");
                 tracing::warn!(
                     ahead_ms = ahead_us / 1000,
                     "monotonic clock ran ahead; continuing from a peer's cluster time"
@@ -551,6 +553,7 @@ impl StampClock {
         let offset_us = state.agreed(own_us, self.clock.mono()) - own_us;
         let far = offset_us.abs() > self.skew_us_max;
         if far && !state.warned {
+            mark!("wall clock is far from the median");
             tracing::warn!(
                 offset_ms = offset_us / 1000,
                 "wall clock is far from the cluster's median; following the median"

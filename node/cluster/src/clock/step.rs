@@ -5,6 +5,7 @@
 //! All offsets are relative to this node's monotonic clock, in microseconds.
 
 use std::time::Duration;
+use weir_env::mark;
 
 /// Smaller gaps are left to slewing, which closes them within ten seconds.
 pub(super) const STEP_US_MIN: i64 = 1_000_000;
@@ -57,6 +58,7 @@ impl StepDetector {
         let is_ahead = |majority_us: &i64| majority_us - cluster_us > STEP_US_MIN;
         if !is_ahead(&majority_since(Duration::ZERO)?) {
             if self.refused_us() > 0 {
+                mark!("cluster time has caught up");
                 tracing::info!("cluster time agrees with the wall clocks again");
             }
             self.pending = None;
@@ -68,6 +70,7 @@ impl StepDetector {
         let (gap_us, step_us) = (majority_us - cluster_us, majority_us - pending.from_us);
         // The margin keeps measurement error from refusing a step of exactly the maximum.
         if step_us <= self.step_us_max.saturating_add(STEP_US_MIN) {
+            mark!("cluster time steps");
             tracing::warn!(
                 step_ms = gap_us / 1000,
                 "a majority of wall clocks stepped forward; advancing cluster time"
@@ -76,6 +79,7 @@ impl StepDetector {
             return Some(gap_us);
         }
         if std::mem::replace(&mut pending.refused_us, gap_us) == 0 {
+            mark!("clock step is refused");
             tracing::error!(
                 step_ms = step_us / 1000,
                 step_ms_max = self.step_us_max / 1000,

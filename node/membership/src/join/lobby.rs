@@ -140,7 +140,7 @@ impl<'a> Lobby<'a> {
         while !session.closing {
             let patience = if session.logged_in && !denied { IDLE_TIMEOUT } else { LOGIN_TIMEOUT };
             match decoder.next(&mut input) {
-                Ok(None) => session.closing = timeout(patience, stream.read_buf(&mut input)).await?? == 0,
+                Ok(None) => session.closing = timeout!(patience, stream.read_buf(&mut input)).await?? == 0,
                 Ok(Some(command)) => self.execute(&mut session, &command, denied).await,
                 // A client of the old node may send more than the lobby's limits allow.
                 Err(_) => {
@@ -148,10 +148,10 @@ impl<'a> Lobby<'a> {
                     session.closing = true;
                 }
             }
-            timeout(patience, stream.write_all(&std::mem::take(&mut session.output))).await??;
-            timeout(patience, stream.flush()).await??;
+            timeout!(patience, stream.write_all(&std::mem::take(&mut session.output))).await??;
+            timeout!(patience, stream.flush()).await??;
         }
-        timeout(LOGIN_TIMEOUT, stream.shutdown()).await?
+        timeout!(LOGIN_TIMEOUT, stream.shutdown()).await?
     }
 
     fn unavailable(&self, code: &str) -> String {

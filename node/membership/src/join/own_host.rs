@@ -13,7 +13,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The local address from which this machine reaches `address`.
 pub(crate) async fn local_ip(env: &Env, address: &str) -> Option<IpAddr> {
-    let stream = timeout(PROBE_TIMEOUT, env.net.connect(address)).await.ok()?.ok()?;
+    let stream = timeout!(PROBE_TIMEOUT, env.net.connect(address)).await.ok()?.ok()?;
     Some(stream.local_addr().ok()?.ip().to_canonical())
 }
 

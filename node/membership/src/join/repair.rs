@@ -14,6 +14,7 @@ use weir_cluster::identity::{
 use weir_cluster::local::Contact;
 use weir_cluster::map::decode_map;
 use weir_config::Config;
+use weir_env::mark;
 use weir_env::{Disk, Env};
 
 /// A node's own files. Anything else in the directory is the operator's, and stays.
@@ -112,6 +113,7 @@ fn set_aside(disk: &dyn Disk, root: &Path, number: u32) -> io::Result<()> {
         }
     }
     disk.rename(&root.join(format!("{REPLACEMENT_PREFIX}{number}")), &root.join(FILE))?;
+    mark!("old files are set aside");
     tracing::warn!(
         target: "weir_join::repair",
         path = ?aside, "set the old files aside; delete them once `weir status` reports a healthy cluster"

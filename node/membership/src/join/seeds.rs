@@ -88,7 +88,7 @@ impl Target {
     /// Returns whether the peer address has changed.
     async fn discover(&mut self, candidate: &Candidate<'_>) -> bool {
         let Some(seed) = &self.client else { return false };
-        let port = timeout(DISCOVER_TIMEOUT, peer_port(candidate, seed)).await;
+        let port = timeout!(DISCOVER_TIMEOUT, peer_port(candidate, seed)).await;
         self.discovered = Some(Instant::now());
         let Ok(Some(port)) = port else { return false };
         std::mem::replace(&mut self.address, format!("{}:{port}", seed.host)) != self.address

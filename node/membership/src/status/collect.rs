@@ -43,7 +43,7 @@ pub fn migration_progress(local: Reporter<'_>) -> BoxFuture<'_, Option<Migration
         let view = local.topology.view();
         let migration = view.map.migration()?;
         let report =
-            timeout(QUICK, ask(&local, view.live_leader(migration.from)?.number)).await.ok()?.ok()?;
+            timeout!(QUICK, ask(&local, view.live_leader(migration.from)?.number)).await.ok()?.ok()?;
         report.vitals.migration.filter(|progress| progress.id == migration.id)
     })
 }
@@ -54,7 +54,7 @@ async fn poll(local: &Reporter<'_>, survey: &mut Survey, patience: Duration) {
     survey.reports.retain(|node, report| report.is_err() && survey.map.node(*node).is_some());
     let nodes = survey.map.nodes.iter().map(|node| node.number);
     let nodes: Vec<_> = nodes.filter(|node| !survey.reports.contains_key(node)).collect();
-    let replies = join_all(nodes.iter().map(|node| timeout(patience, ask(local, *node)))).await;
+    let replies = join_all(nodes.iter().map(|node| timeout!(patience, ask(local, *node)))).await;
     for (node, reply) in nodes.into_iter().zip(replies) {
         survey.reports.insert(node, reply.unwrap_or(Err(ReportError::Timeout(patience))));
     }

@@ -16,7 +16,7 @@ impl Usage {
         let peers = view.map.nodes.iter().map(|node| node.number);
         let calls = peers.filter(|node| *node != view.me && view.reachable(*node)).map(|node| async move {
             let call = local.peers.call_work(node, Rpc::Usage.number(), Bytes::new(), limit);
-            decode::<Usage>(&timeout(limit, call).await.ok()?.ok()?).ok()
+            decode::<Usage>(&timeout!(limit, call).await.ok()?.ok()?).ok()
         });
         let mut all = Usage::of(local);
         for usage in join_all(calls).await.into_iter().flatten() {

@@ -52,7 +52,7 @@ impl Holder {
         let (number, until) = (shard.id(), Instant::now() + PAUSE_MAX);
         let (sender, mut calls) = mpsc::channel(1);
         self.register(id, number, sender)?;
-        let paused = timeout_at(until, shard.pause_writes()).await;
+        let paused = timeout_at!(until, shard.pause_writes()).await;
         let paused = paused.map_err(|_| Error::PauseTimedOut(number))?;
         let (pause, machine) = paused.ok_or(Error::NoLeader(number))?;
         let slots = machine.owned_slots();
@@ -73,7 +73,7 @@ impl Holder {
                 let current = pause.end().await;
                 reply.send(current).is_ok() && current
             };
-            if timeout_at(until, resumed).await == Ok(true) {
+            if timeout_at!(until, resumed).await == Ok(true) {
                 let changed =
                     after.map(|versions| in_place(|| slice.changed_or_swapped_after(&versions, &swaps)));
                 serve_chunks(changed.as_ref().unwrap_or(&slice), &mut calls).await;

@@ -10,6 +10,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_store::{GroupLog, SnapshotStore};
 
@@ -161,6 +162,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             batch.responders.extend(responder);
             batch.last = Some(entry.log_id);
             if batch.bytes >= BATCH_BYTES_MAX || batch.entries.len() >= BATCH_ENTRIES_MAX {
+                mark!("applied batch is full");
                 self.apply_batch(std::mem::take(&mut batch))?;
                 tokio::task::yield_now().await;
                 self.compaction.wait_for_memory().await;

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
 use weir_env::Rng;
+use weir_env::mark;
 use weir_env::time::{Instant, timeout_at};
 use weir_store::GroupId;
 
@@ -122,11 +123,12 @@ impl Elector {
             }
             // Slack can shrink, which brings the timeout forward.
             let wake = due.min(now + timings.election_max());
-            if timeout_at(wake, self.lease.broken.notified()).await.is_ok() {
+            if timeout_at!(wake, self.lease.broken.notified()).await.is_ok() {
                 (broken_at, has_disconnected) = (Instant::now(), true);
                 my_turns = turns(&self.status.borrow(), self.me, self.group);
                 my_turns.reverse();
             } else if wake < due && wake.elapsed() > timings.election_max() {
+                mark!("elector was stalled");
                 // This process was stalled: the leader's messages may be waiting in a socket.
                 last_attempt = Instant::now();
             }
@@ -260,7 +262,7 @@ impl Elector {
         let mut end = None;
         while !ballot.is_quorum(&counted) {
             let next = match end {
-                Some(end) => timeout_at(end, replies.next()).await.ok().flatten(),
+                Some(end) => timeout_at!(end, replies.next()).await.ok().flatten(),
                 None => replies.next().await,
             };
             let Some(reply) = next else { return false };
@@ -337,6 +339,7 @@ impl Elector {
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Status> {
         if *self.lost_tail.watch().borrow() {
+            mark!("vote refused after a power loss");
             return Err(Status::unavailable(
                 "it may have lost log entries in a power loss and cannot lead yet",
             ));

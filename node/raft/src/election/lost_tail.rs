@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use weir_env::BoxFuture;
+use weir_env::mark;
 use weir_store::{GroupId, GroupLog};
 
 use crate::apply::{Raft, inspect};
@@ -111,6 +112,7 @@ impl LostTail {
     /// Whether this replica may help to elect a leader whose log ends with `last`, itself included.
     pub(crate) fn may_elect(&self, last: Option<&LogId>) -> Result<(), VoteRestriction> {
         if last < self.required.as_ref() {
+            mark!("candidate lacks a membership change");
             return Err(VoteRestriction::MembershipChangeMissing);
         }
         if !*self.lost.borrow() {
@@ -136,6 +138,7 @@ impl LostTail {
             return;
         }
         let group = self.group;
+        mark!("log tail may be lost");
         tracing::warn!(
             group = group.0,
             "unsynced log entries may have been lost in a power loss; voting is restricted until this \
@@ -168,6 +171,7 @@ impl LostTail {
                 None => false,
             };
             if (mine.leads || caught_up) && self.is_restored().await {
+                mark!("lost log tail is recovered");
                 tracing::info!(
                     group = group.0,
                     "replica caught up after power loss; voting restrictions lifted"

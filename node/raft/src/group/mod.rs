@@ -32,6 +32,7 @@ use openraft::{BasicNode, ChangeMembers};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tonic::Status;
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_env::{BoxFuture, TaskHandle};
 use weir_store::{GroupId, GroupLog, SnapshotStore};
@@ -158,6 +159,7 @@ impl Group {
             }
         }
         if payload.len() > PROPOSAL_BYTES_MAX {
+            mark!("proposal is too large");
             return Err(ProposeError::TooLarge { bytes: payload.len(), max: PROPOSAL_BYTES_MAX });
         }
         let proposal = wire::proposal(payload, Some(nonce));
@@ -441,6 +443,7 @@ impl Group {
 
     pub(crate) async fn receive_snapshot(&self, message: Bytes) -> Result<Bytes, Status> {
         if !self.0.peers.has_files() {
+            mark!("call refused without files");
             return Err(Status::unavailable(FILES_LOST));
         }
         self.0.receiver.receive(&self.0.raft, message).await

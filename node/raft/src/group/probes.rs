@@ -98,7 +98,7 @@ impl Group {
                     return (status.last_index.max(self.0.applied.get()).max(self.durable_index()) >= commit)
                         .then_some(me);
                 }
-                timeout(PATIENCE, self.reaches(voter, question, commit)).await.ok()?.map(|()| voter)
+                timeout!(PATIENCE, self.reaches(voter, question, commit)).await.ok()?.map(|()| voter)
             };
             let mut checks: FuturesUnordered<_> =
                 voters.into_iter().filter(|voter| *voter != node).map(check).collect();

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, sleep_until, timeout};
 use weir_store::{BlockFiles, GroupLog, Pressure};
 
@@ -247,6 +248,7 @@ impl Compactor {
                 if !self.shared.stats().last_failed {
                     let bytes = self.shared.sizes.lock().state;
                     let group = self.log.id().0;
+                    mark!("no space for a snapshot");
                     tracing::warn!(
                         group,
                         bytes,
@@ -267,7 +269,7 @@ impl Compactor {
             if stats.borrow().building_since.is_none() {
                 self.raft.trigger().snapshot().await.ok()?;
             }
-            if timeout(TICK, stats.wait_for(|stats| attempts(stats) > before)).await.is_ok() {
+            if timeout!(TICK, stats.wait_for(|stats| attempts(stats) > before)).await.is_ok() {
                 break;
             }
         }
@@ -277,7 +279,7 @@ impl Compactor {
         let mut status = self.status.clone();
         let status = async {
             // Writes may be waiting for the purge, so the status must not wait for its next interval.
-            while timeout(POLL, status.wait_for(|s| s.snapshot >= wanted || s.stopped.is_some()))
+            while timeout!(POLL, status.wait_for(|s| s.snapshot >= wanted || s.stopped.is_some()))
                 .await
                 .is_err()
             {
@@ -285,7 +287,7 @@ impl Compactor {
             }
         };
         // A repeated trigger may have started this build before `wanted` was applied.
-        let _ = timeout(FOLLOWER_GRACE, status).await;
+        let _ = timeout!(FOLLOWER_GRACE, status).await;
         Some(self.snapshot_index() >= wanted)
     }
 
@@ -301,6 +303,7 @@ impl Compactor {
                 return None;
             }
             if self.purged_index() < upto && started.elapsed() >= PURGE_PATIENCE {
+                mark!("purge is overdue");
                 // openraft postpones a purge for as long as a stream needs the entries.
                 self.pins.evict(upto);
                 // It does not resume a postponed purge after losing leadership; the next snapshot does.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use futures_util::{FutureExt, Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_store::{GroupId, GroupLog};
 
@@ -224,6 +225,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             let entry = wire::encode_entry(&entry);
             if bytes > 0 && bytes + entry.data.len() > APPEND_BYTES {
+                mark!("append is split");
                 // If one part fails, all later parts fail too, so only the last part needs a callback.
                 self.log.append_when_room(std::mem::take(&mut encoded), Box::new(|_| {})).await;
                 bytes = 0;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep_until};
 
 use crate::replication::contact::Contact;
@@ -35,6 +36,7 @@ impl Lag {
             self.caught_up |= now - since <= CAUGHT_UP;
             self.target = None;
         } else if now - since > BEHIND {
+            mark!("follower has fallen behind");
             self.caught_up = false;
         }
     }

@@ -17,6 +17,7 @@ use openraft::raft::{
 use openraft::{BasicNode, OptionalSend};
 use tokio::sync::mpsc;
 use tonic::Streaming;
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_store::GroupId;
 
@@ -132,6 +133,7 @@ impl Link {
     /// Sends a heartbeat, and records whether the follower is reachable.
     async fn heartbeat(&mut self, mut request: AppendRequest) -> Result<AppendAnswer, RpcError> {
         if self.lease.withholds_heartbeats(self.to) {
+            mark!("heartbeats are withheld");
             return Err(NetworkError::from_string("this leader cannot reach a quorum").into());
         }
         if !self.lease.has_recent_quorum_with(self.to) {
@@ -175,6 +177,7 @@ impl Link {
             Some(Err(status)) => return Err(rpc_error(peers::status_error(self.path.name(), &status))),
             None => {
                 self.path.timed_out(began);
+                mark!("heartbeat timed out");
                 return Err(NetworkError::from_string("no reply to a heartbeat").into());
             }
         };

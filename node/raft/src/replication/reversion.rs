@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_store::{GroupId, LogPosition};
 
@@ -85,6 +86,7 @@ impl Reversions {
         let since = *seen.refused_since.get_or_insert_with(Instant::now);
         if !seen.logged && (!self.possible || since.elapsed() > SILENT_FOR) {
             seen.logged = true;
+            mark!("follower lost acknowledged entries");
             tracing::error!(
                 group = self.group.0,
                 node = peer,

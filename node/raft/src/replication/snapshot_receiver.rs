@@ -12,6 +12,7 @@ use openraft::storage::Snapshot;
 use tokio::sync::{Mutex, watch};
 use tonic::Status;
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::{Instant, timeout};
 use weir_store::{Error, FileSet, SnapshotStore};
 
@@ -128,7 +129,7 @@ impl Receiver {
             }
             // Concurrent pieces may arrive out of order, so wait for the earlier ones. If that times out, the sender
             // repeats this piece.
-            let _ = timeout(STALL_TIMEOUT / 2, self.next.subscribe().wait_for(|next| *next >= offset)).await;
+            let _ = timeout!(STALL_TIMEOUT / 2, self.next.subscribe().wait_for(|next| *next >= offset)).await;
         }
         let answer = self.step(raft, header, data).await;
         if answer.is_err() {
@@ -216,6 +217,7 @@ impl Receiver {
             }
             Incoming::Linked(linked) => {
                 linked.push(&self.env, &self.snapshots, data).await.map(Incoming::Linked).map_err(|error| {
+                    mark!("snapshot cannot be received");
                     tracing::warn!(%error, "cannot receive a snapshot");
                     aborted(error)
                 })

@@ -18,6 +18,7 @@ use openraft::StorageError;
 use openraft::errors::{NetworkError, StreamingError};
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
+use weir_env::mark;
 use weir_env::time::{Instant, sleep};
 use weir_store::{BlockAddress, Error, GroupId, RecordReader, SnapshotReader};
 
@@ -196,6 +197,7 @@ impl Transfer<'_> {
         }
         let wanted = self.wanted().await?;
         let bytes: u64 = wanted.iter().map(|address| u64::from(address.len)).sum();
+        mark!("snapshot is sent as missing blocks");
         tracing::info!(group = %self.group, to = self.to, bytes, "sending the blocks that the follower lacks");
         let reader = self.file.read_records(wanted, offset - self.file.bytes());
         self.send_pieces(Pieces::Records(reader), offset).await
@@ -240,6 +242,7 @@ impl Transfer<'_> {
             if !sent.stored {
                 window_max = 1;
                 if !self.send_piece(sent.offset, sent.data).await?.stored {
+                    mark!("follower lost a part of a snapshot");
                     return Err(NetworkError::from_string("the follower lost a part of the snapshot").into());
                 }
             }
@@ -283,6 +286,7 @@ pub(crate) async fn send(
         Answer::Installed(response) => return Ok(response),
         other => return Err(unexpected(&other)),
     };
+    mark!("snapshot is sent whole");
     tracing::info!(%group, to, from = offset, bytes = transfer.file.bytes(), "sending a snapshot");
     let bytes = Box::pin(transfer.send_from(offset)).await?;
     tokio::select! {

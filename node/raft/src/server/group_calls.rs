@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::server::Grpc;
 use tonic::{Status, Streaming};
+use weir_env::mark;
 use weir_env::time::Instant;
 
 use crate::group::FILES_LOST;
@@ -83,6 +84,7 @@ pub(super) async fn append(group: Group, request: Request<Body>) -> Response<Bod
         let group = group.clone();
         async move {
             if group.storage() == Storage::LostHere {
+                mark!("append refused without files");
                 return Err(Status::unavailable(FILES_LOST));
             }
             // A broken or malformed message ends the stream, and the leader opens another. Each request gets one reply,

@@ -108,7 +108,7 @@ async fn authenticate(
 }
 
 async fn serve_connection(service: Arc<PeerService>, stream: Connection, from: IpAddr) {
-    let (stream, caller) = match timeout(HANDSHAKE_MAX, authenticate(&service.peers, stream, from)).await {
+    let (stream, caller) = match timeout!(HANDSHAKE_MAX, authenticate(&service.peers, stream, from)).await {
         Ok(Ok(accepted)) => accepted,
         Ok(Err(error)) => return service.log_rejection(from, &error),
         Err(_) => return,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::oneshot;
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::{Instant, timeout_at};
 
 use crate::protocol::wire;
@@ -30,11 +31,12 @@ async fn cover_stalls(env: Env, peers: Peers, groups: Registry, mut ended: onesh
     let mut resumed_at = Instant::now();
     loop {
         let wake_at = due(every);
-        if timeout_at(wake_at, &mut ended).await.is_ok() {
+        if timeout_at!(wake_at, &mut ended).await.is_ok() {
             return;
         }
         // If this thread is late too, the whole process was paused.
         if wake_at.elapsed() >= every / 2 {
+            mark!("peer server was stalled");
             resumed_at = Instant::now();
         }
         let mut is_busy = false;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use openraft::RaftSnapshotBuilder;
 use parking_lot::Mutex;
 use weir_env::Env;
+use weir_env::mark;
 use weir_store::SnapshotStore;
 
 use crate::protocol::types::{SnapshotMeta, TypeConfig};
@@ -55,6 +56,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 }
                 // A full disk is not fatal: the previous snapshot or the whole log still exists. Nor is a removed directory,
                 // since memory may then be the last copy. openraft ignores a snapshot that is not newer than its current one.
+                mark!("snapshot failed");
                 tracing::warn!(%error, "cannot take a snapshot");
                 let standing = self.current.lock().clone();
                 Ok(standing.map_or_else(not_taken, stored))

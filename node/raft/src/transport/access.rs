@@ -10,6 +10,7 @@ use weir_auth::admission::{self, Grant};
 use weir_auth::member::{self, Claim, Rejection};
 use weir_auth::{Authenticator, BoxIo, Error, Mode};
 use weir_env::Certificate;
+use weir_env::mark;
 
 use crate::NodeId;
 
@@ -179,6 +180,7 @@ impl Access {
             return Err(Rejection::NotMember);
         }
         if state.removed.contains(&claim.number) {
+            mark!("removed node is rejected");
             return Err(Rejection::Removed);
         }
         let pinned = state.is_pinned(claim.number, &key);

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint};
 use weir_auth::BoxIo;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, timeout};
 use weir_env::{BoxStream, Env};
 
@@ -125,7 +126,7 @@ impl Dialer {
         let role = if line == Line::Urgent { Role::Control(path.clone()) } else { Role::Data(path.clone()) };
         let is_dead = move |silence: &Silence| is_dead(&path, line, silence);
         let stream = Watched::new(stream, last_read.clone(), role, is_dead, move || access.may_call(callee));
-        let opened = timeout(HANDSHAKE_MAX, self.access.connect(Box::new(stream), callee, certified)).await;
+        let opened = timeout!(HANDSHAKE_MAX, self.access.connect(Box::new(stream), callee, certified)).await;
         // A dial is suspended while no call waits for it. If the peer has given up since, the next call must fail as
         // not sent, instead of with an unknown outcome.
         let fresh = began.elapsed() < DEAD_AFTER * 2 + self.path.connect_slack() + self.path.reply_slack();
@@ -138,6 +139,7 @@ impl Dialer {
             let stream = net.connect(&addr).await?;
             let took = began.elapsed();
             if took > CONNECT_TIMEOUT + path.connect_slack() {
+                mark!("slow connect");
                 tracing::warn!(
                     addr,
                     connect_ms = took.as_millis(),
@@ -159,7 +161,7 @@ impl Dialer {
     fn finish_in_background(&self, bound: &Arc<Semaphore>, attempt: impl Future + Send + 'static) {
         let Ok(permit) = bound.clone().try_acquire_owned() else { return };
         let finish = async move {
-            let _ = timeout(MEASURE_MAX, attempt).await;
+            let _ = timeout!(MEASURE_MAX, attempt).await;
             drop(permit);
         };
         self.env.spawn.spawn("peer latency", Box::pin(finish));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use weir_env::mark;
 use weir_env::time::{Instant, timeout_at};
 
 use crate::planted;
@@ -123,6 +124,7 @@ impl Local {
     pub(crate) fn wal_written(&self, began: Instant) {
         let slow = self.disk.lock().record(began, Instant::now());
         if let Some(took) = slow {
+            mark!("slow disk extends timeouts");
             tracing::warn!(
                 wal_write_ms = took.as_millis(),
                 "slow disk: extending election and write timeouts"
@@ -214,6 +216,7 @@ impl Path {
         self.record_lateness(began, now);
         let slow = self.round_trip.lock().record(began, now);
         if let Some(took) = slow {
+            mark!("slow link extends timeouts");
             tracing::warn!(
                 peer = self.name,
                 round_trip_ms = took.as_millis(),
@@ -349,7 +352,7 @@ pub(crate) async fn within<T>(
     let due = Instant::now() + base;
     let mut next = due;
     loop {
-        if let Ok(output) = timeout_at(next, &mut future).await {
+        if let Ok(output) = timeout_at!(next, &mut future).await {
             return Some(output);
         }
         let (now, end) = (Instant::now(), due + slack());

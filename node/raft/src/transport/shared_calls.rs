@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
+use weir_env::mark;
 use weir_env::time::Instant;
 
 use crate::Error;
@@ -148,6 +149,7 @@ impl State {
                 let (mut received, began) =
                     parts.unwrap_or_else(|| (Vec::with_capacity(total as usize), now));
                 if now - began >= SLOW_MESSAGE {
+                    mark!("shared call is congested");
                     path.local.note_congestion(now);
                 }
                 received.extend_from_slice(&bytes);

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::body::Body;
 use weir_env::BoxStream;
+use weir_env::mark;
 use weir_env::time::{Instant, Sleep, sleep};
 
 use crate::transport::latency::{Local, Path, RECHECK, transfer_time, window_time};
@@ -214,6 +215,7 @@ pub(crate) fn metered(body: Body, local: Arc<Local>) -> Body {
         if frame.data_ref().is_some_and(|data| data.len() >= FRAME_BYTES) {
             let now = Instant::now();
             if now - *message_began.get_or_insert(now) >= SLOW_MESSAGE {
+                mark!("message is slow");
                 local.note_congestion(now);
             }
         } else {

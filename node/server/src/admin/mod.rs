@@ -82,7 +82,7 @@ async fn negotiate(site: &Site, stream: BoxStream, addr: SocketAddr) -> io::Resu
     let mut peer = Peer { addr, local_addr, transport: Transport::Accepted };
     let Some(tls) = site.tls() else { return Ok((stream, peer)) };
     let mut inner = BufReader::new(stream);
-    let first = weir_env::time::timeout(REQUEST_TIMEOUT, inner.fill_buf()).await;
+    let first = weir_env::time::timeout!(REQUEST_TIMEOUT, inner.fill_buf()).await;
     let is_tls = first.map_err(|_| io::ErrorKind::TimedOut)??.first() == Some(&TLS_HANDSHAKE);
     let stream = Box::new(Addressed { inner, peer_addr: addr, local_addr });
     if is_tls {

@@ -9,6 +9,7 @@ use std::task::Context;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_env::BoxFuture;
+use weir_env::mark;
 use weir_env::time::{Instant, Sleep, sleep};
 
 /// The number of turns. Each allows [`UNREAD_BYTES_MAX`] more.
@@ -58,6 +59,7 @@ impl Overdrafts {
         let (start_bytes, end) = held.period.get_or_insert_with(|| (decoded_bytes, Box::pin(sleep(PERIOD))));
         while end.as_mut().poll(cx).is_ready() {
             if decoded_bytes < *start_bytes + PROGRESS_BYTES_MIN && Arc::strong_count(&self.waiting) > 1 {
+                mark!("overdraft is recalled");
                 return true;
             }
             *start_bytes = decoded_bytes;

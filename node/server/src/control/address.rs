@@ -31,6 +31,6 @@ pub(crate) async fn update(metadata: Arc<MetadataClient>, host: String, tls_port
         // The outcome does not matter, because the loop repeats until the map has the change.
         let _ = metadata.change_map(&command).await;
         let mut changed = metadata.topology.changed();
-        let _ = timeout(RETRY, changed.changed()).await;
+        let _ = timeout!(RETRY, changed.changed()).await;
     }
 }

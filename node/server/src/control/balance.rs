@@ -11,6 +11,7 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::health::{Failure, Rank};
 use weir_cluster::topology::{Health, Topology, View};
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_raft::{Group, GroupStatus, NodeId};
 use weir_shard::{ShardHandle, Shards};
@@ -97,7 +98,7 @@ impl Balancer {
             return sleep(SICK_CHECK_INTERVAL).await;
         }
         let mut changed = self.topology.changed();
-        let _ = timeout_at(Instant::now() + CHECK_INTERVAL, changed.wait_for(|_| is_sick())).await;
+        let _ = timeout_at!(Instant::now() + CHECK_INTERVAL, changed.wait_for(|_| is_sick())).await;
     }
 
     /// Returns the node to which the group should be transferred now, if there is one.
@@ -137,6 +138,7 @@ impl Balancer {
         let (id, me) = (group.id().0, self.topology.view().me);
         match (reason, ShardId::of(group.id())) {
             (Reason::Preferred, Some(shard)) => {
+                mark!("leadership returns to the preferred node");
                 tracing::info!(shard = shard.0, to, "transferring leadership to the preferred leader");
             }
             (Reason::Sick, _) => {

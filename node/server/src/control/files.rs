@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use weir_cluster::identity;
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::sleep_until;
 use weir_raft::{Peers, Registry};
 use weir_store::Wal;
@@ -39,6 +40,7 @@ impl Files {
             if let Ok(Some(path)) = check.await
                 && !planted::ignores_lost_files()
             {
+                mark!("files are lost");
                 tracing::error!(
                     missing = %path.display(),
                     "files of the data directory are gone, so this node no longer counts as a copy and cannot restart; \

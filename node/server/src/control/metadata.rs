@@ -10,6 +10,7 @@ use weir_cluster::map::{ClusterMap, MetaCommand};
 use weir_cluster::rpc::Rpc;
 use weir_cluster::topology::Topology;
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, timeout};
 use weir_raft::{Group, Nonce, Peers, Storage};
 
@@ -124,7 +125,7 @@ impl MetadataClient {
             self.group.applied().reached(index).await;
             Some(())
         };
-        timeout(self.timeout(), caught_up).await.is_ok_and(|caught_up| caught_up.is_some())
+        timeout!(self.timeout(), caught_up).await.is_ok_and(|caught_up| caught_up.is_some())
     }
 
     /// Waits until every reachable node has the map of this epoch or a newer one. A node that takes too long is
@@ -162,10 +163,11 @@ impl MetadataClient {
             } else {
                 REPROPOSE_AFTER + self.peers.extra_latency() * 2
             };
-            if timeout(pause, seen).await.is_ok() {
+            if timeout!(pause, seen).await.is_ok() {
                 return Ok(());
             }
             if Instant::now() >= until {
+                mark!("map change timed out");
                 return Err(if may_be_applied { ChangeError::Unknown } else { ChangeError::NoLeader });
             }
             if submitted == Submitted::No {
@@ -196,6 +198,6 @@ pub(crate) async fn has_map(topology: &Topology, payload: &[u8]) -> Result<Bytes
     let epoch = u64::from_le_bytes(payload.try_into().map_err(|_| HasMapError::MalformedEpoch)?);
     let mut changed = topology.changed();
     let reached = async { while topology.map().epoch < epoch && changed.changed().await.is_ok() {} };
-    let in_time = timeout(HAS_MAP_MAX, reached).await;
+    let in_time = timeout!(HAS_MAP_MAX, reached).await;
     in_time.map(|()| Bytes::new()).map_err(|_| HasMapError::TimedOut)
 }

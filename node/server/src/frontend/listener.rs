@@ -186,7 +186,7 @@ async fn refuse(mut stream: BoxStream, why: &'static str) {
         stream.write_all(why.as_bytes()).await?;
         stream.shutdown().await
     };
-    let _ = weir_env::time::timeout(Duration::from_secs(1), send).await;
+    let _ = weir_env::time::timeout!(Duration::from_secs(1), send).await;
 }
 
 #[cfg(test)]

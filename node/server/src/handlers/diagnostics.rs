@@ -185,12 +185,12 @@ pub async fn save(node: &Arc<Node>) -> bool {
         if !group.status().borrow().is_leader
             && let Some(end) = group.leader_log_end().await
         {
-            let _ = timeout(CATCH_UP_MAX, group.applied().reached(end)).await;
+            let _ = timeout!(CATCH_UP_MAX, group.applied().reached(end)).await;
         }
         group.save().await
     });
     node.observe.saves.running.store(true, Relaxed);
-    let saved = timeout(SAVE_MAX, join_all(each)).await.is_ok_and(|saved| !saved.contains(&false));
+    let saved = timeout!(SAVE_MAX, join_all(each)).await.is_ok_and(|saved| !saved.contains(&false));
     node.observe.saves.running.store(false, Relaxed);
     if saved {
         node.observe.saves.note(node.env.clock.wall_ms());

@@ -10,6 +10,7 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_command::error;
 use weir_command::errors::{BUSY, DISK_FULL, UNKNOWN};
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_shard::{Answer, ShardHandle};
 use weir_stream::{Cause, Command, Refusal, Reply};
@@ -60,6 +61,7 @@ pub(super) async fn flush(node: &Node, all: bool, session: Option<&Binding>) -> 
             break answers;
         }
         if Instant::now() >= until {
+            mark!("flush timed out");
             answers.push(Answer::Unknown);
             break answers;
         }

@@ -14,6 +14,7 @@ use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_cluster::topology::PlainPorts;
 use weir_command::error;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant, sleep, timeout_at};
 use weir_shard::{Answer, ReadMode, Unblock};
 use weir_stream::transfer::{SlotSet, Transfer};
@@ -55,7 +56,7 @@ pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, scope: &Scope) 
         let led = node.shards.led();
         let read = led.iter().map(|shard| async {
             // Wait for the end of a slot handover: frozen slots are hidden from reads, but may be served here again.
-            let _ = timeout_at(until, shard.unpaused(|_| true)).await;
+            let _ = timeout_at!(until, shard.unpaused(|_| true)).await;
             shard.read(query.clone(), ReadMode::Leader, None, None).await
         });
         for answer in join_all(read).await {
@@ -169,6 +170,7 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool, session: Option<&Binding>
             break;
         }
         if Instant::now() >= until {
+            mark!("call to all shards timed out");
             answers.push(Answer::Moved);
             break;
         }
@@ -197,7 +199,7 @@ pub(super) async fn log_ends(
     let deadline = until.unwrap_or_else(|| hold + BARRIER_MAX);
     let barrier = Forwarded::Write(Command::Transfer(Transfer::Found), None);
     let ends = shards.iter().map(|shard| {
-        timeout_at(deadline, node.forwarder.insist(*shard, barrier.clone(), hold.min(deadline)))
+        timeout_at!(deadline, node.forwarder.insist(*shard, barrier.clone(), hold.min(deadline)))
     });
     let mut written = Written::default();
     for (shard, answer) in shards.iter().zip(join_all(ends).await) {

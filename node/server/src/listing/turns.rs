@@ -19,7 +19,7 @@ impl Turns {
     /// Waits for the lock in order of arrival. Fails if the queue is full or the wait is too long.
     pub(super) async fn take(&self) -> Result<MutexGuard<'_, ()>, Error> {
         let _place = self.waiting.try_acquire().map_err(|_| Error::Busy)?;
-        timeout(WAIT_MAX, self.running.lock()).await.map_err(|_| Error::Busy)
+        timeout!(WAIT_MAX, self.running.lock()).await.map_err(|_| Error::Busy)
     }
 }
 

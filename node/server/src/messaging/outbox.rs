@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use weir_cluster::rpc::Rpc;
 use weir_command::request::pubsub::Message;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant, timeout_at};
 use weir_raft::NodeId;
 
@@ -50,7 +51,7 @@ pub(super) struct Receipt {
 
 impl Receipt {
     pub(super) async fn receivers(self) -> usize {
-        timeout_at(self.deadline, self.count).await.ok().and_then(Result::ok).unwrap_or(0)
+        timeout_at!(self.deadline, self.count).await.ok().and_then(Result::ok).unwrap_or(0)
     }
 }
 
@@ -116,6 +117,7 @@ pub(super) fn send(
     let queue = queues.entry(to).or_default();
     let bytes = queue.bytes + bytes_of(&message);
     if !reachable || bytes > publisher.settings.pubsub_peer_buffer_limit.size() && !queue.waiting.is_empty() {
+        mark!("message for a peer is dropped");
         publisher.metrics.pubsub_dropped.inc();
         return None;
     }

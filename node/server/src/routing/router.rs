@@ -12,6 +12,7 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::topology::Topology;
 use weir_config::Config;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_membership::departure::is_removal_due;
 use weir_raft::Peers;
@@ -58,7 +59,7 @@ impl Router {
     pub(crate) async fn catch_up(&self, followers: Vec<ShardHandle>) {
         let limit = Duration::from_millis(self.config.write_timeout_ms / 2);
         let _ =
-            timeout_at(Instant::now() + limit, join_all(followers.iter().map(ShardHandle::catch_up))).await;
+            timeout_at!(Instant::now() + limit, join_all(followers.iter().map(ShardHandle::catch_up))).await;
     }
 
     /// How long a command may wait for a leader. The configured time is extended by the measured latency between nodes.
@@ -166,7 +167,7 @@ impl Router {
             }
             let now = Instant::now();
             if now >= until
-                || matches!(timeout_at(until.min(now + RECHECK), changed.changed()).await, Ok(Err(_)))
+                || matches!(timeout_at!(until.min(now + RECHECK), changed.changed()).await, Ok(Err(_)))
             {
                 self.metrics.cluster_down.inc();
                 return Err(NO_LEADER);
@@ -201,6 +202,7 @@ impl Held {
     pub fn enter(&self, bytes: usize) -> Option<HeldPlace<'_>> {
         let mut now = self.now.lock();
         if now.0 >= self.commands_max || now.1 + bytes > self.bytes_max {
+            mark!("too many held commands");
             return None;
         }
         *now = (now.0 + 1, now.1 + bytes);

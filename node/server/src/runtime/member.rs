@@ -29,6 +29,7 @@ use weir_cluster::{Error, credentials};
 use weir_config::Config;
 use weir_config::settings::Settings;
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::timeout;
 use weir_membership::integrity::Witness;
 use weir_membership::{Context, Service, contacts, departure};
@@ -315,11 +316,11 @@ async fn pause_jobs_before_removal(node: Arc<Node>) {
         for (wait, phase) in
             [(grace, drain::Phase::CloseIdle), (departure::PIPELINE_GRACE, drain::Phase::CloseAll)]
         {
-            if timeout(wait, await_removal_due(&node.topology, false)).await.is_err() {
+            if timeout!(wait, await_removal_due(&node.topology, false)).await.is_err() {
                 node.clients.halt_plain_port(phase);
             }
         }
-        let _ = timeout(grace * OVERDUE_GRACES, await_removal_due(&node.topology, false)).await;
+        let _ = timeout!(grace * OVERDUE_GRACES, await_removal_due(&node.topology, false)).await;
         node.clients.resume_jobs();
         await_removal_due(&node.topology, false).await;
     }
@@ -384,6 +385,7 @@ pub(super) fn peer_identity(identity: &Identity) -> PeerIdentity {
 }
 
 fn record_removal(dir: &DataDir) {
+    mark!("node was removed");
     tracing::info!("this node was removed from the cluster or replaced");
     if let Err(error) = dir.update(|stored| stored.local.fenced = Some(Fence::Removed)) {
         tracing::warn!(%error, "cannot record the removal; the other nodes reject this one regardless");

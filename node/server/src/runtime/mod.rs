@@ -27,6 +27,7 @@ use std::time::Duration;
 use weir_cluster::Error;
 use weir_config::Config;
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, timeout};
 use weir_membership::departure;
 
@@ -119,11 +120,11 @@ impl RunningNode {
         // The snapshots come before the transfers. Otherwise leadership could return to this node while it is saving.
         let groups = self.resources.registry.all();
         let saved = futures_util::future::join_all(groups.iter().map(|g| g.shorten_start(START_LOG_BYTES)));
-        if timeout(SAVE_MAX, saved).await.is_err() {
+        if timeout!(SAVE_MAX, saved).await.is_err() {
             tracing::info!("shutdown snapshot timed out; the next start will replay the WAL");
         }
         self.stop_workers(latency).await;
-        if timeout(HANDOVER_MAX + latency * STEP_ROUND_TRIPS, self.hand_over()).await.is_err() {
+        if timeout!(HANDOVER_MAX + latency * STEP_ROUND_TRIPS, self.hand_over()).await.is_err() {
             tracing::warn!("leadership transfer timed out for some shards");
         }
         self.close_clients(latency).await;
@@ -210,6 +211,7 @@ impl RunningNode {
                 if let Some((to, _)) = successor
                     && let Err(e) = group.transfer_leader(to).await
                 {
+                    mark!("leadership transfer at shutdown failed");
                     tracing::info!(group = group.id().0, to, error = %e, "leadership transfer failed");
                 }
             }

@@ -17,6 +17,7 @@ use weir_cluster::level::Feature;
 use weir_cluster::local::Replica;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::{Error, ShardId};
+use weir_env::mark;
 use weir_env::time::sleep;
 use weir_membership::manifest;
 use weir_raft::Registry;
@@ -92,6 +93,7 @@ impl Replicas {
             self.running.remove(&id);
             self.registry.remove(ShardId(id).group());
             if let Some(shard) = self.node.shards.remove(ShardId(id)) {
+                mark!("replica is deleted");
                 tracing::info!(shard = id, "deleting a replica that has moved, or whose shard was removed");
                 shard.stop().await;
             }

@@ -65,7 +65,7 @@ impl Resources {
                 task.join().await;
             }
         };
-        if timeout(limit, close).await.is_err() {
+        if timeout!(limit, close).await.is_err() {
             tracing::warn!("timed out closing the node; acknowledged writes are unaffected");
         }
         drop(self.stop.abort_tasks());

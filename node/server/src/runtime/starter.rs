@@ -193,7 +193,7 @@ impl Starter {
         stop.run(&self.env, "first members", async move {
             let mut status = group.status();
             let known = |s: &GroupStatus| s.term > 0 || !s.voters.is_empty() || s.stopped.is_some();
-            if rank > 0 && timeout(wait, status.wait_for(known)).await.is_ok() {
+            if rank > 0 && timeout!(wait, status.wait_for(known)).await.is_ok() {
                 return;
             }
             if let Err(e) = group.initialize(members).await {

@@ -22,6 +22,7 @@ use weir_cluster::key::Key;
 use weir_cluster::{Error, credentials};
 use weir_config::{Config, Durability};
 use weir_env::Env;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant, sleep};
 use weir_membership::join::{Candidate, ClientPort, Outcome, check_fence};
 use weir_raft::{Peers, serve_peers};
@@ -56,6 +57,7 @@ pub(super) fn start(
                 if !error.is_damage() || !std::mem::take(&mut may_repair) {
                     return Err(error);
                 }
+                mark!("node asks to be rebuilt");
                 tracing::warn!(cause = %error, "--replace is set: asking the cluster to rebuild this node");
             }
         }
@@ -221,6 +223,7 @@ async fn open_wal(env: &Env, config: &Config, dir: &DataDir, identity: &Identity
         let torn = found
             .torn
             .map_or_else(|| "nowhere".to_owned(), |(file, at)| format!("{} at {at}", file.display()));
+        mark!("unclean shutdown");
         tracing::info!(entries = found.entries, torn, "recovered WAL after unclean shutdown");
     }
     Ok(wal)

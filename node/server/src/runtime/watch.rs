@@ -78,7 +78,7 @@ pub(super) async fn leadership(node: Arc<Node>, shard: ShardHandle) {
         let heard = Leadership { term, leader, serving: leads.then_some(serves) };
         node.topology.observe(shard.id(), heard, node.number());
         let changed = if leads && !serves {
-            timeout(NOT_YET_SERVING, status.changed()).await.unwrap_or(Ok(()))
+            timeout!(NOT_YET_SERVING, status.changed()).await.unwrap_or(Ok(()))
         } else {
             status.changed().await
         };
@@ -104,7 +104,7 @@ pub(super) async fn space(node: Arc<Node>) {
         }
         node.topology.set_disk_reserve_used(node.number(), now.then(|| node.wal.disk_reserve().parts_used()));
         let changed = match now {
-            true => timeout(DISK_RESERVE_CHECK, low.changed()).await.unwrap_or(Ok(())),
+            true => timeout!(DISK_RESERVE_CHECK, low.changed()).await.unwrap_or(Ok(())),
             false => low.changed().await,
         };
         if changed.is_err() {

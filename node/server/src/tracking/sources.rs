@@ -73,7 +73,7 @@ impl Sources {
                 Some(ended) = loops.next() => {
                     followed.remove(&ended);
                 }
-                _ = timeout(INTERVAL, self.table.opened.notified()) => {}
+                _ = timeout!(INTERVAL, self.table.opened.notified()) => {}
             }
         }
     }

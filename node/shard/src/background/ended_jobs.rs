@@ -15,7 +15,7 @@ const REVIEWED_INLINE_MAX: u64 = 4096;
 pub(super) async fn shrink_until(core: &Core, writes: &WeakUnboundedSender<Submission>, deadline: Instant) {
     loop {
         let goes_on =
-            shrink(core, writes).await || timeout_at(deadline, core.bookkeeping.grown()).await.is_ok();
+            shrink(core, writes).await || timeout_at!(deadline, core.bookkeeping.grown()).await.is_ok();
         if !goes_on || Instant::now() >= deadline {
             return;
         }

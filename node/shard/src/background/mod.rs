@@ -88,7 +88,7 @@ pub(crate) async fn run_timeouts(
         let due = next.into_iter().chain(entries_due).map(|at| at.max(now + TICK_MIN));
         let wake = due.fold(group.next_tick(TICK), Instant::min);
         // A client that blocks with an earlier deadline interrupts the sleep.
-        let _ = time::timeout_at(wake, core.signals.earlier_deadline.notified()).await;
+        let _ = time::timeout_at!(wake, core.signals.earlier_deadline.notified()).await;
     }
 }
 

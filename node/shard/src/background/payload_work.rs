@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_env::in_place;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant, sleep, timeout};
 use weir_stream::delivery::{AdmissionPace, IndexAllowance, IndexShortage};
 use weir_stream::{Cause, Command, Database, Entries, Key, Machine, Refusal, Reply};
@@ -166,7 +167,7 @@ impl PayloadWork {
                 let pause = PAUSE_MIN + PAUSE_PER_GROUP * failures.waiting;
                 sleep(pause.max(CHECK_EVERY.min(failures.checking * PAUSE_PER_CHECK))).await;
                 // Another shard may free memory without ringing the alarm.
-                let _ = timeout(CHECK_EVERY, self.alarm(&core).wait(0)).await;
+                let _ = timeout!(CHECK_EVERY, self.alarm(&core).wait(0)).await;
             } else {
                 sleep(CHECK_EVERY).await;
             }
@@ -332,6 +333,7 @@ impl PayloadWork {
             Self::DeadLetters => "cannot move entries to the dead-letter stream; they stay pending",
             Self::Admission => "cannot index more entries; only those indexed so far are delivered",
         };
+        mark!("background work on entries is stuck");
         tracing::warn!(%database, stream, group, cause, "{message}");
     }
 }

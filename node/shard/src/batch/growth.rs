@@ -7,6 +7,7 @@
 use crate::request::{Answer, Submission};
 use crate::state::Core;
 use weir_env::in_place;
+use weir_env::mark;
 use weir_raft::Nonce;
 use weir_stream::{Command, Forecast, Shortage};
 
@@ -66,6 +67,7 @@ impl GrowthInFlight {
                 let forecast = state.machine.forecast(&one.command, largest.max(bytes_ahead));
                 let is_risky = forecast.may_overdraw(room);
                 if unapplied > unapplied_bytes_max(room) || is_risky && bytes_ahead > 0 {
+                    mark!("batch waits for memory");
                     return std::iter::once(one).chain(waiting).collect();
                 }
                 if is_risky {

@@ -17,6 +17,7 @@ use crate::request::{Answer, AnswerSender, Park, Submission, Unblock};
 use bytes::Bytes;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_stream::{Awaited, Command, Database, Key, Machine, Query, Refusal, Reply, Slot};
 
@@ -157,9 +158,11 @@ impl Waiters {
             return;
         }
         if waiter.sender.is_revoked() {
+            mark!("revoked client does not block");
             return waiter.sender.send(Answer::Moved);
         }
         if self.by_ticket.len() >= self.waiters_max {
+            mark!("too many blocked clients");
             waiter.sender.send(Answer::Busy);
             return;
         }

@@ -37,6 +37,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::sync::{mpsc, oneshot};
 use weir_cluster::ShardId;
+use weir_env::mark;
 use weir_env::time::{Duration, timeout};
 use weir_script::{Reach, Runnable};
 use weir_stream::transfer::SlotSet;
@@ -178,6 +179,7 @@ impl ShardHandle {
         let touches = |slots: &SlotSet| command.find_slot(|slot| slots.contains(slot)).is_some();
         let (mut sender, ticket, pending) = self.begin_request(park, backlog, touches);
         if !self.pass_fence(tag, &mut sender) {
+            mark!("call is fenced");
             sender.send(Answer::Moved);
             return pending;
         }
@@ -350,6 +352,7 @@ impl ShardHandle {
             });
         } else {
             self.0.core.metrics.busy.inc();
+            mark!("read queue is full");
             sender.send(Answer::Busy);
         }
         Pending { receiver, parked: None, backlog }
@@ -365,7 +368,7 @@ impl ShardHandle {
         let mut applied = core.applied.watch();
         let settled =
             async { while core.proposals.in_flight().len() > 0 && applied.changed().await.is_ok() {} };
-        let _ = timeout(SETTLE_MAX, settled).await;
+        let _ = timeout!(SETTLE_MAX, settled).await;
         core.status.mark_stopped();
         self.0.group.shutdown().await;
         *self.0.queues.write() = None;

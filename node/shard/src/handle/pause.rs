@@ -29,7 +29,7 @@ impl ShardHandle {
         let guard = core.proposals.pause_lock().lock_owned().await;
         let mut applied = core.applied.watch();
         while self.serving() && core.proposals.in_flight().len() > 0 {
-            let _ = timeout(DRAIN_POLL, applied.changed()).await;
+            let _ = timeout!(DRAIN_POLL, applied.changed()).await;
         }
         let term = core.status.term();
         let (index, machine) = clone_state(core);

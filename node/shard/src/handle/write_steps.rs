@@ -6,6 +6,7 @@ use crate::request::limits::Charge;
 use crate::request::tag::Tag;
 use crate::request::{Answer, AnswerSender, Long, Remainder, Submission};
 use crate::write::empty_polls;
+use weir_env::mark;
 use weir_raft::Storage;
 use weir_stream::receipt::ReplySource;
 use weir_stream::{Command, Cost, DeliveryLimits, Machine};
@@ -53,10 +54,12 @@ impl ShardHandle {
             && !command.finishes_work()
             && !self.machine(|machine| machine.only_repeats_jobs(command))
         {
+            mark!("write refused for disk space");
             return Err(Rejection::OutOfSpace);
         }
         let Some(charge) = self.0.load.charge(cost.weight, &self.0.limits) else {
             self.0.core.metrics.busy.inc();
+            mark!("write queue is full");
             return Err(Rejection::QueueFull);
         };
         Ok((queues, charge))

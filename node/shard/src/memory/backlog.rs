@@ -14,6 +14,7 @@
 use crate::memory::reply_limit;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use weir_env::mark;
 use weir_stream::{Reply, ReplyLimit};
 
 /// A connection's reads are deferred while its unsent replies exceed this size.
@@ -120,6 +121,7 @@ impl Backlog {
     fn charge_reserve(&self, bytes: usize, bytes_max: usize) -> bool {
         let Some(reserve) = self.reserve.get() else { return false };
         if reserve.0.fetch_add(bytes, Ordering::Relaxed) + bytes > bytes_max {
+            mark!("reply reserve is exhausted");
             reserve.0.fetch_sub(bytes, Ordering::Relaxed);
             return false;
         }
@@ -153,6 +155,7 @@ impl Backlog {
     /// called.
     pub(crate) fn defers_reads(&self) -> bool {
         if self.bytes() > DEFER_BYTES {
+            mark!("reads are deferred");
             self.defer_reads();
         }
         self.defers.load(Ordering::Relaxed)

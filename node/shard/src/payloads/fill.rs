@@ -7,6 +7,7 @@ use crate::request::Answer;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use weir_command::error;
+use weir_env::mark;
 use weir_stream::Reply;
 use weir_stream::cold::{Access, Unreadable};
 
@@ -36,6 +37,7 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
     let Some(owner) = owner else { return Ok(failed(TOO_LARGE)) };
     let bytes_max = owner.cache.reply_bytes_max();
     if index == 0 && bytes > bytes_max {
+        mark!("cold reply is too large");
         return Ok(failed(TOO_LARGE));
     }
     // The reply to a write must arrive. Its group reads were bounded before it was proposed, and apply has bounded the
@@ -55,6 +57,7 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
             owner.client_memory.get().is_some_and(|(memory, settings)| memory.refuses_large_reads(settings))
         };
         if index == 0 && bytes > REPLY_BYTES_MIN && buffers_full() {
+            mark!("no buffers for a cold reply");
             let _ = sender.send(failed(BUFFERS_FULL));
         } else if !sender.is_closed() {
             let filled = read(&owner, reply).await.map(|reply| Answer::Reply { reply, index });

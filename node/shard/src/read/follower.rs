@@ -38,7 +38,7 @@ impl Freshness {
         let is_connected = self.group.leader_contact()?.at.elapsed() <= self.staleness_max;
         if !self.group.expect_readers() && is_connected {
             // The leader lets a replica without readers lag further, so catch up before the first read.
-            let _ = timeout(APPLY_WAIT, self.catch_up()).await;
+            let _ = timeout!(APPLY_WAIT, self.catch_up()).await;
         }
         let heard = self.group.leader_contact()?;
         let fresh = Fresh { heard_at: heard.at, staleness_max: self.staleness_max };
@@ -47,7 +47,7 @@ impl Freshness {
                 return None;
             }
             let mut applied = self.core.applied.watch();
-            timeout(APPLY_WAIT, applied.wait_for(|applied| *applied >= heard.commit)).await.ok()?.ok()?;
+            timeout!(APPLY_WAIT, applied.wait_for(|applied| *applied >= heard.commit)).await.ok()?.ok()?;
         }
         fresh.is_valid().then_some(fresh)
     }
@@ -57,7 +57,7 @@ impl Freshness {
     pub(crate) async fn catch_up(&self) -> bool {
         let Some(end) = Box::pin(self.group.leader_log_end()).await else { return false };
         let mut applied = self.core.applied.watch();
-        matches!(timeout(self.staleness_max, applied.wait_for(|applied| *applied >= end)).await, Ok(Ok(_)))
+        matches!(timeout!(self.staleness_max, applied.wait_for(|applied| *applied >= end)).await, Ok(Ok(_)))
     }
 
     /// As [`Freshness::wait`], and returns a clone of the state with the [`clock_ms`] of a read.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use weir_command::error;
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_env::{Spawn, in_place};
 use weir_raft::Group;
@@ -170,6 +171,7 @@ impl Reader {
     fn answer_as_follower(&self, request: ReadRequest, fresh: Option<Fresh>) {
         // WATCH prepares a write, so its versions come from the leader.
         if !fresh.is_some_and(Fresh::is_valid) || matches!(request.query.inner(), Query::Versions { .. }) {
+            mark!("follower is too stale");
             request.sender.send(Answer::Moved);
             return;
         }
@@ -252,6 +254,7 @@ impl SlowRead {
             // keys could have expired.
             now_ms = machine.last_stamp_ms();
         }
+        mark!("blocked read is refused");
         request.sender.send(Answer::Busy);
     }
 

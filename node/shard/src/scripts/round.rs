@@ -163,7 +163,7 @@ impl ScriptRounds {
         let mut alone: Vec<_> =
             round.extract_if(.., |_, requests| requests.front().is_none_or(runs_alone)).collect();
         let mut failed = self.run_on_follower(round, &mut alone, false).await;
-        if !failed.is_empty() && matches!(timeout(CATCH_UP_MAX, self.freshness.catch_up()).await, Ok(true)) {
+        if !failed.is_empty() && matches!(timeout!(CATCH_UP_MAX, self.freshness.catch_up()).await, Ok(true)) {
             failed = self.run_on_follower(failed, &mut alone, true).await;
         }
         alone.extend(failed);
@@ -218,7 +218,7 @@ impl ScriptRounds {
             replay.advance(&trials.core, false);
             trials.run_round(round, trials.trial(replay.machine, now_ms, Access::Cached))
         });
-        match timeout(ROUND_WAIT_MAX, &mut running).await {
+        match timeout!(ROUND_WAIT_MAX, &mut running).await {
             Ok(groups) => groups.unwrap_or_default(),
             Err(_) => {
                 self.queue.abandon(reaches, running);

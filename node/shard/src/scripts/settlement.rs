@@ -5,6 +5,7 @@ use crate::request::{Answer, ReadMode};
 use crate::scripts::speculation::{Group, Trials};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
+use weir_env::mark;
 use weir_stream::{Query, Reply};
 
 pub(crate) type Outcome = oneshot::Receiver<Answer>;
@@ -80,6 +81,7 @@ impl Settlement {
     pub(crate) fn on_follower(&self, group: Group) {
         let outcome = group.not_owned().unwrap_or_else(|| {
             if group.tried.needs_log_entry() || !group.tried.due_keys().is_empty() {
+                mark!("script on a follower needs the leader");
                 return Answer::Moved;
             }
             self.trials.core.metrics.follower_reads.add(group.len() as u64);

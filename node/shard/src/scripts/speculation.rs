@@ -15,6 +15,7 @@ use weir_cluster::level::Feature;
 use weir_command::cost::command_grows;
 use weir_command::request::pubsub::Message;
 use weir_env::Spawn;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant};
 use weir_script::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use weir_script::{Host, Reach, Usage};
@@ -256,6 +257,7 @@ impl Trials {
             }
             Pipelined::Read(query) if !trial.machine().is_long(query) => trial.read(query),
             Pipelined::Write(command) if trial.is_out_of_memory() && command.is_commit() => {
+                mark!("pipelined commit on a full node");
                 return Err(Unfinished::Unsuitable);
             }
             Pipelined::Write(command)
@@ -270,6 +272,7 @@ impl Trials {
         };
         let size = reply.size().wire_bytes();
         if size > SCRIPT_REPLY_BYTES_MAX || reply.is_too_large() {
+            mark!("pipelined reply is too large");
             if trial.mark() > mark {
                 trial.undo(mark);
             }

@@ -67,7 +67,7 @@ impl Alarm {
             0 => SLEEP_MAX,
             set_ms => SLEEP_MAX.min(Duration::from_millis(set_ms.saturating_sub(now_ms))),
         };
-        let _ = timeout(left, self.rung.notified()).await;
+        let _ = timeout!(left, self.rung.notified()).await;
         self.set_ms.store(0, Relaxed);
     }
 }

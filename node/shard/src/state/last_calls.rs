@@ -3,6 +3,7 @@
 use crate::request::tag::call_of;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant};
 use weir_stream::Reply;
 use weir_stream::receipt::{Receipt, ReplySource, RequestId};
@@ -86,6 +87,7 @@ impl LastCalls {
             + size.payload_bytes
             + logged.map_or(0, <[u8]>::len);
         if call.is_discarded || self.bytes + bytes > BYTES_MAX {
+            mark!("results of a call are discarded");
             self.bytes -= call.discard();
             return;
         }
@@ -126,6 +128,7 @@ impl LastCalls {
             let is_costly =
                 || call.bytes > LARGE_BYTES || call.results.iter().any(|kept| kept.reply.is_cold());
             if age > KEEP || age > KEEP_COSTLY && is_costly() {
+                mark!("results of a call expire");
                 self.bytes -= call.discard();
             }
             let is_forgotten = is_crowded && age > KEEP;

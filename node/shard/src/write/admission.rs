@@ -132,7 +132,7 @@ pub(crate) async fn watch_disks(
         full.send_replace(*local.borrow_and_update() || quorum_full);
         tokio::select! {
             biased;
-            changed = timeout(CHECK_EVERY, local.changed()) => if let Ok(Err(_)) = changed { return },
+            changed = timeout!(CHECK_EVERY, local.changed()) => if let Ok(Err(_)) = changed { return },
             // Each write until the leader reacts takes from a follower's reserve.
             Some(()) = async { announced.as_mut()?.changed().await.ok() } => {}
         }

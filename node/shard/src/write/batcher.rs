@@ -20,6 +20,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep_until, timeout};
 use weir_raft::{Group, Nonce, ProposeError};
 
@@ -192,7 +193,7 @@ impl Batcher {
             loop {
                 self.scripts.queue.refresh();
                 self.reject_queued();
-                if timeout(limit, admitted.as_mut()).await.is_ok() {
+                if timeout!(limit, admitted.as_mut()).await.is_ok() {
                     break;
                 }
             }
@@ -215,6 +216,7 @@ impl Batcher {
                 self.carried.gathered.push(submission);
             } else if let Some(sender) = submission.sender {
                 self.core.metrics.busy.inc();
+                mark!("write is not admitted in time");
                 sender.send(Answer::Busy);
             }
         }

@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use weir_env::in_place;
+use weir_env::mark;
 use weir_env::time::Instant;
 use weir_stream::{Cause, Command, Reply, ReplyLimit, ReplyMeter};
 
@@ -162,6 +163,7 @@ async fn continue_read(
         counted = bytes;
         let is_overdue = time_max.is_some_and(|max| started.elapsed() > max);
         if (bytes > bytes_max || is_overdue || sender.is_silent()) && !history_only {
+            mark!("chunked read is cut short");
             reading = match in_place(|| reading.without_new()) {
                 ControlFlow::Continue(history) => history,
                 ControlFlow::Break(answer) => return answer,
@@ -169,6 +171,7 @@ async fn continue_read(
         }
         // The client has disconnected, so do not deliver entries that it would never see.
         if sender.is_closed() {
+            mark!("client of a chunked read has left");
             return Answer::Unknown;
         }
         let Some(answer) = submit(writes, reading.part()).await else { return Answer::Unknown };

@@ -22,7 +22,7 @@ pub(crate) async fn allows(level: impl Fn() -> Level, payload: &[u8]) -> bool {
             sleep(LEVEL_POLL).await;
         }
     };
-    let allowed = timeout(LEVEL_LAG_MAX, raised).await.is_ok();
+    let allowed = timeout!(LEVEL_LAG_MAX, raised).await.is_ok();
     if !allowed {
         tracing::error!(
             version = payload.first(),

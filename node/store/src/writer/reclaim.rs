@@ -14,6 +14,7 @@ use crate::read;
 use crate::record::{Kind, record_bytes};
 use crate::segment;
 use crate::writer::{SegmentInfo, Writer};
+use weir_env::mark;
 
 /// Segments that may hold dead bytes before live ones are copied.
 const SLACK_SEGMENTS: u64 = 4;
@@ -101,6 +102,7 @@ impl Writer {
         while let Some(candidate) = candidates.front() {
             let more = record_bytes(candidate.location.len as usize);
             if !slice.is_empty() && bytes + more > bytes_max {
+                mark!("reclaimed slice is full");
                 break;
             }
             // Skip an entry that has been purged or truncated in the meantime.

@@ -79,7 +79,7 @@ impl Hasher {
     async fn take(&self, shard: ShardId, index: u64) -> Option<Checkpoint> {
         let (mut checkpoint, _) = self.prepared.lock().remove(&shard)?;
         while checkpoint.index() < index {
-            if !timeout(MARKER_TIMEOUT, checkpoint.advance()).await.ok()? {
+            if !timeout!(MARKER_TIMEOUT, checkpoint.advance()).await.ok()? {
                 return None;
             }
         }

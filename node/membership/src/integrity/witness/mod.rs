@@ -27,6 +27,7 @@ use weir_cluster::identity::DataDir;
 use weir_cluster::level::Feature;
 use weir_cluster::local::Fence;
 use weir_cluster::rpc::Rpc;
+use weir_env::mark;
 use weir_env::time::{Duration, MissedTickBehavior, interval, timeout};
 use weir_env::{BoxFuture, Env};
 use weir_raft::{NodeId, Peers, Registry};
@@ -110,7 +111,7 @@ impl Witness {
     /// The node is now fenced, or its snapshots cannot be read.
     pub fn check_start(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let ask = |peer| async move { Some((peer, timeout(CALL_TIMEOUT, self.ask(peer)).await.ok()??)) };
+            let ask = |peer| async move { Some((peer, timeout!(CALL_TIMEOUT, self.ask(peer)).await.ok()??)) };
             for (peer, reply) in join_all(self.members().into_keys().map(ask)).await.into_iter().flatten() {
                 for (group, seen) in reply.evidence.acknowledged {
                     if replicas::stored_lost(&self.env, &self.dir, &self.wal, GroupId(group), seen).await? {
@@ -292,6 +293,7 @@ impl Witness {
                     }
                     Some(Err(error)) if !warned => {
                         warned = true;
+                        mark!("rollback evidence cannot be stored");
                         tracing::warn!(
                             target: "weir_integrity::witness",
                             %error, "cannot store the rollback evidence; retrying"
@@ -303,7 +305,7 @@ impl Witness {
             if closed {
                 return;
             }
-            closed = timeout(SAVE_INTERVAL, &mut closing).await.is_ok();
+            closed = timeout!(SAVE_INTERVAL, &mut closing).await.is_ok();
         }
     }
 

@@ -127,7 +127,7 @@ pub(super) async fn linger(stream: &mut BoxStream, client: &Client, is_sending: 
     let discard = async {
         stream.shutdown().await?;
         let mut bytes = vec![0; DISCARD_BYTES];
-        if is_sending || matches!(timeout(LINGER_QUIET, stream.read(&mut bytes)).await, Ok(Ok(1..))) {
+        if is_sending || matches!(timeout!(LINGER_QUIET, stream.read(&mut bytes)).await, Ok(Ok(1..))) {
             while stream.read(&mut bytes).await? > 0 {}
         }
         io::Result::Ok(())

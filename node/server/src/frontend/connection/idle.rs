@@ -7,6 +7,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use weir_env::mark;
 use weir_env::time::{Instant, Sleep, sleep_until};
 
 /// Wakes a connection when it may have been idle for too long.
@@ -39,6 +40,7 @@ impl IdleTimer {
             let idle_for = node.env.clock.mono().saturating_sub(session.client.state().active);
             let is_subscribed = session.subscriptions.count(None) > 0;
             if pipeline.is_empty() && !is_subscribed && idle_for >= limit {
+                mark!("idle client is closed");
                 return Poll::Ready(());
             }
             let next = limit.saturating_sub(idle_for).max(Duration::from_secs(1));

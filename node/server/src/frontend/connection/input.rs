@@ -24,6 +24,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use weir_config::settings::Settings;
+use weir_env::mark;
 use weir_env::time::{Instant, Sleep, sleep_until};
 use weir_env::{BoxFuture, BoxStream, in_place};
 use weir_resp::{Decoder, Limits, ProtocolError};
@@ -401,6 +402,7 @@ impl Input {
                 return Ok(self.flow.is_stalled_for(STALLED_AFTER, cx));
             }
             if self.flow.is_stalled_for(REJECT_AFTER, cx) {
+                mark!("client sends without reading");
                 tracing::warn!(
                     client = %session.client.addr,
                     input_bytes = bytes,
@@ -416,6 +418,7 @@ impl Input {
         // Once the budget is exhausted the connection stops reading, so it would never notice a disconnect and free its
         // buffers. Close it if they are large.
         if blocked && (!within_limit || !fits && bytes > BLOCKED_BYTES_MAX) {
+            mark!("too much input behind a blocked command");
             tracing::warn!(
                 client = %session.client.addr,
                 bytes,

@@ -77,6 +77,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 use weir_command::error;
 use weir_command::reply::is_long;
+use weir_env::mark;
 use weir_env::{BoxStream, in_place};
 use weir_stream::Reply;
 
@@ -215,6 +216,7 @@ impl Connection {
         {
             return Poll::Ready(ControlFlow::Continue(()));
         }
+        mark!("client has left during a stall");
         if self.pipeline.iter().any(|call| !call.is_ready()) {
             return Poll::Ready(ControlFlow::Break(()));
         }
@@ -313,6 +315,7 @@ impl Connection {
     }
 
     fn warn_of_output(&self, bytes: usize) {
+        mark!("too much output for a client");
         tracing::warn!(
             client = %self.session.client.addr,
             bytes,

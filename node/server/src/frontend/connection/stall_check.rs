@@ -11,6 +11,7 @@ use crate::session::Session;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use weir_env::mark;
 use weir_env::time::{Instant, Sleep, sleep};
 use weir_env::{BoxFuture, BoxStream};
 
@@ -105,6 +106,7 @@ impl StallCheck {
                     running.emptied_at = Some(input.received_bytes());
                     let waiting = input.received_bytes() - running.stalled_from;
                     if !running.is_extended && waiting >= FULL_BUFFER_BYTES {
+                        mark!("stall check waits for a full buffer");
                         running.is_extended = true;
                         running.ending = Ending::Waiting;
                         running

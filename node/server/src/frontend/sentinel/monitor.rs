@@ -5,6 +5,7 @@ use crate::handlers::primary::{awaits_leader, choose};
 use crate::node::Node;
 use std::sync::Arc;
 use tokio::sync::watch;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant, sleep, timeout, timeout_at};
 use weir_standby::PlainPort;
 
@@ -32,7 +33,7 @@ pub(super) async fn follow_topology(node: &Node, state: &watch::Sender<Arc<State
         // next master before reporting a change.
         let election_end = leaderless_since.map(|since| since + node.router.hold_max() * ELECTIONS_AWAITED);
         if let Some(end) = election_end.filter(|end| Instant::now() < *end) {
-            if let Ok(Err(_)) = timeout_at(end, changed.changed()).await {
+            if let Ok(Err(_)) = timeout_at!(end, changed.changed()).await {
                 return;
             }
             continue;
@@ -65,9 +66,10 @@ pub(super) async fn disconnect_when_cut_off(
     cut_off: &watch::Sender<()>,
 ) {
     while state.wait_for(|state| state.is_master_down).await.is_ok() {
-        let has_recovered = timeout(CUT_OFF_GRACE, recovery(&mut state)).await.is_ok();
+        let has_recovered = timeout!(CUT_OFF_GRACE, recovery(&mut state)).await.is_ok();
         // A standby that has lost its primary still serves reads.
         if !has_recovered && !node.topology.map().pairing.is_secondary() {
+            mark!("Sentinel node is cut off");
             tracing::warn!(
                 "cut off from the majority or its leader; closing connections so that Sentinel clients move"
             );

@@ -27,6 +27,7 @@ use weir_command::request::client::ClientCall;
 use weir_command::request::diagnostics::ObserveCall;
 use weir_command::{Control, error};
 use weir_env::BoxFuture;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant, sleep, timeout};
 use weir_raft::NodeId;
 use weir_stream::Reply;
@@ -93,6 +94,7 @@ async fn info(node: Arc<Node>, sections: Vec<Bytes>, caller: Caller) -> Reply {
             (info::is_wanted(&sections, "Keyspace", true), Instant::now() + HANDOVER_WAIT);
         total = sum_statistics(&node).await;
         while counts_keys && total.overlaps_handover(&node.topology.map()) && Instant::now() < until {
+            mark!("key count waits for a handover");
             sleep(HANDOVER_POLL).await;
             total = sum_statistics(&node).await;
         }
@@ -145,7 +147,7 @@ async fn ask_peers(node: &Node, request: &Request) -> Vec<(NodeId, Response)> {
     let limit = request.duration_max() + REPLY_TIMEOUT + node.peers.extra_latency() * 2;
     let ask = async |to: NodeId| {
         let call = node.peers.call_work(to, Rpc::Broadcast.number(), payload.clone(), limit);
-        let error = match timeout(limit, call).await {
+        let error = match timeout!(limit, call).await {
             Ok(Ok(reply)) => match wire::decode(&reply) {
                 Ok(response) => return Some((to, response)),
                 Err(error) => error.to_string(),

@@ -42,7 +42,7 @@ pub(crate) async fn read_replica(node: &Node, id: ShardId, query: &Query) -> Res
     let is_voter = node.topology.map().shard(id).is_some_and(|shard| shard.replicas.contains(&node.number()));
     if let Some(shard) = node.shards.get(id).filter(|shard| is_voter && !shard.serving()) {
         // Wait for the end of a slot handover: frozen slots are hidden from reads, but may be served here again.
-        let _ = timeout_at(until, shard.unpaused(|_| true)).await;
+        let _ = timeout_at!(until, shard.unpaused(|_| true)).await;
         if let Answer::Reply { reply, .. } = shard.read(query.clone(), ReadMode::Follower, None, None).await {
             return Ok(reply);
         }

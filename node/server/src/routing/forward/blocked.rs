@@ -55,7 +55,7 @@ impl Forwarder {
         let Ok(request) = postcard::to_allocvec(&waiters) else { return Vec::new() };
         let peers = &self.router.peers;
         let limit = REPLY_TIMEOUT + peers.extra_latency();
-        match timeout(limit, peers.call_work(leader, Rpc::Blocked.number(), request.into(), limit)).await {
+        match timeout!(limit, peers.call_work(leader, Rpc::Blocked.number(), request.into(), limit)).await {
             Ok(Ok(reply)) => postcard::from_bytes(&reply).unwrap_or_default(),
             // An older version does not support this call. Most such commands do block, so report them all.
             Ok(Err(weir_raft::Error::Remote { reason, .. })) if Rpc::is_unknown_call(&reason) => waiters,

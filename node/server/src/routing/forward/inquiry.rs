@@ -9,6 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use weir_cluster::ShardId;
 use weir_cluster::rpc::Rpc;
+use weir_env::mark;
 use weir_env::time::{Duration, Instant, sleep, sleep_until, timeout, timeout_at};
 use weir_raft::NodeId;
 use weir_shard::Tag;
@@ -41,8 +42,9 @@ impl Forwarder {
                 }
             }
             let next = Instant::now() + PAUSE;
-            while let Ok(Some((node, all))) = timeout_at(next, replies.next()).await {
+            while let Ok(Some((node, all))) = timeout_at!(next, replies.next()).await {
                 if all.len() == usize::from(inquiry.count) {
+                    mark!("outcome is recovered from another replica");
                     tracing::info!(replica = node, "recovered the outcome of forwarded commands");
                     return all;
                 }
@@ -83,7 +85,7 @@ impl Forwarder {
         let first = Tag { request: inquiry.first, term: inquiry.term, codec: &REPLY_CODEC };
         let limit = Duration::from_millis(self.router.config.write_timeout_ms);
         let answers =
-            timeout(limit, replica.fence_call(first, usize::from(inquiry.count), inquiry.floor)).await;
+            timeout!(limit, replica.fence_call(first, usize::from(inquiry.count), inquiry.floor)).await;
         answers.ok().flatten().unwrap_or_default().into_iter().map(Tried::from).collect()
     }
 

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::Answer;
 use weir_shard::backlog::{DEFER_BYTES, counted};
@@ -217,6 +218,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
     loop {
         if is_retry && delays::is_long(checked, &left) && left.iter().any(|item| has_leader(forwarder, item))
         {
+            mark!("client is checked before a late retry");
             let began = Instant::now();
             client.set_delayed();
             delays::await_check(client, &left).await;
@@ -227,6 +229,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
         // Skip commands whose connection no longer waits for the reply.
         left.retain(|item| !item.done.is_closed());
         if is_retry && client.has_given_up() {
+            mark!("client has given up on a retry");
             left.drain(..).for_each(|item| item.refuse(&Redirect::TryAgain.to_string()));
         }
         failures::refuse_behind(&mut left);
@@ -246,6 +249,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
         if began.elapsed().as_millis() >= u128::from(forwarder.router.config.write_timeout_ms)
             && rounds.iter().any(|round| round.left.iter().any(is_timed))
         {
+            mark!("forwarded write is overdue");
             overdue_rounds += 1;
         }
         if overdue_rounds < 2 && rounds.iter().any(|round| round.begun) {
@@ -281,6 +285,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
         }
         let has_room = place.is_some() || keeps_blocking;
         if !has_room || Instant::now() >= until {
+            mark!("held commands are refused");
             let why = if has_room { NO_LEADER } else { TOO_MANY_HELD };
             forwarder.router.metrics.cluster_down.inc();
             for item in left.drain(..) {
@@ -292,7 +297,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
         if !left.iter().all(|item| has_leader(forwarder, item)) {
             // A blocking command waits for a leader even past its own timeout. A nil reply would claim that there is no data,
             // and some workers exit on any error.
-            let _ = timeout_at(until.min(Instant::now() + HOLD_RECHECK), changed.changed()).await;
+            let _ = timeout_at!(until.min(Instant::now() + HOLD_RECHECK), changed.changed()).await;
         }
     }
 }
@@ -369,6 +374,7 @@ async fn at_shard(
     // Commands that get their results now are not retried, but those behind them are just as late.
     let is_answered = || attempt.tried.iter().any(|tried| matches!(tried, Tried::Answered(_)));
     if attempt.is_interrupted && is_answered() && delays::is_long(began, &items) {
+        mark!("client is checked after a recovered call");
         client.set_delayed();
     }
     let mut round = conclude(forwarder, shard, items, attempt);

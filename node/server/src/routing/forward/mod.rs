@@ -47,6 +47,7 @@ use weir_cluster::ShardId;
 use weir_cluster::acl::directory::Directory;
 use weir_cluster::level::Feature;
 use weir_config::settings::Settings;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use weir_env::{BoxFuture, Env};
 use weir_raft::NodeId;
@@ -300,6 +301,7 @@ impl Forwarder {
                 until = until.max(until_max.min(Instant::now() + self.router.hold_max()));
             }
             if Instant::now() >= until {
+                mark!("no leader for a forwarded command");
                 self.router.metrics.cluster_down.inc();
                 return Err(NO_LEADER);
             }
@@ -309,7 +311,7 @@ impl Forwarder {
                     || self.router.topology.view().live_leader(shard).is_some()
             };
             let recheck = until.min(Instant::now() + HOLD_RECHECK);
-            while !led() && matches!(timeout_at(recheck, changed.changed()).await, Ok(Ok(()))) {}
+            while !led() && matches!(timeout_at!(recheck, changed.changed()).await, Ok(Ok(()))) {}
         }
     }
 
@@ -325,7 +327,7 @@ impl Forwarder {
     ) -> Vec<Tried> {
         let touches = |slots: &SlotSet| work.iter().any(|work| work.touches(slots));
         let stuck =
-            shard.is_paused(touches) && Box::pin(timeout(PAUSE_MAX, shard.unpaused(touches))).await.is_err();
+            shard.is_paused(touches) && Box::pin(timeout!(PAUSE_MAX, shard.unpaused(touches))).await.is_err();
         if presence.is_some_and(|presence| presence.is_revoked()) {
             return work.iter().map(|_| Tried::Moved).collect();
         }
@@ -458,6 +460,7 @@ impl Forwarder {
             .collect();
         let reads = work.iter().all(Forwarded::is_read);
         let all = if self.stalls.is_stale(tracking) {
+            mark!("forwarded call is stale");
             // Only the caller knows whether the client is still waiting. If so, it repeats the call.
             work.iter().map(|_| Tried::Moved).collect()
         } else if !reads && self.router.shards.out_of_memory(&self.settings) {
@@ -474,6 +477,7 @@ impl Forwarder {
         };
         let (bytes, memory) = (all.iter().map(size).sum::<usize>(), &self.memory);
         if reads && bytes > REPLY_BYTES_MIN && memory.refuses_large_reads(&self.settings) {
+            mark!("no buffers for a forwarded reply");
             return Ok(Outcome::encode(all.iter().map(|_| buffers_full()).collect(), &trailer));
         }
         // The replies and their encoding are in memory at the same time.

@@ -113,7 +113,7 @@ impl Forwarder {
         if presence.is_silent() {
             let limit =
                 Duration::from_millis(self.router.config.write_timeout_ms) + slack(&self.router.peers, node);
-            let _ = Box::pin(timeout(limit, presence.settled())).await;
+            let _ = Box::pin(timeout!(limit, presence.settled())).await;
         }
         if origin.is_some_and(|origin| self.probes.is_other_process(node, origin)) {
             let revoked = Presence::default();

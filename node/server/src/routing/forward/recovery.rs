@@ -181,7 +181,7 @@ impl<'a> Recovery<'a> {
                 else => Tried::Answered(Answer::Unknown),
             }
         };
-        timeout_at(until, Box::pin(first_known)).await.unwrap_or(Tried::Answered(Answer::Unknown))
+        timeout_at!(until, Box::pin(first_known)).await.unwrap_or(Tried::Answered(Answer::Unknown))
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_cluster::rpc::Rpc;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep};
 use weir_raft::NodeId;
 use weir_shard::memory::REPLY_BYTES_MIN;
@@ -125,6 +126,7 @@ impl Forwarder {
                 | weir_raft::Error::Remote { .. },
             )) => Attempt::all(&work, || Tried::NotReached),
             Some(Err(error)) => {
+                mark!("forwarded call has no reply");
                 tracing::info!(%error, leader, "no reply to forwarded commands");
                 self.probes.note_lost_call(leader);
                 let left = call.until.saturating_duration_since(Instant::now()).max(RECOVERY_MIN);

@@ -8,6 +8,7 @@ use crate::state::Core;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Weak;
 use std::time::Duration;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep};
 use weir_store::FileUsage;
 use weir_stream::Machine;
@@ -61,6 +62,7 @@ pub(super) async fn run(core: Weak<Core>) {
         let situation = if core.node.space_low() {
             Situation::DiskFull
         } else if changed.elapsed() >= QUIET {
+            mark!("compaction of a quiet shard");
             Situation::Quiet
         } else {
             Situation::Busy

@@ -37,13 +37,13 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
         } else if is_short_of_disk(&core) && core.payloads.log.spare_bytes() > 0 {
             let _ = evict(&core, || false).await;
             drop(core);
-            let _ = timeout(TICK, over_budget).await;
+            let _ = timeout!(TICK, over_budget).await;
         } else {
             // Clear an earlier write failure. Otherwise sealed blocks would keep counting against `maxmemory`
             // while there is no write to retry.
             core.payloads.cannot_write.store(false, Ordering::Relaxed);
             drop(core);
-            let _ = timeout(TICK, over_budget).await;
+            let _ = timeout!(TICK, over_budget).await;
         }
     }
 }
@@ -88,7 +88,7 @@ pub(super) async fn caught_up(core: Arc<Core>) {
         if !lags(&core) {
             return;
         }
-        let _ = timeout(TICK, evicted).await;
+        let _ = timeout!(TICK, evicted).await;
     }
 }
 

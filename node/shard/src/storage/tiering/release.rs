@@ -7,6 +7,7 @@ use crate::request::Submission;
 use crate::state::{Core, TICK};
 use std::sync::Arc;
 use tokio::sync::mpsc::WeakUnboundedSender;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep_until};
 use weir_raft::Group;
 
@@ -25,6 +26,7 @@ pub(super) async fn run(core: Arc<Core>, group: Group, writes: WeakUnboundedSend
         let freed: u64 = obsolete.iter().map(|file| file.bytes).sum();
         let written = core.payloads.stats.lock().memory_bytes;
         if obsolete == seen && obsolete != released && freed > written + QUIET_WASTE_BYTES {
+            mark!("snapshot releases obsolete blocks");
             // Raft retries a snapshot that fails.
             group.save().await;
             released.clone_from(&obsolete);

@@ -5,6 +5,7 @@ use crate::state::Core;
 use std::sync::Weak;
 use std::time::Duration;
 use tokio::sync::mpsc::WeakUnboundedSender;
+use weir_env::mark;
 use weir_env::time::{Instant, sleep, sleep_until};
 use weir_stream::SparseStream;
 
@@ -43,6 +44,7 @@ async fn repack(core: &Core, writes: &WeakUnboundedSender<Submission>, mut strea
         submit(writes, mark).await;
     }
     while core.serving() && core.payloads.log.spare_bytes() >= SPARE_BYTES_MIN {
+        mark!("streams are repacked");
         let (machine, began) = (core.lock().machine.clone(), Instant::now());
         let read = core.payloads.blocking(move || (machine.next_repack(&mut stream), stream)).await;
         let resumes = Instant::now() + began.elapsed() * READ_PAUSE_FACTOR;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use weir_env::mark;
 use weir_stream::cold::{Access, Extent, Load, Run, Stretch};
 
 /// One job writes about this much. The fewer blocks it takes, the less likely a command changes one meanwhile.
@@ -129,6 +130,7 @@ fn settle<T>(core: &Core, result: Result<T, StoreError>) -> Result<T, Failed> {
     result.map_err(|error| {
         if !failed_before && core.status.is_running() {
             let (shard, error) = (core.payloads.shard.0, error.to_string());
+            mark!("block file cannot be written");
             tracing::warn!(shard, error, "cannot write a block file; stream entries stay in memory");
         }
         Failed

@@ -13,6 +13,7 @@ use weir_command::errors::OUT_OF_MEMORY;
 use weir_command::request::pubsub::{PubSubCall, SubscriptionKind};
 use weir_command::table::Row;
 use weir_command::{Control, Request, Standalone, error};
+use weir_env::mark;
 use weir_stream::{Op, Reply, Slot};
 
 /// Whether a transaction is open, and this command is queued in it instead of being executed.
@@ -72,6 +73,7 @@ fn try_add(
         return Err(redirect_reply(&redirect, &session.client));
     }
     if transaction.queued.len() >= commands_max || transaction.bytes + bytes > bytes_max {
+        mark!("transaction is too large");
         return Err(error("ERR too many commands queued in the transaction (multi-commands-max)"));
     }
     if out_of_memory {
