@@ -52,6 +52,12 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {
         None
     }
 
+    /// How many received bytes wait in the socket, or 0 if that is not known.
+    #[doc(hidden)]
+    fn unread_bytes(&self) -> usize {
+        0
+    }
+
     /// The other end's TLS certificate. An accepted connection has it after its first read.
     fn peer_certificate(&self) -> Option<Box<dyn Certificate>> {
         None

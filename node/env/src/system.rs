@@ -135,6 +135,11 @@ impl Stream for TcpStream {
     fn segment_bytes(&self) -> Option<usize> {
         SockRef::from(self).tcp_mss().ok().map(|bytes| bytes as usize)
     }
+
+    #[cfg(unix)]
+    fn unread_bytes(&self) -> usize {
+        rustix::io::ioctl_fionread(self).map_or(0, |bytes| bytes as usize)
+    }
 }
 
 struct SystemSpawn;

@@ -92,6 +92,11 @@ impl Stream for Secured {
         stream.get_ref().0.segment_bytes()
     }
 
+    fn unread_bytes(&self) -> usize {
+        let Stage::Open(stream) = &self.stage else { return 0 };
+        stream.get_ref().0.unread_bytes()
+    }
+
     fn peer_certificate(&self) -> Option<Box<dyn Certificate>> {
         let Stage::Open(stream) = &self.stage else { return None };
         Some(Box::new(EndEntity(stream.get_ref().1.peer_certificates()?.first()?.clone())))

@@ -123,6 +123,43 @@ async fn a_frozen_leader_runs_neither_a_long_pipeline_nor_a_large_command_of_a_c
 }
 
 #[tokio::test]
+async fn a_frozen_leader_ends_all_input_of_clients_that_give_up_but_not_of_those_that_close_early()
+-> Result<()> {
+    const COMMANDS: usize = 40_000;
+    let timeouts = "--election-timeout-ms-min 3000 --election-timeout-ms-max 4000";
+    let mut cluster = start(3, &format!("{SETTINGS} {timeouts}")).await;
+    let leader = leader_of(&cluster, "q").await;
+    let follower = (leader + 1) % 3;
+    let mut client = plain(&cluster, follower).await;
+    script(&mut client, "LPUSH q a b c => 3").await;
+    let connect = || TcpStream::connect(("127.0.0.1", cluster.plain_port(follower)));
+    let (mut early, mut flusher, mut counter, mut shared) =
+        tokio::try_join!(connect(), connect(), connect(), connect())?;
+
+    cluster.pause(leader)?;
+    early.write_all("INCR early\r\n".repeat(COMMANDS).as_bytes()).await?;
+    early.shutdown().await?;
+    flusher.write_all(b"FLUSHALL\r\n").await?;
+    counter.write_all(b"DBSIZE\r\nRPOP q\r\n").await?;
+    for _ in 0..30 {
+        sleep(FREEZE / 30).await;
+        shared.write_all(b"RPOP q\r\n").await?;
+    }
+    sleep(FREEZE / 30).await;
+    drop((flusher, counter, shared));
+    sleep(FREEZE).await;
+    cluster.resume(leader)?;
+
+    let mut replies = String::new();
+    early.read_to_string(&mut replies).await?;
+    assert_eq!(replies.lines().filter(|reply| reply.starts_with(':')).count(), COMMANDS);
+    let is_alone = async || ask(&mut client, "INFO clients").await.contains("connected_clients:1");
+    wait_until("the others have left", is_alone).await;
+    script(&mut client, "LLEN q => 3").await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_thawed_node_also_checks_pipelines_that_exceed_its_buffers() -> Result<()> {
     const PADDING_COMMANDS: usize = 2000;
     let mut cluster = start(1, &format!("{SETTINGS} --client-query-buffer-limit 1mb")).await;

@@ -18,12 +18,13 @@ use stalls::Stalls;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::acl::directory::Directory;
 use weir_command::request::client::{ClientFilter, ClientType, TrackingOptions};
+use weir_env::time::Instant;
 use weir_shard::backlog::Backlog;
 use weir_shard::memory::ClientMemory;
 use weir_shard::{SessionClaim, ShardHandle, Unblock};
@@ -76,10 +77,8 @@ pub struct Client {
     dismissed: AtomicBool,
     /// Set once the node has begun to stop.
     is_draining: AtomicBool,
-    /// The client has closed the connection after waiting in vain for a reply.
-    has_given_up: AtomicBool,
-    /// A failed leader has delayed its commands, and the connection has not noticed that yet.
-    is_delayed: AtomicBool,
+    /// If the client has closed the connection after waiting in vain for a reply: when that command had started.
+    gave_up_on: OnceLock<Instant>,
     stalls: Arc<Stalls>,
     /// The connection was found open after this many of the node's stalls.
     checked_stalls: AtomicU64,
@@ -166,8 +165,7 @@ impl Clients {
             killed: AtomicBool::new(false),
             dismissed: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
-            has_given_up: AtomicBool::new(false),
-            is_delayed: AtomicBool::new(false),
+            gave_up_on: OnceLock::new(),
             stalls: self.stalls.clone(),
             checked_stalls: AtomicU64::new(self.stalls.count()),
             binding: Mutex::new(None),
@@ -331,34 +329,14 @@ impl Client {
         !self.is_dismissed() && !self.is_draining.load(Ordering::Relaxed) && self.binding.lock().is_none()
     }
 
-    /// Whether the client has stopped waiting for its commands, and may have repeated them elsewhere.
-    pub(crate) fn has_given_up(&self) -> bool {
-        self.has_given_up.load(Ordering::Relaxed)
+    /// Whether the client has stopped waiting for its commands while a leader had failed. It may have repeated them elsewhere.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.gave_up_on.get().is_some_and(|started| self.stalls.has_leader_failed_since(*started))
     }
 
-    pub(crate) fn set_given_up(&self) {
-        self.has_given_up.store(true, Ordering::Relaxed);
-    }
-
-    /// Asks the connection to find out whether the client is still waiting, because a failed leader has delayed its commands.
-    pub(crate) fn set_delayed(&self) {
-        self.is_delayed.store(true, Ordering::Release);
-        self.waker.wake();
-    }
-
-    /// Answers [`Self::set_delayed`]. Unless the client `is_waiting` for certain, it is checked as after a stall of this node.
-    pub(crate) fn settle_delay(&self, is_waiting: impl FnOnce() -> bool) {
-        if self.is_delayed.load(Ordering::Acquire) {
-            if !is_waiting() {
-                self.set_checked_stalls(u64::MAX);
-            }
-            self.is_delayed.store(false, Ordering::Release);
-        }
-    }
-
-    /// Whether its commands must wait until the connection has been found open.
-    pub(crate) fn awaits_check(&self) -> bool {
-        self.is_delayed.load(Ordering::Acquire) || self.unchecked_stalls().is_some()
+    /// Records that the client has stopped waiting for its commands, of which the oldest has `started` at that time.
+    pub(crate) fn set_given_up(&self, started: Instant) {
+        self.gave_up_on.get_or_init(|| started);
     }
 
     /// Returns the number of the node's stalls, unless the connection has been found open since the last.

@@ -12,7 +12,7 @@ use weir_env::BoxFuture;
 use weir_env::mark;
 use weir_env::time::{Instant, Sleep, sleep};
 
-/// The number of turns. Each allows [`UNREAD_BYTES_MAX`] more.
+/// The number of turns. Each allows [`UNREAD_BYTES_MAX`] more than a connection has already received.
 const TURNS: usize = 4;
 /// While other connections wait for a turn, a holder must run this much of its input in each [`PERIOD`].
 const PROGRESS_BYTES_MIN: u64 = 1 << 20;
@@ -33,7 +33,7 @@ impl Default for Overdrafts {
 }
 
 impl Overdrafts {
-    /// Waits for a turn, for a connection that has `buffered_bytes` of input.
+    /// Waits for a turn, for a connection that has `buffered_bytes` of input, including that in its socket.
     pub(crate) fn wait(&self, buffered_bytes: usize) -> BoxFuture<'static, Overdraft> {
         let (turns, waiting) = (self.turns.clone(), self.waiting.clone());
         Box::pin(async move {

@@ -3,6 +3,9 @@
 //! Clients give up on a stalled node, close their connections and repeat their commands elsewhere. What they had sent is
 //! still in the sockets. So after a stall, no command starts before its connection is known to be open
 //! (`frontend/connection/stall_check.rs`).
+//!
+//! A leader that has failed delays commands in the same way. The forwarding node keeps running and sees when a client gives up,
+//! so it needs no check, only the time of the latest failure.
 
 use crate::planted;
 use parking_lot::Mutex;
@@ -14,10 +17,10 @@ use weir_env::time::Instant;
 /// How often [`Stalls::tick`] must be called.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// The node was stalled if there has been no tick for this long.
-pub(crate) const STALL_MIN: Duration = Duration::from_millis(400);
+const STALL_MIN: Duration = Duration::from_millis(400);
 /// After this much silence, a socket has delivered everything that arrived during a stall.
 pub(crate) const QUIET: Duration = Duration::from_millis(20);
-/// The most input that the sockets of both ends of a connection are assumed to hold.
+/// The most input that is assumed to wait in the client's socket and in the network.
 pub(crate) const UNREAD_BYTES_MAX: usize = 16 << 20;
 
 /// Counts the stalls of one node.
@@ -31,6 +34,7 @@ pub(crate) struct Stalls {
     counting: Mutex<()>,
     /// The count at the last tick.
     ticked: watch::Sender<u64>,
+    leader_failed_at: Mutex<Option<Instant>>,
 }
 
 impl Default for Stalls {
@@ -41,6 +45,7 @@ impl Default for Stalls {
             count: AtomicU64::new(0),
             counting: Mutex::new(()),
             ticked: watch::Sender::new(0),
+            leader_failed_at: Mutex::new(None),
         }
     }
 }
@@ -64,6 +69,15 @@ impl Stalls {
     /// Waits until there have been more than `count` stalls, and returns their number.
     pub(crate) async fn more_than(&self, count: u64) -> u64 {
         self.ticked.subscribe().wait_for(|ticked| *ticked > count).await.map_or(count, |ticked| *ticked)
+    }
+
+    /// Records that a forwarded call has met a leader that was stalled or has failed, or no leader.
+    pub(crate) fn note_failed_leader(&self) {
+        *self.leader_failed_at.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn has_leader_failed_since(&self, since: Instant) -> bool {
+        self.leader_failed_at.lock().is_some_and(|at| at >= since)
     }
 
     fn now_ms(&self) -> u64 {

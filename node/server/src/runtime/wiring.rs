@@ -78,7 +78,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         acl: acl.clone(),
         request_ids: RequestIds::new(&run_id),
         probes: Probes::new(&run_id),
-        stalls: StallCounts::new(clients.stalls.clone()),
+        stalls: StallCounts::new(clients.stalls.clone(), env.rng.u64() as u32),
     });
     let run = env.rng.u64();
     let publisher = Arc::new(Publisher {

@@ -25,7 +25,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use weir_config::settings::Settings;
 use weir_env::mark;
-use weir_env::time::{Instant, Sleep, sleep_until};
+use weir_env::time::{Instant, Sleep, sleep, sleep_until};
 use weir_env::{BoxFuture, BoxStream, in_place};
 use weir_resp::{Decoder, Limits, ProtocolError};
 
@@ -41,6 +41,8 @@ const GROW_INLINE_BYTES_MAX: usize = 1 << 20;
 const STALLED_AFTER: Duration = Duration::from_millis(100);
 /// A client that closes this long after its last input has timed out. One that closes at once, as `nc` does, has not.
 const GIVEN_UP_AFTER: Duration = Duration::from_millis(100);
+/// The end of a connection that was already waiting behind its input arrives within this time of that input.
+const END_FOLLOWS_WITHIN: Duration = Duration::from_millis(10);
 /// If the buffers are full and the client accepts no output for this long, the rest of its pipeline is rejected.
 const REJECT_AFTER: Duration = Duration::from_secs(5);
 /// A rejected client that neither reads nor disconnects is closed after this long.
@@ -94,6 +96,8 @@ struct Flow {
     credit_bytes: usize,
     /// When the connection began to wait for the client to read, and the timer that limits the wait.
     stall: Option<(Instant, Pin<Box<Sleep>>)>,
+    /// The start of the oldest command in flight, and a timer for the wait for its reply.
+    overdue: Option<(Instant, Pin<Box<Sleep>>)>,
     /// The rest of the client's pipeline was rejected.
     rejected: bool,
     /// The right to exceed the limits until the queue is empty.
@@ -110,6 +114,16 @@ impl Flow {
             timer.as_mut().reset(deadline);
             timer.as_mut().poll(cx).is_ready()
         }
+    }
+
+    /// Whether no reply has arrived for [`GIVEN_UP_AFTER`]. If not, the task is woken when that time is up.
+    fn is_overdue(&mut self, pipeline: &Pipeline, cx: &mut Context<'_>) -> bool {
+        let Some(started) = pipeline.oldest_started() else { return false };
+        let (known, timer) = self.overdue.get_or_insert_with(|| (started, Box::pin(sleep(GIVEN_UP_AFTER))));
+        if std::mem::replace(known, started) != started {
+            timer.as_mut().reset(Instant::now() + GIVEN_UP_AFTER);
+        }
+        timer.as_mut().poll(cx).is_ready()
     }
 }
 
@@ -165,11 +179,6 @@ impl Input {
 
     pub(super) fn has_unexecuted(&self) -> bool {
         !self.buffer.is_empty() || !self.flow.queue.is_empty()
-    }
-
-    /// Whether no end of the connection can be waiting behind unread input.
-    pub(super) fn has_read_all(&self) -> bool {
-        self.has_ended || self.is_socket_empty
     }
 
     pub(super) fn received_bytes(&self) -> u64 {
@@ -281,12 +290,23 @@ impl Input {
             }
             return Ok(Received::Nothing);
         };
-        if bytes == 0 && was_empty && node.env.clock.mono() >= session.client.state().active + GIVEN_UP_AFTER
+        if bytes == 0
+            && was_empty
+            && let Some(started) = pipeline.oldest_started()
+            && self
+                .has_timed_out(started, node.env.clock.mono().saturating_sub(session.client.state().active))
         {
-            session.client.set_given_up();
+            session.client.set_given_up(started);
         }
         self.received_bytes += bytes as u64;
         Ok(self.on_received(node, session, bytes))
+    }
+
+    /// Whether a client that closes now, after being `idle`, has stopped waiting for a command that has `started` at that time.
+    fn has_timed_out(&self, started: Instant, idle: Duration) -> bool {
+        // A connection that several callers share is never idle.
+        let is_end_new = self.flow.queue.is_empty() || idle >= END_FOLLOWS_WITHIN;
+        idle >= GIVEN_UP_AFTER || is_end_new && started.elapsed() >= GIVEN_UP_AFTER
     }
 
     /// Reads once, past the read-ahead. The caller must check [`Input::is_full`] first.
@@ -323,6 +343,7 @@ impl Input {
         &mut self,
         cx: &mut Context<'_>,
         node: &Node,
+        socket_bytes: usize,
         turn: &mut Option<BoxFuture<'static, Overdraft>>,
     ) -> Poll<bool> {
         if self.before_login {
@@ -331,7 +352,8 @@ impl Input {
         if let Some(held) = &mut self.flow.overdraft {
             return Poll::Ready(node.clients.overdrafts.extend(held));
         }
-        let turn = turn.get_or_insert_with(|| node.clients.overdrafts.wait(self.buffered_bytes()));
+        let turn =
+            turn.get_or_insert_with(|| node.clients.overdrafts.wait(self.buffered_bytes() + socket_bytes));
         self.flow.overdraft = Some(ready!(turn.as_mut().poll(cx)));
         Poll::Ready(true)
     }
@@ -384,8 +406,9 @@ impl Input {
         session.client.kind != Kind::Tls && self.buffer.first() == Some(&weir_tls::FIRST_BYTE)
     }
 
-    /// Whether to read past the read-ahead. That is done for a client that has stopped reading, and after a blocking
-    /// command, where only reading reveals a disconnect. Rejects the pipeline of a stalled client whose buffers are full.
+    /// Whether to read past the read-ahead. That is done for a client that has stopped reading. It is also done behind a
+    /// blocking command and behind a forwarded one that is overdue, where only reading reveals a disconnect. Rejects the
+    /// pipeline of a stalled client whose buffers are full.
     fn may_queue(
         &mut self,
         cx: &mut Context<'_>,
@@ -427,7 +450,9 @@ impl Input {
             );
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        Ok(blocked && fits)
+        Ok(fits
+            && (blocked
+                || session.forwards && bytes < UNREAD_BYTES_MAX && self.flow.is_overdue(pipeline, cx)))
     }
 
     fn reject_pipeline(&mut self) {

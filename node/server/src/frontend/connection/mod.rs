@@ -62,7 +62,7 @@ use monitored::MonitorQueue;
 use output::Output;
 use pipeline::Pipeline;
 use pipeline::class::Class;
-use pipeline::in_flight::CallInfo;
+use pipeline::in_flight::{CallInfo, InFlight};
 use pipeline::prepared::Prepared;
 use prepare::memory::MemoryCheck;
 use prepare::{databases, permissions};
@@ -91,8 +91,8 @@ pub const READS_IN_FLIGHT_MAX: usize = 64;
 /// After this many rounds of its loop, the connection yields to other tasks.
 const ROUNDS_MAX: usize = 32;
 
-const DISCARDED_AFTER_STALL: &str = "TRYAGAIN this command and all later ones were not executed, because the node was \
-                                     stalled and the client may have given up on them";
+const DISCARDED_AFTER_STALL: &str = "TRYAGAIN this command and all later ones were not executed, because a node was \
+                                     stalled or has failed, and the client may have given up on them";
 
 /// The state of one client connection.
 pub(crate) struct Connection {
@@ -207,21 +207,26 @@ impl Connection {
         Poll::Pending
     }
 
-    /// After a stall, waits until it is known whether the client has left, and then drops all that it had sent. Returns
-    /// `Break` if the connection must close at once.
+    /// Drops all that the client had sent if it has left during a stall or the failure of a leader. After a stall, it first has
+    /// to find that out. Returns `Break` if the connection must close at once.
     fn poll_after_stall(&mut self, cx: &mut Context<'_>) -> Poll<ControlFlow<()>> {
         let Self { stall_check, stream, input, node, session, .. } = self;
-        if session.closing && self.pipeline.is_empty()
-            || ready!(stall_check.poll(cx, stream, input, node, session)) == Peer::Connected
-        {
+        if session.closing && self.pipeline.is_empty() {
             return Poll::Ready(ControlFlow::Continue(()));
         }
-        mark!("client has left during a stall");
-        if self.pipeline.iter().any(|call| !call.is_ready()) {
+        if ready!(stall_check.poll(cx, stream, input, node, session)) == Peer::Gone {
+            mark!("client has left during a stall");
+            if self.pipeline.iter().any(|call| !call.is_ready()) {
+                return Poll::Ready(ControlFlow::Break(()));
+            }
+            self.session.client.set_checked_stalls(self.node.clients.stalls.count());
+        } else if !session.client.is_abandoned() {
+            return Poll::Ready(ControlFlow::Continue(()));
+        } else if self.pipeline.iter().any(InFlight::runs_as_future) {
+            // The lane refuses its commands, but a future would go on retrying.
             return Poll::Ready(ControlFlow::Break(()));
         }
         self.session.closing = true;
-        self.session.client.set_checked_stalls(self.node.clients.stalls.count());
         // A client that has only shut down its sending side still reads.
         if self.input.discard() | self.held.take().is_some() {
             self.close_with(error(DISCARDED_AFTER_STALL));

@@ -1,4 +1,4 @@
-//! After this node or a leader was stalled, finds out whether the client is still connected. See `client/stalls.rs`.
+//! After the node was stalled, finds out whether the client is still connected. See `client/stalls.rs`.
 //!
 //! The end of a connection arrives after its input, so the check reads all input before any of it runs. If that does not
 //! fit into the node's budget for client buffers, the connections take turns to exceed the budget.
@@ -33,7 +33,9 @@ struct Running {
     stalled_from: u64,
     /// The bytes that the connection had received when the check began.
     received_bytes: u64,
-    /// The same when the socket was last found empty.
+    /// The bytes that waited in its socket at that time.
+    socket_bytes: usize,
+    /// The received bytes when the socket was last found empty.
     emptied_at: Option<u64>,
     /// The wait for its turn to exceed the budget.
     turn: Option<BoxFuture<'static, Overdraft>>,
@@ -72,7 +74,6 @@ impl StallCheck {
         node: &Node,
         session: &Session,
     ) -> Poll<Peer> {
-        session.client.settle_delay(|| input.has_read_all() && !session.client.has_given_up());
         let Some(stall) = session.client.unchecked_stalls() else { return Poll::Ready(Peer::Connected) };
         // If a stall interrupts the check, the wait for the rest of the input has gone on meanwhile. Starting over would
         // starve large commands on a node that stalls often.
@@ -86,6 +87,7 @@ impl StallCheck {
                     .unwrap_or_else(|| input.decoded_bytes()),
                 emptied_at: None,
                 received_bytes: input.received_bytes(),
+                socket_bytes: stream.unread_bytes(),
                 turn,
                 is_extended: false,
                 ending: Ending::Waiting,
@@ -93,8 +95,17 @@ impl StallCheck {
             })
         });
         // A client that sends more than the sockets of both ends can hold is connected.
-        while input.received_bytes() - running.received_bytes < UNREAD_BYTES_MAX as u64 {
-            if input.is_full(node) && !ready!(input.poll_overdraft(cx, node, &mut running.turn)) {
+        while input.received_bytes() - running.received_bytes
+            < (running.socket_bytes + UNREAD_BYTES_MAX) as u64
+        {
+            if input.is_full(node)
+                && !ready!(input.poll_overdraft(cx, node, running.socket_bytes, &mut running.turn))
+            {
+                tracing::warn!(
+                    client = %session.client.addr,
+                    "closing client connection: after a stall, there is no room to read its input \
+                     (client-query-buffer-limit, maxmemory)"
+                );
                 return Poll::Ready(Peer::Gone);
             }
             // The time spent waiting for room does not count.

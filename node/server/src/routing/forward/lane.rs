@@ -3,7 +3,6 @@
 //! Commands are forwarded in the order in which they arrived. Those that queue up while a call is in flight form the next
 //! batch, which is sent as one call per shard. Scripts for a leader on this node need not wait for that; see [`scripts`].
 
-mod delays;
 pub(crate) mod failures;
 mod scripts;
 pub(crate) mod stages;
@@ -190,8 +189,8 @@ async fn run(forwarder: Arc<Forwarder>, client: Arc<Client>, mut queue: mpsc::Un
             bytes += next.bytes;
             batch.push(next);
         }
-        if let Some(leader) = scripts::local_leader(&forwarder, &batch) {
-            delays::await_check(&client, &batch).await;
+        if let Some(leader) = scripts::local_leader(&forwarder, &batch).filter(|_| !client.is_abandoned()) {
+            await_stall_check(&client, &batch).await;
             (batch, taken) = scripts::run(&forwarder, &client, &leader, batch, &mut queue).await;
             await_reader(&batch).await;
         }
@@ -204,6 +203,13 @@ async fn run(forwarder: Arc<Forwarder>, client: Arc<Client>, mut queue: mpsc::Un
     }
 }
 
+/// After the node was stalled, waits until the connection has found out whether its client still waits for `items`.
+async fn await_stall_check(client: &Client, items: &[Item]) {
+    while client.unchecked_stalls().is_some() && items.iter().any(|item| !item.done.is_closed()) {
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
 /// Forwards the commands in `left` until each has a result. Those that certainly had no effect are retried in order,
 /// unless the client has given up on them.
 async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>) {
@@ -212,24 +218,13 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
     let mut place = None;
     let mut overdue_rounds = 0;
     let mut sick_leader_since = None;
-    let mut is_retry = false;
     let mut returns = 0;
-    let mut checked = since;
     loop {
-        if is_retry && delays::is_long(checked, &left) && left.iter().any(|item| has_leader(forwarder, item))
-        {
-            mark!("client is checked before a late retry");
-            let began = Instant::now();
-            client.set_delayed();
-            delays::await_check(client, &left).await;
-            checked = Instant::now();
-            since += checked - began;
-        }
-        delays::await_check(client, &left).await;
+        await_stall_check(client, &left).await;
         // Skip commands whose connection no longer waits for the reply.
         left.retain(|item| !item.done.is_closed());
-        if is_retry && client.has_given_up() {
-            mark!("client has given up on a retry");
+        if client.is_abandoned() {
+            mark!("client has left during a failover");
             left.drain(..).for_each(|item| item.refuse(&Redirect::TryAgain.to_string()));
         }
         failures::refuse_behind(&mut left);
@@ -243,7 +238,6 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
             return;
         }
         let answered = rounds.iter().any(|round| round.answered);
-        is_retry = rounds.iter().any(|round| !round.answered && !round.left.is_empty());
         // A write that times out whenever it is sent must not be sent forever.
         let is_timed = |item: &Item| !item.work.is_read() && item.work.blocks_until().is_none();
         if began.elapsed().as_millis() >= u128::from(forwarder.router.config.write_timeout_ms)
@@ -358,7 +352,6 @@ async fn at_shard(
     let reads = items.iter().take_while(|item| item.work.is_read()).count();
     let later = if reads > 0 { items.split_off(reads) } else { Vec::new() };
     let work = items.iter().map(|item| item.work.clone()).collect();
-    let began = Instant::now();
     let attempt = forwarder.call(shard, work, client.claim(shard).filter(|_| reads == 0), returns);
     // A blocking command runs alone. If its client disconnects, dropping the call cancels it at the leader.
     let attempt = match &mut items[..] {
@@ -371,12 +364,6 @@ async fn at_shard(
         }
         _ => attempt.await,
     };
-    // Commands that get their results now are not retried, but those behind them are just as late.
-    let is_answered = || attempt.tried.iter().any(|tried| matches!(tried, Tried::Answered(_)));
-    if attempt.is_interrupted && is_answered() && delays::is_long(began, &items) {
-        mark!("client is checked after a recovered call");
-        client.set_delayed();
-    }
     let mut round = conclude(forwarder, shard, items, attempt);
     round.left.extend(later);
     round
@@ -384,7 +371,7 @@ async fn at_shard(
 
 /// Passes the results of `items` to their client, except for the commands that must be sent again.
 fn conclude(forwarder: &Forwarder, shard: ShardId, items: Vec<Item>, attempt: Attempt) -> Round {
-    let Attempt { tried, reflected, .. } = attempt;
+    let Attempt { tried, reflected } = attempt;
     let is_final = |tried: &Tried| matches!(tried, Tried::Answered(answer) if !End::is_redirect(answer));
     if tried.iter().all(is_final) {
         for (item, tried) in items.into_iter().zip(tried) {

@@ -187,23 +187,12 @@ struct Attempt {
     tried: Vec<Tried>,
     /// A log index that all replies reflect, if the leader named one.
     reflected: Option<u64>,
-    /// The leader has failed or was stalled, perhaps during this call.
-    is_interrupted: bool,
 }
 
 impl Attempt {
-    fn new(tried: Vec<Tried>, reflected: Option<u64>) -> Attempt {
-        Attempt { tried, reflected, is_interrupted: false }
-    }
-
-    /// An attempt whose results were found without the leader's reply.
-    fn recovered(tried: Vec<Tried>) -> Attempt {
-        Attempt { tried, reflected: None, is_interrupted: true }
-    }
-
     /// An attempt in which each command of `work` has the same result.
     fn all(work: &[Forwarded], tried: impl Fn() -> Tried) -> Attempt {
-        Attempt::new(work.iter().map(|_| tried()).collect(), None)
+        Attempt { tried: work.iter().map(|_| tried()).collect(), reflected: None }
     }
 }
 
@@ -244,19 +233,25 @@ impl Forwarder {
     ) -> Attempt {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
             let reflected = Some(local.reflected_index());
-            return Attempt::new(
-                Box::pin(self.run_locally(&local, work, None, None, session)).await,
-                reflected,
-            );
+            let tried = Box::pin(self.run_locally(&local, work, None, None, session)).await;
+            return self.note_failure(Attempt { tried, reflected });
         }
         let view = self.router.topology.view();
         let Some(leader) =
             view.live_leader(shard).map(|leader| leader.number).filter(|leader| *leader != view.me)
         else {
-            return Attempt::all(&work, || Tried::NotReached);
+            return self.note_failure(Attempt::all(&work, || Tried::NotReached));
         };
         drop(view);
-        self.run_remotely(leader, shard, work, session, returns).await
+        self.note_failure(self.run_remotely(leader, shard, work, session, returns).await)
+    }
+
+    /// Records an attempt that has run no command as the failure of a leader.
+    fn note_failure(&self, attempt: Attempt) -> Attempt {
+        if !attempt.tried.iter().any(|tried| matches!(tried, Tried::Answered(_))) {
+            self.stalls.note_failed_leader();
+        }
+        attempt
     }
 
     /// Like [`Self::attempt`] for one command, but retries until a leader replies or the deadline `until` has passed. The

@@ -14,6 +14,7 @@ use weir_raft::NodeId;
 use weir_shard::Answer;
 use weir_shard::{Expectation, Tag};
 use weir_stream::Command;
+use weir_stream::transfer::Transfer;
 
 /// Issues the IDs of this process's forwarded writes. Each call in flight has an origin of its own, so replicas
 /// need to remember only the last call of each origin.
@@ -72,9 +73,13 @@ fn is_recovered(work: &Forwarded) -> bool {
     !work.is_read() && !matches!(work, Forwarded::Write(Command::Transfer(_), _))
 }
 
+fn is_flush(work: &Forwarded) -> bool {
+    matches!(work, Forwarded::Write(Command::Transfer(Transfer::Flush | Transfer::FlushAll), _))
+}
+
 impl<'a> Recovery<'a> {
     /// Gives the commands of `work` their IDs, and registers them with the local replica if that follows `leader`. A session
-    /// travels with the IDs, so its commands get them even if none is recovered.
+    /// and the count of stalls travel with the IDs, so a session's commands and flushes get them even if none is recovered.
     pub(super) fn prepare(
         forwarder: &'a Forwarder,
         leader: NodeId,
@@ -93,7 +98,7 @@ impl<'a> Recovery<'a> {
             reported: Vec::new(),
         };
         let level = router.topology.map().level();
-        if !(has_session || work.iter().any(is_recovered))
+        if !(has_session || work.iter().any(|work| is_recovered(work) || is_flush(work)))
             || !level.has(Feature::Receipts)
             || work.len() > Tag::CALL_COMMANDS_MAX
         {

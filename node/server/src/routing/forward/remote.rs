@@ -73,10 +73,9 @@ impl Forwarder {
         let limit = longest.unwrap_or_default().min(WAIT_MAX) + self.write_timeout() + MARGIN;
         let recovery = Recovery::prepare(self, leader, shard, &work, session.is_some());
         let bytes = || Request::of(shard, &work, now, true).encode().len();
-        let known_stalls = self.stalls.of(leader);
         let tracking = recovery.tracking.map(|tracking| Tracking {
             session,
-            seen_stalls: Some(known_stalls).filter(|_| stale::is_checked(returns, bytes)),
+            seen_stalls: stale::is_checked(returns, bytes).then(|| self.stalls.of(leader)),
             ..tracking
         });
         let mut call = RemoteCall {
@@ -115,8 +114,11 @@ impl Forwarder {
             result = exchange => Some(result),
             () = outlived => None,
         };
+        if !matches!(result, Some(Ok(_))) {
+            self.stalls.note_failed_leader();
+        }
         match result {
-            Some(Ok(bytes)) => call.read_reply(bytes, known_stalls).await,
+            Some(Ok(bytes)) => call.read_reply(bytes).await,
             // Nothing was executed: the call was not sent, the peer refused the connection, or its `serve` returned an error.
             Some(Err(
                 weir_raft::Error::NotConnected { .. }
@@ -137,9 +139,9 @@ impl Forwarder {
                     let tried = call.recover_next(until).await;
                     call.found.push(tried);
                 }
-                Attempt::recovered(call.found)
+                Attempt { tried: call.found, reflected: None }
             }
-            None => Attempt::recovered(call.found),
+            None => Attempt { tried: call.found, reflected: None },
         }
     }
 
@@ -189,8 +191,7 @@ impl RemoteCall<'_> {
         }
     }
 
-    /// `known_stalls` is the number of the leader's stalls before the call.
-    async fn read_reply(mut self, bytes: Bytes, known_stalls: u64) -> Attempt {
+    async fn read_reply(mut self, bytes: Bytes) -> Attempt {
         let Forwarder { memory, settings, scripts, .. } = self.forwarder;
         let work = self.work;
         if bytes.len() > REPLY_BYTES_MIN
@@ -228,6 +229,6 @@ impl RemoteCall<'_> {
                 };
             }
         }
-        Attempt { tried: all, reflected: trailer.reflected, is_interrupted: trailer.stalls != known_stalls }
+        Attempt { tried: all, reflected: trailer.reflected }
     }
 }

@@ -21,16 +21,22 @@ pub(super) fn is_checked(returns: u32, bytes: impl FnOnce() -> usize) -> bool {
 /// The stalls of this node and of the leaders that it calls.
 pub(crate) struct StallCounts {
     own: Arc<Stalls>,
+    /// A random number that is added to this node's count, so that the counts of its earlier processes do not match it.
+    offset: u32,
     leaders: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl StallCounts {
-    pub(crate) fn new(own: Arc<Stalls>) -> StallCounts {
-        StallCounts { own, leaders: Mutex::default() }
+    pub(crate) fn new(own: Arc<Stalls>, offset: u32) -> StallCounts {
+        StallCounts { own, offset, leaders: Mutex::default() }
     }
 
     pub(super) fn own(&self) -> u64 {
-        self.own.count()
+        // Callers assume 0 until their first reply.
+        match self.own.count() {
+            0 => 0,
+            count => count + u64::from(self.offset),
+        }
     }
 
     /// The number in the last reply from `leader`.
@@ -39,7 +45,13 @@ impl StallCounts {
     }
 
     pub(super) fn note(&self, leader: NodeId, stalls: u64) {
-        self.leaders.lock().insert(leader, stalls);
+        if self.leaders.lock().insert(leader, stalls).unwrap_or(0) != stalls {
+            self.note_failed_leader();
+        }
+    }
+
+    pub(super) fn note_failed_leader(&self) {
+        self.own.note_failed_leader();
     }
 
     /// Whether a call must go back to its caller.
@@ -51,6 +63,17 @@ impl StallCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_counts_of_two_processes_match_only_without_a_stall() {
+        let stalls = Arc::new(Stalls::default());
+        let [old, new] = [100, 900].map(|offset| StallCounts::new(stalls.clone(), offset));
+        stalls.tick();
+        assert_eq!([old.own(), new.own()], [0, 0]);
+        weir_env::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!([old.own(), new.own()], [101, 901]);
+    }
 
     #[test]
     fn only_a_large_call_that_is_returned_again_and_again_stops_being_checked() {

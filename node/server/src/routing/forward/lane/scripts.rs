@@ -79,7 +79,10 @@ pub(super) async fn run(
                 () = oldest.item.done.closed(), if running.len() > left_of_batch => drop(running.pop_back()),
                 Some(next) = queue.recv(), if taken.is_none() && running.len() < BATCH_COMMANDS_MAX => {
                     // A script that joined a long one of its own connection could get BUSY instead of waiting.
-                    let may_join = has_room(&next) && !forwarder.scripts.has_long_script();
+                    let may_join = has_room(&next)
+                        && !forwarder.scripts.has_long_script()
+                        && client.unchecked_stalls().is_none()
+                        && !client.is_abandoned();
                     match may_join && may_follow(shard, &oldest.item, &next) {
                         true => running.extend(submit(next)),
                         false => taken = Some(next),
@@ -99,7 +102,7 @@ pub(super) async fn run(
                     items.push(later.item);
                     tried.push(later.pending.await.into());
                 }
-                return (conclude(forwarder, shard.id(), items, Attempt::new(tried, reflected)).left, taken);
+                return (conclude(forwarder, shard.id(), items, Attempt { tried, reflected }).left, taken);
             }
         }
     }
