@@ -145,7 +145,7 @@ async fn a_frozen_leader_ends_all_input_of_clients_that_give_up_but_not_of_those
         sleep(FREEZE / 30).await;
         shared.write_all(b"RPOP q\r\n").await?;
     }
-    sleep(FREEZE / 30).await;
+    sleep(FREEZE / 8).await;
     drop((flusher, counter, shared));
     sleep(FREEZE).await;
     cluster.resume(leader)?;

@@ -4,6 +4,7 @@ pub(crate) mod binding;
 pub(crate) mod drain;
 pub mod inbox;
 pub(crate) mod overdraft;
+pub(crate) mod patience;
 pub mod pause;
 pub(crate) mod stalls;
 
@@ -14,17 +15,17 @@ use futures_util::task::AtomicWaker;
 use inbox::{Delivery, Inbox};
 use overdraft::Overdrafts;
 use parking_lot::Mutex;
+use patience::Patience;
 use stalls::Stalls;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_cluster::acl::directory::Directory;
 use weir_command::request::client::{ClientFilter, ClientType, TrackingOptions};
-use weir_env::time::Instant;
 use weir_shard::backlog::Backlog;
 use weir_shard::memory::ClientMemory;
 use weir_shard::{SessionClaim, ShardHandle, Unblock};
@@ -77,8 +78,7 @@ pub struct Client {
     dismissed: AtomicBool,
     /// Set once the node has begun to stop.
     is_draining: AtomicBool,
-    /// If the client has closed the connection after waiting in vain for a reply: when that command had started.
-    gave_up_on: OnceLock<Instant>,
+    pub(crate) patience: Patience,
     stalls: Arc<Stalls>,
     /// The connection was found open after this many of the node's stalls.
     checked_stalls: AtomicU64,
@@ -165,7 +165,7 @@ impl Clients {
             killed: AtomicBool::new(false),
             dismissed: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
-            gave_up_on: OnceLock::new(),
+            patience: Patience::default(),
             stalls: self.stalls.clone(),
             checked_stalls: AtomicU64::new(self.stalls.count()),
             binding: Mutex::new(None),
@@ -329,14 +329,9 @@ impl Client {
         !self.is_dismissed() && !self.is_draining.load(Ordering::Relaxed) && self.binding.lock().is_none()
     }
 
-    /// Whether the client has stopped waiting for its commands while a leader had failed. It may have repeated them elsewhere.
+    /// Whether the client has given up on commands that a failed node has delayed.
     pub(crate) fn is_abandoned(&self) -> bool {
-        self.gave_up_on.get().is_some_and(|started| self.stalls.has_leader_failed_since(*started))
-    }
-
-    /// Records that the client has stopped waiting for its commands, of which the oldest has `started` at that time.
-    pub(crate) fn set_given_up(&self, started: Instant) {
-        self.gave_up_on.get_or_init(|| started);
+        self.patience.is_abandoned(&self.stalls.of_handlers)
     }
 
     /// Returns the number of the node's stalls, unless the connection has been found open since the last.

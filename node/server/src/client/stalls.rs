@@ -5,8 +5,9 @@
 //! (`frontend/connection/stall_check.rs`).
 //!
 //! A leader that has failed delays commands in the same way. The forwarding node keeps running and sees when a client gives up,
-//! so it needs no check, only the time of the latest failure.
+//! so it needs no check (`patience.rs`).
 
+use super::patience::LastDelay;
 use crate::planted;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -34,7 +35,8 @@ pub(crate) struct Stalls {
     counting: Mutex<()>,
     /// The count at the last tick.
     ticked: watch::Sender<u64>,
-    leader_failed_at: Mutex<Option<Instant>>,
+    /// When a failed leader has last delayed a handler, such as that of FLUSHALL.
+    pub(crate) of_handlers: LastDelay,
 }
 
 impl Default for Stalls {
@@ -45,7 +47,7 @@ impl Default for Stalls {
             count: AtomicU64::new(0),
             counting: Mutex::new(()),
             ticked: watch::Sender::new(0),
-            leader_failed_at: Mutex::new(None),
+            of_handlers: LastDelay::default(),
         }
     }
 }
@@ -69,15 +71,6 @@ impl Stalls {
     /// Waits until there have been more than `count` stalls, and returns their number.
     pub(crate) async fn more_than(&self, count: u64) -> u64 {
         self.ticked.subscribe().wait_for(|ticked| *ticked > count).await.map_or(count, |ticked| *ticked)
-    }
-
-    /// Records that a forwarded call has met a leader that was stalled or has failed, or no leader.
-    pub(crate) fn note_failed_leader(&self) {
-        *self.leader_failed_at.lock() = Some(Instant::now());
-    }
-
-    pub(crate) fn has_leader_failed_since(&self, since: Instant) -> bool {
-        self.leader_failed_at.lock().is_some_and(|at| at >= since)
     }
 
     fn now_ms(&self) -> u64 {

@@ -40,6 +40,11 @@ impl ClientMemory {
         }
     }
 
+    /// Bytes that all connections have charged.
+    pub fn used(&self) -> usize {
+        self.bytes.load(Relaxed)
+    }
+
     /// Bytes left of the budget that all connections share.
     pub fn available(&self, settings: &Settings) -> usize {
         let output = settings.client_output_buffer_limit.size();

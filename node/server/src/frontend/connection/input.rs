@@ -11,6 +11,7 @@ use super::pipeline::Pipeline;
 use super::{OUTPUT_PAUSE_BYTES, READ_AHEAD_BYTES};
 use crate::client::Kind;
 use crate::client::overdraft::Overdraft;
+use crate::client::patience::{Awaited, TIMEOUT_MIN};
 use crate::client::stalls::UNREAD_BYTES_MAX;
 use crate::node::Node;
 use crate::session::Session;
@@ -39,10 +40,10 @@ const BLOCKED_BYTES_MAX: usize = 64 << 20;
 const GROW_INLINE_BYTES_MAX: usize = 1 << 20;
 /// A client that accepts no output for this long has stopped reading.
 const STALLED_AFTER: Duration = Duration::from_millis(100);
-/// A client that closes this long after its last input has timed out. One that closes at once, as `nc` does, has not.
-const GIVEN_UP_AFTER: Duration = Duration::from_millis(100);
-/// The end of a connection that was already waiting behind its input arrives within this time of that input.
+/// A client that closes within this time of its last input, as `nc` does, has not timed out.
 const END_FOLLOWS_WITHIN: Duration = Duration::from_millis(10);
+/// Connections read on behind overdue commands only while all client buffers together are smaller than this.
+const OVERDUE_BYTES_MAX: usize = 32 << 20;
 /// If the buffers are full and the client accepts no output for this long, the rest of its pipeline is rejected.
 const REJECT_AFTER: Duration = Duration::from_secs(5);
 /// A rejected client that neither reads nor disconnects is closed after this long.
@@ -116,12 +117,12 @@ impl Flow {
         }
     }
 
-    /// Whether no reply has arrived for [`GIVEN_UP_AFTER`]. If not, the task is woken when that time is up.
+    /// Whether no reply has arrived for [`TIMEOUT_MIN`]. If not, the task is woken when that time is up.
     fn is_overdue(&mut self, pipeline: &Pipeline, cx: &mut Context<'_>) -> bool {
-        let Some(started) = pipeline.oldest_started() else { return false };
-        let (known, timer) = self.overdue.get_or_insert_with(|| (started, Box::pin(sleep(GIVEN_UP_AFTER))));
+        let Some(started) = pipeline.iter().next().map(|call| call.info.started) else { return false };
+        let (known, timer) = self.overdue.get_or_insert_with(|| (started, Box::pin(sleep(TIMEOUT_MIN))));
         if std::mem::replace(known, started) != started {
-            timer.as_mut().reset(Instant::now() + GIVEN_UP_AFTER);
+            timer.as_mut().reset(Instant::now() + TIMEOUT_MIN);
         }
         timer.as_mut().poll(cx).is_ready()
     }
@@ -290,23 +291,11 @@ impl Input {
             }
             return Ok(Received::Nothing);
         };
-        if bytes == 0
-            && was_empty
-            && let Some(started) = pipeline.oldest_started()
-            && self
-                .has_timed_out(started, node.env.clock.mono().saturating_sub(session.client.state().active))
-        {
-            session.client.set_given_up(started);
+        if bytes == 0 && was_empty {
+            note_timeout(node, session, pipeline);
         }
         self.received_bytes += bytes as u64;
         Ok(self.on_received(node, session, bytes))
-    }
-
-    /// Whether a client that closes now, after being `idle`, has stopped waiting for a command that has `started` at that time.
-    fn has_timed_out(&self, started: Instant, idle: Duration) -> bool {
-        // A connection that several callers share is never idle.
-        let is_end_new = self.flow.queue.is_empty() || idle >= END_FOLLOWS_WITHIN;
-        idle >= GIVEN_UP_AFTER || is_end_new && started.elapsed() >= GIVEN_UP_AFTER
     }
 
     /// Reads once, past the read-ahead. The caller must check [`Input::is_full`] first.
@@ -450,9 +439,8 @@ impl Input {
             );
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        Ok(fits
-            && (blocked
-                || session.forwards && bytes < UNREAD_BYTES_MAX && self.flow.is_overdue(pipeline, cx)))
+        let may_watch = session.forwards && node.clients.memory.used() < OVERDUE_BYTES_MAX;
+        Ok(fits && (blocked || may_watch && self.flow.is_overdue(pipeline, cx)))
     }
 
     fn reject_pipeline(&mut self) {
@@ -501,6 +489,19 @@ impl Input {
             true => in_place(|| self.buffer.reserve(bytes)),
             false => self.buffer.reserve(bytes),
         }
+    }
+}
+
+/// Records whether a client that has just closed its connection did so because it has waited too long for a reply.
+fn note_timeout(node: &Node, session: &Session, pipeline: &Pipeline) {
+    let idle = node.env.clock.mono().saturating_sub(session.client.state().active);
+    let awaited = match pipeline.iter().next() {
+        Some(call) => Awaited { since: call.info.started, is_handler: call.runs_as_future() },
+        // A command may be waiting to start.
+        None => Awaited { since: Instant::now() - idle, is_handler: false },
+    };
+    if idle >= TIMEOUT_MIN || idle >= END_FOLLOWS_WITHIN && awaited.since.elapsed() >= TIMEOUT_MIN {
+        session.client.patience.give_up(awaited);
     }
 }
 

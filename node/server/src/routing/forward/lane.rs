@@ -364,6 +364,9 @@ async fn at_shard(
         }
         _ => attempt.await,
     };
+    if attempt.has_met_failure() {
+        client.patience.last_delay.note();
+    }
     let mut round = conclude(forwarder, shard, items, attempt);
     round.left.extend(later);
     round
@@ -371,7 +374,7 @@ async fn at_shard(
 
 /// Passes the results of `items` to their client, except for the commands that must be sent again.
 fn conclude(forwarder: &Forwarder, shard: ShardId, items: Vec<Item>, attempt: Attempt) -> Round {
-    let Attempt { tried, reflected } = attempt;
+    let Attempt { tried, reflected, .. } = attempt;
     let is_final = |tried: &Tried| matches!(tried, Tried::Answered(answer) if !End::is_redirect(answer));
     if tried.iter().all(is_final) {
         for (item, tried) in items.into_iter().zip(tried) {

@@ -187,12 +187,27 @@ struct Attempt {
     tried: Vec<Tried>,
     /// A log index that all replies reflect, if the leader named one.
     reflected: Option<u64>,
+    /// The leader did not reply, or was stalled before it did.
+    is_interrupted: bool,
 }
 
 impl Attempt {
+    fn new(tried: Vec<Tried>, reflected: Option<u64>) -> Attempt {
+        Attempt { tried, reflected, is_interrupted: false }
+    }
+
+    /// An attempt whose results were found without the leader's reply.
+    fn recovered(tried: Vec<Tried>) -> Attempt {
+        Attempt { tried, reflected: None, is_interrupted: true }
+    }
+
+    fn has_met_failure(&self) -> bool {
+        self.is_interrupted || matches!(self.tried.first(), Some(Tried::NotReached))
+    }
+
     /// An attempt in which each command of `work` has the same result.
     fn all(work: &[Forwarded], tried: impl Fn() -> Tried) -> Attempt {
-        Attempt { tried: work.iter().map(|_| tried()).collect(), reflected: None }
+        Attempt::new(work.iter().map(|_| tried()).collect(), None)
     }
 }
 
@@ -234,24 +249,16 @@ impl Forwarder {
         if let Some(local) = self.router.shards.get(shard).filter(ShardHandle::serving) {
             let reflected = Some(local.reflected_index());
             let tried = Box::pin(self.run_locally(&local, work, None, None, session)).await;
-            return self.note_failure(Attempt { tried, reflected });
+            return Attempt::new(tried, reflected);
         }
         let view = self.router.topology.view();
         let Some(leader) =
             view.live_leader(shard).map(|leader| leader.number).filter(|leader| *leader != view.me)
         else {
-            return self.note_failure(Attempt::all(&work, || Tried::NotReached));
+            return Attempt::all(&work, || Tried::NotReached);
         };
         drop(view);
-        self.note_failure(self.run_remotely(leader, shard, work, session, returns).await)
-    }
-
-    /// Records an attempt that has run no command as the failure of a leader.
-    fn note_failure(&self, attempt: Attempt) -> Attempt {
-        if !attempt.tried.iter().any(|tried| matches!(tried, Tried::Answered(_))) {
-            self.stalls.note_failed_leader();
-        }
-        attempt
+        self.run_remotely(leader, shard, work, session, returns).await
     }
 
     /// Like [`Self::attempt`] for one command, but retries until a leader replies or the deadline `until` has passed. The
@@ -280,7 +287,11 @@ impl Forwarder {
         let until_max = if until > Instant::now() { until + self.write_timeout() } else { until };
         loop {
             let (mut changed, began) = (self.router.topology.changed(), Instant::now());
-            match self.call(shard, vec![work.clone()], session, returns).await.tried.pop() {
+            let mut attempt = self.call(shard, vec![work.clone()], session, returns).await;
+            if attempt.has_met_failure() {
+                self.stalls.note_delayed_handler();
+            }
+            match attempt.tried.pop() {
                 Some(Tried::Answered(answer)) => return Ok(answer),
                 Some(Tried::Moved) => returns += 1,
                 Some(Tried::NotReached) | None => {}

@@ -7,6 +7,7 @@ use super::{
     planted, stale,
 };
 use crate::client::binding;
+use crate::client::patience::TIMEOUT_MIN;
 use bytes::Bytes;
 use std::time::Duration;
 use weir_cluster::ShardId;
@@ -73,9 +74,10 @@ impl Forwarder {
         let limit = longest.unwrap_or_default().min(WAIT_MAX) + self.write_timeout() + MARGIN;
         let recovery = Recovery::prepare(self, leader, shard, &work, session.is_some());
         let bytes = || Request::of(shard, &work, now, true).encode().len();
+        let known_stalls = self.stalls.of(leader);
         let tracking = recovery.tracking.map(|tracking| Tracking {
             session,
-            seen_stalls: stale::is_checked(returns, bytes).then(|| self.stalls.of(leader)),
+            seen_stalls: stale::is_checked(returns, bytes).then_some(known_stalls),
             ..tracking
         });
         let mut call = RemoteCall {
@@ -114,11 +116,13 @@ impl Forwarder {
             result = exchange => Some(result),
             () = outlived => None,
         };
-        if !matches!(result, Some(Ok(_))) {
-            self.stalls.note_failed_leader();
-        }
         match result {
-            Some(Ok(bytes)) => call.read_reply(bytes).await,
+            Some(Ok(bytes)) => {
+                let attempt = call.read_reply(bytes).await;
+                // A stall that is reported at once has ended before this call.
+                let is_interrupted = now.elapsed() >= TIMEOUT_MIN && self.stalls.of(leader) != known_stalls;
+                Attempt { is_interrupted, ..attempt }
+            }
             // Nothing was executed: the call was not sent, the peer refused the connection, or its `serve` returned an error.
             Some(Err(
                 weir_raft::Error::NotConnected { .. }
@@ -139,9 +143,9 @@ impl Forwarder {
                     let tried = call.recover_next(until).await;
                     call.found.push(tried);
                 }
-                Attempt { tried: call.found, reflected: None }
+                Attempt::recovered(call.found)
             }
-            None => Attempt { tried: call.found, reflected: None },
+            None => Attempt::recovered(call.found),
         }
     }
 
@@ -229,6 +233,6 @@ impl RemoteCall<'_> {
                 };
             }
         }
-        Attempt { tried: all, reflected: trailer.reflected }
+        Attempt::new(all, trailer.reflected)
     }
 }

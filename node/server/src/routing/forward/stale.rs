@@ -45,13 +45,11 @@ impl StallCounts {
     }
 
     pub(super) fn note(&self, leader: NodeId, stalls: u64) {
-        if self.leaders.lock().insert(leader, stalls).unwrap_or(0) != stalls {
-            self.note_failed_leader();
-        }
+        self.leaders.lock().insert(leader, stalls);
     }
 
-    pub(super) fn note_failed_leader(&self) {
-        self.own.note_failed_leader();
+    pub(super) fn note_delayed_handler(&self) {
+        self.own.of_handlers.note();
     }
 
     /// Whether a call must go back to its caller.

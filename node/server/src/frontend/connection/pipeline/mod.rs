@@ -23,7 +23,6 @@ use mixed::Sequence;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use weir_env::time::Instant;
 use weir_stream::{Reply, Slot};
 
 /// An idle connection keeps capacity for this many commands, which is enough for most clients that pipeline.
@@ -97,11 +96,6 @@ impl Pipeline {
 
     pub(super) fn is_empty(&self) -> bool {
         self.calls.is_empty()
-    }
-
-    /// When the oldest command in flight has started.
-    pub(super) fn oldest_started(&self) -> Option<Instant> {
-        self.calls.front().map(|call| call.info.started)
     }
 
     /// Whether a blocking command is in flight.

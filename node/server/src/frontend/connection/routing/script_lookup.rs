@@ -11,6 +11,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use weir_command::request::scripts::{ScriptCall, Scripting, Text};
 use weir_command::{Control, Request};
+use weir_env::time::Instant;
 
 /// The length of a SHA-1 digest in hex.
 const DIGEST_BYTES: usize = 40;
@@ -42,7 +43,9 @@ impl ScriptLookup {
         let (done, lookup) = oneshot::channel();
         let (fetcher, client) = (node.clone(), session.client.clone());
         let fetch = async move {
+            let began = Instant::now();
             all_nodes::fetch_scripts(&fetcher, missing).await;
+            client.patience.last_delay.note_if_long(began);
             let _ = done.send(());
             client.wake();
         };

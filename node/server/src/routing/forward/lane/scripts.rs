@@ -102,7 +102,7 @@ pub(super) async fn run(
                     items.push(later.item);
                     tried.push(later.pending.await.into());
                 }
-                return (conclude(forwarder, shard.id(), items, Attempt { tried, reflected }).left, taken);
+                return (conclude(forwarder, shard.id(), items, Attempt::new(tried, reflected)).left, taken);
             }
         }
     }
