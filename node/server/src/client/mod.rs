@@ -329,11 +329,6 @@ impl Client {
         !self.is_dismissed() && !self.is_draining.load(Ordering::Relaxed) && self.binding.lock().is_none()
     }
 
-    /// Whether the client has given up on commands that a failed node has delayed.
-    pub(crate) fn is_abandoned(&self) -> bool {
-        self.patience.is_abandoned(&self.stalls.of_handlers)
-    }
-
     /// Returns the number of the node's stalls, unless the connection has been found open since the last.
     pub(crate) fn unchecked_stalls(&self) -> Option<u64> {
         Some(self.stalls.count()).filter(|count| *count != self.checked_stalls.load(Ordering::Acquire))

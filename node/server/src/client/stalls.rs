@@ -7,7 +7,6 @@
 //! A leader that has failed delays commands in the same way. The forwarding node keeps running and sees when a client gives up,
 //! so it needs no check (`patience.rs`).
 
-use super::patience::LastDelay;
 use crate::planted;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -35,8 +34,6 @@ pub(crate) struct Stalls {
     counting: Mutex<()>,
     /// The count at the last tick.
     ticked: watch::Sender<u64>,
-    /// When a failed leader has last delayed a handler, such as that of FLUSHALL.
-    pub(crate) of_handlers: LastDelay,
 }
 
 impl Default for Stalls {
@@ -47,7 +44,6 @@ impl Default for Stalls {
             count: AtomicU64::new(0),
             counting: Mutex::new(()),
             ticked: watch::Sender::new(0),
-            of_handlers: LastDelay::default(),
         }
     }
 }

@@ -11,7 +11,7 @@ use super::pipeline::Pipeline;
 use super::{OUTPUT_PAUSE_BYTES, READ_AHEAD_BYTES};
 use crate::client::Kind;
 use crate::client::overdraft::Overdraft;
-use crate::client::patience::{Awaited, TIMEOUT_MIN};
+use crate::client::patience::TIMEOUT_MIN;
 use crate::client::stalls::UNREAD_BYTES_MAX;
 use crate::node::Node;
 use crate::session::Session;
@@ -495,13 +495,10 @@ impl Input {
 /// Records whether a client that has just closed its connection did so because it has waited too long for a reply.
 fn note_timeout(node: &Node, session: &Session, pipeline: &Pipeline) {
     let idle = node.env.clock.mono().saturating_sub(session.client.state().active);
-    let awaited = match pipeline.iter().next() {
-        Some(call) => Awaited { since: call.info.started, is_handler: call.runs_as_future() },
-        // A command may be waiting to start.
-        None => Awaited { since: Instant::now() - idle, is_handler: false },
-    };
-    if idle >= TIMEOUT_MIN || idle >= END_FOLLOWS_WITHIN && awaited.since.elapsed() >= TIMEOUT_MIN {
-        session.client.patience.give_up(awaited);
+    if idle >= END_FOLLOWS_WITHIN {
+        // Without a command in flight, the last one may be waiting to start.
+        let started = pipeline.iter().next().map_or_else(|| Instant::now() - idle, |call| call.info.started);
+        session.client.patience.note_close(started);
     }
 }
 

@@ -62,7 +62,7 @@ use monitored::MonitorQueue;
 use output::Output;
 use pipeline::Pipeline;
 use pipeline::class::Class;
-use pipeline::in_flight::{CallInfo, InFlight};
+use pipeline::in_flight::CallInfo;
 use pipeline::prepared::Prepared;
 use prepare::memory::MemoryCheck;
 use prepare::{databases, permissions};
@@ -220,11 +220,8 @@ impl Connection {
                 return Poll::Ready(ControlFlow::Break(()));
             }
             self.session.client.set_checked_stalls(self.node.clients.stalls.count());
-        } else if !session.client.is_abandoned() {
+        } else if !session.client.patience.is_abandoned() {
             return Poll::Ready(ControlFlow::Continue(()));
-        } else if self.pipeline.iter().any(InFlight::runs_as_future) {
-            // The lane refuses its commands, but a future would go on retrying.
-            return Poll::Ready(ControlFlow::Break(()));
         }
         self.session.closing = true;
         // A client that has only shut down its sending side still reads.

@@ -14,6 +14,7 @@ pub(crate) use part::serve;
 use super::cluster::Caller;
 use super::statistics::Statistics;
 use super::{client, info};
+use crate::client::patience;
 use crate::node::Node;
 use crate::routing::forward::wire;
 use crate::session::Session;
@@ -145,6 +146,7 @@ async fn ask_peers(node: &Node, request: &Request) -> Vec<(NodeId, Response)> {
     }
     let (view, payload) = (node.topology.view(), wire::encode(request));
     let limit = request.duration_max() + REPLY_TIMEOUT + node.peers.extra_latency() * 2;
+    let began = Instant::now();
     let ask = async |to: NodeId| {
         let call = node.peers.call_work(to, Rpc::Broadcast.number(), payload.clone(), limit);
         let error = match timeout!(limit, call).await {
@@ -156,6 +158,7 @@ async fn ask_peers(node: &Node, request: &Request) -> Vec<(NodeId, Response)> {
             Err(elapsed) => elapsed.to_string(),
         };
         tracing::debug!(to, error, "a peer is left out of a command for all nodes");
+        patience::note_wait(began);
         None
     };
     let peers = view.map.nodes.iter().map(|peer| peer.number);

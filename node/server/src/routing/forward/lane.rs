@@ -189,7 +189,9 @@ async fn run(forwarder: Arc<Forwarder>, client: Arc<Client>, mut queue: mpsc::Un
             bytes += next.bytes;
             batch.push(next);
         }
-        if let Some(leader) = scripts::local_leader(&forwarder, &batch).filter(|_| !client.is_abandoned()) {
+        if let Some(leader) =
+            scripts::local_leader(&forwarder, &batch).filter(|_| !client.patience.is_abandoned())
+        {
             await_stall_check(&client, &batch).await;
             (batch, taken) = scripts::run(&forwarder, &client, &leader, batch, &mut queue).await;
             await_reader(&batch).await;
@@ -219,11 +221,14 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
     let mut overdue_rounds = 0;
     let mut sick_leader_since = None;
     let mut returns = 0;
+    // The start of the rounds that have made no progress.
+    let mut held_since = None;
     loop {
+        held_since.inspect(|since| client.patience.note_wait(*since));
         await_stall_check(client, &left).await;
         // Skip commands whose connection no longer waits for the reply.
         left.retain(|item| !item.done.is_closed());
-        if client.is_abandoned() {
+        if client.patience.is_abandoned() {
             mark!("client has left during a failover");
             left.drain(..).for_each(|item| item.refuse(&Redirect::TryAgain.to_string()));
         }
@@ -233,11 +238,12 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
         }
         let mut changed = forwarder.router.topology.changed();
         let began = Instant::now();
-        let rounds = at_shards(forwarder, client, std::mem::take(&mut left), returns).await;
+        let rounds = at_shards(forwarder, client, std::mem::take(&mut left), Try { began, returns }).await;
         if rounds.iter().all(|round| round.left.is_empty()) {
             return;
         }
         let answered = rounds.iter().any(|round| round.answered);
+        held_since = held_since.or(Some(began)).filter(|_| !answered);
         // A write that times out whenever it is sent must not be sent forever.
         let is_timed = |item: &Item| !item.work.is_read() && item.work.blocks_until().is_none();
         if began.elapsed().as_millis() >= u128::from(forwarder.router.config.write_timeout_ms)
@@ -305,19 +311,14 @@ fn has_leader(forwarder: &Forwarder, item: &Item) -> bool {
 }
 
 /// Groups `items` by shard, and calls all these shards concurrently.
-async fn at_shards(
-    forwarder: &Arc<Forwarder>,
-    client: &Client,
-    items: Vec<Item>,
-    returns: u32,
-) -> Vec<Round> {
+async fn at_shards(forwarder: &Arc<Forwarder>, client: &Client, items: Vec<Item>, this: Try) -> Vec<Round> {
     let view = forwarder.router.topology.view();
     let shard_of = |item: &Item| view.shard_of(item.slot).map(|shard| shard.id);
     if let Some(shard) = items.first().and_then(shard_of)
         && items[1..].iter().all(|item| shard_of(item) == Some(shard))
     {
         drop(view);
-        return vec![at_shard(forwarder, client, shard, items, returns).await];
+        return vec![at_shard(forwarder, client, shard, items, this).await];
     }
     let mut by_shard: BTreeMap<ShardId, Vec<Item>> = BTreeMap::new();
     for item in items {
@@ -327,8 +328,15 @@ async fn at_shards(
         }
     }
     drop(view);
-    join_all(by_shard.into_iter().map(|(shard, items)| at_shard(forwarder, client, shard, items, returns)))
-        .await
+    join_all(by_shard.into_iter().map(|(shard, items)| at_shard(forwarder, client, shard, items, this))).await
+}
+
+/// One try to forward a batch.
+#[derive(Clone, Copy)]
+struct Try {
+    began: Instant,
+    /// How often leaders have returned the batch before.
+    returns: u32,
 }
 
 /// The result of one call to one shard.
@@ -346,7 +354,7 @@ async fn at_shard(
     client: &Client,
     shard: ShardId,
     mut items: Vec<Item>,
-    returns: u32,
+    Try { began, returns }: Try,
 ) -> Round {
     // The leader cannot order other commands after reads that begin a call, so those commands wait for the next call.
     let reads = items.iter().take_while(|item| item.work.is_read()).count();
@@ -364,8 +372,8 @@ async fn at_shard(
         }
         _ => attempt.await,
     };
-    if attempt.has_met_failure() {
-        client.patience.last_delay.note();
+    if attempt.is_interrupted {
+        client.patience.note_wait(began);
     }
     let mut round = conclude(forwarder, shard, items, attempt);
     round.left.extend(later);

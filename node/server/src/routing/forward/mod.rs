@@ -37,7 +37,7 @@ pub(crate) use stale::StallCounts;
 
 use super::redirect::{NO_LEADER, Redirect};
 use super::router::Router;
-use crate::client::binding;
+use crate::client::{binding, patience};
 use bytes::Bytes;
 use error::ForwardError;
 use order::{Order, Path};
@@ -201,10 +201,6 @@ impl Attempt {
         Attempt { tried, reflected: None, is_interrupted: true }
     }
 
-    fn has_met_failure(&self) -> bool {
-        self.is_interrupted || matches!(self.tried.first(), Some(Tried::NotReached))
-    }
-
     /// An attempt in which each command of `work` has the same result.
     fn all(work: &[Forwarded], tried: impl Fn() -> Tried) -> Attempt {
         Attempt::new(work.iter().map(|_| tried()).collect(), None)
@@ -265,7 +261,7 @@ impl Forwarder {
     /// time spent at a leader that is then lost, or that is sick, is no wait for a leader, and extends the deadline.
     ///
     /// # Errors
-    /// No leader was found in time. The command had no effect.
+    /// No leader was found in time, or the client has given up. The command had no effect.
     pub(crate) async fn insist(
         &self,
         shard: ShardId,
@@ -283,13 +279,13 @@ impl Forwarder {
         work: Forwarded,
         mut until: Instant,
     ) -> Result<Answer, Redirect> {
-        let (mut lost_leaders, mut returns) = (0, 0);
+        let (mut lost_leaders, mut returns, started) = (0, 0, Instant::now());
         let until_max = if until > Instant::now() { until + self.write_timeout() } else { until };
         loop {
             let (mut changed, began) = (self.router.topology.changed(), Instant::now());
             let mut attempt = self.call(shard, vec![work.clone()], session, returns).await;
-            if attempt.has_met_failure() {
-                self.stalls.note_delayed_handler();
+            if attempt.is_interrupted {
+                patience::note_wait(began);
             }
             match attempt.tried.pop() {
                 Some(Tried::Answered(answer)) => return Ok(answer),
@@ -318,6 +314,9 @@ impl Forwarder {
             };
             let recheck = until.min(Instant::now() + HOLD_RECHECK);
             while !led() && matches!(timeout_at!(recheck, changed.changed()).await, Ok(Ok(()))) {}
+            if patience::note_wait(started) {
+                return Err(Redirect::TryAgain);
+            }
         }
     }
 

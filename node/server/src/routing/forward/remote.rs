@@ -7,7 +7,6 @@ use super::{
     planted, stale,
 };
 use crate::client::binding;
-use crate::client::patience::TIMEOUT_MIN;
 use bytes::Bytes;
 use std::time::Duration;
 use weir_cluster::ShardId;
@@ -119,9 +118,7 @@ impl Forwarder {
         match result {
             Some(Ok(bytes)) => {
                 let attempt = call.read_reply(bytes).await;
-                // A stall that is reported at once has ended before this call.
-                let is_interrupted = now.elapsed() >= TIMEOUT_MIN && self.stalls.of(leader) != known_stalls;
-                Attempt { is_interrupted, ..attempt }
+                Attempt { is_interrupted: self.stalls.of(leader) != known_stalls, ..attempt }
             }
             // Nothing was executed: the call was not sent, the peer refused the connection, or its `serve` returned an error.
             Some(Err(

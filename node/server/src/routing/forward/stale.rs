@@ -48,10 +48,6 @@ impl StallCounts {
         self.leaders.lock().insert(leader, stalls);
     }
 
-    pub(super) fn note_delayed_handler(&self) {
-        self.own.of_handlers.note();
-    }
-
     /// Whether a call must go back to its caller.
     pub(super) fn is_stale(&self, tracking: Option<Tracking>) -> bool {
         tracking.and_then(|tracking| tracking.seen_stalls).is_some_and(|seen| seen != self.own())

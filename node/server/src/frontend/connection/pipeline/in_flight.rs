@@ -4,6 +4,7 @@ use super::deferred::{Started, complete};
 use super::finish::{Finish, ReplySource, merge_replies};
 use super::outcome::{Done, Unsettled, settle, settle_forwarded};
 use super::request::{ShardRequest, redirect_to_leader, resume, send};
+use crate::client::patience::CLIENT;
 use crate::node::Node;
 use crate::routing::forward::lane::Ended;
 use crate::routing::router::Access;
@@ -147,7 +148,7 @@ impl InFlight {
         let done = loop {
             match &mut self.stage {
                 Stage::Ready(reply) => break Done::reply(std::mem::replace(reply, Reply::None)),
-                Stage::Future(task) => match task.as_mut().poll(cx) {
+                Stage::Future(task) => match CLIENT.sync_scope(client.clone(), || task.as_mut().poll(cx)) {
                     Poll::Ready(done) => break done,
                     Poll::Pending => return Poll::Pending,
                 },

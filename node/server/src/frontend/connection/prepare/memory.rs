@@ -146,7 +146,9 @@ fn start_catching_up(node: &Node, session: &Session, followers: Vec<ShardHandle>
     let (done, catching_up) = oneshot::channel();
     let (router, client) = (node.router.clone(), session.client.clone());
     let task = async move {
+        let began = weir_env::time::Instant::now();
         router.catch_up(followers).await;
+        client.patience.note_wait(began);
         let _ = done.send(());
         client.wake();
     };

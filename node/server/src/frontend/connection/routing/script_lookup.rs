@@ -3,6 +3,7 @@
 //! EVAL caches its script on one node only. Before the plain port replies that a script is unknown, it therefore looks in
 //! the caches of the other nodes.
 
+use crate::client::patience::CLIENT;
 use crate::handlers::all_nodes;
 use crate::node::Node;
 use crate::session::{Queued, Session};
@@ -11,7 +12,6 @@ use std::sync::Arc;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use weir_command::request::scripts::{ScriptCall, Scripting, Text};
 use weir_command::{Control, Request};
-use weir_env::time::Instant;
 
 /// The length of a SHA-1 digest in hex.
 const DIGEST_BYTES: usize = 40;
@@ -43,9 +43,7 @@ impl ScriptLookup {
         let (done, lookup) = oneshot::channel();
         let (fetcher, client) = (node.clone(), session.client.clone());
         let fetch = async move {
-            let began = Instant::now();
-            all_nodes::fetch_scripts(&fetcher, missing).await;
-            client.patience.last_delay.note_if_long(began);
+            CLIENT.scope(client.clone(), all_nodes::fetch_scripts(&fetcher, missing)).await;
             let _ = done.send(());
             client.wake();
         };

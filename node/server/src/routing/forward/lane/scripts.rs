@@ -9,6 +9,7 @@ use crate::routing::forward::{Attempt, Forwarded, Forwarder, Tried};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
+use weir_env::time::Instant;
 use weir_script::Reach;
 use weir_shard::backlog::DEFER_BYTES;
 use weir_shard::{Pending, ShardHandle};
@@ -51,7 +52,7 @@ pub(super) async fn run(
     batch: Vec<Item>,
     queue: &mut mpsc::UnboundedReceiver<Item>,
 ) -> (Vec<Item>, Option<Item>) {
-    let backlog = forwarder.call_backlog();
+    let (backlog, began) = (forwarder.call_backlog(), Instant::now());
     let submit = |item: Item| match &item.work {
         Forwarded::Script(call) if !item.done.is_closed() => {
             let reflected = shard.reflected_index();
@@ -82,7 +83,7 @@ pub(super) async fn run(
                     let may_join = has_room(&next)
                         && !forwarder.scripts.has_long_script()
                         && client.unchecked_stalls().is_none()
-                        && !client.is_abandoned();
+                        && !client.patience.is_abandoned();
                     match may_join && may_follow(shard, &oldest.item, &next) {
                         true => running.extend(submit(next)),
                         false => taken = Some(next),
@@ -102,6 +103,7 @@ pub(super) async fn run(
                     items.push(later.item);
                     tried.push(later.pending.await.into());
                 }
+                client.patience.note_wait(began);
                 return (conclude(forwarder, shard.id(), items, Attempt::new(tried, reflected)).left, taken);
             }
         }
