@@ -9,7 +9,9 @@ use crate::{
     faults::planted::Bug,
     report,
     runner::{
-        explore, invariant_table, meta, planted, shrink,
+        explore, invariant_table, meta,
+        planted::{self, Search},
+        shrink,
         single::{self, Output},
         subprocess,
     },
@@ -70,6 +72,7 @@ enum Command {
     /// Run many seeds, stop at the first failure and print its replay command.
     #[command(after_help = "Examples:
   weir-sim explore partition --seeds 0..50
+  weir-sim explore swarm --seeds 10000 --resume passed.txt --marks
   weir-sim explore all --seeds 1000 --resume passed.txt --coverage")]
     Explore {
         /// A scenario from `weir-sim list`, or `all`.
@@ -87,6 +90,9 @@ enum Command {
         /// Print fault coverage, and fail if a reachable combination of fault and crash point was missed.
         #[arg(long)]
         coverage: bool,
+        /// List the server's timeouts, bounds and rare branches that no seed reached (needs `--profile ci`).
+        #[arg(long)]
+        marks: bool,
         /// Plant a bug and search for a seed that detects it.
         #[arg(long = "break", value_name = "BUG")]
         bug: Option<Bug>,
@@ -138,13 +144,17 @@ enum Command {
     /// Bugs in the server need a build with debug assertions: build or install with `--profile ci`.
     #[command(after_help = "Examples:
   weir-sim planted
-  weir-sim planted fsync --seeds-max 20")]
+  weir-sim planted fsync --seeds-max 20
+  weir-sim planted --swarm 120")]
     Planted {
         /// Test only this bug.
         bug: Option<Bug>,
         /// Maximum number of seeds to try per bug.
         #[arg(long, default_value_t = 200)]
         seeds_max: u64,
+        /// Search with the swarm alone, for this many CPU seconds per bug. It must find 90% of those that one cluster can show.
+        #[arg(long, value_name = "SECONDS", conflicts_with = "seeds_max")]
+        swarm: Option<u32>,
         /// Number of seeds that must detect each bug. Raise it to see how reliably a bug is found.
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
         detections: u64,
@@ -193,15 +203,25 @@ pub(crate) fn run() -> ExitCode {
             single::run(scenario, seed, nodes, seconds, bug, &output)
         }
         Command::Replay { file, output } => single::replay(&file, &output),
-        Command::Explore { scenario, seeds, jobs: most, resume, coverage, bug } => {
-            explore::explore(explore::Args { scenario, seeds, jobs: jobs(most), bug, resume, coverage })
+        Command::Explore { scenario, seeds, jobs: most, resume, coverage, marks, bug } => {
+            explore::explore(explore::Args {
+                scenario,
+                seeds,
+                jobs: jobs(most),
+                bug,
+                resume,
+                coverage,
+                marks,
+            })
         }
         Command::Shrink { scenario, seed, out, bug } => shrink::shrink(scenario, seed, bug, out),
         Command::Meta { scenario, seeds, other, pause } => {
             meta::meta(scenario, seeds, other.as_deref(), pause)
         }
-        Command::Planted { bug, seeds_max, detections, jobs: most } => {
-            planted::run(bug, seeds_max, detections, jobs(most))
+        Command::Planted { bug, seeds_max, swarm, detections, jobs: most } => {
+            let search =
+                swarm.map_or(Search::Preset { seeds_max }, |cpu_seconds| Search::Swarm { cpu_seconds });
+            planted::run(bug, search, detections, jobs(most))
         }
         Command::Report(wanted) => report::report(&wanted),
         Command::Probe(wanted) => report::probe::probe(&wanted),

@@ -88,7 +88,12 @@ impl ClusterConfig {
             return replicas;
         }
         let five = self.nodes >= 5 && self.conditions.is_some_and(|conditions| conditions.five_replicas);
-        if five { 5 } else { self.nodes.min(3) }
+        match self.nodes {
+            _ if five => 5,
+            // Two replicas would survive no more failures than one.
+            ..3 => 1,
+            _ => 3,
+        }
     }
 
     /// A machine's memory for stream entries: one block, a few blocks, many, or the default. Four consecutive machines

@@ -43,11 +43,22 @@ pub(crate) struct Reports {
     pub(crate) sick: Option<Episode>,
     /// The nodes that have been sick.
     pub(crate) sick_so_far: BTreeSet<usize>,
+    /// Set by the runner: the machines on which no process runs, and since when.
+    pub(crate) down_since: BTreeMap<usize, Duration>,
+    /// When the latest status was requested, and what it had to complain about.
+    pub(crate) status: Option<(Duration, Option<String>)>,
     /// The client library has not finished its jobs.
     pub(crate) is_library_running: bool,
 }
 
 impl Reports {
+    pub(crate) fn note_down(&mut self, cluster: &Cluster) {
+        self.down_since.retain(|machine, _| !cluster.world.is_up(*machine));
+        for machine in (0..cluster.nodes()).filter(|machine| !cluster.world.is_up(*machine)) {
+            self.down_since.entry(machine).or_insert_with(|| cluster.world.now());
+        }
+    }
+
     pub(crate) fn set_sick(&mut self, episode: Option<Episode>) {
         self.sick = episode;
         self.sick_so_far.extend(episode.map(|episode| episode.node));
@@ -176,6 +187,22 @@ impl Monitor {
 }
 
 impl Cluster {
+    /// Whether every shard has a serving leader, and every running node knows it and can reach it.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.map().shards.iter().all(|shard| {
+            let leader = self.leader_of(shard.id.0).and_then(|index| self.node(index));
+            leader.is_some_and(|leader| {
+                leader.shards.get(shard.id).is_some_and(|replica| replica.serving())
+                    && self.running().all(|node| {
+                        node.topology
+                            .view()
+                            .live_leader(shard.id)
+                            .is_some_and(|known| known.number == leader.number())
+                    })
+            })
+        })
+    }
+
     /// Whether the leader of `shard` is going to hand it over to the preferred leader.
     pub(crate) fn awaits_handover(&self, shard: u32) -> bool {
         leader_of(self, shard).is_some_and(|(leader, _)| !leader.preferred)

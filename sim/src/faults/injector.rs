@@ -93,6 +93,8 @@ pub(crate) struct Injector {
     pub(crate) forwarded: bool,
     /// When the latest fault that may cost a leader began.
     pub(crate) last_fault: Option<Duration>,
+    /// The last time at which packets could be lost for good.
+    pub(crate) loses_packets_until: Option<Duration>,
     pub(crate) coverage: Coverage,
 }
 
@@ -123,6 +125,7 @@ impl Injector {
             aftermath: AFTERMATH,
             forwarded: false,
             last_fault: None,
+            loses_packets_until: None,
             coverage: Coverage::default(),
         }
     }
@@ -180,6 +183,9 @@ impl Injector {
         while let Some(at) = self.undo.iter().position(|(at, _)| *at <= now) {
             let (_, undo) = self.undo.remove(at);
             self.take_back(undo, cluster);
+        }
+        if self.patient.is_some() || cluster.world.loses_packets() {
+            self.loses_packets_until = Some(now);
         }
         if let Some(patient) = &mut self.patient {
             patient.act(&mut cluster.world);

@@ -95,6 +95,7 @@ pub(crate) mod standby_converges;
 pub(crate) mod standby_has_functions_and_users;
 pub(crate) mod standby_shows_source_states;
 pub(crate) mod standby_shows_whole_transactions;
+pub(crate) mod status_is_truthful;
 pub(crate) mod surface;
 pub(crate) mod suspects_are_limited;
 pub(crate) mod switchovers_repeat_no_timer;
@@ -155,7 +156,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 109] = [
+pub(crate) const WORDS: [(&str, &str); 110] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -216,6 +217,10 @@ pub(crate) const WORDS: [(&str, &str); 109] = [
     ),
     (bounds_are_kept::NAME, "queues and connection counts stay within their configured limits"),
     (no_transient_errors::NAME, "without a fault or an operation, no client gets TRYAGAIN or CLUSTERDOWN"),
+    (
+        status_is_truthful::NAME,
+        "the status is not healthy while a member is down, and is healthy after recovery",
+    ),
     (nothing_panics::NAME, "no task of a node panics"),
     (heals_in_time::NAME, "after the faults every key is written again within ten election timeouts"),
     (

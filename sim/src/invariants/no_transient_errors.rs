@@ -15,6 +15,10 @@ pub(crate) fn is_transient(error: &str) -> bool {
 #[derive(Default)]
 pub(crate) struct Health {
     excused_until: Duration,
+    /// The end of the longest recovery that the faults so far may need.
+    recovers_by: Duration,
+    /// The last time at which a fault was active, or a node knew no serving leader of a shard during a recovery.
+    unsettled_at: Duration,
 }
 
 impl Health {
@@ -23,12 +27,28 @@ impl Health {
         self.excused_until = self.excused_until.max(until);
     }
 
-    /// Checks a transient error that a client has just received.
-    pub(crate) fn check(&self, now: Duration, error: &str) -> Result<(), Evidence> {
-        if now <= self.excused_until {
+    /// Records a fault or an operation that was active `at` a time. It excuses errors until the cluster has settled, which must
+    /// be by `limit`.
+    pub(crate) fn excuse_until_settled(&mut self, at: Duration, limit: Duration) {
+        self.recovers_by = self.recovers_by.max(limit);
+        self.note_unsettled(at);
+    }
+
+    pub(crate) fn is_recovering(&self, now: Duration) -> bool {
+        now <= self.recovers_by
+    }
+
+    pub(crate) fn note_unsettled(&mut self, at: Duration) {
+        self.unsettled_at = self.unsettled_at.max(at);
+    }
+
+    /// Checks a transient error that a client has just received. It may have been on its way for `grace`.
+    pub(crate) fn check(&self, now: Duration, grace: Duration, error: &str) -> Result<(), Evidence> {
+        let healthy_since = self.excused_until.max(self.recovers_by.min(self.unsettled_at + grace));
+        if now <= healthy_since {
             return Ok(());
         }
-        Err(evidence!("the cluster has been healthy since {:?}, but {error}", self.excused_until))
+        Err(evidence!("the cluster has been healthy since {healthy_since:?}, but {error}"))
     }
 }
 
@@ -42,7 +62,22 @@ mod tests {
         assert!(is_transient(error) && !is_transient("MOVED 1 n1:6379"));
         health.excuse(Duration::from_secs(5));
         health.excuse(Duration::from_secs(2));
-        assert!(health.check(Duration::from_secs(4), error).is_ok());
-        assert!(health.check(Duration::from_secs(6), error).is_err());
+        assert!(health.check(Duration::from_secs(4), Duration::ZERO, error).is_ok());
+        assert!(health.check(Duration::from_secs(6), Duration::ZERO, error).is_err());
+    }
+
+    #[test]
+    fn a_fault_excuses_errors_only_until_the_cluster_has_settled() {
+        let (mut health, at) = (Health::default(), Duration::from_secs);
+        health.excuse_until_settled(at(10), at(19));
+        assert!(
+            health.check(at(11), at(1), "TRYAGAIN").is_ok()
+                && health.check(at(12), at(1), "TRYAGAIN").is_err()
+        );
+        health.note_unsettled(at(19));
+        assert!(
+            health.check(at(19), at(1), "TRYAGAIN").is_ok()
+                && health.check(at(20), at(1), "TRYAGAIN").is_err()
+        );
     }
 }

@@ -14,13 +14,18 @@ use clap::ValueEnum;
 
 use crate::{
     faults::{coverage::Coverage, planted::Bug},
-    runner::subprocess::{self, RunResult},
+    runner::{
+        marks,
+        subprocess::{self, RunResult},
+    },
     scenarios::Scenario,
 };
 
 /// The time between two progress lines when the output is not a terminal.
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 const BAR: usize = 30;
+/// Begins the lines of the resume file that name a mark.
+const MARK_PREFIX: &str = "mark ";
 
 /// What to explore.
 pub(crate) struct Args {
@@ -29,10 +34,12 @@ pub(crate) struct Args {
     pub(crate) seeds: Range<u64>,
     pub(crate) jobs: usize,
     pub(crate) bug: Option<Bug>,
-    /// A file that lists the seeds that passed, so that a later invocation skips them.
+    /// A file that lists the seeds that passed and the marks that they reached, so that a later invocation continues.
     pub(crate) resume: Option<PathBuf>,
     /// Print the table of coverage and fail on an empty cell.
     pub(crate) coverage: bool,
+    /// List the marks that no seed reached.
+    pub(crate) marks: bool,
 }
 
 /// Why a seed range or a scenario name is invalid.
@@ -71,6 +78,10 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
         eprintln!("{error}");
         return ExitCode::from(2);
     }
+    if wanted.marks && !cfg!(debug_assertions) {
+        eprintln!("release builds have no marks; build or install weir-sim with `--profile ci`");
+        return ExitCode::from(2);
+    }
     let clean = match &wanted.resume {
         Some(path) => read_clean(path),
         None => BTreeSet::new(),
@@ -92,6 +103,8 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
         .collect();
     let mut progress = Progress::new(work.len());
     let mut coverage = Coverage::default();
+    let mut reached: BTreeSet<String> =
+        clean.iter().filter_map(|line| line.strip_prefix(MARK_PREFIX)).map(str::to_owned).collect();
     let mut failed = false;
     let end = subprocess::all(
         work,
@@ -101,9 +114,13 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
             coverage.add(&told.coverage);
             if told.violations.is_empty() {
                 if let Some(file) = &mut keep {
+                    for mark in told.marks.difference(&reached) {
+                        let _ = writeln!(file, "{MARK_PREFIX}{mark}");
+                    }
                     let _ = writeln!(file, "{}", line_of(*scenario, *seed));
                 }
                 progress.clean(&told);
+                reached.extend(told.marks);
                 return true;
             }
             progress.end();
@@ -125,6 +142,12 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
     println!("{}", progress.summary(wanted.jobs));
     if let Some(events) = coverage.events() {
         println!("{events}");
+    }
+    if let Some(summary) = marks::summary(&reached) {
+        println!("{summary}");
+    }
+    if wanted.marks {
+        print!("\n{}", marks::table(&reached));
     }
     if wanted.coverage {
         println!("\n{}", coverage.table());

@@ -24,11 +24,11 @@ use crate::{
         log_matching::{self, Logs},
         mixed_pipelines_keep_order,
         no_transient_errors::{self, Health},
-        one_lease_holder, replicas_converge, settings_converge, surface,
+        one_lease_holder, replicas_converge, settings_converge, status_is_truthful, surface,
     },
     operator::Operator,
     runner::{Options, Verdict, overview},
-    scenarios::{Scenario, plan::Plan},
+    scenarios::plan::Plan,
     workload::{self, GROUPS, Phase, Stage, client::Client, keys_of_every_shard, recorder::Recorder},
     world::{
         World,
@@ -153,12 +153,9 @@ impl Run {
             crowd: plan.crowd,
             shards: plan.shards,
             replicas: if operator.is_some() { cluster.nodes() } else { cluster.config.replicas() },
-            patience_max: if operator.is_some() || plan.scenario == Scenario::ColdStreams {
-                Duration::from_secs(1)
-            } else {
-                Duration::MAX
-            },
-            all_replicas_return: plan.scenario == Scenario::Wait,
+            patience_max: (plan.crowd.patience_ms_max.or_else(|| operator.is_some().then_some(1000)))
+                .map_or(Duration::MAX, Duration::from_millis),
+            all_replicas_return: plan.do_all_replicas_return(),
             conditions,
             write_time: conditions.map_or(Duration::ZERO, |conditions| conditions.write_time()),
             reports: Rc::default(),
@@ -188,6 +185,9 @@ impl Run {
         if plan.crowd.library {
             let env = cluster.world.bare_env(SimDisk::new(plan.seed));
             cluster.world.add_client("jobs", workload::library::run(stage.clone(), env));
+        }
+        if plan.crowd.checks_status {
+            cluster.world.add_client("status", workload::status::run(stage.clone()));
         }
         // The plan's faults start with the workload, so this injector has none.
         let injector = Injector::new(Vec::new(), Duration::ZERO, stage.cuts.clone(), stage.recorder.clone());
@@ -253,6 +253,7 @@ impl Run {
         self.converge()?;
         self.converge_settings()?;
         self.repair_block_files()?;
+        self.await_healthy_status()?;
         self.audit()
     }
 
@@ -272,6 +273,9 @@ impl Run {
         }
         self.injector.act(&mut self.cluster);
         self.stage.reports.borrow_mut().set_sick(self.injector.episode());
+        if self.plan.crowd.checks_status {
+            self.stage.reports.borrow_mut().note_down(&self.cluster);
+        }
         if self.plan.crowd.bystanders {
             self.health_watch.check(&self.cluster, self.injector.episode())?;
         }
@@ -289,20 +293,28 @@ impl Run {
         let (now, recovery) = (self.cluster.world.now(), self.injector.recovery_max());
         // Some faults take no time.
         if let Some(began) = self.injector.last_fault {
-            self.health.excuse(began + recovery);
+            self.health.excuse_until_settled(began, began + recovery);
+        }
+        if let Some(until) = self.injector.loses_packets_until {
+            self.health.excuse(until + recovery);
         }
         // Other planted bugs count as faults, so that their own invariants have to find them.
         let is_broken =
             self.plan.bug.is_some_and(|bug| bug != Bug::Server(weir_env::planted::Bug::VersionAfterExpiry));
         if is_broken || self.injector.is_active() || self.operator.as_ref().is_some_and(Operator::is_active) {
-            self.health.excuse(now + recovery);
+            self.health.excuse_until_settled(now, now + recovery);
         } else if (0..self.plan.shards).any(|shard| self.cluster.awaits_handover(shard))
             || self.stage.phase.get() < Phase::Work
         {
             self.health.excuse(now + HANDOVER_MAX + self.stage.write_time * 2);
         }
+        if self.health.is_recovering(now) && !self.cluster.is_settled() {
+            self.health.note_unsettled(now);
+        }
         let Some(error) = self.stage.recorder.take_transient_error() else { return Ok(()) };
-        self.health.check(now, &error).map_err(|text| self.cluster.violation(no_transient_errors::NAME, text))
+        self.health
+            .check(now, HANDOVER_MAX + self.stage.write_time * 2, &error)
+            .map_err(|text| self.cluster.violation(no_transient_errors::NAME, text))
     }
 
     /// Runs the workload while the plan's faults are injected.
@@ -417,6 +429,33 @@ impl Run {
         }
         self.injector.coverage.count_events("block files", self.cluster.block_files());
         Ok(())
+    }
+
+    /// Waits for a healthy status, unless a member stays down, a node may be full, or cluster time may be ahead of the clocks.
+    fn await_healthy_status(&mut self) -> Result<(), Violation> {
+        let (from, map) = (self.cluster.world.now(), self.cluster.map());
+        let is_running = |number| {
+            self.cluster.machine_of(&map, number).is_some_and(|index| self.cluster.world.is_up(index))
+        };
+        if !self.plan.crowd.checks_status
+            || self.plan.limits.is_some()
+            || self.plan.has_clock_jumps()
+            || !map.nodes.iter().all(|node| is_running(node.number))
+        {
+            return Ok(());
+        }
+        loop {
+            let latest = self.stage.reports.borrow().status.clone().filter(|(began, _)| *began >= from);
+            match latest {
+                Some((_, None)) => return Ok(()),
+                latest if self.cluster.world.now() > from + status_is_truthful::WITHIN => {
+                    let text = latest.and_then(|(_, complaint)| complaint);
+                    let text = text.unwrap_or_else(|| "no node has reported a status".to_owned());
+                    return Err(self.cluster.violation(status_is_truthful::NAME, text));
+                }
+                _ => self.step()?,
+            }
+        }
     }
 
     /// Reads every node's log from a copy of its disk, with the real recovery, and compares.

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 125] = [
+const TOPICS: [(&str, &str); 126] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -105,6 +105,7 @@ const TOPICS: [(&str, &str); 125] = [
     ("locks_last_their_ttl", "standby"),
     ("heals_in_time", "recovery"),
     ("shards_serve_soon", "recovery"),
+    ("status_is_truthful", "recovery"),
     ("replicas_converge", "recovery"),
     ("settings_converge", "recovery"),
     ("equal_state_at_equal_index", "replication"),

@@ -10,6 +10,7 @@ pub(crate) mod explore;
 mod failure;
 mod full_cluster;
 pub(crate) mod invariant_table;
+mod marks;
 pub(crate) mod meta;
 mod overview;
 pub(crate) mod planted;

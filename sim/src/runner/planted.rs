@@ -1,6 +1,6 @@
 //! `weir-sim planted`: verifies that each planted bug is detected by the expected scenario and invariants.
 
-use std::{collections::BTreeSet, process::ExitCode};
+use std::{collections::BTreeSet, process::ExitCode, time::Instant};
 
 use clap::ValueEnum;
 use weir_env::planted::Bug as ServerBug;
@@ -297,21 +297,48 @@ impl Bug {
     }
 }
 
+/// Where and for how long each bug is searched.
+#[derive(Clone, Copy)]
+pub(crate) enum Search {
+    /// With the bug's own scenario.
+    Preset {
+        seeds_max: u64,
+    },
+    Swarm {
+        cpu_seconds: u32,
+    },
+}
+
+/// The share of the bugs that the swarm must find.
+const SWARM_PERCENT_MIN: usize = 90;
+
 /// Plants each bug and looks for `detections` seeds that catch it.
-pub(crate) fn run(only: Option<Bug>, seeds_max: u64, detections: u64, jobs: usize) -> ExitCode {
-    let bugs: Vec<Bug> = only.map_or_else(|| Bug::value_variants().to_vec(), |bug| vec![bug]);
+pub(crate) fn run(only: Option<Bug>, search: Search, detections: u64, jobs: usize) -> ExitCode {
+    let (seeds_max, cpu_seconds, percent_min) = match search {
+        Search::Preset { seeds_max } => (seeds_max, None, 100),
+        Search::Swarm { cpu_seconds } => (u64::MAX, Some(f64::from(cpu_seconds)), SWARM_PERCENT_MIN),
+    };
+    let is_searched = |bug: &Bug| cpu_seconds.is_none() || bug.scenario() != Scenario::Standby;
+    let all = || Bug::value_variants().iter().copied().filter(is_searched).collect();
+    let bugs: Vec<Bug> = only.map_or_else(all, |bug| vec![bug]);
     if let Err(error) = bugs.iter().try_for_each(|bug| bug.check_available()) {
         eprintln!("{error}");
         return ExitCode::from(2);
     }
     println!("{:<28}{:<22}{:>6}  caught by", "bug", "scenario", "seeds");
-    let mut missed = 0;
+    let (total, mut missed) = (bugs.len(), 0);
+    // Where the system does not report CPU time, all jobs are taken to be busy.
+    let started = Instant::now();
+    let cpu =
+        || subprocess::cpu_of_children().unwrap_or_else(|| started.elapsed().as_secs_f64() * jobs as f64);
     for bug in bugs {
+        let scenario = if cpu_seconds.is_some() { Scenario::Swarm } else { bug.scenario() };
+        let cpu_end = cpu_seconds.map(|seconds| cpu() + seconds);
         let (mut tried, mut caught, mut wrong) = (0, Vec::new(), BTreeSet::new());
         let end = subprocess::all(
-            1..=seeds_max,
+            (1..=seeds_max).take_while(|_| cpu_end.is_none_or(|end| cpu() < end)),
             jobs,
-            |seed| subprocess::one_seed(bug.scenario(), *seed, Some(bug)),
+            |seed| subprocess::one_seed(scenario, *seed, Some(bug)),
             |_, told| {
                 tried += 1;
                 let broken: BTreeSet<String> =
@@ -326,14 +353,17 @@ pub(crate) fn run(only: Option<Bug>, seeds_max: u64, detections: u64, jobs: usiz
             return ExitCode::from(2);
         }
         let enough = caught.len() as u64 >= detections;
-        missed += u32::from(!enough);
+        missed += usize::from(!enough);
         let by = match caught.first() {
             Some(invariant) if enough => invariant.clone(),
             Some(_) => format!("ONLY {} OF {detections} TIMES", caught.len()),
             None if wrong.is_empty() => "NOT CAUGHT".to_owned(),
             None => format!("ONLY {}", Vec::from_iter(wrong).join(", ")),
         };
-        println!("{:<28}{:<22}{tried:>6}  {by}", bug.name(), bug.scenario().name());
+        println!("{:<28}{:<22}{tried:>6}  {by}", bug.name(), scenario.name());
     }
-    if missed == 0 { ExitCode::SUCCESS } else { ExitCode::from(1) }
+    if total > 1 {
+        println!("caught {} of {total} bugs", total - missed);
+    }
+    if 100 * (total - missed) >= percent_min * total { ExitCode::SUCCESS } else { ExitCode::from(1) }
 }

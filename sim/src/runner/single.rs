@@ -1,6 +1,7 @@
 //! `weir-sim run` and `weir-sim replay`: one run in this process.
 
 use std::{
+    collections::BTreeSet,
     io::Write,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -127,6 +128,7 @@ fn exit_on_panic(replay: String, json: bool) {
                 simulated_ms: 0,
                 healed_ms: None,
                 coverage: Coverage::default(),
+                marks: BTreeSet::new(),
                 report,
             };
             println!("{}", serde_json::to_string(&told).unwrap_or_default());

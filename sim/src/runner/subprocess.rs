@@ -2,6 +2,7 @@
 //! node drops its tasks, so runs that share a process are not reproducible.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::Path,
     process::{Child, Command, ExitStatus, Stdio},
@@ -37,6 +38,9 @@ pub(crate) struct RunResult {
     /// Time from the end of the faults until every key was written again.
     pub(crate) healed_ms: Option<u64>,
     pub(crate) coverage: Coverage,
+    /// The places of the marks that it reached.
+    #[serde(default)]
+    pub(crate) marks: BTreeSet<String>,
     /// The description of a failure, for a human reader.
     pub(crate) report: String,
 }
@@ -62,6 +66,7 @@ impl RunResult {
             simulated_ms: millis(verdict.simulated),
             healed_ms: verdict.healed.map(millis),
             coverage: verdict.coverage.clone(),
+            marks: super::marks::reached(),
             report: if failed { crate::runner::failure::failure(verdict) } else { String::new() },
         }
     }
@@ -165,6 +170,7 @@ impl Ended {
             simulated_ms: 0,
             healed_ms: None,
             coverage: Coverage::default(),
+            marks: BTreeSet::new(),
         }
     }
 }

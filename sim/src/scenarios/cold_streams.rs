@@ -24,6 +24,7 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         scratchers: 0,
         trimmers: 2,
         pause_ms_max: 200,
+        patience_ms_max: Some(1000),
         ..plan.crowd
     };
     plan.set("stream-node-max-entries", rng.random_range(2..=BLOCK_ENTRIES_MAX));

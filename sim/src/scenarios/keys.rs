@@ -13,7 +13,7 @@ use crate::{
     world::pick,
 };
 
-pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
+fn start<'a>(plan: &'a mut Plan, rng: &'a mut StdRng) -> Builder<'a> {
     let mut script = Builder::new(plan, rng, 3);
     script.fault_ms_max = 600;
     script.plan.shards = 1;
@@ -32,13 +32,14 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     script.plan.clock_offset_ms = script.rng.random_range(58_000..59_400);
     script.plan.set("stream-node-max-entries", script.rng.random_range(2..=4));
     script.plan.set("snapshot-log-bytes", pick(script.rng, &[2048, 4096, 8192]));
+    script
+}
+
+pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
+    let mut script = start(plan, rng);
     match script.rng.random_range(0..23u32) {
         0..3 => reshard::move_slots(&mut script),
-        3..6 => {
-            script.plan.crowd.true_time_rates = true;
-            step_clocks(&mut script);
-            script.sleep(1800..2200);
-        }
+        3..6 => check_rates_through_step(&mut script),
         // A node that restarts cannot tell the step from downtime, so rates hold only in cluster time.
         6 | 7 => {
             step_clocks(&mut script);
@@ -52,6 +53,19 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
         }
     }
     script.push(Action::Converge);
+}
+
+/// Only the runs whose one fault is a step of all clocks.
+pub(super) fn draw_clock_step(plan: &mut Plan, rng: &mut StdRng) {
+    let mut script = start(plan, rng);
+    check_rates_through_step(&mut script);
+    script.push(Action::Converge);
+}
+
+fn check_rates_through_step(script: &mut Builder) {
+    script.plan.crowd.true_time_rates = true;
+    step_clocks(script);
+    script.sleep(1800..2200);
 }
 
 fn fail(script: &mut Builder, outages: u32) {

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     cluster::{ClusterConfig, Limits},
     faults::{Fault, Planned, planted::Bug},
-    operator::script::{Script, ScriptError},
+    operator::script::{Action, Script, ScriptError},
     scenarios::Scenario,
     workload::{Crowd, Mix},
-    world::conditions::Conditions,
+    world::{conditions::Conditions, sickness::Sickness},
 };
 
 /// The version of the plan file format. Raise it when an older file would give a different run, or become invalid.
@@ -114,6 +114,8 @@ impl Plan {
                 bystanders: false,
                 late_requests: false,
                 library: false,
+                checks_status: false,
+                patience_ms_max: None,
                 pollers: 0,
                 cross_checkers: 0,
                 pipeliners: 0,
@@ -170,6 +172,24 @@ impl Plan {
         });
         let codes = [fills_disk.then_some("OOM"), limits_blocking.then_some("ERR")];
         codes.into_iter().flatten().map(str::to_owned).collect()
+    }
+
+    /// Whether every replica runs, can be reached and syncs its writes once the faults have ended.
+    pub(crate) fn do_all_replicas_return(&self) -> bool {
+        let is_lasting = |planned: &Planned| {
+            matches!(
+                planned.fault,
+                Fault::Damage { .. } | Fault::Wipe { .. } | Fault::Sick { sickness: Sickness::LostFiles, .. }
+            )
+        };
+        self.operator.is_none() && self.conditions.is_none() && !self.faults.iter().any(is_lasting)
+    }
+
+    pub(crate) fn has_clock_jumps(&self) -> bool {
+        let is_jump = |fault: &Fault| matches!(fault, Fault::ClockJump { .. });
+        let mut actions = self.operator.iter().flat_map(|script| &script.actions);
+        self.faults.iter().any(|planned| is_jump(&planned.fault))
+            || actions.any(|action| matches!(action, Action::Inject(fault) if is_jump(fault)))
     }
 
     /// The cluster that this plan runs on.

@@ -106,9 +106,12 @@ pub(crate) struct Crowd {
     /// Clients that give up on requests, and workers that stay blocked throughout. Only for plans without crashes.
     #[serde(default)]
     pub(crate) late_requests: bool,
-    /// The client library's producer and worker.
+    /// The client library's producer, queue and workers.
     #[serde(default)]
     pub(crate) library: bool,
+    /// Asks for the cluster's status during and after the faults.
+    #[serde(default)]
+    pub(crate) checks_status: bool,
     /// Poll empty streams of their own.
     #[serde(default)]
     pub(crate) pollers: usize,
@@ -118,6 +121,9 @@ pub(crate) struct Crowd {
     /// All but readers of followers know no cluster: they ask any node's plain port.
     #[serde(default)]
     pub(crate) plain: bool,
+    /// Limits the timeouts of clients, so that a lost reply does not idle one for most of a short run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) patience_ms_max: Option<u64>,
     /// Longest pause between two calls of a client, in milliseconds.
     pub(crate) pause_ms_max: u64,
 }

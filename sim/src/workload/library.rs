@@ -1,20 +1,25 @@
-//! The client library at its default options: a `Producer`, and a `Worker` that commits one output for each job.
+//! The client library at its default options: a `Producer`, a `Worker` that commits one output for each job, and a `Queue`
+//! whose jobs have results.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
-use weir_client::{Appended, Client, EntryId, Error, Options, Worker};
+use weir_client::{Appended, Client, Delivery, EntryId, Error, JobError, NewJob, Options, Worker};
 use weir_env::Env;
 use weir_resp::ErrorKind;
 
 use super::{Phase, Stage, client::plain_address};
-use crate::invariants::outputs_appear_once;
+use crate::invariants::{outputs_appear_once, records_end_once};
 
 const JOBS: &str = "{library}:jobs";
 const OUTPUTS: &str = "{library}:outputs";
+const RECORDED: &str = "{library}:recorded";
 const GROUP: &str = "workers";
 const POLL: Duration = Duration::from_millis(50);
+const RESULT_WAIT: Duration = Duration::from_secs(20);
+/// The default time for which the record of an ended job is kept.
+const RECORD_LIFE: Duration = Duration::from_secs(100);
 const HANDLER_TIME: Duration = Duration::from_millis(5);
 
 /// Runs on a host of its own until every job has its output.
@@ -23,19 +28,53 @@ pub(crate) async fn run(stage: Stage, env: Env) -> turmoil::Result {
     while stage.phase.get() < Phase::Work {
         sleep(POLL).await;
     }
-    if let Err(error) = produce_and_work(&stage, env).await {
+    if let Err(error) = use_library(&stage, env).await {
         stage.recorder.violation("errors_are_expected", format!("the client library failed: {error}"));
     }
     stage.reports.borrow_mut().is_library_running = false;
     Ok(())
 }
 
-async fn produce_and_work(stage: &Stage, env: Env) -> Result<(), Error> {
+async fn use_library(stage: &Stage, env: Env) -> Result<(), Error> {
     let address =
         |(address, _): &(String, _)| if stage.crowd.plain { plain_address(address) } else { address.clone() };
     let (nodes, options) = (Vec::from_iter(stage.nodes.iter().map(address)), Options::default().env(env));
     let client = insist(async || Client::connect_with(nodes.clone(), options.clone()).await).await?;
-    let worker = insist(async || start_worker(&client).await).await?;
+    tokio::try_join!(produce_and_work(stage, &client), submit_and_await(stage, &client)).map(drop)
+}
+
+/// Submits jobs with records, of which each returns its own ID.
+async fn submit_and_await(stage: &Stage, client: &Client) -> Result<(), Error> {
+    let worker = insist(async || {
+        create_group(client, RECORDED).await?;
+        let run =
+            async |delivery: Delivery| delivery.record_id().map(str::to_owned).ok_or("the job has no record");
+        client.worker(RECORDED, GROUP, "w").concurrency(4).run_with_results(run).await
+    })
+    .await?;
+    let (queue, mut handles) = (client.queue(RECORDED), Vec::new());
+    while stage.phase.get() < Phase::Heal {
+        let id = format!("job{}", handles.len());
+        handles.push(insist(async || queue.submit(NewJob::new(&()).id(&id)).await).await?);
+        sleep(Duration::from_millis(stage.crowd.pause_ms_max)).await;
+    }
+    for handle in &handles {
+        match handle.result::<String>(RESULT_WAIT).await {
+            Ok(result) if result == handle.id() => {}
+            // Its record has been kept for as long as the stream promises.
+            Err(JobError::NotFound(_) | JobError::ResultDiscarded(_))
+                if stage.trace.precise_now() > RECORD_LIFE => {}
+            other => {
+                stage.recorder.violation(records_end_once::NAME, format!("{} has {other:?}", handle.id()))
+            }
+        }
+    }
+    stage.recorder.count_events("results of the client library", handles.len() as u64);
+    worker.stop().await.map(drop)
+}
+
+async fn produce_and_work(stage: &Stage, client: &Client) -> Result<(), Error> {
+    let worker = insist(async || start_worker(client).await).await?;
     let producer = insist(async || client.producer(JOBS).open().await).await?;
 
     let (mut rng, mut sent) = (StdRng::seed_from_u64(stage.seed), Vec::<Appended>::new());
@@ -79,14 +118,18 @@ async fn produce_and_work(stage: &Stage, env: Env) -> Result<(), Error> {
     Ok(())
 }
 
-async fn start_worker(client: &Client) -> Result<Worker, Error> {
-    let create = client.raw("XGROUP CREATE").key(JOBS).args([GROUP, "0", "MKSTREAM"]);
+async fn create_group(client: &Client, stream: &str) -> Result<(), Error> {
+    let create = client.raw("XGROUP CREATE").key(stream).args([GROUP, "0", "MKSTREAM"]);
     if let Err(error) = create.query::<()>().await
         && error.server().is_none_or(|reply| ErrorKind::of(&reply.to_string()) != ErrorKind::GroupExists)
     {
         return Err(error);
     }
-    client.raw("XGROUP POLICY").key(JOBS).args([GROUP, "ACKWAIT", "2s"]).query::<()>().await?;
+    client.raw("XGROUP POLICY").key(stream).args([GROUP, "ACKWAIT", "2s"]).query::<()>().await
+}
+
+async fn start_worker(client: &Client) -> Result<Worker, Error> {
+    create_group(client, JOBS).await?;
     let writer = client.clone();
     let worker = client.worker(JOBS, GROUP, "w").concurrency(4).run(move |delivery| {
         let output = writer.xadd(OUTPUTS).field("job", delivery.entry.id).call();

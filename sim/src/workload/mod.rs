@@ -39,6 +39,7 @@ mod repeater;
 mod replies;
 mod restorer;
 mod scratcher;
+pub(crate) mod status;
 mod surface;
 mod taker;
 mod tenant;

@@ -289,6 +289,12 @@ impl World {
         self.nodes[index].power == Power::On
     }
 
+    /// Whether a cut or a machine without power drops packets.
+    pub(crate) fn loses_packets(&self) -> bool {
+        self.cuts.values().any(|(_, how)| *how == Loss::Lost)
+            || self.nodes.iter().any(|node| node.power == Power::Off)
+    }
+
     /// Whether the node runs, was killed, or has lost power.
     pub(crate) fn power(&self, index: usize) -> Power {
         self.nodes[index].power

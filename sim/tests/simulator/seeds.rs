@@ -64,6 +64,20 @@ fn all_features_work_together() {
 }
 
 #[test]
+#[cfg(debug_assertions)]
+fn a_resumed_sweep_remembers_the_marks_that_it_has_reached() {
+    let dir = scratch();
+    let file = dir.path().join("passed").to_string_lossy().into_owned();
+    let unreached = || {
+        let report = expect_status(0, &["explore", "wal", "--seeds", "1..3", "--resume", &file, "--marks"]);
+        report[report.find("reached ").expect("a summary of the marks")..].to_owned()
+    };
+    let first = unreached();
+    assert!(first.contains("migration is done") && !first.starts_with("reached 0 "), "{first}");
+    assert_eq!(unreached(), first);
+}
+
+#[test]
 fn a_cluster_survives_crashes() {
     passes("failover", "1..2");
 }

@@ -1,8 +1,10 @@
 //! A generator whose seeds each draw their own subset of workloads, faults, operations and settings.
 //!
 //! Leaving features out finds more than turning all on, because features mask each other. Sizes and times are drawn on a
-//! logarithmic scale. Each workload names the [`Hazard`]s that its checker cannot judge, and no other part brings those.
+//! logarithmic scale. Each part names the [`Hazard`](hazard::Hazard)s that it brings and those that it cannot bear, and a seed
+//! combines only parts that agree.
 
+mod environments;
 mod faults;
 mod hazard;
 mod operations;
@@ -11,19 +13,25 @@ mod workloads;
 
 use rand::{Rng, rngs::StdRng};
 
+use self::{hazard::Hazards, workloads::Workload};
 use super::plan::Plan;
-use crate::world::pick;
-
-/// Small clusters are the most common, and their runs the cheapest.
-const NODES: [usize; 24] = [1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 5, 6, 7, 8, 9];
 
 pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
-    (plan.nodes, plan.shards) = (*pick(rng, &NODES), *pick(rng, &[1, 1, 2, 2, 3]));
-    settings::draw(plan, rng);
-    let mut excluded = workloads::draw(plan, rng);
-    if rng.random_bool(0.3) {
-        operations::draw(plan, &mut excluded, rng);
+    let mut hazards = Hazards::default();
+    let has_faults = environments::draw(plan, &mut hazards, rng);
+    // The first workloads restrict the faults, and the faults restrict the others. Otherwise either the workloads that bear
+    // few faults, or the faults that few workloads bear, would be rare.
+    let mut chosen: Vec<&Workload> = Vec::new();
+    workloads::choose(&mut chosen, rng.random_range(1..=2), plan, &mut hazards, rng);
+    let operation = if has_faults { operations::choose(plan, &mut hazards, rng) } else { None };
+    let kinds = if has_faults { faults::choose(&chosen, plan, &mut hazards, rng) } else { Vec::new() };
+    workloads::choose(&mut chosen, rng.random_range(0..=6), plan, &mut hazards, rng);
+
+    workloads::add(&chosen, plan, &hazards, rng);
+    if let Some(operation) = operation {
+        operation.add(plan, &hazards, rng);
     }
-    faults::draw(plan, &excluded, rng);
+    faults::add(&kinds, plan, &hazards, rng);
+    plan.crowd.checks_status = rng.random();
     workloads::limit_calls(plan);
 }

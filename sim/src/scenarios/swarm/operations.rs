@@ -4,7 +4,7 @@ use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 use weir_admin::Operation;
 
 use super::hazard::{
-    Hazard::{self, Crash, FullDisk, LostNode, Membership, Migration, SilentToClients},
+    Hazard::{self, Crash, FullDisk, LostNode, Membership, Migration, OlderLevel, SilentToClients},
     Hazards,
 };
 use crate::{
@@ -63,25 +63,31 @@ const KINDS: &[Kind] = &[
     },
 ];
 
-/// Adds an operation with faults at its steps, unless it has an `excluded` hazard. Then excludes those that it cannot bear.
-pub(super) fn draw(plan: &mut Plan, excluded: &mut Hazards, rng: &mut StdRng) {
-    let possible: Vec<&Kind> = KINDS
-        .iter()
-        .filter(|kind| plan.nodes >= kind.nodes_min && !excluded.contains(&kind.hazard))
-        .collect();
-    let Some(kind) =
-        possible.choose(rng).filter(|_| !excluded.contains(&Crash) && !excluded.contains(&SilentToClients))
-    else {
-        return;
-    };
-    let mut script = Builder::extending(plan, rng);
-    script.sleep(300..2000);
-    // Older levels have no guards.
-    if script.plan.crowd.guarded_workers == 0 && !script.plan.crowd.library && script.rng.random_bool(0.2) {
-        script.start_at_older_level();
-        all_features::finalize(&mut script);
+/// The operation of a plan.
+pub(super) struct Chosen(&'static Kind);
+
+/// Sometimes chooses an operation that agrees with the other parts.
+pub(super) fn choose(plan: &Plan, hazards: &mut Hazards, rng: &mut StdRng) -> Option<Chosen> {
+    let kind = KINDS.choose(rng).filter(|kind| plan.nodes >= kind.nodes_min && rng.random_bool(0.25))?;
+    if !hazards.admit(&[kind.hazard, Crash, SilentToClients], &[LostNode, FullDisk]) {
+        return None;
     }
-    (kind.add)(&mut script);
-    script.push(Action::Converge);
-    excluded.extend([LostNode, FullDisk]);
+    if rng.random_bool(0.2) {
+        hazards.admit(&[OlderLevel], &[]);
+    }
+    Some(Chosen(kind))
+}
+
+impl Chosen {
+    /// Adds the operation, with faults at its steps.
+    pub(super) fn add(&self, plan: &mut Plan, hazards: &Hazards, rng: &mut StdRng) {
+        let mut script = Builder::extending(plan, rng);
+        script.sleep(300..2000);
+        if hazards.has(OlderLevel) {
+            script.start_at_older_level();
+            all_features::finalize(&mut script);
+        }
+        (self.0.add)(&mut script);
+        script.push(Action::Converge);
+    }
 }
