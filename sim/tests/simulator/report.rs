@@ -116,7 +116,7 @@ fn a_leader_crash_costs_its_lease_and_less_than_a_random_timeout_more() {
 }
 
 #[test]
-fn a_rolling_restart_costs_less_than_a_failover_and_the_plain_port_adds_a_hop() {
+fn a_rolling_restart_costs_less_than_a_failover() {
     let spec = [
         SMALL.replace("producers = 1", "producers = 3\nclient = \"at-least-once\""),
         "[[event]]\nat-s = 0.2\nkind = \"rolling-restart\"\ndown-s = 0.5\n".to_owned(),
@@ -135,7 +135,16 @@ fn a_rolling_restart_costs_less_than_a_failover_and_the_plain_port_adds_a_hop() 
             "{text}"
         );
     }
-    assert!(of(1, "appends/p50_ms") > of(0, "appends/p50_ms") + 0.5, "{text}");
+}
+
+/// Without restarts, two of the three producers stay on a follower.
+#[test]
+fn the_plain_port_adds_a_hop() {
+    let spec = SMALL.replace("producers = 1", "producers = 3").replace("rtt-ms = 1", "rtt-ms = 8");
+    let spec = [spec, variant("client", ""), variant("plain", "port = \"plain\"")];
+    let Report { text, json, .. } = report(0, &spec.concat(), &[]);
+    let p50_ms = |variant: u32| number(&json, &format!("/variants/{variant}/appends/p50_ms"));
+    assert!(p50_ms(1) > p50_ms(0) + 4.0, "{text}");
 }
 
 #[test]
