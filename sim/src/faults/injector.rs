@@ -428,6 +428,9 @@ impl Injector {
             Fault::Sick { who, sickness, .. } => {
                 let node = find(*who, cluster).filter(|node| self.patient.is_none() && self.may_lose(*node));
                 let Some(node) = node else { return false };
+                if *sickness == Sickness::LostFiles {
+                    cluster.machines[node].blocks_damaged.set(true);
+                }
                 self.patient = Some(Patient::new(node, *sickness, end, cluster));
                 self.undo.push((end, Undo::Heal));
             }

@@ -203,7 +203,9 @@ pub(super) fn add(kinds: &[&Kind], plan: &mut Plan, hazards: &Hazards, rng: &mut
         let fault = (kind.draw)(Draw { rng, plan, who, shard, ms });
         let lasts_ms = fault.lasts_ms();
         plan.inject(at_ms, fault);
-        at_ms += if rng.random_bool(0.3) { lasts_ms / 3 } else { lasts_ms } + logarithmic(rng, 50..=1500);
+        // A request that the network holds until after a thaw is late through no fault of the node.
+        let overlaps = rng.random_bool(0.3) && !plan.crowd.late_requests;
+        at_ms += if overlaps { lasts_ms / 3 } else { lasts_ms } + logarithmic(rng, 50..=1500);
     }
     // Only a script decides for itself when the work ends.
     if plan.operator.is_none() || hazards.has(Hazard::Traffic) {
