@@ -2,14 +2,9 @@
 
 use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 
-use super::{
-    hazard::{
-        Hazard::{
-            self, FullDisk, LongOutage, LostNode, Membership, SilentToClients, WrongClock, WrongClocks,
-        },
-        Hazards, logarithmic,
-    },
-    workloads::Workload,
+use super::hazard::{
+    Hazard::{self, FullDisk, LongOutage, LostNode, Membership, SilentToClients, WrongClock, WrongClocks},
+    Hazards, logarithmic,
 };
 use crate::{
     faults::{Crash, Cut, Damage, Fault, Who, hold::Hold},
@@ -160,16 +155,16 @@ static KINDS: &[Kind] = &[
     kind(&[], 1, |_| Fault::CutClients),
 ];
 
-/// Chooses most of the kinds that the `workloads` are made for, and a few others.
+/// Chooses most of the `wanted` kinds, and a few others.
 pub(super) fn choose(
-    workloads: &[&Workload],
+    wanted: &[&'static Kind],
     plan: &Plan,
     hazards: &mut Hazards,
     rng: &mut StdRng,
 ) -> Vec<&'static Kind> {
     let mut fits = |kind: &&Kind| plan.nodes >= kind.nodes_min && hazards.admit(kind.brings, kind.excludes);
-    let wanted = workloads.iter().flat_map(|workload| workload.wants).copied();
-    let mut kinds: Vec<&Kind> = wanted.filter(|_| rng.random_bool(0.7)).filter(&mut fits).collect();
+    let mut kinds: Vec<&Kind> =
+        wanted.iter().copied().filter(|_| rng.random_bool(0.7)).filter(&mut fits).collect();
     let mut others: Vec<&Kind> = KINDS.iter().collect();
     others.shuffle(rng);
     kinds.extend(others.into_iter().filter(fits).take(rng.random_range(0..=3)));

@@ -24,7 +24,8 @@ pub(super) fn draw(plan: &mut Plan, rng: &mut StdRng) {
     let mut chosen: Vec<&Workload> = Vec::new();
     workloads::choose(&mut chosen, rng.random_range(1..=2), plan, &mut hazards, rng);
     let operation = if has_faults { operations::choose(plan, &mut hazards, rng) } else { None };
-    let kinds = if has_faults { faults::choose(&chosen, plan, &mut hazards, rng) } else { Vec::new() };
+    let wanted: Vec<_> = chosen.iter().flat_map(|workload| workload.wants).copied().collect();
+    let kinds = if has_faults { faults::choose(&wanted, plan, &mut hazards, rng) } else { Vec::new() };
     workloads::choose(&mut chosen, rng.random_range(0..=6), plan, &mut hazards, rng);
 
     workloads::add(&chosen, plan, &hazards, rng);
