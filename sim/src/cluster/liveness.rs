@@ -43,7 +43,7 @@ pub(crate) struct Reports {
     pub(crate) sick: Option<Episode>,
     /// The nodes that have been sick.
     pub(crate) sick_so_far: BTreeSet<usize>,
-    /// Set by the runner: the machines on which no process runs, and since when.
+    /// Set by the runner: the machines whose process is down or frozen, and since when.
     pub(crate) down_since: BTreeMap<usize, Duration>,
     /// When the latest status was requested, and what it had to complain about.
     pub(crate) status: Option<(Duration, Option<String>)>,
@@ -53,8 +53,11 @@ pub(crate) struct Reports {
 
 impl Reports {
     pub(crate) fn note_down(&mut self, cluster: &Cluster) {
-        self.down_since.retain(|machine, _| !cluster.world.is_up(*machine));
-        for machine in (0..cluster.nodes()).filter(|machine| !cluster.world.is_up(*machine)) {
+        let is_down = |machine: usize| {
+            !cluster.world.is_up(machine) || cluster.world.nodes[machine].controls.is_frozen()
+        };
+        self.down_since.retain(|machine, _| is_down(*machine));
+        for machine in (0..cluster.nodes()).filter(|machine| is_down(*machine)) {
             self.down_since.entry(machine).or_insert_with(|| cluster.world.now());
         }
     }

@@ -498,11 +498,10 @@ impl Injector {
 
     fn went_down(&mut self, node: usize, now: Duration) {
         // A node that shuts down has been refusing clients for a while.
-        let since = self.stopping.remove(&node).map_or(now, |(since, _)| since);
-        if since < now {
+        if let Some((since, _)) = self.stopping.remove(&node) {
             self.disturbed(since, now);
         }
-        self.down_since.entry(node).or_insert(since);
+        self.down_since.entry(node).or_insert(now);
     }
 
     fn crash(&mut self, node: usize, how: Crash, down: Duration, cluster: &mut Cluster) {

@@ -219,7 +219,7 @@ pub(crate) const WORDS: [(&str, &str); 110] = [
     (no_transient_errors::NAME, "without a fault or an operation, no client gets TRYAGAIN or CLUSTERDOWN"),
     (
         status_is_truthful::NAME,
-        "the status is not healthy while a member is down, and is healthy after recovery",
+        "the status shows dead and frozen members, is not healthy while a replica is down, and is healthy after recovery",
     ),
     (nothing_panics::NAME, "no task of a node panics"),
     (heals_in_time::NAME, "after the faults every key is written again within ten election timeouts"),

@@ -1,4 +1,5 @@
-//! `WEIR STATUS` is not healthy while a member is down, and becomes healthy once the cluster has recovered.
+//! `WEIR STATUS` shows which members are down or frozen, and is not healthy if they have replicas. It becomes healthy once
+//! the cluster has recovered.
 
 use std::time::Duration;
 
@@ -11,16 +12,18 @@ pub(crate) const NAME: &str = "status_is_truthful";
 /// The status must be healthy within this time of the replicas' convergence.
 pub(crate) const WITHIN: Duration = Duration::from_secs(15);
 
-/// `was_down` tells whether the node with an address was down during the whole request.
-pub(crate) fn check_green<'a>(
-    is_healthy: bool,
-    mut addresses: impl Iterator<Item = &'a str>,
-    was_down: impl Fn(&str) -> bool,
-) -> Result<(), Evidence> {
-    match addresses.find(|address| is_healthy && was_down(address)) {
-        Some(address) => Err(evidence!("the status is healthy although {address} is down")),
-        None => Ok(()),
+/// `was_down` tells whether the node with an address was down or frozen during the whole request.
+pub(crate) fn check_green(status: &Status, was_down: impl Fn(&str) -> bool) -> Result<(), Evidence> {
+    for node in status.nodes.iter().filter(|node| was_down(&node.address)) {
+        let has_replica =
+            status.groups().flat_map(|group| &group.replicas).any(|replica| replica.node == node.name);
+        if node.up {
+            return Err(evidence!("{} is down, but the status says that it is up", node.name));
+        } else if status.healthy && has_replica {
+            return Err(evidence!("the status is healthy although {} is down", node.name));
+        }
     }
+    Ok(())
 }
 
 /// Describes a status that is not healthy.
@@ -30,11 +33,23 @@ pub(crate) fn describe(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
+    use weir_admin::{NodeStatus, ReplicaStatus};
+
     use super::*;
 
     #[test]
-    fn a_healthy_status_with_a_dead_member_is_seen() {
-        let check = |is_healthy, down| check_green(is_healthy, ["n1", "n2"].into_iter(), |node| node == down);
-        assert!(check(true, "n3").is_ok() && check(false, "n2").is_ok() && check(true, "n2").is_err());
+    fn a_dead_member_that_is_shown_as_up_or_whose_shard_is_healthy_is_seen() {
+        let passes = |healthy, up, replica_on: &str| {
+            let node =
+                NodeStatus { name: "n1".into(), address: "n1:7001".into(), up, ..NodeStatus::default() };
+            let mut status = Status { healthy, nodes: vec![node], ..Status::default() };
+            status
+                .metadata
+                .replicas
+                .push(ReplicaStatus { node: replica_on.into(), ..ReplicaStatus::default() });
+            check_green(&status, |address| address == "n1:7001").is_ok()
+        };
+        assert!(passes(false, false, "n1") && passes(true, false, "n2"));
+        assert!(!passes(true, false, "n1") && !passes(false, true, "n1"));
     }
 }

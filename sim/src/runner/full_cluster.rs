@@ -57,6 +57,7 @@ const SEQUENTIAL_WRITES_MAX: u32 = 60;
 /// Runs a plan on the calling thread. A process runs only one.
 pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
     let trace = Trace::new(options.echo);
+    trace.line("plan", plan.summary());
     let mut run = Run::new(World::new(plan.seed, trace.clone()), plan);
     let told = run.execute();
     let (violations, undecided) = run.judge(told.err());
@@ -434,17 +435,14 @@ impl Run {
     /// Waits for a healthy status, unless a member stays down, a node may be full, or cluster time may be ahead of the clocks.
     fn await_healthy_status(&mut self) -> Result<(), Violation> {
         let (from, map) = (self.cluster.world.now(), self.cluster.map());
-        let is_running = |number| {
-            self.cluster.machine_of(&map, number).is_some_and(|index| self.cluster.world.is_up(index))
-        };
-        if !self.plan.crowd.checks_status
-            || self.plan.limits.is_some()
-            || self.plan.has_clock_jumps()
-            || !map.nodes.iter().all(|node| is_running(node.number))
-        {
+        if !self.plan.crowd.checks_status || self.plan.limits.is_some() || self.plan.has_clock_jumps() {
             return Ok(());
         }
-        loop {
+        let is_running = |cluster: &Cluster, number| {
+            cluster.machine_of(&map, number).is_some_and(|index| cluster.world.is_up(index))
+        };
+        // A node that has lost its data takes a moment to find out.
+        while map.nodes.iter().all(|node| is_running(&self.cluster, node.number)) {
             let latest = self.stage.reports.borrow().status.clone().filter(|(began, _)| *began >= from);
             match latest {
                 Some((_, None)) => return Ok(()),
@@ -456,6 +454,7 @@ impl Run {
                 _ => self.step()?,
             }
         }
+        Ok(())
     }
 
     /// Reads every node's log from a copy of its disk, with the real recovery, and compares.

@@ -1,83 +1,38 @@
-//! Scenarios, one per file. Each generates a [`Plan`] of clients, settings and faults from a seed.
+//! Turns a scenario and a seed into a [`Plan`] of clients, settings and faults.
 //!
-//! Nothing runs here. `standby`, `raft`, `power` and `wal` have no plan: the runner chooses their faults as it goes.
+//! Nothing runs here. Each module uses only those below it:
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | [`generator`] | choosing the parts of a plan |
+//! | [`presets`] | the parts that each scenario may use |
+//! | [`environments`], [`operations`], [`workloads`], [`faults`], [`settings`] | the parts |
+//! | [`part`], [`hazard`] | which parts agree |
+//! | [`plan`] | the result, and its file format |
 
-mod all_features;
-mod bad_day;
-mod blocking;
-mod builder;
-mod busy_catch_up;
-mod clock_jumps;
-mod cold_streams;
-mod collections;
-mod databases;
-mod disk_faults;
-mod exactly_once;
-mod expiry;
-mod failover;
-mod groups;
-mod join;
-mod keys;
-mod large_values;
-mod late;
-mod late_requests;
-mod leadership_transfer;
-mod leases;
-mod mixed;
-mod nack;
-mod outages;
-mod overload;
-mod partial_network;
-mod partition;
-mod plain_port;
+mod environments;
+mod faults;
+mod generator;
+mod hazard;
+mod operations;
+mod part;
 pub(crate) mod plan;
-mod power_loss;
-mod receipts;
-mod records;
-mod refs;
-mod remove;
-mod replace;
-mod reshard;
-mod restore;
-mod retries;
-mod runs;
-mod sick_node;
-mod silent_node;
-mod slow_cluster;
-mod slow_disk;
-mod small_disk;
-mod smoke;
-mod snapshot_catch_up;
-mod stale_copy;
-mod swarm;
-mod transactions;
-mod wait;
-mod zone_loss;
+mod presets;
+mod scale;
+mod settings;
+mod workloads;
 
 use clap::ValueEnum;
-use rand::{Rng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::all_features::few_of_all_features;
-use crate::{
-    faults::{Crash, Cut, Fault, Planned, Who},
-    scenarios::plan::Plan,
-    world::Loss,
-};
-
-/// A run covers about this much simulated time, ...
-const RUN_MS: u64 = 20_000;
-/// ... of which the cluster takes some to form, and everything is read back and compared in the end.
-const WORK_MS_MIN: u64 = RUN_MS - 3_000;
-/// Under lasting conditions, work continues this long after a fault: the failover time, then a period that must be calm.
-const OBSERVE_MS: u64 = 20_000;
+use self::{plan::Plan, presets::Preset};
 
 /// A scenario. The doc comments are the descriptions in `--help` and `weir-sim list`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[value(rename_all = "snake_case")]
 pub(crate) enum Scenario {
-    /// A leader crashes, then all nodes lose power.
+    /// Nodes crash, and all lose power at once.
     Smoke,
     /// Leaders and followers crash at arbitrary points.
     Failover,
@@ -198,120 +153,64 @@ impl Scenario {
             .unwrap_or_default()
     }
 
-    /// What a seed draws; `None` for scenarios that test a part of the server, which draw as they go. Acts follow each
-    /// other, all with the clients of the first, until there is work for most of [`RUN_MS`]; of the last one only what
-    /// fits. A plan with an operator has one act, which ends with its script.
+    /// What a seed draws. `None` for the scenarios without a plan, whose runners choose their faults as they go.
     pub(crate) fn plan(self, seed: u64) -> Option<Plan> {
-        let mut rng = Plan::rng(seed);
-        let mut plan = self.act(seed, &mut rng)?;
-        while plan.operator.is_none() && plan.work_ms < self.work_ms_min() {
-            let act = self.act(seed, &mut rng)?;
-            let from_ms = plan.work_ms;
-            let fits = |planned: &Planned| from_ms + planned.at_ms + planned.fault.lasts_ms() < WORK_MS_MIN;
-            // Faults of a larger cluster strike nobody.
-            let (now, later): (Vec<_>, Vec<_>) =
-                act.faults.into_iter().filter(|_| act.nodes == plan.nodes).partition(fits);
-            for planned in now {
-                plan.inject(from_ms + planned.at_ms, planned.fault);
-            }
-            if !later.is_empty() {
-                plan.work_ms = plan.work_ms.max(WORK_MS_MIN);
-            }
-        }
+        let mut plan = Plan::empty(self, seed);
+        generator::draw(self.preset()?, &mut plan, &mut Plan::rng(seed));
         Some(plan)
     }
 
-    fn work_ms_min(self) -> u64 {
-        match self {
-            Self::ColdStreams => cold_streams::WORK_MS,
-            Self::Swarm => 0,
-            _ => WORK_MS_MIN,
-        }
-    }
-
-    fn act(self, seed: u64, rng: &mut StdRng) -> Option<Plan> {
-        let mut plan = Plan::calm(self, seed, rng);
-        let draw = match self {
-            Self::Smoke => smoke::draw,
-            Self::Failover => failover::draw,
-            Self::Wait => wait::draw,
-            Self::Blocking => blocking::draw,
-            Self::Groups => groups::draw,
-            Self::PowerLoss => power_loss::draw,
-            Self::Partition => partition::draw,
-            Self::DiskFaults => disk_faults::draw,
-            Self::SnapshotCatchUp => snapshot_catch_up::draw,
-            Self::LeadershipTransfer => leadership_transfer::draw,
-            Self::ClockJumps => clock_jumps::draw,
-            Self::SlowDisk => slow_disk::draw,
-            Self::Overload => overload::draw,
-            Self::ExactlyOnce => exactly_once::draw,
-            Self::Transactions => transactions::draw,
-            Self::Expiry => expiry::draw,
-            Self::Refs => refs::draw,
-            Self::Nack => nack::draw,
-            Self::PlainPort => plain_port::draw,
-            Self::SilentNode => silent_node::draw,
-            Self::SickNode => sick_node::draw,
-            Self::LateRequests => late_requests::draw,
-            Self::Collections => collections::draw,
-            Self::Leases => leases::draw,
-            Self::Mixed => mixed::draw,
-            Self::SlowCluster => slow_cluster::draw,
-            Self::LargeValues => large_values::draw,
-            Self::SmallDisk => small_disk::draw,
-            Self::BusyCatchUp => busy_catch_up::draw,
-            Self::PartialNetwork => partial_network::draw,
-            Self::Join => join::draw,
-            Self::Remove => remove::draw,
-            Self::Replace => replace::draw,
-            Self::StaleCopy => stale_copy::draw,
-            Self::ZoneLoss => zone_loss::draw,
-            Self::Reshard => reshard::draw,
-            Self::Restore => restore::draw,
-            Self::Databases => databases::draw,
-            Self::ColdStreams => cold_streams::draw,
-            Self::Retries => retries::draw,
-            Self::Keys => keys::draw,
-            Self::Receipts => receipts::draw,
-            Self::Runs => runs::draw,
-            Self::Records => records::draw,
-            Self::BadDay => bad_day::draw,
-            Self::AllFeatures => all_features::draw,
-            Self::Swarm => swarm::draw,
+    fn preset(self) -> Option<&'static Preset> {
+        Some(match self {
+            Self::Smoke => &presets::SMOKE,
+            Self::Failover => &presets::FAILOVER,
+            Self::Wait => &presets::WAIT,
+            Self::Blocking => &presets::BLOCKING,
+            Self::Groups => &presets::GROUPS,
+            Self::PowerLoss => &presets::POWER_LOSS,
+            Self::Partition => &presets::PARTITION,
+            Self::DiskFaults => &presets::DISK_FAULTS,
+            Self::SnapshotCatchUp => &presets::SNAPSHOT_CATCH_UP,
+            Self::LeadershipTransfer => &presets::LEADERSHIP_TRANSFER,
+            Self::ClockJumps => &presets::CLOCK_JUMPS,
+            Self::SlowDisk => &presets::SLOW_DISK,
+            Self::Overload => &presets::OVERLOAD,
+            Self::ExactlyOnce => &presets::EXACTLY_ONCE,
+            Self::Transactions => &presets::TRANSACTIONS,
+            Self::Expiry => &presets::EXPIRY,
+            Self::Refs => &presets::REFS,
+            Self::Nack => &presets::NACK,
+            Self::PlainPort => &presets::PLAIN_PORT,
+            Self::SilentNode => &presets::SILENT_NODE,
+            Self::SickNode => &presets::SICK_NODE,
+            Self::LateRequests => &presets::LATE_REQUESTS,
+            Self::Collections => &presets::COLLECTIONS,
+            Self::Leases => &presets::LEASES,
+            Self::Mixed => &presets::MIXED,
+            Self::SlowCluster => &presets::SLOW_CLUSTER,
+            Self::LargeValues => &presets::LARGE_VALUES,
+            Self::SmallDisk => &presets::SMALL_DISK,
+            Self::BusyCatchUp => &presets::BUSY_CATCH_UP,
+            Self::PartialNetwork => &presets::PARTIAL_NETWORK,
+            Self::Join => &presets::JOIN,
+            Self::Remove => &presets::REMOVE,
+            Self::Replace => &presets::REPLACE,
+            Self::StaleCopy => &presets::STALE_COPY,
+            Self::ZoneLoss => &presets::ZONE_LOSS,
+            Self::Reshard => &presets::RESHARD,
+            Self::Restore => &presets::RESTORE,
+            Self::Databases => &presets::DATABASES,
+            Self::ColdStreams => &presets::COLD_STREAMS,
+            Self::Retries => &presets::RETRIES,
+            Self::Keys => &presets::KEYS,
+            Self::Receipts => &presets::RECEIPTS,
+            Self::Runs => &presets::RUNS,
+            Self::Records => &presets::RECORDS,
+            Self::BadDay => &presets::BAD_DAY,
+            Self::AllFeatures => &presets::ALL_FEATURES,
+            Self::Swarm => &presets::SWARM,
             Self::Standby | Self::Raft | Self::Power | Self::Wal => return None,
-        };
-        draw(&mut plan, rng);
-        late::add_holds(&mut plan, rng);
-        Some(plan)
-    }
-}
-
-/// Kills and partitions one leader after another, so that other nodes have to take over their work.
-fn change_leaders(plan: &mut Plan, rng: &mut StdRng) {
-    let mut at_ms = rng.random_range(400..1200);
-    for _ in 0..rng.random_range(3..=5u32) {
-        let shard = rng.random_range(0..plan.shards);
-        let ms = rng.random_range(100..1200);
-        let fault = match rng.random_range(0..6u32) {
-            0 => Fault::Transfer { shard },
-            1 => Fault::PowerLossOfAll {
-                down_ms: (0..plan.nodes).map(|_| rng.random_range(20..800)).collect(),
-            },
-            2 => Fault::Cut { cut: Cut::draw(rng, Loss::Lost, plan.nodes, plan.shards), how: Loss::Lost, ms },
-            _ => Fault::Crash { who: Who::Leader(shard), how: Crash::draw(rng), down_ms: ms },
-        };
-        plan.inject(at_ms, fault);
-        at_ms += ms + rng.random_range(300..1200);
-    }
-}
-
-/// A number in `0..=max`. Each end of the range has a quarter of the probability.
-fn up_to(rng: &mut StdRng, max: u64) -> u64 {
-    match rng.random_range(0..4u32) {
-        0 => 0,
-        1 => max,
-        _ => rng.random_range(0..=max),
+        })
     }
 }
 
@@ -319,19 +218,37 @@ fn up_to(rng: &mut StdRng, max: u64) -> u64 {
 mod tests {
     use super::*;
 
+    fn plans(scenario: Scenario) -> impl Iterator<Item = Plan> {
+        (0..300).filter_map(move |seed| scenario.plan(seed))
+    }
+
     #[test]
     fn every_scenario_plans_the_same_for_the_same_seed_and_fits_a_file() {
         for scenario in Scenario::value_variants() {
-            let Some(plan) = scenario.plan(7) else { continue };
-            assert_eq!(Some(&plan), scenario.plan(7).as_ref());
-            assert!(
-                plan.operator.is_some() || plan.work_ms >= scenario.work_ms_min() && !plan.faults.is_empty()
-            );
-            // Shorter by an act at least, or the first was long enough.
-            let first = scenario.act(7, &mut Plan::rng(7)).unwrap();
-            assert!(first.faults == plan.faults[..first.faults.len()]);
-            let read: Plan = Plan::from_json(&plan.to_json()).unwrap();
-            assert_eq!(read, plan);
+            for plan in plans(*scenario).take(30) {
+                assert_eq!(Some(&plan), scenario.plan(plan.seed).as_ref());
+                assert_eq!(Plan::from_json(&plan.to_json()).unwrap(), plan);
+            }
         }
+    }
+
+    #[test]
+    fn every_run_of_a_membership_scenario_has_its_operation() {
+        for scenario in
+            [Scenario::Join, Scenario::Remove, Scenario::Replace, Scenario::StaleCopy, Scenario::ZoneLoss]
+        {
+            for plan in plans(scenario) {
+                let actions = plan.operator.map_or(0, |script| script.actions.len());
+                assert!(actions > 4, "{scenario:?} seed {}", plan.seed);
+            }
+        }
+    }
+
+    #[test]
+    fn the_swarm_draws_all_sizes_and_faults_from_milliseconds_to_minutes() {
+        let plans: Vec<Plan> = (0..1000).filter_map(|seed| Scenario::Swarm.plan(seed)).collect();
+        assert!((1..=9).all(|nodes| plans.iter().any(|plan| plan.nodes == nodes)));
+        let lengths = || plans.iter().flat_map(|plan| &plan.faults).map(|planned| planned.fault.lasts_ms());
+        assert!(lengths().any(|ms| (10..20).contains(&ms)) && lengths().any(|ms| ms > 100_000));
     }
 }

@@ -1,7 +1,7 @@
 //! A plan describes a whole run as data: the cluster, its clients, and the faults with their times. A scenario
 //! generates one from a seed. It can be saved in a file, so that a run can be shrunk and replayed.
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     faults::{Fault, Planned, planted::Bug},
     operator::script::{Action, Script, ScriptError},
     scenarios::Scenario,
-    workload::{Crowd, Mix},
+    workload::Crowd,
     world::{conditions::Conditions, sickness::Sickness},
 };
 
@@ -79,61 +79,18 @@ impl Plan {
         StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x706c_616e)
     }
 
-    /// A plan without faults, which most scenarios start from.
-    pub(crate) fn calm(scenario: Scenario, seed: u64, rng: &mut StdRng) -> Self {
+    /// Three nodes, with no clients and no faults.
+    pub(super) fn empty(scenario: Scenario, seed: u64) -> Self {
         Self {
             format: FORMAT,
             scenario,
             seed,
             nodes: 3,
-            shards: 3,
-            keys_per_shard: rng.random_range(1..=2),
+            shards: 1,
+            keys_per_shard: 1,
             work_ms: 0,
             clock_offset_ms: 0,
-            crowd: Crowd {
-                producers: rng.random_range(1..=3),
-                repeaters: 1,
-                consumers: rng.random_range(2..=4),
-                takers: 1,
-                quitters: 1,
-                readers: 2,
-                waiters: 1,
-                scratchers: 2,
-                surface: 0,
-                mix: Mix::default(),
-                timed: 0,
-                expirers: 0,
-                collections: 0,
-                leaseholders: 0,
-                deduplicators: 0,
-                tenants: 0,
-                restorers: 0,
-                configurers: 0,
-                cachers: 0,
-                idle_workers: false,
-                bystanders: false,
-                late_requests: false,
-                library: false,
-                checks_status: false,
-                patience_ms_max: None,
-                pollers: 0,
-                cross_checkers: 0,
-                pipeliners: 0,
-                enqueuers: 0,
-                false_wakers: 0,
-                trimmers: 0,
-                queues: 0,
-                keyed_workers: 0,
-                true_time_rates: false,
-                guarded_workers: 0,
-                takes_ahead: false,
-                record_workers: 0,
-                bad_day: None,
-                queue_database: 0,
-                drills: 0,
-                plain: false,
-                pause_ms_max: 140,
-            },
+            crowd: Crowd::default(),
             settings: Vec::new(),
             conditions: None,
             limits: None,
@@ -144,13 +101,24 @@ impl Plan {
         }
     }
 
-    /// Sets the conditions. Such runs are long, so the ordinary clients are fewer and slower.
+    /// Sets the conditions and their clients. Such runs are long, so the clients are few and slow.
     pub(crate) fn impose(&mut self, conditions: Conditions) {
         self.conditions = Some(conditions);
         self.keys_per_shard = 1;
         // Checking a WAIT searches whole disks, which a load fills.
         let waiters = usize::from(conditions.load.is_none());
-        self.crowd = Crowd { producers: 1, consumers: 2, waiters, pause_ms_max: 800, ..self.crowd };
+        self.crowd = Crowd {
+            producers: 1,
+            repeaters: 1,
+            consumers: 2,
+            takers: 1,
+            quitters: 1,
+            readers: 2,
+            waiters,
+            scratchers: 2,
+            pause_ms_max: 800,
+            ..Crowd::default()
+        };
     }
 
     /// The conditions, with the slowest syncs that a fault brings.
@@ -259,6 +227,17 @@ impl Plan {
         Ok(plan)
     }
 
+    /// The cluster, its settings and the clients that take part, on one line.
+    pub(crate) fn summary(&self) -> String {
+        let crowd = serde_json::to_value(self.crowd).unwrap_or_default();
+        let present =
+            crowd.as_object().into_iter().flatten().filter(|(_, value)| **value != 0 && **value != false);
+        let clients: Vec<String> = present.map(|(name, value)| format!("{name}={value}")).collect();
+        let settings: Vec<String> =
+            self.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        format!("{} nodes, {} shards; {}; {}", self.nodes, self.shards, clients.join(" "), settings.join(" "))
+    }
+
     pub(crate) fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default()
     }
@@ -270,7 +249,7 @@ mod tests {
 
     #[test]
     fn impossible_conditions_are_refused() {
-        let mut plan = Plan::calm(Scenario::LargeValues, 1, &mut Plan::rng(1));
+        let mut plan = Plan::empty(Scenario::LargeValues, 1);
         plan.impose(Conditions { link_bytes_per_s: Some(0), ..Conditions::default() });
         let error = Plan::from_json(&plan.to_json()).unwrap_err().to_string();
         assert!(error.contains("link_bytes_per_s is 0, but must be between 1024 and"), "{error}");
@@ -278,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_plan_of_another_format_or_with_impossible_values_is_refused_with_its_line() {
-        let text = Plan::calm(Scenario::Smoke, 1, &mut Plan::rng(1)).to_json();
+        let text = Plan::empty(Scenario::Smoke, 1).to_json();
         assert!(Plan::from_json(&text).is_ok());
         for (from, to, wanted) in [
             (

@@ -30,9 +30,9 @@ pub(super) async fn write_through(mut me: Worker, node: usize) {
 
 /// Writes to one shard, as a cluster client does.
 pub(super) async fn write_to_leader(mut me: Worker, key: usize) {
+    me.use_cluster_ports(|_| true, CLIENT_TIMEOUT);
     me.client.never_stray();
     me.client.avoid_silent_nodes();
-    me.client.patience = CLIENT_TIMEOUT;
     let tag = me.stage.keys[key].clone();
     write(&mut me, &[tag], None).await;
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{BadDay, Shortage};
 
 /// How many clients of each kind, and how fast they are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Crowd {
     /// XADD alone, in pipelines and in transactions.
     pub(crate) producers: usize,

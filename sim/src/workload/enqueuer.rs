@@ -3,6 +3,7 @@
 use rand::Rng;
 use weir_checker::reply::Fate;
 use weir_client::key_slot;
+use weir_resp::ErrorKind;
 
 use super::{Worker, command, in_script};
 use crate::invariants::jobs_follow_their_data::{NAME, check};
@@ -21,14 +22,20 @@ pub(super) async fn run(mut producer: Worker, mut consumer: Worker) {
             continue;
         }
         let (enqueue, take) = draw(&mut producer, &data, &queue);
+        let mut is_full = false;
+        let note = |_, fate| {
+            is_full |=
+                matches!(fate, Fate::Refused(error) if ErrorKind::of(&error) == ErrorKind::OutOfMemory);
+        };
         let (sent, found) = tokio::join!(
             biased;
-            Box::pin(producer.client.pipeline(ROUTE, &enqueue, |_, _| {})),
+            Box::pin(producer.client.pipeline(ROUTE, &enqueue, note)),
             Box::pin(look_up(&mut consumer, &take, &data)),
         );
         producer.stage.recorder.count_call();
         producer.stage.trace.line(&producer.name, format_args!("enqueue {data} > {sent:?}, data {found:?}"));
-        if let Some(Fate::Done(exists)) = found
+        // As in Redis, a command that gets `OOM` does not stop the rest of its pipeline.
+        if let Some(Fate::Done(exists)) = found.filter(|_| !is_full)
             && let Err(text) = check(&data, &exists)
         {
             producer.stage.recorder.violation(NAME, text);

@@ -18,8 +18,8 @@ const RECORDED: &str = "{library}:recorded";
 const GROUP: &str = "workers";
 const POLL: Duration = Duration::from_millis(50);
 const RESULT_WAIT: Duration = Duration::from_secs(20);
-/// The default time for which the record of an ended job is kept.
-const RECORD_LIFE: Duration = Duration::from_secs(100);
+/// The default time for which the record of an ended job is kept, less the 8 s by which a plan's clocks may jump.
+const RECORD_LIFE: Duration = Duration::from_secs(92);
 const HANDLER_TIME: Duration = Duration::from_millis(5);
 
 /// Runs on a host of its own until every job has its output.
@@ -55,15 +55,16 @@ async fn submit_and_await(stage: &Stage, client: &Client) -> Result<(), Error> {
     let (queue, mut handles) = (client.queue(RECORDED), Vec::new());
     while stage.phase.get() < Phase::Heal {
         let id = format!("job{}", handles.len());
-        handles.push(insist(async || queue.submit(NewJob::new(&()).id(&id)).await).await?);
+        let began = stage.trace.precise_now();
+        handles.push((began, insist(async || queue.submit(NewJob::new(&()).id(&id)).await).await?));
         sleep(Duration::from_millis(stage.crowd.pause_ms_max)).await;
     }
-    for handle in &handles {
+    for (began, handle) in &handles {
         match handle.result::<String>(RESULT_WAIT).await {
             Ok(result) if result == handle.id() => {}
             // Its record has been kept for as long as the stream promises.
             Err(JobError::NotFound(_) | JobError::ResultDiscarded(_))
-                if stage.trace.precise_now() > RECORD_LIFE => {}
+                if stage.trace.precise_now() > *began + RECORD_LIFE => {}
             other => {
                 stage.recorder.violation(records_end_once::NAME, format!("{} has {other:?}", handle.id()))
             }

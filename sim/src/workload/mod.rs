@@ -349,14 +349,19 @@ impl Worker {
         Self { stage: stage.clone(), client, number, name: format!("c{number}"), cuts_seen: stage.cuts.get() }
     }
 
-    /// Replaces the client with one that uses the plain ports of the nodes that `is_used` accepts.
-    fn use_plain_ports(&mut self, is_used: impl Fn(usize) -> bool, patience: Duration) {
+    /// Replaces the client with one that starts from the cluster ports of the nodes that `is_used` accepts.
+    fn use_cluster_ports(&mut self, is_used: impl Fn(usize) -> bool, patience: Duration) {
         let nodes = self.stage.nodes.iter().enumerate().filter(|(index, _)| is_used(*index));
         let addresses = nodes.map(|(_, (address, _))| address.clone()).collect();
         self.client =
             Client::new(addresses, self.stage.grid.clone(), self.stage.seed ^ u64::from(self.number));
-        self.client.set_plain();
         self.client.patience = patience;
+    }
+
+    /// The same for their plain ports.
+    fn use_plain_ports(&mut self, is_used: impl Fn(usize) -> bool, patience: Duration) {
+        self.use_cluster_ports(is_used, patience);
+        self.client.set_plain();
     }
 
     /// The address of a node's plain port.

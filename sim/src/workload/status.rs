@@ -34,8 +34,7 @@ pub(crate) async fn run(stage: Stage) -> turmoil::Result {
             let machine = stage.nodes.iter().position(|(known, _)| known == address);
             machine.and_then(|machine| reports.down_since.get(&machine)).is_some_and(|since| *since <= began)
         };
-        let addresses = status.nodes.iter().map(|node| node.address.as_str());
-        if let Err(evidence) = status_is_truthful::check_green(status.healthy, addresses, was_down) {
+        if let Err(evidence) = status_is_truthful::check_green(&status, was_down) {
             stage.recorder.violation(status_is_truthful::NAME, format!("on {address}, {evidence}"));
         }
         reports.status = Some((began, (!status.healthy).then(|| status_is_truthful::describe(&status))));

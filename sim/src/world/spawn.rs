@@ -87,6 +87,10 @@ impl Controls {
         }
     }
 
+    pub(crate) fn is_frozen(&self) -> bool {
+        lock(&self.0).frozen
+    }
+
     pub(crate) fn set_disk_delay(&self, ms_max: u64) {
         lock(&self.0).disk_delay_ms_max = ms_max;
     }

@@ -1,5 +1,6 @@
 //! The `standby` scenario: two clusters in two regions, an operator, and [`faults`] that are drawn as the run goes.
 
+mod crowd;
 mod faults;
 mod layout;
 
@@ -25,7 +26,6 @@ use crate::{
         standby_shows_source_states, switchovers_repeat_no_timer,
     },
     runner::{Options, Verdict},
-    scenarios::few_of_all_features,
     workload::pair::{Pair, Progress, Region},
     world::{World, disk::medium::lock, trace::Trace},
 };
@@ -91,7 +91,7 @@ impl Run {
         });
         let world = &mut cluster.world;
         let pair = Pair::new(regions, clocks, world.grid.clone(), world.trace.clone(), world.derived_seed());
-        world.add_client("c", pair.clone().run(few_of_all_features));
+        world.add_client("c", pair.clone().run(crowd::few_of_all_features));
         Self {
             recording: cluster.record_states(),
             cluster,

@@ -1,0 +1,59 @@
+//! Nodes are drained and removed, alive or dead, and shards return to a node that they had left.
+
+use rand::Rng;
+use weir_admin::Operation::{Drain, Rebalance, Remove, Undrain};
+
+use super::builder::{Builder, name};
+use crate::{
+    cluster::membership::Step,
+    faults::{Fault, Who},
+    operator::script::Action,
+};
+
+pub(super) fn alive(script: &mut Builder) {
+    let node = script.founder();
+    script.operate(Remove(name(node)));
+}
+
+pub(super) fn dead(script: &mut Builder) {
+    let node = script.founder();
+    if script.chance(0.3) {
+        script.begin(Drain(name(node)));
+    }
+    script.stop(node);
+    script.operate(Remove(name(node)));
+    // It has to learn of its removal and exit.
+    script.push(Action::Start(node));
+    script.push(Action::Converge);
+}
+
+pub(super) fn leave_and_return(script: &mut Builder) {
+    let node = script.rng.random_range(0..3);
+    if script.chance(0.5) {
+        // A slow learner keeps the move open until the goal changes.
+        script.push(Action::Inject(Fault::SlowDisk { who: Who::Node(3), delay_ms_max: 150, ms: 1200 }));
+        script.push(Action::Command(Drain(name(node))));
+        script.push(Action::Await(Step::LearnerAdded));
+    } else {
+        script.operate(Drain(name(node)));
+    }
+    script.push(Action::Command(Undrain(name(node))));
+    if script.plan.shards > 1 && script.chance(0.5) {
+        script.operate(Rebalance { replicas: None });
+    } else {
+        let other = (node + script.rng.random_range(1..4)) % 4;
+        script.operate(Drain(name(other)));
+    }
+}
+
+/// A node returns to a cluster in which one or both of the peers that it knew are gone.
+pub(super) fn while_one_is_down(script: &mut Builder) {
+    let absent = script.founder();
+    script.stop(absent);
+    for offset in 1..=script.rng.random_range(1..=2) {
+        script.join();
+        script.operate(Remove(name((absent + offset) % 3)));
+    }
+    script.push(Action::Start(absent));
+    script.push(Action::Converge);
+}

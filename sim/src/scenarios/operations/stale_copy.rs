@@ -1,0 +1,53 @@
+//! A node starts from an old copy of its directory, must fence itself, and is rebuilt with `--replace`.
+
+use rand::Rng;
+
+use super::builder::{Builder, GROW};
+use crate::{cluster::membership::Step, operator::script::Action};
+
+pub(super) fn add(script: &mut Builder) {
+    let stale = script.founder();
+    let witness = (stale + script.rng.random_range(1..3)) % 3;
+    let behind = 3 - stale - witness;
+
+    let cold = script.chance(0.3);
+    if cold {
+        script.stop(stale);
+    }
+    script.push(Action::Backup(stale));
+    if cold {
+        script.push(Action::Start(stale));
+        script.push(Action::Converge);
+    }
+    // After the restore, only the witness has the writes that follow.
+    script.stop(behind);
+    script.push(Action::Write);
+    // A follower learns of its leader's progress on disk within a second.
+    let must_fence = script.chance(0.5);
+    script.sleep(if must_fence { 1000..1200 } else { 0..300 });
+    script.stop(stale);
+    // Often long enough for the witness to step down.
+    script.sleep(0..1200);
+    let replace = script.chance(0.3);
+    script.push(Action::Restore { machine: stale, replace, must_fence });
+
+    if script.chance(0.7) {
+        // The other two would be a majority without those writes.
+        script.stop(witness);
+        script.push(Action::Stop { machine: stale, power: true });
+        script.push(Action::Start(stale));
+        script.push(Action::Start(behind));
+        script.sleep(800..1500);
+        script.push(Action::Start(witness));
+    } else {
+        script.push(Action::Start(behind));
+    }
+    if replace {
+        script.arm(&[Step::Admitted]);
+        script.arm(GROW);
+    } else {
+        script.stop(stale);
+        script.replace(stale, stale);
+    }
+    script.push(Action::Converge);
+}
