@@ -38,6 +38,7 @@ pub(crate) mod keys_take_turns;
 pub(crate) mod late_requests_change_nothing;
 pub(crate) mod leaders_are_stable;
 pub(crate) mod linearizable;
+pub(crate) mod listings_are_complete;
 pub(crate) mod locks_last_their_ttl;
 pub(crate) mod log_matching;
 pub(crate) mod membership_converges;
@@ -156,7 +157,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 110] = [
+pub(crate) const WORDS: [(&str, &str); 111] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -217,6 +218,10 @@ pub(crate) const WORDS: [(&str, &str); 110] = [
     ),
     (bounds_are_kept::NAME, "queues and connection counts stay within their configured limits"),
     (no_transient_errors::NAME, "without a fault or an operation, no client gets TRYAGAIN or CLUSTERDOWN"),
+    (
+        listings_are_complete::NAME,
+        "on the plain port, KEYS, SCAN and DBSIZE include every key, also while slots move",
+    ),
     (
         status_is_truthful::NAME,
         "the status shows dead and frozen members, is not healthy while a replica is down, and is healthy after recovery",

@@ -218,6 +218,7 @@ impl Run {
                     node.disk.switch_sync_off();
                 }
             }
+            Some(Bug::Boot) => self.cluster.world.nodes.iter().for_each(|node| node.disk.hide_boots()),
             Some(bug) => bug.plant(),
             None => {}
         }

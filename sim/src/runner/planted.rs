@@ -143,7 +143,9 @@ impl Bug {
         ];
         let bug = match self {
             Self::Server(bug) => bug,
-            Self::Boot => return &["raft_group"],
+            Self::Boot => {
+                return &["raft_group", "adds_are_kept", "log_matching", "equal_state_at_equal_index"];
+            }
             Self::RetryWithoutDedup => return &["nothing_invented"],
         };
         match bug {

@@ -248,7 +248,8 @@ pub(super) static CLOCKS: Kind = kind(&[WrongClocks], |draw| {
 });
 
 pub(super) static CLOCK_LEAP: Kind = kind(&[WrongClocks, TimeLeap], |draw| {
-    let skew_ms = draw.rng.random_range(50_000..200_000);
+    // The cluster refuses a step of more than a day.
+    let skew_ms = draw.rng.random_range(50_000..200_000) * pick(draw.rng, &[1, 1, 2000]);
     draw.jump(0, draw.plan.nodes, skew_ms)
 })
 .excludes(&[WrongClocks, Membership]);

@@ -35,7 +35,7 @@ pub(super) static SWARM: Preset = Preset {
     operations: Menu::some_of(&[0, 0, 0, 0, 0, 1, 1, 2], op::ALL),
     workloads: Menu::some_of(&[1, 2, 3, 4, 6, 8, 10, 12], load::ALL),
     faults: Menu::some_of(&[0, 1, 1, 2, 3], fault::ALL),
-    work_ms: 1500..=8000,
+    work_ms: 1200..=6000,
     // Around an election, below the server's write timeout, and above it.
     fault_ms_max: &[700, 700, 700, 700, 700, 700, 2500, 2500, 2500, 12_000],
     shrinks_limits: true,
@@ -260,6 +260,7 @@ pub(super) static RESHARD: Preset = Preset {
             &load::TRANSACTIONS,
             &load::EXPIRY,
             &load::BLOCKED_READERS,
+            &load::LISTINGS,
         ],
     ),
     ..operating(&[&op::MOVE_SLOTS, &op::RESHARD])

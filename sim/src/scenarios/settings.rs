@@ -12,11 +12,12 @@ const SHRINK_MAX: u64 = 4096;
 /// The settings that keep their value.
 const FIXED: &[&str] = &[
     "port",
-    // The checkers' bounds assume these.
+    // These must agree with each other, so an environment varies them.
     "heartbeat-ms",
     "election-timeout-ms-min",
     "election-timeout-ms-max",
     "write-timeout-ms",
+    // The checkers' bounds assume these.
     "clock-skew-ms-max",
     "clock-step-ms-max",
     "stream-idmp-duration",

@@ -88,6 +88,9 @@ pub(super) static ALL: &[&Workload] = &[
     &RECEIPTS,
     &RUNS,
     &RECORDS,
+    &LISTINGS,
+    &CHORES,
+    &BULK,
     &IDLE_WORKERS,
     &LATE_REQUESTS,
 ];
@@ -198,6 +201,11 @@ pub(super) static RUNS: Workload =
 
 pub(super) static RECORDS: Workload =
     queue(3, |plan, rng| plan.crowd.record_workers = rng.random_range(2..=3));
+
+pub(super) static LISTINGS: Workload =
+    workload(|plan, _| plan.crowd.lists_keys = true).weight(2).excludes(&[FullDisk]);
+static CHORES: Workload = workload(|plan, _| plan.crowd.does_chores = true).weight(2).excludes(&[FullDisk]);
+static BULK: Workload = workload(|plan, _| plan.crowd.writes_bulk = true);
 
 pub(super) static IDLE_WORKERS: Workload = workload(|plan, _| plan.crowd.idle_workers = true)
     .weight(2)

@@ -112,6 +112,15 @@ pub(crate) struct Crowd {
     /// Asks for the cluster's status during and after the faults.
     #[serde(default)]
     pub(crate) checks_status: bool,
+    /// KEYS, SCAN and DBSIZE on a plain port.
+    #[serde(default)]
+    pub(crate) lists_keys: bool,
+    /// The commands of operators and monitoring.
+    #[serde(default)]
+    pub(crate) does_chores: bool,
+    /// Large entries, and pipelines that read them.
+    #[serde(default)]
+    pub(crate) writes_bulk: bool,
     /// Poll empty streams of their own.
     #[serde(default)]
     pub(crate) pollers: usize,
@@ -140,6 +149,7 @@ impl Crowd {
             || self.expirers > 0
             || self.idle_workers
             || self.bystanders
+            || self.lists_keys
             || self.late_requests
             || self.queue_database > 0
             || self.enqueuers > 0

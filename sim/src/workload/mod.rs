@@ -4,8 +4,10 @@
 //! format of `weir-checker`, so the same checks apply to simulations and to tests of real processes.
 
 mod bad_day;
+mod bulk;
 mod bystanders;
 mod cacher;
+mod chores;
 pub(crate) mod client;
 pub(crate) mod collections;
 mod configurer;
@@ -22,6 +24,7 @@ mod keyed;
 pub(crate) mod late_requests;
 mod leaseholder;
 pub(crate) mod library;
+mod lister;
 mod overwriter;
 pub(crate) mod pair;
 mod pipeliner;
@@ -309,6 +312,15 @@ impl Stage {
             let consumers = (0..crowd.record_workers).map(|_| worker()).collect();
             workers.push(spawn_local(records::run(worker(), worker(), consumers)));
         }
+        if crowd.lists_keys {
+            workers.push(spawn_local(lister::run(worker())));
+        }
+        if crowd.does_chores {
+            workers.push(spawn_local(chores::run(worker())));
+        }
+        if crowd.writes_bulk {
+            workers.push(spawn_local(bulk::run(worker())));
+        }
         if self.conditions.is_some() {
             for key in 0..self.keys.len() {
                 workers.push(spawn_local(prober::run(worker(), key)));
@@ -399,6 +411,23 @@ impl Worker {
 
     fn pick_key(&mut self) -> usize {
         self.client.rng().random_range(0..self.stage.keys.len())
+    }
+
+    /// Makes one attempt at a command that only an outage may fail. Its arguments must contain no spaces.
+    async fn try_command(&mut self, route: &str, line: &str) -> Option<Value> {
+        let fate = self.client.attempt(route, &command(line)).await;
+        self.stage.recorder.count_call();
+        if let Fate::Done(reply) = fate {
+            self.stage.trace.line(&self.name, format_args!("{line} > done"));
+            return Some(reply);
+        }
+        self.stage.trace.line(&self.name, format_args!("{line} > {fate:?}"));
+        if let Fate::Refused(error) = fate
+            && !is_passing(&error)
+        {
+            self.stage.recorder.violation("errors_are_expected", format!("{line}: {error}"));
+        }
+        None
     }
 
     /// Makes a call and records it in the history. Returns `None` if nothing was sent.

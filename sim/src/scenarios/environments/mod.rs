@@ -13,11 +13,12 @@ use super::{
     operations,
     part::Part,
     plan::Plan,
+    scale::logarithmic,
     workloads,
 };
 use crate::{
-    faults::{Fault, Who},
-    world::sickness::Sickness,
+    faults::{self, Fault, Who},
+    world::{pick, sickness::Sickness},
 };
 
 /// Changes a plan that has its clients and settings.
@@ -35,6 +36,9 @@ pub(super) static ALL: &[&Environment] = &[
     &SMALL_PARTS,
     &LONG_OUTAGES,
     &SYNCS_EVERY_SECOND,
+    &UNSYNCED_POWER_LOSSES,
+    &OTHER_TIMEOUTS,
+    &CLOSED_CONNECTIONS,
     &FIRST_LEVEL,
     &CLOCK_STEP,
     &UNSYNCED_HANDOVER,
@@ -68,6 +72,7 @@ pub(super) static OVERLOAD: Environment = environment(4, |plan, rng| {
     (plan.crowd.producers, plan.crowd.takers, plan.crowd.quitters) = (10, 4, 2);
     plan.set("queue-commands-max", rng.random_range(2..8));
     plan.set("blocked-clients-max", 2);
+    plan.set("held-commands-max", rng.random_range(1..8));
     plan.set("batch-commands-max", rng.random_range(2..8));
     plan.set("batches-in-flight-max", rng.random_range(1..4));
 })
@@ -84,6 +89,40 @@ pub(super) static SYNCS_EVERY_SECOND: Environment =
         .nodes(3..=9)
         .brings(&[DeferredSyncs])
         .excludes(&[LostNode]);
+
+/// Only one node loses power, so the others still have every acknowledged write.
+static UNSYNCED_POWER_LOSSES: Environment = environment(6, |plan, rng| {
+    plan.set("durability", pick(rng, &["everysec", "os"]));
+    let (who, mut at_ms) = (Who::Node(rng.random_range(0..3)), 0);
+    for _ in 0..rng.random_range(1..=3u32) {
+        let down_ms = logarithmic(rng, 10..=1500);
+        at_ms += logarithmic(rng, 200..=2000);
+        plan.inject(at_ms, Fault::Crash { who, how: faults::Crash::Power, down_ms });
+        at_ms += down_ms;
+    }
+})
+.nodes(3..=9)
+.brings(&[DeferredSyncs, Crash, SilentToClients])
+.excludes(&[LostNode, Operator]);
+
+/// Heartbeats and elections take between half and one and a half of their usual time, and writes time out sooner.
+static OTHER_TIMEOUTS: Environment = environment(12, |plan, rng| {
+    let percent = rng.random_range(50..=150u64);
+    for (name, default) in
+        [("heartbeat-ms", 100), ("election-timeout-ms-min", 200), ("election-timeout-ms-max", 270)]
+    {
+        plan.set(name, default * percent / 100);
+    }
+    plan.set("write-timeout-ms", logarithmic(rng, 500..=5000));
+})
+.brings(&[Crash, SilentToClients]);
+
+/// Nodes close connections that are idle, or tell Sentinel clients to move.
+static CLOSED_CONNECTIONS: Environment = environment(6, |plan, rng| {
+    plan.crowd.plain = true;
+    if rng.random() { plan.set("timeout", 1) } else { plan.set("sentinel-port", 26379) }
+})
+.brings(&[Crash, SilentToClients]);
 
 pub(super) static FIRST_LEVEL: Environment = environment(2, operations::upgrade_from_first_level)
     .brings(&[FirstLevel, OlderLevel, Operator, Crash, SilentToClients])

@@ -8,6 +8,7 @@ mod scripts;
 pub(crate) mod stages;
 
 use super::resolve::is_unresolved;
+use super::successors::Successors;
 use super::{Attempt, BLOCKED_HOLD_MAX, Forwarded, Forwarder, HOLD_RECHECK, RETRY_PAUSE, Tried, planted};
 use crate::client::Client;
 use crate::routing::redirect::{NO_LEADER, NOT_SERVED, Redirect, TOO_MANY_HELD};
@@ -220,6 +221,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
     let mut place = None;
     let mut overdue_rounds = 0;
     let mut sick_leader_since = None;
+    let mut successors = Successors::default();
     let mut returns = 0;
     // The start of the rounds that have made no progress.
     let mut held_since = None;
@@ -261,14 +263,15 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
         // The call made progress. What remains is the rest of a mixed pipeline, postponed reads or a resolved XREAD, so
         // continue at once.
         if answered {
-            (place, sick_leader_since) = (None, None);
+            (place, sick_leader_since, successors) = (None, None, Successors::default());
             await_reader(&left).await;
             since = Instant::now();
             continue;
         }
         let view = forwarder.router.topology.view();
-        let mut shards = left.iter().filter_map(|item| view.shard_of(item.slot));
-        if shards.any(|shard| forwarder.router.awaits_sick_leader(shard.id))
+        let shards: BTreeSet<ShardId> =
+            left.iter().filter_map(|item| Some(view.shard_of(item.slot)?.id)).collect();
+        if shards.iter().any(|shard| forwarder.router.awaits_sick_leader(*shard))
             && sick_leader_since.get_or_insert(began).elapsed() < forwarder.write_timeout()
         {
             since = Instant::now();
@@ -284,7 +287,7 @@ async fn settle(forwarder: &Arc<Forwarder>, client: &Client, mut left: Vec<Item>
             place = forwarder.router.held.enter(left.iter().map(|item| item.bytes).sum());
         }
         let has_room = place.is_some() || keeps_blocking;
-        if !has_room || Instant::now() >= until {
+        if !has_room || !successors.may_retry(forwarder, shards, until) {
             mark!("held commands are refused");
             let why = if has_room { NO_LEADER } else { TOO_MANY_HELD };
             forwarder.router.metrics.cluster_down.inc();

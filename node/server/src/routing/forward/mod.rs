@@ -11,6 +11,7 @@
 //! * [`inquiry`]: asks other replicas for that outcome.
 //! * [`resolve`]: keeps the position of a blocking XREAD across leader changes.
 //! * [`stale`]: recognizes the calls that have waited for a stalled leader.
+//! * [`successors`]: lets a command try a leader that was elected during its last attempt.
 //! * This file: [`Forwarder`], which makes one call to one shard, and serves the calls of other nodes.
 //!
 //! The leader executes a forwarded command as it would for a client of its own. The forwarding node checks permissions, routes,
@@ -29,6 +30,7 @@ mod recovery;
 mod remote;
 mod resolve;
 mod stale;
+mod successors;
 pub(crate) mod wire;
 
 pub(crate) use presence::Probes;
@@ -281,6 +283,7 @@ impl Forwarder {
     ) -> Result<Answer, Redirect> {
         let (mut lost_leaders, mut returns, started) = (0, 0, Instant::now());
         let until_max = if until > Instant::now() { until + self.write_timeout() } else { until };
+        let mut successors = successors::Successors::default();
         loop {
             let (mut changed, began) = (self.router.topology.changed(), Instant::now());
             let mut attempt = self.call(shard, vec![work.clone()], session, returns).await;
@@ -302,7 +305,7 @@ impl Forwarder {
             if self.router.awaits_sick_leader(shard) {
                 until = until.max(until_max.min(Instant::now() + self.router.hold_max()));
             }
-            if Instant::now() >= until {
+            if !successors.may_retry(self, [shard], until) {
                 mark!("no leader for a forwarded command");
                 self.router.metrics.cluster_down.inc();
                 return Err(NO_LEADER);
