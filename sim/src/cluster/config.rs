@@ -24,6 +24,11 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
+    /// `None` means the newest level.
+    pub(crate) fn bootstrap_level(&self) -> Option<u32> {
+        self.first_level.then_some(1).or(self.level)
+    }
+
     pub(crate) fn zone(&self, machine: usize) -> &str {
         self.zones.get(machine).map_or("", String::as_str)
     }
@@ -133,7 +138,7 @@ impl ClusterConfig {
         flags.extend(self.settings.iter().cloned());
         match Config::load(&Sources { flags: flags.into_iter().collect(), ..Sources::default() }) {
             Ok(config) => Config {
-                bootstrap_level: self.layout.first_level.then_some(1).or(self.layout.level),
+                bootstrap_level: self.layout.bootstrap_level(),
                 stream_cache_bytes: self.stream_cache_bytes(machine),
                 memory_reserve_bytes: self.limits.map(|limits| limits.reserve_bytes),
                 ..config

@@ -34,6 +34,7 @@ use crate::{
         one_leader_per_term::{self, Leaders},
         one_owner_per_slot,
         replicas_converge::{self, Progress},
+        settings_converge,
         shards_serve_soon::{self, Service},
         watermarks_keep_order::{self, Marks, Watermarks},
     },
@@ -367,6 +368,18 @@ impl Cluster {
     pub(crate) fn has_sparse_streams(&self) -> bool {
         let mut replicas = self.running().flat_map(|node| node.shards.all());
         replicas.any(|replica| replica.machine(|machine| !machine.sparse_streams().is_empty()))
+    }
+
+    /// Checks that every shard has the block limits with which the cluster was created.
+    pub(crate) fn check_block_limits(&self) -> Result<(), Evidence> {
+        self.running().try_for_each(|node| {
+            let configured = [node.config.stream_node_max_entries, node.config.stream_node_max_bytes];
+            node.shards.all().iter().try_for_each(|replica| {
+                let founded = replica.machine(|machine| machine.is_founded().then(|| machine.settings()));
+                let used = founded.map(|used| [used.stream_node_max_entries, used.stream_node_max_bytes]);
+                settings_converge::check_block_limits(replica.id().0, used.unwrap_or(configured), configured)
+            })
+        })
     }
 
     fn watch_memory(&self) -> Result<(), Evidence> {

@@ -287,6 +287,10 @@ impl Injector {
             self.disturbed(now, end);
             self.last_fault = Some(now);
         }
+        // The model does not retransmit, so a handover whose call was lost waits for that call to time out.
+        if matches!(fault, Fault::Cut { how: Loss::Lost, .. }) && cluster.map().migration().is_some() {
+            self.recorder.disturbed(now, end + ERRORS_AFTER_LOSS);
+        }
         let done = self.carry_out(fault, now, end, cluster);
         // The world records a crash when it happens, which can be later.
         if done

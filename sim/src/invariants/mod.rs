@@ -235,7 +235,7 @@ pub(crate) const WORDS: [(&str, &str); 111] = [
     (replicas_converge::NAME, "after the faults all replicas reach the same index"),
     (
         settings_converge::NAME,
-        "after the faults all nodes use the last setting that a plain port acknowledged",
+        "after the faults all nodes use the last setting that a plain port acknowledged, and all shards the configured block limits",
     ),
     (pending_is_settled::NAME, "a consumer can reread and acknowledge its pending entries"),
     (

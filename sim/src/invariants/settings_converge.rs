@@ -1,5 +1,5 @@
 //! After the faults, all nodes use the last value that CONFIG SET on a plain port acknowledged, or one whose outcome is
-//! unknown.
+//! unknown. Every shard uses the block limits with which the cluster was created.
 
 use super::{Evidence, evidence};
 
@@ -27,9 +27,25 @@ pub(crate) fn check(changes: &Changes, values: &[u64]) -> Result<(), Evidence> {
     Err(evidence!("the nodes have {SETTING} {values:?} after {changes:?}"))
 }
 
+/// The limits are those on a block's entries and bytes.
+pub(crate) fn check_block_limits(shard: u32, used: [u32; 2], configured: [u32; 2]) -> Result<(), Evidence> {
+    if used == configured {
+        return Ok(());
+    }
+    Err(evidence!("shard {shard} has the block limits {used:?} instead of {configured:?}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shard_with_other_block_limits_is_seen() {
+        assert!(
+            check_block_limits(0, [2, 99], [2, 99]).is_ok()
+                && check_block_limits(0, [100, 99], [2, 99]).is_err()
+        );
+    }
 
     #[test]
     fn a_lost_change_and_a_node_that_differs_are_seen() {

@@ -24,6 +24,7 @@ pub(crate) struct Goal {
     pub(crate) members: BTreeMap<String, usize>,
     drained: BTreeSet<String>,
     replicas: usize,
+    level: Level,
     /// The number of shards, unless the operations leave it open.
     shards: Option<u32>,
 }
@@ -32,7 +33,8 @@ impl Goal {
     pub(crate) fn new(cluster: &Cluster) -> Self {
         let members = (0..cluster.config.nodes).map(|index| (cluster.world.nodes[index].name.clone(), index));
         let (replicas, shards) = (cluster.config.replicas(), Some(cluster.config.shards));
-        Self { members: members.collect(), drained: BTreeSet::new(), replicas, shards }
+        let level = cluster.config.layout.bootstrap_level().map_or(Level::NEWEST, Level);
+        Self { members: members.collect(), drained: BTreeSet::new(), replicas, level, shards }
     }
 
     pub(crate) fn apply(&mut self, operation: &Operation) {
@@ -47,6 +49,7 @@ impl Goal {
             }
             Operation::Rebalance { replicas: Some(count) } => self.replicas = *count as usize,
             Operation::Reshard { shards, .. } => self.shards = Some(*shards),
+            Operation::Finalize { .. } => self.level = Level::NEWEST,
             Operation::CancelMigrations { .. } => self.shards = None,
             _ => {}
         }
@@ -82,7 +85,7 @@ impl Goal {
             ));
         }
         let found = (map.level(), map.nodes.len(), map.replication());
-        let wanted = (Level::NEWEST, self.members.len(), self.replicas);
+        let wanted = (self.level, self.members.len(), self.replicas);
         if found != wanted {
             return Err(evidence!("level, nodes and replicas are {found:?} instead of {wanted:?}"));
         }

@@ -401,6 +401,9 @@ impl Run {
 
     /// Waits until every node has applied the shared settings of the cluster map.
     fn converge_settings(&mut self) -> Result<(), Violation> {
+        self.cluster
+            .check_block_limits()
+            .map_err(|text| self.cluster.violation(settings_converge::NAME, text))?;
         let end = self.cluster.world.now() + CONVERGING_MAX;
         while self.plan.crowd.configurers > 0 {
             let nodes = (0..self.cluster.nodes()).filter_map(|index| self.cluster.node(index));

@@ -1,4 +1,4 @@
-//! Shrinks a failing run to the fewest faults, clients and calls that still violate the same invariant.
+//! Shrinks a failing run to the fewest faults, clients, settings and calls that still violate the same invariant.
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -12,7 +12,10 @@ use crate::{
 
 /// The most candidate plans that are run.
 const TRIES_MAX: usize = 160;
-const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 26] = [
+const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 29] = [
+    |crowd| &mut crowd.keyed_workers,
+    |crowd| &mut crowd.guarded_workers,
+    |crowd| &mut crowd.expirers,
     |crowd| &mut crowd.drills,
     |crowd| &mut crowd.restorers,
     |crowd| &mut crowd.tenants,
@@ -39,6 +42,17 @@ const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 26] = [
     |crowd| &mut crowd.takers,
     |crowd| &mut crowd.consumers,
     |crowd| &mut crowd.producers,
+];
+const CLIENT_SWITCHES: [fn(&mut Crowd) -> &mut bool; 9] = [
+    |crowd| &mut crowd.writes_bulk,
+    |crowd| &mut crowd.does_chores,
+    |crowd| &mut crowd.lists_keys,
+    |crowd| &mut crowd.library,
+    |crowd| &mut crowd.checks_status,
+    |crowd| &mut crowd.late_requests,
+    |crowd| &mut crowd.idle_workers,
+    |crowd| &mut crowd.bystanders,
+    |crowd| &mut crowd.plain,
 ];
 
 pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Option<PathBuf>) -> ExitCode {
@@ -154,6 +168,13 @@ pub(crate) fn cut_down(mut plan: Plan, mut fails: impl FnMut(&Plan) -> bool) -> 
             keep(&mut plan, &|plan| *kind(&mut plan.crowd) = 1.min(*kind(&mut plan.crowd)));
         }
     }
+    for switch in CLIENT_SWITCHES {
+        keep(&mut plan, &|plan| *switch(&mut plan.crowd) = false);
+    }
+    // The trimmers' checker assumes small blocks.
+    for (name, _) in plan.settings.clone().iter().filter(|(name, _)| name != "stream-node-max-entries") {
+        keep(&mut plan, &|plan| plan.settings.retain(|(known, _)| known != name));
+    }
     keep(&mut plan, &|plan| plan.keys_per_shard = 1);
     // End the workload soon after the last fault.
     let last = plan.faults.iter().map(|planned| planned.at_ms + planned.fault.lasts_ms()).max().unwrap_or(0);
@@ -174,6 +195,8 @@ mod tests {
     fn only_what_the_failure_needs_is_left() {
         let mut plan = Scenario::Mixed.plan(3).unwrap();
         plan.faults.clear();
+        plan.crowd.does_chores = true;
+        plan.set("timeout", 1);
         for at_ms in 0..9 {
             plan.inject(at_ms * 100, Fault::Transfer { shard: at_ms as u32 % 3 });
         }
@@ -185,6 +208,7 @@ mod tests {
         let small = cut_down(plan, needed);
         assert_eq!(small.faults.len(), 1);
         assert_eq!((small.crowd.producers, small.crowd.consumers, small.crowd.readers), (1, 0, 0));
+        assert!(!small.crowd.does_chores && small.settings.iter().all(|(name, _)| name != "timeout"));
         assert_eq!(small.calls_max, Some(128));
     }
 }

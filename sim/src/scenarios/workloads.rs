@@ -202,8 +202,7 @@ pub(super) static RUNS: Workload =
 pub(super) static RECORDS: Workload =
     queue(3, |plan, rng| plan.crowd.record_workers = rng.random_range(2..=3));
 
-pub(super) static LISTINGS: Workload =
-    workload(|plan, _| plan.crowd.lists_keys = true).weight(2).excludes(&[FullDisk]);
+pub(super) static LISTINGS: Workload = workload(|plan, _| plan.crowd.lists_keys = true).weight(2);
 static CHORES: Workload = workload(|plan, _| plan.crowd.does_chores = true).weight(2).excludes(&[FullDisk]);
 static BULK: Workload = workload(|plan, _| plan.crowd.writes_bulk = true);
 

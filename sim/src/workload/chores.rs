@@ -23,6 +23,10 @@ const CHORES: &[&str] = &[
 pub(super) async fn run(mut me: Worker) {
     while me.again().await {
         let chore = *pick(me.client.rng(), CHORES);
+        // A node cannot save while its files are lost or its disk hangs.
+        if chore == "SAVE" && me.stage.crowd.bystanders {
+            continue;
+        }
         // The route is only a name, so each chore stays with its own node until that fails.
         let is_done = me.try_command(chore, chore).await.is_some();
         me.stage.recorder.count_events("chores", u64::from(is_done));

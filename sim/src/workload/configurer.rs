@@ -3,7 +3,7 @@
 use rand::Rng;
 use weir_checker::reply::Fate;
 
-use super::{Worker, words};
+use super::{BLOCK_ENTRIES_MAX, Worker, words};
 use crate::invariants::settings_converge::SETTING;
 
 /// Above the setting's default.
@@ -16,7 +16,8 @@ pub(super) async fn run(mut me: Worker) {
             return;
         }
         // Stream commands carry the other two through the log, while the nodes disagree about them for a moment.
-        let (number, entries) = (value.to_string(), (2 + value % 7).to_string());
+        let (number, entries) =
+            (value.to_string(), (2 + value as usize % (BLOCK_ENTRIES_MAX - 1)).to_string());
         let command = words(&[
             "CONFIG",
             "SET",

@@ -423,7 +423,7 @@ impl Worker {
         }
         self.stage.trace.line(&self.name, format_args!("{line} > {fate:?}"));
         if let Fate::Refused(error) = fate
-            && !is_passing(&error)
+            && !self.stage.recorder.is_expected(&error)
         {
             self.stage.recorder.violation("errors_are_expected", format!("{line}: {error}"));
         }

@@ -9,6 +9,7 @@ use std::{
 use weir_checker::{
     check::Violation,
     history::{Disturbance, History, LastState, Op, Outage},
+    reply::is_passing,
 };
 
 use crate::{
@@ -152,6 +153,12 @@ impl Recorder {
     /// The last transient error since the previous call.
     pub(crate) fn take_transient_error(&self) -> Option<String> {
         lock(&self.inner).transient_error.take()
+    }
+
+    /// Whether an outage or the plan explains this error reply.
+    pub(crate) fn is_expected(&self, error: &str) -> bool {
+        let code = error.split(' ').next().unwrap_or_default();
+        is_passing(error) || lock(&self.inner).history.expected_errors.iter().any(|expected| expected == code)
     }
 
     /// Calls so far.

@@ -1,7 +1,7 @@
 //! Uses a numbered database as an application uses one Redis: with untagged keys, and the same names as in other databases.
 
 use rand::Rng;
-use weir_checker::reply::{Fate, is_passing};
+use weir_checker::reply::Fate;
 use weir_resp::{ErrorKind, Value};
 
 use super::{Worker, words};
@@ -75,7 +75,9 @@ fn reply(me: &Worker, command: &[&str], fate: Fate) -> Option<Value> {
     me.stage.trace.line(&me.name, format_args!("{} > {fate:?}", command.join(" ")));
     match fate {
         Fate::Done(reply) => return Some(reply),
-        Fate::Refused(error) if !is_passing(&error) || ErrorKind::of(&error).is_moved() => {
+        Fate::Refused(error)
+            if !me.stage.recorder.is_expected(&error) || ErrorKind::of(&error).is_moved() =>
+        {
             me.stage.recorder.violation("errors_are_expected", format!("{}: {error}", command[0]));
         }
         _ => {}

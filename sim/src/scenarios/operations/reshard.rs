@@ -9,7 +9,7 @@ use crate::{
     cluster::membership::Step,
     faults::trigger::{Effect, Target, Trigger},
     operator::script::Action,
-    scenarios::plan::Plan,
+    scenarios::{plan::Plan, scale::logarithmic},
     workload::keys_of_every_shard,
     world::pick,
 };
@@ -92,6 +92,8 @@ fn prepare(script: &mut Builder) -> MoveOptions {
         script.arm(&[Step::Aborted]);
     }
     // A rate limit makes the copy take several steps.
-    let rate = if script.chance(0.4) { 30_000 } else { 0 };
+    let slow_rate =
+        if script.plan.crowd.writes_bulk { 1_000_000 } else { logarithmic(script.rng, 30_000..=300_000) };
+    let rate = if script.chance(0.4) { slow_rate } else { 0 };
     MoveOptions { rate, accept_crossslot_errors: true, task: None }
 }
