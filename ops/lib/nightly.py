@@ -51,7 +51,7 @@ def steps(first_seed: int) -> list[Step]:
                for offset in range(5))),
         step("seeds", 35, "30 simulator seeds per scenario", f"just sim-seeds all {first_seed}..{first_seed + 30}"),
         step("swarm", 35, "1,000 seeds of the simulator's swarm", f"just sim-seeds swarm {first_seed + 30}..{first_seed + 1030}"),
-        step("planted", 30, "the simulator detects each planted bug", "just planted"),
+        step("planted", 15, "the simulator detects each planted bug", "just planted"),
         step("scale", 20, "30 simulated nodes; predictions match real nodes", "just bench scale", "just bench calibrate"),
         step("fuzz", 20, "30 seconds per fuzz target", "just fuzz --seconds 30"),
         step("differential", 20, "the same replies as Redis and Valkey", "just differential-night 50000 20000",

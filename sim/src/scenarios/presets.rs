@@ -32,8 +32,8 @@ pub(super) static SWARM: Preset = Preset {
     nodes: 1..=9,
     shards: 1..=3,
     environments: Menu::some_of(&[1], env::ALL),
-    operations: Menu::some_of(&[0, 0, 0, 0, 0, 1, 1, 2], op::ALL),
-    workloads: Menu::some_of(&[1, 2, 3, 4, 6, 8, 10, 12], load::ALL),
+    operations: Menu::some_of(&[0, 0, 0, 1, 1, 2], op::ALL),
+    workloads: Menu::some_of(&[1, 2, 4, 6, 8, 10, 12, 14], load::ALL),
     faults: Menu::some_of(&[0, 1, 1, 2, 3], fault::ALL),
     work_ms: 1200..=6000,
     // Around an election, below the server's write timeout, and above it.

@@ -279,7 +279,7 @@ fn a_learner_that_loses_power_catches_up_before_it_is_promoted() {
     let dir = scratch();
     let file = dir.path().join("trace").to_string_lossy().into_owned();
     // About one seed in thirty does it.
-    let happened = (582..882).any(|seed| {
+    let happened = (39..339).any(|seed| {
         expect_status(0, &["run", "remove", "--seed", &seed.to_string(), "--trace-file", &file]);
         a_learner_loses_power(&std::fs::read_to_string(&file).unwrap())
     });

@@ -52,23 +52,23 @@ pub(super) static ALL: &[&Environment] = &[
 /// For an environment whose checks hold only for its own clients and faults.
 const EVERYTHING_ELSE: &[Hazard] = &[Traffic, TimedFault, Operator, SmallLimits];
 
-pub(super) static ORDINARY: Environment = environment(120, |_, _| {});
+pub(super) static ORDINARY: Environment = environment(90, |_, _| {});
 
 /// Faults may last for minutes.
 static LONG_OUTAGES: Environment = environment(2, |_, _| {}).brings(&[LongOutage]);
 
 /// One node half works for most of the run, and the clients of the others must be served meanwhile.
-pub(super) static SICK_NODE: Environment = environment(16, sicken)
+pub(super) static SICK_NODE: Environment = environment(20, sicken)
     .nodes(3..=7)
     .brings(&[Crash, SilentToClients, LostNode])
     .excludes(&[TimedFault, Operator]);
 
-pub(super) static BAD_DAY: Environment = environment(20, bad_day::add)
+pub(super) static BAD_DAY: Environment = environment(34, bad_day::add)
     .shards(1..=2)
     .brings(&[LittleMemory])
     .excludes(&[Operator, FullDisk, LostNode, SmallLimits]);
 
-pub(super) static OVERLOAD: Environment = environment(4, |plan, rng| {
+pub(super) static OVERLOAD: Environment = environment(5, |plan, rng| {
     (plan.crowd.producers, plan.crowd.takers, plan.crowd.quitters) = (10, 4, 2);
     plan.set("queue-commands-max", rng.random_range(2..8));
     plan.set("blocked-clients-max", 2);
@@ -129,7 +129,7 @@ pub(super) static FIRST_LEVEL: Environment = environment(2, operations::upgrade_
     .excludes(&[LostNode, FullDisk]);
 
 /// All clocks step forward, and nothing else happens, so that rates can be checked against the true time.
-pub(super) static CLOCK_STEP: Environment = environment(4, |plan, rng| {
+pub(super) static CLOCK_STEP: Environment = environment(8, |plan, rng| {
     workloads::add_keyed_queue(plan, rng);
     (plan.crowd.true_time_rates, plan.crowd.pause_ms_max) = (true, 160);
     let skew_ms =
