@@ -18,6 +18,7 @@ pub(crate) fn check(command: &str, stored: &BTreeSet<String>, listed: &[String])
     }
 }
 
+/// Only a lower bound, because other clients add and delete keys.
 pub(crate) fn check_count(stored: usize, count: u64) -> Result<(), Evidence> {
     if count < stored as u64 {
         Err(evidence!("DBSIZE returned {count}, but {stored} keys exist"))

@@ -84,6 +84,17 @@ pub(crate) enum ScriptError {
 }
 
 impl Script {
+    /// Whether it only moves slots, which a cluster of any size can do.
+    pub(crate) fn fits_any_cluster(&self) -> bool {
+        self.actions.iter().all(|action| match action {
+            Action::Command(operation) => matches!(
+                operation,
+                Operation::MoveSlots { .. } | Operation::Reshard { .. } | Operation::CancelMigrations { .. }
+            ),
+            other => matches!(other, Action::Arm(_) | Action::Sleep(_) | Action::Await(_) | Action::Converge),
+        })
+    }
+
     /// Checks that the script fits a cluster of `founders` initial members.
     pub(crate) fn validate(&self, founders: usize) -> Result<(), ScriptError> {
         if self.layout.spares > 9 {

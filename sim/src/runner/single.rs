@@ -57,7 +57,7 @@ pub(crate) fn run(
         eprintln!("scenario {} has no plan to override; omit --nodes and --seconds", scenario.name());
         return ExitCode::from(2);
     };
-    if plan.operator.is_some() && nodes.is_some() {
+    if nodes.is_some() && plan.operator.as_ref().is_some_and(|script| !script.fits_any_cluster()) {
         eprintln!("scenario {} chooses its own nodes; omit --nodes", scenario.name());
         return ExitCode::from(2);
     }

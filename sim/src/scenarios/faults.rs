@@ -97,28 +97,30 @@ const SILENT: &[Hazard] = &[SilentToClients];
 pub(super) static CRASH: Kind =
     kind(DIES, |Draw { who, how, ms, .. }| vec![Fault::Crash { who, how, down_ms: ms }]).weight(3);
 
-pub(super) static CRASH_AT_STEP: Kind = kind(DIES, |Draw { plan, ms, rng, .. }| {
+pub(super) static CRASH_AT_STEP: Kind = kind(DIES, |Draw { plan, shard, ms, rng, .. }| {
     let node = rng.random_range(0..plan.nodes);
-    let step = match plan.cluster().stream_cache_bytes(node) {
-        Some(_) => *pick(rng, &DiskStep::ALL),
+    if plan.nodes >= 3 && rng.random_bool(0.15) {
+        let (behind_ms, how) = (rng.random_range(800..2000), at_step(&DiskStep::ALL, rng));
+        return vec![Fault::InterruptedInstall { shard, behind_ms, then_ms: 0, how, down_ms: ms }];
+    }
+    let how = match plan.cluster().stream_cache_bytes(node) {
+        Some(_) => at_step(&DiskStep::ALL, rng),
         // With the default cache, it writes no block files.
-        None => *pick(rng, &[DiskStep::ManifestRename, DiskStep::LogPurge]),
+        None => at_step(&[DiskStep::ManifestRename, DiskStep::LogPurge], rng),
     };
-    let after = match step {
-        DiskStep::LogPurge => rng.random_range(0..4),
-        DiskStep::Compaction if rng.random() => rng.random_range(0..16),
-        _ => 0,
-    };
-    let how = Crash::AtStep { step, after, power: rng.random_bool(0.85) };
     vec![Fault::Crash { who: Who::Node(node), how, down_ms: ms }]
 })
+.brings(SILENT)
 .excludes(&[DeferredSyncs]);
 
 pub(super) static KILL_ALL: Kind = kind(DIES, |mut draw| vec![Fault::KillAll { down_ms: draw.downtimes() }]);
 
 /// Often one node loses power first, in the middle of a write.
 pub(super) static POWER_LOSS: Kind = kind(DIES, |mut draw| {
-    let how = Crash::PowerAtChange(Changes::draw(draw.rng, 16).1);
+    let how = match Changes::draw(draw.rng, 16) {
+        (Changes::All, changes) => Crash::PowerAtChange(changes),
+        (_, changes) => Crash::PowerAtRareChange(changes),
+    };
     let torn = draw.rng.random_bool(0.5).then_some(Fault::Crash { who: draw.who, how, down_ms: draw.ms });
     torn.into_iter().chain([Fault::PowerLossOfAll { down_ms: draw.downtimes() }]).collect()
 })
@@ -180,10 +182,16 @@ const fn leader_cut() -> Kind {
 pub(super) static LEADER_CUT: Kind = leader_cut().lasting(500);
 pub(super) static LOST_MAJORITY: Kind = leader_cut().lasting(4000).weight(0);
 
-pub(super) static HOLD: Kind =
-    kind(SILENT, |Draw { who, ms, rng, .. }| vec![Fault::Hold(Hold::around(who, ms, rng))])
-        .nodes(2..=9)
-        .lasting(100);
+pub(super) static HOLD: Kind = kind(SILENT, |Draw { who, plan, ms, rng, .. }| {
+    let bridge = Cut::Bridge(0, rng.random_range(1..plan.nodes));
+    vec![Fault::Hold(if rng.random_bool(0.2) {
+        Hold::draw(bridge, ms, rng)
+    } else {
+        Hold::around(who, ms, rng)
+    })]
+})
+.nodes(2..=9)
+.lasting(100);
 
 pub(super) static DEPOSED_LEADER: Kind =
     kind(SILENT, |Draw { shard, rng, .. }| vec![Fault::Hold(Hold::of_deposed_leader(shard, rng))])
@@ -230,14 +238,19 @@ pub(super) static CUT_CLIENTS: Kind = kind(&[], |_| vec![Fault::CutClients]);
 pub(super) static TRANSFER: Kind =
     kind(&[], |Draw { shard, .. }| vec![Fault::Transfer { shard }]).nodes(2..=9);
 
-/// The cluster follows the majority of its clocks, so one may be off by any amount.
+/// The cluster follows the majority of its clocks, so one may be off by any amount, and the others by what the settings allow.
 pub(super) static ONE_CLOCK: Kind = kind(&[WrongClock], |draw| {
-    let most_ms = *pick(draw.rng, &[10_000, 10_000, 10_000, 86_400_000]);
-    let skew_ms = logarithmic(draw.rng, 500..=most_ms) as i64 * pick(draw.rng, &[1, -1]);
-    draw.jump(draw.plan.seed as usize % draw.plan.nodes, 1, skew_ms)
+    let wrong = draw.plan.seed as usize % draw.plan.nodes;
+    let (node, range) = match draw.rng.random_range(0..6u32) {
+        0 | 1 => (wrong + draw.rng.random_range(1..draw.plan.nodes), 10..=499),
+        2 => (wrong, 500..=86_400_000),
+        _ => (wrong, 500..=10_000),
+    };
+    let skew_ms = logarithmic(draw.rng, range) as i64 * pick(draw.rng, &[1, -1]);
+    draw.jump(node, 1, skew_ms)
 })
 .nodes(3..=9)
-.excludes(&[LostNode, Membership, WrongClocks]);
+.excludes(&[LostNode, Membership]);
 
 /// Any number of clocks jump together. Cluster time follows a majority.
 pub(super) static CLOCKS: Kind = kind(&[WrongClocks], |draw| {
@@ -267,6 +280,16 @@ impl Draw<'_> {
             .map(|node| Fault::ClockJump { who: Who::Node(node % self.plan.nodes), skew_ms })
             .collect()
     }
+}
+
+fn at_step(steps: &[DiskStep], rng: &mut StdRng) -> Crash {
+    let step = *pick(rng, steps);
+    let after = match step {
+        DiskStep::LogPurge => rng.random_range(0..4),
+        DiskStep::Compaction if rng.random() => rng.random_range(0..16),
+        _ => 0,
+    };
+    Crash::AtStep { step, after, power: rng.random_bool(0.85) }
 }
 
 fn damage(rng: &mut StdRng) -> Damage {

@@ -9,6 +9,8 @@ pub(super) enum Hazard {
     TimedFault,
     /// An operator changes the cluster. Every operation does.
     Operator,
+    /// A fault comes at a step of an operation, which may overlap with another.
+    StepFault,
     /// A fault begins before the previous one has ended.
     Overlap,
     /// A process ends, and its connections with it.

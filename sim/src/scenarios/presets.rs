@@ -157,7 +157,7 @@ pub(super) static PARTITION: Preset = Preset {
     workloads: Menu::all_of(&[&load::CROSS_CHECKERS])
         .and_some_of(&[0, 3, 3], &[&load::STREAMS, &load::POLLERS, &load::SCRATCHERS]),
     faults: Menu::some_of(
-        &[0, 2, 4],
+        &[1, 2, 4],
         &[
             &fault::DEPOSED_LEADER,
             &fault::LEADER_CUT,
@@ -177,7 +177,7 @@ pub(super) static LEADERSHIP_TRANSFER: Preset = Preset {
     ..under(&[], USUAL)
 };
 pub(super) static CLOCK_JUMPS: Preset = Preset {
-    faults: Menu::all_of(&[&fault::CRASH]).and_some_of(&[1], &[&fault::ONE_CLOCK, &fault::CLOCKS]),
+    faults: Menu::all_of(&[&fault::CRASH]).and_some_of(&[1, 2], &[&fault::ONE_CLOCK, &fault::CLOCKS]),
     ..under(&[], USUAL)
 };
 pub(super) static SLOW_DISK: Preset = under(&[&fault::SLOW_DISK, &fault::DELAY, &fault::CRASH], USUAL);
@@ -231,7 +231,10 @@ pub(super) static SLOW_CLUSTER: Preset = within(&[&env::SLOW_CLUSTER]);
 pub(super) static LARGE_VALUES: Preset = within(&[&env::LARGE_VALUES]);
 pub(super) static SMALL_DISK: Preset = within(&[&env::SMALL_DISK]);
 pub(super) static BUSY_CATCH_UP: Preset = within(&[&env::BUSY_CATCH_UP]);
-pub(super) static PARTIAL_NETWORK: Preset = within(&[&env::PARTIAL_NETWORK]);
+pub(super) static PARTIAL_NETWORK: Preset = Preset {
+    environments: Menu::some_of(&[1], &[&env::PARTIAL_NETWORK_OF_THREE, &env::PARTIAL_NETWORK_OF_FIVE]),
+    ..within(&[])
+};
 
 /// One of the given changes of the membership, in some runs after an upgrade or with deferred syncs.
 const fn changing_members(operations: &'static [&'static op::Operation]) -> Preset {
@@ -245,7 +248,10 @@ pub(super) static REMOVE: Preset =
     changing_members(&[&op::REMOVE_LIVE, &op::REMOVE_DEAD, &op::LEAVE_AND_RETURN, &op::EXCHANGE_PEERS]);
 pub(super) static REPLACE: Preset =
     Preset { environments: Menu::some_of(&[0, 0, 0, 1], &[&env::FIRST_LEVEL]), ..operating(&[&op::REPLACE]) };
-pub(super) static STALE_COPY: Preset = operating(&[&op::STALE_COPY]);
+pub(super) static STALE_COPY: Preset = Preset {
+    environments: Menu::some_of(&[0, 0, 0, 1], &[&env::FIRST_LEVEL]),
+    ..operating(&[&op::STALE_COPY])
+};
 pub(super) static ZONE_LOSS: Preset = operating(&[&op::ZONE_LOSS]);
 pub(super) static RESHARD: Preset = Preset {
     nodes: 3..=4,
@@ -308,8 +314,10 @@ pub(super) static ALL_FEATURES: Preset = Preset {
         &load::CROSS_CHECKERS,
     ])
     .and_some_of(
-        &[2],
+        &[3],
         &[
+            &load::REFERENCES,
+            &load::RELEASES,
             &load::CACHES,
             &load::COLLECTIONS,
             &load::EXPIRY,

@@ -12,11 +12,13 @@ const ENTRIES_MAX: &str = "2";
 
 pub(super) async fn run(mut me: Worker) {
     let key = format!("{{{}}}:bulk", pick(me.client.rng(), &me.stage.keys));
+    let mut is_stored = false;
     // Such requests cost as much as many small ones.
     while me.again().await && me.again().await && me.again().await {
         let unit = format!("{:010}", me.stage.recorder.token());
         let value = unit.repeat(pick(me.client.rng(), &VALUE_BYTES) / unit.len());
-        me.client.attempt(&key, &words(&["XADD", &key, "MAXLEN", ENTRIES_MAX, "*", &unit, &value])).await;
+        let add = words(&["XADD", &key, "MAXLEN", ENTRIES_MAX, "*", &unit, &value]);
+        is_stored |= matches!(me.client.attempt(&key, &add).await, Fate::Done(_));
         let reads = vec![command(&format!("XRANGE {key} - +")); me.client.rng().random_range(1..=6)];
         let recorder = &me.stage.recorder;
         me.client
@@ -25,6 +27,9 @@ pub(super) async fn run(mut me: Worker) {
                 match values::entries(&reply, |fields| {
                     is_whole(values::text(fields.first()?)?, values::text(fields.get(1)?)?).then_some(())
                 }) {
+                    Some(entries) if is_stored && entries.is_empty() => {
+                        recorder.violation("adds_are_kept", format!("{key} is empty"))
+                    }
                     Some(entries) => recorder.count_events("large entries", entries.len() as u64),
                     None => recorder.violation("nothing_invented", format!("{key} has a damaged entry")),
                 }

@@ -47,9 +47,10 @@ async fn scan(me: &mut Worker) -> Option<Vec<String>> {
         if let Some(reply) =
             me.try_command(ROUTE, &format!("SCAN {cursor} MATCH listed:* COUNT {count}")).await
         {
-            let [next, page] = reply.array()? else { return None };
+            // A malformed reply ends the scan, which then lacks keys.
+            let [next, page] = reply.array().unwrap_or_default() else { return Some(keys) };
             keys.extend(names(page));
-            cursor = values::parse::<u64>(next)?;
+            cursor = values::parse::<u64>(next).unwrap_or(0);
             if cursor == 0 {
                 return Some(keys);
             }

@@ -46,11 +46,17 @@ fn run_prints_a_short_timeline_to_stderr_and_only_the_summary_to_stdout() {
     let output = weir_sim(&["run", "failover", "--seed", "7", "--seconds", "1"]);
     let (summary, timeline) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(summary.starts_with("failover seed 8: clean; ") && summary.lines().count() == 1, "{summary}");
+    assert!(summary.starts_with("failover seed 7: clean; ") && summary.lines().count() == 1, "{summary}");
     let (_, after_kill) = timeline.split_once(" is killed").expect("the crash that the README shows");
     for text in [" leads shard ", " starts", " ok", " MOVED"] {
         assert!(after_kill.contains(text), "no {text:?} after the crash:\n{timeline}");
     }
+}
+
+#[test]
+fn the_number_of_nodes_can_be_overridden_unless_members_change() {
+    expect_status(0, &["run", "databases", "--seed", "1", "--nodes", "1", "--seconds", "1"]);
+    assert_eq!(weir_sim(&["run", "join", "--seed", "1", "--nodes", "5"]).status.code(), Some(2));
 }
 
 #[test]

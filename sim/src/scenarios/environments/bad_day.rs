@@ -31,6 +31,7 @@ pub(super) fn add(plan: &mut Plan, rng: &mut StdRng) {
     };
     plan.limits = Some(Limits { maxmemory, reserve_bytes: rng.random_range(48..80) * KIB, disk_bytes });
     (plan.crowd.bad_day, plan.crowd.patience_ms_max, plan.crowd.queue_database) = (Some(day), Some(1000), 0);
+    plan.set("checksum-interval-ms", 1000);
     // With smaller blocks, their index alone would fill the memory.
     plan.set("stream-node-max-entries", rng.random_range(12..=24));
     plan.set("snapshot-log-bytes", pick(rng, &[32 * KIB, 128 * KIB]));

@@ -3,7 +3,7 @@
 use rand::{Rng, rngs::StdRng};
 
 use crate::{
-    faults::{Crash, Fault, Mesh, Who},
+    faults::{Crash, Fault, Mesh, Who, hold::Hold},
     invariants::time_follows_clocks::STEP_MS_MAX,
     scenarios::plan::Plan,
     world::{
@@ -152,6 +152,9 @@ pub(super) fn partial_network(plan: &mut Plan, rng: &mut StdRng) {
     });
     let (at_ms, shard) = (rng.random_range(0..3000), rng.random_range(0..plan.shards));
     plan.inject(at_ms, Fault::LoseLinks { shard, mesh, how: Loss::draw(rng) });
+    if rng.random_bool(0.35) {
+        plan.inject(at_ms, Fault::Hold(Hold::around(Who::Leader(shard), rng.random_range(200..1500), rng)));
+    }
     // Long enough for a leadership transfer that fails to be repeated after the failover time.
     plan.work_ms = at_ms + OBSERVE_MS + 6000;
 }

@@ -32,6 +32,7 @@ pub(super) static ALL: &[&Environment] = &[
     &ORDINARY,
     &SICK_NODE,
     &BAD_DAY,
+    &BAD_DAY_ALONE,
     &OVERLOAD,
     &SMALL_PARTS,
     &LONG_OUTAGES,
@@ -46,7 +47,8 @@ pub(super) static ALL: &[&Environment] = &[
     &LARGE_VALUES,
     &SMALL_DISK,
     &BUSY_CATCH_UP,
-    &PARTIAL_NETWORK,
+    &PARTIAL_NETWORK_OF_THREE,
+    &PARTIAL_NETWORK_OF_FIVE,
 ];
 
 /// For an environment whose checks hold only for its own clients and faults.
@@ -63,10 +65,18 @@ pub(super) static SICK_NODE: Environment = environment(20, sicken)
     .brings(&[Crash, SilentToClients, LostNode])
     .excludes(&[TimedFault, Operator]);
 
-pub(super) static BAD_DAY: Environment = environment(34, bad_day::add)
-    .shards(1..=2)
-    .brings(&[LittleMemory])
-    .excludes(&[Operator, FullDisk, LostNode, SmallLimits]);
+const fn bad_day() -> Environment {
+    environment(18, bad_day::add).shards(1..=2).brings(&[LittleMemory]).excludes(&[
+        Operator,
+        FullDisk,
+        LostNode,
+        SmallLimits,
+    ])
+}
+
+pub(super) static BAD_DAY: Environment = bad_day();
+/// Only a queue that has the memory to itself gets sparse blocks.
+static BAD_DAY_ALONE: Environment = bad_day().excludes(&[Traffic]);
 
 pub(super) static OVERLOAD: Environment = environment(5, |plan, rng| {
     (plan.crowd.producers, plan.crowd.takers, plan.crowd.quitters) = (10, 4, 2);
@@ -158,8 +168,10 @@ pub(super) static SLOW_CLUSTER: Environment = lasting(3, conditions::slow_cluste
 pub(super) static LARGE_VALUES: Environment = lasting(1, conditions::large_values).shards(1..=2);
 pub(super) static SMALL_DISK: Environment = lasting(2, conditions::small_disk);
 pub(super) static BUSY_CATCH_UP: Environment = lasting(2, conditions::busy_catch_up);
-pub(super) static PARTIAL_NETWORK: Environment =
-    lasting(1, conditions::partial_network).nodes(3..=5).shards(1..=2);
+pub(super) static PARTIAL_NETWORK_OF_THREE: Environment =
+    lasting(1, conditions::partial_network).shards(1..=2);
+pub(super) static PARTIAL_NETWORK_OF_FIVE: Environment =
+    lasting(1, conditions::partial_network).nodes(5..=5).shards(1..=2);
 
 fn sicken(plan: &mut Plan, rng: &mut StdRng) {
     (plan.keys_per_shard, plan.crowd.bystanders, plan.crowd.patience_ms_max) = (1, true, None);

@@ -16,7 +16,7 @@ pub(super) use self::reshard::lose_power_in_unsynced_handover;
 use super::{
     hazard::Hazard::{
         Crash, DeferredSyncs, FirstLevel, FullDisk, LostNode, Membership, Migration, OlderLevel, Operator,
-        SilentToClients, TimedFault, Traffic,
+        SilentToClients, StepFault, TimedFault, Traffic,
     },
     part::{Part, Terms},
     plan::Plan,
@@ -33,7 +33,7 @@ pub(super) struct Steps(fn(&mut Builder));
 const fn operation(weight: u32, add: fn(&mut Builder)) -> Operation {
     Part::new(Steps(add))
         .weight(weight)
-        .brings(&[Operator, Crash, SilentToClients])
+        .brings(&[Operator, StepFault, Crash, SilentToClients])
         .excludes(&[LostNode, FullDisk])
 }
 
@@ -82,11 +82,11 @@ pub(super) static REPLACE: Operation = membership(3, replace::add).nodes(3..=9);
 
 /// The fence needs evidence, which another fault could withhold.
 pub(super) static STALE_COPY: Operation =
-    membership(3, stale_copy::add).nodes(3..=3).excludes(&[TimedFault, Migration, OlderLevel]);
+    membership(3, stale_copy::add).nodes(3..=3).excludes(&[TimedFault, StepFault]);
 
 /// Every shard must serve soon after the loss, which another fault could prevent.
 pub(super) static ZONE_LOSS: Operation =
-    membership(1, zone_loss::add).nodes(3..=5).excludes(&[TimedFault, Migration]);
+    membership(1, zone_loss::add).nodes(3..=5).excludes(&[TimedFault, StepFault]);
 
 /// Starts at an older format level at which a keyed queue can run, and finalizes the upgrade under load.
 pub(super) static UPGRADE: Operation = operation(3, |script| {

@@ -283,7 +283,7 @@ impl Forwarder {
     ) -> Result<Answer, Redirect> {
         let (mut lost_leaders, mut returns, started) = (0, 0, Instant::now());
         let until_max = if until > Instant::now() { until + self.write_timeout() } else { until };
-        let mut successors = successors::Successors::default();
+        let mut successors = successors::Successors::of(self, shard);
         loop {
             let (mut changed, began) = (self.router.topology.changed(), Instant::now());
             let mut attempt = self.call(shard, vec![work.clone()], session, returns).await;
