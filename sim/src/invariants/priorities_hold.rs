@@ -41,7 +41,7 @@ fn check_precedence(wait: &Wait, ratio: u64) -> Result<(), Evidence> {
 fn check_share(wait: &Wait, ratio: u64) -> Result<(), Evidence> {
     for level in (1..wait.job.levels.first).filter(|_| ratio > 0) {
         let served = wait.served.iter().filter(|(_, job)| job.levels.exact() == Some(level)).count();
-        let lower_max = wait.deliveries_max(|levels| levels.last > level);
+        let lower_max = wait.turns_below_max(level);
         if served as u64 > ratio * (lower_max + 1) {
             return Err(evidence!(
                 "priority {level} had {served} deliveries, and the lower ones at most {lower_max}"
@@ -55,7 +55,7 @@ fn check_share(wait: &Wait, ratio: u64) -> Result<(), Evidence> {
 mod tests {
     use super::{
         super::{
-            keyed::{History, Op},
+            keyed::{History, Job, Op},
             waits::{self, examples::*},
         },
         *,
@@ -89,6 +89,18 @@ mod tests {
     fn a_job_may_go_in_the_turn_of_its_key() {
         assert!(passes_with(0, history((Some(0), 2), &[(11, Some(1), 5), (12, Some(1), 1)])));
         assert!(!passes_with(0, history((Some(0), 2), &[(11, Some(1), 5), (12, Some(2), 1)])));
+    }
+
+    #[test]
+    fn a_less_urgent_lane_may_lend_its_turn_only_if_its_key_has_several_jobs_in_flight() {
+        let passes_with_per_key = |per_key| {
+            let mut history = history((None, 5), &[(11, Some(1), 1), (12, None, 1), (13, None, 1)]);
+            history.jobs.insert(id(14), Job { key: Some(1), priority: Some(5), ..Job::default() });
+            history.ops.push((300, Op::Ack(id(14))));
+            history.limits.per_key = per_key;
+            passes_with(2, history)
+        };
+        assert!(passes_with_per_key(2) && !passes_with_per_key(1));
     }
 
     #[test]

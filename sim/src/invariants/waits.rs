@@ -33,9 +33,17 @@ pub(crate) struct Contender {
     pub(crate) key: Option<Key>,
     /// The levels whose turn can deliver it. A job can go in the turn of any more urgent job of its key.
     pub(crate) levels: Levels,
+    /// The least urgent level that can lend it a turn. With a `PERKEY` above 1 that is used up, any lane of a key delivers
+    /// that key's first retry (ADR 0047).
+    lender: u8,
 }
 
 impl Wait {
+    /// The most deliveries that can have used a turn of a level less urgent than `level`.
+    pub(crate) fn turns_below_max(&self, level: u8) -> u64 {
+        self.started.iter().filter(|job| job.lender > level).count() as u64 * self.max_deliver
+    }
+
     /// The most deliveries that jobs with such levels can have had.
     pub(crate) fn deliveries_max(&self, has_levels: impl Fn(Levels) -> bool) -> u64 {
         self.started.iter().filter(|job| has_levels(job.levels)).count() as u64 * self.max_deliver
@@ -125,12 +133,15 @@ impl Search<'_> {
             id,
             key: self.history.key_of(id).filter(|_| is_keyed),
             levels: self.history.levels(id, period.before_ms),
+            lender: 0,
         };
         let jobs: Vec<Contender> = live.map(|(id, _)| with_own_levels(*id)).collect();
         let inherit = |job: &Contender| {
             let same_key = jobs.iter().filter(|other| job.key.is_some() && other.key == job.key);
-            let first = same_key.map(|other| other.levels.first).fold(job.levels.first, u8::min);
-            (job.id, Contender { levels: Levels { first, ..job.levels }, ..*job })
+            let first = same_key.clone().map(|other| other.levels.first).fold(job.levels.first, u8::min);
+            let lenders = same_key.filter(|_| self.history.limits.per_key > 1).map(|other| other.levels.last);
+            let lender = lenders.fold(job.levels.last, u8::max);
+            (job.id, Contender { levels: Levels { first, ..job.levels }, lender, ..*job })
         };
         jobs.iter().map(inherit).collect()
     }

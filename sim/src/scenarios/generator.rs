@@ -8,8 +8,15 @@ use std::ops::RangeInclusive;
 use rand::{Rng, rngs::StdRng};
 
 use super::{
-    faults, hazard::Hazard, operations, part::Terms, plan::Plan, presets::Preset, scale::logarithmic,
-    settings, workloads,
+    faults,
+    hazard::Hazard,
+    operations,
+    part::Terms,
+    plan::Plan,
+    presets::Preset,
+    scale::logarithmic,
+    settings,
+    workloads::{self, Workload},
 };
 use crate::world::pick;
 
@@ -38,6 +45,8 @@ pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) {
         rng,
     );
     faults.extend(usize::MAX, &mut terms, rng);
+    let is_suited = |workload: &&Workload| workload.content.wants.iter().any(|kind| faults.has(kind));
+    workloads.prefer(preset.workloads.optional.iter().copied().filter(is_suited), &mut terms, rng);
     workloads.extend(usize::MAX, &mut terms, rng);
     terms.try_bring(Hazard::Overlap);
 

@@ -145,6 +145,10 @@ pub(super) struct Choice<T: 'static> {
 }
 
 impl<T> Choice<T> {
+    pub(super) fn has(&self, part: &Part<T>) -> bool {
+        self.chosen.iter().any(|chosen| std::ptr::eq(*chosen, part))
+    }
+
     /// Chooses up to `most` further parts that agree with the `terms`.
     pub(super) fn extend(&mut self, most: usize, terms: &mut Terms, rng: &mut StdRng) {
         let until = self.left.saturating_sub(most);

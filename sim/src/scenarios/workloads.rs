@@ -133,7 +133,7 @@ pub(super) static WAITERS: Workload = workload(|plan, rng| plan.crowd.waiters = 
 pub(super) static SCRATCHERS: Workload = workload(|plan, _| plan.crowd.scratchers = 2).bears(SIMPLE);
 
 pub(super) static CROSS_CHECKERS: Workload =
-    workload(|plan, _| plan.crowd.cross_checkers = 4).wants(&[&faults::DEPOSED_LEADER]);
+    workload(|plan, _| plan.crowd.cross_checkers = 4).wants(&[&faults::DEPOSED_LEADER, &faults::LEADER_CUT]);
 
 fn add_surface(mix: Mix, plan: &mut Plan, rng: &mut StdRng) {
     (plan.crowd.surface, plan.crowd.mix) = (rng.random_range(2..=4), mix);
