@@ -187,7 +187,8 @@ pub async fn save(node: &Arc<Node>) -> bool {
         {
             let _ = timeout!(CATCH_UP_MAX, group.applied().reached(end)).await;
         }
-        group.save().await
+        // A replica that has moved away meanwhile has nothing left to save.
+        group.save().await || node.shards.get(shard.id()).is_none()
     });
     node.observe.saves.running.store(true, Relaxed);
     let saved = timeout!(SAVE_MAX, join_all(each)).await.is_ok_and(|saved| !saved.contains(&false));

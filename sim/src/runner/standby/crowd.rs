@@ -7,7 +7,8 @@ use crate::{scenarios::Scenario, workload::Crowd};
 /// A random part of the clients of `all_features` and `receipts`, because a run cannot afford all of them.
 pub(super) fn few_of_all_features(rng: &mut StdRng) -> Crowd {
     let all = Scenario::AllFeatures.plan(rng.random()).map(|plan| plan.crowd).unwrap_or_default();
-    let mut few = Crowd { guarded_workers: 1, pause_ms_max: 600, ..all };
+    // The stage has two keys with a TTL, and each of those clients needs its own.
+    let mut few = Crowd { guarded_workers: 1, timed: all.timed.min(2), pause_ms_max: 600, ..all };
     // The kinds that only some runs have are all kept.
     for count in [
         &mut few.producers,
@@ -29,7 +30,7 @@ pub(super) fn few_of_all_features(rng: &mut StdRng) -> Crowd {
         &mut few.guarded_workers,
         &mut few.record_workers,
     ] {
-        *count *= usize::from(rng.random_ratio(1, 4));
+        *count = (*count).min(2) * usize::from(rng.random_ratio(1, 4));
     }
     few
 }
