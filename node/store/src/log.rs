@@ -363,8 +363,8 @@ impl GroupLog {
         self.handle.shared.wake.wake();
     }
 
-    /// Like [`Self::append`], but waits for disk space instead of failing with [`Error::Full`]. Nothing is queued while
-    /// it waits. If the future is dropped, the entries may or may not have been queued.
+    /// Like [`Self::append`], but waits for disk space instead of failing with [`Error::Full`], and for a writer that
+    /// is far behind. Nothing is queued while it waits. If the future is dropped, the entries may or may not have been queued.
     pub async fn append_when_room(&self, entries: Vec<LogEntry>, done: Done) {
         self.queue_when_room(entries, false, done).await;
     }
@@ -380,6 +380,7 @@ impl GroupLog {
         }
         let mut logged = false;
         loop {
+            self.handle.shared.await_writer().await;
             let Err(rejected) = self.queue_append(entries, sync, done) else {
                 self.handle.shared.wake.wake();
                 if logged {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use weir_env::{Env, Wake};
+use weir_env::{Env, Wake, mark};
 
 use crate::budget::Budget;
 use crate::error::Error;
@@ -75,8 +75,10 @@ pub(crate) struct Queue {
     /// The latest commit hint of each group. Hints wait here until some operation causes a batch to be written.
     hints: BTreeMap<GroupId, (Arc<Group>, Bytes)>,
     next_ticket: u64,
-    /// The bytes that fit into files that are already allocated, as last published by the writer.
+    /// The bytes that fit into files that are already allocated, after the batch that the writer has taken.
     pub(crate) room: u64,
+    /// The largest append that fits into a spare file or a new one, as last published by the writer.
+    pub(crate) append_bytes_max: u64,
     /// Whether the last attempt to allocate a file failed for lack of space.
     pub(crate) disk_full: bool,
 }
@@ -93,7 +95,14 @@ impl Queue {
     /// Whether an append of `bytes` can be accepted. On a full disk, it must leave `reserve` bytes of allocated space
     /// for the operations that cannot be rejected, such as votes.
     pub(crate) fn check_room(&self, bytes: u64, reserve: u64) -> bool {
-        !self.disk_full || self.room >= self.bytes + bytes + BATCH_HEADER_BYTES as u64 + reserve
+        bytes <= self.append_bytes_max
+            && (!self.disk_full || self.room >= self.bytes + bytes + BATCH_HEADER_BYTES as u64 + reserve)
+    }
+
+    /// Whether appends should wait for the writer. Only the writer notices a full disk, so while it is slow, the queue
+    /// must stay within the space that is already allocated.
+    pub(crate) fn is_backlogged(&self) -> bool {
+        self.bytes > self.room / 2
     }
 
     pub(crate) fn ticket(&mut self) -> u64 {
@@ -123,6 +132,7 @@ impl Queue {
             into.extend(self.ops.pop_front());
         }
         self.bytes -= bytes;
+        self.room = self.room.saturating_sub(bytes);
         if !into.is_empty() {
             hints.extend(std::mem::take(&mut self.hints).into_values());
         }
@@ -160,6 +170,8 @@ pub(crate) struct Shared {
     pub(crate) options: WalOptions,
     pub(crate) queue: Mutex<Queue>,
     pub(crate) wake: Arc<Wake>,
+    /// Notified after each step of the writer, and when the WAL fails.
+    pub(crate) stepped: Notify,
     groups: Mutex<BTreeMap<GroupId, Arc<Group>>>,
     /// The IDs of removed groups. Lock `groups` before this. Old segments may still describe these groups, so a new
     /// group with the same ID would contradict them in the next replay.
@@ -208,9 +220,11 @@ impl Shared {
                 hints: BTreeMap::new(),
                 next_ticket: 0,
                 room: 0,
+                append_bytes_max: u64::MAX,
                 disk_full: false,
             }),
             wake: Wake::new(),
+            stepped: Notify::new(),
             cache_share: AtomicUsize::new(options.cache_bytes),
             groups: Mutex::new(groups),
             removed: Mutex::default(),
@@ -285,6 +299,19 @@ impl Shared {
             }
             first
         });
+        self.stepped.notify_waiters();
         self.wake.wake();
+    }
+
+    /// Waits while the queue [is backlogged](Queue::is_backlogged).
+    pub(crate) async fn await_writer(&self) {
+        loop {
+            let stepped = self.stepped.notified();
+            if !self.queue.lock().is_backlogged() {
+                return;
+            }
+            mark!("append waits for the WAL writer");
+            stepped.await;
+        }
     }
 }

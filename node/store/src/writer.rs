@@ -486,11 +486,16 @@ impl Writer {
     fn publish(&mut self) {
         let spares = &self.shared.spares;
         let room = self.tail.room() + spares.bytes().saturating_sub(spares.count() * (SEAL_BYTES + 4096));
-        let disk_full = self.shared.budget.lock().files.no_space;
+        let (disk_full, free) = {
+            let budget = self.shared.budget.lock();
+            (budget.files.no_space, budget.free)
+        };
         let mut queue = self.shared.queue.lock();
         queue.room = room;
+        queue.append_bytes_max = free.max(self.tail.room()).max(spares.segment_bytes());
         queue.disk_full = disk_full;
         drop(queue);
+        self.shared.stepped.notify_waiters();
         let is_direct = self.tail.file.is_direct();
         if self.shared.is_direct.swap(is_direct, Ordering::Relaxed) && !is_direct {
             tracing::warn!(path = %self.tail.path.display(), "direct IO was refused; the WAL now uses the page cache");

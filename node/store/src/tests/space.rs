@@ -313,3 +313,31 @@ fn spares_can_be_counted_while_the_allocation_of_a_segment_hangs() {
         assert_eq!(count.recv_timeout(Duration::from_secs(30)), Ok(0));
     });
 }
+
+#[tokio::test(start_paused = true)]
+async fn appends_wait_if_the_disk_fills_before_the_writer_has_noticed() {
+    // Many small appends, and one that is larger than a segment.
+    for (count, entry_bytes, is_measured) in [(200, 100, false), (1, 20_000, true)] {
+        let disk = FaultDisk::default();
+        let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
+        let log = wal.group(GroupId(1));
+        append(&log, entries(GroupId(1), 1, 0, 0, 100)).await.unwrap().unwrap();
+        disk.limit(Some(disk.used()));
+        if is_measured {
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            log.sync().await.unwrap();
+        }
+        let appends = async {
+            for index in 1..=count {
+                log.append_when_room(entries(GroupId(1), 1, index, index, entry_bytes), Box::new(drop)).await;
+            }
+        };
+        let free_space = async {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            disk.limit(None);
+        };
+        tokio::join!(biased; appends, free_space);
+        log.sync().await.unwrap();
+        assert_eq!(log.synced(), Some(LogPosition::new(1, count)));
+    }
+}
