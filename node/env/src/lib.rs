@@ -24,6 +24,7 @@ mod resolver;
 mod rng;
 mod spawn;
 mod system;
+pub mod thresholds;
 pub mod time;
 
 pub use addressed::Addressed;

@@ -1,7 +1,8 @@
 //! Marks on the server's timeouts, bounds and rare branches. The simulator lists those that its runs never reach.
 //!
 //! [`mark!`](crate::mark) marks a branch. The macros `timeout!` and `timeout_at!` in [`time`](crate::time) are the functions
-//! of those names with a mark on their expiry. Without debug assertions there are no marks, and no code for them.
+//! of those names with a mark on their expiry, and a limit that the simulator can [shorten](crate::thresholds). Without debug
+//! assertions there are no marks, and no code for them.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -65,9 +66,10 @@ macro_rules! mark {
 #[macro_export]
 macro_rules! mark_expiry {
     ($function:ident, $limit:expr, $future:expr) => {
-        $crate::marks::TryFutureExt::inspect_err($crate::time::$function($limit, $future), |_| {
-            $crate::mark!(concat!("timeout: ", stringify!($limit)))
-        })
+        $crate::marks::TryFutureExt::inspect_err(
+            $crate::shortened_timeout!($function, $limit, $future),
+            |_| $crate::mark!(concat!("timeout: ", stringify!($limit))),
+        )
     };
 }
 
@@ -76,7 +78,18 @@ macro_rules! mark_expiry {
 #[macro_export]
 macro_rules! mark_expiry {
     ($function:ident, $limit:expr, $future:expr) => {
-        $crate::time::$function($limit, $future)
+        $crate::shortened_timeout!($function, $limit, $future)
+    };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! shortened_timeout {
+    ($function:ident, $limit:expr, $future:expr) => {
+        $crate::time::$function(
+            $crate::thresholds::$function(concat!(module_path!(), " ", stringify!($limit)), $limit),
+            $future,
+        )
     };
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use weir_cluster::map::migration::Migration;
 use weir_cluster::topology::Topology;
 use weir_env::in_place;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::{GateControl, ShardHandle};
 use weir_stream::transfer::{Attempt, Decision, Fragment, Handover, Slice, SlotSet, StandbyStep, Transfer};
@@ -164,7 +165,7 @@ impl Run<'_> {
                 never = self.throttle(throttle) => match never {},
             };
             let last = round == ROUNDS_MAX;
-            if weight <= CHUNK_WEIGHT || last {
+            if weight <= shrunk(CHUNK_WEIGHT) || last {
                 self.pause();
                 let drained = async {
                     while !self.gate.is_drained() {
@@ -199,7 +200,7 @@ impl Run<'_> {
         self.check_wanted()?;
         let (keys, handover) = self.freeze(attempt).await?;
         let keys = self.pin(keys);
-        let mut chunks = keys.0.changes_since(&staged.keys.0, CHUNK_WEIGHT).peekable();
+        let mut chunks = keys.0.changes_since(&staged.keys.0, shrunk(CHUNK_WEIGHT)).peekable();
         if self.source.machine(Machine::rules) > staged.rules {
             self.pass_rules_on().await?;
         }
@@ -272,10 +273,10 @@ impl Run<'_> {
     async fn send(&self, staged: &mut Staged, keys: Pinned, pace: Pace) -> Result<usize, Error> {
         let rate = if let Pace::Background(rate) = pace { rate } else { 0 };
         let (chunk_weight, per_call) = match usize::try_from(rate.div_ceil(CHUNKS_PER_SECOND)) {
-            Ok(limit @ 1..CHUNK_WEIGHT) => (limit, 1),
+            Ok(limit @ 1..) if limit < shrunk(CHUNK_WEIGHT) => (limit, 1),
             _ => {
                 let trips = self.link.round_trip(self.migration.to).div_duration_f32(ROUND_TRIP_PER_CHUNK);
-                (CHUNK_WEIGHT, (1 + trips as usize).min(CALL_CHUNKS_MAX))
+                (shrunk(CHUNK_WEIGHT), (1 + trips as usize).min(CALL_CHUNKS_MAX))
             }
         };
         let mut chunks = keys.0.changes_since(&staged.keys.0, chunk_weight);

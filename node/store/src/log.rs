@@ -380,8 +380,10 @@ impl GroupLog {
         }
         let mut logged = false;
         loop {
-            self.handle.shared.await_writer().await;
-            let Err(rejected) = self.queue_append(entries, sync, done) else {
+            let turn = self.handle.shared.await_writer(append_bytes(&entries)).await;
+            let queued = self.queue_append(entries, sync, done);
+            drop(turn);
+            let Err(rejected) = queued else {
                 self.handle.shared.wake.wake();
                 if logged {
                     mark!("WAL has space again");

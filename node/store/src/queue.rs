@@ -75,9 +75,13 @@ pub(crate) struct Queue {
     /// The latest commit hint of each group. Hints wait here until some operation causes a batch to be written.
     hints: BTreeMap<GroupId, (Arc<Group>, Bytes)>,
     next_ticket: u64,
-    /// The bytes that fit into files that are already allocated, after the batch that the writer has taken.
+    /// The bytes of the batch that the writer has taken, which `room` does not show yet.
+    pub(crate) writing_bytes: u64,
+    /// The bytes that fit into files that are already allocated, as last published by the writer.
     pub(crate) room: u64,
-    /// The largest append that fits into a spare file or a new one, as last published by the writer.
+    /// The largest append that fits into any spare file, as last published by the writer.
+    pub(crate) ordinary_bytes_max: u64,
+    /// The largest append for which there is a file, or the space for one, as last published by the writer.
     pub(crate) append_bytes_max: u64,
     /// Whether the last attempt to allocate a file failed for lack of space.
     pub(crate) disk_full: bool,
@@ -95,14 +99,17 @@ impl Queue {
     /// Whether an append of `bytes` can be accepted. On a full disk, it must leave `reserve` bytes of allocated space
     /// for the operations that cannot be rejected, such as votes.
     pub(crate) fn check_room(&self, bytes: u64, reserve: u64) -> bool {
-        bytes <= self.append_bytes_max
-            && (!self.disk_full || self.room >= self.bytes + bytes + BATCH_HEADER_BYTES as u64 + reserve)
+        let needed = self.writing_bytes + self.bytes + bytes + BATCH_HEADER_BYTES as u64 + reserve;
+        bytes <= self.append_bytes_max && (!self.disk_full || self.room >= needed)
     }
 
-    /// Whether appends should wait for the writer. Only the writer notices a full disk, so while it is slow, the queue
-    /// must stay within the space that is already allocated.
-    pub(crate) fn is_backlogged(&self) -> bool {
-        self.bytes > self.room / 2
+    /// Whether an append of `bytes` has to wait for the writer. Only the writer notices a full disk, so the queue must stay
+    /// within the space that is already allocated. A batch cannot span files, which may waste half of that.
+    fn is_backlogged(&self, bytes: u64) -> bool {
+        let backlog = self.writing_bytes + self.bytes;
+        matches!(self.gate, Gate::Open)
+            && backlog > 0
+            && (bytes > self.ordinary_bytes_max || 2 * (backlog + bytes) > self.room)
     }
 
     pub(crate) fn ticket(&mut self) -> u64 {
@@ -132,7 +139,7 @@ impl Queue {
             into.extend(self.ops.pop_front());
         }
         self.bytes -= bytes;
-        self.room = self.room.saturating_sub(bytes);
+        self.writing_bytes = bytes;
         if !into.is_empty() {
             hints.extend(std::mem::take(&mut self.hints).into_values());
         }
@@ -170,8 +177,10 @@ pub(crate) struct Shared {
     pub(crate) options: WalOptions,
     pub(crate) queue: Mutex<Queue>,
     pub(crate) wake: Arc<Wake>,
-    /// Notified after each step of the writer, and when the WAL fails.
+    /// Notified after each step of the writer, and when it ends.
     pub(crate) stepped: Notify,
+    /// Makes the appends that wait for the writer do so in order of arrival, so that a large one does not starve.
+    append_turn: tokio::sync::Mutex<()>,
     groups: Mutex<BTreeMap<GroupId, Arc<Group>>>,
     /// The IDs of removed groups. Lock `groups` before this. Old segments may still describe these groups, so a new
     /// group with the same ID would contradict them in the next replay.
@@ -219,12 +228,15 @@ impl Shared {
                 bytes: 0,
                 hints: BTreeMap::new(),
                 next_ticket: 0,
+                writing_bytes: 0,
                 room: 0,
+                ordinary_bytes_max: 0,
                 append_bytes_max: u64::MAX,
                 disk_full: false,
             }),
             wake: Wake::new(),
             stepped: Notify::new(),
+            append_turn: tokio::sync::Mutex::new(()),
             cache_share: AtomicUsize::new(options.cache_bytes),
             groups: Mutex::new(groups),
             removed: Mutex::default(),
@@ -303,12 +315,13 @@ impl Shared {
         self.wake.wake();
     }
 
-    /// Waits while the queue [is backlogged](Queue::is_backlogged).
-    pub(crate) async fn await_writer(&self) {
+    /// Waits while the queue [is backlogged](Queue::is_backlogged). Queue the append before dropping the result.
+    pub(crate) async fn await_writer(&self, bytes: u64) -> tokio::sync::MutexGuard<'_, ()> {
+        let turn = self.append_turn.lock().await;
         loop {
             let stepped = self.stepped.notified();
-            if !self.queue.lock().is_backlogged() {
-                return;
+            if !self.queue.lock().is_backlogged(bytes) {
+                return turn;
             }
             mark!("append waits for the WAL writer");
             stepped.await;

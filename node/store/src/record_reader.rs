@@ -8,7 +8,7 @@ use weir_env::Env;
 use crate::block_files::{BlockAddress, BlockFiles};
 use crate::error::Error;
 use crate::read::off_thread;
-use crate::snapshot_file::CHUNK_BYTES;
+use crate::snapshot_file::{CHUNK_BYTES, chunk_bytes};
 
 /// One job reads about this much.
 const READ_BYTES: usize = 4 * CHUNK_BYTES;
@@ -56,6 +56,6 @@ impl RecordReader {
             self.read =
                 off_thread(&self.env, "blocks", read).await??.split_off(std::mem::take(&mut self.skip));
         }
-        Ok(Some(self.read.split_to(self.read.len().min(CHUNK_BYTES))).filter(|chunk| !chunk.is_empty()))
+        Ok(Some(self.read.split_to(self.read.len().min(chunk_bytes()))).filter(|chunk| !chunk.is_empty()))
     }
 }

@@ -31,6 +31,11 @@ const LENGTH_MAX: u32 = 16 << 20;
 /// flushed.
 pub(crate) const SYNC_BYTES: u64 = 4 << 20;
 
+/// The size of the chunks that are written and sent. It is below [`CHUNK_BYTES`] only in a simulation.
+pub(crate) fn chunk_bytes() -> usize {
+    weir_env::thresholds::shrunk(CHUNK_BYTES).max(4096)
+}
+
 fn chunk_crc(number: u64, data: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&number.to_le_bytes()), data)
 }

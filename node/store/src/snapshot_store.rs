@@ -20,7 +20,7 @@ use crate::position::LogPosition;
 use crate::read::off_thread;
 use crate::record_reader::RecordReader;
 use crate::recover::create_dir;
-use crate::snapshot_file::{CHUNK_BYTES, FileReader, FileWriter};
+use crate::snapshot_file::{FileReader, FileWriter, chunk_bytes};
 
 const PREFIX: &str = "snapshot-";
 /// The temporary name of a snapshot that this node is building.
@@ -342,10 +342,10 @@ impl SnapshotWriter {
     /// [`Error::Full`] if the disk has no space. After any error, the writer cannot be used again.
     pub async fn push(&mut self, data: &[u8]) -> Result<(), Error> {
         self.gathered.extend_from_slice(data);
-        if self.gathered.len() < CHUNK_BYTES {
+        if self.gathered.len() < chunk_bytes() {
             return Ok(());
         }
-        let whole = self.gathered.len() / CHUNK_BYTES * CHUNK_BYTES;
+        let whole = self.gathered.len() / chunk_bytes() * chunk_bytes();
         let chunks = self.gathered.split_to(whole).freeze();
         self.write(chunks).await
     }
@@ -389,7 +389,7 @@ impl SnapshotWriter {
         let written = data.len() as u64;
         let (inner, temp) = (self.turn.inner.clone(), self.turn.temp);
         let file = off_thread(&self.turn.inner.env, "snapshot", move || {
-            let added = data.chunks(CHUNK_BYTES).try_for_each(|chunk| file.chunk(chunk));
+            let added = data.chunks(chunk_bytes()).try_for_each(|chunk| file.chunk(chunk));
             if let Err(error) = added {
                 drop(file);
                 return Err(inner.give_up(temp, error));

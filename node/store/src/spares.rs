@@ -165,6 +165,11 @@ impl Spares {
         self.lock().ready.iter().map(|spare| spare.len).sum()
     }
 
+    /// The size of the smallest file, or 0 if there is none.
+    pub(crate) fn smallest_bytes(&self) -> u64 {
+        self.lock().ready.iter().map(|spare| spare.len).min().unwrap_or(0)
+    }
+
     /// The number of spare files that are already allocated.
     pub(crate) fn count(&self) -> u64 {
         self.lock().ready.len() as u64

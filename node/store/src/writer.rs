@@ -490,9 +490,12 @@ impl Writer {
             let budget = self.shared.budget.lock();
             (budget.files.no_space, budget.free)
         };
+        // The halves leave room for the heads of a segment and a batch.
+        let ordinary_bytes_max = spares.smallest_bytes() / 2;
+        let new_file_bytes = free.saturating_sub(spares.segment_bytes() / 2);
         let mut queue = self.shared.queue.lock();
-        queue.room = room;
-        queue.append_bytes_max = free.max(self.tail.room()).max(spares.segment_bytes());
+        (queue.writing_bytes, queue.room, queue.ordinary_bytes_max) = (0, room, ordinary_bytes_max);
+        queue.append_bytes_max = ordinary_bytes_max.max(self.tail.room() / 2).max(new_file_bytes);
         queue.disk_full = disk_full;
         drop(queue);
         self.shared.stepped.notify_waiters();
@@ -535,6 +538,7 @@ impl Drop for Writer {
         if !self.ended {
             self.shared.fail(error);
         }
+        self.shared.stepped.notify_waiters();
     }
 }
 

@@ -39,6 +39,8 @@ pub(crate) struct Reports {
     pub(crate) bad_day: Option<String>,
     /// Set by a bad day, and cleared by the runner once no replica has a sparse stream.
     pub(crate) awaits_repack: bool,
+    /// Whether some group has had a quota, in a run with a keyed queue.
+    pub(crate) has_had_quotas: bool,
     /// Set by the runner while a node is sick.
     pub(crate) sick: Option<Episode>,
     /// The nodes that have been sick.

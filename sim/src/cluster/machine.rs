@@ -93,7 +93,7 @@ impl Machine {
                     return end;
                 }
                 self.node.take();
-                running.release().await;
+                running.try_release().await.map_err(Exit::Start)?;
             }
         }
     }

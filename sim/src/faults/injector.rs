@@ -22,6 +22,7 @@ use crate::{
         CLEAN_EXIT, Filter, Loss,
         disk::{Changes, DiskStep, is_block_file},
         sickness::{Episode, Sickness},
+        timeouts,
     },
 };
 
@@ -29,6 +30,9 @@ use crate::{
 const AFTERMATH: Duration = Duration::from_millis(2500);
 /// A connection that has lost packets for good is closed after 6 s of silence. Commands on it may get errors until then.
 const ERRORS_AFTER_LOSS: Duration = Duration::from_millis(6500);
+
+/// A node waits 2 s for its workers once its removal is due, and the meta leader may change meanwhile.
+const REMOVAL_MAX: Duration = Duration::from_secs(5);
 
 /// The action that ends a fault.
 #[derive(Debug)]
@@ -44,6 +48,7 @@ enum Undo {
     DiskSpeed(usize),
     DiskSpace(usize),
     Latency,
+    Timeouts,
     /// Ends a [`Fault::Sick`].
     Heal,
     /// The second half of an interrupted install: mend the cut, crash the node a moment later.
@@ -249,6 +254,12 @@ impl Injector {
         judged.err().map(|text| cluster.violation(damaged_nodes_stop::NAME, text))
     }
 
+    /// Starts a node again that has exited, as a supervisor would.
+    pub(crate) fn restart(&mut self, node: usize, cluster: &Cluster) {
+        self.went_down(node, cluster.world.now());
+        self.undo.push((cluster.world.now(), Undo::Start(node)));
+    }
+
     /// Takes a machine out of service until [`Self::unpark`].
     pub(crate) fn park(&mut self, node: usize, power: bool, cluster: &mut Cluster) {
         cluster.machines[node].parked.set(true);
@@ -272,10 +283,10 @@ impl Injector {
         self.recorder.disturbed(from, to + self.aftermath);
     }
 
-    /// Allows late replies just before a removed node exits: its peers already refuse the commands that it forwards.
+    /// Allows late replies just before a removed node exits, because its plain port then holds commands.
     pub(crate) fn note_removal(&self, exited: Duration) {
         if self.forwarded {
-            self.recorder.disturbed(exited.saturating_sub(Duration::from_secs(1)), exited);
+            self.recorder.disturbed(exited.saturating_sub(REMOVAL_MAX), exited);
         }
     }
 
@@ -415,6 +426,14 @@ impl Injector {
                 let Some(node) = find(*who, cluster) else { return false };
                 cluster.world.set_skew(node, *skew_ms);
             }
+            Fault::MonotonicJump { who, ms } => {
+                let Some(node) = find(*who, cluster) else { return false };
+                cluster.world.advance_monotonic_clock(node, *ms);
+            }
+            Fault::ShortTimeouts { seed, percent, .. } => {
+                timeouts::begin(*seed, *percent);
+                self.undo.push((end, Undo::Timeouts));
+            }
             Fault::Transfer { shard } => return cluster.transfer(*shard),
             Fault::InterruptedInstall { shard, behind_ms, then_ms, how, down_ms } => {
                 let Some(node) = cluster.follower_of(*shard) else { return false };
@@ -438,9 +457,10 @@ impl Injector {
                 self.patient = Some(Patient::new(node, *sickness, end, cluster));
                 self.undo.push((end, Undo::Heal));
             }
-            Fault::StrandRequests { who, .. } => {
+            Fault::StrandRequests { who, .. } | Fault::StrandCalls { who, .. } => {
                 let Some(node) = find(*who, cluster) else { return false };
-                let links = cluster.world.links_of(node, false, true);
+                let between_nodes = matches!(fault, Fault::StrandCalls { .. });
+                let links = cluster.world.links_of(node, between_nodes, !between_nodes);
                 self.undo.push((end, Undo::Mend(cluster.world.filter(&links, Filter::OpenConnections))));
             }
             Fault::Terminate { who, down_ms } => {
@@ -551,6 +571,7 @@ impl Injector {
             Undo::DiskSpeed(node) => world.set_disk_delay(node, None),
             Undo::DiskSpace(node) => world.nodes[node].disk.set_capacity(world.disk_bytes),
             Undo::Latency => world.set_latency(None),
+            Undo::Timeouts => timeouts::end(),
             Undo::Heal => {
                 let Some(patient) = self.patient.take() else { return };
                 let Episode { node, sickness, .. } = patient.episode;

@@ -70,8 +70,14 @@ pub(crate) enum Fault {
     Sick { who: Who, sickness: Sickness, ms: u64 },
     /// The open connections between a node and its clients deliver nothing until the end. New ones work.
     StrandRequests { who: Who, ms: u64 },
+    /// The same for its connections to other nodes.
+    StrandCalls { who: Who, ms: u64 },
     /// A node gets SIGTERM, and starts again this long after its exit.
     Terminate { who: Who, down_ms: u64 },
+    /// A node's monotonic clock jumps forward by this much.
+    MonotonicJump { who: Who, ms: u64 },
+    /// On all nodes, this share of the server's timeouts often expires early. The seed chooses them.
+    ShortTimeouts { seed: u64, percent: u64, ms: u64 },
 }
 
 /// A fault, and the time after the start of the workload at which it is injected.
@@ -170,11 +176,14 @@ impl Fault {
             | Self::Delay { ms, .. }
             | Self::Sick { ms, .. }
             | Self::StrandRequests { ms, .. }
+            | Self::StrandCalls { ms, .. }
+            | Self::ShortTimeouts { ms, .. }
             | Self::Pause { ms, .. } => *ms,
             Self::InterruptedInstall { behind_ms, then_ms, how, down_ms, .. } => {
                 behind_ms + then_ms + how.waits_ms() + down_ms
             }
             Self::ClockJump { .. }
+            | Self::MonotonicJump { .. }
             | Self::Transfer { .. }
             | Self::CutClients
             | Self::DamageBlocks { .. }
@@ -204,6 +213,8 @@ impl Fault {
             Self::Pause { who, .. } => format!("pause {}", who.role()),
             Self::ClockJump { skew_ms, .. } if *skew_ms < 0 => "clock back".to_owned(),
             Self::ClockJump { .. } => "clock forward".to_owned(),
+            Self::MonotonicJump { .. } => "monotonic clock forward".to_owned(),
+            Self::ShortTimeouts { .. } => "short timeouts".to_owned(),
             Self::Transfer { .. } => "transfer".to_owned(),
             Self::InterruptedInstall { .. } => "install cut".to_owned(),
             Self::CutClients => "clients cut".to_owned(),
@@ -212,6 +223,7 @@ impl Fault {
             Self::LoseLinks { .. } => "lost links".to_owned(),
             Self::Sick { sickness, .. } => format!("sick: {}", sickness.name()),
             Self::StrandRequests { .. } => "stranded requests".to_owned(),
+            Self::StrandCalls { .. } => "stranded calls".to_owned(),
             Self::Terminate { who, .. } => format!("terminate {}", who.role()),
         }
     }

@@ -164,6 +164,8 @@ pub(crate) struct History {
     pub(crate) letters: Vec<(u64, Id)>,
     pub(crate) samples: Vec<Sample>,
     pub(crate) limits: Limits,
+    /// Whether the nodes have so little memory that a leader may take entries out of the index again (ADR 0051).
+    pub(crate) may_lose_index: bool,
 }
 
 impl History {
@@ -301,6 +303,7 @@ pub(super) mod examples {
             letters: Vec::new(),
             samples: starts.iter().map(sample).collect(),
             limits: Limits { per_key: 1, pause_on_dead: true, ..Limits::default() },
+            may_lose_index: false,
         }
     }
 }

@@ -22,6 +22,7 @@ pub(crate) mod failing_logins_are_reported;
 pub(crate) mod failures_are_recorded;
 pub(crate) mod fences_rise;
 pub(crate) mod filters_hold;
+pub(crate) mod flushes_are_exact;
 pub(crate) mod followers_catch_up;
 pub(crate) mod full_queues_drain;
 pub(crate) mod guards_are_atomic;
@@ -157,7 +158,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 111] = [
+pub(crate) const WORDS: [(&str, &str); 112] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -218,6 +219,10 @@ pub(crate) const WORDS: [(&str, &str); 111] = [
     ),
     (bounds_are_kept::NAME, "queues and connection counts stay within their configured limits"),
     (no_transient_errors::NAME, "without a fault or an operation, no client gets TRYAGAIN or CLUSTERDOWN"),
+    (
+        flushes_are_exact::NAME,
+        "a flush on the plain port deletes every earlier key, and a refused one deletes none",
+    ),
     (
         listings_are_complete::NAME,
         "on the plain port, KEYS, SCAN and DBSIZE include every key, also while slots move",

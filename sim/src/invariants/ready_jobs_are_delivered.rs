@@ -9,8 +9,9 @@ use super::{
 
 pub(crate) const NAME: &str = "ready_jobs_are_delivered";
 
-pub(crate) fn check(history: &History) -> Result<(), Evidence> {
-    for sample in &history.samples {
+/// A group that `may_have_quota` starts new jobs only as its pending ones end (ADR 0050).
+pub(crate) fn check(history: &History, may_have_quota: bool) -> Result<(), Evidence> {
+    for sample in history.samples.iter().filter(|sample| !may_have_quota || sample.pending.is_empty()) {
         let Some(flow) = sample.empty_read.filter(|flow| !flow.is_blocked) else { continue };
         let pending = |key| sample.pending.iter().filter(|row| history.key_of(row.id) == key).count();
         let backlog =
@@ -41,7 +42,7 @@ mod tests {
     fn passes(pending: &[u64], flow: Flow) -> bool {
         let mut history = history(&[], &[(20, pending)]);
         history.samples[0].empty_read = Some(flow);
-        check(&history).is_ok()
+        check(&history, false).is_ok()
     }
 
     #[test]

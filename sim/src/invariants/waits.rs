@@ -91,7 +91,10 @@ impl Search<'_> {
         let ends = ends.filter_map(|(_, ends)| ends.range(first.at_ms..).next().copied());
         let until_ms = ends.fold(self.next_change_ms(key, first.at_ms), u64::min);
         let is_waiting = |sample: &&&Sample| {
-            sample.at_ms < until_ms && !sample.pending.iter().any(|row| ends_wait(row.id))
+            let has_left_index = history.may_lose_index
+                && sample.is_indexing
+                && key.is_some_and(|key| !sample.ready_keys.contains(&key));
+            sample.at_ms < until_ms && !has_left_index && !sample.pending.iter().any(|row| ends_wait(row.id))
         };
         let last = samples.iter().take_while(is_waiting).last().filter(|last| last.at_ms > first.at_ms)?;
         let period = Period { after_ms: first.at_ms, before_ms: last.at_ms };

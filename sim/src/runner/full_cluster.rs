@@ -17,7 +17,7 @@ use weir_store::{GroupId, Wal, WalOptions};
 
 use crate::{
     cluster::{Cluster, SEGMENT_BYTES, health::HealthWatch, liveness::Monitor, stored},
-    faults::{injector::Injector, planted::Bug},
+    faults::{Fault, injector::Injector, planted::Bug},
     invariants::{
         collections, ends_in_time, equal_state_at_equal_index, full_queues_drain, heals_in_time,
         linearizable,
@@ -58,6 +58,7 @@ const SEQUENTIAL_WRITES_MAX: u32 = 60;
 pub(crate) fn run(plan: &Plan, options: Options) -> Verdict {
     let trace = Trace::new(options.echo);
     trace.line("plan", plan.summary());
+    weir_env::thresholds::shrink_sizes(plan.halvings);
     let mut run = Run::new(World::new(plan.seed, trace.clone()), plan);
     let told = run.execute();
     let (violations, undecided) = run.judge(told.err());
@@ -101,12 +102,16 @@ struct Run {
 }
 
 impl Run {
-    fn new(world: World, plan: &Plan) -> Self {
+    fn new(mut world: World, plan: &Plan) -> Self {
+        world.job_delay_ms_max = plan.job_delay_ms_max;
         let mut cluster = Cluster::new(world, &plan.cluster());
         for node in (0..cluster.nodes()).filter(|_| plan.clock_offset_ms > 0) {
             cluster.world.set_skew(node, plan.clock_offset_ms.into());
         }
-        let keys = keys_of_every_shard("s", plan.shards, plan.keys_per_shard);
+        let keys = match plan.crowd.flushes {
+            true => Vec::new(),
+            false => keys_of_every_shard("s", plan.shards, plan.keys_per_shard),
+        };
         let trace = cluster.world.trace.clone();
         // A round trip. Each direction may take up to one tick longer than the network's latency.
         let there_and_back = micros(cluster.world.latency_max() * 2) + 4_000;
@@ -157,6 +162,7 @@ impl Run {
             patience_max: (plan.crowd.patience_ms_max.or_else(|| operator.is_some().then_some(1000)))
                 .map_or(Duration::MAX, Duration::from_millis),
             all_replicas_return: plan.do_all_replicas_return(),
+            has_short_timeouts: plan.has_fault(|fault| matches!(fault, Fault::ShortTimeouts { .. })),
             conditions,
             write_time: conditions.map_or(Duration::ZERO, |conditions| conditions.write_time()),
             reports: Rc::default(),
@@ -186,6 +192,10 @@ impl Run {
         if plan.crowd.library {
             let env = cluster.world.bare_env(SimDisk::new(plan.seed));
             cluster.world.add_client("jobs", workload::library::run(stage.clone(), env));
+        }
+        for number in 0..plan.crowd.hoarders {
+            let host = format!("hoarder{number}");
+            cluster.world.add_client(&host, workload::hoarder::run(stage.clone(), host.clone(), number));
         }
         if plan.crowd.checks_status {
             cluster.world.add_client("status", workload::status::run(stage.clone()));
@@ -261,6 +271,10 @@ impl Run {
 
     fn step(&mut self) -> Result<(), Violation> {
         for (node, said) in self.cluster.step()? {
+            if self.stage.has_short_timeouts && said.contains("its files did not close") {
+                self.injector.restart(node, &self.cluster);
+                continue;
+            }
             if let Some(operator) = &self.operator
                 && operator.exited(node, &said, &mut self.cluster, &mut self.injector)?
             {
@@ -272,6 +286,9 @@ impl Run {
         }
         if self.stage.reports.borrow().awaits_repack && !self.cluster.has_sparse_streams() {
             self.stage.reports.borrow_mut().awaits_repack = false;
+        }
+        if self.plan.limits.is_some() && self.plan.crowd.keyed_workers > 0 && self.cluster.has_quotas() {
+            self.stage.reports.borrow_mut().has_had_quotas = true;
         }
         self.injector.act(&mut self.cluster);
         self.stage.reports.borrow_mut().set_sick(self.injector.episode());

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 127] = [
+const TOPICS: [(&str, &str); 128] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -71,6 +71,7 @@ const TOPICS: [(&str, &str); 127] = [
     ("transactions_are_whole", "atomicity"),
     ("reads_are_fresh", "consistency"),
     ("caches_converge", "consistency"),
+    ("flushes_are_exact", "consistency"),
     ("listings_are_complete", "consistency"),
     ("estimates_are_kept", "consistency"),
     ("small_caps_hold", "consistency"),

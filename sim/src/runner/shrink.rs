@@ -12,7 +12,8 @@ use crate::{
 
 /// The most candidate plans that are run.
 const TRIES_MAX: usize = 160;
-const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 29] = [
+const CLIENT_KINDS: [fn(&mut Crowd) -> &mut usize; 30] = [
+    |crowd| &mut crowd.hoarders,
     |crowd| &mut crowd.keyed_workers,
     |crowd| &mut crowd.guarded_workers,
     |crowd| &mut crowd.expirers,
@@ -175,6 +176,8 @@ pub(crate) fn cut_down(mut plan: Plan, mut fails: impl FnMut(&Plan) -> bool) -> 
     for (name, _) in plan.settings.clone().iter().filter(|(name, _)| name != "stream-node-max-entries") {
         keep(&mut plan, &|plan| plan.settings.retain(|(known, _)| known != name));
     }
+    keep(&mut plan, &|plan| plan.halvings = 0);
+    keep(&mut plan, &|plan| plan.job_delay_ms_max = 0);
     keep(&mut plan, &|plan| plan.keys_per_shard = 1);
     // End the workload soon after the last fault.
     let last = plan.faults.iter().map(|planned| planned.at_ms + planned.fault.lasts_ms()).max().unwrap_or(0);

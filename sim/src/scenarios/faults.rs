@@ -70,6 +70,7 @@ pub(super) static ALL: &[&Kind] = &[
     &LOST_DISK,
     &DAMAGED_BLOCKS,
     &FULL_DISK,
+    &FULL_FOLLOWER,
     &SLOW_DISK,
     &CUT,
     &LEADER_CUT,
@@ -84,11 +85,14 @@ pub(super) static ALL: &[&Kind] = &[
     &SICKNESS,
     &STRANDED_REQUESTS,
     &LATE_REQUESTS,
+    &STRANDED_CALLS,
     &CUT_CLIENTS,
     &TRANSFER,
     &ONE_CLOCK,
     &CLOCKS,
     &CLOCK_LEAP,
+    &MONOTONIC_JUMP,
+    &SHORT_TIMEOUTS,
 ];
 
 const DIES: &[Hazard] = &[Hazard::Crash];
@@ -127,7 +131,7 @@ pub(super) static POWER_LOSS: Kind = kind(DIES, |mut draw| {
 .excludes(&[DeferredSyncs]);
 
 pub(super) static TERMINATE: Kind =
-    kind(DIES, |Draw { who, ms, .. }| vec![Fault::Terminate { who, down_ms: ms }]);
+    kind(DIES, |Draw { who, ms, .. }| vec![Fault::Terminate { who, down_ms: ms }]).weight(3);
 
 pub(super) static INTERRUPTED_INSTALL: Kind =
     kind(&[Hazard::Crash, SilentToClients], |Draw { shard, how, ms, rng, .. }| {
@@ -160,6 +164,12 @@ pub(super) static DAMAGED_BLOCKS: Kind = kind(&[], |Draw { plan, rng, .. }| {
 
 pub(super) static FULL_DISK: Kind =
     kind(&[FullDisk], |Draw { who, ms, .. }| vec![Fault::DiskFull { who, ms }]);
+
+/// Only a follower's WAL can run out of space, because a leader refuses writes before that.
+pub(super) static FULL_FOLLOWER: Kind =
+    kind(&[FullDisk], |Draw { shard, ms, .. }| vec![Fault::DiskFull { who: Who::Follower(shard), ms }])
+        .nodes(3..=9)
+        .lasting(1400);
 
 pub(super) static SLOW_DISK: Kind = kind(SILENT, |Draw { who, ms, rng, .. }| {
     vec![Fault::SlowDisk { who, delay_ms_max: logarithmic(rng, 10..=800), ms }]
@@ -233,6 +243,14 @@ const fn stranded_requests() -> Kind {
 pub(super) static STRANDED_REQUESTS: Kind = stranded_requests();
 pub(super) static LATE_REQUESTS: Kind = stranded_requests().lasting(3000).weight(0);
 
+/// A forwarded command arrives after its sender has given up on the connection.
+static STRANDED_CALLS: Kind = kind(SILENT, |Draw { shard, who, ms, rng, .. }| {
+    vec![Fault::StrandCalls { who: *pick(rng, &[who, Who::Follower(shard)]), ms }]
+})
+.nodes(3..=9)
+.lasting(1500)
+.weight(2);
+
 pub(super) static CUT_CLIENTS: Kind = kind(&[], |_| vec![Fault::CutClients]);
 
 pub(super) static TRANSFER: Kind =
@@ -267,6 +285,22 @@ pub(super) static CLOCK_LEAP: Kind = kind(&[WrongClocks, TimeLeap], |draw| {
 })
 .excludes(&[WrongClocks, Membership]);
 
+static MONOTONIC_JUMP: Kind = kind(&[WrongClocks, SilentToClients], |Draw { who, rng, .. }| {
+    vec![Fault::MonotonicJump { who, ms: logarithmic(rng, 500..=8000) }]
+})
+.nodes(3..=9);
+
+/// It has no effect of its own, so it lasts beside all other faults.
+pub(super) static SHORT_TIMEOUTS: Kind =
+    kind(&[Hazard::Crash, SilentToClients], |Draw { plan, rng, .. }| {
+        vec![Fault::ShortTimeouts {
+            seed: rng.random(),
+            percent: *pick(rng, &[20, 50, 100]),
+            ms: plan.work_ms,
+        }]
+    })
+    .weight(8);
+
 impl Draw<'_> {
     /// How long each node stays down.
     fn downtimes(&mut self) -> Vec<u64> {
@@ -296,16 +330,30 @@ fn damage(rng: &mut StdRng) -> Damage {
     *pick(rng, &[Damage::FlippedBit, Damage::CutShort])
 }
 
+/// Adds one short fault of each kind, aimed at a leader, one after the other.
+pub(super) fn add_each(kinds: &[&Kind], plan: &mut Plan, rng: &mut StdRng) {
+    let mut order = kinds.to_vec();
+    order.shuffle(rng);
+    let mut at_ms = PREPARE_MS;
+    for Part { content: shape, .. } in order {
+        let (shard, ms) = (rng.random_range(0..plan.shards), shape.ms_min + rng.random_range(0..500));
+        let faults = (shape.draw)(Draw { rng, plan, who: Who::Leader(shard), shard, ms, how: Crash::Kill });
+        faults.into_iter().for_each(|fault| plan.inject(at_ms, fault));
+        at_ms += ms + rng.random_range(500..1000);
+    }
+}
+
 /// Adds a fault of each kind, and then more of them until the work is nearly over.
 pub(super) fn add(kinds: &[&Kind], ms_max: u64, plan: &mut Plan, terms: &Terms, rng: &mut StdRng) {
     let ms_max = if terms.has(LongOutage) { LONG_OUTAGE_MS } else { ms_max };
-    let mut order = kinds.to_vec();
+    let (lasting, mut order): (Vec<&Kind>, Vec<&Kind>) =
+        kinds.iter().partition(|kind| std::ptr::eq(**kind, &SHORT_TIMEOUTS));
     order.shuffle(rng);
     let is_awaited = kinds.iter().any(|kind| kind.content.ms_min > PREPARE_MS);
     let mut at_ms = logarithmic(rng, 200..=1500) + if is_awaited { PREPARE_MS } else { 0 };
     let last_ms = plan.work_ms.saturating_sub(500) + ms_max / 2;
     for (count, Part { content: shape, .. }) in order.iter().cycle().take(FAULTS_MAX).enumerate() {
-        if count >= kinds.len() && at_ms > last_ms {
+        if count >= order.len() && at_ms > last_ms {
             break;
         }
         // Every second fault is within a factor of four of the longest, so that a run reaches the thresholds that it can.
@@ -327,5 +375,9 @@ pub(super) fn add(kinds: &[&Kind], ms_max: u64, plan: &mut Plan, terms: &Terms, 
             true => logarithmic(rng, 10..=lasts_ms.max(300)),
             false => lasts_ms + logarithmic(rng, 100..=1500),
         };
+    }
+    for Part { content: shape, .. } in lasting {
+        let faults = (shape.draw)(Draw { rng, plan, who: Who::Node(0), shard: 0, ms: 0, how: Crash::Kill });
+        faults.into_iter().for_each(|fault| plan.inject(0, fault));
     }
 }

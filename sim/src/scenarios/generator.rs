@@ -32,6 +32,7 @@ pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) {
     let mut workloads = preset.workloads.open(&mut terms, rng);
     let mut faults = preset.faults.open(&mut terms, rng);
 
+    environments.take_turn(plan.seed, &mut terms);
     environments.extend(usize::MAX, &mut terms, rng);
     operations.extend(usize::MAX, &mut terms, rng);
     // The first workloads restrict the faults, and the faults restrict the others. Otherwise either the workloads that bear
@@ -60,6 +61,11 @@ pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) {
     workloads::add(&workloads.chosen, plan, &terms, rng);
     for environment in &environments.chosen {
         (environment.content)(plan, rng);
+    }
+    // Under conditions, values may be larger than a proposal would then be allowed to be.
+    if preset.shrinks_limits && plan.conditions.is_none() {
+        plan.halvings = plan.halvings.max(*pick(rng, &[0, 0, 0, 4, 8, 10]));
+        plan.job_delay_ms_max = *pick(rng, &[0, 0, 2, 10]);
     }
     operations::add(&operations.chosen, plan, &terms, rng);
     faults::add(&faults.chosen, *pick(rng, preset.fault_ms_max), plan, &terms, rng);

@@ -158,6 +158,19 @@ impl<T> Choice<T> {
         }
     }
 
+    /// Chooses one further part by the `seed` itself. Any short range of seeds then has each part in proportion to its weight,
+    /// whereas random choices would often leave a rare one out.
+    pub(super) fn take_turn(&mut self, seed: u64, terms: &mut Terms) {
+        // The multiples of the golden ratio are spread evenly over the unit interval.
+        let fraction = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        let total: u64 = self.candidates.iter().map(|part| u64::from(part.weight)).sum();
+        let mut turns =
+            self.candidates.iter().flat_map(|part| std::iter::repeat_n(*part, part.weight as usize));
+        if let Some(part) = turns.nth(((fraction * total) >> 32) as usize).filter(|_| self.left > 0) {
+            self.left -= usize::from(self.try_add(part, terms));
+        }
+    }
+
     /// Chooses most of the `wanted` parts that are on the menu, in addition to the usual number.
     pub(super) fn prefer(
         &mut self,
@@ -194,6 +207,19 @@ mod tests {
     static SMALL: Part<char> = Part::new('s').nodes(1..=2);
     static LARGE: Part<char> = Part::new('l').nodes(3..=9);
     static MENU: Menu<char> = Menu::some_of(&[4], &[&CRASHES, &FRAGILE, &SMALL, &LARGE]);
+
+    #[test]
+    fn any_few_consecutive_seeds_have_every_part() {
+        let draw = |seed| {
+            let mut terms = Terms::new(1..=9, 1..=3);
+            let mut choice = MENU.open(&mut terms, &mut StdRng::seed_from_u64(seed));
+            choice.take_turn(seed, &mut terms);
+            choice.chosen[0].content
+        };
+        for first in 0..100 {
+            assert_eq!(std::collections::BTreeSet::from_iter((first..first + 6).map(draw)).len(), 4);
+        }
+    }
 
     #[test]
     fn only_parts_that_agree_are_combined() {

@@ -16,6 +16,9 @@ use crate::{
 /// The version of the plan file format. Raise it when an older file would give a different run, or become invalid.
 pub(crate) const FORMAT: u32 = 1;
 
+/// The server's smallest such size then has a few bytes.
+pub(crate) const HALVINGS_MAX: u32 = 12;
+
 /// No generated plan has more clients.
 const CLIENTS_MAX: u64 = 200;
 
@@ -39,6 +42,12 @@ pub(crate) struct Plan {
     pub(crate) crowd: Crowd,
     /// Settings of the nodes that differ from the simulator's usual ones.
     pub(crate) settings: Vec<(String, String)>,
+    /// How often the server's [fixed sizes](weir_env::thresholds) are halved.
+    #[serde(default)]
+    pub(crate) halvings: u32,
+    /// The longest that a job on another thread takes, such as a read of a block or the encoding of a snapshot.
+    #[serde(default)]
+    pub(crate) job_delay_ms_max: u64,
     /// The environment of the whole run. Without it: a LAN, large fast disks, and settings for small files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) conditions: Option<Conditions>,
@@ -92,6 +101,8 @@ impl Plan {
             clock_offset_ms: 0,
             crowd: Crowd::default(),
             settings: Vec::new(),
+            halvings: 0,
+            job_delay_ms_max: 0,
             conditions: None,
             limits: None,
             operator: None,
@@ -138,7 +149,8 @@ impl Plan {
         let limits_blocking = self.settings.iter().any(|(name, value)| {
             name == "blocked-clients-max" && value.parse().is_ok_and(|most: u64| most < CLIENTS_MAX)
         });
-        let codes = [fills_disk.then_some("OOM"), limits_blocking.then_some("ERR")];
+        let hoards = self.crowd.hoarders_exceed_limits;
+        let codes = [(fills_disk || hoards).then_some("OOM"), (limits_blocking || hoards).then_some("ERR")];
         codes.into_iter().flatten().map(str::to_owned).collect()
     }
 
@@ -154,10 +166,14 @@ impl Plan {
     }
 
     pub(crate) fn has_clock_jumps(&self) -> bool {
-        let is_jump = |fault: &Fault| matches!(fault, Fault::ClockJump { .. });
+        self.has_fault(|fault| matches!(fault, Fault::ClockJump { .. } | Fault::MonotonicJump { .. }))
+    }
+
+    /// Whether such a fault is planned for a time, or in the operator's script.
+    pub(crate) fn has_fault(&self, is_wanted: impl Fn(&Fault) -> bool) -> bool {
         let mut actions = self.operator.iter().flat_map(|script| &script.actions);
-        self.faults.iter().any(|planned| is_jump(&planned.fault))
-            || actions.any(|action| matches!(action, Action::Inject(fault) if is_jump(fault)))
+        self.faults.iter().any(|planned| is_wanted(&planned.fault))
+            || actions.any(|action| matches!(action, Action::Inject(fault) if is_wanted(fault)))
     }
 
     /// The cluster that this plan runs on.
@@ -211,6 +227,8 @@ impl Plan {
             ("queue_database", u64::from(plan.crowd.queue_database), 0, 15),
             ("shards", u64::from(plan.shards), 1, 64),
             ("keys_per_shard", plan.keys_per_shard as u64, 1, 1000),
+            ("job_delay_ms_max", plan.job_delay_ms_max, 0, 1000),
+            ("halvings", u64::from(plan.halvings), 0, u64::from(HALVINGS_MAX)),
         ];
         let conditions = plan.conditions.iter().flat_map(Conditions::ranges);
         let limits = plan.limits.iter().flat_map(Limits::ranges);
@@ -233,8 +251,12 @@ impl Plan {
         let present =
             crowd.as_object().into_iter().flatten().filter(|(_, value)| **value != 0 && **value != false);
         let clients: Vec<String> = present.map(|(name, value)| format!("{name}={value}")).collect();
-        let settings: Vec<String> =
+        let mut settings: Vec<String> =
             self.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let others = [("halvings", self.halvings.into()), ("job_delay_ms_max", self.job_delay_ms_max)];
+        settings.extend(
+            others.iter().filter(|(_, value)| *value > 0).map(|(name, value)| format!("{name}={value}")),
+        );
         format!("{} nodes, {} shards; {}; {}", self.nodes, self.shards, clients.join(" "), settings.join(" "))
     }
 

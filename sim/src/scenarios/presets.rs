@@ -225,8 +225,14 @@ pub(super) static LATE_REQUESTS: Preset = under(
     &[&fault::LONG_FREEZE, &fault::LATE_REQUESTS, &fault::LOST_MAJORITY],
     &[&load::LATE_REQUESTS, &load::STREAMS],
 );
-pub(super) static SICK_NODE: Preset =
-    Preset { workloads: Menu::all_of(&[&load::STREAMS]), ..within(&[&env::SICK_NODE]) };
+pub(super) static SICK_NODE: Preset = Preset {
+    environments: Menu::some_of(
+        &[1],
+        &[&env::SICK_NODE, &env::LOST_FILES, &env::CANNOT_CALL, &env::FROZEN_NODE, &env::FLAPPING_NODE],
+    ),
+    workloads: Menu::all_of(&[&load::STREAMS]),
+    ..within(&[])
+};
 pub(super) static SLOW_CLUSTER: Preset = within(&[&env::SLOW_CLUSTER]);
 pub(super) static LARGE_VALUES: Preset = within(&[&env::LARGE_VALUES]);
 pub(super) static SMALL_DISK: Preset = within(&[&env::SMALL_DISK]);

@@ -91,6 +91,7 @@ pub(super) static ALL: &[&Workload] = &[
     &LISTINGS,
     &CHORES,
     &BULK,
+    &HOARDERS,
     &IDLE_WORKERS,
     &LATE_REQUESTS,
 ];
@@ -203,8 +204,9 @@ pub(super) static RECORDS: Workload =
     queue(3, |plan, rng| plan.crowd.record_workers = rng.random_range(2..=3));
 
 pub(super) static LISTINGS: Workload = workload(|plan, _| plan.crowd.lists_keys = true).weight(2);
-static CHORES: Workload = workload(|plan, _| plan.crowd.does_chores = true).weight(2).excludes(&[FullDisk]);
-static BULK: Workload = workload(|plan, _| plan.crowd.writes_bulk = true);
+static CHORES: Workload = workload(|plan, _| plan.crowd.does_chores = true).weight(3).excludes(&[FullDisk]);
+static BULK: Workload = workload(|plan, _| plan.crowd.writes_bulk = true).wants(&[&faults::FULL_FOLLOWER]);
+static HOARDERS: Workload = workload(|plan, _| plan.crowd.hoarders = 1).weight(2).bears(&[ShortQueues]);
 
 pub(super) static IDLE_WORKERS: Workload = workload(|plan, _| plan.crowd.idle_workers = true)
     .weight(2)

@@ -121,6 +121,15 @@ pub(crate) struct Crowd {
     /// Large entries, and pipelines that read them.
     #[serde(default)]
     pub(crate) writes_bulk: bool,
+    /// Hosts whose clients send pipelines, and stop reading for a while.
+    #[serde(default)]
+    pub(crate) hoarders: usize,
+    /// They also exceed the nodes' limits on clients and memory, so any client may get `ERR` or `OOM`.
+    #[serde(default)]
+    pub(crate) hoarders_exceed_limits: bool,
+    /// FLUSHALL and FLUSHDB. Only for plans without other clients.
+    #[serde(default)]
+    pub(crate) flushes: bool,
     /// Poll empty streams of their own.
     #[serde(default)]
     pub(crate) pollers: usize,
@@ -150,6 +159,8 @@ impl Crowd {
             || self.idle_workers
             || self.bystanders
             || self.lists_keys
+            || self.flushes
+            || self.hoarders > 0
             || self.late_requests
             || self.queue_database > 0
             || self.enqueuers > 0

@@ -19,6 +19,8 @@ mod driller;
 mod enqueuer;
 mod expirer;
 mod false_waker;
+mod flusher;
+pub(crate) mod hoarder;
 mod idle_workers;
 mod keyed;
 pub(crate) mod late_requests;
@@ -141,6 +143,7 @@ pub(crate) struct Stage {
     pub(crate) replicas: usize,
     /// Whether every replica is running and reachable once the faults have ended.
     pub(crate) all_replicas_return: bool,
+    pub(crate) has_short_timeouts: bool,
     pub(crate) conditions: Option<Conditions>,
     /// How long the conditions may delay a write. Added to the timeouts of clients.
     pub(crate) write_time: Duration,
@@ -313,10 +316,14 @@ impl Stage {
             workers.push(spawn_local(records::run(worker(), worker(), consumers)));
         }
         if crowd.lists_keys {
-            workers.push(spawn_local(lister::run(worker())));
+            workers.extend([lister::run(worker()), lister::run(worker())].map(spawn_local));
+        }
+        if crowd.flushes {
+            workers.push(spawn_local(flusher::run(worker())));
         }
         if crowd.does_chores {
-            workers.push(spawn_local(chores::run(worker())));
+            workers.extend((0..chores::CLIENTS).map(|_| spawn_local(chores::run(worker()))));
+            workers.push(spawn_local(chores::run_on_followers(worker())));
         }
         if crowd.writes_bulk {
             workers.push(spawn_local(bulk::run(worker())));

@@ -177,6 +177,13 @@ impl Recorder {
         lock(&self.inner).history.disturbances.push(Disturbance { from: micros(from), to: micros(to) });
     }
 
+    /// Whether a fault or its aftermath has lasted beyond this time, in microseconds.
+    pub(crate) fn is_disturbed_since(&self, since: u64) -> bool {
+        let history = &lock(&self.inner).history;
+        history.disturbances.iter().any(|fault| fault.to >= since)
+            || history.outages.iter().any(|outage| outage.to >= since)
+    }
+
     pub(crate) fn outage(&self, node: usize, from: Duration, to: Duration) {
         lock(&self.inner).history.outages.push(Outage { node, from: micros(from), to: micros(to) });
     }

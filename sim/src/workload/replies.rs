@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use weir_checker::reply::{Fate, is_passing};
 use weir_resp::{ErrorKind, Value};
+use weir_stream::Shortage;
 
 use super::Worker;
 use crate::invariants::neighbors_are_spared;
@@ -37,8 +38,9 @@ pub(super) fn lacks_room(me: &Worker, request: &str, error: &str) -> bool {
         return false;
     }
     me.stage.trace.line(&me.name, format_args!("{request} > -{error}"));
-    if let Err(evidence) = neighbors_are_spared::check_refusal(request, error, !me.stage.crowd.fills_nodes())
-    {
+    // All groups share the room for replayed entries, and the error tells the client to repeat its command.
+    let may_be_refused = me.stage.crowd.fills_nodes() || error.starts_with(Shortage::Replays.text());
+    if let Err(evidence) = neighbors_are_spared::check_refusal(request, error, !may_be_refused) {
         me.stage.recorder.violation(neighbors_are_spared::NAME, evidence);
     }
     true

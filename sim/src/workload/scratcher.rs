@@ -48,7 +48,7 @@ pub(super) async fn run(mut me: Worker) {
         let fate = me.client.attempt(&name, &command).await;
         let told = match &fate {
             // A rejected call is left out. If it took effect anyway, no order will explain the other replies.
-            Fate::Refused(error) if is_passing(error) || ErrorKind::of(error) == ErrorKind::OutOfMemory => {
+            Fate::Refused(error) if is_passing(error) || is_limit(&me, error) => {
                 continue;
             }
             Fate::Unreachable => continue,
@@ -61,6 +61,13 @@ pub(super) async fn run(mut me: Worker) {
         let ended = me.stage.recorder.now();
         me.stage.recorder.write_scratch(Call { key, client: me.number, started, ended, asked, told });
     }
+}
+
+/// Whether `error` is about the node's limits, and not about the key.
+fn is_limit(me: &Worker, error: &str) -> bool {
+    let is_about_size =
+        ["ERR max number of clients", "ERR the command is larger"].iter().any(|text| error.starts_with(text));
+    ErrorKind::of(error) == ErrorKind::OutOfMemory || me.stage.crowd.hoarders_exceed_limits && is_about_size
 }
 
 fn told(asked: &Asked, reply: &Value) -> Option<Told> {

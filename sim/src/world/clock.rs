@@ -1,10 +1,9 @@
-//! The clocks of a simulated node: the world's time, plus a skew of its wall clock that a fault
-//! may change at any moment. The monotonic clock has no skew.
+//! The clocks of a simulated node: the world's time, plus offsets that a fault may change at any moment.
 
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -20,17 +19,25 @@ pub(crate) const EPOCH_MS: u64 = 1_767_225_600_000;
 pub(crate) struct SimClock {
     /// Added to wall time, in milliseconds; shared with the world.
     pub(crate) skew_ms: Arc<AtomicI64>,
+    /// Added to monotonic time, in milliseconds; shared with the world.
+    pub(crate) lead_ms: Arc<AtomicU64>,
     /// Knows the world's time when no host is running.
     pub(crate) trace: Trace,
 }
 
+impl SimClock {
+    fn true_time(&self) -> Duration {
+        turmoil::sim_elapsed().unwrap_or_else(|| self.trace.now())
+    }
+}
+
 impl Clock for SimClock {
     fn wall_ms(&self) -> u64 {
-        let now_ms = u64::try_from(self.mono().as_millis()).unwrap_or(u64::MAX);
+        let now_ms = u64::try_from(self.true_time().as_millis()).unwrap_or(u64::MAX);
         (EPOCH_MS + now_ms).saturating_add_signed(self.skew_ms.load(Ordering::Relaxed))
     }
 
     fn mono(&self) -> Duration {
-        turmoil::sim_elapsed().unwrap_or_else(|| self.trace.now())
+        self.true_time() + Duration::from_millis(self.lead_ms.load(Ordering::Relaxed))
     }
 }

@@ -16,15 +16,17 @@ pub(crate) mod process_clock;
 pub(crate) mod quantiles;
 pub(crate) mod sickness;
 pub(crate) mod spawn;
+pub(crate) mod timeouts;
 pub(crate) mod trace;
 pub(crate) mod traffic;
+mod windows;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::Future,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicI64, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -69,6 +71,8 @@ pub(crate) struct Node {
     pub(crate) disk: SimDisk,
     /// Added to its wall clock, in milliseconds.
     skew_ms: Arc<AtomicI64>,
+    /// Added to its monotonic clock, in milliseconds.
+    lead_ms: Arc<AtomicU64>,
     power: Power,
     pub(crate) controls: Controls,
     pub(crate) traffic: Traffic,
@@ -91,6 +95,8 @@ pub(crate) struct World {
     pub(crate) rng: StdRng,
     /// Size of each node's volume.
     pub(crate) disk_bytes: u64,
+    /// The longest that a node's blocking job takes without a fault, in milliseconds. Set it before adding nodes.
+    pub(crate) job_delay_ms_max: u64,
     clients: Vec<String>,
     seed: u64,
     traffic_marked: Duration,
@@ -144,6 +150,7 @@ impl World {
             nodes: Vec::new(),
             rng,
             disk_bytes: CAPACITY,
+            job_delay_ms_max: 0,
             clients: Vec::new(),
             seed,
             traffic_marked: Duration::ZERO,
@@ -165,15 +172,20 @@ impl World {
     {
         let index = self.nodes.len();
         let disk = SimDisk::new(self.derived_seed());
-        let skew_ms = Arc::new(AtomicI64::new(0));
+        let (skew_ms, lead_ms) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicU64::new(0)));
         let rng = SimRng::new(self.derived_seed());
         let disk_delay_ms_max = self.rng.random_range(0..=3);
         let controls = Controls::default();
         controls.set_disk_delay(disk_delay_ms_max);
+        controls.set_job_delay(self.job_delay_ms_max);
         let net = SimNet::new(&self.grid, &disk, &self.trace);
         let traffic = net.traffic.clone();
         let env = Env {
-            clock: Arc::new(SimClock { skew_ms: skew_ms.clone(), trace: self.trace.clone() }),
+            clock: Arc::new(SimClock {
+                skew_ms: skew_ms.clone(),
+                lead_ms: lead_ms.clone(),
+                trace: self.trace.clone(),
+            }),
             net: Arc::new(net),
             disk: Arc::new(disk.clone()),
             rng: Arc::new(rng.clone()),
@@ -198,6 +210,7 @@ impl World {
             name: name.to_owned(),
             disk,
             skew_ms,
+            lead_ms,
             power: Power::On,
             controls,
             traffic,
@@ -215,7 +228,11 @@ impl World {
         let controls = Controls::default();
         let net = SimNet::new(&self.grid, &disk, &self.trace);
         Env {
-            clock: Arc::new(SimClock { skew_ms: Arc::default(), trace: self.trace.clone() }),
+            clock: Arc::new(SimClock {
+                skew_ms: Arc::default(),
+                lead_ms: Arc::default(),
+                trace: self.trace.clone(),
+            }),
             net: Arc::new(net),
             disk: Arc::new(disk.clone()),
             rng: Arc::new(rng.clone()),
@@ -554,6 +571,7 @@ impl World {
 
     /// Sets the longest delay of a node's disk. `None` restores the initial value.
     pub(crate) fn set_disk_delay(&mut self, index: usize, ms_max: Option<u64>) {
+        self.nodes[index].controls.set_job_delay(ms_max.unwrap_or(self.job_delay_ms_max));
         let node = &self.nodes[index];
         let ms_max = ms_max.unwrap_or(node.disk_delay_ms_max);
         self.trace.line(&node.name, format_args!("its disk takes up to {ms_max} ms a step"));
@@ -579,6 +597,13 @@ impl World {
         let node = &self.nodes[index];
         self.trace.line(&node.name, format_args!("wall clock off by {skew_ms} ms"));
         node.skew_ms.store(skew_ms, Ordering::Relaxed);
+    }
+
+    /// Moves only the node's monotonic clock forward, as the migration of a virtual machine can.
+    pub(crate) fn advance_monotonic_clock(&mut self, index: usize, ms: u64) {
+        let node = &self.nodes[index];
+        self.trace.line(&node.name, format_args!("monotonic clock jumps by {ms} ms"));
+        node.lead_ms.fetch_add(ms, Ordering::Relaxed);
     }
 }
 

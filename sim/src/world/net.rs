@@ -32,6 +32,7 @@ use crate::world::{
     holds::{Direction, Holds},
     trace::Trace,
     traffic::{Meter, Traffic},
+    windows::Windows,
 };
 
 /// How long a refused connect takes on a link without a time of its own.
@@ -59,6 +60,7 @@ pub(crate) struct Grid {
     pub(crate) bandwidth: Bandwidth,
     pub(super) holds: Holds,
     pub(super) firewall: Firewall,
+    pub(crate) windows: Windows,
 }
 
 impl Grid {
@@ -171,6 +173,7 @@ impl SimNet {
             bytes_read: 0,
             bytes_written: 0,
             holds,
+            windows: self.grid.windows.clone(),
             throttle,
             meter,
             disk,
@@ -233,6 +236,7 @@ struct SimStream {
     bytes_read: u64,
     bytes_written: u64,
     holds: Holds,
+    windows: Windows,
     throttle: Option<Throttle>,
     meter: Meter,
     disk: SimDisk,
@@ -280,6 +284,10 @@ impl AsyncWrite for SimStream {
         if self.disk.halted() {
             return Poll::Pending;
         }
+        let buf = match self.ends {
+            Some((_, to)) => &buf[..buf.len().min(ready!(self.windows.poll_write(to, cx)))],
+            None => buf,
+        };
         let Self { throttle, trace, .. } = &mut *self;
         let allowed = match throttle {
             Some(throttle) => ready!(throttle.poll_turn(cx, trace.precise_now(), buf.len())),
@@ -293,6 +301,7 @@ impl AsyncWrite for SimStream {
             self.firewall.written(socket, &offsets);
         }
         if let Some((from, to)) = self.ends {
+            self.windows.written(to, written);
             self.holds.written((from, to), offsets, self.trace.precise_now());
             self.trace.sent(from.port(), to.port(), &buf[..written]);
         }
@@ -300,10 +309,16 @@ impl AsyncWrite for SimStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        if let Some((_, to)) = self.ends {
+            ready!(self.windows.poll_flush(to, cx));
+        }
         Pin::new(&mut self.inner).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        if let Some((_, to)) = self.ends {
+            ready!(self.windows.poll_shutdown(to, cx));
+        }
         Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }

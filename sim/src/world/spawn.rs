@@ -1,6 +1,5 @@
-//! Tasks and randomness of a simulated node. There are no threads: jobs that may block run at
-//! once, since the simulated disk never blocks, and the log writer's loop is a task that takes
-//! its time before each step, as a disk would.
+//! Tasks and randomness of a simulated node. There are no threads, and the simulated disk never blocks. A job that
+//! may block runs in one step, possibly after a delay. The log writer's loop is a task that takes its time before each step.
 
 use std::{
     future::Future,
@@ -19,6 +18,8 @@ use crate::world::{
 };
 
 const HUNG_DISK_POLL: time::Duration = time::Duration::from_millis(20);
+/// The callers of these jobs block their thread until the job is done, so they must run at once.
+const AWAITED_JOBS: [&str; 3] = ["wal-drop", "wal-spares", "stream scan"];
 
 /// The seeded random source of one node. Clones draw from one sequence.
 #[derive(Clone)]
@@ -57,6 +58,8 @@ struct Held {
     resume_ms_max: u64,
     /// Upper bound of the time before a step of the log writer, in milliseconds.
     disk_delay_ms_max: u64,
+    /// Upper bound of the time before a blocking job, in milliseconds.
+    job_delay_ms_max: u64,
     /// How long a step of the log writer takes, instead of that.
     sync_times: Option<Quantiles>,
     /// If not 0, every sync of the log writer takes this long; overrides both of the above.
@@ -93,6 +96,10 @@ impl Controls {
 
     pub(crate) fn set_disk_delay(&self, ms_max: u64) {
         lock(&self.0).disk_delay_ms_max = ms_max;
+    }
+
+    pub(crate) fn set_job_delay(&self, ms_max: u64) {
+        lock(&self.0).job_delay_ms_max = ms_max;
     }
 
     pub(crate) fn set_sync_ms(&self, ms: u64) {
@@ -200,8 +207,13 @@ impl Spawn for SimSpawn {
         }))
     }
 
-    fn blocking(&self, _name: &'static str, job: Job) {
-        job();
+    fn blocking(&self, name: &'static str, job: Job) {
+        let delay_ms_max = lock(&self.controls.0).job_delay_ms_max;
+        if delay_ms_max == 0 || AWAITED_JOBS.contains(&name) {
+            return job();
+        }
+        let delay = time::sleep(time::Duration::from_millis(self.rng.below(delay_ms_max + 1)));
+        self.spawn(name, Box::pin(delay.map(|()| job())));
     }
 
     fn writer(&self, name: &'static str, mut body: Box<dyn WriterLoop>, wake: Arc<Wake>) {

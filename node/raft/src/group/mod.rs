@@ -33,6 +33,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tonic::Status;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::Instant;
 use weir_env::{BoxFuture, TaskHandle};
 use weir_store::{GroupId, GroupLog, SnapshotStore};
@@ -158,9 +159,9 @@ impl Group {
                 return Err(ProposeError::NotLeader { leader: status.leader });
             }
         }
-        if payload.len() > PROPOSAL_BYTES_MAX {
+        if payload.len() > shrunk(PROPOSAL_BYTES_MAX) {
             mark!("proposal is too large");
-            return Err(ProposeError::TooLarge { bytes: payload.len(), max: PROPOSAL_BYTES_MAX });
+            return Err(ProposeError::TooLarge { bytes: payload.len(), max: shrunk(PROPOSAL_BYTES_MAX) });
         }
         let proposal = wire::proposal(payload, Some(nonce));
         let ticket = self.0.waiting.submit(nonce);

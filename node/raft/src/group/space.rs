@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use weir_env::thresholds::shrunk;
 use weir_env::time::sleep;
 use weir_store::SpaceNeed;
 
@@ -66,7 +67,7 @@ impl Group {
                 if let Some(index) = request.entries.last().map(|entry| entry.log_id.index) {
                     let bytes = request.entries.iter().map(wire::entry_bytes).sum();
                     if bytes >= CATCH_UP_MESSAGE_BYTES_MIN
-                        && group.0.log.index_before(index, UNAPPLIED_CACHED_BYTES_MAX)
+                        && group.0.log.index_before(index, shrunk(UNAPPLIED_CACHED_BYTES_MAX))
                             > Some(group.0.applied.get())
                     {
                         group.0.log.release_cached(index);

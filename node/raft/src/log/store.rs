@@ -12,6 +12,7 @@ use futures_util::{FutureExt, Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::Instant;
 use weir_store::{GroupId, GroupLog};
 
@@ -135,7 +136,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = self.clip(&range);
-        self.read_within(start, end, REPLAY_BYTES_MAX).await
+        self.read_within(start, end, shrunk(REPLAY_BYTES_MAX)).await
     }
 
     /// Reads the entries for the next message to a follower. Only replication calls this.
@@ -224,7 +225,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 }
             }
             let entry = wire::encode_entry(&entry);
-            if bytes > 0 && bytes + entry.data.len() > APPEND_BYTES {
+            if bytes > 0 && bytes + entry.data.len() > shrunk(APPEND_BYTES) {
                 mark!("append is split");
                 // If one part fails, all later parts fail too, so only the last part needs a callback.
                 self.log.append_when_room(std::mem::take(&mut encoded), Box::new(|_| {})).await;

@@ -185,9 +185,11 @@ impl Vitals {
         self.tolerance.get_or_init(|| timeout / 2);
     }
 
-    /// By how much a reply may be delayed without being late.
+    /// By how much a reply may be delayed without being late. A peer whose disk is as fast as ours needs up to two writes to
+    /// store a vote, and its other replies wait meanwhile.
     pub(crate) fn tolerance(&self) -> Duration {
-        self.tolerance.get().copied().unwrap_or(WINDOW)
+        let write_time = self.disk.lock().samples.iter().map(|(took, _)| *took).min().unwrap_or_default();
+        self.tolerance.get().copied().unwrap_or(WINDOW) + write_time * 2
     }
 
     pub(crate) fn note_timeout(&self) {

@@ -71,7 +71,7 @@ async fn serve(config: &Config, hooks: &Hooks) -> anyhow::Result<()> {
             anyhow::bail!(why);
         }
         tracing::warn!(cause = why, "--replace is set: restarting this node to repair it");
-        running.release().await;
+        running.try_release().await?;
         tokio::time::sleep(RESTART_PAUSE).await;
     }
 }

@@ -28,6 +28,7 @@ use weir_cluster::Error;
 use weir_config::Config;
 use weir_env::Env;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Instant, sleep, timeout};
 use weir_membership::departure;
 
@@ -108,7 +109,15 @@ impl RunningNode {
 
     /// As [`RunningNode::close`], but waits until the node can be started again in this process.
     pub async fn release(&self) {
-        self.resources.release(Some(&self.node)).await;
+        let _ = self.try_release().await;
+    }
+
+    /// As [`RunningNode::release`].
+    ///
+    /// # Errors
+    /// The node's files did not close in time, so it cannot be started again in this process.
+    pub async fn try_release(&self) -> Result<(), Error> {
+        self.resources.release(Some(&self.node)).await
     }
 
     /// Stops the node cleanly. It takes the snapshots that shorten the next start, transfers its leadership, answers the
@@ -119,7 +128,8 @@ impl RunningNode {
         let latency = departure::latency(&self.node.peers);
         // The snapshots come before the transfers. Otherwise leadership could return to this node while it is saving.
         let groups = self.resources.registry.all();
-        let saved = futures_util::future::join_all(groups.iter().map(|g| g.shorten_start(START_LOG_BYTES)));
+        let saved =
+            futures_util::future::join_all(groups.iter().map(|g| g.shorten_start(shrunk(START_LOG_BYTES))));
         if timeout!(SAVE_MAX, saved).await.is_err() {
             tracing::info!("shutdown snapshot timed out; the next start will replay the WAL");
         }

@@ -5,6 +5,7 @@ use crate::node::Node;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
+use weir_cluster::Error;
 use weir_cluster::identity::DataDir;
 use weir_env::TaskHandle;
 use weir_env::time::{sleep, timeout};
@@ -36,13 +37,19 @@ impl Resources {
         }
     }
 
-    /// Closes everything and waits until ports and locks are free.
-    pub(super) async fn release(&self, node: Option<&Node>) {
-        self.close(node, RELEASE_MAX).await;
+    /// Closes everything and waits until ports and locks are free. After an error, a start in this process would fail.
+    pub(super) async fn release(&self, node: Option<&Node>) -> Result<(), Error> {
+        if self.close(node, RELEASE_MAX).await {
+            return Ok(());
+        }
+        Err(Error::Disk(format!(
+            "the node cannot restart itself, because its files did not close within {} s; check the disk, and start it again",
+            RELEASE_MAX.as_secs()
+        )))
     }
 
-    /// Closes connections, groups, the WAL and the directory. Stops waiting for them after `limit`.
-    pub(super) async fn close(&self, node: Option<&Node>, limit: Duration) {
+    /// Closes connections, groups, the WAL and the directory. Stops waiting for them after `limit`, and then returns `false`.
+    pub(super) async fn close(&self, node: Option<&Node>, limit: Duration) -> bool {
         self.stop.draining.send_replace(true);
         self.stop.closing.send_replace(true);
         let peer_server = self.peer_server.lock().take();
@@ -65,7 +72,8 @@ impl Resources {
                 task.join().await;
             }
         };
-        if timeout!(limit, close).await.is_err() {
+        let is_closed = timeout!(limit, close).await.is_ok();
+        if !is_closed {
             tracing::warn!("timed out closing the node; acknowledged writes are unaffected");
         }
         drop(self.stop.abort_tasks());
@@ -73,5 +81,6 @@ impl Resources {
         self.stop.ended.send_modify(|ended| {
             ended.get_or_insert(Ok(()));
         });
+        is_closed
     }
 }

@@ -17,6 +17,7 @@ use weir_cluster::local::Replica;
 use weir_cluster::map::{ClusterMap, ClusterSettings, MetaMachine, ShardEntry, decode_map};
 use weir_config::Config;
 use weir_env::Env;
+use weir_env::thresholds::shrunk;
 use weir_env::time::timeout;
 use weir_raft::{Group, GroupOptions, GroupStatus, NodeId, Peers, RaftTimings};
 use weir_shard::{ShardHandle, ShardMetrics, ShardOptions, StreamCache};
@@ -85,7 +86,7 @@ impl Starter {
             env: self.env.clone(),
             machine: Box::new(machine),
             founders,
-            snapshot_log_bytes: META_SNAPSHOT_LOG_BYTES,
+            snapshot_log_bytes: shrunk(META_SNAPSHOT_LOG_BYTES),
         })
         .await?)
     }

@@ -49,7 +49,7 @@ pub(super) fn start(
                 Ok(Some(node)) => return Ok((node, resources)),
                 other => other.err(),
             };
-            resources.release(None).await;
+            let released = resources.release(None).await;
             damaged = failure.is_some();
             if let Some(error) = failure {
                 // A repair runs at most once per start, so that a failing disk does not cause one replacement after
@@ -60,6 +60,7 @@ pub(super) fn start(
                 mark!("node asks to be rebuilt");
                 tracing::warn!(cause = %error, "--replace is set: asking the cluster to rebuild this node");
             }
+            released?;
         }
     })
 }

@@ -8,6 +8,7 @@ use crate::request::{Answer, Submission};
 use crate::state::Core;
 use weir_env::in_place;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_raft::Nonce;
 use weir_stream::{Command, Forecast, Shortage};
 
@@ -19,7 +20,7 @@ const SHARES: u64 = 16;
 
 /// How much growth a shard may propose before it waits for apply, with `room` bytes left of `maxmemory`.
 pub(crate) fn unapplied_bytes_max(room: u64) -> u64 {
-    (room / SHARES).max(UNAPPLIED_BYTES_MIN)
+    (room / SHARES).max(shrunk(UNAPPLIED_BYTES_MIN))
 }
 
 /// The estimated growth of the entries in flight.

@@ -15,6 +15,7 @@ use crate::memory::reply_limit;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_stream::{Reply, ReplyLimit};
 
 /// A connection's reads are deferred while its unsent replies exceed this size.
@@ -109,7 +110,7 @@ impl Backlog {
         };
         // While the backlog is small, a reply of any size is accepted, so that a client can always read one
         // large value.
-        let fits = before <= DEFER_BYTES.min(self.max / 2)
+        let fits = before <= shrunk(DEFER_BYTES).min(self.max / 2)
             || can_be_sent && (before + bytes <= self.max || is_kept());
         if !fits {
             self.bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -154,7 +155,7 @@ impl Backlog {
     /// Whether reads must be deferred. Once that is the case, it stays so until [`Backlog::drained`] is
     /// called.
     pub(crate) fn defers_reads(&self) -> bool {
-        if self.bytes() > DEFER_BYTES {
+        if self.bytes() > shrunk(DEFER_BYTES) {
             mark!("reads are deferred");
             self.defer_reads();
         }

@@ -14,6 +14,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::{Mutex, MutexGuard};
 use weir_config::settings::Settings;
+use weir_env::thresholds::shrunk;
 use weir_stream::ReplyLimit;
 
 /// Replies up to this size are always allowed.
@@ -89,7 +90,7 @@ pub fn charged(memory: &Arc<ClientMemory>, bytes: Bytes) -> Bytes {
             self.0.bytes.fetch_sub(self.1.len(), Relaxed);
         }
     }
-    if bytes.len() <= REPLY_BYTES_MIN {
+    if bytes.len() <= shrunk(REPLY_BYTES_MIN) {
         return bytes;
     }
     memory.bytes.fetch_add(bytes.len(), Relaxed);
@@ -98,7 +99,7 @@ pub fn charged(memory: &Arc<ClientMemory>, bytes: Bytes) -> Bytes {
 
 /// The limit on one reply that a `client-output-buffer-limit` of `output_bytes_max` implies.
 pub fn reply_limit(output_bytes_max: usize) -> ReplyLimit {
-    ReplyLimit::new(output_bytes_max.max(REPLY_BYTES_MIN))
+    ReplyLimit::new(output_bytes_max.max(shrunk(REPLY_BYTES_MIN)))
 }
 
 /// Larger replies are built on a clone of the state, off the runtime thread.

@@ -15,6 +15,7 @@ use tokio::sync::{Notify, Semaphore};
 use weir_cluster::level::Feature;
 use weir_cluster::topology::Topology;
 use weir_config::settings::Settings;
+use weir_env::thresholds::shrunk;
 use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
 
 use crate::memory::REPLY_BYTES_MIN;
@@ -249,7 +250,7 @@ impl StreamCache {
     /// A group read without COUNT stops at this size. A stream that fits in memory stays below it.
     pub(crate) fn delivery_bytes_max(&self) -> usize {
         let bytes = self.maxmemory().unwrap_or(self.0.machine_bytes / 4);
-        usize::try_from(bytes).unwrap_or(usize::MAX).max(REPLY_BYTES_MIN)
+        usize::try_from(bytes).unwrap_or(usize::MAX).max(shrunk(REPLY_BYTES_MIN))
     }
 
     /// The largest reply that is read from disk.
@@ -266,15 +267,15 @@ impl StreamCache {
         DeliveryLimits {
             entries_max,
             open_bytes_max: self.delivery_bytes_max() as u64,
-            total_bytes_max: self.reply_bytes_max().min(DELIVERY_BYTES_MAX) as u64,
-            reply_bytes_max: self.output_bytes_max().max(REPLY_BYTES_MIN) as u64,
+            total_bytes_max: self.reply_bytes_max().min(shrunk(DELIVERY_BYTES_MAX)) as u64,
+            reply_bytes_max: self.output_bytes_max().max(shrunk(REPLY_BYTES_MIN)) as u64,
         }
     }
 
     /// The size of the node's [`Reserve`]: the data in memory, and one delivery from disk.
     pub(crate) fn consumed_bytes_max(&self) -> usize {
         let in_memory = self.maxmemory().unwrap_or(self.0.machine_bytes / 2);
-        usize::try_from(in_memory).unwrap_or(usize::MAX).saturating_add(DELIVERY_BYTES_MAX)
+        usize::try_from(in_memory).unwrap_or(usize::MAX).saturating_add(shrunk(DELIVERY_BYTES_MAX))
     }
 
     /// Replaces one replica's share of the totals.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use weir_command::error;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_stream::Reply;
 use weir_stream::cold::{Access, Unreadable};
 
@@ -25,7 +26,7 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
         other => return Ok(other),
     };
     let bytes = reply.size().payload_bytes;
-    if bytes <= INLINE_BYTES_MAX && reply.read_cold(Access::Cached).is_ok() {
+    if bytes <= shrunk(INLINE_BYTES_MAX) && reply.read_cold(Access::Cached).is_ok() {
         return Ok(Answer::Reply { reply, index });
     }
     // A write has been applied by now. An error reply would claim that it had no effect, so its outcome is
@@ -56,7 +57,7 @@ pub(crate) fn complete(answer: Answer) -> Result<Answer, oneshot::Receiver<Answe
         let buffers_full = || {
             owner.client_memory.get().is_some_and(|(memory, settings)| memory.refuses_large_reads(settings))
         };
-        if index == 0 && bytes > REPLY_BYTES_MIN && buffers_full() {
+        if index == 0 && bytes > shrunk(REPLY_BYTES_MIN) && buffers_full() {
             mark!("no buffers for a cold reply");
             let _ = sender.send(failed(BUFFERS_FULL));
         } else if !sender.is_closed() {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use weir_command::error;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::Instant;
 use weir_env::{Spawn, in_place};
 use weir_raft::Group;
@@ -270,7 +271,7 @@ impl SlowRead {
             // The reply refers to the stored value and takes no memory of its own.
             return look(self.core.node.reply_limit());
         }
-        match look(ReplyLimit::strict(REPLY_BYTES_MIN)) {
+        match look(ReplyLimit::strict(shrunk(REPLY_BYTES_MIN))) {
             Looked::Reply(reply) if reply.is_too_large() => {}
             looked => return looked,
         }

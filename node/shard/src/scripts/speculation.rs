@@ -16,6 +16,7 @@ use weir_command::cost::command_grows;
 use weir_command::request::pubsub::Message;
 use weir_env::Spawn;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Duration, Instant};
 use weir_script::progress::{End, LONG_STEPS, Progress, STEPS_PER_SECOND};
 use weir_script::{Host, Reach, Usage};
@@ -217,7 +218,8 @@ impl Trials {
                     break;
                 }
             }
-            let is_full = output.scripts > GROUP_BYTES_MAX || output.commands > COMMAND_REPLY_BYTES_MAX;
+            let is_full =
+                output.scripts > shrunk(GROUP_BYTES_MAX) || output.commands > shrunk(COMMAND_REPLY_BYTES_MAX);
             if is_full || until.is_some_and(|until| until.is_reached(trial)) {
                 break;
             }

@@ -4,6 +4,7 @@ use crate::request::tag::call_of;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Duration, Instant};
 use weir_stream::Reply;
 use weir_stream::receipt::{Receipt, ReplySource, RequestId};
@@ -86,7 +87,7 @@ impl LastCalls {
             + size.elements * size_of::<Reply>()
             + size.payload_bytes
             + logged.map_or(0, <[u8]>::len);
-        if call.is_discarded || self.bytes + bytes > BYTES_MAX {
+        if call.is_discarded || self.bytes + bytes > shrunk(BYTES_MAX) {
             mark!("results of a call are discarded");
             self.bytes -= call.discard();
             return;

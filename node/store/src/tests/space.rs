@@ -316,8 +316,10 @@ fn spares_can_be_counted_while_the_allocation_of_a_segment_hangs() {
 
 #[tokio::test(start_paused = true)]
 async fn appends_wait_if_the_disk_fills_before_the_writer_has_noticed() {
-    // Many small appends, and one that is larger than a segment.
-    for (count, entry_bytes, is_measured) in [(200, 100, false), (1, 20_000, true)] {
+    // Many small appends, some that leave much of a segment unused, and those that need a file of their own.
+    for (count, entry_bytes, is_measured) in
+        [(200, 100, false), (9, 1500, false), (1, 4000, true), (1, 20_000, true)]
+    {
         let disk = FaultDisk::default();
         let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
         let log = wal.group(GroupId(1));

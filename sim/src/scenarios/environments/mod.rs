@@ -7,18 +7,20 @@ use rand::{Rng, rngs::StdRng};
 
 use super::{
     hazard::Hazard::{
-        self, Crash, DeferredSyncs, FirstLevel, FullDisk, LittleMemory, LongOutage, LostNode, OlderLevel,
-        Operator, ShortQueues, SilentToClients, SmallLimits, SplitCommands, TimedFault, Traffic, WrongClocks,
+        self, Crash, DeferredSyncs, FirstLevel, FullDisk, LittleMemory, LongOutage, LostNode, Membership,
+        Migration, OlderLevel, Operator, ShortQueues, SilentToClients, SmallLimits, SplitCommands,
+        TimedFault, Traffic, WrongClocks,
     },
     operations,
     part::Part,
-    plan::Plan,
+    plan::{HALVINGS_MAX, Plan},
     scale::logarithmic,
     workloads,
 };
 use crate::{
-    faults::{self, Fault, Who},
-    world::{pick, sickness::Sickness},
+    faults::{self, Cut, Fault, Who},
+    workload::BLOCK_ENTRIES_MAX,
+    world::{Loss, pick, sickness::Sickness},
 };
 
 /// Changes a plan that has its clients and settings.
@@ -31,6 +33,16 @@ const fn environment(weight: u32, add: fn(&mut Plan, &mut StdRng)) -> Environmen
 pub(super) static ALL: &[&Environment] = &[
     &ORDINARY,
     &SICK_NODE,
+    &LOST_FILES,
+    &SMALL_BUFFERS,
+    &CANNOT_CALL,
+    &FLUSHES,
+    &FROZEN_NODE,
+    &QUIET_END,
+    &ROLLING_RESTART,
+    &LONG_WAITS,
+    &SLOW_JOIN,
+    &FLAPPING_NODE,
     &BAD_DAY,
     &BAD_DAY_ALONE,
     &OVERLOAD,
@@ -54,19 +66,96 @@ pub(super) static ALL: &[&Environment] = &[
 /// For an environment whose checks hold only for its own clients and faults.
 const EVERYTHING_ELSE: &[Hazard] = &[Traffic, TimedFault, Operator, SmallLimits];
 
-pub(super) static ORDINARY: Environment = environment(90, |_, _| {});
+pub(super) static ORDINARY: Environment = environment(52, |_, _| {});
 
 /// Faults may last for minutes.
 static LONG_OUTAGES: Environment = environment(2, |_, _| {}).brings(&[LongOutage]);
 
 /// One node half works for most of the run, and the clients of the others must be served meanwhile.
-pub(super) static SICK_NODE: Environment = environment(20, sicken)
-    .nodes(3..=7)
-    .brings(&[Crash, SilentToClients, LostNode])
-    .excludes(&[TimedFault, Operator]);
+const fn sick(weight: u32, add: fn(&mut Plan, &mut StdRng)) -> Environment {
+    environment(weight, add).brings(&[Crash, SilentToClients, LostNode]).excludes(&[TimedFault, Operator])
+}
+
+pub(super) static SICK_NODE: Environment =
+    sick(6, |plan, rng| sicken(rng.random_range(0..Sickness::KINDS), plan, rng)).nodes(3..=7);
+// Each of these has a mechanism of its own in the server.
+pub(super) static LOST_FILES: Environment = sick(7, |plan, rng| sicken(0, plan, rng)).nodes(3..=4);
+pub(super) static CANNOT_CALL: Environment = sick(7, |plan, rng| sicken(1, plan, rng)).nodes(3..=4);
+pub(super) static FROZEN_NODE: Environment = sick(7, |plan, rng| sicken(2, plan, rng)).nodes(3..=4);
+pub(super) static FLAPPING_NODE: Environment = sick(7, |plan, rng| sicken(3, plan, rng)).nodes(3..=4);
+
+/// Clients that do not read use up the buffers, the memory and the connections of nodes that have few.
+static SMALL_BUFFERS: Environment = environment(6, |plan, rng| {
+    (plan.crowd.hoarders, plan.crowd.hoarders_exceed_limits, plan.crowd.scratchers) = (3, true, 2);
+    (plan.crowd.pause_ms_max, plan.work_ms) = (200, plan.work_ms.max(rng.random_range(4000..9000)));
+    plan.halvings = *pick(rng, &[8, 8, HALVINGS_MAX]);
+    plan.set("client-output-buffer-limit", "96kb");
+    plan.set("client-query-buffer-limit", pick(rng, &["96kb", "256kb"]));
+    plan.set("maxmemory", pick(rng, &["384kb", "384kb", "0"]));
+    plan.set("maxclients", pick(rng, &[12, 1000, 1000]));
+    plan.set("command-part-max", pick(rng, &[4, 1000]));
+    plan.set("stream-node-max-entries", 2);
+})
+.nodes(1..=4)
+.brings(&[FullDisk, Crash, SilentToClients])
+.excludes(&[Traffic, SmallLimits]);
+
+/// One client deletes all keys again and again, while slots move.
+static FLUSHES: Environment = environment(4, |plan, rng| {
+    (plan.crowd.flushes, plan.crowd.does_chores, plan.crowd.pause_ms_max) = (true, true, 60);
+    scale_elections(*pick(rng, &[50, 100]), plan);
+    operations::move_slots_slowly(plan, rng);
+})
+.shards(2..=2)
+.brings(&[Operator, Migration, Crash, SilentToClients])
+.excludes(&[Traffic, Operator, LostNode, FullDisk]);
+
+/// The nodes get SIGTERM one after the other. Their logs are long enough for a snapshot at shutdown.
+static ROLLING_RESTART: Environment = environment(5, |plan, rng| {
+    plan.set("snapshot-log-bytes", "256kb");
+    plan.halvings = 10;
+    let mut at_ms = 0;
+    for node in 0..plan.nodes {
+        at_ms += rng.random_range(1000..2000);
+        plan.inject(at_ms, Fault::Terminate { who: Who::Node(node), down_ms: logarithmic(rng, 10..=500) });
+    }
+    if rng.random() {
+        plan.inject(0, Fault::ShortTimeouts { seed: rng.random(), percent: 100, ms: plan.work_ms });
+    }
+})
+.nodes(1..=3)
+.brings(&[Crash, SilentToClients, TimedFault]);
+
+/// A node waits for its admission, and already has clients.
+static SLOW_JOIN: Environment = environment(2, |plan, rng| {
+    (plan.crowd.hoarders, plan.crowd.pause_ms_max) = (3, 40);
+    operations::join_slowly(plan, rng);
+})
+.nodes(3..=3)
+.brings(&[Operator, Membership, Crash, SilentToClients])
+.excludes(&[Traffic, Operator, LostNode, FullDisk]);
+
+/// The clients stop early, and the nodes have time for the work that waits for a quiet period.
+static QUIET_END: Environment = environment(2, |plan, rng| {
+    (plan.crowd.writes_bulk, plan.crowd.trimmers, plan.crowd.pause_ms_max) = (true, 2, 30);
+    (plan.calls_max, plan.work_ms, plan.halvings) = (Some(rng.random_range(50..300)), 18_000, 8);
+    plan.set("stream-node-max-entries", rng.random_range(2..=BLOCK_ENTRIES_MAX));
+    plan.set("snapshot-log-bytes", pick(rng, &["32kb", "64mb"]));
+})
+.nodes(1..=3)
+.excludes(&[Traffic, Operator]);
+
+/// Clients give up on a frozen node and on a stalled network, and stay blocked while a shard has no majority.
+static LONG_WAITS: Environment = environment(7, |plan, rng| {
+    (plan.crowd.late_requests, plan.crowd.patience_ms_max) = (true, Some(1000));
+    super::faults::add_each(workloads::LATE_REQUESTS.content.wants, plan, rng);
+})
+.nodes(3..=4)
+.brings(&[SilentToClients])
+.excludes(&[TimedFault, Operator]);
 
 const fn bad_day() -> Environment {
-    environment(18, bad_day::add).shards(1..=2).brings(&[LittleMemory]).excludes(&[
+    environment(12, bad_day::add).shards(1..=2).brings(&[LittleMemory]).excludes(&[
         Operator,
         FullDisk,
         LostNode,
@@ -78,7 +167,7 @@ pub(super) static BAD_DAY: Environment = bad_day();
 /// Only a queue that has the memory to itself gets sparse blocks.
 static BAD_DAY_ALONE: Environment = bad_day().excludes(&[Traffic]);
 
-pub(super) static OVERLOAD: Environment = environment(5, |plan, rng| {
+pub(super) static OVERLOAD: Environment = environment(7, |plan, rng| {
     (plan.crowd.producers, plan.crowd.takers, plan.crowd.quitters) = (10, 4, 2);
     plan.set("queue-commands-max", rng.random_range(2..8));
     plan.set("blocked-clients-max", 2);
@@ -95,13 +184,13 @@ pub(super) static SMALL_PARTS: Environment =
         .brings(&[SplitCommands]);
 
 pub(super) static SYNCS_EVERY_SECOND: Environment =
-    environment(8, |plan, _| plan.set("durability", "everysec"))
+    environment(6, |plan, _| plan.set("durability", "everysec"))
         .nodes(3..=9)
         .brings(&[DeferredSyncs])
         .excludes(&[LostNode]);
 
 /// Only one node loses power, so the others still have every acknowledged write.
-static UNSYNCED_POWER_LOSSES: Environment = environment(6, |plan, rng| {
+static UNSYNCED_POWER_LOSSES: Environment = environment(4, |plan, rng| {
     plan.set("durability", pick(rng, &["everysec", "os"]));
     let (who, mut at_ms) = (Who::Node(rng.random_range(0..3)), 0);
     for _ in 0..rng.random_range(1..=3u32) {
@@ -109,6 +198,10 @@ static UNSYNCED_POWER_LOSSES: Environment = environment(6, |plan, rng| {
         at_ms += logarithmic(rng, 200..=2000);
         plan.inject(at_ms, Fault::Crash { who, how: faults::Crash::Power, down_ms });
         at_ms += down_ms;
+        // The node cannot vote yet.
+        if rng.random() {
+            plan.inject(at_ms + rng.random_range(0..100), Fault::Transfer { shard: 0 });
+        }
     }
 })
 .nodes(3..=9)
@@ -116,30 +209,32 @@ static UNSYNCED_POWER_LOSSES: Environment = environment(6, |plan, rng| {
 .excludes(&[LostNode, Operator]);
 
 /// Heartbeats and elections take between half and one and a half of their usual time, and writes time out sooner.
-static OTHER_TIMEOUTS: Environment = environment(12, |plan, rng| {
-    let percent = rng.random_range(50..=150u64);
-    for (name, default) in
-        [("heartbeat-ms", 100), ("election-timeout-ms-min", 200), ("election-timeout-ms-max", 270)]
-    {
-        plan.set(name, default * percent / 100);
-    }
+static OTHER_TIMEOUTS: Environment = environment(7, |plan, rng| {
+    scale_elections(rng.random_range(50..=150), plan);
     plan.set("write-timeout-ms", logarithmic(rng, 500..=5000));
 })
 .brings(&[Crash, SilentToClients]);
 
-/// Nodes close connections that are idle, or tell Sentinel clients to move.
+/// Nodes close connections that are idle, or tell Sentinel clients to move when they are cut off.
 static CLOSED_CONNECTIONS: Environment = environment(6, |plan, rng| {
     plan.crowd.plain = true;
-    if rng.random() { plan.set("timeout", 1) } else { plan.set("sentinel-port", 26379) }
+    if rng.random_ratio(1, 3) {
+        return plan.set("timeout", 1);
+    }
+    plan.set("sentinel-port", 26379);
+    if plan.nodes > 1 && rng.random() {
+        let (cut, ms) = (Cut::FromNodes(Who::Leader(0)), rng.random_range(2000..7000));
+        plan.inject(rng.random_range(200..1000), Fault::Cut { cut, how: Loss::Held, ms });
+    }
 })
-.brings(&[Crash, SilentToClients]);
+.brings(&[Crash, SilentToClients, TimedFault]);
 
 pub(super) static FIRST_LEVEL: Environment = environment(2, operations::upgrade_from_first_level)
     .brings(&[FirstLevel, OlderLevel, Operator, Crash, SilentToClients])
     .excludes(&[LostNode, FullDisk]);
 
 /// All clocks step forward, and nothing else happens, so that rates can be checked against the true time.
-pub(super) static CLOCK_STEP: Environment = environment(8, |plan, rng| {
+pub(super) static CLOCK_STEP: Environment = environment(6, |plan, rng| {
     workloads::add_keyed_queue(plan, rng);
     (plan.crowd.true_time_rates, plan.crowd.pause_ms_max) = (true, 160);
     let skew_ms =
@@ -164,23 +259,31 @@ const fn lasting(weight: u32, add: fn(&mut Plan, &mut StdRng)) -> Environment {
     environment(weight, add).nodes(3..=3).excludes(EVERYTHING_ELSE)
 }
 
-pub(super) static SLOW_CLUSTER: Environment = lasting(3, conditions::slow_cluster);
+pub(super) static SLOW_CLUSTER: Environment = lasting(5, conditions::slow_cluster);
 pub(super) static LARGE_VALUES: Environment = lasting(1, conditions::large_values).shards(1..=2);
-pub(super) static SMALL_DISK: Environment = lasting(2, conditions::small_disk);
-pub(super) static BUSY_CATCH_UP: Environment = lasting(2, conditions::busy_catch_up);
+pub(super) static SMALL_DISK: Environment = lasting(3, conditions::small_disk);
+pub(super) static BUSY_CATCH_UP: Environment = lasting(3, conditions::busy_catch_up);
 pub(super) static PARTIAL_NETWORK_OF_THREE: Environment =
     lasting(1, conditions::partial_network).shards(1..=2);
 pub(super) static PARTIAL_NETWORK_OF_FIVE: Environment =
     lasting(1, conditions::partial_network).nodes(5..=5).shards(1..=2);
 
-fn sicken(plan: &mut Plan, rng: &mut StdRng) {
+fn scale_elections(percent: u64, plan: &mut Plan) {
+    for (name, default) in
+        [("heartbeat-ms", 100), ("election-timeout-ms-min", 200), ("election-timeout-ms-max", 270)]
+    {
+        plan.set(name, default * percent / 100);
+    }
+}
+
+fn sicken(kind: u64, plan: &mut Plan, rng: &mut StdRng) {
     (plan.keys_per_shard, plan.crowd.bystanders, plan.crowd.patience_ms_max) = (1, true, None);
-    // Each of the first four kinds has a mechanism of its own in the server.
-    let kinds = if rng.random() { 4 } else { Sickness::KINDS };
-    let sickness = Sickness::draw(rng.random_range(0..kinds), rng);
+    let sickness = Sickness::draw(kind, rng);
     let cycles_ms = sickness.rhythm().map_or(0, |[on, off]| (2 * on + off).as_millis() as u64 + 3000);
-    let ms = cycles_ms.max(7000) + sickness.time_to_measure().as_millis() as u64;
-    let who = match rng.random_bool(0.8) {
+    // A follower that gets only heartbeats takes 10 s to conclude that it has fallen behind.
+    let least_ms = if sickness == Sickness::SmallPacketsOnly { 12_000 } else { 7000 };
+    let ms = cycles_ms.max(least_ms) + sickness.time_to_measure().as_millis() as u64;
+    let who = match rng.random_bool(0.9) {
         true => Who::Leader(rng.random_range(0..plan.shards)),
         false => Who::Node(plan.nodes - 1),
     };

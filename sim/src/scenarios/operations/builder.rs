@@ -30,7 +30,9 @@ pub(super) const GROW: &[Step] = &[
 pub(super) const SHRINK: &[Step] = &[Step::Joint, Step::Transferred, Step::Settled, Step::ReplicaDeleted];
 
 /// The longest duration of a fault at a step.
-const FAULT_MS_MAX: u64 = 1200;
+pub(super) const FAULT_MS_MAX: u64 = 2800;
+/// Most such faults last at most this long.
+const USUAL_FAULT_MS_MAX: u64 = 1200;
 
 pub(super) struct Builder<'a> {
     pub(super) plan: &'a mut Plan,
@@ -108,13 +110,9 @@ impl<'a> Builder<'a> {
             2..6 if !matches!(step, Step::Starting | Step::Admitted | Step::ReplicaDeleted) => Target::Leader,
             _ => Target::Subject,
         };
-        let trigger = Trigger {
-            step,
-            meta,
-            target,
-            effect: self.effect(),
-            ms: self.rng.random_range(50..FAULT_MS_MAX),
-        };
+        let ms_max = if self.chance(0.15) { FAULT_MS_MAX } else { USUAL_FAULT_MS_MAX };
+        let trigger =
+            Trigger { step, meta, target, effect: self.effect(), ms: self.rng.random_range(50..ms_max) };
         self.push(Action::Arm(trigger));
     }
 

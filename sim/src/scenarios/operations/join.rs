@@ -1,9 +1,14 @@
 //! Nodes join and receive replicas: one grows to three, three to five, or one more node takes its share.
 
+use rand::{Rng, rngs::StdRng};
 use weir_admin::Operation::{Drain, Rebalance, Remove};
 
-use super::builder::{Builder, name};
-use crate::operator::script::Action;
+use super::builder::{Builder, FAULT_MS_MAX, name};
+use crate::{
+    faults::{Fault, Who},
+    operator::script::Action,
+    scenarios::plan::Plan,
+};
 
 pub(super) fn grow(script: &mut Builder) {
     let replicas = script.plan.nodes as u32;
@@ -41,4 +46,16 @@ pub(super) fn exchange(script: &mut Builder) {
     script.join();
     let operation = if script.chance(0.4) { Remove(node) } else { Drain(node) };
     script.operate(operation);
+}
+
+/// A node joins while the majority is paused, and its timeouts are short.
+pub(in crate::scenarios) fn join_slowly(plan: &mut Plan, rng: &mut StdRng) {
+    let script = &mut Builder::new(plan, rng, false);
+    let ms = script.rng.random_range(1000..FAULT_MS_MAX);
+    let timeouts = Fault::ShortTimeouts { seed: script.rng.random(), percent: 100, ms };
+    for fault in [timeouts, Fault::Pause { who: Who::Node(0), ms }, Fault::Pause { who: Who::Node(1), ms }] {
+        script.push(Action::Inject(fault));
+    }
+    script.join();
+    script.converge();
 }

@@ -12,7 +12,10 @@ use rand::{Rng, rngs::StdRng, seq::SliceRandom};
 use weir_cluster::level::Level;
 
 use self::builder::Builder;
-pub(super) use self::reshard::lose_power_in_unsynced_handover;
+pub(super) use self::{
+    join::join_slowly,
+    reshard::{lose_power_in_unsynced_handover, move_slots_slowly},
+};
 use super::{
     hazard::Hazard::{
         Crash, DeferredSyncs, FirstLevel, FullDisk, LostNode, Membership, Migration, OlderLevel, Operator,

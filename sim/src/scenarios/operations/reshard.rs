@@ -1,17 +1,20 @@
 //! Slots move and shards come and go, with faults at each step of a migration.
 
-use rand::rngs::StdRng;
+use rand::{Rng, rngs::StdRng};
 use weir_admin::{MoveOptions, Operation};
 use weir_stream::Database;
 
-use super::builder::Builder;
+use super::builder::{Builder, FAULT_MS_MAX};
 use crate::{
     cluster::membership::Step,
-    faults::trigger::{Effect, Target, Trigger},
+    faults::{
+        Fault,
+        trigger::{Effect, Target, Trigger},
+    },
     operator::script::Action,
     scenarios::{plan::Plan, scale::logarithmic},
     workload::keys_of_every_shard,
-    world::pick,
+    world::{Loss, pick},
 };
 
 /// The handover is the most delicate part, so its steps count more.
@@ -59,6 +62,21 @@ pub(in crate::scenarios) fn lose_power_in_unsynced_handover(plan: &mut Plan, rng
     let step = *pick(script.rng, &[Step::Frozen, Step::Activated, Step::MigrationEnded, Step::Closed]);
     lose_power_at(step, script);
     start_move(script, MoveOptions::default());
+    script.converge();
+}
+
+/// Moves slots, with a handover that outlasts the time for which commands wait.
+pub(in crate::scenarios) fn move_slots_slowly(plan: &mut Plan, rng: &mut StdRng) {
+    let script = &mut Builder::new(plan, rng, false);
+    let (effect, ms) =
+        (Effect::Partition(Loss::draw(script.rng)), script.rng.random_range(500..FAULT_MS_MAX));
+    let target = *pick(script.rng, &[Target::Subject, Target::MetaLeader]);
+    script.push(Action::Arm(Trigger { step: Step::Frozen, meta: false, target, effect, ms }));
+    if script.chance(0.5) {
+        let fault = Fault::ShortTimeouts { seed: script.rng.random(), percent: 100, ms: FAULT_MS_MAX };
+        script.push(Action::Inject(fault));
+    }
+    move_slots(script);
     script.converge();
 }
 

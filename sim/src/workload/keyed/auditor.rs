@@ -107,11 +107,11 @@ impl Audit {
         let kept = kept_entries(me, queue).await?;
         queue.history.borrow_mut().samples.retain(|sample| sample.at_ms < self.sample.at_ms);
         count_events(me, queue);
-        let history = &*queue.history.borrow();
+        let (history, has_had_quotas) = (&*queue.history.borrow(), me.stage.reports.borrow().has_had_quotas);
         named(pauses_hold::NAME, pauses_hold::check(history))?;
         named(keys_keep_order::NAME, keys_keep_order::check(history))?;
         named(rates_hold::NAME, rates_hold::check(history, me.stage.crowd.true_time_rates))?;
-        named(ready_jobs_are_delivered::NAME, ready_jobs_are_delivered::check(history))?;
+        named(ready_jobs_are_delivered::NAME, ready_jobs_are_delivered::check(history, has_had_quotas))?;
         named(filters_hold::NAME, filters_hold::check(history, &kept))?;
         if !self.timers.is_empty() {
             return Err(evidence!("{:?} still wait long after their time", self.timers)

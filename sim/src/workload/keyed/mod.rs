@@ -71,6 +71,7 @@ pub(super) async fn run(mut manager: Worker, mut consumers: Vec<Worker>) {
         worker.client.set_database(crowd.queue_database);
     }
     let queue = Rc::new(Queue::new(&manager.stage.keys[0], crowd.true_time_rates, manager.client.rng()));
+    queue.history.borrow_mut().may_lose_index = crowd.bad_day.is_some();
     queue.create(&mut manager).await;
     let consumers: Vec<_> =
         consumers.into_iter().map(|me| spawn_local(consumer::run(me, queue.clone()))).collect();
@@ -191,7 +192,11 @@ impl Queue {
             unexpected(me, &request, &reply);
             return None;
         };
-        me.stage.trace.line(&me.name, format_args!("{request} > at {}", sample.at_ms));
+        let Sample { at_ms, is_indexing, ready_keys, .. } = &sample;
+        let indexing = if *is_indexing { ", indexing" } else { "" };
+        me.stage
+            .trace
+            .line(&me.name, format_args!("{request} > at {at_ms}, keys {ready_keys:?} ready{indexing}"));
         let sample = Sample { sent_us, received_us: me.stage.recorder.now(), ..sample };
         self.history.borrow_mut().samples.push(sample.clone());
         Some((sample, replies[first.len() + ops.len()..].to_vec()))

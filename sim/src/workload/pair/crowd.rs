@@ -58,6 +58,7 @@ fn new_stage(pair: &Pair, number: usize, crowd: Crowd, seed: u64) -> Stage {
         shards: primary.shards,
         replicas: primary.nodes.len(),
         all_replicas_return: false,
+        has_short_timeouts: false,
         conditions: None,
         write_time: Duration::ZERO,
         patience_max: Duration::from_secs(1),

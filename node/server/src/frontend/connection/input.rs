@@ -26,6 +26,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use weir_config::settings::Settings;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Instant, Sleep, sleep, sleep_until};
 use weir_env::{BoxFuture, BoxStream, in_place};
 use weir_resp::{Decoder, Limits, ProtocolError};
@@ -323,7 +324,7 @@ impl Input {
         let within_limit = !self.before_login && bytes < node.settings.client_query_buffer_limit.size();
         let within_overdraft =
             self.flow.overdraft.as_ref().is_some_and(|overdraft| bytes < overdraft.bytes_max);
-        bytes >= QUEUE_BYTES_MIN && !within_overdraft && !(within_limit && node_has_room(node))
+        bytes >= shrunk(QUEUE_BYTES_MIN) && !within_overdraft && !(within_limit && node_has_room(node))
     }
 
     /// Obtains the right to read all input that may wait in the network, whatever the limits. Returns `false` if there is no
@@ -408,7 +409,7 @@ impl Input {
     ) -> io::Result<bool> {
         let bytes = self.buffered_bytes();
         let within_limit = !self.before_login && bytes < node.settings.client_query_buffer_limit.size();
-        let fits = within_limit && (bytes < QUEUE_BYTES_MIN || node_has_room(node));
+        let fits = within_limit && (bytes < shrunk(QUEUE_BYTES_MIN) || node_has_room(node));
         if !self.has_output_room(node, output) {
             if fits {
                 return Ok(self.flow.is_stalled_for(STALLED_AFTER, cx));
@@ -429,7 +430,7 @@ impl Input {
         let blocked = pipeline.has_blocking();
         // Once the budget is exhausted the connection stops reading, so it would never notice a disconnect and free its
         // buffers. Close it if they are large.
-        if blocked && (!within_limit || !fits && bytes > BLOCKED_BYTES_MAX) {
+        if blocked && (!within_limit || !fits && bytes > shrunk(BLOCKED_BYTES_MAX)) {
             mark!("too much input behind a blocked command");
             tracing::warn!(
                 client = %session.client.addr,
@@ -439,7 +440,7 @@ impl Input {
             );
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        let may_watch = session.forwards && node.clients.memory.used() < OVERDUE_BYTES_MAX;
+        let may_watch = session.forwards && node.clients.memory.used() < shrunk(OVERDUE_BYTES_MAX);
         Ok(fits && (blocked || may_watch && self.flow.is_overdue(pipeline, cx)))
     }
 

@@ -22,6 +22,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Instant, sleep, timeout_at};
 use weir_shard::Answer;
 use weir_shard::backlog::{DEFER_BYTES, counted};
@@ -106,7 +107,7 @@ async fn await_reader(items: &[Item]) {
     else {
         return;
     };
-    while usage.reply_bytes.load(Ordering::Relaxed) > DEFER_BYTES
+    while usage.reply_bytes.load(Ordering::Relaxed) > shrunk(DEFER_BYTES)
         && usage.last_ended.load(Ordering::Relaxed) < *number
     {
         usage.reply_taken.notified().await;
@@ -173,7 +174,7 @@ impl Lane {
 
     /// Whether the lane has room for another command.
     pub(crate) fn has_room(&self) -> bool {
-        self.usage.command_bytes.load(Ordering::Relaxed) < QUEUED_BYTES_MAX
+        self.usage.command_bytes.load(Ordering::Relaxed) < shrunk(QUEUED_BYTES_MAX)
     }
 }
 
@@ -185,7 +186,7 @@ async fn run(forwarder: Arc<Forwarder>, client: Arc<Client>, mut queue: mpsc::Un
         await_reader(&batch).await;
         let most = if batch[0].work.is_read() { BATCH_READS_MAX } else { BATCH_COMMANDS_MAX };
         batch.reserve(queue.len().min(most));
-        while batch.len() < most && bytes < BATCH_BYTES {
+        while batch.len() < most && bytes < shrunk(BATCH_BYTES) {
             let Ok(next) = queue.try_recv() else { break };
             bytes += next.bytes;
             batch.push(next);

@@ -50,6 +50,7 @@ use weir_cluster::acl::directory::Directory;
 use weir_cluster::level::Feature;
 use weir_config::settings::Settings;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use weir_env::{BoxFuture, Env};
 use weir_raft::NodeId;
@@ -438,7 +439,7 @@ impl Forwarder {
     /// cannot read any reply until the whole call has finished.
     fn call_backlog(&self) -> Arc<Backlog> {
         let bytes_max =
-            self.settings.client_output_buffer_limit.size().max(REPLY_BYTES_MIN).saturating_mul(2);
+            self.settings.client_output_buffer_limit.size().max(shrunk(REPLY_BYTES_MIN)).saturating_mul(2);
         Arc::new(Backlog::batched(bytes_max))
     }
 
@@ -484,7 +485,7 @@ impl Forwarder {
             _ => 0,
         };
         let (bytes, memory) = (all.iter().map(size).sum::<usize>(), &self.memory);
-        if reads && bytes > REPLY_BYTES_MIN && memory.refuses_large_reads(&self.settings) {
+        if reads && bytes > shrunk(REPLY_BYTES_MIN) && memory.refuses_large_reads(&self.settings) {
             mark!("no buffers for a forwarded reply");
             return Ok(Outcome::encode(all.iter().map(|_| buffers_full()).collect(), &trailer));
         }

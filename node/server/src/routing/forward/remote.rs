@@ -13,6 +13,7 @@ use weir_cluster::ShardId;
 use weir_cluster::level::Feature;
 use weir_cluster::rpc::Rpc;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Instant, sleep};
 use weir_raft::NodeId;
 use weir_shard::memory::REPLY_BYTES_MIN;
@@ -195,7 +196,7 @@ impl RemoteCall<'_> {
     async fn read_reply(mut self, bytes: Bytes) -> Attempt {
         let Forwarder { memory, settings, scripts, .. } = self.forwarder;
         let work = self.work;
-        if bytes.len() > REPLY_BYTES_MIN
+        if bytes.len() > shrunk(REPLY_BYTES_MIN)
             && work.iter().all(Forwarded::is_read)
             && memory.refuses_large_reads(settings)
         {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Weak;
 use std::time::Duration;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Instant, sleep};
 use weir_store::FileUsage;
 use weir_stream::Machine;
@@ -134,14 +135,14 @@ fn choose(
     let wasted: u64 = files.iter().map(|file| file.bytes - file.useful_bytes).sum();
     let is_small = |file: &Candidate| file.bytes < file_bytes / 16;
     let merges_small = files.iter().filter(|file| is_small(file)).count() >= SMALL_FILES;
-    let tolerated = if situation == Situation::Busy { 2 * file_bytes } else { QUIET_WASTE_BYTES };
+    let tolerated = if situation == Situation::Busy { 2 * file_bytes } else { shrunk(QUIET_WASTE_BYTES) };
     let is_worthwhile = |file: &Candidate| {
         file.useful_bytes < file.bytes / 16 && !is_small(file)
             || file.useful_bytes < file.bytes / 2 && wasted > (total / 4).max(2 * file_bytes)
             || file.useful_bytes < file.bytes / 3 * 2 && wasted > (total / 3).max(tolerated)
             || file.useful_bytes < file.bytes / 8 * 7
                 && situation == Situation::DiskFull
-                && file.bytes - file.useful_bytes > QUIET_WASTE_BYTES.min(file_bytes / 8)
+                && file.bytes - file.useful_bytes > shrunk(QUIET_WASTE_BYTES).min(file_bytes / 8)
             || merges_small && is_small(file)
     };
     files.sort_by_key(|file| (file.useful_bytes, file.number));

@@ -8,6 +8,7 @@ use crate::state::{Core, TICK};
 use std::sync::Arc;
 use tokio::sync::mpsc::WeakUnboundedSender;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_env::time::{Instant, sleep_until};
 use weir_raft::Group;
 
@@ -25,7 +26,7 @@ pub(super) async fn run(core: Arc<Core>, group: Group, writes: WeakUnboundedSend
         obsolete.retain(|file| file.referenced_bytes == 0);
         let freed: u64 = obsolete.iter().map(|file| file.bytes).sum();
         let written = core.payloads.stats.lock().memory_bytes;
-        if obsolete == seen && obsolete != released && freed > written + QUIET_WASTE_BYTES {
+        if obsolete == seen && obsolete != released && freed > written + shrunk(QUIET_WASTE_BYTES) {
             mark!("snapshot releases obsolete blocks");
             // Raft retries a snapshot that fails.
             group.save().await;

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use weir_env::mark;
+use weir_env::thresholds::shrunk;
 use weir_stream::cold::{Access, Extent, Load, Run, Stretch};
 
 /// One job writes about this much. The fewer blocks it takes, the less likely a command changes one meanwhile.
@@ -92,7 +93,7 @@ fn take_runs(core: &Core, stretches: &mut VecDeque<Stretch>) -> Vec<Run> {
     let (extent_bytes, state) = (core.payloads.cache.extent_bytes(), core.lock());
     let (mut runs, mut bytes) = (Vec::new(), 0);
     for _ in 0..BATCH_RUNS_MAX {
-        let Some(stretch) = stretches.front_mut().filter(|_| bytes < BATCH_BYTES) else { break };
+        let Some(stretch) = stretches.front_mut().filter(|_| bytes < shrunk(BATCH_BYTES)) else { break };
         match state.machine.next_run(stretch, extent_bytes) {
             Some(run) => {
                 bytes += run.bytes();

@@ -9,6 +9,7 @@ use crate::routing::forward::{Attempt, Forwarded, Forwarder, Tried};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
+use weir_env::thresholds::shrunk;
 use weir_env::time::Instant;
 use weir_script::Reach;
 use weir_shard::backlog::DEFER_BYTES;
@@ -66,8 +67,9 @@ pub(super) async fn run(
         }
         _ => None,
     };
-    let has_room =
-        |item: &Item| backlog.bytes().max(item.share.0.reply_bytes.load(Ordering::Relaxed)) <= DEFER_BYTES;
+    let has_room = |item: &Item| {
+        backlog.bytes().max(item.share.0.reply_bytes.load(Ordering::Relaxed)) <= shrunk(DEFER_BYTES)
+    };
     let mut running: VecDeque<_> = batch.into_iter().filter_map(submit).collect();
     let (mut taken, mut left_of_batch) = (None, running.len());
     while let Some(mut oldest) = running.pop_front() {
