@@ -381,7 +381,15 @@ impl GroupLog {
         let mut logged = false;
         loop {
             let turn = self.handle.shared.await_writer(append_bytes(&entries)).await;
-            let queued = self.queue_append(entries, sync, done);
+            let queued = if turn.lacks_file() {
+                Err(RejectedAppend {
+                    entries,
+                    done,
+                    error: Error::Full { dir: self.handle.shared.dir.clone() },
+                })
+            } else {
+                self.queue_append(entries, sync, done)
+            };
             drop(turn);
             let Err(rejected) = queued else {
                 self.handle.shared.wake.wake();

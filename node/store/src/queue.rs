@@ -68,6 +68,16 @@ pub(crate) enum Gate {
     Failed(Error),
 }
 
+/// The request for a file by an append that is too large for the allocated ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FileRequest {
+    /// The append has this many bytes.
+    Pending(u64),
+    /// The file is ready, and the writer leaves it to the append.
+    Provided,
+    NoSpace,
+}
+
 pub(crate) struct Queue {
     pub(crate) gate: Gate,
     ops: VecDeque<Op>,
@@ -76,13 +86,17 @@ pub(crate) struct Queue {
     hints: BTreeMap<GroupId, (Arc<Group>, Bytes)>,
     next_ticket: u64,
     /// The bytes of the batch that the writer has taken, which `room` does not show yet.
-    pub(crate) writing_bytes: u64,
+    writing_bytes: u64,
     /// The bytes that fit into files that are already allocated, as last published by the writer.
     pub(crate) room: u64,
-    /// The largest append that fits into any spare file, as last published by the writer.
-    pub(crate) ordinary_bytes_max: u64,
-    /// The largest append for which there is a file, or the space for one, as last published by the writer.
-    pub(crate) append_bytes_max: u64,
+    /// The bytes that fit into one of those files, however they are batched, as last published by the writer.
+    pub(crate) backlog_bytes_max: u64,
+    /// The request of the append that has the [`AppendTurn`].
+    pub(crate) file_request: Option<FileRequest>,
+    /// The size of the append for which a file was provided, until it is written. No other append is ahead of it.
+    provided_bytes: u64,
+    /// Whether the writer has taken that append.
+    is_writing_provided: bool,
     /// Whether the last attempt to allocate a file failed for lack of space.
     pub(crate) disk_full: bool,
 }
@@ -100,16 +114,20 @@ impl Queue {
     /// for the operations that cannot be rejected, such as votes.
     pub(crate) fn check_room(&self, bytes: u64, reserve: u64) -> bool {
         let needed = self.writing_bytes + self.bytes + bytes + BATCH_HEADER_BYTES as u64 + reserve;
-        bytes <= self.append_bytes_max && (!self.disk_full || self.room >= needed)
+        !self.disk_full || self.room >= needed
     }
 
     /// Whether an append of `bytes` has to wait for the writer. Only the writer notices a full disk, so the queue must stay
-    /// within the space that is already allocated. A batch cannot span files, which may waste half of that.
+    /// within the space that is already allocated. An append with a file of its own takes none of that.
     fn is_backlogged(&self, bytes: u64) -> bool {
         let backlog = self.writing_bytes + self.bytes;
-        matches!(self.gate, Gate::Open)
-            && backlog > 0
-            && (bytes > self.ordinary_bytes_max || 2 * (backlog + bytes) > self.room)
+        backlog > 0 && backlog - self.provided_bytes + bytes > self.backlog_bytes_max
+    }
+
+    /// Whether a file was provided for an append that the writer has not taken yet.
+    pub(crate) fn holds_file(&self) -> bool {
+        self.file_request == Some(FileRequest::Provided)
+            || self.provided_bytes > 0 && !self.is_writing_provided
     }
 
     pub(crate) fn ticket(&mut self) -> u64 {
@@ -118,6 +136,9 @@ impl Queue {
     }
 
     pub(crate) fn push(&mut self, op: Op) {
+        if matches!(op, Op::Append { .. }) && self.file_request == Some(FileRequest::Provided) {
+            self.provided_bytes = op.bytes();
+        }
         self.bytes += op.bytes();
         self.ops.push_back(op);
     }
@@ -136,7 +157,12 @@ impl Queue {
                 break;
             }
             bytes += more;
+            self.is_writing_provided = self.provided_bytes > 0 && matches!(op, Op::Append { .. });
             into.extend(self.ops.pop_front());
+            // Its file may have no room for more.
+            if self.is_writing_provided {
+                break;
+            }
         }
         self.bytes -= bytes;
         self.writing_bytes = bytes;
@@ -145,8 +171,16 @@ impl Queue {
         }
     }
 
+    /// The operations that the writer took last are written.
+    pub(crate) fn finish_batch(&mut self) {
+        self.writing_bytes = 0;
+        if std::mem::take(&mut self.is_writing_provided) {
+            self.provided_bytes = 0;
+        }
+    }
+
     pub(crate) fn take_all(&mut self) -> VecDeque<Op> {
-        self.bytes = 0;
+        (self.bytes, self.provided_bytes) = (0, 0);
         std::mem::take(&mut self.ops)
     }
 
@@ -230,8 +264,10 @@ impl Shared {
                 next_ticket: 0,
                 writing_bytes: 0,
                 room: 0,
-                ordinary_bytes_max: 0,
-                append_bytes_max: u64::MAX,
+                backlog_bytes_max: 0,
+                file_request: None,
+                provided_bytes: 0,
+                is_writing_provided: false,
                 disk_full: false,
             }),
             wake: Wake::new(),
@@ -315,16 +351,54 @@ impl Shared {
         self.wake.wake();
     }
 
-    /// Waits while the queue [is backlogged](Queue::is_backlogged). Queue the append before dropping the result.
-    pub(crate) async fn await_writer(&self, bytes: u64) -> tokio::sync::MutexGuard<'_, ()> {
-        let turn = self.append_turn.lock().await;
+    /// Waits while the queue [is backlogged](Queue::is_backlogged), and for a new file if the append needs one. The writer
+    /// could only fail if it found the disk full with the append already queued. Queue the append before dropping the result.
+    pub(crate) async fn await_writer(&self, bytes: u64) -> AppendTurn<'_> {
+        let mut turn =
+            AppendTurn { shared: self, _lock: self.append_turn.lock().await, has_requested_file: false };
         loop {
             let stepped = self.stepped.notified();
-            if !self.queue.lock().is_backlogged(bytes) {
-                return turn;
+            {
+                let mut queue = self.queue.lock();
+                match queue.file_request {
+                    _ if !matches!(queue.gate, Gate::Open) => return turn,
+                    Some(FileRequest::Pending(_)) => {}
+                    Some(_) => return turn,
+                    None if queue.is_backlogged(bytes) => mark!("append waits for the WAL writer"),
+                    None if bytes > queue.backlog_bytes_max => {
+                        mark!("append waits for a new file");
+                        (queue.file_request, turn.has_requested_file) =
+                            (Some(FileRequest::Pending(bytes)), true);
+                        drop(queue);
+                        self.wake.wake();
+                    }
+                    None => return turn,
+                }
             }
-            mark!("append waits for the WAL writer");
             stepped.await;
+        }
+    }
+}
+
+/// The right to queue the next append.
+pub(crate) struct AppendTurn<'a> {
+    shared: &'a Shared,
+    _lock: tokio::sync::MutexGuard<'a, ()>,
+    has_requested_file: bool,
+}
+
+impl AppendTurn<'_> {
+    /// Whether the disk had no space for the file that the append needs.
+    pub(crate) fn lacks_file(&self) -> bool {
+        self.has_requested_file && self.shared.queue.lock().file_request == Some(FileRequest::NoSpace)
+    }
+}
+
+impl Drop for AppendTurn<'_> {
+    fn drop(&mut self) {
+        if self.has_requested_file {
+            self.shared.queue.lock().file_request = None;
+            self.shared.wake.wake();
         }
     }
 }

@@ -287,6 +287,11 @@ impl Spares {
         }
     }
 
+    /// Returns an unused file that [`Self::take`] has returned.
+    pub(crate) fn put_back(&self, spare: Spare) {
+        self.lock().ready.push_front(spare);
+    }
+
     /// Turns an obsolete segment into a spare file if one is needed and the size is right, and otherwise deletes it.
     /// The change is durable on return.
     pub(crate) fn recycle(

@@ -24,7 +24,7 @@ use crate::group::{Group, Location};
 use crate::options::Durability;
 use crate::planted;
 use crate::position::{GroupId, LogPosition};
-use crate::queue::{Gate, Op, Shared};
+use crate::queue::{FileRequest, Gate, Op, Shared};
 use crate::record::{
     BATCH_HEADER_BYTES, BatchBuffer, FLAG_LAST, FLAG_PURGED, FilePosition, Kind, RECORD_HEADER_BYTES,
     encode_last, record_bytes,
@@ -111,13 +111,13 @@ impl Writer {
     }
 
     fn try_step(&mut self) -> Result<Next, Error> {
-        let (closing, more) = {
+        let (closing, more, file_request, holds_file) = {
             let mut queue = self.shared.queue.lock();
             if let Gate::Failed(error) = &queue.gate {
                 return Err(error.clone());
             }
             queue.take(self.batch_bytes_max(), &mut self.ops, &mut self.hints);
-            (matches!(queue.gate, Gate::Closing), !queue.is_empty())
+            (matches!(queue.gate, Gate::Closing), !queue.is_empty(), queue.file_request, queue.holds_file())
         };
         let written = self.ops.iter().map(Op::bytes).sum();
         if !self.ops.is_empty() {
@@ -135,7 +135,11 @@ impl Writer {
         let now = self.shared.env.clock.mono();
         let sync_wait = self.sync_if_due(now)?;
         let marker_wait = if more { None } else { self.mark_if_due(now)? };
-        let moving = self.reclaim(written)?;
+        // Copied entries would use up the file that was provided for an append.
+        let moving = !holds_file && self.reclaim(written)?;
+        if let Some(FileRequest::Pending(bytes)) = file_request {
+            self.provide_file(bytes)?;
+        }
         let volume_wait = self.watch_volume(now, moving);
         self.prepare_spares();
         self.publish();
@@ -318,6 +322,25 @@ impl Writer {
         spare.map(Some).map_err(|e| Error::io("allocate a segment in", dir, e))
     }
 
+    /// Makes sure that an append of `bytes` will find a file, and tells the waiting append whether it will.
+    fn provide_file(&mut self, bytes: u64) -> Result<(), Error> {
+        // Votes and commit hints may be written before the append or with it.
+        let outcome = match self.claim_space(bytes + 2 * self.head_bytes()) {
+            Ok(spare) => {
+                spare.into_iter().for_each(|spare| self.shared.spares.put_back(spare));
+                FileRequest::Provided
+            }
+            Err(error) if error.is_full() => FileRequest::NoSpace,
+            Err(error) => return Err(error),
+        };
+        // The append may have been cancelled meanwhile.
+        let mut queue = self.shared.queue.lock();
+        if queue.file_request == Some(FileRequest::Pending(bytes)) {
+            queue.file_request = Some(outcome);
+        }
+        Ok(())
+    }
+
     /// Begins a batch, first switching to the spare file if [`Self::claim_space`] returned one. The first batch of a
     /// segment starts with the state of every group.
     fn start_batch(&mut self, spare: Option<Spare>) -> Result<(), Error> {
@@ -486,16 +509,12 @@ impl Writer {
     fn publish(&mut self) {
         let spares = &self.shared.spares;
         let room = self.tail.room() + spares.bytes().saturating_sub(spares.count() * (SEAL_BYTES + 4096));
-        let (disk_full, free) = {
-            let budget = self.shared.budget.lock();
-            (budget.files.no_space, budget.free)
-        };
-        // The halves leave room for the heads of a segment and a batch.
-        let ordinary_bytes_max = spares.smallest_bytes() / 2;
-        let new_file_bytes = free.saturating_sub(spares.segment_bytes() / 2);
+        let disk_full = self.shared.budget.lock().files.no_space;
+        // The other half is for the heads of a segment and its batches, for votes, and for copied entries.
+        let backlog_bytes_max = spares.smallest_bytes().max(self.tail.room()) / 2;
         let mut queue = self.shared.queue.lock();
-        (queue.writing_bytes, queue.room, queue.ordinary_bytes_max) = (0, room, ordinary_bytes_max);
-        queue.append_bytes_max = ordinary_bytes_max.max(self.tail.room() / 2).max(new_file_bytes);
+        queue.finish_batch();
+        (queue.room, queue.backlog_bytes_max) = (room, backlog_bytes_max);
         queue.disk_full = disk_full;
         drop(queue);
         self.shared.stepped.notify_waiters();

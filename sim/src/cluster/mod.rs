@@ -9,6 +9,7 @@ pub(crate) mod membership;
 mod pair;
 mod states;
 mod steps;
+pub(crate) mod tls;
 mod transfers;
 
 use std::{collections::BTreeMap, path::Path, rc::Rc, sync::Arc, time::Duration};
@@ -113,7 +114,11 @@ impl Cluster {
             let machine = Machine::new(cluster.node_config(index, &[("name", name), ("cluster", members)]));
             machine.parked.set(spare);
             machines.push(machine.clone());
+            let has_tls = machine.config.borrow().tls_port != 0;
             world.add_node(name, move |env| machine.clone().boot(env));
+            if has_tls {
+                tls::install(&world.nodes[index].disk).expect("a new disk has room");
+            }
             if spare {
                 world.kill(index);
             }

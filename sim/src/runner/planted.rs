@@ -220,7 +220,7 @@ impl Bug {
             ServerBug::ForgetSharedSettings => &["settings_converge"],
             ServerBug::SplitScript => &["collections", "mixed_pipelines_keep_order"],
             ServerBug::PopForSilentNode => &["no_pop_for_a_silent_node"],
-            ServerBug::IgnoreLinkDirection => &["sick_nodes_cost_little"],
+            ServerBug::IgnoreLinkDirection => &["sick_nodes_cost_little", "healthy_nodes_reply_correctly"],
             ServerBug::NoProbation | ServerBug::IgnoreLostFiles => &["sick_nodes_do_not_lead"],
             ServerBug::WaitForOldLeader => &["healthy_nodes_reply_correctly"],
             ServerBug::RunStaleInput | ServerBug::IgnoreRevocation => &["late_requests_change_nothing"],

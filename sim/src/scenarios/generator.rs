@@ -37,7 +37,7 @@ pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) {
     operations.extend(usize::MAX, &mut terms, rng);
     // The first workloads restrict the faults, and the faults restrict the others. Otherwise either the workloads that bear
     // few faults, or the faults that few workloads bear, would be rare.
-    workloads.extend(rng.random_range(1..=2), &mut terms, rng);
+    workloads.extend(rng.random_range(2..=3), &mut terms, rng);
     plan.nodes = settle(&mut terms.nodes, &NODES, rng) as usize;
     plan.shards = settle(&mut terms.shards, &SHARDS, rng);
     faults.prefer(

@@ -124,7 +124,7 @@ pub(super) static BLOCKED_READERS: Workload = workload(|plan, rng| {
 .bears(SIMPLE);
 
 pub(super) static FALSE_WAKERS: Workload =
-    workload(|plan, _| (plan.crowd.takers, plan.crowd.false_wakers) = (3, 1));
+    workload(|plan, _| (plan.crowd.takers, plan.crowd.false_wakers) = (3, 1)).weight(2);
 
 pub(super) static WAITERS: Workload = workload(|plan, rng| plan.crowd.waiters = rng.random_range(1..=4))
     .bears(SIMPLE)
@@ -147,6 +147,7 @@ pub(super) static RELEASES: Workload =
 
 pub(super) static EXPIRY: Workload =
     timed(|plan, rng| (plan.crowd.timed, plan.crowd.expirers) = (rng.random_range(2..=4), 3))
+        .weight(2)
         .wants(ONE_CLOCK);
 
 pub(super) static LEASES: Workload =
@@ -175,6 +176,7 @@ pub(super) static TRIMMERS: Workload = workload(|plan, rng| {
     use_small_blocks(plan, rng);
     plan.set("snapshot-log-bytes", logarithmic(rng, 2048..=16_383));
 })
+.weight(2)
 .wants(&[&faults::CRASH_AT_STEP]);
 
 pub(super) static DRILLS: Workload =
@@ -204,7 +206,7 @@ pub(super) static RECORDS: Workload =
     queue(3, |plan, rng| plan.crowd.record_workers = rng.random_range(2..=3));
 
 pub(super) static LISTINGS: Workload = workload(|plan, _| plan.crowd.lists_keys = true).weight(2);
-static CHORES: Workload = workload(|plan, _| plan.crowd.does_chores = true).weight(3).excludes(&[FullDisk]);
+static CHORES: Workload = workload(|plan, _| plan.crowd.does_chores = true).weight(2).excludes(&[FullDisk]);
 static BULK: Workload = workload(|plan, _| plan.crowd.writes_bulk = true).wants(&[&faults::FULL_FOLLOWER]);
 static HOARDERS: Workload = workload(|plan, _| plan.crowd.hoarders = 1).weight(2).bears(&[ShortQueues]);
 
@@ -216,7 +218,7 @@ pub(super) static IDLE_WORKERS: Workload = workload(|plan, _| plan.crowd.idle_wo
 
 /// A request that the network holds until after a thaw is late through no fault of the node, so faults do not overlap.
 pub(super) static LATE_REQUESTS: Workload = workload(|plan, _| plan.crowd.late_requests = true)
-    .weight(4)
+    .weight(1)
     .nodes(3..=9)
     .excludes(&[Crash, LongOutage, Membership, Migration, FullDisk, Overlap])
     .wants(&[&faults::LONG_FREEZE, &faults::LATE_REQUESTS, &faults::LOST_MAJORITY]);

@@ -5,7 +5,7 @@ use weir_checker::reply::Fate;
 use weir_migration::export::{Opened, decode};
 use weir_resp::Value;
 
-use super::{Worker, command, values};
+use super::{Worker, command, values, words};
 use crate::world::pick;
 
 /// Each has only a few chores, so that one that waits does not hold up the others.
@@ -51,7 +51,7 @@ pub(super) async fn run(mut me: Worker) {
     let all =
         if me.stage.crowd.flushes { HANDOVER_CHORES.to_vec() } else { [CHORES, REFUSABLE_CHORES].concat() };
     let own: Vec<&str> = all.choose_multiple(me.client.rng(), CHORES_PER_CLIENT).copied().collect();
-    if me.client.rng().random_ratio(1, 3) {
+    if me.client.rng().random_ratio(2, 5) {
         me.client.set_readonly();
     }
     // A node cannot save while its files are lost or its disk hangs, and it may give up waiting.
@@ -104,6 +104,25 @@ pub(super) async fn run_on_followers(mut me: Worker) {
             && !is_right(&reply)
         {
             me.stage.recorder.violation("nothing_invented", format!("{line} replied {reply:?}"));
+        }
+    }
+}
+
+/// Reads many keys in one command while they expire one after the other. Each attempt finds more to delete first.
+pub(super) async fn read_expiring_keys(mut me: Worker) {
+    const KEYS: usize = 40;
+    const ROUTE: &str = "{chores}";
+    const STORE: &str = "for at, key in ipairs(KEYS) do redis.call('SET', key, at, 'PX', at * ARGV[1]) end";
+    let keys = Vec::from_iter((1..=KEYS).map(|at| format!("{ROUTE}:{at}"))).join(" ");
+    while me.again().await && me.again().await && me.again().await && me.again().await {
+        let mut script = words(&["EVAL", STORE]);
+        script.extend(command(&format!("{KEYS} {keys} {}", me.client.rng().random_range(1..5))));
+        me.client.attempt(ROUTE, &script).await;
+        let Some(reply) = me.try_command(ROUTE, &format!("MGET {keys}")).await else { continue };
+        // A key never outlives a later one.
+        let values = reply.array().unwrap_or_default();
+        if values.len() != KEYS || !values.is_sorted_by_key(|value| !value.is_nil()) {
+            me.stage.recorder.violation("ends_in_time", format!("MGET of expiring keys replied {reply:?}"));
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::invariants::Evidence;
 use crate::world::net::{Grid, dial};
 
 const CONNECT_MAX: Duration = Duration::from_millis(800);
+const BEHIND_FAILED_WRITE: &str = "TRYAGAIN not executed, because an earlier write";
 /// A node that timed out is tried again after this long. The others may all be gone, and refuse connections at once.
 const AVOID_FOR: Duration = Duration::from_secs(5);
 
@@ -75,6 +76,8 @@ pub(crate) struct Client {
     database: u8,
     /// The nodes of the primary, if there are two clusters.
     primary_name: Option<watch::Receiver<Vec<String>>>,
+    /// Whether a command of the current pipeline was refused. A plain port then refuses the writes behind it.
+    has_refusal: bool,
 }
 
 impl Client {
@@ -96,6 +99,7 @@ impl Client {
             plain: false,
             database: 0,
             primary_name: None,
+            has_refusal: false,
         }
     }
 
@@ -332,6 +336,7 @@ impl Client {
             return Err(Fate::Unreachable);
         }
         let Some(connection) = self.connections.get_mut(at) else { return Err(Fate::Unreachable) };
+        self.has_refusal = false;
         let mut request = Vec::with_capacity(256);
         commands.iter().for_each(|command| encode_command(command, &mut request));
         match timeout(self.patience, connection.write(&request)).await {
@@ -358,7 +363,11 @@ impl Client {
                 }
                 let fate = Fate::of(answer.map_err(ReadError::into_io));
                 if let (Some(recorder), Fate::Refused(error)) = (&self.recorder, &fate) {
-                    recorder.note_error(at, error);
+                    let is_consequence = self.has_refusal && error.starts_with(BEHIND_FAILED_WRITE);
+                    if !is_consequence {
+                        recorder.note_error(at, error);
+                    }
+                    self.has_refusal = true;
                 }
                 match fate {
                     Fate::Refused(error)

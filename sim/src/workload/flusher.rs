@@ -24,7 +24,7 @@ pub(super) async fn run(mut me: Worker) {
             write(&mut me, &mut ledger).await;
         }
         let (line, is_plain) =
-            (*pick(me.client.rng(), &["FLUSHALL", "FLUSHDB"]), me.client.rng().random_bool(0.7));
+            (*pick(me.client.rng(), &["FLUSHALL", "FLUSHDB"]), me.client.rng().random_bool(0.5));
         let sender = if is_plain { &mut me } else { &mut on_cluster_port };
         let fate = sender.client.attempt(ROUTE, &[line]).await;
         me.stage.trace.line(&me.name, format_args!("{line} > {fate:?}"));

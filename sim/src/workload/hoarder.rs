@@ -12,10 +12,12 @@ use tokio::{
     time::{sleep, timeout},
 };
 use turmoil::net::TcpStream;
+use weir_config::ADMIN_PORT_OFFSET;
 use weir_resp::{Connection, Value, encode_command};
 
 use super::{Phase, Stage, Worker, command, values, words};
 use crate::{
+    cluster::PORT,
     invariants::{Evidence, evidence},
     world::{net::dial, pick},
 };
@@ -105,6 +107,13 @@ impl Hoarder {
         let count = rng.random_range(1..=if self.exceeds_limits { 10 } else { 2 });
         let (node, is_plain) = (self.choose_node().await, self.me.client.rng().random());
         let to = if is_plain { self.me.plain_address(node) } else { self.me.stage.nodes[node].0.clone() };
+        let (name, _) = to.rsplit_once(':').unwrap_or_default();
+        // Connections that send nothing also go to the admin port.
+        let idle_to = if self.me.client.rng().random() {
+            to.clone()
+        } else {
+            format!("{name}:{}", PORT + ADMIN_PORT_OFFSET)
+        };
         let kinds = if self.exceeds_limits { KINDS } else { MODEST_KINDS };
         let kinds: [u32; 2] = std::array::from_fn(|_| self.me.client.rng().random_range(0..kinds));
         let pipelines: Vec<Vec<Request>> =
@@ -114,7 +123,8 @@ impl Hoarder {
         let began = self.me.stage.recorder.now();
         grid.windows.stop_reading(address, window, writer_bytes);
         let send = async |requests: &Vec<Request>| {
-            let mut stream = timeout(CONNECT_MAX, dial(&grid, &to)).await.ok()?.ok()?;
+            let to = if requests.is_empty() { &idle_to } else { &to };
+            let mut stream = timeout(CONNECT_MAX, dial(&grid, to)).await.ok()?.ok()?;
             let mut bytes = Vec::new();
             requests.iter().for_each(|(command, _)| encode_command(command, &mut bytes));
             stream.write_all(&bytes).await.ok()?;
@@ -178,10 +188,12 @@ impl Hoarder {
                 let range = format!("XRANGE {tag}:stream - + COUNT {}", pick(rng, &[1, 3, 3, 8, 100]));
                 requests.extend((0..size.min(3)).map(|_| (command(&range), Expected::Entries)));
             }
-            5 => requests.extend([
-                any(format!("XGROUP SETID {tag}:stream g 0")),
-                any(format!("XREADGROUP GROUP g c NOACK STREAMS {tag}:stream >")),
-            ]),
+            5 => requests.extend((0..size.min(4)).flat_map(|_| {
+                [
+                    any(format!("XGROUP SETID {tag}:stream g 0")),
+                    any(format!("XREADGROUP GROUP g c NOACK STREAMS {tag}:stream >")),
+                ]
+            })),
             6 => requests.extend((0..size * 4).map(|_| draw_scripted(tag, value, rng))),
             7 => {
                 requests.push(any(format!("BLPOP {tag}:empty 0.2")));

@@ -324,6 +324,7 @@ impl Stage {
         if crowd.does_chores {
             workers.extend((0..chores::CLIENTS).map(|_| spawn_local(chores::run(worker()))));
             workers.push(spawn_local(chores::run_on_followers(worker())));
+            workers.push(spawn_local(chores::read_expiring_keys(worker())));
         }
         if crowd.writes_bulk {
             workers.push(spawn_local(bulk::run(worker())));

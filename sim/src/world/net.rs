@@ -6,7 +6,6 @@
 
 use std::{
     collections::BTreeMap,
-    future::pending,
     io::{Error, ErrorKind, Result},
     net::{Ipv4Addr, SocketAddr},
     pin::Pin,
@@ -122,13 +121,15 @@ pub(crate) async fn dial(grid: &Grid, address: &str) -> Result<TcpStream> {
     let one_way = grid.handshakes.one_way_to(host);
     // A refusal always takes time, so that a loop of connects cannot stop the clock.
     let refusal = |ways: u32| sleep(one_way.map_or(REFUSAL_DELAY, |time| (time * ways).max(TICK)));
-    match grid.power(host) {
-        Power::Off => return pending().await,
-        Power::Killed => {
-            refusal(2).await;
-            return Err(Error::new(ErrorKind::ConnectionRefused, address.to_owned()));
+    loop {
+        match grid.power(host) {
+            Power::Off => sleep(SYN_INTERVAL).await,
+            Power::Killed => {
+                refusal(2).await;
+                return Err(Error::new(ErrorKind::ConnectionRefused, address.to_owned()));
+            }
+            Power::On => break,
         }
-        Power::On => {}
     }
     match TcpStream::connect(address).await {
         Ok(stream) => {

@@ -24,6 +24,8 @@ const TIMELY_BETWEEN_MAX: u64 = 12;
 const DISK_SAMPLES: usize = 4;
 /// Two writes are enough if they took this long together.
 const DISK_SAMPLED_TIME: Duration = Duration::from_millis(1500);
+/// A slower write of our own is a fault, and says nothing about the disks of peers.
+const TOLERATED_WRITE_MAX: Duration = Duration::from_millis(600);
 
 /// How a link to a peer compares with its own best.
 #[doc(hidden)]
@@ -189,7 +191,7 @@ impl Vitals {
     /// store a vote, and its other replies wait meanwhile.
     pub(crate) fn tolerance(&self) -> Duration {
         let write_time = self.disk.lock().samples.iter().map(|(took, _)| *took).min().unwrap_or_default();
-        self.tolerance.get().copied().unwrap_or(WINDOW) + write_time * 2
+        self.tolerance.get().copied().unwrap_or(WINDOW) + write_time.min(TOLERATED_WRITE_MAX) * 2
     }
 
     pub(crate) fn note_timeout(&self) {

@@ -318,7 +318,7 @@ fn spares_can_be_counted_while_the_allocation_of_a_segment_hangs() {
 async fn appends_wait_if_the_disk_fills_before_the_writer_has_noticed() {
     // Many small appends, some that leave much of a segment unused, and those that need a file of their own.
     for (count, entry_bytes, is_measured) in
-        [(200, 100, false), (9, 1500, false), (1, 4000, true), (1, 20_000, true)]
+        [(200, 100, false), (9, 1500, false), (1, 4000, false), (1, 20_000, false), (1, 20_000, true)]
     {
         let disk = FaultDisk::default();
         let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
@@ -342,4 +342,17 @@ async fn appends_wait_if_the_disk_fills_before_the_writer_has_noticed() {
         log.sync().await.unwrap();
         assert_eq!(log.synced(), Some(LogPosition::new(1, count)));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_append_may_take_most_of_the_free_space() {
+    let disk = FaultDisk::default();
+    let wal = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await.unwrap();
+    let log = wal.group(GroupId(1));
+    append(&log, entries(GroupId(1), 1, 0, 0, 100)).await.unwrap().unwrap();
+    disk.limit(Some(disk.used() + 350_000));
+    let large = log.append_when_room(entries(GroupId(1), 1, 1, 1, 200_000), Box::new(drop));
+    tokio::time::timeout(Duration::from_secs(60), large).await.unwrap();
+    log.sync().await.unwrap();
+    assert_eq!(log.synced(), Some(LogPosition::new(1, 1)));
 }

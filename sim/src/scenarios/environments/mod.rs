@@ -18,6 +18,7 @@ use super::{
     workloads,
 };
 use crate::{
+    cluster::tls,
     faults::{self, Cut, Fault, Who},
     workload::BLOCK_ENTRIES_MAX,
     world::{Loss, pick, sickness::Sickness},
@@ -54,6 +55,8 @@ pub(super) static ALL: &[&Environment] = &[
     &CLOSED_CONNECTIONS,
     &FIRST_LEVEL,
     &CLOCK_STEP,
+    &REFUSED_CLOCK_STEP,
+    &TLS_PORT,
     &UNSYNCED_HANDOVER,
     &SLOW_CLUSTER,
     &LARGE_VALUES,
@@ -88,7 +91,7 @@ pub(super) static FLAPPING_NODE: Environment = sick(7, |plan, rng| sicken(3, pla
 static SMALL_BUFFERS: Environment = environment(6, |plan, rng| {
     (plan.crowd.hoarders, plan.crowd.hoarders_exceed_limits, plan.crowd.scratchers) = (3, true, 2);
     (plan.crowd.pause_ms_max, plan.work_ms) = (200, plan.work_ms.max(rng.random_range(4000..9000)));
-    plan.halvings = *pick(rng, &[8, 8, HALVINGS_MAX]);
+    plan.halvings = *pick(rng, &[8, HALVINGS_MAX]);
     plan.set("client-output-buffer-limit", "96kb");
     plan.set("client-query-buffer-limit", pick(rng, &["96kb", "256kb"]));
     plan.set("maxmemory", pick(rng, &["384kb", "384kb", "0"]));
@@ -248,6 +251,31 @@ pub(super) static CLOCK_STEP: Environment = environment(6, |plan, rng| {
 .nodes(1..=3)
 .brings(&[WrongClocks])
 .excludes(EVERYTHING_ELSE);
+
+/// All clocks step forward by more than the cluster accepts, and are corrected after it has noticed.
+static REFUSED_CLOCK_STEP: Environment = environment(1, |plan, rng| {
+    let (at_ms, ms) = (rng.random_range(0..1000), rng.random_range(3000..5000));
+    let step_ms = logarithmic(rng, 100_000_000..=10_000_000_000) as i64;
+    for (at_ms, step_ms) in [(at_ms, step_ms), (at_ms + ms, 0)] {
+        let skew_ms = i64::from(plan.clock_offset_ms) + step_ms;
+        (0..plan.nodes)
+            .for_each(|node| plan.inject(at_ms, Fault::ClockJump { who: Who::Node(node), skew_ms }));
+    }
+    plan.work_ms = plan.work_ms.max(at_ms + ms + 1500);
+})
+.nodes(1..=3)
+.brings(&[WrongClocks])
+// A node that restarts meanwhile takes the wrong time for right.
+.excludes(&[TimedFault, Operator]);
+
+/// Nodes publish a TLS port, and their admin port waits for a handshake.
+static TLS_PORT: Environment = environment(1, |plan, rng| {
+    tls::SETTINGS.iter().for_each(|(name, value)| plan.set(name, value));
+    plan.crowd.hoarders = plan.crowd.hoarders.max(2);
+    plan.inject(0, Fault::ShortTimeouts { seed: rng.random(), percent: 100, ms: plan.work_ms });
+})
+.brings(&[Crash, SilentToClients, TimedFault])
+.excludes(&[LostNode, Operator]);
 
 pub(super) static UNSYNCED_HANDOVER: Environment =
     environment(1, operations::lose_power_in_unsynced_handover)

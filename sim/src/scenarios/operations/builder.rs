@@ -6,7 +6,7 @@ use weir_admin::Operation;
 use crate::{
     cluster::membership::Step,
     faults::{
-        Crash,
+        Crash, Fault,
         trigger::{Effect, Target, Trigger},
     },
     operator::script::{Action, Script},
@@ -90,6 +90,7 @@ impl<'a> Builder<'a> {
 
     pub(super) fn finalize(&mut self) {
         self.arm(&[Step::Finalizing]);
+        self.slow_down(0.3);
         self.push(Action::Command(Operation::Finalize { without: Vec::new() }));
     }
 
@@ -114,6 +115,18 @@ impl<'a> Builder<'a> {
         let trigger =
             Trigger { step, meta, target, effect: self.effect(), ms: self.rng.random_range(50..ms_max) };
         self.push(Action::Arm(trigger));
+    }
+
+    /// Delays messages, and lets timeouts expire early, each with this `probability`.
+    pub(super) fn slow_down(&mut self, probability: f64) {
+        if self.chance(probability) {
+            let delay_ms_max = self.rng.random_range(20..100);
+            self.push(Action::Inject(Fault::Delay { delay_ms_max, ms: FAULT_MS_MAX }));
+        }
+        if self.chance(probability) {
+            let seed = self.rng.random();
+            self.push(Action::Inject(Fault::ShortTimeouts { seed, percent: 100, ms: FAULT_MS_MAX }));
+        }
     }
 
     fn effect(&mut self) -> Effect {
@@ -155,6 +168,7 @@ impl<'a> Builder<'a> {
     pub(super) fn operate(&mut self, operation: Operation) {
         self.arm(GROW);
         self.arm(SHRINK);
+        self.slow_down(0.15);
         self.push(Action::Command(operation));
         self.push(Action::Converge);
     }

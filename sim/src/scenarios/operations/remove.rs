@@ -6,8 +6,9 @@ use weir_admin::Operation::{Drain, Rebalance, Remove, Undrain};
 use super::builder::{Builder, name};
 use crate::{
     cluster::membership::Step,
-    faults::{Fault, Who},
+    faults::{Cut, Fault, Who},
     operator::script::Action,
+    world::Loss,
 };
 
 pub(super) fn alive(script: &mut Builder) {
@@ -44,6 +45,21 @@ pub(super) fn leave_and_return(script: &mut Builder) {
         let other = (node + script.rng.random_range(1..4)) % 4;
         script.operate(Drain(name(other)));
     }
+}
+
+/// A node gives up its replicas and gets new ones, while a peer is down. That peer returns when there is no leader, and
+/// campaigns with a log from before both changes.
+pub(super) fn leave_and_return_unseen(script: &mut Builder) {
+    let node = script.rng.random_range(0..3);
+    let absent = (node + script.rng.random_range(1..3)) % 3;
+    script.stop(absent);
+    script.operate(Drain(name(node)));
+    script.push(Action::Command(Undrain(name(node))));
+    script.operate(Drain(name(3)));
+    let (cut, ms) = (Cut::FromNodes(Who::Node(3 - node - absent)), script.rng.random_range(500..1500));
+    script.push(Action::Inject(Fault::Cut { cut, how: Loss::Held, ms }));
+    script.push(Action::Start(absent));
+    script.push(Action::Converge);
 }
 
 /// A node returns to a cluster in which one or both of the peers that it knew are gone.

@@ -7,10 +7,7 @@ use weir_stream::Database;
 use super::builder::{Builder, FAULT_MS_MAX};
 use crate::{
     cluster::membership::Step,
-    faults::{
-        Fault,
-        trigger::{Effect, Target, Trigger},
-    },
+    faults::trigger::{Effect, Target, Trigger},
     operator::script::Action,
     scenarios::{plan::Plan, scale::logarithmic},
     workload::keys_of_every_shard,
@@ -72,10 +69,7 @@ pub(in crate::scenarios) fn move_slots_slowly(plan: &mut Plan, rng: &mut StdRng)
         (Effect::Partition(Loss::draw(script.rng)), script.rng.random_range(500..FAULT_MS_MAX));
     let target = *pick(script.rng, &[Target::Subject, Target::MetaLeader]);
     script.push(Action::Arm(Trigger { step: Step::Frozen, meta: false, target, effect, ms }));
-    if script.chance(0.5) {
-        let fault = Fault::ShortTimeouts { seed: script.rng.random(), percent: 100, ms: FAULT_MS_MAX };
-        script.push(Action::Inject(fault));
-    }
+    script.slow_down(0.6);
     move_slots(script);
     script.converge();
 }
