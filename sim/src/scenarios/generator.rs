@@ -23,6 +23,8 @@ use crate::world::pick;
 /// Small clusters are the most common, and their runs the cheapest.
 const NODES: [u32; 28] = [1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5, 5, 6, 7, 8, 9];
 const SHARDS: [u32; 6] = [1, 1, 1, 2, 2, 3];
+/// Each request costs more there, and most workloads check nothing that depends on the number of nodes.
+const MORE_WORKLOADS_ON_MANY_NODES: usize = 1;
 
 /// Fills an empty plan.
 pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) {
@@ -48,7 +50,7 @@ pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) {
     faults.extend(usize::MAX, &mut terms, rng);
     let is_suited = |workload: &&Workload| workload.content.wants.iter().any(|kind| faults.has(kind));
     workloads.prefer(preset.workloads.optional.iter().copied().filter(is_suited), &mut terms, rng);
-    workloads.extend(usize::MAX, &mut terms, rng);
+    workloads.extend(if plan.nodes > 5 { MORE_WORKLOADS_ON_MANY_NODES } else { usize::MAX }, &mut terms, rng);
     terms.try_bring(Hazard::Overlap);
 
     if preset.shrinks_limits && terms.try_bring(Hazard::SmallLimits) {

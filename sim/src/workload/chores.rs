@@ -118,7 +118,19 @@ pub(super) async fn read_expiring_keys(mut me: Worker) {
         let mut script = words(&["EVAL", STORE]);
         script.extend(command(&format!("{KEYS} {keys} {}", me.client.rng().random_range(1..5))));
         me.client.attempt(ROUTE, &script).await;
-        let Some(reply) = me.try_command(ROUTE, &format!("MGET {keys}")).await else { continue };
+        let began = me.stage.recorder.now();
+        let reply = match me.client.attempt(ROUTE, &command(&format!("MGET {keys}"))).await {
+            Fate::Done(reply) => reply,
+            Fate::Refused(error)
+                if error.starts_with("BUSY") && !me.stage.recorder.is_disturbed_since(began) =>
+            {
+                return me
+                    .stage
+                    .recorder
+                    .violation("errors_are_expected", format!("MGET of expiring keys: {error}"));
+            }
+            _ => continue,
+        };
         // A key never outlives a later one.
         let values = reply.array().unwrap_or_default();
         if values.len() != KEYS || !values.is_sorted_by_key(|value| !value.is_nil()) {

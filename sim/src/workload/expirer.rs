@@ -1,7 +1,7 @@
 //! Sends scripts, transactions with scripts, and mixed pipelines to a hash and a stream whose contents keep expiring.
 
 use rand::Rng;
-use weir_checker::reply::{Fate, is_passing};
+use weir_checker::reply::Fate;
 
 use super::{Worker, command, in_script};
 
@@ -41,7 +41,7 @@ pub(super) async fn run(mut me: Worker, number: usize) {
         me.stage.recorder.count_call();
         me.stage.trace.line(&me.name, format_args!("script on {key} > {fate:?}"));
         if let Fate::Refused(error) = fate
-            && !is_passing(&error)
+            && !me.stage.recorder.is_expected(&error)
         {
             me.stage.recorder.violation("errors_are_expected", format!("a script on {key} got {error}"));
         }

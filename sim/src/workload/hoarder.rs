@@ -133,7 +133,12 @@ impl Hoarder {
             }
             Some(Connection::new(stream))
         };
-        let connections = join_all(pipelines.iter().map(send)).await;
+        let mut connections = join_all(pipelines.iter().map(send)).await;
+        if self.exceeds_limits && self.me.client.rng().random_ratio(1, 5) {
+            // They leave while their commands run.
+            sleep(Duration::from_millis(self.me.client.rng().random_range(0..20))).await;
+            connections.clear();
+        }
         for _ in 0..stall_ms / 10 {
             if self.me.stage.phase.get() < Phase::Heal {
                 sleep(Duration::from_millis(10)).await;
@@ -203,6 +208,10 @@ impl Hoarder {
                 requests.extend((0..16).map(|_| large(format!("GET {tag}:string"))));
                 requests.extend(padding(size + 4));
             }
+            // The node has to keep these replies beyond the connection's limit, because their values are gone.
+            13 => requests.extend((0..size * 3).flat_map(|_| {
+                [any(format!("COPY {tag}:string {tag}:taken")), large(format!("GETDEL {tag}:taken"))]
+            })),
             9 => {
                 requests.push(any("MULTI".to_owned()));
                 requests.extend(padding(size));

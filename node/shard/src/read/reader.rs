@@ -33,9 +33,16 @@ pub(crate) struct ReadRequest {
 const ROUND_MAX: usize = 4096;
 /// The reader yields to other tasks after serving reads for this long.
 const SLICE: Duration = Duration::from_millis(1);
-/// How often a read may run into expired keys before it gets [`Answer::Busy`]. Each attempt deletes the keys
-/// that it found.
+/// How often a read logs the deletion of the expired keys that it has found, before it [hides](DueKeys::Hide) them.
 const DUE_ROUNDS_MAX: usize = 8;
+
+/// What a leader's read does about keys that have expired, but whose deletion is not in the log.
+#[derive(Clone, Copy)]
+enum DueKeys {
+    Report,
+    /// Only for a time that is in the log. No later leader can go back behind it, so those keys cannot return.
+    Hide,
+}
 
 pub(crate) struct Reader {
     pub(crate) core: Arc<Core>,
@@ -125,7 +132,7 @@ impl Reader {
         let machine = overlay.as_ref().unwrap_or(&state.machine);
         if machine.is_long(&request.query) {
             request.sender.defer_later_reads();
-        } else if let Looked::Reply(reply) = request.look(machine, now_ms, INLINE_REPLY) {
+        } else if let Looked::Reply(reply) = request.look(machine, now_ms, INLINE_REPLY, DueKeys::Report) {
             if !reply.is_too_large() && !request.must_catch_up(&reply) {
                 return finish(&self.core, &mut state, request, reply);
             }
@@ -196,12 +203,14 @@ impl ReadRequest {
         self.mode == ReadMode::Follower && follower::may_be_lag(reply)
     }
 
-    fn look(&self, machine: &Machine, now_ms: u64, limit: ReplyLimit) -> Looked {
-        match self.mode {
-            ReadMode::Leader => machine.query_within(now_ms, &self.query, limit),
+    fn look(&self, machine: &Machine, now_ms: u64, limit: ReplyLimit, due: DueKeys) -> Looked {
+        match (self.mode, due) {
+            (ReadMode::Leader, DueKeys::Report) => machine.query_within(now_ms, &self.query, limit),
             // A follower of a writable shard does not expire keys by its clock. It returns the state as
             // logged.
-            ReadMode::Follower => Looked::Reply(machine.query_as_logged_within(now_ms, &self.query, limit)),
+            (ReadMode::Follower, _) | (_, DueKeys::Hide) => {
+                Looked::Reply(machine.query_as_logged_within(now_ms, &self.query, limit))
+            }
         }
     }
 }
@@ -217,8 +226,14 @@ struct SlowRead {
 impl SlowRead {
     /// Runs the read. If it finds expired keys, logs their deletion and runs the read again.
     async fn answer(self, request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
-        for round in 0..DUE_ROUNDS_MAX {
-            let keys = match self.look(&request, &machine, now_ms).await {
+        for round in 0.. {
+            let due = if round < DUE_ROUNDS_MAX {
+                DueKeys::Report
+            } else {
+                mark!("keys of a read keep expiring");
+                DueKeys::Hide
+            };
+            let keys = match self.look(&request, &machine, now_ms, due).await {
                 Looked::Reply(reply) if round == 0 && request.must_catch_up(&reply) => {
                     if !self.freshness.catch_up().await {
                         return request.sender.send(Answer::Moved);
@@ -231,7 +246,8 @@ impl SlowRead {
                     // Read again under the lock. A client may block only on the current state, or it could
                     // miss a wake-up.
                     let mut state = self.core.lock();
-                    match in_place(|| request.look(&state.machine, now_ms, self.core.node.reply_limit())) {
+                    let limit = self.core.node.reply_limit();
+                    match in_place(|| request.look(&state.machine, now_ms, limit, due)) {
                         Looked::Reply(reply) => return finish(&self.core, &mut state, request, reply),
                         Looked::Due(keys) => keys,
                     }
@@ -255,13 +271,11 @@ impl SlowRead {
             // keys could have expired.
             now_ms = machine.last_stamp_ms();
         }
-        mark!("blocked read is refused");
-        request.sender.send(Answer::Busy);
     }
 
     /// Builds very large replies one at a time per node, so that concurrent clients do not multiply the limit.
-    async fn look(&self, request: &ReadRequest, machine: &Machine, now_ms: u64) -> Looked {
-        let look = |limit| in_place(|| request.look(machine, now_ms, limit));
+    async fn look(&self, request: &ReadRequest, machine: &Machine, now_ms: u64, due: DueKeys) -> Looked {
+        let look = |limit| in_place(|| request.look(machine, now_ms, limit, due));
         let Some(Services { memory, settings, .. }) = self.core.node.services() else {
             return look(ReplyLimit::DEFAULT);
         };

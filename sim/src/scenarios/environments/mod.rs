@@ -36,6 +36,7 @@ pub(super) static ALL: &[&Environment] = &[
     &SICK_NODE,
     &LOST_FILES,
     &SMALL_BUFFERS,
+    &FILLING_DISK,
     &CANNOT_CALL,
     &FLUSHES,
     &FROZEN_NODE,
@@ -88,7 +89,7 @@ pub(super) static FROZEN_NODE: Environment = sick(7, |plan, rng| sicken(2, plan,
 pub(super) static FLAPPING_NODE: Environment = sick(7, |plan, rng| sicken(3, plan, rng)).nodes(3..=4);
 
 /// Clients that do not read use up the buffers, the memory and the connections of nodes that have few.
-static SMALL_BUFFERS: Environment = environment(6, |plan, rng| {
+static SMALL_BUFFERS: Environment = environment(5, |plan, rng| {
     (plan.crowd.hoarders, plan.crowd.hoarders_exceed_limits, plan.crowd.scratchers) = (3, true, 2);
     (plan.crowd.pause_ms_max, plan.work_ms) = (200, plan.work_ms.max(rng.random_range(4000..9000)));
     plan.halvings = *pick(rng, &[8, HALVINGS_MAX]);
@@ -102,6 +103,23 @@ static SMALL_BUFFERS: Environment = environment(6, |plan, rng| {
 .nodes(1..=4)
 .brings(&[FullDisk, Crash, SilentToClients])
 .excludes(&[Traffic, SmallLimits]);
+
+/// A slow disk fills up again and again, also between a measurement of its space and the write that relies on that.
+static FILLING_DISK: Environment = environment(1, |plan, rng| {
+    (plan.crowd.writes_bulk, plan.crowd.producers, plan.crowd.pause_ms_max) = (true, 2, 40);
+    let (who, mut at_ms) = (Who::Node(rng.random_range(0..plan.nodes)), 400);
+    let sickness = Sickness::SlowDisk { sync_ms: logarithmic(rng, 50..=600) };
+    plan.inject(at_ms, Fault::Sick { who, sickness, ms: 5000 });
+    while at_ms < 4000 {
+        let ms = logarithmic(rng, 100..=1500);
+        at_ms += rng.random_range(300..1200);
+        plan.inject(at_ms, Fault::DiskFull { who, ms });
+        at_ms += ms;
+    }
+})
+.nodes(1..=3)
+.brings(&[FullDisk, SilentToClients, TimedFault])
+.excludes(&[Traffic, Operator]);
 
 /// One client deletes all keys again and again, while slots move.
 static FLUSHES: Environment = environment(4, |plan, rng| {
@@ -268,14 +286,15 @@ static REFUSED_CLOCK_STEP: Environment = environment(1, |plan, rng| {
 // A node that restarts meanwhile takes the wrong time for right.
 .excludes(&[TimedFault, Operator]);
 
-/// Nodes publish a TLS port, and their admin port waits for a handshake.
+/// Nodes have a TLS port, so their admin port waits for a handshake. One more node joins, and publishes its port.
 static TLS_PORT: Environment = environment(1, |plan, rng| {
     tls::SETTINGS.iter().for_each(|(name, value)| plan.set(name, value));
     plan.crowd.hoarders = plan.crowd.hoarders.max(2);
-    plan.inject(0, Fault::ShortTimeouts { seed: rng.random(), percent: 100, ms: plan.work_ms });
+    operations::join_with_short_timeouts(plan, rng);
 })
-.brings(&[Crash, SilentToClients, TimedFault])
-.excludes(&[LostNode, Operator]);
+.nodes(1..=3)
+.brings(&[Operator, Membership, Crash, SilentToClients])
+.excludes(&[Operator, LostNode, FullDisk]);
 
 pub(super) static UNSYNCED_HANDOVER: Environment =
     environment(1, operations::lose_power_in_unsynced_handover)

@@ -59,3 +59,10 @@ pub(in crate::scenarios) fn join_slowly(plan: &mut Plan, rng: &mut StdRng) {
     script.join();
     script.converge();
 }
+
+pub(in crate::scenarios) fn join_with_short_timeouts(plan: &mut Plan, rng: &mut StdRng) {
+    let script = &mut Builder::new(plan, rng, false);
+    script.slow_down(1.0);
+    script.join();
+    script.converge();
+}

@@ -13,7 +13,7 @@ use weir_cluster::level::Level;
 
 use self::builder::Builder;
 pub(super) use self::{
-    join::join_slowly,
+    join::{join_slowly, join_with_short_timeouts},
     reshard::{lose_power_in_unsynced_handover, move_slots_slowly},
 };
 use super::{

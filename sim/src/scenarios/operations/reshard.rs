@@ -67,7 +67,7 @@ pub(in crate::scenarios) fn move_slots_slowly(plan: &mut Plan, rng: &mut StdRng)
     let script = &mut Builder::new(plan, rng, false);
     let (effect, ms) =
         (Effect::Partition(Loss::draw(script.rng)), script.rng.random_range(500..FAULT_MS_MAX));
-    let target = *pick(script.rng, &[Target::Subject, Target::MetaLeader]);
+    let target = *pick(script.rng, &[Target::Subject, Target::MetaLeader, Target::Leader]);
     script.push(Action::Arm(Trigger { step: Step::Frozen, meta: false, target, effect, ms }));
     script.slow_down(0.6);
     move_slots(script);
