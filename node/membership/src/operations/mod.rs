@@ -36,12 +36,6 @@ pub(crate) fn evacuate(
         )));
     }
     let holds_replicas = map.shards.iter().any(|shard| map.goal(shard.id.group()).contains(&node.number));
-    let silent = !live.contains(&node.number) && !survey.is_dead(node.number);
-    if silent && holds_replicas && remaining < map.replication() {
-        return Err(Refusal::Unavailable(format!(
-            "{name} does not reply but does not count as dead yet: try again in a few seconds"
-        )));
-    }
     let loses_replicas = holds_replicas && live.contains(&node.number);
     if loses_replicas && (3..map.replication()).contains(&remaining) {
         draft.edit(Edit::SetReplication(3));
@@ -52,8 +46,21 @@ pub(crate) fn evacuate(
         ));
     }
     draft.place(&live, Effort::Repair);
-    check_majorities(&draft, survey)?;
     let short = draft.short();
+    // A node that has only missed the survey may still hold its replicas, or be able to take these.
+    let is_silent = |other: &&NodeEntry| {
+        let matters = other.number == node.number || other.details.state.takes_replicas();
+        matters && !live.contains(&other.number) && !survey.is_dead(other.number)
+    };
+    if holds_replicas
+        && !short.is_empty()
+        && let Some(NodeEntry { name, .. }) = map.nodes.iter().find(is_silent)
+    {
+        return Err(Refusal::Unavailable(format!(
+            "{name} does not reply but does not count as dead yet: try again in a few seconds"
+        )));
+    }
+    check_majorities(&draft, survey)?;
     if !short.is_empty() {
         let problem =
             format!("{} would have fewer than {} replicas", group_list(&short), draft.map.replication());

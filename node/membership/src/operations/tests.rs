@@ -51,6 +51,22 @@ fn unsafe_steps_are_refused_with_their_reason() {
 }
 
 #[test]
+fn a_missed_survey_costs_no_replica() {
+    let map = cluster(&[""; 4], 1, 3);
+    let spare = (1..=4).find(|node| !map.shards[0].replicas.contains(node)).unwrap();
+    let removed = map.shards[0].replicas[1];
+    let name = format!("n{removed}");
+    for (dead, silent) in
+        [(vec![], vec![removed, spare]), (vec![removed], vec![spare]), (vec![spare], vec![removed])]
+    {
+        let mut survey = survey(&map, &dead);
+        survey.0.extend(silent.iter().map(|node| (*node, Err(Refusal::Unavailable("no reply".into())))));
+        let text = evacuate(&map, &survey, &name, NodeState::Removing).unwrap_err().to_string();
+        assert!(text.contains("does not count as dead yet"), "{dead:?} {silent:?}: {text}");
+    }
+}
+
+#[test]
 fn a_replacement_takes_the_place_and_zone_but_not_the_number() {
     let draft = join(&cluster(&["a", "b", "c"], 3, 3), &[3], "n3", JoinMode::AddOrReplace).unwrap();
     assert!(draft.map.is_removed(3) && conclude(&draft.map).edits.is_empty());
