@@ -435,7 +435,7 @@ impl GroupLog {
         if let Err(error) = queue.check_open() {
             return rejected(entries, done, error);
         }
-        if !queue.check_room(bytes, shared.spares.segment_bytes() / 4 * 5) {
+        if !queue.check_room(bytes, shared.reserve_bytes()) {
             return rejected(entries, done, Error::Full { dir: shared.dir.clone() });
         }
         let ticket = queue.ticket();

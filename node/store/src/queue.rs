@@ -351,6 +351,11 @@ impl Shared {
         self.wake.wake();
     }
 
+    /// The allocated space that appends must leave on a full disk.
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        self.spares.segment_bytes() / 4 * 5
+    }
+
     /// Waits while the queue [is backlogged](Queue::is_backlogged), and for a new file if the append needs one. The writer
     /// could only fail if it found the disk full with the append already queued. Queue the append before dropping the result.
     pub(crate) async fn await_writer(&self, bytes: u64) -> AppendTurn<'_> {
@@ -365,7 +370,10 @@ impl Shared {
                     Some(FileRequest::Pending(_)) => {}
                     Some(_) => return turn,
                     None if queue.is_backlogged(bytes) => mark!("append waits for the WAL writer"),
-                    None if bytes > queue.backlog_bytes_max => {
+                    // An append that will be refused anyway must not take the last free space.
+                    None if bytes > queue.backlog_bytes_max
+                        && queue.check_room(bytes, self.reserve_bytes()) =>
+                    {
                         mark!("append waits for a new file");
                         (queue.file_request, turn.has_requested_file) =
                             (Some(FileRequest::Pending(bytes)), true);

@@ -288,8 +288,11 @@ impl Spares {
     }
 
     /// Returns an unused file that [`Self::take`] has returned.
-    pub(crate) fn put_back(&self, spare: Spare) {
-        self.lock().ready.push_front(spare);
+    pub(crate) fn put_back(&self, spare: Spare, options: &WalOptions) {
+        let mut state = self.lock();
+        state.ready.push_front(spare);
+        // As in `recycle`: with enough spares, nothing else would clear the flag.
+        state.no_space &= state.ready.len() < options.spare_segments;
     }
 
     /// Turns an obsolete segment into a spare file if one is needed and the size is right, and otherwise deletes it.

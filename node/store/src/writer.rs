@@ -327,7 +327,7 @@ impl Writer {
         // Votes and commit hints may be written before the append or with it.
         let outcome = match self.claim_space(bytes + 2 * self.head_bytes()) {
             Ok(spare) => {
-                spare.into_iter().for_each(|spare| self.shared.spares.put_back(spare));
+                spare.into_iter().for_each(|spare| self.shared.spares.put_back(spare, &self.shared.options));
                 FileRequest::Provided
             }
             Err(error) if error.is_full() => FileRequest::NoSpace,

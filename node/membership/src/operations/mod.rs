@@ -12,11 +12,15 @@ use crate::survey::Survey;
 use std::collections::BTreeSet;
 use weir_cluster::ShardId;
 use weir_cluster::admission::Refusal;
+use weir_cluster::ids::META;
 use weir_cluster::level::Feature;
 use weir_cluster::map::membership::{Edit, NodeState};
 use weir_cluster::map::{ClusterMap, NodeEntry};
 use weir_raft::NodeId;
 use weir_store::GroupId;
+
+/// With fewer voters, the metadata group survives no failure.
+const META_VOTERS_MIN: usize = 3;
 
 /// Moves all replicas off a node, and leaves it in `state`.
 pub(crate) fn evacuate(
@@ -46,21 +50,9 @@ pub(crate) fn evacuate(
         ));
     }
     draft.place(&live, Effort::Repair);
-    let short = draft.short();
-    // A node that has only missed the survey may still hold its replicas, or be able to take these.
-    let is_silent = |other: &&NodeEntry| {
-        let matters = other.number == node.number || other.details.state.takes_replicas();
-        matters && !live.contains(&other.number) && !survey.is_dead(other.number)
-    };
-    if holds_replicas
-        && !short.is_empty()
-        && let Some(NodeEntry { name, .. }) = map.nodes.iter().find(is_silent)
-    {
-        return Err(Refusal::Unavailable(format!(
-            "{name} does not reply but does not count as dead yet: try again in a few seconds"
-        )));
-    }
+    check_silent_nodes(map, &draft.map, survey, node.number)?;
     check_majorities(&draft, survey)?;
+    let short = draft.short();
     if !short.is_empty() {
         let problem =
             format!("{} would have fewer than {} replicas", group_list(&short), draft.map.replication());
@@ -73,6 +65,33 @@ pub(crate) fn evacuate(
         draft.warnings.push(format!("{problem} until you add a node with `weir start --join`"));
     }
     Ok(draft)
+}
+
+/// Refuses a plan in which a group loses a replica only because a node has missed the survey. That node may still hold the
+/// replica, if it is the `leaving` one, or be able to take it.
+fn check_silent_nodes(
+    before: &ClusterMap,
+    after: &ClusterMap,
+    survey: &Survey,
+    leaving: NodeId,
+) -> Result<(), Refusal> {
+    let shrinks = |group: &GroupId| {
+        let wanted = if *group == META { META_VOTERS_MIN } else { after.replication() };
+        after.goal(*group).len() < before.goal(*group).len().min(wanted)
+    };
+    let (shrinking, live) = (Vec::from_iter(before.groups().filter(shrinks)), survey.live());
+    let matters = |node: &NodeEntry, group: GroupId| match node.number == leaving {
+        true => group != META,
+        false => node.details.state.takes_replicas() && !after.goal(group).contains(&node.number),
+    };
+    let mut silent =
+        before.nodes.iter().filter(|node| !live.contains(&node.number) && !survey.is_dead(node.number));
+    match silent.find(|node| shrinking.iter().any(|group| matters(node, *group))) {
+        Some(NodeEntry { name, .. }) => Err(Refusal::Unavailable(format!(
+            "{name} does not reply but does not count as dead yet: try again in a few seconds"
+        ))),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn undrain(map: &ClusterMap, survey: &Survey, name: &str) -> Result<Draft, Refusal> {

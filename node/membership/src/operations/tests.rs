@@ -52,7 +52,7 @@ fn unsafe_steps_are_refused_with_their_reason() {
 
 #[test]
 fn a_missed_survey_costs_no_replica() {
-    let map = cluster(&[""; 4], 1, 3);
+    let map = cluster(&[""; 4], 3, 1);
     let spare = (1..=4).find(|node| !map.shards[0].replicas.contains(node)).unwrap();
     let removed = map.shards[0].replicas[1];
     let name = format!("n{removed}");

@@ -18,7 +18,7 @@ use weir_env::thresholds::shrunk;
 use weir_env::time::Instant;
 use weir_env::{Spawn, in_place};
 use weir_raft::Group;
-use weir_stream::{Answer as Looked, Command, Machine, Query, Refusal, Reply, ReplyLimit};
+use weir_stream::{Answer as Looked, Command, Machine, Query, Refusal, Reply, ReplyLimit, Stamp};
 
 /// A read in the reader's queue.
 pub(crate) struct ReadRequest {
@@ -33,16 +33,9 @@ pub(crate) struct ReadRequest {
 const ROUND_MAX: usize = 4096;
 /// The reader yields to other tasks after serving reads for this long.
 const SLICE: Duration = Duration::from_millis(1);
-/// How often a read logs the deletion of the expired keys that it has found, before it [hides](DueKeys::Hide) them.
+/// How often a read may run into expired keys. Each attempt deletes the keys that it found. After that, only WATCH and a
+/// read that is about to block get [`Answer::Busy`], because they need the shard's own state.
 const DUE_ROUNDS_MAX: usize = 8;
-
-/// What a leader's read does about keys that have expired, but whose deletion is not in the log.
-#[derive(Clone, Copy)]
-enum DueKeys {
-    Report,
-    /// Only for a time that is in the log. No later leader can go back behind it, so those keys cannot return.
-    Hide,
-}
 
 pub(crate) struct Reader {
     pub(crate) core: Arc<Core>,
@@ -132,7 +125,7 @@ impl Reader {
         let machine = overlay.as_ref().unwrap_or(&state.machine);
         if machine.is_long(&request.query) {
             request.sender.defer_later_reads();
-        } else if let Looked::Reply(reply) = request.look(machine, now_ms, INLINE_REPLY, DueKeys::Report) {
+        } else if let Looked::Reply(reply) = request.look(machine, now_ms, INLINE_REPLY) {
             if !reply.is_too_large() && !request.must_catch_up(&reply) {
                 return finish(&self.core, &mut state, request, reply);
             }
@@ -203,14 +196,12 @@ impl ReadRequest {
         self.mode == ReadMode::Follower && follower::may_be_lag(reply)
     }
 
-    fn look(&self, machine: &Machine, now_ms: u64, limit: ReplyLimit, due: DueKeys) -> Looked {
-        match (self.mode, due) {
-            (ReadMode::Leader, DueKeys::Report) => machine.query_within(now_ms, &self.query, limit),
+    fn look(&self, machine: &Machine, now_ms: u64, limit: ReplyLimit) -> Looked {
+        match self.mode {
+            ReadMode::Leader => machine.query_within(now_ms, &self.query, limit),
             // A follower of a writable shard does not expire keys by its clock. It returns the state as
             // logged.
-            (ReadMode::Follower, _) | (_, DueKeys::Hide) => {
-                Looked::Reply(machine.query_as_logged_within(now_ms, &self.query, limit))
-            }
+            ReadMode::Follower => Looked::Reply(machine.query_as_logged_within(now_ms, &self.query, limit)),
         }
     }
 }
@@ -226,14 +217,8 @@ struct SlowRead {
 impl SlowRead {
     /// Runs the read. If it finds expired keys, logs their deletion and runs the read again.
     async fn answer(self, request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
-        for round in 0.. {
-            let due = if round < DUE_ROUNDS_MAX {
-                DueKeys::Report
-            } else {
-                mark!("keys of a read keep expiring");
-                DueKeys::Hide
-            };
-            let keys = match self.look(&request, &machine, now_ms, due).await {
+        for round in 0..=DUE_ROUNDS_MAX {
+            let keys = match self.look(&request, &machine, now_ms).await {
                 Looked::Reply(reply) if round == 0 && request.must_catch_up(&reply) => {
                     if !self.freshness.catch_up().await {
                         return request.sender.send(Answer::Moved);
@@ -246,8 +231,7 @@ impl SlowRead {
                     // Read again under the lock. A client may block only on the current state, or it could
                     // miss a wake-up.
                     let mut state = self.core.lock();
-                    let limit = self.core.node.reply_limit();
-                    match in_place(|| request.look(&state.machine, now_ms, limit, due)) {
+                    match in_place(|| request.look(&state.machine, now_ms, self.core.node.reply_limit())) {
                         Looked::Reply(reply) => return finish(&self.core, &mut state, request, reply),
                         Looked::Due(keys) => keys,
                     }
@@ -260,9 +244,15 @@ impl SlowRead {
                 }
                 Looked::Due(keys) => keys,
             };
-            let Some(Answer::Reply { .. }) =
-                self.propose(Command::ExpireDue { keys }.in_database(request.query.database())).await
-            else {
+            let expire = Command::ExpireDue { keys }.in_database(request.query.database());
+            if round + 1 == DUE_ROUNDS_MAX && !matches!(request.query.inner(), Query::Versions { .. }) {
+                mark!("keys of a read keep expiring");
+                // `now_ms` is in the log by now, so these keys are gone for every later command. It is enough to delete them
+                // in this clone.
+                in_place(|| machine.apply(Stamp { now_ms }, &expire, false));
+                continue;
+            }
+            let Some(Answer::Reply { .. }) = self.propose(expire).await else {
                 request.sender.send(Answer::Moved);
                 return;
             };
@@ -271,11 +261,13 @@ impl SlowRead {
             // keys could have expired.
             now_ms = machine.last_stamp_ms();
         }
+        mark!("blocked read is refused");
+        request.sender.send(Answer::Busy);
     }
 
     /// Builds very large replies one at a time per node, so that concurrent clients do not multiply the limit.
-    async fn look(&self, request: &ReadRequest, machine: &Machine, now_ms: u64, due: DueKeys) -> Looked {
-        let look = |limit| in_place(|| request.look(machine, now_ms, limit, due));
+    async fn look(&self, request: &ReadRequest, machine: &Machine, now_ms: u64) -> Looked {
+        let look = |limit| in_place(|| request.look(machine, now_ms, limit));
         let Some(Services { memory, settings, .. }) = self.core.node.services() else {
             return look(ReplyLimit::DEFAULT);
         };
