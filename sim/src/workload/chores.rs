@@ -108,7 +108,7 @@ pub(super) async fn run_on_followers(mut me: Worker) {
     }
 }
 
-/// Reads many keys in one command while they expire one after the other. Each attempt finds more to delete first.
+/// Reads or watches many keys in one command while they expire one after the other. Each attempt finds more to delete first.
 pub(super) async fn read_expiring_keys(mut me: Worker) {
     const KEYS: usize = 40;
     const ROUTE: &str = "{chores}";
@@ -119,15 +119,18 @@ pub(super) async fn read_expiring_keys(mut me: Worker) {
         script.extend(command(&format!("{KEYS} {keys} {}", me.client.rng().random_range(1..5))));
         me.client.attempt(ROUTE, &script).await;
         let began = me.stage.recorder.now();
-        let reply = match me.client.attempt(ROUTE, &command(&format!("MGET {keys}"))).await {
-            Fate::Done(reply) => reply,
+        let name = *pick(me.client.rng(), &["MGET", "WATCH"]);
+        let fate = me.client.attempt(ROUTE, &command(&format!("{name} {keys}"))).await;
+        if name == "WATCH" {
+            me.client.disconnect();
+        }
+        let reply = match fate {
+            Fate::Done(reply) if name == "MGET" => reply,
             Fate::Refused(error)
                 if error.starts_with("BUSY") && !me.stage.recorder.is_disturbed_since(began) =>
             {
-                return me
-                    .stage
-                    .recorder
-                    .violation("errors_are_expected", format!("MGET of expiring keys: {error}"));
+                let text = format!("{name} of expiring keys: {error}");
+                return me.stage.recorder.violation("errors_are_expected", text);
             }
             _ => continue,
         };

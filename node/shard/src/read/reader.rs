@@ -33,9 +33,10 @@ pub(crate) struct ReadRequest {
 const ROUND_MAX: usize = 4096;
 /// The reader yields to other tasks after serving reads for this long.
 const SLICE: Duration = Duration::from_millis(1);
-/// How often a read may run into expired keys. Each attempt deletes the keys that it found. After that, only WATCH and a
-/// read that is about to block get [`Answer::Busy`], because they need the shard's own state.
-const DUE_ROUNDS_MAX: usize = 8;
+/// How often a read may run into expired keys before it gets [`Answer::Busy`].
+const DUE_ROUNDS_MAX: usize = 64;
+/// In this many rounds, a read logs the deletion of just the expired keys that it has found.
+const PLAIN_DUE_ROUNDS: usize = 7;
 
 pub(crate) struct Reader {
     pub(crate) core: Arc<Core>,
@@ -217,8 +218,11 @@ struct SlowRead {
 impl SlowRead {
     /// Runs the read. If it finds expired keys, logs their deletion and runs the read again.
     async fn answer(self, request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
-        for round in 0..=DUE_ROUNDS_MAX {
-            let keys = match self.look(&request, &machine, now_ms).await {
+        // A client can block on, or watch, only the shard's own state.
+        let may_use_clone =
+            request.park.is_none() && !matches!(request.query.inner(), Query::Versions { .. });
+        for round in 0..DUE_ROUNDS_MAX {
+            let mut keys = match self.look(&request, &machine, now_ms).await {
                 Looked::Reply(reply) if round == 0 && request.must_catch_up(&reply) => {
                     if !self.freshness.catch_up().await {
                         return request.sender.send(Answer::Moved);
@@ -244,8 +248,13 @@ impl SlowRead {
                 }
                 Looked::Due(keys) => keys,
             };
+            if round >= PLAIN_DUE_ROUNDS && !may_use_clone {
+                mark!("watched or awaited keys keep expiring");
+                // The command deletes those that are due at its own timestamp.
+                keys = request.query.keys().cloned().collect();
+            }
             let expire = Command::ExpireDue { keys }.in_database(request.query.database());
-            if round + 1 == DUE_ROUNDS_MAX && !matches!(request.query.inner(), Query::Versions { .. }) {
+            if round >= PLAIN_DUE_ROUNDS && may_use_clone {
                 mark!("keys of a read keep expiring");
                 // `now_ms` is in the log by now, so these keys are gone for every later command. It is enough to delete them
                 // in this clone.
