@@ -542,6 +542,7 @@ impl Injector {
             Crash::KillAtRareChange(changes) => cluster.world.halt(node, Changes::Rare, changes, false),
             Crash::PowerAtChange(changes) => cluster.world.halt(node, Changes::All, changes, true),
             Crash::PowerAtRareChange(changes) => cluster.world.halt(node, Changes::Rare, changes, true),
+            Crash::PowerInLongWrite => cluster.world.halt(node, Changes::LongWrite, 0, true),
         }
         if how.is_at_once() {
             self.went_down(node, now);

@@ -129,6 +129,8 @@ pub(crate) enum Crash {
     PowerAtChange(u64),
     /// The same, but after some more of the [rare ones](crate::world::disk::Changes::Rare).
     PowerAtRareChange(u64),
+    /// With the machine's power, in a [long write](crate::world::disk::Changes::LongWrite) to the WAL.
+    PowerInLongWrite,
     /// At a step of a checkpoint or a compaction, or [some changes](crate::world::disk::Changes::From) after it.
     AtStep { step: DiskStep, after: u64, power: bool },
 }
@@ -270,6 +272,7 @@ impl Crash {
         match self {
             Self::KillAtRareChange(_) | Self::PowerAtRareChange(_) => 2000,
             Self::AtStep { .. } => 1500,
+            Self::PowerInLongWrite => 800,
             _ => 0,
         }
     }
@@ -278,9 +281,11 @@ impl Crash {
         match self {
             Self::Kill | Self::KillAtChange(_) | Self::KillAtRareChange(_) => "kill",
             Self::AtStep { power: false, .. } => "kill",
-            Self::Power | Self::PowerAtChange(_) | Self::PowerAtRareChange(_) | Self::AtStep { .. } => {
-                "power off"
-            }
+            Self::Power
+            | Self::PowerAtChange(_)
+            | Self::PowerAtRareChange(_)
+            | Self::PowerInLongWrite
+            | Self::AtStep { .. } => "power off",
         }
     }
 }

@@ -144,7 +144,13 @@ impl Bug {
         let bug = match self {
             Self::Server(bug) => bug,
             Self::Boot => {
-                return &["raft_group", "adds_are_kept", "log_matching", "equal_state_at_equal_index"];
+                return &[
+                    "raft_group",
+                    "adds_are_kept",
+                    "log_matching",
+                    "equal_state_at_equal_index",
+                    "damaged_nodes_stop",
+                ];
             }
             Self::RetryWithoutDedup => return &["nothing_invented"],
         };
@@ -176,6 +182,7 @@ impl Bug {
                 "log_matching",
                 "nothing_invented",
                 "one_leader_per_term",
+                "guards_are_atomic",
             ],
             ServerBug::ClockInApply | ServerBug::UnorderedApply => {
                 &["equal_state_at_equal_index", "pipelines_keep_order", "ids_increase"]

@@ -64,6 +64,7 @@ pub(super) static ALL: &[&Kind] = &[
     &CRASH_AT_STEP,
     &KILL_ALL,
     &POWER_LOSS,
+    &TORN_WRITE,
     &TERMINATE,
     &INTERRUPTED_INSTALL,
     &FAILED_SYNC,
@@ -129,6 +130,11 @@ pub(super) static POWER_LOSS: Kind = kind(DIES, |mut draw| {
     torn.into_iter().chain([Fault::PowerLossOfAll { down_ms: draw.downtimes() }]).collect()
 })
 .excludes(&[DeferredSyncs]);
+
+pub(super) static TORN_WRITE: Kind =
+    kind(DIES, |Draw { who, ms, .. }| vec![Fault::Crash { who, how: Crash::PowerInLongWrite, down_ms: ms }])
+        .excludes(&[DeferredSyncs])
+        .weight(2);
 
 pub(super) static TERMINATE: Kind =
     kind(DIES, |Draw { who, ms, .. }| vec![Fault::Terminate { who, down_ms: ms }]).weight(3);
@@ -205,7 +211,8 @@ pub(super) static HOLD: Kind = kind(SILENT, |Draw { who, plan, ms, rng, .. }| {
 
 pub(super) static DEPOSED_LEADER: Kind =
     kind(SILENT, |Draw { shard, rng, .. }| vec![Fault::Hold(Hold::of_deposed_leader(shard, rng))])
-        .nodes(3..=9);
+        .nodes(3..=9)
+        .weight(3);
 
 pub(super) static DELAY: Kind =
     kind(SILENT, |Draw { ms, rng, .. }| vec![Fault::Delay { delay_ms_max: logarithmic(rng, 10..=150), ms }]);
@@ -228,7 +235,7 @@ pub(super) static SILENCE: Kind = kind(DIES, |Draw { who, ms, rng, .. }| match r
 })
 .excludes(&[DeferredSyncs])
 .lasting(1800)
-.weight(0);
+.weight(2);
 
 static SICKNESS: Kind = kind(SILENT, |Draw { who, ms, rng, .. }| {
     // The first kind loses the node.

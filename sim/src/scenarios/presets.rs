@@ -34,7 +34,7 @@ pub(super) static SWARM: Preset = Preset {
     environments: Menu::some_of(&[1], env::ALL),
     operations: Menu::some_of(&[0, 0, 0, 1, 1, 2], op::ALL),
     workloads: Menu::some_of(&[1, 2, 4, 6, 8, 10, 12, 14], load::ALL),
-    faults: Menu::some_of(&[0, 1, 1, 2, 3], fault::ALL),
+    faults: Menu::some_of(&[0, 1, 2, 2, 3], fault::ALL),
     work_ms: 1200..=6000,
     // Around an election, below the server's write timeout, and above it.
     fault_ms_max: &[700, 700, 700, 700, 700, 700, 2500, 2500, 2500, 12_000],
@@ -196,10 +196,16 @@ pub(super) static NACK: Preset = Preset {
     ..under(&[], &[&load::RELEASES, &load::STREAMS])
 };
 pub(super) static COLLECTIONS: Preset = with_failovers(&[&load::COLLECTIONS, &load::PIPELINES]);
-pub(super) static EXPIRY: Preset = with_wrong_clock(&[&load::EXPIRY]);
+pub(super) static EXPIRY: Preset = with_wrong_clock(&[&load::EXPIRY, &load::EXPIRING_CONTENTS]);
 pub(super) static LEASES: Preset = with_wrong_clock(&[&load::LEASES]);
-pub(super) static PLAIN_PORT: Preset =
-    with_failovers(&[&load::CACHES, &load::ENQUEUERS, &load::PIPELINES, &load::TRANSACTIONS, &load::STREAMS]);
+pub(super) static PLAIN_PORT: Preset = with_failovers(&[
+    &load::CACHES,
+    &load::SETTINGS,
+    &load::ENQUEUERS,
+    &load::PIPELINES,
+    &load::TRANSACTIONS,
+    &load::STREAMS,
+]);
 pub(super) static DATABASES: Preset = Preset {
     operations: Menu::some_of(&[0, 1], &[&op::MOVE_SLOTS, &op::RESHARD]),
     ..with_failovers(&[&load::DATABASES, &load::PIPELINES])
@@ -271,6 +277,7 @@ pub(super) static RESHARD: Preset = Preset {
             &load::COLLECTIONS,
             &load::TRANSACTIONS,
             &load::EXPIRY,
+            &load::EXPIRING_CONTENTS,
             &load::BLOCKED_READERS,
             &load::LISTINGS,
         ],
@@ -325,6 +332,8 @@ pub(super) static ALL_FEATURES: Preset = Preset {
             &load::REFERENCES,
             &load::RELEASES,
             &load::CACHES,
+            &load::SETTINGS,
+            &load::EXPIRING_CONTENTS,
             &load::COLLECTIONS,
             &load::EXPIRY,
             &load::POLLERS,

@@ -72,6 +72,7 @@ pub(super) static ALL: &[&Workload] = &[
     &REFERENCES,
     &RELEASES,
     &EXPIRY,
+    &EXPIRING_CONTENTS,
     &LEASES,
     &POLLERS,
     &COLLECTIONS,
@@ -79,6 +80,7 @@ pub(super) static ALL: &[&Workload] = &[
     &DATABASES,
     &RESTORES,
     &CACHES,
+    &SETTINGS,
     &ENQUEUERS,
     &TRIMMERS,
     &DRILLS,
@@ -96,7 +98,6 @@ pub(super) static ALL: &[&Workload] = &[
     &LATE_REQUESTS,
 ];
 
-static EVERY_NODE_LOSES_POWER: &[&Kind] = &[&faults::POWER_LOSS];
 static CATCH_UP: &[&Kind] = &[&faults::INTERRUPTED_INSTALL];
 static ONE_CLOCK: &[&Kind] = &[&faults::ONE_CLOCK];
 
@@ -108,75 +109,89 @@ pub(super) static STREAMS: Workload = workload(|plan, rng| {
 .weight(3)
 .bears(SIMPLE)
 .bears(&[TimeLeap])
-.wants(EVERY_NODE_LOSES_POWER);
+.wants(&[&faults::POWER_LOSS, &faults::TORN_WRITE]);
 
 pub(super) static REPEATERS: Workload = workload(|plan, rng| {
     plan.crowd.repeaters = rng.random_range(1..=4);
     plan.crowd.deduplicators = 1;
 })
 .excludes(&[LongOutage])
-.wants(EVERY_NODE_LOSES_POWER);
+.wants(&[&faults::POWER_LOSS]);
 
 pub(super) static BLOCKED_READERS: Workload = workload(|plan, rng| {
     plan.crowd.producers += 1;
+    plan.keys_per_shard = 2;
     (plan.crowd.takers, plan.crowd.quitters) = (rng.random_range(1..=3), rng.random_range(2..=4));
 })
+.weight(2)
 .bears(SIMPLE);
 
 pub(super) static FALSE_WAKERS: Workload =
-    workload(|plan, _| (plan.crowd.takers, plan.crowd.false_wakers) = (3, 1)).weight(2);
+    workload(|plan, _| (plan.crowd.takers, plan.crowd.false_wakers, plan.keys_per_shard) = (3, 1, 2))
+        .weight(2);
 
 pub(super) static WAITERS: Workload = workload(|plan, rng| plan.crowd.waiters = rng.random_range(1..=4))
+    .weight(2)
     .bears(SIMPLE)
     .excludes(&[DeferredSyncs])
     .wants(&[&faults::SLOW_DISK, &faults::TRANSFER]);
 
 pub(super) static SCRATCHERS: Workload = workload(|plan, _| plan.crowd.scratchers = 2).bears(SIMPLE);
 
-pub(super) static CROSS_CHECKERS: Workload =
-    workload(|plan, _| plan.crowd.cross_checkers = 4).wants(&[&faults::DEPOSED_LEADER, &faults::LEADER_CUT]);
+pub(super) static CROSS_CHECKERS: Workload = workload(|plan, _| plan.crowd.cross_checkers = 4)
+    .weight(2)
+    .nodes(3..=9)
+    .wants(&[&faults::DEPOSED_LEADER, &faults::LEADER_CUT]);
 
 fn add_surface(mix: Mix, plan: &mut Plan, rng: &mut StdRng) {
     (plan.crowd.surface, plan.crowd.mix) = (rng.random_range(2..=4), mix);
 }
 
 pub(super) static TRANSACTIONS: Workload = workload(|plan, rng| add_surface(Mix::Transactions, plan, rng));
-pub(super) static REFERENCES: Workload = workload(|plan, rng| add_surface(Mix::References, plan, rng));
+pub(super) static REFERENCES: Workload =
+    workload(|plan, rng| add_surface(Mix::References, plan, rng)).weight(2);
 pub(super) static RELEASES: Workload =
     workload(|plan, rng| add_surface(Mix::Released, plan, rng)).wants(CATCH_UP);
 
 pub(super) static EXPIRY: Workload =
-    timed(|plan, rng| (plan.crowd.timed, plan.crowd.expirers) = (rng.random_range(2..=4), 3))
-        .weight(2)
-        .wants(ONE_CLOCK);
+    timed(|plan, rng| plan.crowd.timed = rng.random_range(2..=4)).weight(2).wants(ONE_CLOCK);
+
+/// Scripts and pipelines on hashes and streams whose fields and entries expire.
+pub(super) static EXPIRING_CONTENTS: Workload = workload(|plan, _| plan.crowd.expirers = 3).weight(2);
 
 pub(super) static LEASES: Workload =
-    timed(|plan, rng| plan.crowd.leaseholders = rng.random_range(3..=6)).wants(ONE_CLOCK);
+    timed(|plan, rng| plan.crowd.leaseholders = rng.random_range(3..=6)).weight(2).wants(ONE_CLOCK);
 
 pub(super) static POLLERS: Workload = timed(|plan, rng| plan.crowd.pollers = rng.random_range(1..=4))
+    .weight(2)
     .excludes(&[WrongClock])
     .wants(&[&faults::LEADER_CUT]);
 
 pub(super) static COLLECTIONS: Workload =
-    workload(|plan, rng| plan.crowd.collections = rng.random_range(2..=4));
+    workload(|plan, rng| plan.crowd.collections = rng.random_range(2..=4)).weight(2);
 pub(super) static PIPELINES: Workload = workload(|plan, _| plan.crowd.pipeliners = 3);
-pub(super) static DATABASES: Workload = workload(|plan, rng| plan.crowd.tenants = rng.random_range(2..=6));
+pub(super) static DATABASES: Workload =
+    workload(|plan, rng| plan.crowd.tenants = rng.random_range(2..=4)).weight(2);
 pub(super) static RESTORES: Workload = workload(|plan, _| plan.crowd.restorers = 1).excludes(&[FullDisk]);
 
-/// Client-side caches and `CONFIG SET`, through the plain port.
+/// Client-side caches, through the plain port.
 pub(super) static CACHES: Workload =
-    workload(|plan, _| (plan.crowd.configurers, plan.crowd.cachers, plan.crowd.plain) = (1, 2, true))
-        .excludes(&[LostNode]);
+    workload(|plan, _| (plan.crowd.cachers, plan.crowd.plain) = (2, true)).excludes(&[LostNode]).weight(2);
 
-pub(super) static ENQUEUERS: Workload =
-    workload(|plan, _| (plan.crowd.enqueuers, plan.crowd.plain) = (3, true)).shards(2..=3);
+/// `CONFIG SET` for all nodes.
+pub(super) static SETTINGS: Workload = workload(|plan, _| plan.crowd.configurers = 1)
+    .weight(3)
+    .excludes(&[LostNode])
+    .wants(&[&faults::TERMINATE]);
+
+pub(super) static ENQUEUERS: Workload = workload(|plan, _| plan.crowd.enqueuers = 3).shards(2..=3).weight(3);
 
 pub(super) static TRIMMERS: Workload = workload(|plan, rng| {
     plan.crowd.trimmers = 2;
     use_small_blocks(plan, rng);
     plan.set("snapshot-log-bytes", logarithmic(rng, 2048..=16_383));
 })
-.weight(2)
+.weight(3)
 .wants(&[&faults::CRASH_AT_STEP]);
 
 pub(super) static DRILLS: Workload =
@@ -184,7 +199,7 @@ pub(super) static DRILLS: Workload =
 
 /// The real `Producer`, `Worker` and `Queue`.
 pub(super) static LIBRARY: Workload =
-    workload(|plan, _| plan.crowd.library = true).excludes(&[FullDisk, OlderLevel]);
+    workload(|plan, _| plan.crowd.library = true).weight(3).excludes(&[FullDisk, OlderLevel]);
 
 pub(super) static RETRIES: Workload = queue(2, |plan, rng| {
     plan.crowd.queues = 1;
@@ -207,7 +222,8 @@ pub(super) static RECORDS: Workload =
 
 pub(super) static LISTINGS: Workload = workload(|plan, _| plan.crowd.lists_keys = true).weight(2);
 static CHORES: Workload = workload(|plan, _| plan.crowd.does_chores = true).weight(2).excludes(&[FullDisk]);
-static BULK: Workload = workload(|plan, _| plan.crowd.writes_bulk = true).wants(&[&faults::FULL_FOLLOWER]);
+static BULK: Workload =
+    workload(|plan, _| plan.crowd.writes_bulk = true).wants(&[&faults::FULL_FOLLOWER, &faults::TORN_WRITE]);
 static HOARDERS: Workload = workload(|plan, _| plan.crowd.hoarders = 1).weight(2).bears(&[ShortQueues]);
 
 pub(super) static IDLE_WORKERS: Workload = workload(|plan, _| plan.crowd.idle_workers = true)

@@ -1,16 +1,16 @@
 //! Changes a setting for all nodes through plain ports, a few times early in the run, so that nodes restart afterwards.
 
-use rand::Rng;
 use weir_checker::reply::Fate;
 
 use super::{BLOCK_ENTRIES_MAX, Worker, words};
-use crate::invariants::settings_converge::SETTING;
+use crate::{invariants::settings_converge::SETTING, world::pick};
 
 /// Above the setting's default.
 const FIRST_VALUE: u64 = 1000;
 
 pub(super) async fn run(mut me: Worker) {
-    let last = FIRST_VALUE + me.client.rng().random_range(0..20);
+    me.client.set_plain();
+    let last = FIRST_VALUE + pick(me.client.rng(), &[0, 1, 3, 20]);
     for value in FIRST_VALUE..=last {
         if !me.again().await {
             return;

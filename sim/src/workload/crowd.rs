@@ -165,7 +165,13 @@ impl Crowd {
             || self.queue_database > 0
             || self.enqueuers > 0
             || self.record_workers > 0
-            || self.pipeliners + self.tenants + self.drills + self.cachers + self.guarded_workers > 0
+            || self.configurers
+                + self.pipeliners
+                + self.tenants
+                + self.drills
+                + self.cachers
+                + self.guarded_workers
+                > 0
     }
 }
 

@@ -60,23 +60,24 @@ pub(crate) async fn use_library(stage: Stage, env: Env) -> turmoil::Result {
         sleep(POLL).await;
     }
     let nodes: Vec<String> = stage.nodes.iter().map(|(address, _)| address.clone()).collect();
-    let client = Client::connect_with(nodes, Options::default().timeout(TIMEOUT).env(env)).await?;
-    let writers = stage.keys.iter().map(|tag| count_up(&stage, &client, format!("{{{tag}}}:library")));
+    let connect =
+        || Client::connect_with(nodes.clone(), Options::default().timeout(TIMEOUT).env(env.clone()));
+    // A read that timed out would close the connection on which the next write is to be delayed.
+    let (reader, writer) = (connect().await?, connect().await?);
+    let writers =
+        stage.keys.iter().map(|tag| count_up(&stage, &reader, &writer, format!("{{{tag}}}:library")));
     futures_util::future::join_all(writers).await;
     Ok(())
 }
 
-async fn count_up(stage: &Stage, client: &Client, key: String) {
+async fn count_up(stage: &Stage, reader: &Client, writer: &Client, key: String) {
     let mut acknowledged = None;
     for next in (1_u64..).take_while(|_| stage.phase.get() < Phase::Heal) {
         sleep(WRITE_PAUSE).await;
-        // The write does not wait for the read, so that it is on its way if a fault has begun meanwhile.
-        let (read, written) =
-            tokio::join!(client.get(&key).into_future(), client.set(&key, next.to_string()).into_future());
-        if let (Some(acknowledged), Ok(value)) = (acknowledged, read) {
+        if let (Some(acknowledged), Ok(value)) = (acknowledged, reader.get(&key).await) {
             judge(stage, &key, acknowledged, value.and_then(|bytes| number(&bytes)));
         }
-        match written {
+        match writer.set(&key, next.to_string()).await {
             Ok(_) => acknowledged = Some(next),
             Err(_) => stage.recorder.count_events("writes abandoned by the library", 1),
         }

@@ -11,18 +11,24 @@ use crate::invariants::one_lease_holder::{Lease, What};
 
 pub(super) async fn run(mut me: Worker) {
     let mut held: Option<(usize, u64)> = None;
+    // The last lease that it has certainly given back.
+    let mut former = None;
     while me.again().await {
         let lasts_ms: u64 = me.client.rng().random_range(2_000..9_000);
         if held.is_some() && me.client.rng().random_ratio(1, 25) {
             // Simulate a holder that pauses, and then continues as if it still had its lease.
             sleep(Duration::from_millis(lasts_ms)).await;
         }
-        let (key, holder, what) = match held {
+        // Simulate a renewal by a background task that has missed the release.
+        let late = former.filter(|_| held.is_none() && me.client.rng().random_ratio(1, 4));
+        let (key, holder, what) = match held.or(late) {
             None => {
                 let key = me.client.rng().random_range(0..me.stage.leases.len());
                 (key, me.stage.recorder.token(), What::Taken { lasts: lasts_ms * 1000 })
             }
-            Some((key, holder)) if me.client.rng().random_ratio(1, 3) => (key, holder, What::GivenBack),
+            Some((key, holder)) if late.is_none() && me.client.rng().random_ratio(1, 3) => {
+                (key, holder, What::GivenBack)
+            }
             Some((key, holder)) => (key, holder, What::Kept { lasts: lasts_ms * 1000 }),
         };
         let (name, token, time) = (me.stage.leases[key].clone(), holder.to_string(), lasts_ms.to_string());
@@ -35,6 +41,9 @@ pub(super) async fn run(mut me: Worker) {
         let fate = me.client.attempt(&name, &command).await;
         let has_it = matches!(&fate, Fate::Done(reply) if !reply.is_nil()) && what != What::GivenBack;
         me.stage.trace.line(&me.name, format_args!("{} > {has_it}", super::shortened(&command)));
+        if what == What::GivenBack && matches!(fate, Fate::Done(_)) {
+            former = held;
+        }
         // A holder that does not know whether it still has the lease acts as if it had lost it.
         let what = if has_it { what } else { What::GivenBack };
         let ended = me.stage.recorder.now();

@@ -421,6 +421,17 @@ impl Worker {
         self.client.rng().random_range(0..self.stage.keys.len())
     }
 
+    /// The stream that producers leave alone, so that readers stay blocked there.
+    fn quiet_key(&self) -> Option<usize> {
+        let Stage { crowd, keys, shards, .. } = &self.stage;
+        (crowd.false_wakers + crowd.quitters > 0 && keys.len() > *shards as usize).then(|| keys.len() - 1)
+    }
+
+    fn pick_key_to_append(&mut self) -> usize {
+        let end = self.quiet_key().unwrap_or(self.stage.keys.len());
+        self.client.rng().random_range(0..end)
+    }
+
     /// Makes one attempt at a command that only an outage may fail. Its arguments must contain no spaces.
     async fn try_command(&mut self, route: &str, line: &str) -> Option<Value> {
         let fate = self.client.attempt(route, &command(line)).await;

@@ -12,7 +12,7 @@ use super::{Worker, add_command, pause_after, words};
 
 pub(super) async fn run(mut me: Worker) {
     while me.again().await {
-        let key = me.pick_key();
+        let key = me.pick_key_to_append();
         let draw = me.client.rng().random_range(0..20u32);
         match draw {
             0..3 => me.pipeline(key).await,

@@ -4,19 +4,23 @@
 use std::time::Duration;
 
 use rand::Rng;
+use tokio::time::sleep;
 use weir_checker::history::{Outcome, What};
 
 use super::{GROUPS, Worker, words};
 
 /// Its names begin here, well above those of the other clients.
 const FIRST_NAME: u16 = 1000;
+/// By now the server must know that the connection has closed.
+const NOTICED: Duration = Duration::from_millis(320);
 
 pub(super) async fn run(mut me: Worker) {
     let mut consumer = FIRST_NAME + me.consumer() * 500;
     while me.again().await {
         consumer = consumer.wrapping_add(1);
         let group = me.client.rng().random_range(0..2u8);
-        let key = me.pick_key();
+        let key =
+            me.quiet_key().filter(|_| me.client.rng().random_ratio(1, 4)).unwrap_or_else(|| me.pick_key());
         let name = me.stage.keys[key].clone();
         let own = format!("c{consumer}");
         let block = me.client.rng().random_range(300..3000).to_string();
@@ -40,6 +44,10 @@ pub(super) async fn run(mut me: Worker) {
             Some(fate) => me.write_down(key, started, what, &command, fate),
             None => {
                 me.write(key, started, what, &command, Outcome::Cut);
+                if me.quiet_key() == Some(key) {
+                    sleep(NOTICED).await;
+                    me.add(key).await;
+                }
                 continue;
             }
         };

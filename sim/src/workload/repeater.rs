@@ -10,7 +10,7 @@ const ATTEMPTS_MAX: usize = 60;
 
 pub(super) async fn run(mut me: Worker) {
     while me.again().await {
-        let key = me.pick_key();
+        let key = me.pick_key_to_append();
         let name = me.stage.keys[key].clone();
         let token = me.stage.recorder.token();
         let mut command = words(&["XADD", &name, "IDMP", &me.name, &token.to_string(), "*"]);

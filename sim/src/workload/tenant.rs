@@ -14,21 +14,33 @@ const ROUTE: &str = "sweeps";
 
 pub(super) async fn run(mut me: Worker, database: u8) {
     me.client.set_database(database);
+    let mut sweeper = Worker::new(&me.stage, me.number);
+    sweeper.client.set_database(database);
     // This client's latest item, and the count of sweeps when it was created.
     let mut latest = None;
     while me.again().await {
         let item = format!("item:{database}:{}", me.stage.recorder.token());
-        match me.client.rng().random_range(0..10u32) {
+        match me.client.rng().random_range(0..9u32) {
             0..4 => {
                 look_up(&mut me, latest.as_ref()).await;
-                if let Some((sweeps, _)) = with_sweeps(&mut me, &["SET", &item, "1"]).await {
+                // Half of the items are created while a sweep runs.
+                let sweeps_too = me.client.rng().random();
+                let sweep = async {
+                    if sweeps_too {
+                        read_items(&mut sweeper, database, &["EVAL", SWEEP, "0"], 0).await;
+                    }
+                };
+                let set = ["SET", &item, "1"];
+                let (created, ()) =
+                    tokio::join!(biased; Box::pin(with_sweeps(&mut me, &set)), Box::pin(sweep));
+                if let Some((sweeps, _)) = created {
                     latest = Some((item, sweeps));
                 }
             }
-            4 | 5 => read_items(&mut me, database, &["EVAL", SWEEP, "0"], 0).await,
-            6 => read_items(&mut me, database, &["KEYS", "item:*"], 0).await,
-            7 => read_items(&mut me, database, &["BLPOP", "urgent", "queue", "0.3"], 1).await,
-            8 => read_items(&mut me, database, &["RPUSH", "queue", &item], 0).await,
+            4 => read_items(&mut me, database, &["EVAL", SWEEP, "0"], 0).await,
+            5 => read_items(&mut me, database, &["KEYS", "item:*"], 0).await,
+            6 => read_items(&mut me, database, &["BLPOP", "urgent", "queue", "0.3"], 1).await,
+            7 => read_items(&mut me, database, &["RPUSH", "queue", &item], 0).await,
             _ => read_items(&mut me, database, &["SET", &item, "1", "PX", "40"], 0).await,
         }
     }

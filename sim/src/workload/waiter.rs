@@ -13,7 +13,7 @@ use crate::invariants::{wait_converges, wait_is_on_disk};
 
 pub(super) async fn run(mut me: Worker) {
     while me.again().await {
-        let key = me.pick_key();
+        let key = me.pick_key_to_append();
         let written = me.stage.recorder.now();
         let added = me.add(key).await;
         pause_after(added.as_ref().map(|(_, outcome)| outcome)).await;

@@ -76,6 +76,8 @@ pub(crate) enum Changes {
     Rare,
     /// Changes to the log.
     Log,
+    /// A write of several sectors to the log. All but one of them reach the disk.
+    LongWrite,
     /// None before this step, and from then on the rare ones, or those to the log if the step is its purge.
     From(DiskStep),
 }
@@ -94,7 +96,7 @@ impl Changes {
             Self::All => true,
             Self::Rare => !matches!(point, Point("log", "write" | "sync")),
             Self::Log => point.0 == "log",
-            Self::From(_) => false,
+            Self::LongWrite | Self::From(_) => false,
         }
     }
 }
@@ -515,10 +517,18 @@ impl File for SimFile {
         self.change(
             if compacts { DiskStep::Compaction.point() } else { Point(self.kind, "write") },
             |state, inode| {
+                let start = usize::try_from(offset).map_err(Error::other)?;
+                if self.kind == "log"
+                    && matches!(state.halt_in, Some((Changes::LongWrite, _)))
+                    && lock(inode).write_torn(start, bytes, &mut state.rng)
+                {
+                    (state.halted, state.halted_at) = (true, Some(Point("log", "write")));
+                    return Err(power_is_off());
+                }
                 state.claim(inode, offset + bytes.len() as u64)?;
                 state.stats.writes += 1;
                 state.stats.bytes += bytes.len() as u64;
-                lock(inode).write(usize::try_from(offset).map_err(Error::other)?, bytes);
+                lock(inode).write(start, bytes);
                 Ok(())
             },
         )
@@ -639,6 +649,21 @@ mod tests {
         let mut snapshot = disk.open(&group.join("new"), OpenMode::CreateNew).unwrap();
         assert!(snapshot.write_at(b"x", 0).is_err());
         assert_eq!(disk.take_halt_point(), Some(Point("snapshot", "write")));
+    }
+
+    #[test]
+    fn a_stop_in_a_long_write_loses_one_sector_of_it() {
+        let (disk, path) = (SimDisk::new(1), Path::new("/wal/1"));
+        disk.create_dir_durable(Path::new("/wal")).unwrap();
+        disk.write_atomic(path, &[0; 4096]).unwrap();
+        let mut log = disk.open(path, OpenMode::ReadWrite).unwrap();
+        disk.halt_after(Changes::LongWrite, 0);
+        log.write_at(&[1; 1024], 0).unwrap();
+        log.sync_data().unwrap();
+        assert!(log.write_at(&[2; 2048], 1024).is_err() && disk.halted());
+        disk.power_lost();
+        let found = disk.read(path).unwrap();
+        assert_eq!((found[1024], found.iter().filter(|byte| **byte == 2).count()), (2, 1536));
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub(super) fn add(plan: &mut Plan, rng: &mut StdRng) {
     let other_bytes = OTHER_QUEUE_BYTES * other_queues.iter().filter(|clients| **clients > 0).count() as u64;
     let mut day = day(rng);
     // A full disk has no room for repacking.
-    if other_bytes == 0 && day.shortage != Shortage::Disk && rng.random_bool(0.4) {
+    if other_bytes == 0 && day.shortage != Shortage::Disk && rng.random_bool(0.3) {
         day = with_sparse_blocks(day, rng);
     }
     let (maxmemory, disk_bytes) = match day.shortage {
@@ -55,8 +55,10 @@ fn with_sparse_blocks(day: BadDay, rng: &mut StdRng) -> BadDay {
 
 fn day(rng: &mut StdRng) -> BadDay {
     use Shortage::{Bookkeeping, Disk, Memory};
-    let (shortage, keys) =
-        (*pick(rng, &[Bookkeeping, Bookkeeping, Memory, Memory, Disk]), *pick(rng, &[0, 30, 1000, 1000]));
+    let (shortage, keys) = (
+        *pick(rng, &[Bookkeeping, Bookkeeping, Memory, Memory, Memory, Disk]),
+        *pick(rng, &[0, 30, 30, 1000, 1000]),
+    );
     let periods: u64 = *pick(rng, &[1, 1, 2]);
     // A full node replays only a few dead letters at a time, so each costs several requests.
     let (deliveries_max, backlog) = match rng.random_bool(0.5) {
@@ -68,12 +70,12 @@ fn day(rng: &mut StdRng) -> BadDay {
         fills_first: rng.random_bool(0.6),
         backlog,
         keys,
-        stuck_jobs: if keys > 0 && rng.random_bool(0.3) { rng.random_range(20..60) } else { 0 },
+        stuck_jobs: if keys > 0 && rng.random_bool(0.5) { rng.random_range(20..60) } else { 0 },
         stuck_every: 0,
         payload_bytes: *pick(rng, &[8, 100, 400]),
         error_bytes: *pick(rng, &[0, 300, 1000]),
         deliveries_max,
-        pauses_on_dead: rng.random(),
+        pauses_on_dead: rng.random_bool(0.7),
         backoff_ms: rng.random_range(200..500),
         periods,
         period_ms: rng.random_range(500..900u64) / periods,

@@ -33,6 +33,7 @@ const fn environment(weight: u32, add: fn(&mut Plan, &mut StdRng)) -> Environmen
 
 pub(super) static ALL: &[&Environment] = &[
     &ORDINARY,
+    &CALM,
     &SICK_NODE,
     &LOST_FILES,
     &SMALL_BUFFERS,
@@ -70,7 +71,18 @@ pub(super) static ALL: &[&Environment] = &[
 /// For an environment whose checks hold only for its own clients and faults.
 const EVERYTHING_ELSE: &[Hazard] = &[Traffic, TimedFault, Operator, SmallLimits];
 
-pub(super) static ORDINARY: Environment = environment(52, |_, _| {});
+pub(super) static ORDINARY: Environment = environment(50, |_, _| {});
+
+/// Nothing goes wrong. Only then can clients check that replies are punctual, and that no command fails.
+static CALM: Environment = environment(8, |plan, rng| {
+    let Plan { crowd, keys_per_shard, work_ms, .. } = plan;
+    (crowd.takers, crowd.false_wakers, crowd.quitters, crowd.expirers) = (3, 1, 3, 3);
+    (crowd.pause_ms_max, *keys_per_shard, *work_ms) =
+        (crowd.pause_ms_max.min(120), 2, rng.random_range(2500..4000));
+})
+.nodes(1..=4)
+.brings(&[Traffic])
+.excludes(&[TimedFault, Operator]);
 
 /// Faults may last for minutes.
 static LONG_OUTAGES: Environment = environment(2, |_, _| {}).brings(&[LongOutage]);
@@ -81,12 +93,20 @@ const fn sick(weight: u32, add: fn(&mut Plan, &mut StdRng)) -> Environment {
 }
 
 pub(super) static SICK_NODE: Environment =
-    sick(6, |plan, rng| sicken(rng.random_range(0..Sickness::KINDS), plan, rng)).nodes(3..=7);
+    sick(6, |plan, rng| sicken(Sickness::draw(rng.random_range(0..Sickness::KINDS), rng), plan, rng))
+        .nodes(3..=7);
 // Each of these has a mechanism of its own in the server.
-pub(super) static LOST_FILES: Environment = sick(7, |plan, rng| sicken(0, plan, rng)).nodes(3..=4);
-pub(super) static CANNOT_CALL: Environment = sick(7, |plan, rng| sicken(1, plan, rng)).nodes(3..=4);
-pub(super) static FROZEN_NODE: Environment = sick(7, |plan, rng| sicken(2, plan, rng)).nodes(3..=4);
-pub(super) static FLAPPING_NODE: Environment = sick(7, |plan, rng| sicken(3, plan, rng)).nodes(3..=4);
+pub(super) static LOST_FILES: Environment =
+    sick(6, |plan, rng| sicken(Sickness::LostFiles, plan, rng)).nodes(3..=4);
+pub(super) static CANNOT_CALL: Environment =
+    sick(9, |plan, rng| sicken(Sickness::CannotCall { refused: true }, plan, rng)).nodes(3..=4);
+pub(super) static FROZEN_NODE: Environment = sick(7, |plan, rng| {
+    plan.crowd.idle_workers = true;
+    sicken(Sickness::Frozen, plan, rng);
+})
+.nodes(3..=4);
+pub(super) static FLAPPING_NODE: Environment =
+    sick(7, |plan, rng| sicken(Sickness::draw(3, rng), plan, rng)).nodes(3..=4);
 
 /// Clients that do not read use up the buffers, the memory and the connections of nodes that have few.
 static SMALL_BUFFERS: Environment = environment(5, |plan, rng| {
@@ -186,7 +206,7 @@ const fn bad_day() -> Environment {
 
 pub(super) static BAD_DAY: Environment = bad_day();
 /// Only a queue that has the memory to itself gets sparse blocks.
-static BAD_DAY_ALONE: Environment = bad_day().excludes(&[Traffic]);
+static BAD_DAY_ALONE: Environment = bad_day().weight(20).excludes(&[Traffic]);
 
 pub(super) static OVERLOAD: Environment = environment(7, |plan, rng| {
     (plan.crowd.producers, plan.crowd.takers, plan.crowd.quitters) = (10, 4, 2);
@@ -309,7 +329,7 @@ const fn lasting(weight: u32, add: fn(&mut Plan, &mut StdRng)) -> Environment {
 pub(super) static SLOW_CLUSTER: Environment = lasting(5, conditions::slow_cluster);
 pub(super) static LARGE_VALUES: Environment = lasting(1, conditions::large_values).shards(1..=2);
 pub(super) static SMALL_DISK: Environment = lasting(3, conditions::small_disk);
-pub(super) static BUSY_CATCH_UP: Environment = lasting(3, conditions::busy_catch_up);
+pub(super) static BUSY_CATCH_UP: Environment = lasting(4, conditions::busy_catch_up);
 pub(super) static PARTIAL_NETWORK_OF_THREE: Environment =
     lasting(1, conditions::partial_network).shards(1..=2);
 pub(super) static PARTIAL_NETWORK_OF_FIVE: Environment =
@@ -323,9 +343,8 @@ fn scale_elections(percent: u64, plan: &mut Plan) {
     }
 }
 
-fn sicken(kind: u64, plan: &mut Plan, rng: &mut StdRng) {
+fn sicken(sickness: Sickness, plan: &mut Plan, rng: &mut StdRng) {
     (plan.keys_per_shard, plan.crowd.bystanders, plan.crowd.patience_ms_max) = (1, true, None);
-    let sickness = Sickness::draw(kind, rng);
     let cycles_ms = sickness.rhythm().map_or(0, |[on, off]| (2 * on + off).as_millis() as u64 + 3000);
     // A follower that gets only heartbeats takes 10 s to conclude that it has fallen behind.
     let least_ms = if sickness == Sickness::SmallPacketsOnly { 12_000 } else { 7000 };

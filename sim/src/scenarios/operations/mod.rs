@@ -88,7 +88,7 @@ pub(super) static REPLACE: Operation = membership(3, replace::add).nodes(3..=9);
 
 /// The fence needs evidence, which another fault could withhold.
 pub(super) static STALE_COPY: Operation =
-    membership(3, stale_copy::add).nodes(3..=3).excludes(&[TimedFault, StepFault]);
+    membership(6, stale_copy::add).nodes(3..=3).excludes(&[TimedFault, StepFault]);
 
 /// Every shard must serve soon after the loss, which another fault could prevent.
 pub(super) static ZONE_LOSS: Operation =

@@ -94,7 +94,7 @@ fn start_move(script: &mut Builder, options: MoveOptions) {
 
 /// Arms the faults, and draws the options.
 fn prepare(script: &mut Builder) -> MoveOptions {
-    if !script.defers_syncs() && script.chance(0.2) {
+    if !script.defers_syncs() && script.chance(0.35) {
         // The source restarts with frozen slots, and cannot yet learn that the destination has them.
         lose_power_at(Step::Activated, script);
     }

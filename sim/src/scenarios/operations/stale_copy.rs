@@ -23,7 +23,7 @@ pub(super) fn add(script: &mut Builder) {
     script.stop(behind);
     script.push(Action::Write);
     // A follower learns of its leader's progress on disk within a second.
-    let must_fence = script.chance(0.5);
+    let must_fence = script.chance(0.7);
     script.sleep(if must_fence { 1000..1200 } else { 0..300 });
     script.stop(stale);
     // Often long enough for the witness to step down.

@@ -8,13 +8,16 @@ use weir_checker::reply::Fate;
 use weir_resp::ErrorKind;
 
 use super::{
-    Queue, attempt,
+    Queue, Shortage, attempt,
     protocol::{self, Attempt},
     take,
 };
 use crate::{
     invariants::full_queues_drain,
-    workload::{Worker, command, in_script, replies::conclude},
+    workload::{
+        Worker, command, in_script,
+        replies::{conclude, is_out_of_room},
+    },
 };
 
 /// The time that the handler needs for one job.
@@ -76,6 +79,14 @@ pub(super) async fn commit(me: &mut Worker, key: &str, attempts: &[Attempt]) {
         };
         let has_ended = matches!(&fate, Fate::Refused(error)
             if matches!(ErrorKind::of(error), ErrorKind::Stale | ErrorKind::Settled));
+        // These commits add a few bytes each, which is far less than the reserve, unless other commits use it too.
+        if let Fate::Refused(error) = &fate
+            && is_out_of_room(error)
+            && me.stage.crowd.bad_day.is_some_and(|day| day.shortage == Shortage::Memory)
+            && me.stage.crowd.guarded_workers == 0
+        {
+            me.stage.recorder.violation(full_queues_drain::NAME, format!("a commit got {error}"));
+        }
         if has_ended || conclude(me, "a guarded commit", fate).await.is_some() {
             return;
         }

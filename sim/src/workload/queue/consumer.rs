@@ -88,10 +88,11 @@ impl Consumer {
     async fn process(&mut self, jobs: Vec<(Id, u64)>) {
         let decisions: Vec<(Id, Action)> =
             jobs.iter().filter_map(|(id, token)| Some((*id, self.decide(*token)?))).collect();
-        if !self.draining && self.me.client.rng().random_ratio(1, 5) {
+        if !self.draining && self.me.client.rng().random_ratio(1, 4) {
             let hold_ms = self.queue.policy.hold_ms();
             sleep(Duration::from_millis(self.me.client.rng().random_range(hold_ms / 2..hold_ms + 8))).await;
             self.heartbeat(&jobs).await;
+            sleep(Duration::from_millis(self.me.client.rng().random_range(0..=hold_ms))).await;
         }
         if !self.draining && self.me.client.rng().random_ratio(1, 6) {
             // The reply races with the release of the job and its move to the dead-letter stream.

@@ -13,6 +13,7 @@
 use std::{
     collections::BTreeMap,
     io::{Error, ErrorKind, Result},
+    ops::Range,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
@@ -44,6 +45,29 @@ impl Inode {
     pub(crate) fn write(&mut self, offset: usize, bytes: &[u8]) {
         put(&mut self.live, offset, bytes);
         self.unsynced.push(Change::Write { offset, bytes: bytes.to_vec() });
+    }
+
+    /// Makes a write durable, except for one sector after its first. Does nothing and returns `false` unless the write
+    /// changes several sectors, all within the file.
+    pub(crate) fn write_torn(&mut self, offset: usize, bytes: &[u8], rng: &mut dyn RngCore) -> bool {
+        let end = offset + bytes.len();
+        if end > self.live.len().min(self.stable.len()) {
+            return false;
+        }
+        let sectors = (offset / SECTOR..end.div_ceil(SECTOR))
+            .map(|sector| (sector * SECTOR).max(offset)..((sector + 1) * SECTOR).min(end));
+        let written = |sector: &Range<usize>| &bytes[sector.start - offset..sector.end - offset];
+        let mut changed =
+            Vec::from_iter(sectors.filter(|sector| self.live[sector.clone()] != *written(sector)));
+        if changed.len() < 3 {
+            return false;
+        }
+        changed.remove(rng.random_range(1..changed.len()));
+        for sector in changed {
+            put(&mut self.live, sector.start, written(&sector));
+            put(&mut self.stable, sector.start, written(&sector));
+        }
+        true
     }
 
     /// Cuts or extends (with zeros).
