@@ -244,6 +244,11 @@ impl Wal {
         self.handle.shared.wake.wake();
         closed.await.map_err(|_| Error::Closed)?
     }
+
+    /// Waits until the directory can be opened again. A WAL that has failed gets there without a [close](Self::close).
+    pub async fn released(&self) {
+        let _ = self.handle.shared.released.subscribe().wait_for(|released| *released).await;
+    }
 }
 
 /// One group's part of the WAL. Clones are handles to the same group.

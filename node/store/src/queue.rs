@@ -237,6 +237,8 @@ pub(crate) struct Shared {
     /// Whether `dir` is on a file system in memory.
     pub(crate) is_volatile: bool,
     pub(crate) failed: watch::Sender<Option<Error>>,
+    /// Whether the writer has ended and unlocked the directory.
+    pub(crate) released: watch::Sender<bool>,
     pub(crate) space_low: watch::Sender<bool>,
 }
 
@@ -272,6 +274,7 @@ impl Shared {
             }),
             wake: Wake::new(),
             stepped: Notify::new(),
+            released: watch::Sender::new(false),
             append_turn: tokio::sync::Mutex::new(()),
             cache_share: AtomicUsize::new(options.cache_bytes),
             groups: Mutex::new(groups),
@@ -359,8 +362,12 @@ impl Shared {
     /// Waits while the queue [is backlogged](Queue::is_backlogged), and for a new file if the append needs one. The writer
     /// could only fail if it found the disk full with the append already queued. Queue the append before dropping the result.
     pub(crate) async fn await_writer(&self, bytes: u64) -> AppendTurn<'_> {
-        let mut turn =
-            AppendTurn { shared: self, _lock: self.append_turn.lock().await, has_requested_file: false };
+        let mut turn = AppendTurn {
+            shared: self,
+            _lock: self.append_turn.lock().await,
+            has_requested_file: false,
+            is_refused: false,
+        };
         loop {
             let stepped = self.stepped.notified();
             {
@@ -370,10 +377,15 @@ impl Shared {
                     Some(FileRequest::Pending(_)) => {}
                     Some(_) => return turn,
                     None if queue.is_backlogged(bytes) => mark!("append waits for the WAL writer"),
-                    // An append that will be refused anyway must not take the last free space.
+                    // An append that will be refused anyway must not take the last free space. It is refused even if
+                    // there is room a moment later, because it has no file.
                     None if bytes > queue.backlog_bytes_max
-                        && queue.check_room(bytes, self.reserve_bytes()) =>
+                        && !queue.check_room(bytes, self.reserve_bytes()) =>
                     {
+                        turn.is_refused = true;
+                        return turn;
+                    }
+                    None if bytes > queue.backlog_bytes_max => {
                         mark!("append waits for a new file");
                         (queue.file_request, turn.has_requested_file) =
                             (Some(FileRequest::Pending(bytes)), true);
@@ -393,12 +405,14 @@ pub(crate) struct AppendTurn<'a> {
     shared: &'a Shared,
     _lock: tokio::sync::MutexGuard<'a, ()>,
     has_requested_file: bool,
+    is_refused: bool,
 }
 
 impl AppendTurn<'_> {
     /// Whether the disk had no space for the file that the append needs.
     pub(crate) fn lacks_file(&self) -> bool {
-        self.has_requested_file && self.shared.queue.lock().file_request == Some(FileRequest::NoSpace)
+        self.is_refused
+            || self.has_requested_file && self.shared.queue.lock().file_request == Some(FileRequest::NoSpace)
     }
 }
 

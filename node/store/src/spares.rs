@@ -293,6 +293,7 @@ impl Spares {
         state.ready.push_front(spare);
         // As in `recycle`: with enough spares, nothing else would clear the flag.
         state.no_space &= state.ready.len() < options.spare_segments;
+        state.paused &= state.no_space;
     }
 
     /// Turns an obsolete segment into a spare file if one is needed and the size is right, and otherwise deletes it.

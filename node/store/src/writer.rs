@@ -539,6 +539,7 @@ impl WriterLoop for Writer {
             Ok(next) => next,
             Err(error) => {
                 self.shared.fail(error);
+                self.shared.spares.wait_idle();
                 self.ended = true;
                 Next::End
             }
@@ -558,6 +559,8 @@ impl Drop for Writer {
             self.shared.fail(error);
         }
         self.shared.stepped.notify_waiters();
+        self.lock = None;
+        self.shared.released.send_replace(true);
     }
 }
 

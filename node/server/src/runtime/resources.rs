@@ -62,10 +62,12 @@ impl Resources {
                 group.shutdown().await;
                 self.registry.remove(group.id());
             }
-            if let Some(wal) = self.wal.as_ref().filter(|wal| wal.failed().borrow().is_none())
-                && let Err(error) = wal.close().await
-            {
-                tracing::warn!(%error, "cannot close the WAL cleanly");
+            if let Some(wal) = &self.wal {
+                let has_failed = wal.failed().borrow().is_some();
+                if !has_failed && let Err(error) = wal.close().await {
+                    tracing::warn!(%error, "cannot close the WAL cleanly");
+                }
+                wal.released().await;
             }
             self.stop.abort_tasks().await;
             if let Some(task) = peer_server {

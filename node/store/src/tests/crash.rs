@@ -362,6 +362,9 @@ async fn a_failed_write_or_sync_stops_the_wal_and_is_not_retried() {
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         assert!(matches!(wal.sync().await, Err(Error::Io { .. })));
         assert_eq!(disk.ops(), ops, "operation {at}: the disk is left alone");
+        wal.released().await;
+        let reopened = Wal::open(&disk.env(), Path::new(DIR), options(Durability::Always)).await;
+        reopened.unwrap().close().await.unwrap();
     }
 }
 
