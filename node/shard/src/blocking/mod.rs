@@ -17,6 +17,8 @@ use crate::request::{Answer, AnswerSender, Park, Submission, Unblock};
 use bytes::Bytes;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use weir_env::mark;
 use weir_env::time::Instant;
 use weir_stream::{Awaited, Command, Database, Key, Machine, Query, Refusal, Reply, Slot};
@@ -117,11 +119,19 @@ pub(crate) struct Waiters {
     confirmation: confirmation::Confirmation,
     /// The commands of woken clients, which the batcher has yet to propose again.
     ready: Vec<Submission>,
+    /// The number of blocked clients in all shards of the node, and its limit.
+    on_node: Arc<AtomicUsize>,
     waiters_max: usize,
 }
 
+impl Drop for Waiters {
+    fn drop(&mut self) {
+        self.on_node.fetch_sub(self.len(), Relaxed);
+    }
+}
+
 impl Waiters {
-    pub(crate) fn new(waiters_max: usize) -> Self {
+    pub(crate) fn new(waiters_max: usize, on_node: Arc<AtomicUsize>) -> Self {
         Waiters {
             by_ticket: BTreeMap::new(),
             by_key: BTreeMap::new(),
@@ -133,6 +143,7 @@ impl Waiters {
             retries: Default::default(),
             confirmation: Default::default(),
             ready: Vec::new(),
+            on_node,
             waiters_max,
         }
     }
@@ -161,7 +172,7 @@ impl Waiters {
             mark!("revoked client does not block");
             return waiter.sender.send(Answer::Moved);
         }
-        if self.by_ticket.len() >= self.waiters_max {
+        if self.on_node.load(Relaxed) >= self.waiters_max {
             mark!("too many blocked clients");
             waiter.sender.send(Answer::Busy);
             return;
@@ -190,7 +201,8 @@ impl Waiters {
         }
         self.by_client.insert(waiter.park.client, waiter.ticket);
         let ticket = waiter.ticket;
-        self.by_ticket.insert(ticket, waiter);
+        let is_new = self.by_ticket.insert(ticket, waiter).is_none();
+        self.on_node.fetch_add(usize::from(is_new), Relaxed);
         self.enqueue(ticket);
     }
 
@@ -226,6 +238,7 @@ impl Waiters {
             self.dequeue(ticket);
         }
         let waiter = self.by_ticket.remove(&ticket)?;
+        self.on_node.fetch_sub(1, Relaxed);
         if let Some(at) = waiter.park.deadline {
             self.deadlines.remove(&(at, ticket));
         }
@@ -389,7 +402,6 @@ fn send_reply(waiter: Waiter, reply: Reply) {
 mod tests {
     use super::*;
     use crate::request::presence::Presence;
-    use std::sync::Arc;
     use tokio::sync::oneshot;
     use weir_env::time::Duration;
     use weir_stream::{GroupReadId, Xreadgroup};
@@ -412,7 +424,7 @@ mod tests {
 
     #[test]
     fn the_readers_of_a_silent_node_keep_their_place_until_its_lease_is_revoked() {
-        let (mut waiters, presence) = (Waiters::new(10), Arc::new(Presence::default()));
+        let (mut waiters, presence) = (Waiters::new(10, Arc::default()), Arc::new(Presence::default()));
         let mut replies = [1, 2, 3, 4].map(|ticket| park(&mut waiters, ticket, "g", "k"));
         for waiter in waiters.by_ticket.values_mut().take(2) {
             waiter.sender.presence = Some(presence.clone());
@@ -435,8 +447,20 @@ mod tests {
     }
 
     #[test]
+    fn the_shards_of_a_node_share_the_limit_on_blocked_clients() {
+        let on_node = Arc::default();
+        let [mut first, mut second] = [(); 2].map(|()| Waiters::new(2, Arc::clone(&on_node)));
+        let _blocked = [park(&mut first, 1, "g", "k"), park(&mut second, 2, "g", "k")];
+        assert!(matches!(park(&mut second, 3, "g", "k").try_recv(), Ok(Answer::Busy)));
+        drop(first);
+        second.cancel(2);
+        let _blocked = [4, 5].map(|ticket| park(&mut second, ticket, "g", "k"));
+        assert_eq!(second.len(), 2);
+    }
+
+    #[test]
     fn a_new_entry_wakes_the_first_connected_reader_of_each_group() {
-        let mut waiters = Waiters::new(10);
+        let mut waiters = Waiters::new(10, Arc::default());
         let gone = park(&mut waiters, 1, "b", "k");
         let _others = [("a", "k"), ("a", "k"), ("c", "other")]
             .iter()

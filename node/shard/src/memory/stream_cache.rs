@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use tokio::sync::{Notify, Semaphore};
 use weir_cluster::level::Feature;
 use weir_cluster::topology::Topology;
@@ -55,6 +55,7 @@ pub(crate) struct Shared {
     /// Notified after each attempt to evict blocks, whether it succeeded or not.
     pub(crate) evicted: Notify,
     pub(crate) reply_reserve: Arc<Reserve>,
+    pub(crate) blocked_clients: Arc<AtomicUsize>,
     pub(crate) bookkeeping: Arc<NodeBookkeeping>,
     pub(crate) reads: Semaphore,
     pub(crate) prefetches: Arc<Semaphore>,
@@ -77,6 +78,7 @@ impl Default for Shared {
             over_budget: Notify::new(),
             evicted: Notify::new(),
             reply_reserve: Arc::default(),
+            blocked_clients: Arc::default(),
             bookkeeping: Arc::default(),
             reads: Semaphore::new(READ_MIB as usize),
             prefetches: Arc::new(Semaphore::new(PREFETCHES_MAX)),

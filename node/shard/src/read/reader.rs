@@ -217,11 +217,17 @@ struct SlowRead {
 
 impl SlowRead {
     /// Runs the read. If it finds expired keys, logs their deletion and runs the read again.
-    async fn answer(self, request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
-        // A client can block on, or watch, only the shard's own state.
-        let may_use_clone =
-            request.park.is_none() && !matches!(request.query.inner(), Query::Versions { .. });
+    async fn answer(self, mut request: ReadRequest, mut machine: Machine, mut now_ms: u64) {
         for round in 0..DUE_ROUNDS_MAX {
+            if round > 0 {
+                if request.sender.is_closed() {
+                    return;
+                }
+                request.park.take_if(|park| park.deadline.is_some_and(|deadline| deadline <= Instant::now()));
+            }
+            // A client can block on, or watch, only the shard's own state.
+            let may_use_clone =
+                request.park.is_none() && !matches!(request.query.inner(), Query::Versions { .. });
             let mut keys = match self.look(&request, &machine, now_ms).await {
                 Looked::Reply(reply) if round == 0 && request.must_catch_up(&reply) => {
                     if !self.freshness.catch_up().await {

@@ -11,7 +11,7 @@ pub struct Limits {
     pub commands_in_flight_max: usize,
     /// The limit on the total size of those commands (`queue-bytes-max`).
     pub bytes_in_flight_max: usize,
-    /// The most clients that may be blocked (`blocked-clients-max`).
+    /// The most clients that may be blocked in all shards of the node (`blocked-clients-max`).
     pub waiters_max: usize,
     /// The most commands in one batch (`batch-commands-max`).
     pub batch_commands_max: usize,

@@ -159,7 +159,7 @@ impl Core {
             state: Mutex::new(State {
                 machine: Machine::new(),
                 lineage: Lineage::default(),
-                waiters: Waiters::new(waiters_max),
+                waiters: Waiters::new(waiters_max, payloads.cache.0.blocked_clients.clone()),
                 seen: SeenTimes::default(),
             }),
             proposals: Proposals::default(),
