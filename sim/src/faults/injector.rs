@@ -32,7 +32,7 @@ const AFTERMATH: Duration = Duration::from_millis(2500);
 const ERRORS_AFTER_LOSS: Duration = Duration::from_millis(6500);
 
 /// A node waits 2 s for its workers once its removal is due, and the meta leader may change meanwhile.
-const REMOVAL_MAX: Duration = Duration::from_secs(5);
+pub(crate) const REMOVAL_MAX: Duration = Duration::from_secs(5);
 
 /// The action that ends a fault.
 #[derive(Debug)]

@@ -133,6 +133,7 @@ static MORE: &[&Workload] = &[
     &load::COLLECTIONS,
     &load::TRANSACTIONS,
     &load::EXPIRY,
+    &load::EXPIRING_CONTENTS,
 ];
 
 pub(super) static SMOKE: Preset =
@@ -234,7 +235,14 @@ pub(super) static LATE_REQUESTS: Preset = under(
 pub(super) static SICK_NODE: Preset = Preset {
     environments: Menu::some_of(
         &[1],
-        &[&env::SICK_NODE, &env::LOST_FILES, &env::CANNOT_CALL, &env::FROZEN_NODE, &env::FLAPPING_NODE],
+        &[
+            &env::SICK_NODE,
+            &env::LOST_FILES,
+            &env::CANNOT_CALL,
+            &env::DROPPED_CALLS,
+            &env::FROZEN_NODE,
+            &env::FLAPPING_NODE,
+        ],
     ),
     workloads: Menu::all_of(&[&load::STREAMS]),
     ..within(&[])

@@ -127,6 +127,9 @@ pub(crate) struct Crowd {
     /// They also exceed the nodes' limits on clients and memory, so any client may get `ERR` or `OOM`.
     #[serde(default)]
     pub(crate) hoarders_exceed_limits: bool,
+    /// One of them reads very slowly for the first 8 s.
+    #[serde(default)]
+    pub(crate) hoarder_trickles: bool,
     /// FLUSHALL and FLUSHDB. Only for plans without other clients.
     #[serde(default)]
     pub(crate) flushes: bool,

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use rand::{Rng, rngs::StdRng};
 use tokio::{
     io::AsyncWriteExt,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use turmoil::net::TcpStream;
 use weir_config::ADMIN_PORT_OFFSET;
@@ -18,6 +18,7 @@ use weir_resp::{Connection, Value, encode_command};
 use super::{Phase, Stage, Worker, command, values, words};
 use crate::{
     cluster::PORT,
+    faults::injector::REMOVAL_MAX,
     invariants::{Evidence, evidence},
     world::{net::dial, pick},
 };
@@ -35,7 +36,7 @@ const LAST_REPLY: &str = "last ";
 const LONG_STALL_MS: u64 = 7000;
 
 /// The kinds of pipelines. The first ones stay within ordinary limits.
-const KINDS: u32 = 14;
+const KINDS: u32 = 15;
 const MODEST_KINDS: u32 = 8;
 
 /// A command, and what it has to return unless it fails.
@@ -67,6 +68,9 @@ pub(crate) async fn run(stage: Stage, host: String, number: usize) -> turmoil::R
     }
     if number == 0 {
         hoarder.store().await;
+    }
+    if number == 1 && stage.crowd.hoarder_trickles {
+        hoarder.trickle(&host).await;
     }
     while hoarder.me.again().await {
         if let Err(evidence) = hoarder.hoard(&host).await {
@@ -153,6 +157,26 @@ impl Hoarder {
         join_all(checks).await.into_iter().collect()
     }
 
+    /// Sends long pipelines to the first node, and reads just enough of the replies that the node does not give up.
+    async fn trickle(&self, host: &str) {
+        let (Stage { grid, nodes, .. }, address) = (&self.me.stage, turmoil::lookup(host));
+        let (mut bytes, mut connections) = (Vec::new(), Vec::new());
+        (0..64).for_each(|_| encode_command(&words(&["PING", &self.value]), &mut bytes));
+        grid.windows.stop_reading(address, 100, 0);
+        for _ in 0..6 {
+            if let Ok(Ok(mut stream)) = timeout(CONNECT_MAX, dial(grid, &nodes[0].0)).await {
+                let _ = stream.write_all(&bytes).await;
+                connections.push(stream);
+            }
+        }
+        for _ in 0..32 {
+            sleep(Duration::from_millis(250)).await;
+            grid.windows.resume_reading(address);
+            grid.windows.stop_reading(address, 100, 0);
+        }
+        grid.windows.resume_reading(address);
+    }
+
     /// Often the leader of its keys. Otherwise any machine, even one that is only about to join.
     async fn choose_node(&mut self) -> usize {
         let count = self.me.stage.nodes.len();
@@ -212,6 +236,8 @@ impl Hoarder {
             13 => requests.extend((0..size * 3).flat_map(|_| {
                 [any(format!("COPY {tag}:string {tag}:taken")), large(format!("GETDEL {tag}:taken"))]
             })),
+            // These may delete their key too, and they exhaust the node's reserve for such replies.
+            14 => requests.extend((0..48).map(|_| large(format!("GETEX {tag}:string PXAT 4102444800000")))),
             9 => {
                 requests.push(any("MULTI".to_owned()));
                 requests.extend(padding(size));
@@ -232,6 +258,16 @@ impl Hoarder {
         requests
     }
 
+    /// Whether a fault has lasted at any time since `began`. That a removed node has held commands is known only at its exit.
+    async fn was_disturbed(&self, began: u64) -> bool {
+        let Stage { recorder, phase, .. } = &self.me.stage;
+        let (now, end) = (recorder.now(), Instant::now() + REMOVAL_MAX);
+        while !recorder.was_disturbed(began, now) && phase.get() < Phase::Heal && Instant::now() < end {
+            sleep(Duration::from_millis(10)).await;
+        }
+        recorder.was_disturbed(began, now)
+    }
+
     async fn check(
         &self,
         connection: Option<Connection<TcpStream>>,
@@ -244,8 +280,11 @@ impl Hoarder {
                 Ok(Ok(reply)) => reply,
                 Ok(Err(_)) => break,
                 // Beyond the limits, a connection waits until others have freed the node's buffers.
-                Err(_) if self.exceeds_limits || self.me.stage.recorder.is_disturbed_since(began) => break,
+                Err(_) if self.exceeds_limits => break,
                 Err(_) => {
+                    if self.was_disturbed(began).await {
+                        break;
+                    }
                     return Err(evidence!(
                         "after a stall, command {at} of a pipeline, {}, got no reply",
                         command[0]

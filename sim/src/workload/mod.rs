@@ -80,7 +80,7 @@ use crate::{
     world::{
         conditions::Conditions,
         disk::SimDisk,
-        net::Grid,
+        net::{Grid, Power},
         sickness::Episode,
         trace::{Digest, Trace},
     },
@@ -500,7 +500,12 @@ impl Worker {
         if self.stage.conditions.is_some() && !matches!(outcome, Outcome::Refused(_)) {
             self.stage.reports.borrow_mut().stream_bytes += appended_bytes(&what);
         }
-        let limit = time_limit(command);
+        // A machine that the operator has switched off cannot reply in time.
+        let is_off = |why: &str| {
+            why.split_once(':').is_some_and(|(host, _)| self.stage.grid.power(host) == Power::Off)
+        };
+        let limit =
+            if matches!(&outcome, Outcome::Unknown(why) if is_off(why)) { 0 } else { time_limit(command) };
         let key = u16::try_from(key).unwrap_or(u16::MAX);
         self.stage.recorder.write(Op { client: self.number, key, started, ended, limit, what, outcome });
     }

@@ -159,19 +159,36 @@ impl Worker {
         }
     }
 
+    /// Works in pages, because a small `command-part-max` makes a long command outlast the client's timeout.
     async fn settle_for(&mut self, name: &str, group: &str, owner: &str) {
-        let command = words(&["XREADGROUP", "GROUP", group, owner, "STREAMS", name, "0"]);
-        let reply = self.client.insist(name, &command).await.map_err(Evidence::from);
-        let entries = self.or_violation(
-            "XREADGROUP",
-            reply.and_then(|reply| read_stream_entries(&reply).map_err(Evidence::new)),
-        );
-        if entries.is_empty() {
-            return;
+        const PAGE: usize = 50;
+        let mut after = Id::ZERO;
+        loop {
+            let read = words(&[
+                "XREADGROUP",
+                "GROUP",
+                group,
+                owner,
+                "COUNT",
+                &PAGE.to_string(),
+                "STREAMS",
+                name,
+                &after.to_string(),
+            ]);
+            let reply = self.client.insist(name, &read).await.map_err(Evidence::from);
+            let entries = self.or_violation(
+                "XREADGROUP",
+                reply.and_then(|reply| read_stream_entries(&reply).map_err(Evidence::new)),
+            );
+            let Some((last, _)) = entries.last() else { return };
+            after = *last;
+            let mut command = words(&["XACK", name, group]);
+            command.extend(entries.iter().map(|(id, _)| id.to_string()));
+            let answer = self.client.insist(name, &command).await;
+            self.or_violation("XACK", answer.map(drop).map_err(Evidence::from));
+            if entries.len() < PAGE {
+                return;
+            }
         }
-        let mut command = words(&["XACK", name, group]);
-        command.extend(entries.iter().map(|(id, _)| id.to_string()));
-        let answer = self.client.insist(name, &command).await;
-        self.or_violation("XACK", answer.map(drop).map_err(Evidence::from));
     }
 }

@@ -179,9 +179,13 @@ impl Recorder {
 
     /// Whether a fault or its aftermath has lasted beyond this time, in microseconds.
     pub(crate) fn is_disturbed_since(&self, since: u64) -> bool {
+        self.was_disturbed(since, u64::MAX)
+    }
+
+    pub(crate) fn was_disturbed(&self, from: u64, to: u64) -> bool {
         let history = &lock(&self.inner).history;
-        history.disturbances.iter().any(|fault| fault.to >= since)
-            || history.outages.iter().any(|outage| outage.to >= since)
+        history.disturbances.iter().any(|fault| fault.to >= from && fault.from <= to)
+            || history.outages.iter().any(|outage| outage.to >= from && outage.from <= to)
     }
 
     pub(crate) fn outage(&self, node: usize, from: Duration, to: Duration) {

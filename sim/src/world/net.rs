@@ -88,7 +88,7 @@ impl Grid {
         }
     }
 
-    fn power(&self, host: &str) -> Power {
+    pub(crate) fn power(&self, host: &str) -> Power {
         lock(&self.power).get(host).copied().unwrap_or(Power::On)
     }
 }

@@ -100,6 +100,9 @@ pub(super) static LOST_FILES: Environment =
     sick(6, |plan, rng| sicken(Sickness::LostFiles, plan, rng)).nodes(3..=4);
 pub(super) static CANNOT_CALL: Environment =
     sick(9, |plan, rng| sicken(Sickness::CannotCall { refused: true }, plan, rng)).nodes(3..=4);
+/// The swarm has it only as one of the sicknesses of [`SICK_NODE`].
+pub(super) static DROPPED_CALLS: Environment =
+    sick(4, |plan, rng| sicken(Sickness::CannotCall { refused: false }, plan, rng)).nodes(3..=4);
 pub(super) static FROZEN_NODE: Environment = sick(7, |plan, rng| {
     plan.crowd.idle_workers = true;
     sicken(Sickness::Frozen, plan, rng);
@@ -119,9 +122,14 @@ static SMALL_BUFFERS: Environment = environment(5, |plan, rng| {
     plan.set("maxclients", pick(rng, &[12, 1000, 1000]));
     plan.set("command-part-max", pick(rng, &[4, 1000]));
     plan.set("stream-node-max-entries", 2);
+    // After a stall, a node has to read all input of a connection before it runs any.
+    if rng.random_ratio(1, 4) {
+        (plan.crowd.hoarder_trickles, plan.work_ms) = (true, plan.work_ms.max(8500));
+        plan.inject(1000, Fault::Pause { who: Who::Node(0), ms: 600 });
+    }
 })
 .nodes(1..=4)
-.brings(&[FullDisk, Crash, SilentToClients])
+.brings(&[FullDisk, Crash, SilentToClients, TimedFault])
 .excludes(&[Traffic, SmallLimits]);
 
 /// A slow disk fills up again and again, also between a measurement of its space and the write that relies on that.

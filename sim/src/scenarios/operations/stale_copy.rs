@@ -3,13 +3,21 @@
 use rand::Rng;
 
 use super::builder::{Builder, GROW};
-use crate::{cluster::membership::Step, operator::script::Action};
+use crate::{
+    cluster::membership::Step,
+    faults::{Fault, Who},
+    operator::script::Action,
+    world::sickness::Sickness,
+};
 
 pub(super) fn add(script: &mut Builder) {
     let stale = script.founder();
     let witness = (stale + script.rng.random_range(1..3)) % 3;
     let behind = 3 - stale - witness;
 
+    if script.chance(0.2) {
+        return restore_without_calls(stale, script);
+    }
     let cold = script.chance(0.3);
     if cold {
         script.stop(stale);
@@ -49,5 +57,19 @@ pub(super) fn add(script: &mut Builder) {
         script.stop(stale);
         script.replace(stale, stale);
     }
+    script.push(Action::Converge);
+}
+
+/// The restored node cannot ask its peers about its past, so its leader is the first to notice the lost entries.
+fn restore_without_calls(stale: usize, script: &mut Builder) {
+    script.push(Action::Backup(stale));
+    script.push(Action::Write);
+    script.sleep(50..100);
+    let sickness = Sickness::CannotCall { refused: true };
+    script.push(Action::Inject(Fault::Sick { who: Who::Node(stale), sickness, ms: 1500 }));
+    script.stop(stale);
+    script.push(Action::Restore { machine: stale, replace: false, must_fence: false });
+    script.stop(stale);
+    script.replace(stale, stale);
     script.push(Action::Converge);
 }
