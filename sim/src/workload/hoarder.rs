@@ -161,7 +161,7 @@ impl Hoarder {
     async fn trickle(&self, host: &str) {
         let (Stage { grid, nodes, .. }, address) = (&self.me.stage, turmoil::lookup(host));
         let (mut bytes, mut connections) = (Vec::new(), Vec::new());
-        (0..64).for_each(|_| encode_command(&words(&["PING", &self.value]), &mut bytes));
+        (0..64).for_each(|_| encode_command(words(&["PING", &self.value]), &mut bytes));
         grid.windows.stop_reading(address, 100, 0);
         for _ in 0..6 {
             if let Ok(Ok(mut stream)) = timeout(CONNECT_MAX, dial(grid, &nodes[0].0)).await {

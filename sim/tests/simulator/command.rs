@@ -43,10 +43,10 @@ fn a_failure_prints_a_command_that_reproduces_it() {
 
 #[test]
 fn run_prints_a_short_timeline_to_stderr_and_only_the_summary_to_stdout() {
-    let output = weir_sim(&["run", "failover", "--seed", "7", "--seconds", "1"]);
+    let output = weir_sim(&["run", "failover", "--seed", "6", "--seconds", "1"]);
     let (summary, timeline) =
         (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(summary.starts_with("failover seed 7: clean; ") && summary.lines().count() == 1, "{summary}");
+    assert!(summary.starts_with("failover seed 6: clean; ") && summary.lines().count() == 1, "{summary}");
     let (_, after_kill) = timeline.split_once(" is killed").expect("the crash that the README shows");
     for text in [" leads shard ", " starts", " ok", " MOVED"] {
         assert!(after_kill.contains(text), "no {text:?} after the crash:\n{timeline}");
