@@ -17,7 +17,7 @@ use crate::{
         sickness::Patient,
     },
     invariants::damaged_nodes_stop::{self, Excuse},
-    workload::recorder::Recorder,
+    workload::recorder::{REMOVAL_MAX, Recorder},
     world::{
         CLEAN_EXIT, Filter, Loss,
         disk::{Changes, DiskStep, is_block_file},
@@ -30,9 +30,6 @@ use crate::{
 const AFTERMATH: Duration = Duration::from_millis(2500);
 /// A connection that has lost packets for good is closed after 6 s of silence. Commands on it may get errors until then.
 const ERRORS_AFTER_LOSS: Duration = Duration::from_millis(6500);
-
-/// A node waits 2 s for its workers once its removal is due, and the meta leader may change meanwhile.
-pub(crate) const REMOVAL_MAX: Duration = Duration::from_secs(5);
 
 /// The action that ends a fault.
 #[derive(Debug)]

@@ -15,10 +15,9 @@ use turmoil::net::TcpStream;
 use weir_config::ADMIN_PORT_OFFSET;
 use weir_resp::{Connection, Value, encode_command};
 
-use super::{Phase, Stage, Worker, command, values, words};
+use super::{Phase, Stage, Worker, command, recorder::REMOVAL_MAX, values, words};
 use crate::{
     cluster::PORT,
-    faults::injector::REMOVAL_MAX,
     invariants::{Evidence, evidence},
     world::{net::dial, pick},
 };

@@ -25,6 +25,9 @@ use crate::{
     world::{disk::medium::lock, micros, trace::Trace},
 };
 
+/// A node waits 2 s for its workers once its removal is due, and the meta leader may change meanwhile.
+pub(crate) const REMOVAL_MAX: Duration = Duration::from_secs(5);
+
 /// The history of a run, shared by all clients and the runner.
 #[derive(Clone)]
 pub(crate) struct Recorder {
