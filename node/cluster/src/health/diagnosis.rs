@@ -20,6 +20,8 @@ const ONE_WAY_AFTER: Duration = Duration::from_millis(300);
 const SLOW_REPLIES_AFTER: Duration = Duration::from_millis(500);
 /// For this long after a node was slow, its links say nothing about their other ends.
 const LATE_REPLIES_COUNT_FOR: Duration = Duration::from_secs(10);
+/// A network that has been slower for this long, through the fault of no node, is the new normal.
+const NETWORK_CHANGED_AFTER: Duration = Duration::from_secs(20);
 /// The nodes notice the same event up to this far apart, because they call each other once a second.
 const SKEW: Duration = Duration::from_millis(1200);
 /// A node that was down gets this long to connect to all its peers again.
@@ -128,6 +130,8 @@ pub struct Diagnosis {
     down_at: BTreeMap<NodeId, Instant>,
     /// When each node last had [`Symptom::SlowReplies`].
     slow_at: BTreeMap<NodeId, Instant>,
+    /// Since when all links of this node have been late, while no node has had that symptom.
+    all_late_since: Option<Instant>,
 }
 
 impl Diagnosis {
@@ -161,6 +165,16 @@ impl Diagnosis {
         self.slow_at.extend(slow.map(|(node, _)| (*node, now)));
         self.slow_at.retain(|_, at| now < *at + LATE_REPLIES_COUNT_FOR);
         lasting
+    }
+
+    /// Whether the links of `me` should forget their best round trips. Peers that restart do so anyway, and this node would
+    /// then be the only one with late links.
+    pub fn has_network_changed(&mut self, evidence: &Evidence<'_>, me: NodeId, now: Instant) -> bool {
+        let is_late = |peer| evidence.reports.get(&me).is_some_and(|own| own.late_links.contains_key(peer));
+        let mut peers = evidence.heard.iter().filter(|node| **node != me).peekable();
+        let are_all_late = self.slow_at.is_empty() && peers.peek().is_some() && peers.all(is_late);
+        self.all_late_since = are_all_late.then(|| self.all_late_since.unwrap_or(now));
+        self.all_late_since.take_if(|since| now >= *since + NETWORK_CHANGED_AFTER).is_some()
     }
 
     fn current(
@@ -223,23 +237,32 @@ mod tests {
     use crate::health::DiskReport;
     use crate::map::{NodeEntry, initial_shards};
 
-    /// The symptoms that node 1 of `count` sees after `ms`, if the reports stay as `change` makes them.
-    fn after(count: u64, ms: u64, change: impl Fn(&mut Evidence<'_>)) -> Vec<(NodeId, &'static str)> {
+    fn map_of(count: u64) -> ClusterMap {
         let numbers: Vec<NodeId> = (1..=count).collect();
-        let map = ClusterMap {
+        ClusterMap {
             nodes: numbers
                 .iter()
                 .map(|number| NodeEntry { number: *number, ..NodeEntry::default() })
                 .collect(),
             shards: initial_shards(&numbers, 3, vec![String::new(); count as usize]),
             ..ClusterMap::default()
-        };
-        let mut evidence = Evidence {
-            map: &map,
-            heard: numbers.iter().copied().collect(),
-            reports: numbers.iter().map(|number| (*number, Report::default())).collect(),
+        }
+    }
+
+    fn all_healthy(map: &ClusterMap) -> Evidence<'_> {
+        let numbers = || map.nodes.iter().map(|node| node.number);
+        Evidence {
+            map,
+            heard: numbers().collect(),
+            reports: numbers().map(|number| (number, Report::default())).collect(),
             without_files: BTreeSet::new(),
-        };
+        }
+    }
+
+    /// The symptoms that node 1 of `count` sees after `ms`, if the reports stay as `change` makes them.
+    fn after(count: u64, ms: u64, change: impl Fn(&mut Evidence<'_>)) -> Vec<(NodeId, &'static str)> {
+        let map = map_of(count);
+        let mut evidence = all_healthy(&map);
         change(&mut evidence);
         let (mut diagnosis, start) = (Diagnosis::default(), Instant::now());
         diagnosis.update(&evidence, Duration::ZERO, start);
@@ -339,5 +362,25 @@ mod tests {
             })
         };
         assert_eq!((with(1), with(2)), (vec![(1, "slow-replies")], vec![]));
+    }
+
+    #[test]
+    fn a_slower_network_becomes_normal_unless_a_node_is_to_blame() {
+        let seconds_of_changes = |slow_links: &[(NodeId, NodeId)]| -> Vec<u64> {
+            let (map, mut diagnosis, start) = (map_of(3), Diagnosis::default(), Instant::now());
+            let mut evidence = all_healthy(&map);
+            for (from, to) in slow_links {
+                report(&mut evidence, *from).late_links.insert(*to, LinkSpeed::Slow);
+            }
+            let has_changed = |second: &u64| {
+                let now = start + Duration::from_secs(*second);
+                diagnosis.update(&evidence, Duration::ZERO, now);
+                diagnosis.has_network_changed(&evidence, 1, now)
+            };
+            (0..30).filter(has_changed).collect()
+        };
+        assert_eq!(seconds_of_changes(&[(1, 2), (1, 3), (2, 3)]), [20]);
+        assert!(seconds_of_changes(&[(1, 2), (1, 3)]).is_empty());
+        assert!(seconds_of_changes(&[(1, 2)]).is_empty());
     }
 }

@@ -169,8 +169,8 @@ impl Link {
             }
         };
         let ended = || RpcError::from(NetworkError::from_string("heartbeat stream closed"));
-        stream.requests.send(wire::encode_append(request)).map_err(|_| ended())?;
         let began = Instant::now();
+        stream.requests.send(wire::encode_append(request)).map_err(|_| ended())?;
         let answer = match within(timeout, || self.path.reply_slack(), stream.answers.message()).await {
             Some(Ok(Some(answer))) => answer,
             Some(Ok(None)) => return Err(ended()),

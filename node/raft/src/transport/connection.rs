@@ -269,8 +269,7 @@ impl Connection {
             );
             this.trips.lock().ended(replied);
             if replied && this.line == Line::Urgent {
-                let dial = if established { Duration::ZERO } else { this.path().connect_slack() / 2 };
-                this.path().replied(began + dial);
+                if established { this.path().replied(began) } else { this.path().replied_after_dial(began) }
             }
             result
         });

@@ -211,6 +211,17 @@ impl Path {
     /// A small request sent at `began` has its reply.
     pub(crate) fn replied(&self, began: Instant) {
         let now = Instant::now();
+        self.late_replies.lock().record_exact(now.saturating_duration_since(began));
+        self.record_reply(began, now);
+    }
+
+    /// The same for a request that had to wait for its connection. It may have waited for only a part of the dial, so its
+    /// round trip is a guess, which can be far too short.
+    pub(crate) fn replied_after_dial(&self, began: Instant) {
+        self.record_reply(began + self.connect_slack() / 2, Instant::now());
+    }
+
+    fn record_reply(&self, began: Instant, now: Instant) {
         self.base_round_trip.lock().record(now.saturating_duration_since(began), now);
         self.is_timing_out.store(false, Ordering::Relaxed);
         self.record_lateness(began, now);
@@ -244,6 +255,10 @@ impl Path {
 
     pub(crate) fn speed(&self) -> LinkSpeed {
         self.late_replies.lock().speed(Instant::now())
+    }
+
+    pub(crate) fn forget_speed(&self) {
+        *self.late_replies.lock() = LateReplies::default();
     }
 
     /// The round trip without the time that messages wait in queues.
@@ -384,6 +399,19 @@ mod tests {
         assert_eq!(sample(4000, 4300), (ms(1), false));
         assert_eq!(sample(4300, 4600), (ms(300), true));
         assert_eq!(sample(4600, 4900), (ms(300), false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_joins_a_slow_dial_does_not_make_later_replies_late() {
+        let path = Path::new("2".into(), Arc::default());
+        path.local.vitals.set_election_timeout_min(Duration::from_millis(200));
+        path.connected(Duration::from_secs(1));
+        for reply in [Path::replied_after_dial, Path::replied, Path::replied, Path::replied] {
+            let began = Instant::now();
+            weir_env::time::sleep(Duration::from_millis(240)).await;
+            reply(&path, began);
+        }
+        assert_eq!(path.speed(), LinkSpeed::Normal);
     }
 
     #[test]

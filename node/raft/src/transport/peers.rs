@@ -149,6 +149,12 @@ impl Peers {
         self.path(to).speed()
     }
 
+    /// Lets all links learn their best round trip again.
+    #[doc(hidden)]
+    pub fn forget_link_speeds(&self) {
+        self.0.peers.read().values().for_each(|peer| peer.dialer.path.forget_speed());
+    }
+
     /// Whether heartbeats or other small calls to some peer have begun to time out since the last call of this.
     #[doc(hidden)]
     pub fn take_new_timeout(&self) -> bool {

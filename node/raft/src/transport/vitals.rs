@@ -69,12 +69,16 @@ pub(crate) struct LateReplies {
 }
 
 impl LateReplies {
+    /// Adds a round trip that was measured exactly. An estimate that is too short would make all later replies late.
+    pub(crate) fn record_exact(&mut self, took: Duration) {
+        self.best = Some(self.best.map_or(took, |best| best.min(took)));
+    }
+
     /// Adds a round trip, which is late if it exceeds twice the best one by `tolerance`. If the link `is_loaded`, its own
     /// traffic explains that.
     pub(crate) fn record(&mut self, began: Instant, now: Instant, tolerance: Duration, is_loaded: bool) {
         let took = now.saturating_duration_since(began);
-        let best = self.best.map_or(took, |best| best.min(took));
-        self.best = Some(best);
+        let best = self.best.unwrap_or(took);
         self.is_last_late = took > best * 2 + tolerance;
         if !self.is_last_late && self.timely_at.is_none_or(|at| now >= at + tolerance / 4) {
             (self.timely, self.timely_at) = (self.timely + 1, Some(now));
@@ -246,6 +250,7 @@ mod tests {
         for ms in trips_ms {
             let began = now;
             now += Duration::from_millis(*ms);
+            replies.record_exact(now - began);
             replies.record(began, now, Duration::from_millis(100), is_loaded);
         }
         replies.speed(now)
