@@ -206,7 +206,14 @@ impl Budget {
         let Files { segment, tail_room, spares, queued, no_space, .. } = self.files;
         let needed = bytes + self.reserved() + queued + segment + segment / 2;
         let allocated = needed <= tail_room + spares && bytes <= tail_room.max(segment / 2);
-        allocated || (!no_space && needed <= self.free)
+        allocated || (!no_space && needed <= self.unclaimed())
+    }
+
+    /// The free space that the snapshots being built will leave. One of them may have borrowed all of it from the spares.
+    pub(crate) fn unclaimed(&self) -> u64 {
+        let unwritten =
+            |a: &Account| a.building.filter(|_| !a.publishing).map(|done| a.state.saturating_sub(done));
+        self.free.saturating_sub(self.sum(|a| unwritten(a).unwrap_or(0)))
     }
 
     /// Whether waiting for compaction is pointless until something changes.
@@ -279,6 +286,10 @@ impl Budget {
         }
         let slack = self.slack();
         let in_vain = round.pressure == Pressure::Urgent && slack < round.slack + self.files.segment as i64;
+        // Copying may only be waiting for the space of a snapshot outside the round.
+        if in_vain && self.accounts.values().any(|a| a.building.is_some()) {
+            return false;
+        }
         self.exhausted_at = in_vain.then_some(slack);
         self.round = None;
         // Waiting writes get their turn before the next round.
@@ -367,5 +378,29 @@ mod tests {
         assert_eq!(asked, [None, Some(Pressure::Moderate)]);
         assert!(budget.advance(log_bytes));
         assert_eq!(budget.evacuate_below(), Some(9));
+    }
+
+    #[test]
+    fn an_entry_does_not_count_on_the_space_that_a_snapshot_has_borrowed() {
+        let mut budget = budget(0, &[(30, 30)]);
+        (budget.free, budget.files.spares) = (30, 10);
+        assert!(budget.fits(5));
+        budget.accounts.get_mut(&GroupId(0)).unwrap().building = Some(0);
+        assert!(!budget.fits(5));
+        budget.accounts.get_mut(&GroupId(0)).unwrap().publishing = true;
+        assert!(budget.fits(5), "it is written by now");
+    }
+
+    #[test]
+    fn a_round_has_not_failed_while_a_snapshot_holds_up_its_copying() {
+        let mut budget = budget(900, &[(30, 30)]);
+        let (pressure, slack) = (Pressure::Urgent, budget.slack());
+        budget.round = Some(Round { pressure, tail_number: 9, evacuating: true, slack });
+        budget.applied = 0;
+        for (building, has_failed) in [(Some(0), false), (None, true)] {
+            budget.accounts.get_mut(&GroupId(0)).unwrap().building = building;
+            budget.advance(|_| 0);
+            assert_eq!((budget.is_exhausted(), budget.is_compacting()), (has_failed, !has_failed));
+        }
     }
 }

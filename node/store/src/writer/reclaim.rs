@@ -175,7 +175,7 @@ impl Writer {
         let budget = self.shared.budget.lock();
         let segment_bytes = self.shared.spares.segment_bytes();
         self.tail.room() >= bytes + segment_bytes / 4
-            || (!budget.files.no_space && budget.free >= bytes + segment_bytes)
+            || (!budget.files.no_space && budget.unclaimed() >= bytes + segment_bytes)
     }
 
     fn is_worth_copying(&self, number: u64, info: &SegmentInfo) -> bool {
