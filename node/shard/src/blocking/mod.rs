@@ -13,12 +13,12 @@ mod retries;
 mod serve;
 mod silent;
 
+use crate::memory::blocked::BlockedClients;
 use crate::request::{Answer, AnswerSender, Park, Submission, Unblock};
 use bytes::Bytes;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use weir_env::mark;
 use weir_env::time::Instant;
 use weir_stream::{Awaited, Command, Database, Key, Machine, Query, Refusal, Reply, Slot};
@@ -119,19 +119,13 @@ pub(crate) struct Waiters {
     confirmation: confirmation::Confirmation,
     /// The commands of woken clients, which the batcher has yet to propose again.
     ready: Vec<Submission>,
-    /// The number of blocked clients in all shards of the node, and its limit.
-    on_node: Arc<AtomicUsize>,
+    /// The blocked clients of all shards of the node, and their limit.
+    on_node: Arc<BlockedClients>,
     waiters_max: usize,
 }
 
-impl Drop for Waiters {
-    fn drop(&mut self) {
-        self.on_node.fetch_sub(self.len(), Relaxed);
-    }
-}
-
 impl Waiters {
-    pub(crate) fn new(waiters_max: usize, on_node: Arc<AtomicUsize>) -> Self {
+    pub(crate) fn new(waiters_max: usize, on_node: Arc<BlockedClients>) -> Self {
         Waiters {
             by_ticket: BTreeMap::new(),
             by_key: BTreeMap::new(),
@@ -164,7 +158,7 @@ impl Waiters {
 
     /// Blocks a client, unless it has disconnected. It gets a reply at once if too many clients are blocked,
     /// or if its deadline has passed and leadership is confirmed.
-    pub(crate) fn park(&mut self, waiter: Waiter) {
+    pub(crate) fn park(&mut self, mut waiter: Waiter) {
         if waiter.sender.is_closed() {
             return;
         }
@@ -172,14 +166,8 @@ impl Waiters {
             mark!("revoked client does not block");
             return waiter.sender.send(Answer::Moved);
         }
-        if self.on_node.load(Relaxed) >= self.waiters_max {
-            mark!("too many blocked clients");
-            waiter.sender.send(Answer::Busy);
-            return;
-        }
-        if !self.confirmation.covers(&waiter) {
-            self.confirmation.expect(&waiter);
-        } else if waiter.park.deadline.is_some_and(|at| at <= Instant::now()) {
+        let is_confirmed = self.confirmation.covers(&waiter);
+        if is_confirmed && waiter.park.deadline.is_some_and(|at| at <= Instant::now()) {
             return send_reply(waiter, Reply::NilArray);
         }
         if let Some(token) = waiter.kind.take_token() {
@@ -191,6 +179,16 @@ impl Waiters {
                 }
                 None => {}
             }
+        }
+        waiter.sender.place = waiter.sender.place.take().or_else(|| self.on_node.admit(self.waiters_max));
+        if waiter.sender.place.is_none() {
+            mark!("too many blocked clients");
+            return waiter.sender.send(Answer::Busy);
+        }
+        if !is_confirmed {
+            self.confirmation.expect(&waiter);
+        }
+        if let Some(token) = waiter.kind.take_token() {
             self.by_token.insert(token, waiter.ticket);
         }
         if let Some(at) = waiter.park.deadline {
@@ -201,8 +199,7 @@ impl Waiters {
         }
         self.by_client.insert(waiter.park.client, waiter.ticket);
         let ticket = waiter.ticket;
-        let is_new = self.by_ticket.insert(ticket, waiter).is_none();
-        self.on_node.fetch_add(usize::from(is_new), Relaxed);
+        self.by_ticket.insert(ticket, waiter);
         self.enqueue(ticket);
     }
 
@@ -238,7 +235,6 @@ impl Waiters {
             self.dequeue(ticket);
         }
         let waiter = self.by_ticket.remove(&ticket)?;
-        self.on_node.fetch_sub(1, Relaxed);
         if let Some(at) = waiter.park.deadline {
             self.deadlines.remove(&(at, ticket));
         }
@@ -456,6 +452,16 @@ mod tests {
         second.cancel(2);
         let _blocked = [4, 5].map(|ticket| park(&mut second, ticket, "g", "k"));
         assert_eq!(second.len(), 2);
+    }
+
+    #[test]
+    fn a_woken_client_keeps_its_place_until_it_has_a_reply() {
+        let mut waiters = Waiters::new(1, Arc::default());
+        let mut reply = park(&mut waiters, 1, "g", "k");
+        let woken = waiters.remove(1).unwrap();
+        assert!(matches!(park(&mut waiters, 2, "g", "k").try_recv(), Ok(Answer::Busy)));
+        waiters.park(woken);
+        assert!(reply.try_recv().is_err() && waiters.len() == 1);
     }
 
     #[test]

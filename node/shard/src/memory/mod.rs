@@ -1,9 +1,11 @@
 //! Node-wide accounting of the memory in client buffers, so that limits hold for many connections as well as for one.
 //!
-//! `backlog` counts the unsent replies of one connection, `budget` adds up the bookkeeping of all groups, `followers`
-//! fits it to the memory of other nodes, and `stream_cache` holds the budget for stream entries.
+//! `backlog` counts the unsent replies of one connection, and `blocked` the blocked clients of all shards. `budget` adds up
+//! the bookkeeping of all groups, `followers` fits it to the memory of other nodes, and `stream_cache` holds the budget for
+//! stream entries.
 
 pub mod backlog;
+pub(crate) mod blocked;
 pub(crate) mod budget;
 pub(crate) mod followers;
 pub(crate) mod stream_cache;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio::sync::{Notify, Semaphore};
 use weir_cluster::level::Feature;
 use weir_cluster::topology::Topology;
@@ -20,6 +20,7 @@ use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
 
 use crate::memory::REPLY_BYTES_MIN;
 use crate::memory::backlog::Reserve;
+use crate::memory::blocked::BlockedClients;
 use crate::memory::budget::NodeBookkeeping;
 
 /// The amount of memory to assume if the system does not report it.
@@ -55,7 +56,7 @@ pub(crate) struct Shared {
     /// Notified after each attempt to evict blocks, whether it succeeded or not.
     pub(crate) evicted: Notify,
     pub(crate) reply_reserve: Arc<Reserve>,
-    pub(crate) blocked_clients: Arc<AtomicUsize>,
+    pub(crate) blocked_clients: Arc<BlockedClients>,
     pub(crate) bookkeeping: Arc<NodeBookkeeping>,
     pub(crate) reads: Semaphore,
     pub(crate) prefetches: Arc<Semaphore>,

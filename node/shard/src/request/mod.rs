@@ -17,6 +17,7 @@ pub(crate) use script::ScriptRequest;
 pub use types::{Answer, Park, Pipelined, ReadMode, Unblock};
 
 use crate::memory::backlog::Backlog;
+use crate::memory::blocked::Place;
 use crate::memory::stream_cache::StreamCache;
 use crate::request::chunked_read::Reading;
 use crate::request::gate::Pass;
@@ -193,6 +194,8 @@ pub(crate) struct AnswerSender {
     pub(crate) marks: Vec<Mark>,
     /// The lease of the node that forwarded the request, if the request may take data.
     pub(crate) presence: Option<Arc<Presence>>,
+    /// Set once the request has blocked.
+    pub(crate) place: Option<Place>,
     /// The size of the node's reserve if the reply may use it, otherwise 0.
     reserve_bytes_max: usize,
 }
@@ -208,6 +211,7 @@ impl AnswerSender {
             session: None,
             marks: Vec::new(),
             presence: None,
+            place: None,
             reserve_bytes_max: 0,
         }
     }
@@ -247,6 +251,8 @@ impl AnswerSender {
     /// If `answer` is for the first chunk of a group read that has more to read, the read continues instead,
     /// and replies when it is complete.
     pub(crate) fn send(mut self, mut answer: Answer) {
+        // The client may block again as soon as it has the reply.
+        self.place = None;
         if let Some((reading, parts)) = self.reading.take().map(|reading| *reading) {
             answer = match reading.take(answer) {
                 ControlFlow::Break(whole) => whole,
