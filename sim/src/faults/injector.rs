@@ -282,6 +282,7 @@ impl Injector {
 
     /// Allows late replies just before a removed node exits, because its plain port then holds commands.
     pub(crate) fn note_removal(&self, exited: Duration) {
+        self.recorder.note_removal(exited);
         if self.forwarded {
             self.recorder.disturbed(exited.saturating_sub(REMOVAL_MAX), exited);
         }

@@ -1,6 +1,7 @@
 //! A request that its client has given up on does not undo a later write.
 //!
-//! For any client, this covers requests that waited in a frozen node. For the client library, it covers all requests.
+//! For any client, this covers requests that waited in a frozen node, and those of a revoked session. For the client
+//! library, it covers all requests.
 
 use super::{Evidence, evidence};
 

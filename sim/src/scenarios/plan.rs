@@ -181,7 +181,8 @@ impl Plan {
         ClusterConfig {
             nodes: self.nodes,
             shards: self.shards,
-            plain_port: self.crowd.needs_plain_port(),
+            plain_port: self.crowd.needs_plain_port()
+                || self.conditions.is_some_and(|world| world.load.is_some()),
             settings: self.settings.clone(),
             conditions: self.conditions,
             limits: self.limits,

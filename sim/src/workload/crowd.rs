@@ -163,6 +163,7 @@ impl Crowd {
             || self.bystanders
             || self.lists_keys
             || self.flushes
+            || self.does_chores
             || self.hoarders > 0
             || self.late_requests
             || self.queue_database > 0

@@ -37,6 +37,7 @@ const LONG_STALL_MS: u64 = 7000;
 /// The kinds of pipelines. The first ones stay within ordinary limits.
 const KINDS: u32 = 15;
 const MODEST_KINDS: u32 = 8;
+const LARGE_READS: u32 = 2;
 
 /// A command, and what it has to return unless it fails.
 type Request = (Vec<String>, Expected);
@@ -119,14 +120,14 @@ impl Hoarder {
         };
         let kinds = if self.exceeds_limits { KINDS } else { MODEST_KINDS };
         let kinds: [u32; 2] = std::array::from_fn(|_| self.me.client.rng().random_range(0..kinds));
-        let pipelines: Vec<Vec<Request>> =
+        let mut pipelines: Vec<Vec<Request>> =
             (0..count).map(|at| self.draw_pipeline(kinds[usize::from(at % 4 == 1)])).collect();
         self.me.stage.trace.line(&self.me.name, format_args!("does not read from {to} for {stall_ms} ms"));
 
         let began = self.me.stage.recorder.now();
         grid.windows.stop_reading(address, window, writer_bytes);
-        let send = async |requests: &Vec<Request>| {
-            let to = if requests.is_empty() { &idle_to } else { &to };
+        let send = async |requests: &Vec<Request>, to: &String| {
+            let to = if requests.is_empty() { &idle_to } else { to };
             let mut stream = timeout(CONNECT_MAX, dial(&grid, to)).await.ok()?.ok()?;
             let mut bytes = Vec::new();
             requests.iter().for_each(|(command, _)| encode_command(command, &mut bytes));
@@ -136,7 +137,7 @@ impl Hoarder {
             }
             Some(Connection::new(stream))
         };
-        let mut connections = join_all(pipelines.iter().map(send)).await;
+        let mut connections = join_all(pipelines.iter().map(|requests| send(requests, &to))).await;
         if self.exceeds_limits && self.me.client.rng().random_ratio(1, 5) {
             // They leave while their commands run.
             sleep(Duration::from_millis(self.me.client.rng().random_range(0..20))).await;
@@ -146,6 +147,14 @@ impl Hoarder {
             if self.me.stage.phase.get() < Phase::Heal {
                 sleep(Duration::from_millis(10)).await;
             }
+        }
+        if self.exceeds_limits && !connections.is_empty() {
+            // Another node forwards reads to one whose buffers may be used up.
+            let other = self.me.plain_address((node + 1) % self.me.stage.nodes.len());
+            let reads = self.draw_pipeline(LARGE_READS);
+            connections.push(send(&reads, &other).await);
+            pipelines.push(reads);
+            sleep(Duration::from_millis(20)).await;
         }
         grid.windows.resume_reading(address);
 
@@ -209,7 +218,7 @@ impl Hoarder {
                 (0..size)
                     .map(|_| (words(&["PING", &value[..4000]]), Expected::Text(value[..4000].to_owned()))),
             ),
-            2 => requests.extend((0..size).map(|_| large(format!("GET {tag}:string")))),
+            LARGE_READS => requests.extend((0..size).map(|_| large(format!("GET {tag}:string")))),
             3 => requests
                 .extend((0..size * 3).map(|_| large(format!("LMOVE {tag}:list {tag}:list LEFT RIGHT")))),
             4 => {
@@ -261,10 +270,11 @@ impl Hoarder {
     async fn was_disturbed(&self, began: u64) -> bool {
         let Stage { recorder, phase, .. } = &self.me.stage;
         let (now, end) = (recorder.now(), Instant::now() + REMOVAL_MAX);
-        while !recorder.was_disturbed(began, now) && phase.get() < Phase::Heal && Instant::now() < end {
+        let was_disturbed = || recorder.was_disturbed(began, now) || recorder.was_held(began, now);
+        while !was_disturbed() && phase.get() < Phase::Heal && Instant::now() < end {
             sleep(Duration::from_millis(10)).await;
         }
-        recorder.was_disturbed(began, now)
+        was_disturbed()
     }
 
     async fn check(

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use rand::Rng;
 use tokio::time::sleep;
-use weir_client::{Client, Options};
+use weir_checker::reply::Fate;
+use weir_client::{Client, Options, key_slot};
 use weir_env::Env;
 use weir_resp::Value;
 
-use super::{Phase, Stage, Worker, words};
+use super::{Phase, Stage, Worker, command, values, words};
 use crate::{
     invariants::late_requests_change_nothing,
     world::{pick, sickness::Sickness},
@@ -52,6 +54,39 @@ pub(super) async fn abandon_in_frozen_node(mut me: Worker, node: usize) {
         judge(&me.stage, &key, 2, read);
         me.stage.recorder.count_events("writes abandoned in frozen nodes", 1);
     }
+}
+
+/// A client revokes its session while its blocking pop is on its way, and then pushes an element. That must stay in the list.
+pub(super) async fn revoke_pops(mut me: Worker) {
+    let mut popper = Worker::new(&me.stage, me.number);
+    while me.again().await && me.again().await {
+        let node = me.client.rng().random_range(0..me.stage.nodes.len());
+        popper.use_plain_ports(|index| index == node, TIMEOUT);
+        popper.client.recorder = None;
+        let key =
+            format!("{{{}}}:revoked{}", pick(me.client.rng(), &me.stage.keys), me.stage.recorder.token());
+        let Fate::Done(session) = popper.client.attempt(&key, &["CLIENT", "SESSION"]).await else { continue };
+        let session = values::text(&session).unwrap_or_default();
+        // The write ahead of the pop delays it.
+        let pipeline = [command(&format!("SET {key}:ahead 1 PX 100")), command(&format!("BLPOP {key} 0"))];
+        tokio::join!(
+            popper.client.pipeline(&key, &pipeline, |_, _| {}),
+            revoke_and_push(&mut me, session, &key)
+        );
+    }
+}
+
+async fn revoke_and_push(me: &mut Worker, session: &str, key: &str) -> Option<()> {
+    let micros = 1000 << me.client.rng().random_range(0..6);
+    sleep(Duration::from_micros(me.client.rng().random_range(0..micros))).await;
+    // It is refused below format level 10.
+    let revoke = command(&format!("CLIENT REVOKE {session} {}", key_slot(key)));
+    let Fate::Done(_) = me.client.attempt(key, &revoke).await else { return None };
+    me.try_command(key, &format!("RPUSH {key} 1")).await?;
+    let popped = me.try_command(key, &format!("LPOP {key}")).await?;
+    judge(&me.stage, key, 1, values::parse(&popped));
+    me.stage.recorder.count_events("revoked pops", 1);
+    Some(())
 }
 
 /// The client library sets a key of each shard to rising numbers, and reads it back.

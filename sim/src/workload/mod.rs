@@ -326,6 +326,9 @@ impl Stage {
             workers.push(spawn_local(chores::run_on_followers(worker())));
             workers.push(spawn_local(chores::read_expiring_keys(worker())));
         }
+        if crowd.does_chores && !crowd.flushes {
+            workers.push(spawn_local(late_requests::revoke_pops(worker())));
+        }
         if crowd.writes_bulk {
             workers.push(spawn_local(bulk::run(worker())));
         }

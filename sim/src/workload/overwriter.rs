@@ -44,6 +44,10 @@ pub(super) async fn run(mut me: Worker, load: Load, tag: String) {
         versions.push(version);
         sleep_until(next).await;
     }
+    if me.client.rng().random() {
+        // A forwarded reply has to cross the link between two nodes.
+        me.use_plain_ports(|_| true, me.client.patience);
+    }
     for (key, versions) in possible {
         let reply = me.client.insist(&key, &words(&["GET", &key])).await;
         let found = reply.as_ref().ok().and_then(|reply| reply.bytes());

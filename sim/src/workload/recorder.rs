@@ -46,6 +46,8 @@ struct Inner {
     leases: Vec<Lease>,
     journals: BTreeMap<String, Journal>,
     violations: Vec<Violation>,
+    /// When removed nodes exited, in microseconds.
+    removals: Vec<u64>,
     events: BTreeMap<String, u64>,
     transient_error: Option<String>,
     tokens: u64,
@@ -189,6 +191,15 @@ impl Recorder {
         let history = &lock(&self.inner).history;
         history.disturbances.iter().any(|fault| fault.to >= from && fault.from <= to)
             || history.outages.iter().any(|outage| outage.to >= from && outage.from <= to)
+    }
+
+    pub(crate) fn note_removal(&self, exited: Duration) {
+        lock(&self.inner).removals.push(micros(exited));
+    }
+
+    /// Whether the plain port of a removed node may have held commands between these times.
+    pub(crate) fn was_held(&self, from: u64, to: u64) -> bool {
+        lock(&self.inner).removals.iter().any(|exited| (from..=to + micros(REMOVAL_MAX)).contains(exited))
     }
 
     pub(crate) fn outage(&self, node: usize, from: Duration, to: Duration) {

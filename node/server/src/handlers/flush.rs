@@ -10,8 +10,8 @@ use std::time::Duration;
 use weir_cluster::ShardId;
 use weir_command::error;
 use weir_command::errors::{BUSY, DISK_FULL, UNKNOWN};
-use weir_env::mark;
 use weir_env::time::Instant;
+use weir_env::{mark, thresholds};
 use weir_shard::{Answer, ShardHandle};
 use weir_stream::{Cause, Command, Refusal, Reply};
 
@@ -43,7 +43,7 @@ pub(super) enum FlushError {
 /// Empties database 0, or `all` databases, with one log entry in each shard that this node leads.
 pub(super) async fn flush(node: &Node, all: bool, session: Option<&Binding>) -> (Reply, Written) {
     let command = if all { Command::FlushAll } else { Command::Flush };
-    let until = Instant::now() + node.router.hold_max();
+    let until = deadline(node);
     let led: Vec<ShardHandle> = node.shards.all().into_iter().filter(is_leader).collect();
     if let Err(failure) = check_session(node, session, led.iter().map(ShardHandle::id)) {
         return (error(failure.to_string()), Written::default());
@@ -90,6 +90,11 @@ pub(super) async fn flush(node: &Node, all: bool, session: Option<&Binding>) -> 
         Err(failure) => Some(failure.to_string()),
     };
     (refusal.map_or(Reply::Ok, error), written)
+}
+
+/// When a flush that begins now stops waiting for leaders and for handovers of slots.
+pub(super) fn deadline(node: &Node) -> Instant {
+    Instant::now() + thresholds::timeout("flush", node.router.hold_max())
 }
 
 /// Refuses a session that has ended for one of the shards. Otherwise the others would be flushed, and the outcome be unknown.

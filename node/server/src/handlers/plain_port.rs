@@ -2,7 +2,7 @@
 //! nodes.
 
 use super::cluster::scope::{Scope, read_replica};
-use super::flush::{FlushError, check_session, combined_outcome, is_refused, no_leader};
+use super::flush::{self, FlushError, check_session, combined_outcome, is_refused, no_leader};
 use crate::client::binding::Binding;
 use crate::node::Node;
 use crate::routing::forward::{Forwarded, Tried};
@@ -137,7 +137,7 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool, session: Option<&Binding>
     if let Err(failure) = check_session(node, session, owners(node)) {
         return (error(failure.to_string()), Written::default());
     }
-    let until = Instant::now() + node.router.hold_max();
+    let until = flush::deadline(node);
     let reports_slots = node.topology.map().level().has(Feature::DataMovement);
     let transfer = if all { Transfer::FlushAll } else { Transfer::Flush };
     let command = if reports_slots { Command::Transfer(transfer) } else { Command::Flush };

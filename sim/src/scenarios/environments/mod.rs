@@ -187,7 +187,7 @@ static SLOW_JOIN: Environment = environment(2, |plan, rng| {
 /// The clients stop early, and the nodes have time for the work that waits for a quiet period.
 static QUIET_END: Environment = environment(2, |plan, rng| {
     (plan.crowd.writes_bulk, plan.crowd.trimmers, plan.crowd.pause_ms_max) = (true, 2, 30);
-    (plan.calls_max, plan.work_ms, plan.halvings) = (Some(rng.random_range(50..300)), 18_000, 8);
+    (plan.calls_max, plan.work_ms, plan.halvings) = (Some(rng.random_range(50..300)), 28_000, 8);
     plan.set("stream-node-max-entries", rng.random_range(2..=BLOCK_ENTRIES_MAX));
     plan.set("snapshot-log-bytes", pick(rng, &["32kb", "64mb"]));
 })

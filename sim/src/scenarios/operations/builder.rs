@@ -186,6 +186,7 @@ impl<'a> Builder<'a> {
         self.arm(ENTER);
         self.arm(GROW);
         let join = new >= self.plan.nodes || self.chance(0.5);
+        self.slow_down(0.4);
         self.push(Action::Replace { old, new, join });
     }
 }

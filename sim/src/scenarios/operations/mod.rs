@@ -81,7 +81,7 @@ pub(super) static REMOVE_DEAD: Operation = membership(1, remove::dead).nodes(4..
 pub(super) static LEAVE_AND_RETURN: Operation =
     membership(1, remove::leave_and_return).nodes(4..=4).bears(&[DeferredSyncs]);
 static LEAVE_AND_RETURN_UNSEEN: Operation =
-    membership(1, remove::leave_and_return_unseen).nodes(4..=4).shards(1..=1);
+    membership(2, remove::leave_and_return_unseen).nodes(4..=4).shards(1..=1);
 pub(super) static EXCHANGE_PEERS: Operation = membership(1, remove::while_one_is_down).nodes(3..=3);
 
 pub(super) static REPLACE: Operation = membership(3, replace::add).nodes(3..=9);

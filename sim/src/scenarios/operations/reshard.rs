@@ -62,9 +62,15 @@ pub(in crate::scenarios) fn lose_power_in_unsynced_handover(plan: &mut Plan, rng
     script.converge();
 }
 
-/// Moves slots, with a handover that outlasts the time for which commands wait.
+/// Moves slots, with handovers that outlast the time for which commands wait. The first two meet only a slow network.
 pub(in crate::scenarios) fn move_slots_slowly(plan: &mut Plan, rng: &mut StdRng) {
     let script = &mut Builder::new(plan, rng, false);
+    for to in [1, 0] {
+        script.slow_down(0.8);
+        let options = MoveOptions { accept_crossslot_errors: true, ..MoveOptions::default() };
+        script.push(Action::Command(Operation::MoveSlots { slots: vec![(0, 0)], to: Some(to), options }));
+        script.converge();
+    }
     let (effect, ms) =
         (Effect::Partition(Loss::draw(script.rng)), script.rng.random_range(500..FAULT_MS_MAX));
     let target = *pick(script.rng, &[Target::Subject, Target::MetaLeader, Target::Leader]);
