@@ -3,27 +3,27 @@
 //! openraft fixes its timeouts when it starts, so its timer is off and this module decides when to campaign and
 //! whether a leader is still alive. Terms, votes and the comparison of logs remain openraft's.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use openraft::RaftState;
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
+use openraft::{BasicNode, EntryPayload, RaftState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Status;
 use weir_env::Rng;
 use weir_env::mark;
 use weir_env::time::{Instant, timeout_at};
-use weir_store::GroupId;
+use weir_store::{GroupId, LogPosition};
 
 use crate::apply::{Raft, inspect};
 use crate::election::lease::{ELECTION_STEP, Lease};
 use crate::election::lost_tail::LostTail;
 use crate::planted;
-use crate::protocol::types::{LogId, TypeConfig, Vote, VoteRequest};
+use crate::protocol::types::{AppendRequest, Entry, LogId, TypeConfig, Vote, VoteRequest, log_id};
 use crate::protocol::wire::mirror;
 use crate::transport::grpc::method;
 use crate::{Error, GroupStatus, NodeId};
@@ -52,6 +52,8 @@ pub(crate) struct Elector {
     pub(crate) rivals: Mutex<Rivals>,
     /// The leader against which this replica last campaigned, and the term of that campaign.
     pub(crate) challenged: Mutex<Option<(FailedLeader, u64)>>,
+    /// The contents of the first log entry, if this replica is among those members.
+    pub(crate) first_members: OnceLock<BTreeMap<NodeId, BasicNode>>,
 }
 
 /// A leader that was replaced without having handed over.
@@ -297,10 +299,29 @@ impl Elector {
     /// Handles a vote request.
     pub(crate) async fn vote(&self, request: VoteRequest) -> Result<VoteResponse, Status> {
         self.lost_tail.may_elect(request.last_log_id.as_ref()).map_err(unavailable)?;
+        self.store_first_entry(request.vote.leader_id.voted_for).await.map_err(unavailable)?;
         let current = self.ballot().await.map_err(unavailable)?.vote;
         let has_expired = !self.leads() && self.lease.leader_until() < Some(Instant::now());
         let released = (request.is_transfer || has_expired).then_some(current);
         self.submit_vote(request, released).await.map_err(unavailable)
+    }
+
+    /// A replica that has voted can no longer initialize itself, and without a log it knows no voters. If `candidate` then
+    /// died, nobody would ever campaign. So this stores the first entry as if the candidate had sent it in term 0.
+    async fn store_first_entry(&self, candidate: NodeId) -> Result<(), Error> {
+        let Some(members) = self.first_members.get() else { return Ok(()) };
+        let ballot = self.ballot().await?;
+        if ballot.last.is_some() || ballot.vote.leader_id.term > 0 {
+            return Ok(());
+        }
+        let payload = EntryPayload::Membership(members.clone().into());
+        let request = AppendRequest {
+            vote: Vote::new_committed(0, candidate),
+            prev_log_id: None,
+            entries: vec![Entry { log_id: log_id(LogPosition::new(0, 0)), payload }],
+            leader_commit: None,
+        };
+        self.raft.append_entries(request).await.map(drop).map_err(stopped)
     }
 
     /// Passes a vote request to openraft, which ignores the lease of the leader with the vote `released`.

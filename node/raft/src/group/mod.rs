@@ -111,15 +111,19 @@ impl Group {
         self.0.id
     }
 
+    /// Names the `members` with which another replica is about to [initialize](Group::initialize) the group. This one can then
+    /// take over, should that replica fail during its first election.
+    pub fn expect_members(&self, members: BTreeMap<NodeId, String>) {
+        self.0.elector.first_members.get_or_init(|| as_nodes(members));
+    }
+
     /// Bootstraps the group with `members`, which maps node numbers to peer addresses. It is safe for every member to
     /// call this with the same list. Does nothing if the group is already initialized.
     ///
     /// # Errors
     /// [`Error::Invalid`] if this node is not in the list, and [`Error::Stopped`] if the group has stopped.
     pub async fn initialize(&self, members: BTreeMap<NodeId, String>) -> Result<(), Error> {
-        let members: BTreeMap<_, _> =
-            members.into_iter().map(|(node, addr)| (node, BasicNode { addr })).collect();
-        match self.0.raft.initialize(members).await {
+        match self.0.raft.initialize(as_nodes(members)).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error)) => Err(Error::Invalid(error.to_string())),
             Err(RaftError::Fatal(fatal)) => Err(Error::Stopped(fatal.to_string())),
@@ -477,4 +481,8 @@ impl PendingRequests {
             machine.settle(nonce, outcome);
         }
     }
+}
+
+fn as_nodes(members: BTreeMap<NodeId, String>) -> BTreeMap<NodeId, BasicNode> {
+    members.into_iter().map(|(node, addr)| (node, BasicNode { addr })).collect()
 }

@@ -184,6 +184,7 @@ impl Group {
         let (contact, last_tick) = (Arc::new(Contact::default()), Arc::new(Mutex::new(Instant::now())));
         let elector = Arc::new(Elector {
             challenged: Mutex::default(),
+            first_members: std::sync::OnceLock::new(),
             group: id,
             me,
             raft: raft.clone(),

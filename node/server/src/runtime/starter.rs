@@ -190,6 +190,7 @@ impl Starter {
         }
         let rank = replicas.iter().position(|n| *n == self.me).unwrap_or(0) as u32;
         let wait = 4 * rank * Duration::from_millis(self.config.election_timeout_ms_max);
+        group.expect_members(members.clone());
         let group = group.clone();
         stop.run(&self.env, "first members", async move {
             let mut status = group.status();
