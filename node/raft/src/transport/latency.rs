@@ -179,6 +179,8 @@ pub(crate) struct Path {
     wrote_at: Mutex<Instant>,
     /// When the peer last reported that entries are arriving. `None` if it sends no progress frames.
     progress_at: Mutex<Option<Instant>>,
+    /// When it last reported that on any connection, or the current backlog began.
+    moved_at: Mutex<Instant>,
     lost_at: Mutex<Option<Instant>>,
     /// Notified when the connection for small calls is closed or reset.
     pub(crate) closed: Notify,
@@ -198,6 +200,7 @@ impl Path {
             unacknowledged: AtomicUsize::new(0),
             wrote_at: Mutex::new(Instant::now()),
             progress_at: Mutex::default(),
+            moved_at: Mutex::new(Instant::now()),
             lost_at: Mutex::default(),
             closed: Notify::new(),
         })
@@ -292,7 +295,10 @@ impl Path {
 
     /// Counts `bytes` as in flight to the peer until the guard is dropped.
     pub(crate) fn sending(self: &Arc<Self>, bytes: usize) -> Sending {
-        self.unacknowledged.fetch_add(bytes, Ordering::Relaxed);
+        let before = self.unacknowledged.fetch_add(bytes, Ordering::Relaxed);
+        if (before..before + bytes).contains(&RATE_MIN) {
+            *self.moved_at.lock() = Instant::now();
+        }
         Sending { path: self.clone(), bytes }
     }
 
@@ -319,9 +325,13 @@ impl Path {
         *progress_at = reports.then(|| progress_at.unwrap_or_else(Instant::now));
     }
 
-    /// A progress frame was received on the connection for entries.
-    pub(crate) fn entries_arrived(&self) {
-        *self.progress_at.lock() = Some(Instant::now());
+    /// A progress frame was received.
+    pub(crate) fn bytes_arrived(&self, are_entries: bool) {
+        let now = Instant::now();
+        *self.moved_at.lock() = now;
+        if are_entries {
+            *self.progress_at.lock() = Some(now);
+        }
     }
 
     /// Like [`Path::backlog`], but zero once entries have stopped arriving and the peer has had the time to store them.
@@ -339,9 +349,19 @@ impl Path {
 
     /// Slack for the reply to a small request.
     pub(crate) fn reply_slack(&self) -> Duration {
+        let queued = self.outbound_delay().max(self.local.queue_delay());
+        excess(self.round_trip()) * 4 + queued + self.local.peers_busy()
+    }
+
+    /// How long a small request may queue behind the bytes in flight. Those also pile up in front of a link that is cut, but
+    /// then none of them arrive.
+    fn outbound_delay(&self) -> Duration {
         // Most of a backlog waits in its own socket, where it delays no other connection.
-        let outbound = (self.backlog() / 8).min(QUEUE_DELAY_MAX);
-        excess(self.round_trip()) * 4 + outbound.max(self.local.queue_delay()) + self.local.peers_busy()
+        let delay = (self.backlog() / 8).min(QUEUE_DELAY_MAX);
+        let has_stopped = || {
+            self.reports_progress() && self.moved_at.lock().elapsed() > MOVING_FOR + self.heartbeat_slack()
+        };
+        if delay.is_zero() || has_stopped() { Duration::ZERO } else { delay }
     }
 }
 
@@ -421,5 +441,18 @@ mod tests {
         assert_eq!((path.reply_slack(), path.heartbeat_slack()), (QUEUE_DELAY_MAX, Duration::ZERO));
         drop(sending);
         assert_eq!(path.reply_slack(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bytes_in_flight_extend_replies_only_while_they_arrive() {
+        let path = Path::new("2".into(), Arc::default());
+        path.set_reports_progress(true);
+        weir_env::time::sleep(MOVING_FOR * 2).await;
+        let _sending = path.sending(8 << 20);
+        assert_eq!(path.reply_slack(), QUEUE_DELAY_MAX, "the first report is not due yet");
+        weir_env::time::sleep(MOVING_FOR * 2).await;
+        assert_eq!(path.reply_slack(), Duration::ZERO);
+        path.bytes_arrived(false);
+        assert_eq!(path.reply_slack(), QUEUE_DELAY_MAX);
     }
 }

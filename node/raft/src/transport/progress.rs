@@ -159,8 +159,8 @@ impl Scanner {
         if self.frames == 2 {
             // Each connection decides again, because the peer may have been rolled back to an older release.
             self.path.set_reports_progress(is_progress);
-        } else if is_progress && self.carries_entries {
-            self.path.entries_arrived();
+        } else if is_progress {
+            self.path.bytes_arrived(self.carries_entries);
         }
     }
 }
