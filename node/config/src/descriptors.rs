@@ -38,7 +38,7 @@ impl Budget {
         // Below the admin server's own limit, at which it would stop accepting.
         let admin = (total / 32).clamp(4, 60);
         let (peer, refusals) = (links + admin, admin / 4);
-        let files = (total / 16).clamp(16, 256) + PER_SHARD * replicas_reserved(config);
+        let files = (total / 16).clamp(24, 256) + PER_SHARD * replicas_reserved(config);
         let optional = [config.replica_port, config.tls_replica_port, config.sentinel_port];
         let optional = optional.iter().filter(|port| **port != 0).count();
         let ports = LISTENERS + CLIENT_PORTS * refusals + optional * (2 + refusals);

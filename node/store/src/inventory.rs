@@ -24,6 +24,7 @@ impl Writer {
             inventory.segments.entry(*number).or_insert_with(|| self.shared.file_len(*number).unwrap_or(0));
         }
         *self.shared.inventory.lock() = inventory;
+        self.shared.readers.keep_open(self.segments.keys().copied());
     }
 
     /// Makes room for `bytes` in a tail whose file was removed, and returns whether it did. No recovery will read that

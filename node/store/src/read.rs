@@ -20,7 +20,7 @@ use crate::segment;
 const GAP_BYTES_MAX: u64 = 16 << 10;
 
 /// Most segment files kept open for reading.
-const OPEN_FILES_MAX: usize = 8;
+const OPEN_FILES_MAX: usize = 16;
 
 /// Runs `job` on a thread that may block, and returns its result.
 pub(crate) async fn off_thread<R: Send + 'static>(
@@ -48,10 +48,14 @@ impl Readers {
         self.dir.join(segment::name(u64::from(segment)))
     }
 
-    /// Closes a segment file that is about to be deleted.
-    pub(crate) fn forget(&self, segment: u64) {
-        if let Ok(segment) = u32::try_from(segment) {
-            self.open.lock().remove(&segment);
+    /// Closes all files but those of the newest `segments`, and opens those. They then stay readable if someone removes them. A
+    /// failed read would stop the node, whose memory may be the last copy.
+    pub(crate) fn keep_open(&self, segments: impl DoubleEndedIterator<Item = u64>) {
+        let newest: Vec<u32> = segments.rev().take(OPEN_FILES_MAX).flat_map(u32::try_from).collect();
+        self.open.lock().retain(|segment, _| newest.contains(segment));
+        for segment in newest {
+            // A read tries again, and reports the error.
+            let _ = self.file(segment);
         }
     }
 
@@ -59,28 +63,24 @@ impl Readers {
         self.reads.load(Ordering::Relaxed)
     }
 
-    fn read(&self, segment: u32, out: &mut [u8], offset: u64) -> Result<(), Error> {
+    fn file(&self, segment: u32) -> Result<Arc<dyn File>, Error> {
+        if let Some(file) = self.open.lock().get(&segment) {
+            return Ok(file.clone());
+        }
         let path = self.path(segment);
-        let known = self.open.lock().get(&segment).cloned();
-        let file = match known {
-            Some(file) => file,
-            None => {
-                let file: Arc<dyn File> = self
-                    .env
-                    .disk
-                    .open(&path, OpenMode::Read)
-                    .map_err(|e| Error::io("open", &path, e))?
-                    .into();
-                let mut open = self.open.lock();
-                if open.len() >= OPEN_FILES_MAX {
-                    mark!("too many open segments");
-                    open.pop_first();
-                }
-                open.entry(segment).or_insert(file).clone()
-            }
-        };
+        let file = self.env.disk.open(&path, OpenMode::Read).map_err(|e| Error::io("open", &path, e))?;
+        let mut open = self.open.lock();
+        if open.len() >= OPEN_FILES_MAX {
+            mark!("too many open segments");
+            open.pop_first();
+        }
+        Ok(open.entry(segment).or_insert(file.into()).clone())
+    }
+
+    fn read(&self, segment: u32, out: &mut [u8], offset: u64) -> Result<(), Error> {
+        let file = self.file(segment)?;
         self.reads.fetch_add(1, Ordering::Relaxed);
-        file.read_exact_at(out, offset).map_err(|e| Error::io("read", &path, e))
+        file.read_exact_at(out, offset).map_err(|e| Error::io("read", &self.path(segment), e))
     }
 
     /// Reads the records of entries that are in one segment, each at its location, in order.

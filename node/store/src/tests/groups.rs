@@ -92,3 +92,15 @@ async fn a_reader_finds_the_entries_without_writing() {
     assert_eq!(reader.read(KEPT, 0..20, usize::MAX).unwrap(), written);
     assert_eq!((disk.syncs(), disk.used()), before);
 }
+
+#[tokio::test]
+async fn entries_stay_readable_after_the_directory_is_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = crate::WalOptions { cache_bytes: 0, spare_segments: 0, ..options(Durability::Os) };
+    let wal = Wal::open(&weir_env::Env::system(), dir.path(), options).await.unwrap();
+    for index in 0..10 {
+        append(&wal.group(KEPT), entries(KEPT, 1, index, index, 1000)).await.unwrap().unwrap();
+    }
+    std::fs::remove_dir_all(dir.path()).unwrap();
+    assert_eq!(wal.group(KEPT).read(0..10, usize::MAX).await.unwrap(), entries(KEPT, 1, 0, 9, 1000));
+}

@@ -72,7 +72,6 @@ impl Writer {
         self.sync_if_dirty()?;
         for (number, _) in &dead {
             self.segments.remove(number);
-            self.shared.readers.forget(*number);
         }
         self.update_inventory();
         let turn = self.shared.spares.claim_drop(dead.iter().map(|(_, info)| info.capacity).sum());
@@ -118,7 +117,8 @@ impl Writer {
             self.reclaim.moving = None;
             return Ok(true);
         }
-        if !self.has_room_to_copy(bytes as u64) {
+        // Once the files have been removed, a copy has no value, and the segment may be unreadable.
+        if !self.has_room_to_copy(bytes as u64) || self.shared.missing_segment(1).is_some() {
             self.reclaim.moving = None;
             return Ok(false);
         }
