@@ -209,7 +209,8 @@ impl Member {
         stored_version: Option<u64>,
     ) -> Result<Metadata, Error> {
         let Member { env, config, dir, peers, registry, rpc, .. } = self;
-        let (map_sender, maps) = channel(starter.cached_map(identity));
+        let cached = starter.cached_map(identity);
+        let (map_sender, maps) = channel(cached.clone());
         let first_voters = bootstrap_map.as_ref().map(|map| map.voters(META)).unwrap_or_default();
         let meta = starter
             .meta_group(MetaMachine::new(map_sender.clone()), first_voters.iter().copied().collect())
@@ -233,7 +234,12 @@ impl Member {
         });
         let _ = rpc.membership.set(membership.clone());
         let users = Arc::new(Directory::new(config.requirepass.get()));
-        if stored_version.is_none() && maps.borrow().epoch == 0 {
+        if cached.epoch > 0 {
+            // The map may be too old to start with. If all peers have been replaced, the new ones must be able to introduce
+            // themselves before they can send a current one.
+            users.set(&cached.users);
+            credentials::update(peers, &cached, &users);
+        } else if stored_version.is_none() && maps.borrow().epoch == 0 {
             // The other initial members may need this node's reply before there can be a first map.
             credentials::update(peers, &ClusterMap::default(), &users);
         }
