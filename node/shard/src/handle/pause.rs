@@ -16,7 +16,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(10);
 pub struct WritePause {
     shard: ShardHandle,
     term: u64,
-    index: u64,
+    version: u64,
     _guard: OwnedMutexGuard<()>,
 }
 
@@ -32,8 +32,8 @@ impl ShardHandle {
             let _ = timeout!(DRAIN_POLL, applied.changed()).await;
         }
         let term = core.status.term();
-        let (index, machine) = clone_state(core);
-        self.serving().then(|| (WritePause { shard: self.clone(), term, index, _guard: guard }, machine))
+        let (version, machine) = with_version(core, Machine::clone);
+        self.serving().then(|| (WritePause { shard: self.clone(), term, version, _guard: guard }, machine))
     }
 
     /// Clones a state that includes every write acknowledged so far. `None` if this replica does not lead.
@@ -52,11 +52,12 @@ impl WritePause {
         let core = &self.shard.0.core;
         self.shard.confirm_leadership().await
             && core.status.term() == self.term
-            && core.applied.capture.index() == self.index
+            && with_version(core, |_| ()).0 == self.version
     }
 }
 
-fn clone_state(core: &Core) -> (u64, Machine) {
+/// The markers of checksums bypass a pause, but they do not change the version.
+fn with_version<T>(core: &Core, look: impl FnOnce(&Machine) -> T) -> (u64, T) {
     let state = core.lock();
-    (core.applied.capture.index(), state.machine.clone())
+    (core.applied.capture.version(), look(&state.machine))
 }

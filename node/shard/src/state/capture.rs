@@ -26,6 +26,7 @@ pub(crate) struct Captured {
 #[derive(Default)]
 pub(crate) struct Capture {
     index: AtomicU64,
+    markers: AtomicU64,
     subscriber: Mutex<Option<mpsc::Sender<Captured>>>,
 }
 
@@ -40,8 +41,14 @@ impl Capture {
         self.index.load(Ordering::Relaxed)
     }
 
+    /// Returns a number that grows with every entry except markers.
+    pub(crate) fn version(&self) -> u64 {
+        self.index() - self.markers.load(Ordering::Relaxed)
+    }
+
     /// Sends the subscriber a clone of the state. Call it after applying a marker.
     pub(crate) fn mark(&self, machine: &Machine) {
+        self.markers.fetch_add(1, Ordering::Relaxed);
         if let Some(subscriber) = &*self.subscriber.lock()
             && let Ok(permit) = subscriber.try_reserve()
         {
