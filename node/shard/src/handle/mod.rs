@@ -480,8 +480,8 @@ impl ShardHandle {
     /// Waits until `wanted` voters other than this node have stored the log entry at `index`, for WAIT. In
     /// the `always` durability mode, they must have it on disk. In other modes, memory is enough.
     ///
-    /// Returns early if `end` completes or this node loses leadership. The result is the highest number of
-    /// such voters that this node saw as the leader.
+    /// Returns early if `end` completes or this node loses leadership. The result is the last number of
+    /// such voters that this node saw as the leader. An earlier one may include a voter that has since deleted its replica.
     pub async fn wait_replicas(&self, index: u64, wanted: usize, end: impl Future<Output = ()>) -> usize {
         let group = &self.0.group;
         let mut progress = group.matched_changed();
@@ -500,7 +500,10 @@ impl ShardHandle {
                         group.has_files(*node) && planted::replica_has_write(*matched >= index)
                     })
                     .count();
-                confirmed = confirmed.max(planted::wait_count(holding));
+                // The list is cleared when the leadership ends.
+                let is_cleared = others.is_empty() && status.borrow().voters.len() > 1;
+                let floor = if is_cleared { confirmed } else { 0 };
+                confirmed = floor.max(planted::wait_count(holding));
             }
             if confirmed >= wanted || !leads {
                 return confirmed;
