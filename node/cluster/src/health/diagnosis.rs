@@ -130,8 +130,8 @@ pub struct Diagnosis {
     down_at: BTreeMap<NodeId, Instant>,
     /// When each node last had [`Symptom::SlowReplies`].
     slow_at: BTreeMap<NodeId, Instant>,
-    /// Since when all links of this node have been late, while no node has had that symptom.
-    all_late_since: Option<Instant>,
+    /// Since when half of the links of this node have been late, while no node has had that symptom.
+    late_since: Option<Instant>,
 }
 
 impl Diagnosis {
@@ -170,11 +170,13 @@ impl Diagnosis {
     /// Whether the links of `me` should forget their best round trips. Peers that restart do so anyway, and this node would
     /// then be the only one with late links.
     pub fn has_network_changed(&mut self, evidence: &Evidence<'_>, me: NodeId, now: Instant) -> bool {
-        let is_late = |peer| evidence.reports.get(&me).is_some_and(|own| own.late_links.contains_key(peer));
-        let mut peers = evidence.heard.iter().filter(|node| **node != me).peekable();
-        let are_all_late = self.slow_at.is_empty() && peers.peek().is_some() && peers.all(is_late);
-        self.all_late_since = are_all_late.then(|| self.all_late_since.unwrap_or(now));
-        self.all_late_since.take_if(|since| now >= *since + NETWORK_CHANGED_AFTER).is_some()
+        let peers = || evidence.heard.iter().filter(|node| **node != me);
+        let own = evidence.reports.get(&me);
+        let late = peers().filter(|peer| own.is_some_and(|own| own.late_links.contains_key(peer))).count();
+        // As many as it takes to blame this node.
+        let are_late = self.slow_at.is_empty() && late > 1 && late * 2 >= peers().count();
+        self.late_since = are_late.then(|| self.late_since.unwrap_or(now));
+        self.late_since.take_if(|since| now >= *since + NETWORK_CHANGED_AFTER).is_some()
     }
 
     fn current(

@@ -69,7 +69,7 @@ impl Monitor {
         let evidence = self.topology.evidence(&view.map, latency);
         let symptoms = self.diagnosis.update(&evidence, latency, now);
         if self.diagnosis.has_network_changed(&evidence, view.me, now) {
-            tracing::info!("round trips to all peers have grown; treating them as normal from now on");
+            tracing::info!("round trips to peers have grown; treating them as normal from now on");
             self.peers.forget_link_speeds();
         }
         self.peers.set_nodes_without_files(evidence.without_files.clone());

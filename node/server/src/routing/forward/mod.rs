@@ -284,6 +284,7 @@ impl Forwarder {
     ) -> Result<Answer, Redirect> {
         let (mut lost_leaders, mut returns, started) = (0, 0, Instant::now());
         let until_max = if until > Instant::now() { until + self.write_timeout() } else { until };
+        let mut hold = (until > started).then(|| self.router.hold_max());
         let mut successors = successors::Successors::of(self, shard);
         loop {
             let (mut changed, began) = (self.router.topology.changed(), Instant::now());
@@ -302,6 +303,11 @@ impl Forwarder {
             {
                 lost_leaders += 1;
                 until += began.elapsed();
+            }
+            if let Some(hold) = &mut hold {
+                // A link that has just become slow is measured only while the command waits.
+                let growth = self.router.hold_max().saturating_sub(*hold);
+                (until, *hold) = (until + growth, *hold + growth);
             }
             if self.router.awaits_sick_leader(shard) {
                 until = until.max(until_max.min(Instant::now() + self.router.hold_max()));
