@@ -13,12 +13,13 @@ pub(crate) fn check(history: &History) -> Result<(), Evidence> {
         let due_ms =
             history.commits_of(index).next().zip(failure.delay_ms).map_or(0, |(at_ms, ms)| at_ms + ms);
         // A replay is due at once, and has no error text.
-        for failed in
-            failure.attempts.iter().filter(|one| !history.letters.contains(&(one.job, failure.error)))
-        {
+        let is_kept =
+            |error: Option<u64>| error == failure.error || history.is_memory_short && error.is_none();
+        let is_dead = |job| history.letters.iter().any(|(dead, error)| *dead == job && is_kept(*error));
+        for failed in failure.attempts.iter().filter(|one| !is_dead(one.job)) {
             let later = history.attempts_after(failure.step, failed.receipt).map(|(_, attempt)| attempt);
             let Some(next) = later.min_by_key(|attempt| attempt.receipt) else { continue };
-            if next.error != failure.error {
+            if !is_kept(next.error) {
                 return Err(evidence!(
                     "the error of request {index} reached neither a dead letter nor {next:?}"
                 ));

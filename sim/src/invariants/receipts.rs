@@ -115,6 +115,8 @@ pub(crate) struct History {
     pub(crate) deliveries_max: [u64; STEPS],
     /// Whether the workers use AHEAD and RUN.
     pub(crate) has_runs: bool,
+    /// Whether the nodes may run out of memory, and then drop error texts.
+    pub(crate) is_memory_short: bool,
     pub(crate) jobs: Vec<Job>,
     /// In the order of their replies.
     pub(crate) takes: Vec<Take>,

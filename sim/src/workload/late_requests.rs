@@ -56,36 +56,38 @@ pub(super) async fn abandon_in_frozen_node(mut me: Worker, node: usize) {
     }
 }
 
-/// A client revokes its session while its blocking pop is on its way, and then pushes an element. That must stay in the list.
-pub(super) async fn revoke_pops(mut me: Worker) {
-    let mut popper = Worker::new(&me.stage, me.number);
+/// A client revokes its session while its blocking group read is on its way, and then adds an entry. That must stay undelivered.
+pub(super) async fn revoke_reads(mut me: Worker) {
+    let mut reader = Worker::new(&me.stage, me.number);
     while me.again().await && me.again().await {
         let node = me.client.rng().random_range(0..me.stage.nodes.len());
-        popper.use_plain_ports(|index| index == node, TIMEOUT);
-        popper.client.recorder = None;
+        reader.use_plain_ports(|index| index == node, TIMEOUT);
         let key =
             format!("{{{}}}:revoked{}", pick(me.client.rng(), &me.stage.keys), me.stage.recorder.token());
-        let Fate::Done(session) = popper.client.attempt(&key, &["CLIENT", "SESSION"]).await else { continue };
+        if me.try_command(&key, &format!("XGROUP CREATE {key} g 0 MKSTREAM")).await.is_none() {
+            continue;
+        }
+        let Fate::Done(session) = reader.client.attempt(&key, &["CLIENT", "SESSION"]).await else { continue };
         let session = values::text(&session).unwrap_or_default();
-        // The write ahead of the pop delays it.
-        let pipeline = [command(&format!("SET {key}:ahead 1 PX 100")), command(&format!("BLPOP {key} 0"))];
-        tokio::join!(
-            popper.client.pipeline(&key, &pipeline, |_, _| {}),
-            revoke_and_push(&mut me, session, &key)
-        );
+        // The read of a new consumer goes through the log before it blocks.
+        let read = command(&format!("XREADGROUP GROUP g late BLOCK 0 STREAMS {key} >"));
+        tokio::join!(reader.client.attempt(&key, &read), revoke_and_add(&mut me, session, &key));
+        me.try_command(&key, &format!("DEL {key}")).await;
     }
 }
 
-async fn revoke_and_push(me: &mut Worker, session: &str, key: &str) -> Option<()> {
+async fn revoke_and_add(me: &mut Worker, session: &str, key: &str) -> Option<()> {
     let micros = 1000 << me.client.rng().random_range(0..6);
     sleep(Duration::from_micros(me.client.rng().random_range(0..micros))).await;
     // It is refused below format level 10.
     let revoke = command(&format!("CLIENT REVOKE {session} {}", key_slot(key)));
     let Fate::Done(_) = me.client.attempt(key, &revoke).await else { return None };
-    me.try_command(key, &format!("RPUSH {key} 1")).await?;
-    let popped = me.try_command(key, &format!("LPOP {key}")).await?;
-    judge(&me.stage, key, 1, values::parse(&popped));
-    me.stage.recorder.count_events("revoked pops", 1);
+    me.try_command(key, &format!("XADD {key} * job 1")).await?;
+    if me.try_command(key, &format!("XREADGROUP GROUP g next STREAMS {key} >")).await?.is_nil() {
+        let text = format!("{key}: the read of a revoked session took an entry");
+        me.stage.recorder.violation(late_requests_change_nothing::NAME, text);
+    }
+    me.stage.recorder.count_events("revoked reads", 1);
     Some(())
 }
 

@@ -170,6 +170,8 @@ impl Stage {
         while self.phase.get() < Phase::Heal {
             sleep(Duration::from_millis(1)).await;
         }
+        // Its connections have been idle since before the faults, and may lead to machines that are gone.
+        first.client.disconnect();
         for key in 0..self.keys.len() {
             first.add_until_done(key).await;
         }
@@ -327,7 +329,7 @@ impl Stage {
             workers.push(spawn_local(chores::read_expiring_keys(worker())));
         }
         if crowd.does_chores && !crowd.flushes {
-            workers.push(spawn_local(late_requests::revoke_pops(worker())));
+            workers.push(spawn_local(late_requests::revoke_reads(worker())));
         }
         if crowd.writes_bulk {
             workers.push(spawn_local(bulk::run(worker())));

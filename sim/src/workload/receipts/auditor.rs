@@ -26,7 +26,8 @@ pub(super) async fn run(me: &mut Worker, pipeline: &Pipeline) {
         }
     };
     let Some(stored) = protocol::stored(&reply) else { return unexpected(me, READ, &reply) };
-    let history = &History { stored, ..pipeline.history.take() };
+    let history =
+        &History { stored, is_memory_short: me.stage.crowd.bad_day.is_some(), ..pipeline.history.take() };
     // Causes come before their consequences.
     for (invariant, result) in [
         (guards_are_atomic::NAME, guards_are_atomic::check(history)),
