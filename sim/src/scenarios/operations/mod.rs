@@ -80,8 +80,9 @@ pub(super) static REMOVE_LIVE: Operation = membership(1, remove::alive).nodes(4.
 pub(super) static REMOVE_DEAD: Operation = membership(1, remove::dead).nodes(4..=9);
 pub(super) static LEAVE_AND_RETURN: Operation =
     membership(1, remove::leave_and_return).nodes(4..=4).bears(&[DeferredSyncs]);
+/// A second shard could have no live node to move to.
 static LEAVE_AND_RETURN_UNSEEN: Operation =
-    membership(2, remove::leave_and_return_unseen).nodes(4..=4).shards(1..=1);
+    membership(2, remove::leave_and_return_unseen).nodes(4..=4).shards(1..=1).excludes(&[Migration]);
 pub(super) static EXCHANGE_PEERS: Operation = membership(1, remove::while_one_is_down).nodes(3..=3);
 
 pub(super) static REPLACE: Operation = membership(3, replace::add).nodes(3..=9);
