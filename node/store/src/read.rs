@@ -74,7 +74,7 @@ impl Readers {
             mark!("too many open segments");
             open.pop_first();
         }
-        Ok(open.entry(segment).or_insert(file.into()).clone())
+        Ok(open.entry(segment).or_insert_with(|| file.into()).clone())
     }
 
     fn read(&self, segment: u32, out: &mut [u8], offset: u64) -> Result<(), Error> {
