@@ -126,7 +126,7 @@ fn a_record_is_small_and_counted_in_the_budget() {
 }
 
 #[test]
-#[ignore = "run by `just bench record-bytes`"]
+#[ignore = "benchmark: run by `just bench record-bytes`"]
 fn a_record_stays_small_among_a_million() {
     check(&[100_000, 1_000_000]);
 }
