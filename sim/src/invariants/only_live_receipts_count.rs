@@ -97,6 +97,15 @@ mod tests {
     }
 
     #[test]
+    fn a_step_of_cluster_time_ends_a_lease() {
+        for (issued_ms, has_stepped) in [(200, false), (4200, true)] {
+            let takes = vec![take(10, attempt(1, 10)), take(200, attempt(1, issued_ms))];
+            let stale = request(20, Done, attempt(1, 10), Outcome::Stale);
+            assert_eq!(check(&history(takes, vec![stale])).is_ok(), has_stepped);
+        }
+    }
+
+    #[test]
     fn a_rejected_live_receipt_is_seen() {
         assert!(passes(&[(20, Fail, Outcome::Ok), (30, Done, Outcome::Stale)]));
         assert!(!passes(&[(20, Done, Outcome::Aborted), (30, Done, Outcome::Stale)]));

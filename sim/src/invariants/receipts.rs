@@ -219,7 +219,21 @@ impl History {
     /// Whether the leases of `take` cannot have expired by `at_us`. Half of a lease is left as a margin, because cluster
     /// time only estimates the true time.
     pub(crate) fn is_within_lease(&self, take: &Take, at_us: u64) -> bool {
-        at_us < take.sent_us + self.lease_ms * 1000 / 2
+        at_us < take.sent_us + self.lease_ms * 1000 / 2 && !self.has_time_stepped(take, at_us)
+    }
+
+    /// Whether the receipts that were issued next after `at_us` prove that cluster time has stepped forward since `take`. A
+    /// step ends leases at once. Several takes are read, because a repeated one returns its old receipts.
+    fn has_time_stepped(&self, take: &Take, at_us: u64) -> bool {
+        let offset_ms = |take: &Take, true_us: u64| {
+            let issued_ms =
+                take.attempts.iter().map(|attempt| attempt.receipt.fence / FENCES_PER_MS).max()?;
+            Some(issued_ms as i64 - (true_us / 1000) as i64)
+        };
+        let Some(before_ms) = offset_ms(take, take.sent_us) else { return false };
+        let later = self.takes.iter().filter(|later| later.sent_us >= at_us);
+        let mut after = later.filter_map(|later| offset_ms(later, later.received_us)).take(4);
+        after.any(|after_ms| after_ms - before_ms > self.lease_ms as i64 / 4)
     }
 }
 
