@@ -182,12 +182,15 @@ impl SimDisk {
     /// Power failed: as [`Self::process_died`], and what was not synced is lost or torn.
     pub(crate) fn power_lost(&self) {
         self.process_died();
-        let State { medium, rng, boots, boots_are_hidden, loses_all_unsynced, .. } = &mut *lock(&self.0);
+        let State { medium, rng, boots, boots_are_hidden, loses_all_unsynced, capacity_bytes, .. } =
+            &mut *lock(&self.0);
         if *loses_all_unsynced {
             medium.files().iter().for_each(|(_, inode)| lock(inode).discard_unsynced());
         }
         *boots += u64::from(!*boots_are_hidden);
         medium.power_loss(rng);
+        // A file system reuses a deleted file's blocks only once the deletion is durable, so files that return always fit.
+        *capacity_bytes = medium.used_bytes().max(*capacity_bytes);
     }
 
     /// Stops the node in the middle of its work: the disk does `changes` more of `which`, then it and
