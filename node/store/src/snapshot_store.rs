@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{Buf, Bytes, BytesMut};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use weir_env::{Disk, Env};
 
 use crate::block_files::{BlockAddress, BlockFiles};
@@ -54,6 +54,8 @@ struct Inner {
     receiving: AtomicBool,
     /// Serializes publishing. Two concurrent calls would try to delete the same older files.
     publishing: Mutex<()>,
+    /// Every job that changes a snapshot file holds a read lock.
+    is_closed: RwLock<bool>,
 }
 
 impl SnapshotStore {
@@ -73,8 +75,16 @@ impl SnapshotStore {
             taking: AtomicBool::new(false),
             receiving: AtomicBool::new(false),
             publishing: Mutex::new(()),
+            is_closed: RwLock::new(false),
         });
         Self { inner }
+    }
+
+    /// Waits for the changes in progress, and refuses all further ones, also to the block files. The directory may then be
+    /// deleted or opened by another store. Blocks on the disk.
+    pub fn close(&self) {
+        *self.inner.is_closed.write() = true;
+        self.inner.blocks.close();
     }
 
     /// The directory.
@@ -136,12 +146,7 @@ impl SnapshotStore {
     /// # Errors
     /// [`Error::Busy`] while it is being received.
     pub async fn discard_received(&self) -> Result<(), Error> {
-        let turn = Turn::claim(&self.inner, RECEIVING)?;
-        self.run(move |inner| {
-            let _turn = turn;
-            inner.remove(RECEIVING)
-        })
-        .await
+        Turn::claim(&self.inner, RECEIVING)?.run(|inner, temp| inner.remove(temp)).await
     }
 
     /// Opens a snapshot for reading from its start. It stays readable when a newer one replaces it.
@@ -178,8 +183,8 @@ impl SnapshotStore {
     ) -> Result<SnapshotWriter, Error> {
         let turn = Turn::claim(&self.inner, temp)?;
         let header = meta.clone();
-        let file = self
-            .run(move |inner| {
+        let file = turn
+            .run(move |inner, temp| {
                 let disk = &*inner.env.disk;
                 let path = inner.dir.join(temp);
                 if resume && let Some(file) = FileWriter::resume(disk, &path, at, &header)? {
@@ -295,11 +300,25 @@ struct Turn {
 }
 
 impl Turn {
-    fn claim(inner: &Arc<Inner>, temp: &'static str) -> Result<Self, Error> {
+    fn claim(inner: &Arc<Inner>, temp: &'static str) -> Result<Arc<Self>, Error> {
         if inner.flag(temp).swap(true, Ordering::AcqRel) {
             return Err(Error::Busy { file: inner.dir.join(temp) });
         }
-        Ok(Self { inner: inner.clone(), temp })
+        Ok(Arc::new(Self { inner: inner.clone(), temp }))
+    }
+
+    /// Runs `job` with the temporary name. A job goes on if its caller is cancelled, so it holds the turn until it ends.
+    /// Otherwise it could truncate, delete or publish the file of the next writer.
+    async fn run<R: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&Inner, &str) -> Result<R, Error> + Send + 'static,
+    ) -> Result<R, Error> {
+        let turn = self.clone();
+        let guarded = move || {
+            let is_closed = turn.inner.is_closed.read();
+            if *is_closed { Err(Error::Closed) } else { job(&turn.inner, turn.temp) }
+        };
+        off_thread(&self.inner.env, "snapshot", guarded).await?
     }
 }
 
@@ -314,7 +333,7 @@ impl Drop for Turn {
 /// Dropping the writer publishes nothing, but a partly received snapshot can be resumed. After an error the file is
 /// deleted, unless it was being received and the disk is not full.
 pub struct SnapshotWriter {
-    turn: Turn,
+    turn: Arc<Turn>,
     at: LogPosition,
     meta: Bytes,
     /// `None` after a call failed or its future was dropped.
@@ -362,11 +381,8 @@ impl SnapshotWriter {
         let last = self.gathered.split().freeze();
         self.write(last).await?;
         let file = self.file.take().ok_or(Error::Closed)?;
-        let (inner, temp) = (self.turn.inner.clone(), self.turn.temp);
-        let bytes = off_thread(&self.turn.inner.env, "snapshot", move || {
-            file.finish().map_err(|error| inner.give_up(temp, error))
-        })
-        .await??;
+        let bytes =
+            self.turn.run(|inner, temp| file.finish().map_err(|error| inner.give_up(temp, error))).await?;
         self.sealed = Some(bytes);
         Ok(())
     }
@@ -376,27 +392,25 @@ impl SnapshotWriter {
     pub async fn finish(mut self) -> Result<SnapshotInfo, Error> {
         self.seal().await?;
         let bytes = self.sealed.ok_or(Error::Closed)?;
-        let (inner, temp, at) = (self.turn.inner.clone(), self.turn.temp, self.at);
-        off_thread(&self.turn.inner.env, "snapshot", move || {
-            inner.publish(temp, at).map_err(|error| inner.give_up(temp, error))
-        })
-        .await??;
+        let at = self.at;
+        self.turn
+            .run(move |inner, temp| inner.publish(temp, at).map_err(|error| inner.give_up(temp, error)))
+            .await?;
         Ok(SnapshotInfo { at, meta: self.meta.clone(), bytes })
     }
 
     async fn write(&mut self, data: Bytes) -> Result<(), Error> {
         let mut file = self.file.take().ok_or(Error::Closed)?;
         let written = data.len() as u64;
-        let (inner, temp) = (self.turn.inner.clone(), self.turn.temp);
-        let file = off_thread(&self.turn.inner.env, "snapshot", move || {
+        let append = move |inner: &Inner, temp: &str| {
             let added = data.chunks(chunk_bytes()).try_for_each(|chunk| file.chunk(chunk));
             if let Err(error) = added {
                 drop(file);
                 return Err(inner.give_up(temp, error));
             }
             Ok(file)
-        })
-        .await??;
+        };
+        let file = self.turn.run(append).await?;
         self.file = Some(file);
         self.written += written;
         Ok(())

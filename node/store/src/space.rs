@@ -263,13 +263,16 @@ impl GroupSpace {
             }
             let _ = timeout!(RECHECK, changed).await;
         };
-        let permit = SnapshotPermit { space: self, borrowed: missing > 0 };
+        let mut permit = SnapshotPermit { space: self, loan: None };
         if missing > 0 {
-            let shared = self.shared.clone();
-            let lend = move || shared.spares.lend(&*shared.env.disk, &shared.dir, missing);
-            if !off_thread(&self.shared.env, "wal-lend", lend).await?? {
-                return Err(self.full());
-            }
+            // The job owns the loan, so that it ends even if this call is cancelled before the job runs.
+            let loan = Loan(self.shared.clone());
+            let lend = move || {
+                let Shared { env, dir, spares, .. } = &*loan.0;
+                spares.lend(&*env.disk, dir, missing).map(|is_lent| is_lent.then_some(loan))
+            };
+            permit.loan =
+                Some(off_thread(&self.shared.env, "wal-lend", lend).await??.ok_or_else(|| self.full())?);
         }
         Ok(permit)
     }
@@ -329,15 +332,21 @@ impl Drop for Waiter<'_> {
 /// The right to write one snapshot. Drop it after the file is published or removed.
 pub struct SnapshotPermit<'a> {
     space: &'a GroupSpace,
-    /// It uses the space of spare segments.
-    borrowed: bool,
+    loan: Option<Loan>,
 }
 
 impl Drop for SnapshotPermit<'_> {
     fn drop(&mut self) {
-        if self.borrowed {
-            self.space.shared.spares.end_loan();
-        }
+        self.loan = None;
         self.space.files_changed(|account| (account.building, account.publishing) = (None, false));
+    }
+}
+
+/// A snapshot's use of the space of spare segments. No new ones are allocated until it is dropped.
+struct Loan(Arc<Shared>);
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        self.0.spares.end_loan();
     }
 }

@@ -115,6 +115,8 @@ impl Receiver {
         *slot = None;
         match self.snapshots.discard_received().await {
             Ok(()) => self.compaction.space.snapshot_receiving(0),
+            // A job of the transfer is still pending.
+            Err(Error::Busy { .. }) => *self.last_message.lock() = Some(Instant::now()),
             Err(error) => tracing::warn!(%error, "cannot remove a partly received snapshot"),
         }
     }
