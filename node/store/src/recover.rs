@@ -117,6 +117,15 @@ pub(crate) fn open(env: &Env, dir: &Path, options: WalOptions) -> Result<Opened,
         entries: 0,
     };
     make_safe(disk, &chain.links, &contents)?;
+    let segment_bytes = budget::segment_bytes(options.segment_bytes, available_bytes(disk, dir, &names));
+    let spares = Spares::adopt(disk, dir, &names, &WalOptions { segment_bytes, ..options.clone() })?;
+    if spares.count() == 0
+        && disk.free_bytes(dir).is_ok_and(|free| free < segment_bytes)
+        && let Some(last) = chain.links.last_mut()
+    {
+        let used = if last.number == contents.end.segment { contents.end.offset } else { 0 };
+        free_unused_end(disk, last, used)?;
+    }
     let mut end = contents.end;
     let mut kept = if chain.links.is_empty() { 0 } else { contents.end_link + 1 };
     if kept > 0 && contents.end_batches == 0 && (kept > 1 || chain.links[0].header.is_none()) {
@@ -138,8 +147,6 @@ pub(crate) fn open(env: &Env, dir: &Path, options: WalOptions) -> Result<Opened,
         groups: groups.keys().map(|id| id.0).collect(),
         tail: chain.highest + 1,
     };
-    let segment_bytes = budget::segment_bytes(options.segment_bytes, available_bytes(disk, dir, &names));
-    let spares = Spares::adopt(disk, dir, &names, &WalOptions { segment_bytes, ..options.clone() })?;
     let opened = || owner.opened(disk, dir, &options.owner, options.durability, &found);
     recovery.clean = spares.with_room(disk, dir, opened)?;
     let tail = new_tail(disk, dir, &spares, &options, chain.highest + 1, end)?;
@@ -443,6 +450,26 @@ fn make_safe(disk: &dyn Disk, links: &[Link], contents: &Contents) -> Result<(),
         }
         file.sync_data().map_err(|e| Error::io("sync", &link.path, e))?;
     }
+    Ok(())
+}
+
+/// Cuts the last segment after the bytes that the log has `used`. On a full disk without a spare file, there is no other
+/// space for its successor.
+fn free_unused_end(disk: &dyn Disk, last: &mut Link, used: u64) -> Result<(), Error> {
+    let (path, capacity) = (&last.path, used.max(SEGMENT_HEADER_BYTES) + SEAL_BYTES);
+    if capacity >= last.len {
+        return Ok(());
+    }
+    let mut file = disk.open(path, OpenMode::ReadWrite).map_err(|e| Error::io("open", path, e))?;
+    // The header changes first, so that the file never looks truncated.
+    if let Some(header) = last.header {
+        file.write_at(&SegmentHeader { capacity, ..header }.encode(), 0)
+            .map_err(|e| Error::io("write", path, e))?;
+        file.sync_data().map_err(|e| Error::io("sync", path, e))?;
+    }
+    file.set_len(capacity).map_err(|e| Error::io("cut", path, e))?;
+    file.sync_data().map_err(|e| Error::io("sync", path, e))?;
+    last.len = capacity;
     Ok(())
 }
 

@@ -1,13 +1,14 @@
 //! A disk that fills up.
 
 use std::path::{Path, PathBuf};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use weir_env::{Disk, OpenMode};
+use weir_env::{Disk, Env, OpenMode};
 
 use super::crash::{DIR, options};
-use super::fault_disk::FaultDisk;
+use super::fault_disk::{Dice, Fault, FaultDisk};
 use crate::record::FilePosition;
 use crate::segment::{FILL_BYTES, Tail};
 use crate::spares::Spares;
@@ -282,6 +283,58 @@ async fn a_start_on_a_completely_full_disk_can_write_the_owner_file() {
             wal.close().await.unwrap();
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_on_a_full_disk_without_spare_files_succeeds_wherever_the_last_one_was_interrupted() {
+    for (durability, crash_at) in (1..25).flat_map(|at| [(Durability::Always, at), (Durability::Os, at)]) {
+        let disk = FaultDisk::default();
+        let open = async || Wal::open(&disk.env(), Path::new(DIR), options(durability)).await;
+        let wal = open().await.unwrap();
+        append(&wal.group(GroupId(1)), entries(GroupId(1), 1, 0, 0, 100)).await.unwrap().unwrap();
+        wal.close().await.unwrap();
+        for name in disk.read_dir(Path::new(DIR)).unwrap().iter().filter(|name| name.starts_with("spare-")) {
+            disk.remove_file(&Path::new(DIR).join(name)).unwrap();
+        }
+        disk.sync_dir(Path::new(DIR)).unwrap();
+        disk.limit(Some(disk.used()));
+
+        disk.fail(crash_at, Fault::Crash);
+        if let Ok(wal) = open().await {
+            let _ = wal.close().await;
+        }
+        disk.lose_power(&mut Dice::new(crash_at));
+        let wal = open().await.unwrap_or_else(|error| panic!("{durability:?} at {crash_at}: {error}"));
+        assert_eq!(wal.group(GroupId(1)).read(0..1, usize::MAX).await.unwrap().len(), 1);
+        wal.close().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn no_snapshot_is_received_while_a_job_of_a_cancelled_transfer_is_pending() {
+    let disk = FaultDisk::default();
+    let env = Env { disk: disk.env().disk, ..Env::system() };
+    let store = SnapshotStore::open(&env, Path::new(DIR)).await.unwrap();
+    let begin = |index| {
+        let receive = std::pin::pin!(store.receive(LogPosition::new(1, index), Bytes::new()));
+        receive.poll(&mut Context::from_waker(Waker::noop()))
+    };
+    let _hang = disk.hang();
+    assert!(begin(1).is_pending());
+    assert!(matches!(begin(2), Poll::Ready(Err(Error::Busy { .. }))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_writer_of_a_closed_store_leaves_the_next_store_alone() {
+    let env = FaultDisk::default().env();
+    let old = SnapshotStore::open(&env, Path::new(DIR)).await.unwrap();
+    let late = old.take(LogPosition::new(1, 1), Bytes::new()).await.unwrap();
+    old.close();
+    let new = SnapshotStore::open(&env, Path::new(DIR)).await.unwrap();
+    let writer = new.take(LogPosition::new(1, 2), Bytes::new()).await.unwrap();
+    assert!(matches!(late.finish().await, Err(Error::Closed)));
+    let info = writer.finish().await.unwrap();
+    assert_eq!(new.list().await.unwrap(), [info]);
 }
 
 /// A built and a received snapshot are published concurrently, while an older one exists.
