@@ -316,12 +316,19 @@ impl Elector {
         }
         let payload = EntryPayload::Membership(members.clone().into());
         let request = AppendRequest {
-            vote: Vote::new_committed(0, candidate),
+            vote: if ballot.vote.is_committed() { ballot.vote } else { Vote::new_committed(0, candidate) },
             prev_log_id: None,
             entries: vec![Entry { log_id: log_id(LogPosition::new(0, 0)), payload }],
             leader_commit: None,
         };
         self.raft.append_entries(request).await.map(drop).map_err(stopped)
+    }
+
+    /// Completes [`Self::store_first_entry`] if a crash came between its vote and its entry. openraft would initialize such a
+    /// replica under a vote of its own, which conflicts with the stored one.
+    pub(crate) async fn complete_first_entry(&self) -> Result<(), Error> {
+        let vote = self.ballot().await?.vote;
+        if vote.is_committed() { self.store_first_entry(vote.leader_id.voted_for).await } else { Ok(()) }
     }
 
     /// Passes a vote request to openraft, which ignores the lease of the leader with the vote `released`.

@@ -123,6 +123,7 @@ impl Group {
     /// # Errors
     /// [`Error::Invalid`] if this node is not in the list, and [`Error::Stopped`] if the group has stopped.
     pub async fn initialize(&self, members: BTreeMap<NodeId, String>) -> Result<(), Error> {
+        self.0.elector.complete_first_entry().await?;
         match self.0.raft.initialize(as_nodes(members)).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(RaftError::APIError(error)) => Err(Error::Invalid(error.to_string())),
@@ -432,8 +433,8 @@ impl Group {
         for task in self.0.tasks.lock().drain(..) {
             task.abort();
         }
-        // Close the block files now: once this returns, their directory may be deleted or opened by a new replica.
-        weir_env::in_place(|| self.0.snapshots.blocks().close());
+        // openraft does not stop a snapshot that is being built, and the directory may soon belong to a new replica.
+        weir_env::in_place(|| self.0.snapshots.close());
         PendingRequests {
             waiting: self.0.waiting.clone(),
             machine: self.0.machine.clone(),

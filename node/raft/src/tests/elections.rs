@@ -7,7 +7,7 @@ use super::cluster::{Cluster, PATIENCE, Settings, TIMINGS};
 use super::list::Outcome;
 use super::net::Cut;
 use crate::Error;
-use crate::protocol::types::{Vote, VoteRequest, log_id};
+use crate::protocol::types::{AppendRequest, Vote, VoteRequest, log_id};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_elect_one_leader_and_agree_on_it() {
@@ -44,6 +44,24 @@ async fn a_new_group_elects_a_leader_although_its_first_candidate_died() {
         let request = VoteRequest::new(Vote::new(1, DEAD), Some(log_id(LogPosition::new(0, 0))));
         group.elector().vote(request).await.unwrap();
     }
+    assert_eq!(cluster.leader_among(&voters).await.status().voters, [1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_group_elects_a_leader_after_its_voters_stored_a_vote_but_not_the_first_entry() {
+    const DEAD: u64 = 1;
+    let mut cluster = Cluster::start_with(Settings { nodes: 1, ..Settings::default() }).await;
+    let voters = [cluster.add_node().await, cluster.add_node().await];
+    cluster.stop(DEAD).await;
+    let members: BTreeMap<_, _> = (1..=3).map(|id| (id, cluster.addr(id))).collect();
+    for id in voters {
+        let group = &cluster.nodes[&id].group;
+        group.expect_members(members.clone());
+        let vote = Vote::new_committed(0, DEAD);
+        let request = AppendRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        group.elector().raft.append_entries(request).await.unwrap().unwrap();
+    }
+    cluster.nodes[&voters[0]].group.initialize(members).await.unwrap();
     assert_eq!(cluster.leader_among(&voters).await.status().voters, [1, 2, 3]);
 }
 

@@ -215,12 +215,13 @@ impl Member {
         let meta = starter
             .meta_group(MetaMachine::new(map_sender.clone()), first_voters.iter().copied().collect())
             .await?;
-        registry.insert(meta.clone());
-        let _ = rpc.meta.set(meta.clone());
         if let Some(bootstrap_map) = bootstrap_map {
             starter.initialize(stop, &meta, &first_voters);
             stop.run(env, "first map", map::create(env.clone(), meta.clone(), maps.clone(), bootstrap_map));
         }
+        // Peers can call the group from here on, so it must know its first members by now.
+        registry.insert(meta.clone());
+        let _ = rpc.meta.set(meta.clone());
         stop.run(env, "group failures", watch::group(stop.clone(), meta.clone(), "the meta group"));
         let membership = Service::new(Context {
             env: env.clone(),
