@@ -142,8 +142,8 @@ fn a_node_far_from_the_median_follows_the_median() {
         clock.heard(peer, Reading::Measured(NOW_MS - 10_000));
     }
     assert_eq!(clock.median_offset_ms(), -10_000);
-    hands.pass(10_000);
-    assert_eq!(clock.now_ms(), NOW_MS + 9_000);
+    hands.pass(4_000);
+    assert_eq!(clock.now_ms(), NOW_MS + 3_600);
 }
 
 #[test]
@@ -181,7 +181,26 @@ fn a_clock_behind_what_was_stamped_goes_on_from_there() {
     clock.saw(NOW_MS - 300);
     assert_eq!(clock.stamp_ms(), NOW_MS - 300);
     hands.pass(1_000);
-    assert_eq!(clock.stamp_ms(), NOW_MS + 600);
+    assert_eq!(clock.stamp_ms(), NOW_MS + 700);
+}
+
+#[test]
+fn a_clock_that_is_behind_causes_no_step_when_missing_nodes_return() {
+    for (nodes, present) in [(3, 2), (3, 1), (5, 3), (4, 3), (9, 5)] {
+        for wrong in 0..present {
+            let (clock, hands) = follower(nodes);
+            let real_ms = || NOW_MS + hands.mono().as_millis() as u64;
+            let shows_ms = |node| real_ms() - if node == wrong { 4_000 } else { 0 };
+            for second in 0..40 {
+                hands.pass(1_000);
+                hands.set(shows_ms(0));
+                for peer in 1..if second < 30 { present } else { nodes } {
+                    clock.heard(peer as NodeId, Reading::Measured(shows_ms(peer)));
+                }
+                assert_eq!(clock.now_ms(), real_ms(), "{present} of {nodes} nodes, second {second}");
+            }
+        }
+    }
 }
 
 #[test]
