@@ -43,13 +43,14 @@ pub(super) enum FlushError {
 /// Empties database 0, or `all` databases, with one log entry in each shard that this node leads.
 pub(super) async fn flush(node: &Node, all: bool, session: Option<&Binding>) -> (Reply, Written) {
     let command = if all { Command::FlushAll } else { Command::Flush };
-    let until = deadline(node);
+    let began = Instant::now();
     let led: Vec<ShardHandle> = node.shards.all().into_iter().filter(is_leader).collect();
     if let Err(failure) = check_session(node, session, led.iter().map(ShardHandle::id)) {
         return (error(failure.to_string()), Written::default());
     }
     let mut is_repeated = false;
     let answers = loop {
+        let until = deadline(node, began);
         let round = join_all(led.iter().map(|shard| flush_shard(shard, &command, session, until))).await;
         let (mut answers, handovers): (Vec<_>, Vec<_>) = round.into_iter().unzip();
         if std::mem::replace(&mut is_repeated, true) && combined_outcome(&answers).is_err() {
@@ -60,7 +61,7 @@ pub(super) async fn flush(node: &Node, all: bool, session: Option<&Binding>) -> 
         if !handovers.contains(&true) || combined_outcome(&answers).is_err() {
             break answers;
         }
-        if Instant::now() >= until {
+        if Instant::now() >= deadline(node, began) {
             mark!("flush timed out");
             answers.push(Answer::Unknown);
             break answers;
@@ -92,9 +93,9 @@ pub(super) async fn flush(node: &Node, all: bool, session: Option<&Binding>) -> 
     (refusal.map_or(Reply::Ok, error), written)
 }
 
-/// When a flush that begins now stops waiting for leaders and for handovers of slots.
-pub(super) fn deadline(node: &Node) -> Instant {
-    Instant::now() + thresholds::timeout("flush", node.router.hold_max())
+/// When a flush stops waiting for leaders and for handovers of slots. It moves if a link turns out to be slow meanwhile.
+pub(super) fn deadline(node: &Node, began: Instant) -> Instant {
+    began + thresholds::timeout("flush", node.router.hold_max())
 }
 
 /// Refuses a session that has ended for one of the shards. Otherwise the others would be flushed, and the outcome be unknown.

@@ -50,13 +50,15 @@ pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, scope: &Scope) 
             .into_iter()
             .collect();
     }
-    let until = Instant::now() + node.router.hold_max();
+    // The limit grows if a link turns out to be slow meanwhile.
+    let began = Instant::now();
+    let until = || began + node.router.hold_max();
     if *scope == Scope::Led {
         let mut replies = Vec::new();
         let led = node.shards.led();
         let read = led.iter().map(|shard| async {
             // Wait for the end of a slot handover: frozen slots are hidden from reads, but may be served here again.
-            let _ = timeout_at!(until, shard.unpaused(|_| true)).await;
+            let _ = timeout_at!(until(), shard.unpaused(|_| true)).await;
             shard.read(query.clone(), ReadMode::Leader, None, None).await
         });
         for answer in join_all(read).await {
@@ -67,12 +69,12 @@ pub(super) async fn read_shards(node: &Arc<Node>, query: &Query, scope: &Scope) 
         return Ok(replies);
     }
     if !node.topology.map().level().has(Feature::DataMovement) {
-        return read_owners(node, query, until).await;
+        return read_owners(node, query, until()).await;
     }
     let query = Query::WithSlots(Box::new(query.clone()));
-    while Instant::now() < until {
+    while Instant::now() < until() {
         let (mut replies, mut covered, mut count) = (Vec::new(), SlotSet::default(), 0);
-        for reply in read_owners(node, &query, until).await? {
+        for reply in read_owners(node, &query, until()).await? {
             let Reply::Array(mut pair) = reply else { return Err(reply) };
             let slots = pair.first().and_then(SlotSet::from_reply).unwrap_or_default();
             (covered, count) = (covered.with(&slots), count + slots.len());
@@ -137,13 +139,13 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool, session: Option<&Binding>
     if let Err(failure) = check_session(node, session, owners(node)) {
         return (error(failure.to_string()), Written::default());
     }
-    let until = flush::deadline(node);
+    let began = Instant::now();
     let reports_slots = node.topology.map().level().has(Feature::DataMovement);
     let transfer = if all { Transfer::FlushAll } else { Transfer::Flush };
     let command = if reports_slots { Command::Transfer(transfer) } else { Command::Flush };
     let (mut answers, mut written, mut left) = (Vec::new(), Written::default(), SlotSet::all());
     loop {
-        let map = node.topology.map();
+        let (map, until) = (node.topology.map(), flush::deadline(node, began));
         let shards = map.shards.iter().filter(|shard| left.overlaps(&SlotSet::new(shard.slots.clone())));
         let flush = async |shard| {
             let (work, claim) =
@@ -169,7 +171,7 @@ pub(super) async fn flush(node: &Arc<Node>, all: bool, session: Option<&Binding>
         if left.is_empty() || combined_outcome(&answers).is_err() {
             break;
         }
-        if Instant::now() >= until {
+        if Instant::now() >= flush::deadline(node, began) {
             mark!("call to all shards timed out");
             answers.push(Answer::Moved);
             break;
