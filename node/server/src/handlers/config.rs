@@ -7,6 +7,7 @@ use crate::client::binding::Binding;
 use crate::control;
 use crate::node::Node;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use redis_names::{ALIASES, FIXED, derived};
 use std::sync::Arc;
 use weir_cluster::level::Feature;
@@ -162,8 +163,13 @@ pub(super) async fn rewrite(node: &Arc<Node>) -> Reply {
     let Some(file) = node.config.file.clone() else {
         return error("ERR The server is running without a config file");
     };
-    let (disk, changed) = (node.env.disk.clone(), node.settings.changed());
-    let write = move || weir_config::settings::rewrite(&*disk, &file, &changed);
+    let writer = node.clone();
+    let write = move || {
+        // Jobs run in any order, so each reads the values only when it is its turn to write.
+        static TURN: Mutex<()> = Mutex::new(());
+        let _turn = TURN.lock();
+        weir_config::settings::rewrite(&*writer.env.disk, &file, &writer.settings.changed())
+    };
     match node.env.spawn.compute("settings file", write).await {
         Ok(Ok(())) => Reply::Ok,
         Ok(Err(why)) => error(format!("ERR Rewriting config file: {why}")),
