@@ -124,17 +124,12 @@ impl State {
             .map(|heard| heard.offset_us)
     }
 
-    /// Returns the clock offset that the cluster follows, which is the lower of the [`Self::bounds`].
+    /// Returns the clock offset that the cluster follows: the median of the fresh readings and `own_us`. It
+    /// picks an earlier reading where needed, so that a minority of all `nodes` can never move the result
+    /// forward. Without fresh readings from a majority, it returns the earliest reading of any age.
     ///
     /// Running behind is the safer error: a key that expires early is lost, and one that expires late is not.
     fn agreed(&self, own_us: i64, now: Duration) -> i64 {
-        self.bounds(own_us, now).0
-    }
-
-    /// Returns the offsets between which the median of all `nodes` lies, whatever the clocks without a fresh reading
-    /// show. A minority can therefore move neither bound inward. Without fresh readings from a majority, the bounds
-    /// are the earliest and the latest reading of any age.
-    fn bounds(&self, own_us: i64, now: Duration) -> (i64, i64) {
         let sorted = |all: &mut dyn Iterator<Item = &Heard>| {
             let mut all: Vec<i64> = all.map(|heard| heard.offset_us).chain([own_us]).collect();
             all.sort_unstable();
@@ -142,12 +137,18 @@ impl State {
         };
         let fresh = sorted(&mut self.heard.values().filter(|heard| heard.is_fresh(now)));
         if fresh.len() * 2 <= self.nodes {
-            let all = sorted(&mut self.heard.values());
-            return (all[0], all[all.len() - 1]);
+            return sorted(&mut self.heard.values())[0];
         }
-        let (last, wrong_most) = (fresh.len() - 1, (self.nodes - 1) / 2);
-        let lower = (last / 2).min(last - wrong_most);
-        (fresh[lower], fresh[last - lower])
+        let wrong_most = (self.nodes - 1) / 2;
+        fresh[((fresh.len() - 1) / 2).min(fresh.len() - 1 - wrong_most)]
+    }
+
+    /// Returns the offset above which cluster time is ahead of a majority of all `nodes`, by their last readings of
+    /// any age. A node that was never heard counts as the latest clock.
+    fn ceiling(&self, own_us: i64) -> i64 {
+        let mut all: Vec<i64> = self.heard.values().map(|heard| heard.offset_us).chain([own_us]).collect();
+        all.sort_unstable();
+        all[(self.nodes / 2).min(all.len() - 1)]
     }
 }
 
@@ -600,10 +601,13 @@ impl StampClock {
             state.held_back.filter(|_| !state.settled).map_or(wall_us, |held| held.time_at(wall_us));
         let elapsed_us = mono.saturating_sub(state.at).as_micros() as i64;
         let free_us = state.value_us + elapsed_us;
-        if state.settled && free_us - target_us > self.skew_us_max {
+        if state.settled && free_us - target_us > 1000 {
             // While nodes are missing, the earlier clock may be the wrong one. Falling behind with it would end in a step
             // forward when they return, which expires keys early.
-            target_us = target_us.max(free_us.min(self.mono_us() + state.bounds(own_us, mono).1));
+            let ceiling_us = self.mono_us() + state.ceiling(own_us);
+            if ceiling_us - target_us > self.skew_us_max {
+                target_us = free_us.min(ceiling_us);
+            }
         }
         // Carry over the remainder of the division, so that frequent reads do not round the correction down
         // to zero.

@@ -142,8 +142,8 @@ fn a_node_far_from_the_median_follows_the_median() {
         clock.heard(peer, Reading::Measured(NOW_MS - 10_000));
     }
     assert_eq!(clock.median_offset_ms(), -10_000);
-    hands.pass(4_000);
-    assert_eq!(clock.now_ms(), NOW_MS + 3_600);
+    hands.pass(10_000);
+    assert_eq!(clock.now_ms(), NOW_MS + 9_000);
 }
 
 #[test]
@@ -200,6 +200,18 @@ fn a_clock_that_is_behind_causes_no_step_when_missing_nodes_return() {
                 assert_eq!(clock.now_ms(), real_ms(), "{present} of {nodes} nodes, second {second}");
             }
         }
+    }
+}
+
+#[test]
+fn a_clock_that_loses_time_gradually_is_followed_only_within_the_tolerated_skew() {
+    let (clock, hands) = follower(3);
+    let real_ms = || NOW_MS + hands.mono().as_millis() as u64;
+    for second in 0..60 {
+        hands.pass(1_000);
+        hands.set(real_ms() - second / 5 * 400);
+        clock.heard(1, Reading::Measured(real_ms()));
+        assert!(real_ms() - clock.now_ms() <= 500, "second {second}");
     }
 }
 
