@@ -38,6 +38,9 @@ use crate::writer::SegmentInfo;
 /// process, the kernel may consider pages clean although they never reached the disk.
 const REWRITE_BYTES_MAX: u64 = 64 << 20;
 
+/// On a full disk, the first segment after a start may be this small.
+const TAIL_BYTES_MIN: u64 = 64 << 10;
+
 const ZEROS: [u8; 4096] = [0; 4096];
 
 /// A summary of the recovery of the WAL.
@@ -483,7 +486,7 @@ fn new_tail(
     previous: FilePosition,
 ) -> Result<Tail, Error> {
     let spare = spares
-        .take(disk, dir, spares.segment_bytes(), spares.segment_bytes() / 16)
+        .take(disk, dir, spares.segment_bytes(), TAIL_BYTES_MIN.min(spares.segment_bytes() / 16))
         .map_err(|e| Error::io("allocate a segment in", dir, e))?;
     let mut tail = Tail::create(disk, dir, &spare, number, previous, options)?;
     tail.file.sync_data().map_err(|e| Error::io("sync", &tail.path, e))?;

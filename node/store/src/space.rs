@@ -266,7 +266,7 @@ impl GroupSpace {
         let mut permit = SnapshotPermit { space: self, loan: None };
         if missing > 0 {
             // The job owns the loan, so that it ends even if this call is cancelled before the job runs.
-            let loan = Loan(self.shared.clone());
+            let loan = Loan::begin(&self.shared);
             let lend = move || {
                 let Shared { env, dir, spares, .. } = &*loan.0;
                 spares.lend(&*env.disk, dir, missing).map(|is_lent| is_lent.then_some(loan))
@@ -344,6 +344,13 @@ impl Drop for SnapshotPermit<'_> {
 
 /// A snapshot's use of the space of spare segments. No new ones are allocated until it is dropped.
 struct Loan(Arc<Shared>);
+
+impl Loan {
+    fn begin(shared: &Arc<Shared>) -> Self {
+        shared.spares.begin_loan();
+        Self(shared.clone())
+    }
+}
 
 impl Drop for Loan {
     fn drop(&mut self) {

@@ -29,8 +29,8 @@ struct State {
     busy: bool,
     /// Bytes of the segments that a job is dropping, or 0.
     dropping: u64,
-    /// Whether spare files were deleted to lend their space to a snapshot.
-    lent: bool,
+    /// The number of snapshots that borrow the space of spare files.
+    loans: usize,
     /// The disk had no space for a missing file.
     no_space: bool,
     /// Whether allocation is paused because the disk was full.
@@ -130,15 +130,14 @@ impl Spares {
         act()
     }
 
-    /// Deletes files to free `bytes` for a snapshot, and makes no new ones until [`Self::end_loan`]. One file stays as
-    /// the reserve. Returns `false`, deleting nothing, if the others are too small.
+    /// Deletes files to free `bytes` for a snapshot. One file stays as the reserve. Returns `false`, deleting nothing, if
+    /// the others are too small.
     pub(crate) fn lend(&self, disk: &dyn Disk, dir: &Path, bytes: u64) -> Result<bool, Error> {
         let mut state = self.lock();
         let kept = state.ready.len().min(1);
         if state.ready.iter().skip(kept).map(|spare| spare.len).sum::<u64>() < bytes {
             return Ok(false);
         }
-        state.lent = true;
         let lent = state.ready.split_off(kept);
         drop(state);
         for Spare { path, .. } in lent {
@@ -148,8 +147,13 @@ impl Spares {
         Ok(true)
     }
 
+    /// No new files are made until [`Self::end_loan`].
+    pub(crate) fn begin_loan(&self) {
+        self.lock().loans += 1;
+    }
+
     pub(crate) fn end_loan(&self) {
-        self.lock().lent = false;
+        self.lock().loans -= 1;
     }
 
     pub(crate) fn segment_bytes(&self) -> u64 {
@@ -188,7 +192,7 @@ impl Spares {
     /// Returns the permit to run [`Self::make_missing`], if there is work to do and no job is running.
     pub(crate) fn claim_job(&self, wanted: usize) -> Option<JobTurn> {
         let mut state = self.lock();
-        let missing = state.ready.len() < wanted && !state.paused && !state.lent;
+        let missing = state.ready.len() < wanted && !state.paused && state.loans == 0;
         if state.busy || !missing {
             return None;
         }
@@ -229,7 +233,7 @@ impl Spares {
                     state.no_space = false;
                     return Ok(());
                 }
-                if state.lent {
+                if state.loans > 0 {
                     return Ok(());
                 }
                 state.fresh_path(dir)
