@@ -94,13 +94,18 @@ impl AsyncWrite for ProgressIo {
         self.io.is_write_vectored()
     }
 
-    /// `h2` flushes only between frames, and does so whenever it has read all available input.
+    /// `h2` flushes only between frames, and does so whenever it has been woken and has read all available input.
+    ///
+    /// A flush that must wait is therefore reported as done, and continues at the next wake-up. Otherwise, above a layer
+    /// that buffers, `h2` would put off a ping for as long as it has data to send, and it reads nothing until then.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if std::mem::take(&mut self.is_due) && self.unsent.is_empty() {
             self.unsent = &FRAME;
         }
-        ready!(self.poll_unsent(cx))?;
-        Pin::new(&mut self.io).poll_flush(cx)
+        if self.poll_unsent(cx)?.is_ready() {
+            let _ = Pin::new(&mut self.io).poll_flush(cx)?;
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
