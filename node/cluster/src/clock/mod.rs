@@ -114,10 +114,15 @@ impl State {
         self.peers.as_ref().is_some_and(|peers| !peers.contains(&peer))
     }
 
+    /// Whether this node and the peers with fresh readings are no majority.
+    fn is_minority(&self, now: Duration) -> bool {
+        let fresh = self.heard.values().filter(|heard| heard.is_fresh(now)).count();
+        (fresh + 1) * 2 <= self.nodes
+    }
+
     /// The offsets of the peers' fresh readings, or of all readings if the fresh ones and this node are no majority.
     fn peer_offsets_us(&self, now: Duration) -> impl Iterator<Item = i64> {
-        let fresh = self.heard.values().filter(|heard| heard.is_fresh(now)).count();
-        let is_minority = (fresh + 1) * 2 <= self.nodes;
+        let is_minority = self.is_minority(now);
         self.heard
             .values()
             .filter(move |heard| is_minority || heard.is_fresh(now))
@@ -145,10 +150,14 @@ impl State {
 
     /// Returns the offset above which cluster time is ahead of a majority of all `nodes`, by their last readings of
     /// any age. A node that was never heard counts as the latest clock.
-    fn ceiling(&self, own_us: i64) -> i64 {
+    ///
+    /// A node that is cut off does not go beyond its own clock. The others may have been set back too, and it would pull
+    /// them forward when it returns.
+    fn ceiling(&self, own_us: i64, now: Duration) -> i64 {
         let mut all: Vec<i64> = self.heard.values().map(|heard| heard.offset_us).chain([own_us]).collect();
         all.sort_unstable();
-        all[(self.nodes / 2).min(all.len() - 1)]
+        let median_us = all[(self.nodes / 2).min(all.len() - 1)];
+        if self.is_minority(now) { median_us.min(own_us) } else { median_us }
     }
 }
 
@@ -604,7 +613,7 @@ impl StampClock {
         if state.settled && free_us - target_us > 1000 {
             // While nodes are missing, the earlier clock may be the wrong one. Falling behind with it would end in a step
             // forward when they return, which expires keys early.
-            let ceiling_us = self.mono_us() + state.ceiling(own_us);
+            let ceiling_us = self.mono_us() + state.ceiling(own_us, mono);
             if ceiling_us - target_us > self.skew_us_max {
                 target_us = free_us.min(ceiling_us);
             }

@@ -186,7 +186,7 @@ fn a_clock_behind_what_was_stamped_goes_on_from_there() {
 
 #[test]
 fn a_clock_that_is_behind_causes_no_step_when_missing_nodes_return() {
-    for (nodes, present) in [(3, 2), (3, 1), (5, 3), (4, 3), (9, 5)] {
+    for (nodes, present) in [(3, 2), (5, 3), (4, 3), (9, 5)] {
         for wrong in 0..present {
             let (clock, hands) = follower(nodes);
             let real_ms = || NOW_MS + hands.mono().as_millis() as u64;
@@ -200,6 +200,18 @@ fn a_clock_that_is_behind_causes_no_step_when_missing_nodes_return() {
                 assert_eq!(clock.now_ms(), real_ms(), "{present} of {nodes} nodes, second {second}");
             }
         }
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_slows_down_for_its_own_clock_but_not_for_one_old_reading() {
+    for (own_behind_ms, peer_behind_ms, passed_ms) in [(60_000, 0, 9_000), (0, 60_000, 10_000)] {
+        let (clock, hands) = follower(3);
+        let before_ms = clock.now_ms();
+        clock.heard(1, Reading::Measured(hands.wall_ms() - peer_behind_ms));
+        hands.set(hands.wall_ms() - own_behind_ms);
+        hands.pass(10_000);
+        assert_eq!(clock.now_ms() - before_ms, passed_ms);
     }
 }
 
