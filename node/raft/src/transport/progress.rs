@@ -192,9 +192,19 @@ mod tests {
         let mut received = vec![0; expected];
         let send = async {
             from.write_all(bytes).await?;
-            from.flush().await
+            // Like `h2`, flush at every wake-up.
+            std::future::poll_fn(|cx| {
+                let _ = Pin::new(&mut *from).poll_flush(cx)?;
+                Poll::Pending
+            })
+            .await
         };
-        tokio::try_join!(send, to.read_exact(&mut received)).unwrap();
+        let passed = tokio::select! {
+            biased;
+            failed = send => failed,
+            read = to.read_exact(&mut received) => read,
+        };
+        passed.unwrap();
         received
     }
 

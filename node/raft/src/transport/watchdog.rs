@@ -204,7 +204,10 @@ impl<F: Fn(&Silence) -> bool + Unpin> AsyncWrite for Watched<F> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        match Pin::new(&mut self.stream).poll_shutdown(cx) {
+            Poll::Pending => self.poll_dead(cx).map(Err),
+            closed => closed,
+        }
     }
 }
 
