@@ -30,6 +30,8 @@ use crate::{
 const AFTERMATH: Duration = Duration::from_millis(2500);
 /// A connection that has lost packets for good is closed after 6 s of silence. Commands on it may get errors until then.
 const ERRORS_AFTER_LOSS: Duration = Duration::from_millis(6500);
+/// During large transfers, a silent connection is closed only after 7 s (`docs/internals/timing.md`).
+const STALL_AFTER_BULK_LOSS: Duration = Duration::from_millis(7500);
 
 /// The action that ends a fault.
 #[derive(Debug)]
@@ -93,6 +95,8 @@ pub(crate) struct Injector {
     pub(crate) aftermath: Duration,
     /// Whether the clients use the plain port.
     pub(crate) forwarded: bool,
+    /// Whether a client writes large values.
+    pub(crate) has_bulk_writes: bool,
     /// When the latest fault that may cost a leader began.
     pub(crate) last_fault: Option<Duration>,
     /// The last time at which packets could be lost for good.
@@ -126,6 +130,7 @@ impl Injector {
             patient: None,
             aftermath: AFTERMATH,
             forwarded: false,
+            has_bulk_writes: false,
             last_fault: None,
             loses_packets_until: None,
             coverage: Coverage::default(),
@@ -299,6 +304,9 @@ impl Injector {
         // The model does not retransmit, so a handover whose call was lost waits for that call to time out.
         if matches!(fault, Fault::Cut { how: Loss::Lost, .. }) && cluster.map().migration().is_some() {
             self.recorder.disturbed(now, end + ERRORS_AFTER_LOSS);
+        }
+        if matches!(fault, Fault::Cut { how: Loss::Lost, .. }) && self.has_bulk_writes {
+            self.recorder.disturbed(now, end + STALL_AFTER_BULK_LOSS);
         }
         let done = self.carry_out(fault, now, end, cluster);
         // The world records a crash when it happens, which can be later.

@@ -346,6 +346,7 @@ impl Run {
             self.stage.recorder.clone(),
         );
         self.injector.forwarded = self.stage.crowd.plain;
+        self.injector.has_bulk_writes = self.stage.crowd.writes_bulk;
         if let Some(conditions) = self.stage.conditions {
             self.injector.aftermath = conditions.failover_max();
         }
