@@ -64,6 +64,14 @@ mod tests {
     }
 
     #[test]
+    fn a_shortage_of_memory_excuses_only_the_turns_of_earlier_jobs() {
+        for (first, may_lose_index, is_excused) in [(8, true, true), (8, false, false), (11, true, false)] {
+            let history = history((Some(0), 3), &[(first, Some(1), 3), (first + 1, Some(1), 3)]);
+            assert_eq!(passes(&History { may_lose_index, ..history }), is_excused);
+        }
+    }
+
+    #[test]
     fn a_new_key_that_overtakes_is_seen() {
         assert!(passes(&history((Some(0), 3), &[(11, Some(1), 3), (105, Some(2), 3)])));
         assert!(!passes(&history((Some(0), 3), &[(11, Some(1), 3), (115, Some(2), 3)])));

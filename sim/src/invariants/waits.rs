@@ -100,7 +100,9 @@ impl Search<'_> {
         let period = Period { after_ms: first.at_ms, before_ms: last.at_ms };
 
         let contenders = self.contenders(period, is_keyed);
-        let served = self.deliveries.iter().filter(|(ms, _)| period.contains(*ms));
+        // The end of the index may be dropped and indexed again between two samples, which lets earlier entries go first.
+        let is_excused = |other: Id| history.may_lose_index && other < id;
+        let served = self.deliveries.iter().filter(|(ms, other)| period.contains(*ms) && !is_excused(*other));
         let has_started = |job: &&Contender| {
             last.pending.iter().any(|row| row.id == job.id)
                 || self.ends[&job.id].range(first.at_ms..=last.at_ms).next().is_some()
