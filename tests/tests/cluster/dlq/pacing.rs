@@ -7,7 +7,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use weir_harness::connection::{Connection, show};
 use weir_harness::testing::{
-    PLAIN, ask, ask_until, ask_value, assert_has, plain, script, script_eventually, start, wait_until,
+    PLAIN, ask, ask_until, ask_value, assert_has, plain, script, script_eventually, start, wait_for,
 };
 
 /// The letters of each key. They take 20 MB, which is more than the whole reserve.
@@ -15,19 +15,14 @@ const LETTERS: u64 = 200;
 
 /// Ends `count` jobs with this action of XSETTLE, and returns their numbers by key, in the order of delivery.
 async fn work(c: &mut Connection, action: &str, count: u64) -> BTreeMap<String, Vec<u64>> {
-    let (mut seen, mut left) = (BTreeMap::<_, Vec<_>>::new(), count);
-    wait_until("all jobs have run", async || {
-        while left > 0 {
-            let jobs = ask_value(c, "XTAKE s g c").await;
-            let Some(job) = jobs.array().and_then(<[_]>::first) else { break };
-            let fields = job.items().iter().find_map(|item| item.array()).unwrap();
-            seen.entry(show(&fields[1])).or_default().push(show(&fields[3]).parse().unwrap());
-            write(c, &format!("XSETTLE s g {action} RECEIPTS 1 {}", show(&job.items()[3]))).await;
-            left -= 1;
-        }
-        left == 0
-    })
-    .await;
+    let mut seen = BTreeMap::<_, Vec<_>>::new();
+    for _ in 0..count {
+        let take = async || ask_value(c, "XTAKE s g c").await.array()?.first().cloned();
+        let job = wait_for("a job is delivered", take).await;
+        let fields = job.items().iter().find_map(|item| item.array()).unwrap();
+        seen.entry(show(&fields[1])).or_default().push(show(&fields[3]).parse().unwrap());
+        write(c, &format!("XSETTLE s g {action} RECEIPTS 1 {}", show(&job.items()[3]))).await;
+    }
     seen
 }
 
