@@ -248,11 +248,7 @@ impl Client {
         loop {
             match self.attempt(key, command).await {
                 Fate::Done(value) => return Ok(value),
-                Fate::Refused(error)
-                    if !is_passing(&error) && ErrorKind::of(&error) != ErrorKind::OutOfMemory =>
-                {
-                    return Err(ErrorReply(error));
-                }
+                Fate::Refused(error) if !is_worth_repeating(&error) => return Err(ErrorReply(error)),
                 Fate::Refused(error) if parse_moved(&error).is_some() => {}
                 _ => sleep(Duration::from_millis(20)).await,
             }
@@ -400,6 +396,14 @@ pub(super) fn transaction_fate(fates: &[Fate]) -> Fate {
         _ => fates.last(),
     };
     decisive.cloned().unwrap_or(Fate::Unreachable)
+}
+
+/// Whether a client that must get through repeats its command after `error`. A node frees memory and connections only a
+/// while after a fault has ended.
+pub(super) fn is_worth_repeating(error: &str) -> bool {
+    is_passing(error)
+        || ErrorKind::of(error) == ErrorKind::OutOfMemory
+        || error.starts_with("ERR max number of clients")
 }
 
 #[cfg(test)]
