@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde::{Deserialize, Serialize};
-use weir_config::{Config, Sources};
+use weir_config::{Config, ConfigError, Sources};
 
 use super::{PLAIN_PORT, PORT, SEGMENT_BYTES};
 use crate::world::conditions::{Conditions, KIB, MIB};
@@ -110,8 +110,25 @@ impl ClusterConfig {
         sizes[(rng.random_range(0..sizes.len()) + machine) % sizes.len()]
     }
 
+    pub(crate) fn check_settings(&self) -> Result<(), ConfigError> {
+        let members = Vec::from_iter((1..=self.nodes).map(|number| format!("n{number}=n{number}:{PORT}")));
+        self.load_config(0, &[("name", "n1"), ("cluster", &members.join(","))]).map(drop)
+    }
+
     /// Settings of a simulated node: the defaults, with small files unless there are conditions.
     pub(super) fn node_config(&self, machine: usize, own: &[(&str, &str)]) -> Config {
+        match self.load_config(machine, own) {
+            Ok(config) => Config {
+                bootstrap_level: self.layout.bootstrap_level(),
+                stream_cache_bytes: self.stream_cache_bytes(machine),
+                memory_reserve_bytes: self.limits.map(|limits| limits.reserve_bytes),
+                ..config
+            },
+            Err(error) => panic!("settings of the simulated nodes: {error}"),
+        }
+    }
+
+    fn load_config(&self, machine: usize, own: &[(&str, &str)]) -> Result<Config, ConfigError> {
         let port = PORT.to_string();
         let shards = self.shards.to_string();
         let usual = [
@@ -136,14 +153,6 @@ impl ClusterConfig {
         }
         flags.extend(self.limits.map(|limits| ("maxmemory".to_owned(), limits.maxmemory.to_string())));
         flags.extend(self.settings.iter().cloned());
-        match Config::load(&Sources { flags: flags.into_iter().collect(), ..Sources::default() }) {
-            Ok(config) => Config {
-                bootstrap_level: self.layout.bootstrap_level(),
-                stream_cache_bytes: self.stream_cache_bytes(machine),
-                memory_reserve_bytes: self.limits.map(|limits| limits.reserve_bytes),
-                ..config
-            },
-            Err(error) => panic!("settings of the simulated nodes: {error}"),
-        }
+        Config::load(&Sources { flags: flags.into_iter().collect(), ..Sources::default() })
     }
 }

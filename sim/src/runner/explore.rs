@@ -1,11 +1,9 @@
 //! `weir-sim explore`: runs many seeds of one scenario or of all, in parallel, and stops at the first failure.
 
 use std::{
-    collections::BTreeSet,
-    fs::File,
-    io::{IsTerminal, Write},
+    io::IsTerminal,
     ops::Range,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::ExitCode,
     time::{Duration, Instant},
 };
@@ -13,9 +11,10 @@ use std::{
 use clap::ValueEnum;
 
 use crate::{
-    faults::{coverage::Coverage, planted::Bug},
+    faults::planted::Bug,
     runner::{
         marks,
+        resume::{Findings, History, ResumeFile},
         subprocess::{self, RunResult},
     },
     scenarios::Scenario,
@@ -24,8 +23,6 @@ use crate::{
 /// The time between two progress lines when the output is not a terminal.
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 const BAR: usize = 30;
-/// Begins the lines of the resume file that name a mark.
-const MARK_PREFIX: &str = "mark ";
 
 /// What to explore.
 pub(crate) struct Args {
@@ -53,13 +50,16 @@ pub(crate) enum ArgumentError {
     UnknownScenario(String),
 }
 
-/// Parses `A..B`, or `N` for `0..N`.
+/// Parses `A..B`, `A..=B`, or `N` for `0..N`.
 pub(crate) fn parse_range(text: &str) -> Result<Range<u64>, ArgumentError> {
     let number = |text: &str| {
         text.parse::<u64>().map_err(|error| ArgumentError::NotANumber { text: text.to_owned(), error })
     };
     let range = match text.split_once("..") {
-        Some((first, end)) => number(first)?..number(end.trim_start_matches('='))?,
+        Some((first, end)) => match end.strip_prefix('=') {
+            Some(last) => number(first)?..number(last)?.saturating_add(1),
+            None => number(first)?..number(end)?,
+        },
         None => 0..number(text)?,
     };
     if range.is_empty() { Err(ArgumentError::EmptyRange(text.to_owned())) } else { Ok(range) }
@@ -82,46 +82,43 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
         eprintln!("release builds have no marks; build or install weir-sim with `--profile ci`");
         return ExitCode::from(2);
     }
-    let clean = match &wanted.resume {
-        Some(path) => read_clean(path),
-        None => BTreeSet::new(),
+    let unusable = |error: &dyn std::fmt::Display| {
+        eprintln!("{}: {error}", wanted.resume.clone().unwrap_or_default().display());
+        ExitCode::from(2)
     };
-    let mut keep = match wanted.resume.as_deref().map(append).transpose() {
-        Ok(file) => file,
-        Err(error) => {
-            eprintln!("cannot write {}: {error}", wanted.resume.unwrap_or_default().display());
-            return ExitCode::from(2);
-        }
-    };
+    let (mut file, mut history) =
+        match wanted.resume.as_deref().map(|path| ResumeFile::open(path, wanted.bug)) {
+            None => (None, History::default()),
+            Some(Ok((file, history))) => (Some(file), history),
+            Some(Err(error)) => return unusable(&error),
+        };
     let scenarios: Vec<Scenario> =
         wanted.scenario.map_or_else(|| Scenario::value_variants().to_vec(), |one| vec![one]);
-    let work: Vec<(Scenario, u64)> = wanted
-        .seeds
-        .clone()
-        .flat_map(|seed| scenarios.iter().map(move |scenario| (*scenario, seed)))
-        .filter(|(scenario, seed)| !clean.contains(&line_of(*scenario, *seed)))
-        .collect();
-    let mut progress = Progress::new(work.len());
-    let mut coverage = Coverage::default();
-    let mut reached: BTreeSet<String> =
-        clean.iter().filter_map(|line| line.strip_prefix(MARK_PREFIX)).map(str::to_owned).collect();
-    let mut failed = false;
+    let skipped = history.count(&scenarios, |seed| wanted.seeds.contains(seed));
+    if skipped > 0 {
+        println!("skipping {skipped} seeds that have passed before");
+    }
+    if history.outdated > 0 {
+        println!("ignoring {} seeds that passed with another build or bug", history.outdated);
+    }
+    let mut findings = std::mem::take(&mut history.findings);
+    let runs = wanted.seeds.clone().flat_map(|seed| scenarios.iter().map(move |scenario| (*scenario, seed)));
+    let seeds = usize::try_from(wanted.seeds.end - wanted.seeds.start).unwrap_or(usize::MAX);
+    let mut progress = Progress::new(seeds.saturating_mul(scenarios.len()) - skipped);
+    let (mut failed, mut recorded) = (false, Ok(()));
     let end = subprocess::all(
-        work,
+        runs.filter(|(scenario, seed)| !history.has(*scenario, *seed)),
         wanted.jobs,
         |(scenario, seed)| subprocess::one_seed(*scenario, *seed, wanted.bug),
         |(scenario, seed), told| {
-            coverage.add(&told.coverage);
             if told.violations.is_empty() {
-                if let Some(file) = &mut keep {
-                    for mark in told.marks.difference(&reached) {
-                        let _ = writeln!(file, "{MARK_PREFIX}{mark}");
-                    }
-                    let _ = writeln!(file, "{}", line_of(*scenario, *seed));
+                if let Some(file) = &mut file {
+                    recorded = file.add(*scenario, *seed, &told, &findings);
                 }
                 progress.clean(&told);
-                reached.extend(told.marks);
-                return true;
+                findings.coverage.add(&told.coverage);
+                findings.marks.extend(told.marks);
+                return recorded.is_ok();
             }
             progress.end();
             println!("{} seed {seed} failed", scenario.name());
@@ -139,6 +136,10 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
         return ExitCode::from(1);
     }
     progress.end();
+    if let Err(error) = recorded {
+        return unusable(&error);
+    }
+    let Findings { marks: reached, coverage } = findings;
     println!("{}", progress.summary(wanted.jobs));
     if let Some(events) = coverage.events() {
         println!("{events}");
@@ -158,19 +159,6 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
         }
     }
     ExitCode::SUCCESS
-}
-
-fn line_of(scenario: Scenario, seed: u64) -> String {
-    format!("{} {seed}", scenario.name())
-}
-
-fn read_clean(path: &Path) -> BTreeSet<String> {
-    // A file that does not exist yet counts as empty.
-    std::fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
-}
-
-fn append(path: &Path) -> std::io::Result<File> {
-    File::options().create(true).append(true).open(path)
 }
 
 struct Progress {
@@ -250,6 +238,7 @@ mod tests {
     #[test]
     fn a_range_is_half_open_and_never_empty() {
         assert_eq!(parse_range("3..5"), Ok(3..5));
+        assert_eq!(parse_range("3..=3"), Ok(3..4));
         assert_eq!(parse_range("4"), Ok(0..4));
         assert!(parse_range("5..5").is_err());
         assert!(parse_range("x").is_err());

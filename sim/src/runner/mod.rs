@@ -16,6 +16,7 @@ mod overview;
 pub(crate) mod planted;
 mod print;
 mod raft;
+mod resume;
 pub(crate) mod shrink;
 pub(crate) mod single;
 mod standby;

@@ -70,11 +70,13 @@ pub(crate) fn shrink(scenario: Scenario, seed: u64, bug: Option<Bug>, out: Optio
     };
     plan.bug = bug;
     let out = out.unwrap_or_else(|| PathBuf::from(format!("{}-{seed}.json", scenario.name())));
-    let mut trial = Trial { path: out.with_extension("trial"), wanted: Vec::new(), tries: 0 };
+    let path = out.with_extension(format!("trial-{}", std::process::id()));
+    let mut trial = Trial { path, wanted: Vec::new(), tries: 0 };
     let told = match trial.run(&plan) {
         Ok(told) => told,
         Err(error) => {
             eprintln!("cannot write or run a candidate plan: {error}");
+            let _ = std::fs::remove_file(&trial.path);
             return ExitCode::from(2);
         }
     };

@@ -58,7 +58,15 @@ pub(crate) fn run(
         return ExitCode::from(2);
     };
     if nodes.is_some() && plan.operator.as_ref().is_some_and(|script| !script.fits_any_cluster()) {
-        eprintln!("scenario {} chooses its own nodes; omit --nodes", scenario.name());
+        eprintln!("scenario {} chooses its own nodes for seed {seed}; omit --nodes", scenario.name());
+        return ExitCode::from(2);
+    }
+    let nodes_min = scenario.nodes_min(seed);
+    if nodes.is_some_and(|nodes| u32::from(nodes) < nodes_min) {
+        eprintln!(
+            "the faults of scenario {} need at least {nodes_min} nodes for seed {seed}",
+            scenario.name()
+        );
         return ExitCode::from(2);
     }
     plan.bug = bug;
@@ -113,7 +121,11 @@ pub(crate) fn replay(file: &Path, output: &Output) -> ExitCode {
 }
 
 /// Installs a panic hook. A panic in any node is a violation, so the hook reports it with the replay command and exits.
+/// With `json`, the process is the child of a sweep, and an endless loop ends it too.
 fn exit_on_panic(replay: String, json: bool) {
+    if json {
+        subprocess::limit_own_cpu_time();
+    }
     std::panic::set_hook(Box::new(move |panic| {
         let text = nothing_panics::text(&panic.to_string());
         let report = format!(

@@ -4,12 +4,14 @@
 use std::{
     collections::BTreeSet,
     io,
-    path::Path,
+    os::unix::process::ExitStatusExt,
+    path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     thread::JoinHandle,
     time::Duration,
 };
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use weir_checker::check::Violation;
 
@@ -19,6 +21,9 @@ use crate::{
     runner::Verdict,
     scenarios::Scenario,
 };
+
+/// Far more than any seed takes, even in a build without optimization.
+const CPU_SECONDS_MAX: u64 = 1800;
 
 /// Why a batch of simulation processes returned no results.
 #[derive(Debug, thiserror::Error)]
@@ -112,9 +117,23 @@ fn shell_quote(word: &str) -> String {
     }
 }
 
+/// The running build. On Linux, the path stays valid if a rebuild replaces the program's file.
+pub(crate) fn this_program() -> io::Result<PathBuf> {
+    let running = Path::new("/proc/self/exe");
+    if running.exists() { Ok(running.to_owned()) } else { std::env::current_exe() }
+}
+
+/// Lets the system end this process with SIGXCPU if it loops for ever, so that its parent reports the seed.
+pub(crate) fn limit_own_cpu_time() {
+    let limit = getrlimit(Resource::Cpu);
+    let current = Some(limit.current.map_or(CPU_SECONDS_MAX, |seconds| seconds.min(CPU_SECONDS_MAX)));
+    // Lowering a limit does not fail.
+    let _ = setrlimit(Resource::Cpu, Rlimit { current, ..limit });
+}
+
 /// A command that runs one seed with this program.
 pub(crate) fn one_seed(scenario: Scenario, seed: u64, bug: Option<Bug>) -> io::Result<Command> {
-    Ok(one_seed_of(&std::env::current_exe()?, scenario, seed, bug))
+    Ok(one_seed_of(&this_program()?, scenario, seed, bug))
 }
 
 /// A command that runs one seed with `program`, which is a build of the simulator.
@@ -131,7 +150,7 @@ pub(crate) fn one_seed_of(program: &Path, scenario: Scenario, seed: u64, bug: Op
 
 /// A command that runs a plan file with this program.
 pub(crate) fn one_plan(path: &Path) -> io::Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
+    let mut command = Command::new(this_program()?);
     command.arg("replay").arg(path);
     Ok(command)
 }
@@ -139,6 +158,9 @@ pub(crate) fn one_plan(path: &Path) -> io::Result<Command> {
 /// Runs one command and waits for its result.
 pub(crate) fn one(mut command: Command) -> io::Result<RunResult> {
     let output = command.arg("--json").stdin(Stdio::null()).output()?;
+    if output.status.signal() == Some(libc::SIGKILL) {
+        return Err(io::Error::other("the simulation process was killed, perhaps for lack of memory"));
+    }
     Ok(Ended { status: output.status, stdout: output.stdout, stderr: output.stderr }.told())
 }
 

@@ -26,8 +26,8 @@ const SHARDS: [u32; 6] = [1, 1, 1, 2, 2, 3];
 /// Each request costs more there, and most workloads check nothing that depends on the number of nodes.
 const MORE_WORKLOADS_ON_MANY_NODES: usize = 1;
 
-/// Fills an empty plan.
-pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) {
+/// Fills an empty plan. Returns the fewest nodes that its parts need.
+pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) -> u32 {
     let mut terms = Terms::new(preset.nodes.clone(), preset.shards.clone());
     let mut environments = preset.environments.open(&mut terms, rng);
     let mut operations = preset.operations.open(&mut terms, rng);
@@ -72,6 +72,7 @@ pub(super) fn draw(preset: &Preset, plan: &mut Plan, rng: &mut StdRng) {
     operations::add(&operations.chosen, plan, &terms, rng);
     faults::add(&faults.chosen, *pick(rng, preset.fault_ms_max), plan, &terms, rng);
     workloads::limit_calls(plan);
+    environments.nodes_min().max(operations.nodes_min()).max(workloads.nodes_min()).max(faults.nodes_min())
 }
 
 /// Narrows `range` to one of the `sizes`.

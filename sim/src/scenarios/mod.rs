@@ -160,6 +160,12 @@ impl Scenario {
         Some(plan)
     }
 
+    /// The fewest nodes with which the checks of a seed's plan hold.
+    pub(crate) fn nodes_min(self, seed: u64) -> u32 {
+        let draw = |preset| generator::draw(preset, &mut Plan::empty(self, seed), &mut Plan::rng(seed));
+        self.preset().map_or(1, draw)
+    }
+
     fn preset(self) -> Option<&'static Preset> {
         Some(match self {
             Self::Smoke => &presets::SMOKE,

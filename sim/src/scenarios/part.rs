@@ -149,6 +149,10 @@ impl<T> Choice<T> {
         self.chosen.iter().any(|chosen| std::ptr::eq(*chosen, part))
     }
 
+    pub(super) fn nodes_min(&self) -> u32 {
+        self.chosen.iter().map(|part| *part.terms.nodes.start()).max().unwrap_or(1)
+    }
+
     /// Chooses up to `most` further parts that agree with the `terms`.
     pub(super) fn extend(&mut self, most: usize, terms: &mut Terms, rng: &mut StdRng) {
         let until = self.left.saturating_sub(most);

@@ -80,6 +80,8 @@ pub(crate) enum PlanError {
     OutOfRange { line: usize, field: &'static str, value: u64, least: u64, most: u64 },
     #[error("line {line}: {error}")]
     Script { line: usize, error: ScriptError },
+    #[error("line {line}: {error}")]
+    Settings { line: usize, error: weir_config::ConfigError },
 }
 
 impl Plan {
@@ -238,6 +240,9 @@ impl Plan {
                 return Err(PlanError::OutOfRange { line: line_of(field), field, value, least, most });
             }
         }
+        plan.cluster()
+            .check_settings()
+            .map_err(|error| PlanError::Settings { line: line_of("settings"), error })?;
         if let Some(script) = &plan.operator {
             script
                 .validate(plan.nodes)

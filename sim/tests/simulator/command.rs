@@ -57,6 +57,39 @@ fn run_prints_a_short_timeline_to_stderr_and_only_the_summary_to_stdout() {
 fn the_number_of_nodes_can_be_overridden_unless_members_change() {
     expect_status(0, &["run", "databases", "--seed", "1", "--nodes", "1", "--seconds", "1"]);
     assert_eq!(weir_sim(&["run", "join", "--seed", "1", "--nodes", "5"]).status.code(), Some(2));
+    for scenario in ["sick_node", "silent_node"] {
+        assert_eq!(weir_sim(&["run", scenario, "--seed", "1", "--nodes", "1"]).status.code(), Some(2));
+    }
+}
+
+#[test]
+fn a_resume_file_skips_only_what_has_passed_in_the_same_sweep() {
+    let dir = scratch();
+    let path = dir.path().join("passed");
+    let sweep = ["explore", "wal", "--seeds", "1..3", "--resume", path.to_str().expect("UTF-8")];
+    // As an earlier release wrote it, with an interrupted last line.
+    std::fs::write(&path, "wal 1\nwal 2").expect("a file");
+    let first = expect_status(0, &sweep);
+    assert!(first.contains("ignoring 1 seeds") && first.contains("2 seeds clean"), "{first}");
+    let second = expect_status(0, &sweep);
+    assert!(second.contains("skipping 2 seeds") && second.contains("0 seeds clean"), "{second}");
+
+    std::fs::write(&path, "{\n}").expect("a file");
+    assert_eq!(weir_sim(&sweep).status.code(), Some(2));
+    assert_eq!(std::fs::read_to_string(&path).expect("the file"), "{\n}");
+}
+
+#[test]
+fn a_plan_with_an_unknown_setting_is_refused() {
+    let dir = scratch();
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions/wait-beside-a-wiped-disk.json");
+    let mut plan: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(kept).expect("a plan")).expect("JSON");
+    plan["settings"] = serde_json::json!([["nosuch", "1"]]);
+    let path = dir.path().join("plan.json");
+    std::fs::write(&path, plan.to_string()).expect("a file");
+    let output = weir_sim(&["replay", path.to_str().expect("UTF-8")]);
+    assert!(output.status.code() == Some(2) && String::from_utf8_lossy(&output.stderr).contains("nosuch"));
 }
 
 #[test]
