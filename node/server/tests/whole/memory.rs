@@ -1,6 +1,7 @@
 //! How entries and pending lists show in the memory statistics, and what limits their growth.
 
 use crate::connection::{Client, Server};
+use weir_stream::Slot;
 
 pub(crate) async fn used(c: &mut Client) -> u64 {
     let info = c.ask("INFO memory").await;
@@ -90,4 +91,28 @@ async fn a_replica_above_maxmemory_asks_not_to_lag() {
         }
         assert_eq!(server.shard_of(weir_stream::key_slot(b"k")).group().expect_readers(), asks);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_write_does_not_wait_for_the_lock_of_another_shard() {
+    let server = Server::start_with(&[("maxmemory", "1mb"), ("shards", "2")]).await;
+    let mut c = server.connect().await;
+    // The key `b` is in the first shard.
+    let other = server.shard_of(Slot(16383));
+    let (has_locked, locked) = tokio::sync::oneshot::channel();
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let holder = std::thread::spawn(move || {
+        other.machine(move |_| {
+            has_locked.send(()).unwrap();
+            let _ = released.recv();
+        });
+    });
+    locked.await.unwrap();
+    assert_eq!(c.ask("XADD b 1-1 f v").await, "1-1");
+    assert_eq!(c.ask("SETRANGE {b}big 2000000 x").await, "2000001");
+    assert!(c.ask("XADD b 2-1 f v").await.starts_with("-OOM"));
+    assert_eq!(c.ask("DEL {b}big").await, "1");
+    assert_eq!(c.ask("XADD b 2-1 f v").await, "2-1");
+    drop(release);
+    holder.join().unwrap();
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use weir_cluster::ShardId;
 use weir_cluster::topology::{MemoryReport, View};
 use weir_config::settings::Settings;
-use weir_stream::{Budget, Machine, Rules};
+use weir_stream::Machine;
 
 /// The replicas on this node. Clones share the same set. Reads are cheap, because the map is copied on write.
 #[derive(Clone, Default)]
@@ -50,31 +50,20 @@ impl Shards {
 
     /// The part of [`Shards::data_bytes`] that cannot be evicted.
     pub fn pinned_bytes(&self) -> u64 {
-        self.pinned_and_bookkeeping().0
+        let pinned_bytes = |shard: &ShardHandle| {
+            let stats = shard.machine(Machine::stats);
+            stats.memory_bytes - if shard.0.core.payloads.can_evict() { stats.sealed_bytes } else { 0 }
+        };
+        self.all().iter().map(pinned_bytes).sum()
     }
 
     /// The part of [`Shards::pinned_bytes`] that counts toward `maxmemory`. The reserve covers the rest.
+    ///
+    /// With `maxmemory`, it comes from the node's totals, and takes no replica's lock.
     #[doc(hidden)]
     pub fn charged_bytes(&self) -> u64 {
-        let (pinned, bookkeeping, rules) = self.pinned_and_bookkeeping();
-        let uncharged =
-            |maxmemory| Budget::uncharged_bytes(maxmemory, self.1.reserve_bytes(), bookkeeping, rules);
-        pinned.saturating_sub(self.1.maxmemory().map_or(0, uncharged))
-    }
-
-    /// Also returns the newest rules of any replica.
-    fn pinned_and_bookkeeping(&self) -> (u64, u64, Rules) {
-        let mut newest = Rules::default();
-        let (shards, mut pinned, mut bookkeeping) = (self.0.read().clone(), 0, 0);
-        for shard in shards.values() {
-            let (stats, own, rules) =
-                shard.machine(|machine| (machine.stats(), machine.bookkeeping(), machine.rules()));
-            newest = newest.max(rules);
-            let evictable = stats.sealed_bytes > 0 && shard.0.core.payloads.can_evict();
-            pinned += stats.memory_bytes - if evictable { stats.sealed_bytes } else { 0 };
-            bookkeeping += own.bytes;
-        }
-        (pinned, bookkeeping, newest)
+        let Some(maxmemory) = self.1.maxmemory() else { return self.pinned_bytes() };
+        self.1.node_memory().charged_bytes(maxmemory, self.1.reserve_bytes())
     }
 
     /// Describes this node's memory to its peers.
@@ -110,10 +99,10 @@ impl Shards {
         self.all().iter().map(|s| s.machine(|m| m.stats().cold_bytes)).sum()
     }
 
-    /// Whether the data that counts toward `maxmemory` exceeds it.
+    /// Whether the data that counts toward `maxmemory` exceeds it. This takes no replica's lock.
     pub fn out_of_memory(&self, settings: &Settings) -> bool {
         let max = settings.maxmemory.get() as u64;
-        max > 0 && self.charged_bytes() > max
+        max > 0 && self.1.pinned_bytes() > max && self.charged_bytes() > max
     }
 
     /// The number of guarded commits that these replicas have refused.

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::Notify;
 use weir_cluster::topology::ReplicaMemory;
-use weir_stream::{Bookkeeping, Budget, MemoryLimit};
+use weir_stream::{Bookkeeping, Budget, MemoryLimit, Rules};
 
 /// The most groups of one shard whose entries the leader reads and proposes at once.
 pub(crate) const GROUPS_MAX: usize = 32;
@@ -25,7 +25,36 @@ pub(crate) struct NodeBookkeeping {
     groups: AtomicU64,
     /// See [`Budget::concurrent_groups`].
     concurrent_groups: AtomicU64,
+    /// The newest rules that any replica has had.
+    rules: Mutex<Rules>,
     grown: Notify,
+}
+
+impl NodeBookkeeping {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    pub(crate) fn rules(&self) -> Rules {
+        *self.rules.lock()
+    }
+}
+
+/// The memory of all replicas of a node at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NodeMemory {
+    /// Includes the bookkeeping.
+    pub(crate) pinned_bytes: u64,
+    pub(crate) bookkeeping_bytes: u64,
+    pub(crate) rules: Rules,
+}
+
+impl NodeMemory {
+    /// The part that counts toward `maxmemory`.
+    pub(crate) fn charged_bytes(&self, maxmemory: u64, reserve_bytes: u64) -> u64 {
+        let uncharged = Budget::uncharged_bytes(maxmemory, reserve_bytes, self.bookkeeping_bytes, self.rules);
+        self.pinned_bytes.saturating_sub(uncharged)
+    }
 }
 
 /// One replica's part of [`NodeBookkeeping`].
@@ -45,6 +74,7 @@ struct Usage {
     ended_bytes: u64,
     result_bytes: u64,
     groups: u64,
+    rules: Rules,
 }
 
 impl ReplicaBookkeeping {
@@ -52,17 +82,30 @@ impl ReplicaBookkeeping {
         ReplicaBookkeeping { node, own: Mutex::default(), low_bytes: AtomicU64::new(0) }
     }
 
-    /// Records the replica's bookkeeping, and the number of its groups.
-    pub(crate) fn observe(&self, all: Bookkeeping, groups: u64) {
+    /// Records the replica's bookkeeping, the number of its groups, and its rules.
+    pub(crate) fn observe(&self, all: Bookkeeping, groups: u64, rules: Rules) {
         let Bookkeeping {
             bytes, index_bytes, replayed_bytes, promised_bytes, ended_bytes, result_bytes, ..
         } = all;
         let (mut own, after) = (
             self.own.lock(),
-            Usage { bytes, index_bytes, replayed_bytes, promised_bytes, ended_bytes, result_bytes, groups },
+            Usage {
+                bytes,
+                index_bytes,
+                replayed_bytes,
+                promised_bytes,
+                ended_bytes,
+                result_bytes,
+                groups,
+                rules,
+            },
         );
         if *own == after {
             return;
+        }
+        if rules > own.rules {
+            let mut newest = self.node.rules.lock();
+            *newest = rules.max(*newest);
         }
         let replace = |sum: &AtomicU64, old: u64, new: u64| sum.fetch_add(new.wrapping_sub(old), Relaxed);
         let concurrent =
@@ -95,7 +138,7 @@ impl ReplicaBookkeeping {
 
     /// The bookkeeping of all replicas of the node.
     pub(crate) fn node_bytes(&self) -> u64 {
-        self.node.bytes.load(Relaxed)
+        self.node.bytes()
     }
 
     /// Describes this replica to the peers. It has `pinned_bytes` in all.
@@ -126,6 +169,6 @@ impl ReplicaBookkeeping {
 
 impl Drop for ReplicaBookkeeping {
     fn drop(&mut self) {
-        self.observe(Bookkeeping::default(), 0);
+        self.observe(Bookkeeping::default(), 0, Rules::default());
     }
 }

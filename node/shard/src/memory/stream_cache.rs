@@ -21,7 +21,7 @@ use weir_stream::{DELIVERY_BYTES_MAX, DeliveryLimits, Stats};
 use crate::memory::REPLY_BYTES_MIN;
 use crate::memory::backlog::Reserve;
 use crate::memory::blocked::BlockedClients;
-use crate::memory::budget::NodeBookkeeping;
+use crate::memory::budget::{NodeBookkeeping, NodeMemory};
 
 /// The amount of memory to assume if the system does not report it.
 const MACHINE_BYTES_DEFAULT: u64 = 2 << 30;
@@ -48,6 +48,8 @@ pub(crate) struct Shared {
     /// The memory of all replicas that cannot be evicted. `sealed_bytes` is the memory that can.
     pinned_bytes: AtomicU64,
     sealed_bytes: AtomicU64,
+    /// The part of `sealed_bytes` in replicas that cannot write block files.
+    unwritable_bytes: AtomicU64,
     cached_bytes: AtomicU64,
     pools: Mutex<Pools>,
     next_id: AtomicU64,
@@ -73,6 +75,7 @@ impl Default for Shared {
             enabled: false.into(),
             pinned_bytes: 0.into(),
             sealed_bytes: 0.into(),
+            unwritable_bytes: 0.into(),
             cached_bytes: 0.into(),
             pools: Mutex::default(),
             next_id: 0.into(),
@@ -214,8 +217,18 @@ impl StreamCache {
     }
 
     /// The data of all replicas that cannot be evicted.
-    pub(crate) fn pinned_bytes(&self, can_evict: bool) -> u64 {
-        self.0.pinned_bytes.load(Relaxed) + if can_evict { 0 } else { self.sealed_bytes() }
+    pub(crate) fn pinned_bytes(&self) -> u64 {
+        let stuck = if self.is_enabled() { &self.0.unwritable_bytes } else { &self.0.sealed_bytes };
+        self.0.pinned_bytes.load(Relaxed) + stuck.load(Relaxed)
+    }
+
+    pub(crate) fn node_memory(&self) -> NodeMemory {
+        let bookkeeping = &self.0.bookkeeping;
+        NodeMemory {
+            pinned_bytes: self.pinned_bytes(),
+            bookkeeping_bytes: bookkeeping.bytes(),
+            rules: bookkeeping.rules(),
+        }
     }
 
     /// The memory for sealed blocks and cached payloads: three quarters of what the other data leaves of `maxmemory`,
@@ -289,6 +302,11 @@ impl StreamCache {
         if self.cached_bytes() > self.capacity() + EXTENT_BYTES || self.needs_eviction() {
             self.0.over_budget.notify_waiters();
         }
+    }
+
+    /// Replaces one replica's share of the sealed blocks that cannot be written.
+    pub(crate) fn update_unwritable(&self, before_bytes: u64, after_bytes: u64) {
+        self.0.unwritable_bytes.fetch_add(after_bytes.wrapping_sub(before_bytes), Relaxed);
     }
 
     pub(crate) fn needs_eviction(&self) -> bool {

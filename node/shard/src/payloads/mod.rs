@@ -40,7 +40,7 @@ pub(crate) struct Payloads {
     pub(crate) client_memory: OnceLock<(Arc<ClientMemory>, Settings)>,
     /// This replica's share of the cache's totals.
     pub(crate) stats: Mutex<Stats>,
-    /// The last attempt to write a block file failed.
+    /// The last attempt to write a block file failed. It changes only while `stats` is locked.
     pub(crate) cannot_write: AtomicBool,
     /// Some payload has got a [`Stored::split_copy`] that the state does not refer to yet.
     pub(crate) has_split_copies: AtomicBool,
@@ -94,7 +94,19 @@ impl Payloads {
     pub(crate) fn observe(&self, stats: Stats) {
         let mut known = self.stats.lock();
         self.cache.update(&known, &stats);
+        if self.cannot_write.load(Ordering::Relaxed) {
+            self.cache.update_unwritable(known.sealed_bytes, stats.sealed_bytes);
+        }
         *known = stats;
+    }
+
+    /// Records whether writing a block file has failed, and returns the previous value.
+    pub(crate) fn set_cannot_write(&self, has_failed: bool) -> bool {
+        let stats = self.stats.lock();
+        let had_failed = self.cannot_write.swap(has_failed, Ordering::Relaxed);
+        let unwritable_bytes = |failed| if failed { stats.sealed_bytes } else { 0 };
+        self.cache.update_unwritable(unwritable_bytes(had_failed), unwritable_bytes(has_failed));
+        had_failed
     }
 
     /// Whether sealed blocks can leave memory.
@@ -114,11 +126,11 @@ impl Payloads {
     /// Returns `maxmemory` together with the memory that the node's other replicas use, or `None` if there is
     /// no limit.
     pub(crate) fn memory_limit(&self) -> Option<MemoryLimit> {
-        let (bytes_max, evicts, stats) = (self.cache.maxmemory()?, self.can_evict(), self.stats.lock());
+        let (bytes_max, stats, evicts) = (self.cache.maxmemory()?, self.stats.lock(), self.can_evict());
         let own = Self::pinned_in(&stats, evicts);
         Some(MemoryLimit {
             bytes_max,
-            bytes_elsewhere: self.cache.pinned_bytes(evicts).saturating_sub(own),
+            bytes_elsewhere: self.cache.pinned_bytes().saturating_sub(own),
             evicts,
         })
     }

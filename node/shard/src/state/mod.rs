@@ -204,7 +204,7 @@ impl Core {
         let memory = self.payloads.memory_limit().or_else(|| is_capped.then_some(UNLIMITED))?;
         let mut budget = self.bookkeeping.budget(memory, self.payloads.cache.reserve_bytes());
         for follower in followers {
-            let pinned_bytes = self.payloads.cache.pinned_bytes(self.payloads.can_evict());
+            let pinned_bytes = self.payloads.cache.pinned_bytes();
             budget = follower.fit(budget, pinned_bytes.saturating_sub(self.bookkeeping.node_bytes()));
         }
         Some(if is_disk_full { self.fit_to_full_disk(budget) } else { budget })
@@ -219,9 +219,15 @@ impl Core {
     pub(crate) fn observe_memory(&self, machine: &Machine) -> weir_stream::Stats {
         let stats = machine.stats();
         self.payloads.observe(stats);
-        self.bookkeeping.observe(machine.bookkeeping(), stats.groups);
+        self.bookkeeping.observe(machine.bookkeeping(), stats.groups, machine.rules());
         self.bookkeeping.observe_growth(stats.memory_bytes - stats.sealed_bytes);
         stats
+    }
+
+    /// Whether `machine` uses less memory than the node's totals say.
+    pub(crate) fn has_freed_memory(&self, machine: &Machine) -> bool {
+        let unsealed_bytes = |stats: weir_stream::Stats| stats.memory_bytes - stats.sealed_bytes;
+        unsealed_bytes(machine.stats()) < unsealed_bytes(*self.payloads.stats.lock())
     }
 
     /// Replies to all waiting clients and frees the data. Call it after the Raft group has shut down and the

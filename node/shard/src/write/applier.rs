@@ -118,6 +118,7 @@ impl StateMachine for Applier {
         self.core.status.update_initialized(&machine);
         self.core.note_time(&machine, machine.clock_floor_ms());
         state.lineage.end_epoch();
+        self.core.observe_memory(&machine);
         let replaced = std::mem::replace(&mut state.machine, machine);
         self.core.applied.capture.advance(at.index);
         // The snapshot may have changed any key, so invalidate the clients' caches and wake all blocked
@@ -189,6 +190,7 @@ impl Applier {
         let mut wakeups = Wakeups::default();
         let mut changes = Changes::if_wanted(&self.core);
         let reply_limit = self.core.node.reply_limit();
+        let has_limit = self.core.payloads.cache.maxmemory().is_some() || self.core.node.space_low();
         let mut overdue = false;
         for place in 0..batch.commands.len() {
             let command = bugs.command(&mut state.machine, stamp, &batch, place);
@@ -218,6 +220,12 @@ impl Applier {
                     if long { in_place(apply) } else { apply() }
                 }
             };
+            // A client's next write is checked against the node's totals, without this lock. They must therefore be
+            // updated before its reply, or the write could be refused although the client has freed memory.
+            let is_last = place + 1 == batch.commands.len();
+            if has_limit && (is_last || needs_reply && self.core.has_freed_memory(&state.machine)) {
+                self.core.observe_memory(&state.machine);
+            }
             if let Some((changes, baseline)) = tracked {
                 changes.add(place, command, state.machine.touched_since(baseline, &outcome));
             }
@@ -289,14 +297,9 @@ impl Applier {
         }
     }
 
-    /// Passes the state after a batch to the node's memory accounting, to the leader's background tasks, and
-    /// to any checksum comparison that waits for a marker.
+    /// Passes the state after a batch to the leader's background tasks, and to any checksum comparison that waits
+    /// for a marker.
     fn finish_batch(&self, machine: &Machine, batch: &Batch) {
-        if self.core.payloads.cache.maxmemory().is_some() || self.core.node.space_low() {
-            // Update the node's totals while the state lock is held, so that the `maxmemory` check of a
-            // client's next write, on any shard, includes this batch.
-            self.core.observe_memory(machine);
-        }
         self.core.alarms.check(machine);
         if *batch == MARKER && !self.core.status.is_stopped() {
             self.core.applied.capture.mark(machine);

@@ -5,7 +5,6 @@ use crate::memory::stream_cache::StreamCache;
 use crate::state::Core;
 use std::cmp::Reverse;
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use weir_env::time::{sleep, timeout};
@@ -41,7 +40,7 @@ pub(super) async fn run(core: Weak<Core>, cache: StreamCache) {
         } else {
             // Clear an earlier write failure. Otherwise sealed blocks would keep counting against `maxmemory`
             // while there is no write to retry.
-            core.payloads.cannot_write.store(false, Ordering::Relaxed);
+            core.payloads.set_cannot_write(false);
             drop(core);
             let _ = timeout!(TICK, over_budget).await;
         }

@@ -126,7 +126,7 @@ fn adopt(core: &Core, written: Vec<(Run, Written)>) {
 }
 
 fn settle<T>(core: &Core, result: Result<T, StoreError>) -> Result<T, Failed> {
-    let failed_before = core.payloads.cannot_write.swap(result.is_err(), Ordering::Relaxed);
+    let failed_before = core.payloads.set_cannot_write(result.is_err());
     core.payloads.cache.0.evicted.notify_waiters();
     result.map_err(|error| {
         if !failed_before && core.status.is_running() {
