@@ -287,6 +287,7 @@ struct Inner {
     soft: Mutex<Soft>,
     version: watch::Sender<u64>,
     heard_of_lost_files: Notify,
+    heard_of_memory: Notify,
 }
 
 #[derive(Default)]
@@ -309,6 +310,7 @@ impl Topology {
             soft: Mutex::default(),
             version: watch::channel(0).0,
             heard_of_lost_files: Notify::new(),
+            heard_of_memory: Notify::new(),
         }))
     }
 
@@ -556,7 +558,16 @@ impl Topology {
                 Some(report) => all.insert(node, Arc::new(report)),
                 None => all.remove(&node),
             };
+            if node != view.me {
+                self.0.heard_of_memory.notify_one();
+            }
         }
+    }
+
+    /// Returns when a peer's memory report has changed since the last call. Only one task may wait for that.
+    #[doc(hidden)]
+    pub async fn heard_of_memory(&self) {
+        self.0.heard_of_memory.notified().await;
     }
 
     /// Stores a node's replica ports. Does not signal a change: routing ignores them.

@@ -157,6 +157,7 @@ bugs! {
     WaitForOldLeader, "wait-for-old-leader", "A forwarded call waits for its leader although another was elected";
     BlockedGivesUp, "blocked-gives-up", "A blocked command on the plain port waits for a leader no longer than any other";
     IgnoreLostFiles, "ignore-lost-files", "A node whose files were removed still counts as a copy";
+    IgnoreFollowerMemory, "ignore-follower-memory", "A leader accepts data for which a follower has no memory";
 }
 
 static PLANTED: AtomicU8 = AtomicU8::new(0);

@@ -1,4 +1,5 @@
-//! The pinned memory of every node, whether it leads or follows, stays within `maxmemory` plus the reserve.
+//! The pinned memory of every node, whether it leads or follows, stays within `maxmemory` plus the reserve. Memory that
+//! was freed can be used again.
 
 use super::{Evidence, evidence};
 
@@ -14,6 +15,14 @@ pub(crate) fn check(
         return Err(evidence!(
             "{node} has pinned {pinned_bytes} bytes, with maxmemory {maxmemory} and a reserve of {reserve_bytes}"
         ));
+    }
+    Ok(())
+}
+
+/// Checks a write to `key` after all data has been deleted.
+pub(crate) fn check_freed(key: &str, is_refused: bool) -> Result<(), Evidence> {
+    if is_refused {
+        return Err(evidence!("a write to {key} gets OOM although all data has been deleted"));
     }
     Ok(())
 }

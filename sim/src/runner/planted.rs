@@ -127,6 +127,7 @@ impl Bug {
             | ServerBug::NoQuotas
             | ServerBug::RecallWithoutKeys
             | ServerBug::RepackDropsEntry => Scenario::BadDay,
+            ServerBug::IgnoreFollowerMemory => Scenario::UnevenShards,
         }
     }
 
@@ -294,6 +295,7 @@ impl Bug {
             | ServerBug::FullRefusesDeadLetters
             | ServerBug::RecallWithoutKeys
             | ServerBug::RepackDropsEntry => &["full_queues_drain"],
+            ServerBug::IgnoreFollowerMemory => &["memory_is_bounded"],
             ServerBug::NoQuotas => &["memory_is_bounded", "neighbors_are_spared"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",

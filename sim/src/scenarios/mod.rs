@@ -127,6 +127,9 @@ pub(crate) enum Scenario {
     /// A queue's handlers fail for a while, on nodes with little memory and disk.
     #[value(alias = "bad-day")]
     BadDay,
+    /// Nodes that hold different shards run out of memory.
+    #[value(alias = "uneven-shards")]
+    UnevenShards,
     /// All features at once, while slots move, the membership changes and nodes fail.
     #[value(alias = "all-features")]
     AllFeatures,
@@ -213,6 +216,7 @@ impl Scenario {
             Self::Runs => &presets::RUNS,
             Self::Records => &presets::RECORDS,
             Self::BadDay => &presets::BAD_DAY,
+            Self::UnevenShards => &presets::UNEVEN_SHARDS,
             Self::AllFeatures => &presets::ALL_FEATURES,
             Self::Swarm => &presets::SWARM,
             Self::Standby | Self::Raft | Self::Power | Self::Wal => return None,

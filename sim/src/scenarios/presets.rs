@@ -250,6 +250,7 @@ pub(super) static SICK_NODE: Preset = Preset {
 pub(super) static SLOW_CLUSTER: Preset = within(&[&env::SLOW_CLUSTER]);
 pub(super) static LARGE_VALUES: Preset = within(&[&env::LARGE_VALUES]);
 pub(super) static SMALL_DISK: Preset = within(&[&env::SMALL_DISK]);
+pub(super) static UNEVEN_SHARDS: Preset = within(&[&env::UNEVEN_SHARDS]);
 pub(super) static BUSY_CATCH_UP: Preset = within(&[&env::BUSY_CATCH_UP]);
 pub(super) static PARTIAL_NETWORK: Preset = Preset {
     environments: Menu::some_of(&[1], &[&env::PARTIAL_NETWORK_OF_THREE, &env::PARTIAL_NETWORK_OF_FIVE]),

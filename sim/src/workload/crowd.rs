@@ -133,6 +133,9 @@ pub(crate) struct Crowd {
     /// FLUSHALL and FLUSHDB. Only for plans without other clients.
     #[serde(default)]
     pub(crate) flushes: bool,
+    /// One client per shard writes until it gets `OOM`. Only for plans without other clients or faults.
+    #[serde(default)]
+    pub(crate) fills_shards: bool,
     /// Poll empty streams of their own.
     #[serde(default)]
     pub(crate) pollers: usize,

@@ -19,6 +19,7 @@ mod driller;
 mod enqueuer;
 mod expirer;
 mod false_waker;
+mod filler;
 mod flusher;
 pub(crate) mod hoarder;
 mod idle_workers;
@@ -319,6 +320,9 @@ impl Stage {
         }
         if crowd.lists_keys {
             workers.extend([lister::run(worker()), lister::run(worker())].map(spawn_local));
+        }
+        for tag in self.keys.iter().filter(|_| crowd.fills_shards) {
+            workers.push(spawn_local(filler::run(worker(), tag.clone())));
         }
         if crowd.flushes {
             workers.push(spawn_local(flusher::run(worker())));

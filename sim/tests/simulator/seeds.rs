@@ -40,6 +40,13 @@ fn a_push_that_overtakes_its_data_is_caught() {
 }
 
 #[test]
+fn followers_stay_within_their_memory() {
+    exercises("uneven_shards", &["writes refused for memory"]);
+    #[cfg(debug_assertions)]
+    catches("ignore-follower-memory");
+}
+
+#[test]
 fn all_features_work_together() {
     exercises(
         "all_features",

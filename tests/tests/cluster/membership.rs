@@ -1,5 +1,6 @@
 //! Growing, shrinking and repairing a cluster while a client writes to it.
 
+mod capacity;
 pub(crate) mod writer;
 
 use anyhow::Result;

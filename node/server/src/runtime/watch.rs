@@ -19,6 +19,8 @@ const NOT_YET_SERVING: Duration = Duration::from_millis(10);
 const DISK_RESERVE_CHECK: Duration = Duration::from_millis(50);
 /// How often a node compares its memory with that of its peers.
 const MEMORY_CHECK: Duration = Duration::from_millis(50);
+/// How often it does so at most, while either changes.
+const MEMORY_CHECK_MIN: Duration = Duration::from_millis(4);
 const PLAIN_DATABASE_CHECK: Duration = Duration::from_secs(5);
 
 /// Stops the node when its WAL fails, because nothing that the node acknowledged afterwards would be durable.
@@ -128,7 +130,7 @@ pub(super) async fn stalls(node: Arc<Node>) {
 
 /// Reports this node's memory to its peers, and fits its replicas' budgets to theirs.
 pub(super) async fn memory(node: Arc<Node>) {
-    let (mut announced_limit, mut announced_bytes) = (0, 0_u64);
+    let (mut announced_limit, mut announced_bytes, mut was_full) = (0, 0_u64, false);
     loop {
         let (report, view) = (node.shards.memory_report(), node.topology.view());
         node.shards.fit_to_followers(&report, &view);
@@ -137,13 +139,25 @@ pub(super) async fn memory(node: Arc<Node>) {
         // A peer sees the growth of its own shards. For the others, it needs reports more often as room runs out.
         let step = (limit.saturating_sub(bytes) / 32).max(report.reserve_bytes / 48);
         let is_everywhere = view.map.shards.iter().all(|shard| shard.replicas.len() == view.map.nodes.len());
-        let has_moved = limit > 0 && !is_everywhere && announced_bytes.abs_diff(bytes) > step;
+        let (is_watched, is_full) = (limit > 0 && !is_everywhere, node.shards.out_of_memory(&node.settings));
+        let has_moved = is_watched && (announced_bytes.abs_diff(bytes) > step || is_full != was_full);
         node.topology.set_memory(node.number(), (limit > 0).then_some(report));
         if has_moved || limit != announced_limit {
-            (announced_limit, announced_bytes) = (limit, bytes);
+            (announced_limit, announced_bytes, was_full) = (limit, bytes, is_full);
             node.topology.touch();
         }
-        sleep(MEMORY_CHECK).await;
+        if !is_watched {
+            sleep(MEMORY_CHECK).await;
+            continue;
+        }
+        // Whatever other leaders write to a common follower until this node learns of it comes out of the reserve.
+        sleep(MEMORY_CHECK_MIN).await;
+        tokio::select! {
+            biased;
+            () = node.shards.memory_changed() => {}
+            () = node.topology.heard_of_memory() => {}
+            () = sleep(MEMORY_CHECK - MEMORY_CHECK_MIN) => {}
+        }
     }
 }
 

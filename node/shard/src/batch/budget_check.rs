@@ -1,4 +1,5 @@
-//! Checks commits, and the writes that add bookkeeping, against the node's [`Budget`].
+//! Checks commits, and the writes that add bookkeeping, against the node's [`Budget`]. Other writes were checked against
+//! this node's limit when they arrived, and are refused here only if a follower is full.
 //!
 //! As in [`super::growth`], the leader checks them in log order, and ends a batch once their estimated growth could
 //! change a decision. That also lets [`super::quotas`] act before a pipeline has filled the node.
@@ -7,9 +8,10 @@ use crate::batch::growth::refuse;
 use crate::planted;
 use crate::request::Submission;
 use crate::state::Core;
-use weir_env::in_place;
+use weir_env::{in_place, mark};
 use weir_raft::Nonce;
 use weir_stream::delivery::IndexForecast;
+use weir_stream::transfer::Transfer;
 use weir_stream::{Budget, Command, Machine, Shortage};
 
 /// A commit stores at most about this many times its size in the log, apart from amplifying writes.
@@ -68,7 +70,18 @@ impl BudgetCheck {
         let (mut at, mut waiting) = (0, Vec::new());
         // Once the reserve is nearly used up, this clone has the state after the commits of this batch.
         let mut committed: Option<Machine> = None;
+        let is_follower_full = amounts.is_full && core.follower_excess_bytes() > 0;
         while let Some(one) = batch.get(at) {
+            if is_follower_full && adds_data(&one.command, &state.machine) {
+                // The earlier writes may free memory.
+                if has_writes_ahead {
+                    waiting = batch.split_off(at);
+                    break;
+                }
+                mark!("a follower is out of memory");
+                refuse(core, batch.remove(at), Shortage::Memory);
+                continue;
+            }
             if is_checked(&one.command) {
                 let growth = amounts.growth_of(one, &state.machine, &unapplied);
                 let risks_index = growth.index.bytes > 0
@@ -179,6 +192,14 @@ impl Growth {
 /// Scripts were checked while they ran. A load repeats writes that its source has accepted.
 fn is_checked(command: &Command) -> bool {
     !command.is_script() && !matches!(command, Command::Transfer(_))
+}
+
+/// Whether a full node refuses `command` when a client sends it.
+fn adds_data(command: &Command, machine: &Machine) -> bool {
+    (is_checked(command) || matches!(command, Command::Transfer(Transfer::Load { .. })))
+        && command.cost().needs_memory
+        && !command.is_commit()
+        && !machine.only_repeats_jobs(command)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The replicas on one node.
 
 use crate::handle::ShardHandle;
-use crate::memory::followers::FollowerLimit;
+use crate::memory::followers;
 use crate::memory::stream_cache::StreamCache;
 use crate::payloads;
 use bytes::Bytes;
@@ -82,16 +82,20 @@ impl Shards {
 
     /// Fits each replica's budget to the other nodes that hold its shard. `own` is this node's current report.
     ///
-    /// An unreachable node counts with its last report, because it will have to catch up.
+    /// An unreachable node bounds the bookkeeping with its last report, because it will have to catch up.
     #[doc(hidden)]
     pub fn fit_to_followers(&self, own: &MemoryReport, view: &View) {
-        let limits = Vec::from_iter(
-            view.peers_memory().filter_map(|(node, report)| Some((node, FollowerLimit::of(report, own)?))),
-        );
+        let limits = followers::limits(own, view);
         for shard in self.all() {
-            let followers = limits.iter().filter(|(node, _)| view.map.holds(*node, shard.id().group()));
-            *shard.0.core.node.follower_limits.lock() = followers.map(|(_, limit)| *limit).collect();
+            let holders = limits.iter().filter(|(node, _)| view.map.holds(*node, shard.id().group()));
+            *shard.0.core.node.follower_limits.lock() = holders.map(|(_, limit)| *limit).collect();
         }
+    }
+
+    /// Waits until this node's pinned memory has changed by about a 48th of the reserve. Only one task may wait.
+    #[doc(hidden)]
+    pub async fn memory_changed(&self) {
+        self.1.0.pinned_changed.notified().await;
     }
 
     /// The uncompressed size of the stream entries that are on disk.

@@ -1,9 +1,13 @@
-//! Bounds a leader's bookkeeping by the memory of its followers, which must apply whatever it commits.
+//! Bounds what a leader accepts by the memory of its followers, which must apply whatever it commits.
 //!
 //! A follower's usage is estimated as this node's, corrected for the shards that only one of the two holds. The growth of
 //! the shards that they have in common therefore counts at once, however old the follower's report is.
 
-use weir_cluster::topology::{MemoryReport, ReplicaMemory};
+use crate::memory::budget::NodeMemory;
+use crate::planted;
+use std::collections::BTreeMap;
+use weir_cluster::topology::{MemoryReport, ReplicaMemory, View};
+use weir_raft::NodeId;
 use weir_stream::Budget;
 
 /// A follower's limit, and how much more it holds than this node.
@@ -14,11 +18,41 @@ pub(crate) struct FollowerLimit {
     groups: u64,
     extra_data_bytes: i64,
     extra_bookkeeping_bytes: i64,
+    /// Only then does it stop writes. A node that is down or sick catches up later, and may then exceed its limit.
+    is_healthy: bool,
+}
+
+/// The limits of the peers that can run out of memory before this node, whose current report is `own`.
+pub(crate) fn limits(own: &MemoryReport, view: &View) -> Vec<(NodeId, FollowerLimit)> {
+    let limit = |(node, report): (NodeId, MemoryReport)| {
+        let is_healthy = view.reachable(node) && view.symptom(node).is_none();
+        Some((node, FollowerLimit::of(&report, own, is_healthy)?))
+    };
+    caught_up_reports(own, view).into_iter().filter_map(limit).collect()
+}
+
+/// The peers' reports as they will be once their replicas, including those that are moving there, have caught up.
+fn caught_up_reports(own: &MemoryReport, view: &View) -> BTreeMap<NodeId, MemoryReport> {
+    let mut reports = BTreeMap::from_iter(view.peers_memory().map(|(node, report)| (node, report.clone())));
+    for shard in &view.map.shards {
+        let of_leader = || {
+            let leader = view.live_leader(shard.id)?.number;
+            view.peers_memory().find(|(node, _)| *node == leader)?.1.replicas.get(&shard.id)
+        };
+        let Some(newest) = own.replicas.get(&shard.id).or_else(of_leader) else { continue };
+        for node in view.map.goal(shard.id.group()) {
+            let Some(report) = reports.get_mut(&node) else { continue };
+            let replica = report.replicas.entry(shard.id).or_insert(*newest);
+            replica.data_bytes = replica.data_bytes.max(newest.data_bytes);
+            replica.bookkeeping_bytes = replica.bookkeeping_bytes.max(newest.bookkeeping_bytes);
+        }
+    }
+    reports
 }
 
 impl FollowerLimit {
     /// Returns `None` if the follower has no limit, or if this node's own budget already protects it.
-    pub(crate) fn of(follower: &MemoryReport, own: &MemoryReport) -> Option<FollowerLimit> {
+    fn of(follower: &MemoryReport, own: &MemoryReport, is_healthy: bool) -> Option<FollowerLimit> {
         let has_other_shards = follower.replicas.keys().any(|shard| !own.replicas.contains_key(shard));
         let has_lower_limit = own.maxmemory == 0 || follower.maxmemory < own.maxmemory;
         let extra = |amount: fn(&ReplicaMemory) -> u64| {
@@ -30,10 +64,31 @@ impl FollowerLimit {
             groups: follower.replicas.values().map(|replica| replica.groups).sum(),
             extra_data_bytes: extra(|replica| replica.data_bytes),
             extra_bookkeeping_bytes: extra(|replica| replica.bookkeeping_bytes),
+            is_healthy,
         })
     }
 
-    /// Lowers the budget of this node, which holds `data_bytes` apart from its bookkeeping.
+    /// How much less room for users' data the follower has than this node, which has the memory `own` and these limits.
+    ///
+    /// A lower `maxmemory` on the follower counts as equal to this node's, so that one node's setting stops no other.
+    pub(crate) fn excess_bytes(&self, own: NodeMemory, maxmemory: u64, reserve_bytes: u64) -> u64 {
+        if !self.is_healthy || planted::ignores_followers_memory() {
+            return 0;
+        }
+        let extra_bytes = self.extra_data_bytes + self.extra_bookkeeping_bytes;
+        let theirs = NodeMemory {
+            pinned_bytes: own.pinned_bytes.saturating_add_signed(extra_bytes),
+            bookkeeping_bytes: own.bookkeeping_bytes.saturating_add_signed(self.extra_bookkeeping_bytes),
+            ..own
+        };
+        let limit = self.maxmemory.max(maxmemory);
+        let charged_bytes = theirs.charged_bytes(limit, self.reserve_bytes.max(reserve_bytes));
+        charged_bytes
+            .saturating_sub(limit - maxmemory)
+            .saturating_sub(own.charged_bytes(maxmemory, reserve_bytes))
+    }
+
+    /// Lowers the bookkeeping in the budget of this node, which holds `data_bytes` apart from its bookkeeping.
     pub(crate) fn fit(&self, budget: Budget, data_bytes: u64) -> Budget {
         let data_bytes = data_bytes.saturating_add_signed(self.extra_data_bytes);
         let bookkeeping_cap = Budget::bookkeeping_max_for(self.maxmemory, data_bytes)
@@ -54,7 +109,7 @@ mod tests {
     use super::*;
     use crate::memory::budget::ReplicaBookkeeping;
     use weir_cluster::ShardId;
-    use weir_stream::{Machine, MemoryLimit};
+    use weir_stream::{Machine, MemoryLimit, Rules};
 
     const MIB: u64 = 1 << 20;
 
@@ -73,7 +128,26 @@ mod tests {
         let own = report(80, &[(ShardId(0), 0, 0), (ShardId(1), 10, 0)]);
         let memory = MemoryLimit { bytes_max: own.maxmemory, bytes_elsewhere: 10 * MIB, evicts: true };
         let budget = ReplicaBookkeeping::new(Default::default()).budget(memory, own.reserve_bytes);
-        Some(FollowerLimit::of(&follower, &own)?.fit(budget, 10 * MIB).pool_bytes(&Machine::new()) / MIB)
+        Some(
+            FollowerLimit::of(&follower, &own, true)?.fit(budget, 10 * MIB).pool_bytes(&Machine::new()) / MIB,
+        )
+    }
+
+    #[test]
+    fn a_healthy_follower_with_more_data_takes_from_the_room_of_the_leader() {
+        let own = report(80, &[(ShardId(0), 5, 0), (ShardId(1), 10, 0)]);
+        let memory = NodeMemory { pinned_bytes: 15 * MIB, bookkeeping_bytes: 0, rules: Rules::Level9 };
+        let excess = |maxmemory, (data, bookkeeping), is_healthy| {
+            let follower = report(maxmemory, &[(ShardId(0), 1, 0), (ShardId(2), data, bookkeeping)]);
+            let limit = FollowerLimit::of(&follower, &own, is_healthy).unwrap();
+            limit.excess_bytes(memory, 80 * MIB, 12 * MIB) / MIB
+        };
+        assert_eq!(excess(80, (60, 0), true), 60 - 10);
+        assert_eq!(excess(80, (60, 0), false), 0);
+        assert_eq!(excess(80, (4, 0), true), 0);
+        assert_eq!(excess(100, (60, 0), true), 60 - 10 - 20);
+        assert_eq!(excess(16, (60, 0), true), 60 - 10, "a lower limit counts as the leader's");
+        assert_eq!(excess(80, (30, 30), true), 60 - 10 - 4, "the reserve covers 4 MiB of bookkeeping");
     }
 
     #[test]

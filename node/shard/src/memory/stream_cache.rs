@@ -35,6 +35,7 @@ pub(crate) const READ_MIB: u32 = 64;
 pub(crate) const READ_MIB_MIN: u32 = 4;
 /// The most payloads that may be read ahead at once.
 const PREFETCHES_MAX: usize = 32;
+const STEPS_PER_RESERVE: u64 = 48;
 
 /// The budget and the cache. Clones share them. The default never evicts.
 #[derive(Clone, Default)]
@@ -55,6 +56,8 @@ pub(crate) struct Shared {
     next_id: AtomicU64,
     /// Notified when the budget is exceeded.
     pub(crate) over_budget: Notify,
+    /// Notified when `pinned_bytes` passes a multiple of the reserve divided by [`STEPS_PER_RESERVE`].
+    pub(crate) pinned_changed: Notify,
     /// Notified after each attempt to evict blocks, whether it succeeded or not.
     pub(crate) evicted: Notify,
     pub(crate) reply_reserve: Arc<Reserve>,
@@ -80,6 +83,7 @@ impl Default for Shared {
             pools: Mutex::default(),
             next_id: 0.into(),
             over_budget: Notify::new(),
+            pinned_changed: Notify::new(),
             evicted: Notify::new(),
             reply_reserve: Arc::default(),
             blocked_clients: Arc::default(),
@@ -297,7 +301,12 @@ impl StreamCache {
     /// Replaces one replica's share of the totals.
     pub(crate) fn update(&self, before: &Stats, after: &Stats) {
         let pinned = |stats: &Stats| stats.memory_bytes - stats.sealed_bytes;
-        self.0.pinned_bytes.fetch_add(pinned(after).wrapping_sub(pinned(before)), Relaxed);
+        let growth = pinned(after).wrapping_sub(pinned(before));
+        let total = self.0.pinned_bytes.fetch_add(growth, Relaxed);
+        let step = (self.reserve_bytes() / STEPS_PER_RESERVE).max(1);
+        if total / step != total.wrapping_add(growth) / step {
+            self.0.pinned_changed.notify_one();
+        }
         self.0.sealed_bytes.fetch_add(after.sealed_bytes.wrapping_sub(before.sealed_bytes), Relaxed);
         if self.cached_bytes() > self.capacity() + EXTENT_BYTES || self.needs_eviction() {
             self.0.over_budget.notify_waiters();

@@ -123,6 +123,12 @@ pub(crate) fn logs_no_quotas() -> bool {
     planted(Bug::NoQuotas)
 }
 
+/// Whether the leader accepts users' data for which a follower has no room.
+#[inline]
+pub(crate) fn ignores_followers_memory() -> bool {
+    planted(Bug::IgnoreFollowerMemory)
+}
+
 /// Whether every script runs in a task of its own. Only those scripts can conflict with other writes, and these two
 /// bugs have no effect without a conflict.
 #[inline]

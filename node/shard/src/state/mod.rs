@@ -195,7 +195,8 @@ impl Core {
         self.status.attach(status);
     }
 
-    /// Returns the node's memory budget, or `None` if no replica has `maxmemory` and the disk is not full.
+    /// Returns the node's memory budget, or `None` if no replica has `maxmemory` and the disk is not full. It has no more
+    /// room than the shard's fullest healthy replica.
     pub(crate) fn budget(&self) -> Option<Budget> {
         const UNLIMITED: MemoryLimit = MemoryLimit { bytes_max: 1 << 56, bytes_elsewhere: 0, evicts: true };
         let is_disk_full = self.node.space_low();
@@ -203,11 +204,22 @@ impl Core {
         let is_capped = is_disk_full || !followers.is_empty();
         let memory = self.payloads.memory_limit().or_else(|| is_capped.then_some(UNLIMITED))?;
         let mut budget = self.bookkeeping.budget(memory, self.payloads.cache.reserve_bytes());
+        if !followers.is_empty() {
+            budget.memory.bytes_elsewhere += self.follower_excess_bytes();
+        }
         for follower in followers {
             let pinned_bytes = self.payloads.cache.pinned_bytes();
             budget = follower.fit(budget, pinned_bytes.saturating_sub(self.bookkeeping.node_bytes()));
         }
         Some(if is_disk_full { self.fit_to_full_disk(budget) } else { budget })
+    }
+
+    /// How much less room the shard's fullest healthy follower has than this node.
+    pub(crate) fn follower_excess_bytes(&self) -> u64 {
+        let cache = &self.payloads.cache;
+        let Some(maxmemory) = cache.maxmemory() else { return 0 };
+        let (own, followers) = (cache.node_memory(), self.node.follower_limits.lock());
+        followers.iter().map(|one| one.excess_bytes(own, maxmemory, cache.reserve_bytes())).max().unwrap_or(0)
     }
 
     /// Whether writes that add data get OOM if the shard has this state.

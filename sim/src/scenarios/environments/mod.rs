@@ -18,10 +18,15 @@ use super::{
     workloads,
 };
 use crate::{
-    cluster::tls,
+    cluster::{Limits, tls},
     faults::{self, Cut, Fault, Who},
     workload::BLOCK_ENTRIES_MAX,
-    world::{Loss, pick, sickness::Sickness},
+    world::{
+        Loss,
+        conditions::{KIB, MIB},
+        pick,
+        sickness::Sickness,
+    },
 };
 
 /// Changes a plan that has its clients and settings.
@@ -66,6 +71,7 @@ pub(super) static ALL: &[&Environment] = &[
     &BUSY_CATCH_UP,
     &PARTIAL_NETWORK_OF_THREE,
     &PARTIAL_NETWORK_OF_FIVE,
+    &UNEVEN_SHARDS,
 ];
 
 /// For an environment whose checks hold only for its own clients and faults.
@@ -215,6 +221,19 @@ const fn bad_day() -> Environment {
 pub(super) static BAD_DAY: Environment = bad_day();
 /// Only a queue that has the memory to itself gets sparse blocks.
 static BAD_DAY_ALONE: Environment = bad_day().weight(20).excludes(&[Traffic]);
+
+/// Nodes hold different sets of shards, which grow at different rates until memory runs out. There are no faults, because
+/// a node that has been away may exceed its limit.
+pub(super) static UNEVEN_SHARDS: Environment = environment(4, |plan, rng| {
+    let (maxmemory, reserve_bytes) = (rng.random_range(128..320) * KIB, rng.random_range(48..80) * KIB);
+    plan.limits = Some(Limits { maxmemory, reserve_bytes, disk_bytes: 64 * MIB });
+    (plan.crowd.fills_shards, plan.crowd.plain) = (true, rng.random_bool(0.5));
+    (plan.crowd.pause_ms_max, plan.keys_per_shard, plan.work_ms) = (10, 1, rng.random_range(1500..3000));
+})
+.nodes(4..=7)
+.shards(2..=3)
+.brings(&[LittleMemory])
+.excludes(EVERYTHING_ELSE);
 
 pub(super) static OVERLOAD: Environment = environment(7, |plan, rng| {
     (plan.crowd.producers, plan.crowd.takers, plan.crowd.quitters) = (10, 4, 2);

@@ -1,0 +1,45 @@
+//! Fills one shard with a list, and empties it now and then. Each shard has one such client, and together they want more
+//! memory than a node has.
+
+use std::time::Duration;
+
+use rand::Rng;
+use tokio::time::sleep;
+use weir_checker::reply::Fate;
+
+use super::{
+    Worker, command,
+    replies::{conclude, is_out_of_room},
+};
+use crate::{invariants::memory_is_bounded, world::pick};
+
+/// A write may exceed the limit by its own size, so these are small compared with the reserve.
+const ELEMENT_BYTES: [usize; 3] = [256, 1024, 3072];
+/// Longer than the time between two periodic reports of a node's memory.
+const REPORT_DELAY: Duration = Duration::from_millis(1500);
+
+pub(super) async fn run(mut me: Worker, tag: String) {
+    let key = format!("{{{tag}}}:filler");
+    let push = format!("RPUSH {key} {}", "x".repeat(*pick(me.client.rng(), &ELEMENT_BYTES)));
+    while me.again().await {
+        let fate = me.client.attempt(&key, &command(&push)).await;
+        if !is_refused(&fate) {
+            conclude(&me, "RPUSH", fate).await;
+            continue;
+        }
+        me.stage.recorder.count_events("writes refused for memory", 1);
+        if me.client.rng().random_ratio(1, 20) {
+            me.try_command(&key, &format!("DEL {key}")).await;
+        }
+    }
+    while me.try_command(&key, &format!("DEL {key}")).await.is_none() {}
+    sleep(REPORT_DELAY).await;
+    let is_still_refused = is_refused(&me.client.attempt(&key, &command(&push)).await);
+    if let Err(evidence) = memory_is_bounded::check_freed(&key, is_still_refused) {
+        me.stage.recorder.violation(memory_is_bounded::NAME, evidence);
+    }
+}
+
+fn is_refused(fate: &Fate) -> bool {
+    matches!(fate, Fate::Refused(error) if is_out_of_room(error))
+}

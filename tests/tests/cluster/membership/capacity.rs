@@ -1,0 +1,58 @@
+//! Memory limits on clusters whose nodes hold different shards.
+
+use anyhow::Result;
+use serde_json::Value;
+use weir_harness::connection::Connection;
+use weir_harness::process::Cluster;
+use weir_harness::testing::{PLAIN, ask, ask_until, assert_has, call, metric, plain, start};
+
+use super::placement;
+
+const MIB: usize = 1 << 20;
+
+/// A connection to the first node, in a database that `shard` stores.
+async fn open_shard(cluster: &Cluster, status: &Value, shard: usize) -> Connection {
+    let mut connection = plain(cluster, 0).await;
+    let select = format!("SELECT {}", status["shards"][shard]["databases"][0]);
+    assert_eq!(ask(&mut connection, &select).await, "OK");
+    connection
+}
+
+/// Adds to the list `data` until it has `mib` more, or gets `OOM`. Returns how much it has added.
+async fn fill(connection: &mut Connection, mib: usize) -> usize {
+    let element = "x".repeat(MIB);
+    for added in 0..mib {
+        let reply = call(connection, &["RPUSH", "data", &element]).await;
+        if reply.starts_with('-') {
+            assert_has(&reply, "OOM");
+            return added;
+        }
+    }
+    mib
+}
+
+#[tokio::test]
+async fn a_full_follower_stops_writes_while_it_is_healthy() -> Result<()> {
+    let mut cluster = start(5, &format!("{PLAIN} --shards 3 --maxmemory 16mb")).await;
+    let status = cluster.wait_healthy(0).await?;
+    assert_eq!(placement(&status), ["n1 n2 n3", "n2 n3 n4", "n3 n4 n5"]);
+    let (mut first, mut last) =
+        (open_shard(&cluster, &status, 0).await, open_shard(&cluster, &status, 2).await);
+    assert_eq!(fill(&mut last, 12).await, 12);
+
+    // The leader n1 has room for 16 MiB, but its follower n3 only for 4.
+    assert!((3..=8).contains(&fill(&mut first, 15).await));
+    assert!(metric(&cluster, 2, "weir_data_pinned_bytes", &[]).await < Some((21 * MIB) as f64));
+    assert_has(&call(&mut first, &["EVAL", "return redis.call('SET', KEYS[1], 'v')", "1", "k"]).await, "OOM");
+    assert_eq!(ask(&mut first, "MULTI").await, "OK");
+    assert_eq!(ask(&mut first, "XADD s * f v").await, "QUEUED");
+    assert_has(&ask(&mut first, "EXEC").await, "OOM");
+
+    assert_eq!(ask(&mut last, "DEL data").await, "1");
+    ask_until(&mut first, "SET k v", |reply| reply == "OK").await;
+    assert!(fill(&mut last, 15).await < 15);
+    ask_until(&mut first, "SET k v", |reply| reply.starts_with("-OOM")).await;
+    cluster.kill(2).await?;
+    ask_until(&mut first, "SET k v", |reply| reply == "OK").await;
+    Ok(())
+}
