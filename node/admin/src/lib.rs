@@ -25,7 +25,7 @@ mod work;
 pub use archive::{ArchiveStatus, ShardArchive};
 pub use escape::{is_terminal_control, printable};
 pub use name::Name;
-pub use operation::{MoveOptions, NewShard, Operation, Plan, SlotMove, Step};
+pub use operation::{Holdings, MoveOptions, NewShard, NodeChange, Operation, Plan, SlotMove, Step};
 pub use slots::{abbreviate_slots, format_slots, parse_slots};
 pub use standby::{ClusterAccess, StandbyRole, StandbyStart, StandbyStatus, StandbyVerification};
 pub use status::{

@@ -141,6 +141,35 @@ pub struct Plan {
     /// The only shard gets a second one, which needs [`MoveOptions::accept_crossslot_errors`].
     #[serde(default)]
     pub ends_cross_slot_commands: bool,
+    /// What each node holds before and after, if the operation can move data. Sorted by name.
+    #[serde(default)]
+    pub nodes: Vec<NodeChange>,
+}
+
+/// How an operation changes one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeChange {
+    /// Its name.
+    pub node: String,
+    /// What it holds now.
+    pub before: Holdings,
+    /// What it holds once all steps and migrations have ended.
+    pub after: Holdings,
+    /// The least of `maxmemory`, its container's limit and its machine's memory.
+    pub memory_limit_bytes: Option<u64>,
+    /// The size of its volume minus other programs' files.
+    pub disk_capacity_bytes: Option<u64>,
+}
+
+/// The replicas on a node, and their size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holdings {
+    /// The number of shards.
+    pub replicas: usize,
+    /// Their data that has to stay in memory.
+    pub memory_bytes: u64,
+    /// All their data, before compression.
+    pub disk_bytes: u64,
 }
 
 /// Slots that move from one shard to another, all at once.

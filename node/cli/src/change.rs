@@ -8,9 +8,10 @@ use crate::table::Table;
 use crate::terminal::{confirm, note, print, print_json, printable, unless_interrupted};
 use anyhow::{Context, bail};
 use clap::ArgMatches;
+use indicatif::HumanBytes;
 use serde::Serialize;
 use std::time::Duration;
-use weir_admin::{NodeState, Operation, Plan, Status, Step, group_name};
+use weir_admin::{NodeChange, NodeState, Operation, Plan, Status, Step, group_name};
 use weir_env::time::{Instant, sleep};
 
 /// The command gives up when no node has replied for this long.
@@ -167,12 +168,33 @@ fn describe(plan: &Plan, matches: &ArgMatches) -> String {
     tables.extend(resharding::migration_table(plan));
     tables.extend(resharding::describe_rate(plan, matches));
     if !tables.is_empty() {
+        tables.extend(node_table(plan));
         text += &format!("\n\n{}\n", tables.join("\n\n"));
     }
     for warning in &plan.warnings {
         text += &format!("\nWarning: {}", printable(warning.as_bytes()));
     }
     text
+}
+
+fn node_table(plan: &Plan) -> Option<String> {
+    let mut table =
+        Table::new(&["NODE", ">REPLICAS", ">MEMORY", ">AFTER", ">LIMIT", ">DISK", ">AFTER", ">VOLUME"]);
+    let size = |bytes: u64| HumanBytes(bytes).to_string();
+    let limit = |bytes: Option<u64>| bytes.map_or_else(|| "-".to_owned(), size);
+    for NodeChange { node, before, after, memory_limit_bytes, disk_capacity_bytes } in &plan.nodes {
+        table.row([
+            node.clone(),
+            format!("{} -> {}", before.replicas, after.replicas),
+            size(before.memory_bytes),
+            size(after.memory_bytes),
+            limit(*memory_limit_bytes),
+            size(before.disk_bytes),
+            size(after.disk_bytes),
+            limit(*disk_capacity_bytes),
+        ]);
+    }
+    (!plan.nodes.is_empty()).then(|| table.to_string())
 }
 
 fn difference(Step { shard, from, to }: &Step) -> String {

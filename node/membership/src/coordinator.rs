@@ -3,11 +3,11 @@
 use crate::context::{Cluster, no_meta_leader};
 use crate::departure::is_removal_due;
 use crate::draft::Draft;
-use crate::placement::group_name;
+use crate::groups::group_name;
 use crate::resharding::{self, Planner};
 use crate::survey::Survey;
 use crate::usage::Usage;
-use crate::{operations, upgrade};
+use crate::{capacity, operations, upgrade};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -63,18 +63,18 @@ impl Coordinator {
         let draw_hex = &|| draw_hex(&*env.rng);
         let planner = Planner { map: &map, survey: &survey, usage, now_ms: env.clock.wall_ms(), draw_hex };
         let mut draft = weir_env::in_place(|| match &operation {
-            Operation::Drain(name) => operations::evacuate(&map, &survey, name, NodeState::Draining),
-            Operation::Remove(name) => operations::evacuate(&map, &survey, name, NodeState::Removing),
-            Operation::Undrain(name) => operations::undrain(&map, &survey, name),
+            Operation::Drain(name) => operations::evacuate(&map, &survey, usage, name, NodeState::Draining),
+            Operation::Remove(name) => operations::evacuate(&map, &survey, usage, name, NodeState::Removing),
+            Operation::Undrain(name) => operations::undrain(&map, &survey, usage, name),
             Operation::NoLead(name) => operations::set_no_lead(&map, name, true),
             Operation::Lead(name) => operations::set_no_lead(&map, name, false),
-            Operation::Rebalance { replicas } => operations::rebalance(&map, &survey, *replicas),
+            Operation::Rebalance { replicas } => operations::rebalance(&map, &survey, usage, *replicas),
             Operation::Finalize { without } => upgrade::plan(&map, &survey, without),
             Operation::Reshard { shards, replicas, options } => planner.reshard(*shards, *replicas, options),
             Operation::MoveSlots { slots, to, options } => planner.move_slots(slots, *to, options),
             Operation::CancelMigrations { task } => Ok(planner.cancel(task.as_deref())),
         })?;
-        let mut plan = draft.plan();
+        let mut plan = Plan { nodes: capacity::node_changes(&map, &draft.map, usage), ..draft.plan() };
         if resharding::handles(&operation) {
             planner.describe(&draft, &mut plan);
         }

@@ -1,6 +1,8 @@
 //! A change of the cluster map while it is being planned.
 
-use crate::placement::{Effort, goals, lasting, zone_warnings};
+use crate::groups::lasting;
+use crate::placement::{Effort, goals, zone_warnings};
+use crate::usage::Usage;
 use std::collections::BTreeSet;
 use weir_admin::{Plan, Step};
 use weir_cluster::ShardId;
@@ -37,22 +39,33 @@ impl Draft {
     }
 
     /// Moves every group whose goal the placement changes.
-    pub(crate) fn place(&mut self, live: &BTreeSet<NodeId>, effort: Effort) {
-        for (group, goal) in goals(&self.map, live, effort) {
-            let added = self.edits.iter_mut().find_map(|edit| match edit {
-                Edit::AddShard(shard) if shard.id.group() == group => Some(shard),
-                _ => None,
-            });
-            if let Some(added) = added {
-                // Only a group that has its first members is initialized, so a new shard must not start with a move.
-                self.map.shards.iter_mut().filter(|shard| shard.id == added.id).for_each(|shard| {
-                    shard.replicas.clone_from(&goal);
-                });
-                added.replicas = goal;
-            } else if goal != self.map.goal(group) {
+    pub(crate) fn place(&mut self, live: &BTreeSet<NodeId>, usage: &Usage, effort: Effort) {
+        for (group, goal) in goals(&self.map, live, usage, effort) {
+            if !self.start_on(group, &goal) && goal != self.map.goal(group) {
                 self.edit(Edit::Move(group.0, goal));
             }
         }
+    }
+
+    /// Chooses the nodes of the shards that this draft adds, and moves no other group.
+    pub(crate) fn place_added(&mut self, live: &BTreeSet<NodeId>, usage: &Usage) {
+        for (group, goal) in goals(&self.map, live, usage, Effort::Repair) {
+            self.start_on(group, &goal);
+        }
+    }
+
+    /// Makes `nodes` the first members of `group`. Returns `false` unless this draft adds that group.
+    ///
+    /// Only a group that has its first members is initialized, so a new shard must not start with a move.
+    fn start_on(&mut self, group: GroupId, nodes: &[NodeId]) -> bool {
+        let added = self.edits.iter_mut().find_map(|edit| match edit {
+            Edit::AddShard(shard) if shard.id.group() == group => Some(shard),
+            _ => None,
+        });
+        let Some(added) = added else { return false };
+        let planned = self.map.shards.iter_mut().filter(|shard| shard.id.group() == group);
+        planned.chain([added]).for_each(|shard| shard.replicas = nodes.to_vec());
+        true
     }
 
     /// The groups that get a new goal.

@@ -1,6 +1,7 @@
 //! The first cluster map.
 
 use crate::placement::{Effort, goals};
+use crate::usage::Usage;
 use weir_cluster::identity::{Founder, Founding};
 use weir_cluster::ids::META;
 use weir_cluster::level::Feature;
@@ -36,7 +37,7 @@ pub fn first_map(founding: &Founding) -> Option<ClusterMap> {
         map.edit(Edit::SetLevel(founding.level));
     }
     if map.nodes.iter().any(|node| !node.details.zone.is_empty()) {
-        let goals = goals(&map, &numbers.into_iter().collect(), Effort::Balance);
+        let goals = goals(&map, &numbers.into_iter().collect(), &Usage::default(), Effort::Balance);
         map.membership.meta_voters.clone_from(&goals[&META]);
         for shard in &mut map.shards {
             shard.replicas.clone_from(&goals[&shard.id.group()]);

@@ -1,7 +1,7 @@
 //! Replica placement, membership changes and the planning of slot migrations (`docs/adr/0027-membership-by-reconciliation.md`).
 //!
 //! ```text
-//! operator or joining node -> service -> coordinator (meta leader): survey, operations, placement -> cluster map
+//! operator or joining node -> service -> coordinator (meta leader): survey, operations, placement, capacity -> cluster map
 //! cluster map -> manifest (every node creates and deletes replicas)
 //!             -> reconcile (every leader changes its group) -> coordinator (ends the move)
 //! ```
@@ -15,6 +15,7 @@
 
 #![forbid(unsafe_code)]
 
+mod capacity;
 pub mod contacts;
 mod context;
 mod coordinator;
@@ -25,6 +26,7 @@ mod draft;
 mod fixtures;
 pub mod founding;
 mod gossip;
+mod groups;
 mod intake;
 pub mod integrity;
 pub mod join;

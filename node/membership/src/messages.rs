@@ -17,7 +17,7 @@ pub(crate) enum Request {
     Operate {
         operation: Operation,
         dry_run: bool,
-        /// Only for an operation that moves slots.
+        /// Only for an operation that moves replicas or slots.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         usage: Option<Usage>,
     },

@@ -82,9 +82,9 @@ impl Service {
             }
             let until = Instant::now() + self.cluster.config.hold_max();
             let plan: Plan = loop {
-                let usage = match operation.move_options() {
-                    Some(_) => Some(Usage::collect(&local).await),
-                    None => None,
+                let usage = match operations::needs_usage(&operation) {
+                    true => Some(Usage::collect(&local).await),
+                    false => None,
                 };
                 match self
                     .cluster

@@ -1,7 +1,8 @@
-//! The sizes of all slots and the room on every node, collected just before slots are moved.
+//! The sizes of all slots and the room on every node, collected just before replicas or slots are moved.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Add, AddAssign, Sub};
 use weir_admin::Resources;
 use weir_raft::NodeId;
 use weir_stream::SlotRange;
@@ -26,14 +27,74 @@ pub(crate) struct Capacity {
     pub(crate) replicas_max: Option<usize>,
 }
 
+impl Capacity {
+    pub(crate) fn memory_limit_bytes(&self) -> Option<u64> {
+        self.resources?.memory_limit_bytes
+    }
+
+    pub(crate) fn disk_capacity_bytes(&self) -> Option<u64> {
+        Some(self.resources?.disk_capacity_bytes).filter(|bytes| *bytes > 0)
+    }
+
+    /// What the node can take in addition to its present data.
+    pub(crate) fn room(&self) -> Option<Size> {
+        let resources = self.resources?;
+        let left = |limit: u64| limit.saturating_sub(resources.pinned_bytes());
+        Some(Size {
+            memory_bytes: resources.memory_limit_bytes.map_or(u64::MAX, left),
+            disk_bytes: if resources.disk_full { 0 } else { resources.disk_free_bytes },
+        })
+    }
+}
+
+/// An amount of data, or of room for it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Size {
+    /// The part that has to stay in memory.
+    pub(crate) memory_bytes: u64,
+    /// All of it, before compression.
+    pub(crate) disk_bytes: u64,
+}
+
+impl Size {
+    pub(crate) const ZERO: Size = Size { memory_bytes: 0, disk_bytes: 0 };
+}
+
+impl Add for Size {
+    type Output = Size;
+    fn add(self, other: Size) -> Size {
+        Size {
+            memory_bytes: self.memory_bytes + other.memory_bytes,
+            disk_bytes: self.disk_bytes + other.disk_bytes,
+        }
+    }
+}
+
+impl AddAssign for Size {
+    fn add_assign(&mut self, other: Size) {
+        *self = *self + other;
+    }
+}
+
+/// Saturates at zero.
+impl Sub for Size {
+    type Output = Size;
+    fn sub(self, other: Size) -> Size {
+        Size {
+            memory_bytes: self.memory_bytes.saturating_sub(other.memory_bytes),
+            disk_bytes: self.disk_bytes.saturating_sub(other.disk_bytes),
+        }
+    }
+}
+
 impl Usage {
     pub(crate) fn bytes(&self, ranges: &[SlotRange]) -> u64 {
         sum(&self.slots, ranges)
     }
 
-    /// The part of [`Usage::bytes`] that has to stay in memory.
-    pub(crate) fn memory_bytes(&self, ranges: &[SlotRange]) -> u64 {
-        self.bytes(ranges).saturating_sub(sum(&self.evictable, ranges))
+    pub(crate) fn size(&self, ranges: &[SlotRange]) -> Size {
+        let disk_bytes = self.bytes(ranges);
+        Size { memory_bytes: disk_bytes.saturating_sub(sum(&self.evictable, ranges)), disk_bytes }
     }
 }
 

@@ -1,9 +1,11 @@
 //! Admits a new node, or the replacement of a dead one.
 
 use crate::draft::Draft;
-use crate::placement::{Effort, group_list};
+use crate::groups::group_list;
+use crate::placement::Effort;
 use crate::planted;
 use crate::survey::Survey;
+use crate::usage::Usage;
 use weir_cluster::admission::{JoinMode, JoinRequest, Location, Refusal};
 use weir_cluster::ids::META;
 use weir_cluster::map::membership::{Edit, NodeDetails, NodeState};
@@ -67,7 +69,7 @@ pub(crate) fn admit(map: &ClusterMap, survey: &Survey, request: &JoinRequest) ->
             let live = survey.live().into_iter().chain([node.number]).collect();
             draft.edit(Edit::put(node));
             if !draft.short().is_empty() {
-                draft.place(&live, Effort::Repair);
+                draft.place(&live, &Usage::default(), Effort::Repair);
             }
             Ok(draft)
         }

@@ -1,4 +1,4 @@
-//! Validates and plans what operators and joining nodes ask for. Pure: a map and a survey in, a draft out.
+//! Validates and plans what operators and joining nodes ask for. Pure: a map, a survey and sizes in, a draft out.
 
 mod join;
 #[cfg(test)]
@@ -6,10 +6,14 @@ mod tests;
 
 pub(crate) use join::admit;
 
+use crate::capacity;
 use crate::draft::Draft;
-use crate::placement::{Effort, group_list, group_name};
+use crate::groups::{group_list, group_name};
+use crate::placement::Effort;
 use crate::survey::Survey;
+use crate::usage::Usage;
 use std::collections::BTreeSet;
+use weir_admin::Operation;
 use weir_cluster::ShardId;
 use weir_cluster::admission::Refusal;
 use weir_cluster::ids::META;
@@ -22,10 +26,26 @@ use weir_store::GroupId;
 /// With fewer voters, the metadata group survives no failure.
 const META_VOTERS_MIN: usize = 3;
 
+/// Whether planning `operation` needs the sizes of the shards.
+pub(crate) fn needs_usage(operation: &Operation) -> bool {
+    use Operation::{Drain, Rebalance, Remove, Undrain};
+    matches!(operation, Drain(_) | Undrain(_) | Remove(_) | Rebalance { .. })
+        || operation.move_options().is_some()
+}
+
+/// Moves replicas, and warns if they do not fit. A node may have to leave all the same, so this refuses nothing.
+fn place(draft: &mut Draft, survey: &Survey, usage: &Usage, effort: Effort) {
+    draft.place(&survey.live(), usage, effort);
+    if draft.moved().next().is_some() {
+        draft.warnings.extend(capacity::warnings(&draft.map, usage));
+    }
+}
+
 /// Moves all replicas off a node, and leaves it in `state`.
 pub(crate) fn evacuate(
     map: &ClusterMap,
     survey: &Survey,
+    usage: &Usage,
     name: &str,
     state: NodeState,
 ) -> Result<Draft, Refusal> {
@@ -49,7 +69,7 @@ pub(crate) fn evacuate(
             map.replication()
         ));
     }
-    draft.place(&live, Effort::Repair);
+    place(&mut draft, survey, usage, Effort::Repair);
     check_silent_nodes(map, &draft.map, survey, node.number)?;
     check_majorities(&draft, survey)?;
     let short = draft.short();
@@ -94,7 +114,12 @@ fn check_silent_nodes(
     }
 }
 
-pub(crate) fn undrain(map: &ClusterMap, survey: &Survey, name: &str) -> Result<Draft, Refusal> {
+pub(crate) fn undrain(
+    map: &ClusterMap,
+    survey: &Survey,
+    usage: &Usage,
+    name: &str,
+) -> Result<Draft, Refusal> {
     let node = member(map, name)?;
     let mut draft = Draft::new(map, format!("let {name} hold replicas again"));
     if !node.details.state.takes_replicas() {
@@ -102,7 +127,7 @@ pub(crate) fn undrain(map: &ClusterMap, survey: &Survey, name: &str) -> Result<D
         draft.warnings.push(format!("run `weir rebalance` to move replicas back to {name}"));
     }
     if !draft.short().is_empty() {
-        draft.place(&survey.live(), Effort::Repair);
+        place(&mut draft, survey, usage, Effort::Repair);
     }
     check_majorities(&draft, survey)?;
     Ok(draft)
@@ -133,11 +158,16 @@ pub(crate) fn set_no_lead(map: &ClusterMap, name: &str, no_lead: bool) -> Result
     Ok(draft)
 }
 
-pub(crate) fn rebalance(map: &ClusterMap, survey: &Survey, replicas: Option<u32>) -> Result<Draft, Refusal> {
+pub(crate) fn rebalance(
+    map: &ClusterMap,
+    survey: &Survey,
+    usage: &Usage,
+    replicas: Option<u32>,
+) -> Result<Draft, Refusal> {
     let mut draft = Draft::new(map, String::new());
     set_replication(&mut draft, replicas)?;
     draft.summary = format!("rebalance with a replication factor of {}", draft.map.replication());
-    draft.place(&survey.live(), Effort::Balance);
+    place(&mut draft, survey, usage, Effort::Balance);
     check_placement(&mut draft, survey)?;
     Ok(draft)
 }

@@ -6,7 +6,7 @@ use weir_cluster::key::Key;
 use weir_cluster::level::Level;
 
 fn remove(map: &ClusterMap, dead: &[NodeId], name: &str) -> Result<Draft, Refusal> {
-    evacuate(map, &survey(map, dead), name, NodeState::Removing)
+    evacuate(map, &survey(map, dead), &Usage::default(), name, NodeState::Removing)
 }
 
 fn join(map: &ClusterMap, dead: &[NodeId], name: &str, mode: JoinMode) -> Result<Draft, Refusal> {
@@ -37,8 +37,8 @@ fn unsafe_steps_are_refused_with_their_reason() {
         (remove(&map, &[], "n3"), "fewer than 3 replicas"),
         (remove(&map, &[], "n9"), "its nodes are n1, n2, n3"),
         (remove(&cluster(&[""], 1, 1), &[], "n1"), "no other node"),
-        (rebalance(&map, &survey(&map, &[]), Some(5)), "the cluster has 3"),
-        (rebalance(&map, &survey(&map, &[]), Some(2)), "choose 1, 3 or 5"),
+        (rebalance(&map, &survey(&map, &[]), &Usage::default(), Some(5)), "the cluster has 3"),
+        (rebalance(&map, &survey(&map, &[]), &Usage::default(), Some(2)), "choose 1, 3 or 5"),
         (join(&map, &[], "n3", JoinMode::AddOrReplace), "still alive"),
         (join(&map, &[3], "n3", JoinMode::Add), "add --replace"),
         (join(&map, &[2, 3], "n3", JoinMode::AddOrReplace), "cannot confirm a majority"),
@@ -61,7 +61,8 @@ fn a_missed_survey_costs_no_replica() {
     {
         let mut survey = survey(&map, &dead);
         survey.0.extend(silent.iter().map(|node| (*node, Err(Refusal::Unavailable("no reply".into())))));
-        let text = evacuate(&map, &survey, &name, NodeState::Removing).unwrap_err().to_string();
+        let text =
+            evacuate(&map, &survey, &Usage::default(), &name, NodeState::Removing).unwrap_err().to_string();
         assert!(text.contains("does not count as dead yet"), "{dead:?} {silent:?}: {text}");
     }
 }
@@ -75,7 +76,7 @@ fn a_replacement_takes_the_place_and_zone_but_not_the_number() {
     assert_eq!(map.shards[2].replicas, [4, 1, 2]);
     let details = &map.node(4).unwrap().details;
     assert_eq!((details.state, &*details.zone), (NodeState::Active, "c"));
-    assert_eq!(rebalance(&map, &survey(&map, &[]), None).unwrap().edits, []);
+    assert_eq!(rebalance(&map, &survey(&map, &[]), &Usage::default(), None).unwrap().edits, []);
 }
 
 #[test]

@@ -1,10 +1,10 @@
-//! Checks that the nodes have room for a plan, both at its end and on the way.
+//! Refuses to move slots unless the nodes have room for it.
 
+use crate::capacity::Shortage;
 use crate::draft::Draft;
 use crate::usage::{Capacity, Usage};
 use weir_cluster::admission::Refusal;
 use weir_cluster::map::{ClusterMap, NodeEntry};
-use weir_stream::SlotRange;
 
 /// The maximum number of queued migrations, which bounds the size of the cluster map.
 const QUEUE_MAX: usize = 4096;
@@ -19,8 +19,13 @@ pub(super) fn check(before: &ClusterMap, draft: &Draft, usage: &Usage) -> Result
     for node in &draft.map.nodes {
         if let Some(capacity) = usage.nodes.get(&node.number) {
             check_replicas(before, &draft.map, node, capacity)?;
-            let memory = peak_growth(&draft.map, node, |ranges| usage.memory_bytes(ranges));
-            check_space(node, capacity, memory, peak_growth(&draft.map, node, |ranges| usage.bytes(ranges)))?;
+        }
+        if let Some(shortage) = Shortage::of(node.number, &draft.map, usage) {
+            return Err(Refusal::Invalid(format!(
+                "{}: {}, add nodes, or move fewer slots at a time with `weir slots move`",
+                shortage.describe(&node.name, "the moving slots"),
+                shortage.remedy
+            )));
         }
     }
     Ok(())
@@ -43,47 +48,4 @@ fn check_replicas(
         ))),
         _ => Ok(()),
     }
-}
-
-/// The most data that `node` gains at any moment. Moving slots exist twice until their migration ends.
-fn peak_growth(map: &ClusterMap, node: &NodeEntry, size: impl Fn(&[SlotRange]) -> u64) -> u64 {
-    let holds = |shard: weir_cluster::ShardId| map.goal(shard.group()).contains(&node.number);
-    let arriving =
-        map.shards.iter().filter(|shard| holds(shard.id) && !shard.replicas.contains(&node.number));
-    let mut growth: i128 = arriving.map(|shard| i128::from(size(&shard.slots))).sum();
-    let mut peak = growth;
-    for migration in &map.resharding.queue {
-        let bytes = i128::from(size(&migration.ranges));
-        growth += bytes * i128::from(holds(migration.to));
-        peak = peak.max(growth);
-        growth -= bytes * i128::from(holds(migration.from));
-    }
-    peak as u64
-}
-
-fn check_space(
-    node: &NodeEntry,
-    capacity: &Capacity,
-    memory_needed: u64,
-    disk_needed: u64,
-) -> Result<(), Refusal> {
-    let Some(resources) = capacity.resources else { return Ok(()) };
-    let memory =
-        resources.memory_limit_bytes.map_or(u64::MAX, |limit| limit.saturating_sub(resources.pinned_bytes()));
-    let disk = if resources.disk_full { 0 } else { resources.disk_free_bytes };
-    let (needed, free, what, remedy) =
-        match memory_needed.saturating_sub(memory) > disk_needed.saturating_sub(disk) {
-            true => (memory_needed, memory, "memory", "give it more memory or a higher `maxmemory`"),
-            false => (disk_needed, disk, "disk space", "enlarge its volume"),
-        };
-    if needed <= free {
-        return Ok(());
-    }
-    Err(Refusal::Invalid(format!(
-        "{} needs {} MiB of {what} for the moving slots, but has {} MiB free: {remedy}, add nodes, or move fewer slots \
-         at a time with `weir slots move`",
-        node.name,
-        needed.div_ceil(1 << 20),
-        free >> 20
-    )))
 }

@@ -6,8 +6,9 @@ mod capacity;
 mod tests;
 
 use crate::draft::Draft;
+use crate::groups::lasting;
 use crate::operations::{check_placement, set_replication};
-use crate::placement::{Effort, goals, lasting};
+use crate::placement::Effort;
 use crate::survey::Survey;
 use crate::usage::Usage;
 use balance::Layout;
@@ -77,11 +78,11 @@ impl Planner<'_> {
             let retiring =
                 Layout::new(&map.shards, &self.usage.slots).smallest(present.saturating_sub(wanted));
             retiring.iter().for_each(|shard| draft.edit(Edit::Retire(*shard, true)));
-            self.add_shards(&mut draft, wanted.saturating_sub(present), Effort::Balance);
+            (present..wanted).for_each(|_| _ = self.add_shard(&mut draft));
             let moves = Layout::new(&draft.map.shards, &self.usage.slots).balance(&retiring);
             self.enqueue(&mut draft, moves, options);
         }
-        draft.place(&self.survey.live(), Effort::Balance);
+        draft.place(&self.survey.live(), self.usage, Effort::Balance);
         check_placement(&mut draft, self.survey)?;
         self.check_capacity(draft)
     }
@@ -101,7 +102,12 @@ impl Planner<'_> {
         let mut draft = Draft::new(map, String::new());
         let to = match to.map(ShardId).or_else(|| self.dedicated_shard(&slots)) {
             Some(shard) => self.check_destination(shard)?,
-            None => self.add_shard(&mut draft)?,
+            None if map.shards.len() >= SHARDS_MAX as usize => {
+                return Err(Refusal::Invalid(format!(
+                    "a cluster has at most {SHARDS_MAX} shards: choose an existing one"
+                )));
+            }
+            None => self.add_shard(&mut draft),
         };
         draft.summary = format!("move slots {} to shard {}", abbreviate_slots(&pairs(slots.ranges())), to.0);
         let mut rest = slots.clone();
@@ -133,6 +139,10 @@ impl Planner<'_> {
             false => {}
         }
         self.enqueue(&mut draft, moves, options);
+        if map.shard(to).is_none() {
+            draft.place_added(&self.survey.live(), self.usage);
+            check_placement(&mut draft, self.survey)?;
+        }
         self.check_capacity(draft)
     }
 
@@ -195,35 +205,16 @@ impl Planner<'_> {
         }
     }
 
-    /// Adds empty shards on the nodes that they should have in the end.
-    fn add_shards(&self, draft: &mut Draft, count: usize, effort: Effort) {
-        let mut future = draft.map.clone();
-        let first = future.next_shard().0;
-        let added: Vec<_> = (first..first + count as u32)
-            .map(|id| ShardEntry {
-                id: ShardId(id),
-                hex: (self.draw_hex)(),
-                slots: Vec::new(),
-                replicas: Vec::new(),
-            })
-            .collect();
-        future.shards.extend(added.iter().cloned());
-        let mut goals = goals(&future, &self.survey.live(), effort);
-        for shard in added {
-            let replicas = goals.remove(&shard.id.group()).unwrap_or_default();
-            draft.edit(Edit::AddShard(ShardEntry { replicas, ..shard }));
-        }
-    }
-
-    fn add_shard(&self, draft: &mut Draft) -> Result<ShardId, Refusal> {
-        if self.map.shards.len() >= SHARDS_MAX as usize {
-            return Err(Refusal::Invalid(format!(
-                "a cluster has at most {SHARDS_MAX} shards: choose an existing one"
-            )));
-        }
-        self.add_shards(draft, 1, Effort::Repair);
-        check_placement(draft, self.survey)?;
-        Ok(self.map.next_shard())
+    /// Adds an empty shard. It gets its nodes once its slots, and so its size, are known.
+    fn add_shard(&self, draft: &mut Draft) -> ShardId {
+        let id = draft.map.next_shard();
+        draft.edit(Edit::AddShard(ShardEntry {
+            id,
+            hex: (self.draw_hex)(),
+            slots: Vec::new(),
+            replicas: Vec::new(),
+        }));
+        id
     }
 
     fn enqueue(

@@ -1,7 +1,9 @@
 use super::*;
 use crate::fixtures::{cluster, settle, survey};
+use crate::operations::{evacuate, rebalance};
 use crate::usage::Capacity;
 use weir_admin::Resources;
+use weir_cluster::map::membership::NodeState;
 use weir_raft::NodeId;
 
 const MB: u64 = 1 << 20;
@@ -70,6 +72,32 @@ impl World {
         assert_eq!(self.slot_counts().iter().sum::<u64>(), 16384);
         assert!(!self.slot_counts().contains(&0), "{:?}", self.slot_counts());
         plan
+    }
+
+    /// Reports the present data of each node, under a memory limit.
+    fn limit_memory(&mut self, limit: impl Fn(NodeId) -> u64) {
+        for (node, data_bytes) in self.map.nodes.iter().map(|node| node.number).zip(self.node_bytes()) {
+            let resources = Resources {
+                data_bytes,
+                memory_limit_bytes: Some(limit(node)),
+                disk_free_bytes: 1 << 40,
+                disk_capacity_bytes: 1 << 40,
+                ..Resources::default()
+            };
+            self.usage.nodes.insert(node, Capacity { resources: Some(resources), replicas_max: None });
+        }
+    }
+
+    fn rebalance(&mut self) -> Plan {
+        let plan = self.run(|planner| rebalance(planner.map, planner.survey, planner.usage, None)).unwrap();
+        self.finish();
+        plan
+    }
+
+    fn node_bytes(&self) -> Vec<u64> {
+        let held = |node| self.map.shards.iter().filter(move |shard| shard.replicas.contains(&node));
+        let bytes = |node| held(node).map(|shard| self.usage.bytes(&shard.slots)).sum();
+        self.map.nodes.iter().map(|node| bytes(node.number)).collect()
     }
 
     fn ids(&self) -> Vec<u32> {
@@ -292,7 +320,92 @@ fn a_plan_needs_leaders_nodes_space_and_descriptors() {
 fn a_retiring_shard_does_not_hold_up_a_drain() {
     let mut world = World::new(4, 3, []);
     world.reshard(1).unwrap();
-    let state = weir_cluster::map::membership::NodeState::Draining;
-    let map = crate::operations::evacuate(&world.map, &survey(&world.map, &[]), "n2", state).unwrap().map;
+    let state = NodeState::Draining;
+    let map = evacuate(&world.map, &survey(&world.map, &[]), &world.usage, "n2", state).unwrap().map;
     assert!(map.groups().all(|group| !map.goal(group).contains(&2) && map.goal(group).len() == 3));
+}
+
+/// A cluster whose first `founders` nodes hold three replicas of each shard, with these sizes in MiB.
+fn sized_world(nodes: usize, founders: usize, sizes: &[u64]) -> World {
+    let mut world = World::new(founders, sizes.len(), []);
+    world.map = cluster(&vec![""; nodes], founders, sizes.len());
+    world.map.membership.replication = 3;
+    world.map.shards.iter_mut().for_each(|shard| shard.replicas.truncate(3));
+    let slots = world.map.shards.iter().map(|shard| shard.slots[0].first.0);
+    world.usage.slots = slots.zip(sizes.iter().map(|size| size * MB)).collect();
+    world.limit_memory(|_| 64 * MB);
+    world
+}
+
+#[test]
+fn a_rebalance_never_puts_two_large_shards_on_one_node() {
+    for large in [[0, 3], [1, 4], [2, 5]] {
+        let mut world =
+            sized_world(9, 6, &[0, 1, 2, 3, 4, 5].map(|shard| 42 * u64::from(large.contains(&shard))));
+        assert_eq!(world.rebalance().warnings.iter().find(|warning| warning.contains("full")), None);
+        assert_eq!(world.node_bytes().into_iter().max(), Some(42 * MB));
+        assert!(!world.per_node(|set, node| set.contains(&node)).contains(&0));
+    }
+}
+
+#[test]
+fn a_removal_uses_the_nodes_with_room_and_warns_about_the_others() {
+    let remove = |world: &mut World| {
+        world.run(|p| evacuate(p.map, p.survey, p.usage, "n1", NodeState::Removing)).unwrap().warnings
+    };
+    // By the number of replicas, shard 0 would go to n4 or n5, which hold shard 3.
+    let mut world = sized_world(7, 7, &[40, 0, 0, 40, 0, 0, 0]);
+    assert_eq!(remove(&mut world), [""; 0]);
+    world.finish();
+    assert_eq!(world.node_bytes().into_iter().max(), Some(40 * MB));
+
+    let warnings = remove(&mut sized_world(4, 4, &[19; 4]));
+    assert_eq!(warnings.len(), 3);
+    assert!(warnings[0].starts_with("n2 needs 19 MiB of memory for its new replicas, but has 7 MiB free"));
+
+    let mut world = sized_world(4, 4, &[1; 4]);
+    world.usage.shards.remove(&2);
+    assert!(remove(&mut world)[0].starts_with("the size of shard 2 is unknown"));
+}
+
+#[test]
+fn a_larger_node_gets_more() {
+    let mut world = sized_world(6, 6, &[2; 30]);
+    world.limit_memory(|node| if node == 1 { 128 * MB } else { 64 * MB });
+    world.rebalance();
+    let bytes = world.node_bytes();
+    assert!(bytes[1..].iter().all(|other| other * 3 < bytes[0] * 2), "{bytes:?}");
+}
+
+#[test]
+fn three_full_nodes_become_nine_with_even_shares_that_stay_put() {
+    let mut world = World::new(9, 3, (0..16384).map(|slot| (slot, 4096)));
+    world.limit_memory(|_| 65 * MB);
+    world.go_to(9);
+    assert!(world.node_bytes().iter().all(|bytes| *bytes < 24 * MB), "{:?}", world.node_bytes());
+    world.usage.slots.range_mut(..2000).for_each(|(_, bytes)| *bytes += 400);
+    world.limit_memory(|_| 65 * MB);
+    assert!(!world.rebalance().changes && !world.go_to(9).changes);
+}
+
+#[test]
+fn any_sizes_are_placed_without_overfilling_a_node_and_a_second_run_moves_nothing() {
+    let mut state = 7u64;
+    let mut random = |below: u64| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) % below
+    };
+    for round in 0..200 {
+        let (founders, added) = (3 + random(5) as usize, random(6) as usize);
+        let sizes = Vec::from_iter((0..1 + random(20)).map(|_| 5 + random(5).pow(3)));
+        let mut world = sized_world(founders + added, founders, &sizes);
+        let fullest = world.node_bytes().into_iter().max().unwrap();
+        // In even rounds, there is room for any move.
+        let limit = if round % 2 == 0 { fullest * 4 } else { fullest + 1 };
+        world.limit_memory(|_| limit);
+        assert!(world.rebalance().warnings.iter().all(|warning| !warning.contains("full")), "round {round}");
+        assert!(world.node_bytes().iter().all(|bytes| *bytes <= limit), "round {round}");
+        world.limit_memory(|_| limit);
+        assert!(round % 2 == 1 || !world.rebalance().changes, "round {round}");
+    }
 }

@@ -2,7 +2,8 @@
 
 use super::sickness;
 use super::survey::Survey;
-use crate::placement::{lasting, zone_warnings};
+use crate::groups::lasting;
+use crate::placement::zone_warnings;
 use std::collections::BTreeMap;
 use weir_admin::{GroupStatus, NodeState, NodeStatus, Status, Warning};
 use weir_cluster::ShardId;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::Value;
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{PLAIN, ask, ask_until, assert_has, call, metric, plain, start};
+use weir_harness::testing::{PLAIN, ask, ask_until, assert_has, call, metric, plain, run_weir, start};
 
 use super::placement;
 
@@ -54,5 +54,19 @@ async fn a_full_follower_stops_writes_while_it_is_healthy() -> Result<()> {
     ask_until(&mut first, "SET k v", |reply| reply.starts_with("-OOM")).await;
     cluster.kill(2).await?;
     ask_until(&mut first, "SET k v", |reply| reply == "OK").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_plan_shows_each_node_and_warns_before_it_overfills_one() -> Result<()> {
+    let cluster = start(4, &format!("{PLAIN} --shards 4 --maxmemory 14mb")).await;
+    let status = cluster.wait_healthy(0).await?;
+    for shard in 0..4 {
+        assert_eq!(fill(&mut open_shard(&cluster, &status, shard).await, 4).await, 4);
+    }
+    let plan = run_weir(&cluster, 0, "node remove n4 --dry-run", 0).await.stdout;
+    assert_has(&plan, "Warning: n1 needs 5 MiB of memory for its new replicas, but has 1 MiB free");
+    let row = plan.lines().find(|line| line.starts_with("n1 ")).expect("a row for n1");
+    assert_has(&Vec::from_iter(row.split_whitespace()).join(" "), "n1 3 -> 4 12.00 MiB 16.00 MiB 14.00 MiB");
     Ok(())
 }

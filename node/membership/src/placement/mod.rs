@@ -1,15 +1,25 @@
 //! Chooses the nodes of each group. Pure and deterministic.
 //!
-//! In order of priority: spread each group over zones, even out replicas, even out leaders. A replica moves only if
-//! that improves one of them.
+//! In order of priority: spread each group over zones, stay within each node's room, even out the nodes' loads, even out
+//! leaders. A replica moves only if that improves one of them.
 
+mod loads;
+#[cfg(test)]
+mod tests;
+
+use crate::groups::{group_list, lasting};
+use crate::usage::Usage;
+use loads::Loads;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use weir_cluster::ShardId;
 use weir_cluster::ids::META;
+use weir_cluster::map::ClusterMap;
 use weir_cluster::map::membership::META_VOTERS_MAX;
-use weir_cluster::map::{ClusterMap, ShardEntry};
 use weir_raft::NodeId;
 use weir_store::GroupId;
+
+/// A replica moves only if that lowers the load of the fuller node by more than this fraction of its weight.
+const GAIN_DIVISOR: u64 = 4;
 
 /// Which replicas a placement may move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,21 +34,21 @@ pub(crate) enum Effort {
 pub(crate) fn goals(
     map: &ClusterMap,
     live: &BTreeSet<NodeId>,
+    usage: &Usage,
     effort: Effort,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
-    let eligible = map.nodes.iter().filter(|node| node.details.state.takes_replicas());
-    let mut placer = Placer { map, live, load: eligible.map(|node| (node.number, 0)).collect() };
+    let mut placer = Placer { map, live, loads: Loads::new(map, usage) };
     let meta = placer.meta_voters();
     let groups: Vec<_> = lasting(map).map(|shard| shard.id.group()).collect();
     let mut sets: Vec<_> = groups.iter().map(|group| placer.keep(*group)).collect();
-    for set in &mut sets {
-        placer.resize(set, map.replication());
+    // The largest shards go first, so that the small ones can fill the gaps.
+    let mut order = Vec::from_iter(groups.iter().copied().zip(&mut sets));
+    order.sort_by_key(|(group, _)| Reverse(placer.loads.bytes(*group)));
+    for (group, set) in &mut order {
+        placer.resize(*group, set, map.replication());
     }
-    let mut improved = effort == Effort::Balance;
-    while std::mem::take(&mut improved) {
-        for set in &mut sets {
-            improved |= placer.improve(set);
-        }
+    if effort == Effort::Balance {
+        placer.balance(&mut order);
     }
     // Choosing the leader of a new shard is free, whereas changing that of another interrupts its clients.
     for new in (0..sets.len()).filter(|at| map.goal(groups[*at]).is_empty()) {
@@ -54,72 +64,94 @@ pub(crate) fn goals(
         map.resharding.retiring.iter().map(|shard| shard.group()).filter(|_| effort == Effort::Repair)
     {
         let mut set = placer.keep(group);
-        placer.resize(&mut set, map.replication());
+        placer.resize(group, &mut set, map.replication());
         goals.insert(group, set);
     }
     goals
-}
-
-/// The shards that are not being removed.
-pub(crate) fn lasting(map: &ClusterMap) -> impl Iterator<Item = &ShardEntry> {
-    map.shards.iter().filter(|shard| !map.resharding.retiring.contains(&shard.id))
 }
 
 #[derive(Clone)]
 struct Placer<'a> {
     map: &'a ClusterMap,
     live: &'a BTreeSet<NodeId>,
-    /// The number of replicas on each node that may hold some.
-    load: BTreeMap<NodeId, usize>,
+    loads: Loads<'a>,
 }
 
 impl Placer<'_> {
     /// The nodes of a group's present goal that can stay.
     fn keep(&mut self, group: GroupId) -> Vec<NodeId> {
         let mut set = self.map.goal(group);
-        set.retain(|node| self.load.get_mut(node).map(|load| *load += 1).is_some());
+        set.retain(|node| self.loads.is_eligible(*node));
+        set.iter().for_each(|node| self.loads.add(group, *node));
         set
     }
 
-    /// The cost of having `node` in a group with `set`: the others in its zone, then its other replicas.
-    fn cost(&self, node: NodeId, set: &[NodeId]) -> (usize, usize) {
+    /// The number of other nodes of `set` in the zone of `node`.
+    fn neighbours(&self, node: NodeId, set: &[NodeId]) -> usize {
         let own = zone(self.map, node);
-        let neighbours =
-            set.iter().filter(|other| **other != node && own.is_some() && zone(self.map, **other) == own);
-        (neighbours.count(), self.load[&node] - usize::from(set.contains(&node)))
+        set.iter().filter(|other| **other != node && own.is_some() && zone(self.map, **other) == own).count()
     }
 
-    fn spare(&self, set: &[NodeId]) -> impl Iterator<Item = NodeId> {
-        self.load.keys().copied().filter(move |node| self.live.contains(node) && !set.contains(node))
+    /// The best node to add to `set`, with its neighbours there, whether it lacks room, and its resulting load.
+    fn best_spare(
+        &self,
+        group: GroupId,
+        set: &[NodeId],
+        taken: &[NodeId],
+    ) -> Option<((usize, bool, u64), NodeId)> {
+        let cost = |node: NodeId| {
+            let load = self.loads.load(node) + self.loads.weight(group, node);
+            (self.neighbours(node, set), !self.loads.has_room(group, node), load)
+        };
+        let spare = self.loads.nodes().filter(|node| self.live.contains(node) && !taken.contains(node));
+        spare.map(|node| (cost(node), node)).min()
     }
 
-    fn count(&mut self, node: NodeId, change: isize) {
-        self.load.entry(node).and_modify(|load| *load = load.saturating_add_signed(change));
-    }
-
-    fn resize(&mut self, set: &mut Vec<NodeId>, size: usize) {
+    fn resize(&mut self, group: GroupId, set: &mut Vec<NodeId>, size: usize) {
         while set.len() > size {
-            let worst =
-                (0..set.len()).max_by_key(|at| (!self.live.contains(&set[*at]), self.cost(set[*at], set)));
-            self.count(set.remove(worst.unwrap_or(0)), -1);
+            let cost = |node| (!self.live.contains(&node), self.neighbours(node, set), self.loads.load(node));
+            let worst = (0..set.len()).max_by_key(|at| cost(set[*at]));
+            self.loads.remove(group, set.remove(worst.unwrap_or(0)));
         }
         while set.len() < size {
-            let Some(best) = self.spare(set).min_by_key(|node| self.cost(*node, set)) else { return };
-            self.count(best, 1);
+            let Some((_, best)) = self.best_spare(group, set, set) else { return };
+            self.loads.add(group, best);
             set.push(best);
         }
     }
 
-    /// Moves one replica to a cheaper node, if there is one.
-    fn improve(&mut self, set: &mut [NodeId]) -> bool {
+    /// Moves replicas as long as that helps, unless all moves together gain too little.
+    fn balance(&mut self, sets: &mut [(GroupId, &mut Vec<NodeId>)]) {
+        let (mut placer, mut moved) =
+            (self.clone(), Vec::from_iter(sets.iter().map(|(_, set)| set.to_vec())));
+        let mut improved = true;
+        // Each move lowers a number of neighbours or the higher of two loads, so this ends.
+        while std::mem::take(&mut improved) {
+            for ((group, _), set) in sets.iter().zip(&mut moved) {
+                improved |= placer.improve(*group, set);
+            }
+        }
+        let crowding = |set: &[NodeId]| set.iter().map(|node| self.neighbours(*node, set)).sum::<usize>();
+        let spreads = sets.iter().zip(&moved).any(|((_, old), new)| crowding(new) < crowding(old));
+        if spreads || placer.loads.is_clear_gain_over(&self.loads) {
+            sets.iter_mut().zip(moved).for_each(|((_, set), new)| **set = new);
+            *self = placer;
+        }
+    }
+
+    /// Moves one replica to a better node, if there is one.
+    fn improve(&mut self, group: GroupId, set: &mut [NodeId]) -> bool {
         let swaps = (0..set.len()).filter_map(|at| {
-            let (cost, rest) = (self.cost(set[at], set), [&set[..at], &set[at + 1..]].concat());
-            let best = self.spare(set).min_by_key(|node| self.cost(*node, &rest))?;
-            (self.cost(best, &rest) < cost).then_some((cost, at, best))
+            let (node, rest) = (set[at], [&set[..at], &set[at + 1..]].concat());
+            let (neighbours, load) = (self.neighbours(node, set), self.loads.load(node));
+            let ((new_neighbours, lacks_room, new_load), best) = self.best_spare(group, &rest, set)?;
+            let evens_out = !lacks_room && new_load + self.loads.weight(group, node) / GAIN_DIVISOR < load;
+            let is_better = new_neighbours < neighbours || new_neighbours == neighbours && evens_out;
+            is_better.then_some(((neighbours, load), at, best))
         });
         let Some((_, at, best)) = swaps.max() else { return false };
-        self.count(std::mem::replace(&mut set[at], best), -1);
-        self.count(best, 1);
+        self.loads.remove(group, std::mem::replace(&mut set[at], best));
+        self.loads.add(group, best);
         true
     }
 
@@ -128,8 +160,8 @@ impl Placer<'_> {
         let choose = |size| {
             let mut placer = self.clone();
             let mut set = placer.keep(META);
-            placer.resize(&mut set, size);
-            while placer.improve(&mut set) {}
+            placer.resize(META, &mut set, size);
+            while placer.improve(META, &mut set) {}
             set.sort_unstable();
             set
         };
@@ -183,18 +215,6 @@ fn critical_zone<'a>(map: &'a ClusterMap, voters: &[NodeId]) -> Option<&'a str> 
     zones().find(|zone| zones().filter(|other| other == zone).count() * 2 >= voters.len())
 }
 
-/// A group's name, for messages.
-pub(crate) fn group_name(group: GroupId) -> String {
-    ShardId::of(group).map_or_else(|| "the metadata group".to_owned(), |shard| format!("shard {}", shard.0))
-}
-
-/// Names the first few of `groups`.
-pub(crate) fn group_list(groups: &[GroupId]) -> String {
-    const SHOWN: usize = 6;
-    let names = groups.iter().take(SHOWN).map(|group| group_name(*group)).collect::<Vec<_>>().join(", ");
-    if groups.len() > SHOWN { format!("{names} and {} more", groups.len() - SHOWN) } else { names }
-}
-
 /// What the loss of one zone would stop once all moves have ended, with the remedy. Empty if no node has a zone.
 pub fn zone_warnings(map: &ClusterMap) -> Vec<String> {
     let eligible = || map.nodes.iter().filter(|node| node.details.state.takes_replicas());
@@ -209,7 +229,9 @@ pub fn zone_warnings(map: &ClusterMap) -> Vec<String> {
     }
     let can_fix = || {
         let all = eligible().map(|node| node.number).collect();
-        goals(map, &all, Effort::Balance).values().all(|goal| critical_zone(map, goal).is_none())
+        goals(map, &all, &Usage::default(), Effort::Balance)
+            .values()
+            .all(|goal| critical_zone(map, goal).is_none())
     };
     let risks = at_risk.iter().map(|(zone, groups)| {
         let remedy = match map.replication() {
@@ -221,64 +243,4 @@ pub fn zone_warnings(map: &ClusterMap) -> Vec<String> {
     });
     let unzoned = eligible().filter(|node| node.details.zone.is_empty());
     risks.chain(unzoned.map(|node| format!("{} has no zone: restart it with --zone", node.name))).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fixtures::{cluster, settle};
-
-    fn balance(map: &mut ClusterMap) -> BTreeMap<GroupId, Vec<NodeId>> {
-        let planned = goals(map, &map.nodes.iter().map(|node| node.number).collect(), Effort::Balance);
-        settle(map, &planned);
-        planned
-    }
-
-    fn spread(map: &ClusterMap, counts: impl Fn(&[NodeId], NodeId) -> bool) -> usize {
-        let count = |node| map.shards.iter().filter(|shard| counts(&shard.replicas, node)).count();
-        let counts: Vec<_> = map.nodes.iter().map(|node| count(node.number)).collect();
-        counts.iter().max().unwrap() - counts.iter().min().unwrap()
-    }
-
-    #[test]
-    fn balancing_is_even_and_a_second_run_moves_nothing() {
-        for (nodes, shards, replicas) in
-            [(3, 3, 3), (4, 3, 3), (5, 5, 3), (5, 3, 5), (7, 30, 3), (9, 4, 1), (30, 1024, 3)]
-        {
-            let mut map = cluster(&vec![""; nodes], 1, shards);
-            map.membership.replication = replicas;
-            let first = balance(&mut map);
-            assert!(map.shards.iter().all(|s| BTreeSet::from_iter(&s.replicas).len() == replicas as usize));
-            assert!(spread(&map, |set, node| set.contains(&node)) <= 1, "{first:?}");
-            assert!(spread(&map, |set, node| set[0] == node) <= 1, "{first:?}");
-            assert_eq!(balance(&mut map), first);
-        }
-    }
-
-    #[test]
-    fn a_fourth_node_gets_only_its_share() {
-        let mut map = cluster(&[""; 4], 3, 8);
-        balance(&mut map);
-        assert_eq!(map.shards.iter().filter(|shard| shard.replicas.contains(&4)).count(), 6);
-    }
-
-    #[test]
-    fn three_zones_survive_the_loss_of_one_however_uneven_they_are() {
-        for (zones, meta_voters) in
-            [(&["a", "a", "b", "b", "c", "c"][..], 5), (&["a", "a", "a", "b", "c"], 3)]
-        {
-            let mut map = cluster(zones, 3, 6);
-            assert!(zone_warnings(&map)[0].ends_with(": run `weir rebalance`"));
-            assert_eq!(balance(&mut map)[&META].len(), meta_voters);
-            assert_eq!(zone_warnings(&map), [""; 0]);
-        }
-        assert!(zone_warnings(&cluster(&["a", "a", "b"], 3, 1))[0].contains("add nodes in other zones"));
-    }
-
-    #[test]
-    fn a_dead_node_gets_no_replica() {
-        let planned = goals(&cluster(&[""; 5], 3, 6), &[1, 2, 3, 5].into(), Effort::Balance);
-        assert!(planned.values().all(|goal| !goal.contains(&4)));
-        assert!(planned.values().any(|goal| goal.contains(&5)));
-    }
 }
