@@ -213,7 +213,7 @@ def check_scaling(release: Release) -> Iterator[str]:
     before = release.addresses()
     for count in (5, 4):
         expect("weir rebalance" in release.upgrade(f"nodes={count}"), True, "the notes ask for a rebalance")
-        release.weir("rebalance", "--yes")
+        release.weir("rebalance", "--shards", "auto", "--yes")
         expect(sum(node["replicas"] > 0 for node in release.healthy_nodes()), count, "the nodes with replicas")
         if count == 4:
             # As after an upgrade that timed out once its hook had run.

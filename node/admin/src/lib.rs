@@ -7,6 +7,7 @@
 mod archive;
 pub mod dlq;
 mod escape;
+mod growth;
 #[doc(hidden)]
 pub mod job;
 mod job_state;
@@ -24,6 +25,7 @@ mod work;
 
 pub use archive::{ArchiveStatus, ShardArchive};
 pub use escape::{is_terminal_control, printable};
+pub use growth::advised_shards;
 pub use name::Name;
 pub use operation::{Holdings, MoveOptions, NewShard, NodeChange, Operation, Plan, SlotMove, Step};
 pub use slots::{abbreviate_slots, format_slots, parse_slots};

@@ -1,6 +1,7 @@
 //! The steps of every change: show the plan, confirm, submit, follow.
 
 use crate::flags::within_timeout;
+use crate::operations;
 use crate::progress::Meter;
 use crate::resharding;
 use crate::session::{POLL, Session};
@@ -29,10 +30,11 @@ struct Outcome<'a> {
     done: bool,
 }
 
-pub(crate) async fn run(operation: Operation, matches: &ArgMatches) -> anyhow::Result<()> {
+pub(crate) async fn run(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<()> {
     let mut session = Session::new(matches)?;
     // This also finds the other nodes, in case this one fails or is the one to be removed.
     let status = session.status().await?;
+    let operation = operations::parse(subcommand, matches, &status)?;
     // Only a settled status is known to list the newest nodes.
     if let Operation::Remove(name) = &operation
         && matches.get_flag("if-exists")

@@ -30,6 +30,8 @@ pub(crate) enum InvalidValue {
     NumberedDatabase,
     #[error("expected a shard number from `weir status`, or `new`")]
     Shard,
+    #[error("expected a number of shards, or `auto`")]
+    ShardCount,
     #[error("expected a size from 1 to 16mb, such as 200 or 2kb")]
     EntrySize,
     #[error("expected a number of at least {least}")]

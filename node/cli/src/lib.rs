@@ -106,7 +106,7 @@ pub fn run(matches: &ArgMatches, root: Command) -> anyhow::Result<()> {
         "tail" => block_on(tail::run(matches)),
         "find" | "publish" | "give-back" | "policy" | "retention" | "pause" | "resume" | "keys"
         | "timers" | "job" | "pending" | "ack" => block_on(repair::run(name, matches)),
-        _ => block_on(change::run(operations::parse(name, matches)?, matches)),
+        _ => block_on(change::run(name, matches)),
     };
     if let Err(error) = &result
         && matches.get_flag("json")

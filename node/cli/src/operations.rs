@@ -3,9 +3,10 @@
 use crate::flags::InvalidValue;
 use crate::{endpoint, flags, resharding};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use weir_admin::Operation;
+use weir_admin::{Operation, Status};
 
-const NODE_HELP: &str = "To add a node, run `weir start --join HOST:PORT` on it, then `weir rebalance`.
+const NODE_HELP: &str =
+    "To add a node, run `weir start --join HOST:PORT` on it, then `weir rebalance --shards auto`.
 To replace a dead node, run `weir start --replace` with its name and an empty --dir.";
 
 const DRAIN_HELP: &str = "Examples:
@@ -35,8 +36,9 @@ The node exits once it is removed, and its data directory cannot be used again.
 The work continues if this command is interrupted. Run it again to follow the progress.";
 
 const REBALANCE_HELP: &str = "Examples:
+  weir rebalance --shards auto  # use the room of new nodes
   weir rebalance --dry-run      # show what would move
-  weir rebalance                # give new nodes their share
+  weir rebalance                # move only replicas and leaders
   weir rebalance --replicas 5   # tolerate two failed nodes
   weir rebalance --shards 6 --rate 50mb   # add or remove shards, and balance their data
   weir rebalance --cancel       # stop moving slots
@@ -111,8 +113,8 @@ fn node_name(text: &str) -> Result<String, InvalidValue> {
     Ok(text.to_owned())
 }
 
-/// The operation of the innermost subcommand.
-pub(crate) fn parse(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<Operation> {
+/// The operation of the innermost subcommand, for a cluster with this `status`.
+pub(crate) fn parse(subcommand: &str, matches: &ArgMatches, status: &Status) -> anyhow::Result<Operation> {
     let name = || matches.get_one::<String>("name").cloned().unwrap_or_default();
     Ok(match subcommand {
         "drain" => Operation::Drain(name()),
@@ -120,7 +122,7 @@ pub(crate) fn parse(subcommand: &str, matches: &ArgMatches) -> anyhow::Result<Op
         "no-lead" => Operation::NoLead(name()),
         "lead" => Operation::Lead(name()),
         "remove" => Operation::Remove(name()),
-        "rebalance" => resharding::parse_rebalance(matches),
+        "rebalance" => resharding::parse_rebalance(matches, status),
         "move" => resharding::parse_move(matches),
         "finalize" => Operation::Finalize {
             without: matches.get_many::<String>("without").unwrap_or_default().cloned().collect(),

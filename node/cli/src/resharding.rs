@@ -8,7 +8,9 @@ use clap::{Arg, ArgGroup, ArgMatches, Command, value_parser};
 use indicatif::{HumanBytes, HumanCount};
 use std::ffi::OsString;
 use std::time::Duration;
-use weir_admin::{GroupStatus, MoveOptions, Operation, Plan, Status, abbreviate_slots, parse_slots};
+use weir_admin::{
+    GroupStatus, MoveOptions, Operation, Plan, Status, abbreviate_slots, advised_shards, parse_slots,
+};
 use weir_stream::Database;
 
 const CONSENT: &str = "accept-crossslot-errors";
@@ -30,10 +32,14 @@ pub(crate) fn with_move_arguments(command: Command) -> Command {
 
 /// The flags that `weir rebalance` has for slots and shards.
 pub(crate) fn rebalance_flags() -> Vec<Arg> {
-    let shards = flags::option("shards", "N", "Also add or remove shards to reach N, and balance their data");
+    let shards = flags::option(
+        "shards",
+        "N",
+        "Also add or remove shards to reach N, and balance their data; `auto` adds enough to use all nodes",
+    );
     let cancel =
         flags::switch("cancel", "Cancel all slot migrations; slots that have moved stay where they are");
-    let mut all = vec![shards.value_parser(value_parser!(u32)).display_order(0)];
+    let mut all = vec![shards.value_parser(shard_goal).display_order(0)];
     all.extend(move_flags().map(|flag| flag.requires("shards")));
     all.push(cancel.conflicts_with_all(["shards", "replicas", "rate", CONSENT]).display_order(1));
     all
@@ -44,6 +50,14 @@ fn move_flags() -> [Arg; 2] {
     let consent =
         flags::switch(CONSENT, "Allow going from one shard to several, which ends cross-slot commands");
     [rate.value_parser(bytes_per_second).display_order(1), consent.display_order(1)]
+}
+
+/// `None` is `auto`.
+fn shard_goal(text: &str) -> Result<Option<u32>, InvalidValue> {
+    match text.eq_ignore_ascii_case("auto") {
+        true => Ok(None),
+        false => text.parse().map(Some).or(Err(InvalidValue::ShardCount)),
+    }
 }
 
 fn bytes_per_second(text: &str) -> Result<u64, InvalidValue> {
@@ -64,10 +78,21 @@ fn destination(text: &str) -> Result<Option<u32>, InvalidValue> {
     }
 }
 
-pub(crate) fn parse_rebalance(matches: &ArgMatches) -> Operation {
-    let replicas = matches.get_one("replicas").copied();
-    match matches.get_one("shards").copied() {
-        Some(shards) => Operation::Reshard { shards, replicas, options: options(matches) },
+pub(crate) fn parse_rebalance(matches: &ArgMatches, status: &Status) -> Operation {
+    let replicas: Option<u32> = matches.get_one("replicas").copied();
+    let advised = || {
+        // With consent, a single shard may be split too.
+        let shards = status.shards.len().max(if matches.get_flag(CONSENT) { 2 } else { 1 });
+        let replication = replicas.map_or(status.replication, |count| count as usize);
+        match status.active_nodes() {
+            nodes if nodes > replication => advised_shards(shards, nodes, replication) as u32,
+            _ => status.shards.len() as u32,
+        }
+    };
+    match matches.get_one::<Option<u32>>("shards") {
+        Some(goal) => {
+            Operation::Reshard { shards: goal.unwrap_or_else(advised), replicas, options: options(matches) }
+        }
         None if matches.get_flag("cancel") => Operation::CancelMigrations { task: None },
         None => Operation::Rebalance { replicas },
     }

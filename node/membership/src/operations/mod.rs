@@ -8,12 +8,12 @@ pub(crate) use join::admit;
 
 use crate::capacity;
 use crate::draft::Draft;
-use crate::groups::{group_list, group_name};
+use crate::groups::{group_list, group_name, lasting};
 use crate::placement::Effort;
 use crate::survey::Survey;
 use crate::usage::Usage;
 use std::collections::BTreeSet;
-use weir_admin::Operation;
+use weir_admin::{Operation, advised_shards};
 use weir_cluster::ShardId;
 use weir_cluster::admission::Refusal;
 use weir_cluster::ids::META;
@@ -169,6 +169,13 @@ pub(crate) fn rebalance(
     draft.summary = format!("rebalance with a replication factor of {}", draft.map.replication());
     place(&mut draft, survey, usage, Effort::Balance);
     check_placement(&mut draft, survey)?;
+    let shards = lasting(map).count();
+    let nodes = map.nodes.iter().filter(|node| node.details.state.takes_replicas()).count();
+    if advised_shards(shards, nodes, draft.map.replication()) > shards {
+        draft.warnings.push(format!(
+            "{shards} shards cannot give {nodes} nodes equal shares: to use all their room, run `weir rebalance --shards auto`"
+        ));
+    }
     Ok(draft)
 }
 

@@ -6,7 +6,7 @@ use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
 use weir_harness::testing::{PLAIN, ask, ask_until, assert_has, call, metric, plain, run_weir, start};
 
-use super::placement;
+use super::{change, items, placement};
 
 const MIB: usize = 1 << 20;
 
@@ -68,5 +68,23 @@ async fn a_plan_shows_each_node_and_warns_before_it_overfills_one() -> Result<()
     assert_has(&plan, "Warning: n1 needs 5 MiB of memory for its new replicas, but has 1 MiB free");
     let row = plan.lines().find(|line| line.starts_with("n1 ")).expect("a row for n1");
     assert_has(&Vec::from_iter(row.split_whitespace()).join(" "), "n1 3 -> 4 12.00 MiB 16.00 MiB 14.00 MiB");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_grown_cluster_is_advised_to_add_shards_and_then_has_more_room() -> Result<()> {
+    let mut cluster = start(3, "").await;
+    cluster.join(0, "").await?;
+    cluster.wait_healthy(0).await?;
+    for command in ["rebalance --dry-run", "doctor"] {
+        assert_has(&cluster.weir(0, command).await?.stdout, "weir rebalance --shards auto");
+    }
+    let status = change(&cluster, 0, "rebalance --shards auto").await?;
+    assert_eq!(placement(&status).len(), 4);
+    assert!(items(&status["nodes"]).all(|node| node["replicas"] == 3), "{status}");
+    for command in ["rebalance --dry-run", "rebalance --shards auto --dry-run"] {
+        let plan = run_weir(&cluster, 0, command, 0).await.stdout;
+        assert!(plan.starts_with("Nothing to change") && !plan.contains("Warning"), "{plan}");
+    }
     Ok(())
 }

@@ -11,7 +11,7 @@ use crate::doctor::usage::{Size, Usage};
 use crate::terminal::key_name;
 use indicatif::{HumanBytes, HumanCount};
 use std::collections::BTreeMap;
-use weir_admin::{GroupStatus, NodeState, group_name};
+use weir_admin::{GroupStatus, NodeState, advised_shards, group_name};
 use weir_config::settings::{Scope, Settings};
 
 /// Settings that should be equal on all nodes, besides those of [`Scope::Cluster`].
@@ -39,6 +39,7 @@ pub(super) const CHECKS: &[Check<Cluster>] = &[
     check("versions-differ", "The nodes run different versions", versions_differ),
     check("settings-differ", "Clients see different behavior after a failover", settings_differ),
     check("no-archive", "Deleted data cannot be restored to a point in time", no_archive),
+    check("few-shards", "Too few shards to use the room of all nodes", few_shards),
     check("uneven-leaders", "Some nodes lead more shards than others", uneven_leaders),
     check("uneven-shards", "One shard holds much more data than the others", uneven_shards),
     check("one-hash-tag", "Nearly all streams are in one shard", one_hash_tag),
@@ -119,6 +120,15 @@ fn no_archive(cluster: &Cluster, _: &Context) -> Verdict {
     Ok(cluster.status.as_ref()?.archive.is_none().then(|| {
         let remedy = "run `weir backup start DESTINATION`, or schedule `weir backup create DESTINATION`";
         Case::new(Note, "no continuous archive is running", remedy)
+    }))
+}
+
+fn few_shards(cluster: &Cluster, _: &Context) -> Verdict {
+    let status = cluster.status.as_ref()?;
+    let (shards, nodes) = (status.shards.len(), status.active_nodes());
+    Ok((advised_shards(shards, nodes, status.replication) > shards).then(|| {
+        let evidence = format!("{shards} shards cannot give {nodes} nodes equal shares");
+        Case::new(Note, evidence, "run `weir rebalance --shards auto`")
     }))
 }
 
