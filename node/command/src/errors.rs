@@ -51,3 +51,6 @@ pub const SHARDED_REMEDIES: &str = "This connection uses database 0, which is sh
 
 /// Part of the error for a command that involves two databases on different shards.
 pub const SPANS_SHARDS: &str = "cannot involve both databases";
+/// What to do instead of a command that moves keys between shards or servers.
+pub(crate) const COPY_REMEDIES: &str = "To move a queue, add new jobs at the destination and let workers drain the old one. \
+    Copy other keys with DUMP and RESTORE, which drop a queue's delayed jobs, records and policy";

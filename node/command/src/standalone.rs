@@ -1,6 +1,6 @@
 //! The commands that differ on the plain port, where there are databases and the cluster acts as one server.
 
-use crate::errors::{Refused, SHARDED_REMEDIES, SPANS_SHARDS};
+use crate::errors::{COPY_REMEDIES, Refused, SHARDED_REMEDIES, SPANS_SHARDS};
 use crate::parse::{Parsed, int32, keys, sort};
 use crate::request::{Control, Request, ScanCall};
 use crate::table::{Row, parse_as};
@@ -131,9 +131,7 @@ impl Standalone<'_> {
             () if self.atomic => "a transaction or script stays in one database",
             () => "they are in different shards (see `weir status`, and `weir slots move --database`)",
         };
-        Err(Refused::from(format!(
-            "ERR {name} {SPANS_SHARDS} {first} and {second}: {why}. Copy the keys with DUMP and RESTORE instead"
-        )))
+        Err(Refused::from(format!("ERR {name} {SPANS_SHARDS} {first} and {second}: {why}. {COPY_REMEDIES}")))
     }
 }
 

@@ -103,6 +103,39 @@ async fn a_numbered_database_is_one_server_through_any_node() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_queue_moves_whole_once_both_databases_are_in_one_shard() -> Result<()> {
+    let cluster = start(1, &format!("{PLAIN} --shards 3")).await;
+    let (mut one, mut two) = (open(&cluster, 0, 1).await?, open(&cluster, 0, 2).await?);
+    script(
+        &mut one,
+        "XGROUP CREATE q g 0 MKSTREAM => OK
+         XGROUP POLICY q g ACKWAIT 77s => OK
+         XSCHEDULE ADD q timer EVERY 2h n 2 => 1
+         XSUBMIT q g later IN 3600000 FIELDS 1 n 1 => [later, added]",
+    )
+    .await;
+    let state = async |c: &mut Connection| {
+        [
+            ask(c, "XJOB q IDS 1 later").await,
+            ask(c, "XSCHEDULE LEN q").await,
+            ask(c, "XINFO POLICY q g").await,
+        ]
+    };
+    let before = state(&mut one).await;
+    assert!(before[0].contains("scheduled") && before[2].contains("77000"), "{before:?}");
+    let refusal = ask(&mut one, "MOVE q 2").await;
+    assert!(refusal.contains("slots move --database") && refusal.contains("let workers drain"), "{refusal}");
+
+    let status = cluster.wait_healthy(0).await?;
+    let mut shards = status["shards"].as_array().expect("a list").iter();
+    let home = shards.find(|shard| shard["databases"][0] == 1).expect("the shard of database 1");
+    cluster.operate(0, &format!("slots move --database 2 --to {}", home["shard"])).await?;
+    assert_eq!(ask(&mut one, "MOVE q 2").await, "1");
+    assert_eq!(state(&mut two).await, before);
+    Ok(())
+}
+
+#[tokio::test]
 async fn with_one_shard_all_databases_combine() -> Result<()> {
     let cluster = start(1, PLAIN).await;
     let (mut c, mut other) = (open(&cluster, 0, 0).await?, open(&cluster, 0, 5).await?);

@@ -1,6 +1,7 @@
 //! DUMP, RESTORE and related commands.
 
 use super::*;
+use crate::errors::COPY_REMEDIES;
 use weir_stream::{Command, ExpireWhen, Query, load_dump};
 
 pub(crate) fn dump(args: &[Bytes]) -> Parsed {
@@ -55,5 +56,5 @@ pub(crate) fn restore(args: &[Bytes]) -> Parsed {
 }
 
 pub(crate) fn migrate(_: &[Bytes]) -> Parsed {
-    Err(Refused::from("ERR MIGRATE is not supported: ask for DUMP here and RESTORE there instead"))
+    Err(Refused::from(format!("ERR MIGRATE is not supported. {COPY_REMEDIES}")))
 }
