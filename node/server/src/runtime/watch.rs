@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use weir_cluster::topology::Leadership;
 use weir_env::Env;
-use weir_env::time::{sleep, sleep_until, timeout};
+use weir_env::time::{Instant, sleep, sleep_until, timeout};
 use weir_raft::Group;
 use weir_shard::ShardHandle;
 use weir_store::Wal;
@@ -131,6 +131,7 @@ pub(super) async fn stalls(node: Arc<Node>) {
 /// Reports this node's memory to its peers, and fits its replicas' budgets to theirs.
 pub(super) async fn memory(node: Arc<Node>) {
     let (mut announced_limit, mut announced_bytes, mut was_full) = (0, 0_u64, false);
+    let mut announced_at = Instant::now();
     loop {
         let (report, view) = (node.shards.memory_report(), node.topology.view());
         node.shards.fit_to_followers(&report, &view);
@@ -140,10 +141,13 @@ pub(super) async fn memory(node: Arc<Node>) {
         let step = (limit.saturating_sub(bytes) / 32).max(report.reserve_bytes / 48);
         let is_everywhere = view.map.shards.iter().all(|shard| shard.replicas.len() == view.map.nodes.len());
         let (is_watched, is_full) = (limit > 0 && !is_everywhere, node.shards.out_of_memory(&node.settings));
-        let has_moved = is_watched && (announced_bytes.abs_diff(bytes) > step || is_full != was_full);
+        // A node may hover at its limit.
+        let has_crossed = is_full != was_full && announced_at.elapsed() >= MEMORY_CHECK;
+        let has_moved = is_watched && (announced_bytes.abs_diff(bytes) > step || has_crossed);
         node.topology.set_memory(node.number(), (limit > 0).then_some(report));
         if has_moved || limit != announced_limit {
             (announced_limit, announced_bytes, was_full) = (limit, bytes, is_full);
+            announced_at = Instant::now();
             node.topology.touch();
         }
         if !is_watched {

@@ -17,9 +17,13 @@ use weir_stream::{Budget, Command, Machine, Shortage};
 /// A commit stores at most about this many times its size in the log, apart from amplifying writes.
 const STORED_PER_LOGGED_BYTE: u64 = 4;
 
-/// The estimated growth of each entry in flight.
 #[derive(Default)]
-pub(crate) struct BudgetCheck(Vec<(Nonce, Growth)>);
+pub(crate) struct BudgetCheck {
+    /// The estimated growth of each entry in flight.
+    in_flight: Vec<(Nonce, Growth)>,
+    /// The last batch has ended before a write for which a follower had no memory.
+    has_waited_for_follower: bool,
+}
 
 #[derive(Clone, Copy, Default)]
 struct Growth {
@@ -50,31 +54,33 @@ impl BudgetCheck {
         batch: &mut Vec<Submission>,
         nonce: Nonce,
     ) -> Vec<Submission> {
+        let has_waited = std::mem::take(&mut self.has_waited_for_follower);
         let Some(budget) = core.budget() else { return Vec::new() };
         let mut state = core.lock();
         let mut has_writes_ahead = {
             let proposals = core.proposals.in_flight();
-            self.0.retain(|(nonce, _)| proposals.contains(*nonce));
+            self.in_flight.retain(|(nonce, _)| proposals.contains(*nonce));
             proposals.len() > 0
         };
         let amounts = Amounts::of(&budget, &state.machine);
         if amounts.free_bytes > 0
-            && self.0.is_empty()
+            && self.in_flight.is_empty()
             && state.machine.bookkeeping().policies == 0
             && !batch.iter().any(|one| one.command.may_create_index())
         {
             return Vec::new();
         }
         let (mut unapplied, mut added) = (Growth::default(), Growth::default());
-        self.0.iter().for_each(|(_, earlier)| unapplied.add(*earlier));
+        self.in_flight.iter().for_each(|(_, earlier)| unapplied.add(*earlier));
         let (mut at, mut waiting) = (0, Vec::new());
         // Once the reserve is nearly used up, this clone has the state after the commits of this batch.
         let mut committed: Option<Machine> = None;
         let is_follower_full = amounts.is_full && core.follower_excess_bytes() > 0;
         while let Some(one) = batch.get(at) {
-            if is_follower_full && adds_data(&one.command, &state.machine) {
-                // The earlier writes may free memory.
-                if has_writes_ahead {
+            if is_follower_full && !one.woken && adds_data(&one.command, &state.machine) {
+                // The earlier writes may free memory. Waiting before each write would leave workers one command per entry.
+                if has_writes_ahead && !has_waited {
+                    self.has_waited_for_follower = true;
                     waiting = batch.split_off(at);
                     break;
                 }
@@ -141,7 +147,7 @@ impl BudgetCheck {
             (at, has_writes_ahead) = (at + 1, true);
         }
         if added.bookkeeping() > 0 || added.commit_bytes > 0 || added.index.indexes > 0 {
-            self.0.push((nonce, added));
+            self.in_flight.push((nonce, added));
         }
         waiting
     }
@@ -194,9 +200,10 @@ fn is_checked(command: &Command) -> bool {
     !command.is_script() && !matches!(command, Command::Transfer(_))
 }
 
-/// Whether a full node refuses `command` when a client sends it.
+/// Whether a full node refuses `command` when a client or a migration sends it.
 fn adds_data(command: &Command, machine: &Machine) -> bool {
-    (is_checked(command) || matches!(command, Command::Transfer(Transfer::Load { .. })))
+    (is_checked(command)
+        || matches!(command, Command::Transfer(Transfer::Load { .. } | Transfer::Stage { .. })))
         && command.cost().needs_memory
         && !command.is_commit()
         && !machine.only_repeats_jobs(command)

@@ -457,6 +457,13 @@ impl ShardHandle {
         budget.limit(&machine).is_overdrawn_by(command, &machine)
     }
 
+    /// Whether a healthy follower has no memory for more data, although this node may have.
+    #[doc(hidden)]
+    pub fn is_follower_full(&self) -> bool {
+        let core = &self.0.core;
+        core.follower_excess_bytes() > 0 && core.is_out_of_memory(&core.lock().machine)
+    }
+
     /// Returns the number of blocked clients.
     pub fn parked(&self) -> usize {
         self.0.core.lock().waiters.len()

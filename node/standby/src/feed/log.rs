@@ -75,7 +75,7 @@ impl<'a> Log<'a> {
         let (node, feed, sequence) = (&self.context.node, self.number, self.sequence);
         if !self.frees.memory
             && fragments.iter().any(Fragment::grows)
-            && node.shards.out_of_memory(&node.settings)
+            && (node.shards.out_of_memory(&node.settings) || self.shard.is_follower_full())
         {
             return Err(Error::StandbyMemory(self.shard.id()));
         }

@@ -4,7 +4,9 @@ use anyhow::Result;
 use serde_json::Value;
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
-use weir_harness::testing::{PLAIN, ask, ask_until, assert_has, call, metric, plain, run_weir, start};
+use weir_harness::testing::{
+    PLAIN, ask, ask_until, assert_has, call, connect, metric, plain, receive, run_weir, start,
+};
 
 use super::{change, items, placement};
 
@@ -42,11 +44,22 @@ async fn a_full_follower_stops_writes_while_it_is_healthy() -> Result<()> {
 
     // The leader n1 has room for 16 MiB, but its follower n3 only for 4.
     assert!((3..=8).contains(&fill(&mut first, 15).await));
-    assert!(metric(&cluster, 2, "weir_data_pinned_bytes", &[]).await < Some((21 * MIB) as f64));
+    assert!(metric(&cluster, 2, "weir_data_pinned_bytes", &[]).await.expect("a metric") < (21 * MIB) as f64);
     assert_has(&call(&mut first, &["EVAL", "return redis.call('SET', KEYS[1], 'v')", "1", "k"]).await, "OOM");
     assert_eq!(ask(&mut first, "MULTI").await, "OK");
     assert_eq!(ask(&mut first, "XADD s * f v").await, "QUEUED");
     assert_has(&ask(&mut first, "EXEC").await, "OOM");
+
+    // Refused writes do not keep the commands between them from sharing log entries.
+    let applied = async || metric(&cluster, 0, "weir_raft_applied_index", &["0"]).await.expect("a metric");
+    let before = applied().await;
+    let mut client = connect(&cluster, 0).await;
+    client.send_raw("SET b v\r\nDEL {b}none\r\n".repeat(200).as_bytes()).await?;
+    for _ in 0..200 {
+        assert_has(&receive(&mut client).await, "-OOM");
+        assert_eq!(receive(&mut client).await, "0");
+    }
+    assert!(applied().await - before < 100.0);
 
     assert_eq!(ask(&mut last, "DEL data").await, "1");
     ask_until(&mut first, "SET k v", |reply| reply == "OK").await;
