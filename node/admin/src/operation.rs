@@ -168,7 +168,7 @@ pub struct Holdings {
     pub replicas: usize,
     /// Their data that has to stay in memory.
     pub memory_bytes: u64,
-    /// All their data, before compression.
+    /// An estimate of all their data on disk, without logs.
     pub disk_bytes: u64,
 }
 

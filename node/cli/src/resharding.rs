@@ -80,18 +80,19 @@ fn destination(text: &str) -> Result<Option<u32>, InvalidValue> {
 
 pub(crate) fn parse_rebalance(matches: &ArgMatches, status: &Status) -> Operation {
     let replicas: Option<u32> = matches.get_one("replicas").copied();
-    let advised = || {
-        // With consent, a single shard may be split too.
-        let shards = status.shards.len().max(if matches.get_flag(CONSENT) { 2 } else { 1 });
-        let replication = replicas.map_or(status.replication, |count| count as usize);
-        match status.active_nodes() {
-            nodes if nodes > replication => advised_shards(shards, nodes, replication) as u32,
-            _ => status.shards.len() as u32,
-        }
-    };
+    let reshard = |shards| Operation::Reshard { shards, replicas, options: options(matches) };
     match matches.get_one::<Option<u32>>("shards") {
-        Some(goal) => {
-            Operation::Reshard { shards: goal.unwrap_or_else(advised), replicas, options: options(matches) }
+        Some(Some(shards)) => reshard(*shards),
+        Some(None) => {
+            let (present, nodes) = (status.shards.len(), status.active_nodes());
+            let replication = replicas.map_or(status.replication, |count| count as usize);
+            // With consent, a single shard may be split too.
+            let splits = present == 1 && nodes > replication && matches.get_flag(CONSENT);
+            match advised_shards(present + usize::from(splits), nodes, replication) {
+                shards if shards > present => reshard(shards as u32),
+                // Slots stay where an operator has put them.
+                _ => Operation::Rebalance { replicas },
+            }
         }
         None if matches.get_flag("cancel") => Operation::CancelMigrations { task: None },
         None => Operation::Rebalance { replicas },

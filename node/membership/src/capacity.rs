@@ -97,13 +97,12 @@ pub(crate) fn warnings(map: &ClusterMap, usage: &Usage) -> Vec<String> {
             shortage.remedy
         ))
     });
-    let is_unknown = |shard: &&ShardEntry| !usage.nodes.is_empty() && !usage.shards.contains(&shard.id.0);
-    let moving = map.shards.iter().filter(|shard| map.moving(shard.id.group()).is_some());
-    let unknown = Vec::from_iter(moving.filter(is_unknown).map(|shard| shard.id.group()));
-    let unknown = (!unknown.is_empty()).then(|| {
+    let unreported = map.shards.iter().filter(|shard| !usage.shards.contains(&shard.id.0));
+    let unreported = Vec::from_iter(unreported.map(|shard| shard.id.group()));
+    let unknown = (!usage.nodes.is_empty() && !unreported.is_empty()).then(|| {
         format!(
             "the size of {} is unknown, so a node may become full: check `weir status`",
-            group_list(&unknown)
+            group_list(&unreported)
         )
     });
     overfilled.chain(unknown).collect()

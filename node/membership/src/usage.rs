@@ -52,7 +52,7 @@ impl Capacity {
 pub(crate) struct Size {
     /// The part that has to stay in memory.
     pub(crate) memory_bytes: u64,
-    /// All of it, before compression.
+    /// All of it, with stream entries compressed as those on disk are.
     pub(crate) disk_bytes: u64,
 }
 
@@ -93,8 +93,20 @@ impl Usage {
     }
 
     pub(crate) fn size(&self, ranges: &[SlotRange]) -> Size {
-        let disk_bytes = self.bytes(ranges);
-        Size { memory_bytes: disk_bytes.saturating_sub(sum(&self.evictable, ranges)), disk_bytes }
+        let evictable_bytes = sum(&self.evictable, ranges);
+        let memory_bytes = self.bytes(ranges).saturating_sub(evictable_bytes);
+        Size { memory_bytes, disk_bytes: memory_bytes + self.compressed(evictable_bytes) }
+    }
+
+    /// Estimates the size of stream entries in block files, by the node on which they compress least.
+    fn compressed(&self, bytes: u64) -> u64 {
+        let measured =
+            self.nodes.values().filter_map(|node| node.resources).filter(|node| node.cold_bytes > 0);
+        let estimate = |node: Resources| {
+            (u128::from(bytes) * u128::from(node.block_file_bytes.min(node.cold_bytes))
+                / u128::from(node.cold_bytes)) as u64
+        };
+        measured.map(estimate).max().unwrap_or(bytes)
     }
 }
 

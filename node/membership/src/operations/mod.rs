@@ -169,6 +169,19 @@ pub(crate) fn rebalance(
     draft.summary = format!("rebalance with a replication factor of {}", draft.map.replication());
     place(&mut draft, survey, usage, Effort::Balance);
     check_placement(&mut draft, survey)?;
+    let held = |node: &NodeEntry| {
+        lasting(map).filter(|one| draft.map.goal(one.id.group()).contains(&node.number)).count()
+    };
+    let is_left_out = |node: &&NodeEntry| {
+        node.details.state.takes_replicas() && survey.live().contains(&node.number) && held(node) == 0
+    };
+    if map.nodes.iter().any(|node| held(node) > 1) {
+        let left_out = map.nodes.iter().filter(is_left_out).map(|NodeEntry { name, .. }| {
+            format!("{name} gets no replica: check that it has the memory and disk for a shard, and its zone")
+        });
+        let left_out = Vec::from_iter(left_out);
+        draft.warnings.extend(left_out);
+    }
     let shards = lasting(map).count();
     let nodes = map.nodes.iter().filter(|node| node.details.state.takes_replicas()).count();
     if advised_shards(shards, nodes, draft.map.replication()) > shards {

@@ -22,7 +22,7 @@ pub(super) fn check(before: &ClusterMap, draft: &Draft, usage: &Usage) -> Result
         }
         if let Some(shortage) = Shortage::of(node.number, &draft.map, usage) {
             return Err(Refusal::Invalid(format!(
-                "{}: {}, add nodes, or move fewer slots at a time with `weir slots move`",
+                "{}: {}, add nodes and first run `weir rebalance` without --shards, or move fewer slots at a time with `weir slots move`",
                 shortage.describe(&node.name, "the moving slots"),
                 shortage.remedy
             )));

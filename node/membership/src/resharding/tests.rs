@@ -409,3 +409,18 @@ fn any_sizes_are_placed_without_overfilling_a_node_and_a_second_run_moves_nothin
         assert!(round % 2 == 1 || !world.rebalance().changes, "round {round}");
     }
 }
+
+#[test]
+fn entries_on_disk_count_with_their_compressed_size() {
+    let mut world = sized_world(4, 3, &[500, 500, 500]);
+    world.usage.evictable = world.usage.slots.clone();
+    let report = |world: &mut World, block_file_bytes| {
+        let (cold_bytes, disk_free_bytes) = (1500 * MB, 200 * MB);
+        let resources = Resources { cold_bytes, block_file_bytes, disk_free_bytes, ..Resources::default() };
+        world.usage.nodes.values_mut().for_each(|node| node.resources = Some(resources));
+    };
+    report(&mut world, 1500 * MB);
+    assert!(world.rebalance().warnings[0].starts_with("n4 gets no replica"));
+    report(&mut world, 180 * MB);
+    assert_eq!(world.rebalance().steps.len(), 2);
+}

@@ -11,7 +11,7 @@ use crate::doctor::usage::{Size, Usage};
 use crate::terminal::key_name;
 use indicatif::{HumanBytes, HumanCount};
 use std::collections::BTreeMap;
-use weir_admin::{GroupStatus, NodeState, advised_shards, group_name};
+use weir_admin::{GroupStatus, NodeState, NodeStatus, advised_shards, group_name};
 use weir_config::settings::{Scope, Settings};
 
 /// Settings that should be equal on all nodes, besides those of [`Scope::Cluster`].
@@ -139,15 +139,20 @@ fn uneven_leaders(cluster: &Cluster, _: &Context) -> Verdict {
     // A rebalance does not give shards to a node that should not lead.
     let has_cause = status.nodes.iter().any(|node| node.no_lead)
         || status.warnings.iter().any(|warning| matches!(&*warning.code, "slow-node" | "unstable-node"));
-    Ok(range.filter(|(most, least)| status.healthy && !has_cause && most.leaders > least.leaders + 1).map(
-        |(most, least)| {
-            let evidence = format!(
-                "{} leads {} shards, and {} leads {}",
-                most.name, most.leaders, least.name, least.leaders
-            );
-            Case::new(Note, evidence, "unless a node has just restarted, run `weir rebalance`")
-        },
-    ))
+    // Replicas are placed by size, so the node that leads most may share no shard with one that leads few.
+    let can_shift = |most: &NodeStatus| {
+        let led = status.shards.iter().filter(|shard| shard.leader.as_ref() == Some(&most.name));
+        let mut voters = led.flat_map(GroupStatus::voters).filter_map(|voter| status.node(&voter.node));
+        status.replication == 1 || voters.any(|other| most.leaders > other.leaders + 1)
+    };
+    let range = range.filter(|(most, least)| most.leaders > least.leaders + 1 && can_shift(most));
+    Ok(range.filter(|_| status.healthy && !has_cause).map(|(most, least)| {
+        let evidence = format!(
+            "{} leads {} shards, and {} leads {}",
+            most.name, most.leaders, least.name, least.leaders
+        );
+        Case::new(Note, evidence, "unless a node has just restarted, run `weir rebalance`")
+    }))
 }
 
 fn uneven_shards(cluster: &Cluster, context: &Context) -> Verdict {
