@@ -130,6 +130,26 @@ fn block_file_bytes(cluster: &Cluster, node: usize) -> u64 {
 }
 
 #[tokio::test]
+async fn many_readers_of_a_backlog_do_not_evict_what_the_others_have_read_ahead() {
+    const READERS: u64 = 10;
+    const ENTRIES_EACH: u64 = 1500;
+    let cluster = start(1, &format!("--shards 1 --maxmemory 16mb {SMALL_FILES}")).await;
+    let mut client = plain(&cluster, 0).await;
+    append(&mut client, &["s"], 1..=30_000).await;
+    let before = total(&cluster, 0, "weir_block_decompressed_bytes_total").await;
+    for offset in (0..ENTRIES_EACH).step_by(50) {
+        for reader in 0..READERS {
+            let first = 1 + reader * ENTRIES_EACH + offset;
+            let page = ask_value(&mut client, &format!("XRANGE s {first} + COUNT 50")).await;
+            assert!(matches!(page, Value::Array(entries) if entries.len() == 50));
+        }
+    }
+    let decompressed = total(&cluster, 0, "weir_block_decompressed_bytes_total").await - before;
+    let delivered = READERS * ENTRIES_EACH * VALUE_BYTES;
+    assert!((delivered / 2..3 * delivered).contains(&decompressed), "{decompressed} for {delivered} bytes");
+}
+
+#[tokio::test]
 async fn a_backlog_of_five_times_maxmemory_is_reported_as_disk_and_survives_a_crash() -> Result<()> {
     let mut cluster = prepare(1, &format!("--shards 2 --maxmemory 2mb {SMALL_FILES}"));
     cluster.set_variable(0, "WEIR_TEST_DISK", "forgetful");

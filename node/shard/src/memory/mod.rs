@@ -2,12 +2,13 @@
 //!
 //! `backlog` counts the unsent replies of one connection, and `blocked` the blocked clients of all shards. `budget` adds up
 //! the bookkeeping of all groups, `followers` fits it to the memory of other nodes, and `stream_cache` holds the budget for
-//! stream entries.
+//! stream entries, whose read-ahead `prefetches` limits.
 
 pub mod backlog;
 pub(crate) mod blocked;
 pub(crate) mod budget;
 pub(crate) mod followers;
+mod prefetches;
 pub(crate) mod stream_cache;
 
 use bytes::Bytes;

@@ -22,6 +22,7 @@ use crate::memory::REPLY_BYTES_MIN;
 use crate::memory::backlog::Reserve;
 use crate::memory::blocked::BlockedClients;
 use crate::memory::budget::{NodeBookkeeping, NodeMemory};
+use crate::memory::prefetches::Prefetches;
 
 /// The amount of memory to assume if the system does not report it.
 const MACHINE_BYTES_DEFAULT: u64 = 2 << 30;
@@ -121,6 +122,7 @@ struct Pools {
     bytes: [u64; 2],
     /// The bytes that were ever inserted into each pool.
     inserted: [u64; 2],
+    prefetches: Prefetches,
 }
 
 impl Pools {
@@ -142,6 +144,7 @@ impl Pools {
 
     /// Removes a payload and all of its parts.
     fn remove_payload(&mut self, id: u64) -> Vec<Bytes> {
+        self.prefetches.remove(id);
         let keys: Vec<Key> = self.payloads.range((id, None)..(id + 1, None)).map(|(key, _)| *key).collect();
         keys.into_iter().filter_map(|key| self.remove(key)).collect()
     }
@@ -331,9 +334,15 @@ impl StreamCache {
         self.0.next_id.fetch_add(1, Relaxed)
     }
 
-    /// Returns a whole payload.
+    /// Returns a whole payload for a reader.
     pub(crate) fn get(&self, id: u64) -> Option<Bytes> {
-        self.0.pools.lock().payloads.get(&(id, None)).map(|whole| whole.bytes.clone())
+        let mut pools = self.0.pools.lock();
+        pools.prefetches.remove(id);
+        pools.payloads.get(&(id, None)).map(|whole| whole.bytes.clone())
+    }
+
+    pub(crate) fn contains(&self, id: u64) -> bool {
+        self.0.pools.lock().payloads.contains_key(&(id, None))
     }
 
     /// Returns a range of a payload, if the whole payload or a part that includes the range is cached.
@@ -382,9 +391,14 @@ impl StreamCache {
         self.change(|pools| pools.shrink_to(capacity));
     }
 
-    /// Whether reading `bytes` ahead is likely to keep them cached until they are needed.
-    pub(crate) fn affords_prefetch(&self, bytes: u64) -> bool {
-        bytes <= self.budget_bytes() / 64
+    /// Whether a payload of `bytes` should be read ahead: it is not cached, and once loaded is likely to stay until it is needed.
+    pub(crate) fn admit_prefetch(&self, id: u64, bytes: u64) -> bool {
+        let (budget_bytes, kept_bytes) = (self.budget_bytes(), self.capacity() / 4);
+        let mut pools = self.0.pools.lock();
+        let position = pools.inserted[Pool::Read as usize];
+        bytes <= budget_bytes / 64
+            && !pools.payloads.contains_key(&(id, None))
+            && pools.prefetches.admit(id, bytes, position, kept_bytes)
     }
 
     /// Changes the pools under their lock. The evicted payloads that `change` returns are freed after the

@@ -203,6 +203,15 @@ impl Stored {
         self.owner.cache.insert(self.id, Pool::Written, bytes);
     }
 
+    fn load_ahead(&self) {
+        let (_loading, cache) = (self.loading.lock(), &self.owner.cache);
+        if !cache.contains(self.id)
+            && let Some(bytes) = self.read_from_disk()
+        {
+            cache.insert(self.id, Pool::Read, bytes);
+        }
+    }
+
     fn read_from_disk(&self) -> Option<Bytes> {
         let Payloads { files, counters, .. } = &*self.owner;
         counters.reads.inc();
@@ -249,14 +258,14 @@ impl Payload for Stored {
 
     fn prefetch(self: Arc<Self>) {
         let Payloads { cache, spawn, .. } = &*self.owner;
-        if cache.affords_prefetch(self.len.into())
-            && cache.get(self.id).is_none()
+        if !self.prefetching.load(Ordering::Relaxed)
             && let Ok(permit) = cache.0.prefetches.clone().try_acquire_owned()
+            && cache.admit_prefetch(self.id, self.len.into())
             && !self.prefetching.swap(true, Ordering::Relaxed)
         {
             let payload = self.clone();
             let read = move || {
-                payload.read(Access::Load);
+                payload.load_ahead();
                 payload.prefetching.store(false, Ordering::Relaxed);
                 drop(permit);
             };
