@@ -112,7 +112,7 @@ impl ClusterConfig {
 
     pub(crate) fn check_settings(&self) -> Result<(), ConfigError> {
         let members = Vec::from_iter((1..=self.nodes).map(|number| format!("n{number}=n{number}:{PORT}")));
-        self.load_config(0, &[("name", "n1"), ("cluster", &members.join(","))]).map(drop)
+        self.load_config(0, &[("name", "n1"), ("cluster", &members.join(","))])?.check_start()
     }
 
     /// Settings of a simulated node: the defaults, with small files unless there are conditions.

@@ -98,8 +98,9 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
     if skipped > 0 {
         println!("skipping {skipped} seeds that have passed before");
     }
-    if history.outdated > 0 {
-        println!("ignoring {} seeds that passed with another build or bug", history.outdated);
+    let outdated = history.count_outdated();
+    if outdated > 0 {
+        println!("ignoring {outdated} seeds that passed with another build or bug");
     }
     let mut findings = std::mem::take(&mut history.findings);
     let runs = wanted.seeds.clone().flat_map(|seed| scenarios.iter().map(move |scenario| (*scenario, seed)));
@@ -129,7 +130,7 @@ pub(crate) fn explore(wanted: Args) -> ExitCode {
         },
     );
     if let Err(error) = end {
-        eprintln!("cannot start a simulation process: {error}");
+        eprintln!("cannot run a simulation process: {error}");
         return ExitCode::from(2);
     }
     if failed {

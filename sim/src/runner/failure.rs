@@ -27,7 +27,7 @@ pub(crate) fn failure(verdict: &Verdict) -> String {
         let _ = writeln!(out, "violation: {}", violation.invariant);
         let _ = writeln!(out, "  expected: {}", in_words(violation.invariant));
         let _ = writeln!(out, "  observed at {:.3} s: {}", at.as_secs_f64(), violation.text);
-        let evidence = evidence(&verdict.lines, &violation.text);
+        let evidence = evidence(&verdict.lines, &violation.text, (violation.at > 0).then_some(at));
         if !evidence.is_empty() {
             let _ = writeln!(out, "  related timeline entries:");
             for line in evidence {
@@ -45,8 +45,9 @@ pub(crate) fn failure(verdict: &Verdict) -> String {
     out
 }
 
-/// Lines that name an entry id, token or node of the violation together with its key if it has one.
-fn evidence<'a>(lines: &'a [String], text: &str) -> Vec<&'a str> {
+/// Lines that name an entry id, token or node of the violation together with its key if it has one. Of too many, those
+/// nearest to the time `at` remain.
+fn evidence<'a>(lines: &'a [String], text: &str, at: Option<Duration>) -> Vec<&'a str> {
     let words: Vec<&str> = text
         .split(|c: char| c.is_whitespace() || "()[]{},:;\"'".contains(c))
         .filter(|word| !word.is_empty())
@@ -79,17 +80,20 @@ fn evidence<'a>(lines: &'a [String], text: &str) -> Vec<&'a str> {
                 .collect();
         }
     }
-    let extra = found.len().saturating_sub(EVIDENCE_MAX);
-    found.drain(..extra);
-    found
+    let after = found.iter().filter(|line| at.is_some_and(|at| seconds_of(line) >= at.as_secs_f64())).count();
+    let end = found.len() - after.saturating_sub(EVIDENCE_MAX / 2);
+    let start = end.saturating_sub(EVIDENCE_MAX);
+    found.into_iter().skip(start).take(EVIDENCE_MAX).collect()
+}
+
+fn seconds_of(line: &str) -> f64 {
+    line.split_whitespace().next().and_then(|time| time.parse().ok()).unwrap_or(0.0)
 }
 
 /// The lines about nodes and faults near the time `at`.
 fn around(lines: &[String], at: Option<Duration>) -> Vec<&str> {
-    let near = |line: &str| {
-        let time: f64 = line.split_whitespace().next().and_then(|time| time.parse().ok()).unwrap_or(0.0);
-        at.is_none_or(|at| (time - at.as_secs_f64()).abs() <= AROUND.as_secs_f64())
-    };
+    let near =
+        |line: &str| at.is_none_or(|at| (seconds_of(line) - at.as_secs_f64()).abs() <= AROUND.as_secs_f64());
     let mut found: Vec<&str> = lines
         .iter()
         .map(String::as_str)
@@ -107,6 +111,14 @@ fn around(lines: &[String], at: Option<Duration>) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn of_many_lines_those_around_the_violation_are_shown() {
+        let lines = Vec::from_iter((0..40).map(|second| format!("{second}.000 c1 1767225601100-0")));
+        let first = |at| evidence(&lines, "1767225601100-0", at)[0];
+        assert_eq!([2, 20].map(|second| first(Some(Duration::from_secs(second)))), [&lines[0], &lines[14]]);
+        assert_eq!(first(None), lines[28]);
+    }
 
     #[test]
     fn the_lines_about_an_entry_and_the_faults_around_it_are_shown() {

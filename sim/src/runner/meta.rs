@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 
 /// Runs each seed twice. If `other` is set, that program makes the second run instead of this one.
 pub(crate) fn meta(scenario: Scenario, seeds: Range<u64>, other: Option<&Path>, pause: bool) -> ExitCode {
-    let this = match std::env::current_exe() {
+    let this = match subprocess::this_program() {
         Ok(this) => this,
         Err(error) => {
             eprintln!("cannot locate the weir-sim executable: {error}");

@@ -360,7 +360,7 @@ pub(crate) fn run(only: Option<Bug>, search: Search, detections: u64, jobs: usiz
             },
         );
         if let Err(error) = end {
-            eprintln!("cannot start a simulation process: {error}");
+            eprintln!("cannot run a simulation process: {error}");
             return ExitCode::from(2);
         }
         let enough = caught.len() as u64 >= detections;

@@ -5,11 +5,13 @@
 
 use std::{
     collections::BTreeSet,
-    fs::File,
+    fs::{File, TryLockError},
     hash::{DefaultHasher, Hasher},
     io::{self, Read, Write},
     path::Path,
 };
+
+use clap::ValueEnum;
 
 use crate::{
     faults::{coverage::Coverage, planted::Bug},
@@ -24,6 +26,8 @@ pub(super) enum ResumeError {
     Io(#[from] io::Error),
     #[error("line {0} was not written by `weir-sim explore`; choose another file for --resume")]
     Malformed(usize),
+    #[error("another sweep is using this file; wait for it, or choose another for --resume")]
+    InUse,
 }
 
 /// What the passing runs of a sweep have shown.
@@ -38,8 +42,8 @@ pub(super) struct Findings {
 pub(super) struct History {
     /// The names of the scenarios, and the seeds.
     passed: BTreeSet<(String, u64)>,
-    /// The number of seeds that passed with another build or bug.
-    pub(super) outdated: usize,
+    /// Those that passed with another build or bug.
+    outdated: BTreeSet<(String, u64)>,
     pub(super) findings: Findings,
 }
 
@@ -54,6 +58,11 @@ impl History {
         self.passed.iter().filter(|(name, seed)| names.contains(name) && is_wanted(seed)).count()
     }
 
+    /// The number of runs that have passed only with another build or bug.
+    pub(super) fn count_outdated(&self) -> usize {
+        self.outdated.difference(&self.passed).count()
+    }
+
     fn parse(text: &str, build: &str) -> Result<History, ResumeError> {
         let (mut history, mut is_current) = (History::default(), false);
         for (line, number) in text.lines().zip(1..) {
@@ -66,11 +75,9 @@ impl History {
                     history.findings.coverage.add(&serde_json::from_str(json).map_err(|_| malformed())?);
                 }
                 (scenario, seed) => {
-                    let seed = seed.parse().map_err(|_| malformed())?;
-                    match is_current {
-                        true => _ = history.passed.insert((scenario.to_owned(), seed)),
-                        false => history.outdated += 1,
-                    }
+                    Scenario::from_str(scenario, false).map_err(|_| malformed())?;
+                    let runs = if is_current { &mut history.passed } else { &mut history.outdated };
+                    runs.insert((scenario.to_owned(), seed.parse().map_err(|_| malformed())?));
                 }
             }
         }
@@ -88,6 +95,10 @@ impl ResumeFile {
         let build = format!("{:016x} {}", hasher.finish(), bug.map_or("none", Bug::name));
         let (mut file, mut text) =
             (File::options().read(true).append(true).create(true).open(path)?, String::new());
+        // The records of two sweeps would mix under one `build` line.
+        if let Err(TryLockError::WouldBlock) = file.try_lock() {
+            return Err(ResumeError::InUse);
+        }
         file.read_to_string(&mut text)?;
         // An interrupted sweep may have left a partial record after its last whole one.
         let whole = match text.rfind('\n') {
@@ -96,7 +107,9 @@ impl ResumeFile {
             None => return Err(ResumeError::Malformed(1)),
         };
         let history = History::parse(whole, &build)?;
-        file.set_len(whole.len() as u64)?;
+        if whole.len() < text.len() {
+            file.set_len(whole.len() as u64)?;
+        }
         file.write_all(format!("build {build}\n").as_bytes())?;
         Ok((ResumeFile(file), history))
     }
@@ -126,6 +139,14 @@ mod tests {
         let text = "wal 1\nbuild a none\nmark x\nwal 2\nbuild a fsync\nmark y\nwal 3\nbuild a none\nwal 4\n";
         let history = History::parse(text, "a none").unwrap();
         assert_eq!([1, 2, 3, 4].map(|seed| history.has(Scenario::Wal, seed)), [false, true, false, true]);
-        assert_eq!((history.outdated, history.findings.marks), (2, ["x".to_owned()].into()));
+        assert_eq!((history.count_outdated(), history.findings.marks), (2, ["x".to_owned()].into()));
+        assert!(matches!(History::parse("port 7000\n", "a none"), Err(ResumeError::Malformed(1))));
+    }
+
+    #[test]
+    fn two_sweeps_cannot_share_a_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let _first = ResumeFile::open(file.path(), None).unwrap();
+        assert!(matches!(ResumeFile::open(file.path(), None), Err(ResumeError::InUse)));
     }
 }

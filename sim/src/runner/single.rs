@@ -73,6 +73,10 @@ pub(crate) fn run(
     if let Some(nodes) = nodes {
         plan.nodes = usize::from(nodes);
         replay.push_str(&format!(" --nodes {nodes}"));
+        if let Err(error) = plan.cluster().check_settings() {
+            eprintln!("seed {seed} of scenario {} cannot run on {nodes} nodes: {error}", scenario.name());
+            return ExitCode::from(2);
+        }
     }
     if let Some(seconds) = seconds {
         plan.work_ms = seconds * 1000;
@@ -96,7 +100,7 @@ impl FormatTime for SimulatedTime {
 fn show_logs(level: Option<tracing::Level>) {
     if let Some(level) = level {
         let to = tracing_subscriber::fmt().with_timer(SimulatedTime).with_writer(std::io::stderr);
-        to.with_ansi(false).with_max_level(level).init();
+        to.with_ansi(false).log_internal_errors(false).with_max_level(level).init();
     }
 }
 

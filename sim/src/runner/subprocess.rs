@@ -117,10 +117,10 @@ fn shell_quote(word: &str) -> String {
     }
 }
 
-/// The running build. On Linux, the path stays valid if a rebuild replaces the program's file.
+/// The running build. On Linux, that works even after a rebuild has replaced the program's file.
 pub(crate) fn this_program() -> io::Result<PathBuf> {
-    let running = Path::new("/proc/self/exe");
-    if running.exists() { Ok(running.to_owned()) } else { std::env::current_exe() }
+    let path = std::env::current_exe()?;
+    Ok(if path.exists() { path } else { PathBuf::from("/proc/self/exe") })
 }
 
 /// Lets the system end this process with SIGXCPU if it loops for ever, so that its parent reports the seed.
@@ -158,10 +158,7 @@ pub(crate) fn one_plan(path: &Path) -> io::Result<Command> {
 /// Runs one command and waits for its result.
 pub(crate) fn one(mut command: Command) -> io::Result<RunResult> {
     let output = command.arg("--json").stdin(Stdio::null()).output()?;
-    if output.status.signal() == Some(libc::SIGKILL) {
-        return Err(io::Error::other("the simulation process was killed, perhaps for lack of memory"));
-    }
-    Ok(Ended { status: output.status, stdout: output.stdout, stderr: output.stderr }.told())
+    Ended { status: output.status, stdout: output.stdout, stderr: output.stderr }.told(&command)
 }
 
 /// The exit status and the output of a child process.
@@ -181,19 +178,27 @@ impl Ended {
     }
 
     /// The result that the run printed. If the process died without one, the result reports that as a violation.
-    fn told(&self) -> RunResult {
+    ///
+    /// It is an error if `command` refused its input, or was ended from outside, as for lack of memory.
+    fn told(&self, command: &Command) -> io::Result<RunResult> {
         if let Ok(told) = serde_json::from_slice(&self.stdout) {
-            return told;
+            return Ok(told);
+        }
+        let was_ended =
+            matches!(self.status.signal(), Some(libc::SIGKILL | libc::SIGTERM | libc::SIGINT | libc::SIGHUP));
+        if was_ended || self.status.code() == Some(2) {
+            let arguments = Vec::from_iter(command.get_args().map(|argument| argument.to_string_lossy()));
+            return Err(io::Error::other(format!("`{}`: {}", arguments.join(" "), self.last_words())));
         }
         let text = format!("the simulation process failed: {}", self.status);
-        RunResult {
+        Ok(RunResult {
             report: format!("{}\n", self.last_words()),
             violations: vec![Seen { invariant: nothing_panics::NAME.to_owned(), text }],
             simulated_ms: 0,
             healed_ms: None,
             coverage: Coverage::default(),
             marks: BTreeSet::new(),
-        }
+        })
     }
 }
 
@@ -227,7 +232,15 @@ pub(crate) fn all<T>(
         command.arg("--json");
         Ok(command)
     };
-    each(work, jobs, json, |one, ended| each_told(one, ended.told()))
+    let mut result = Ok(());
+    each(work, jobs, json, |one, ended| match command(one).and_then(|command| ended.told(&command)) {
+        Ok(told) => each_told(one, told),
+        Err(error) => {
+            result = Err(error);
+            false
+        }
+    })?;
+    result
 }
 
 /// Runs a command for each item of `work`, `jobs` at a time, and passes each exit to `one_ended`, which returns whether
