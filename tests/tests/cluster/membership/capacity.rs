@@ -22,7 +22,8 @@ async fn open_shard(cluster: &Cluster, status: &Value, shard: usize) -> Connecti
 
 /// Adds to the list `data` until it has `mib` more, or gets `OOM`. Returns how much it has added.
 async fn fill(connection: &mut Connection, mib: usize) -> usize {
-    let element = "x".repeat(MIB);
+    // The allocator rounds this up to 1 MiB.
+    let element = "x".repeat(1_000_000);
     for added in 0..mib {
         let reply = call(connection, &["RPUSH", "data", &element]).await;
         if reply.starts_with('-') {
