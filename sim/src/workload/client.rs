@@ -65,6 +65,8 @@ pub(crate) struct Client {
     pub(crate) patience: Duration,
     /// Receives every error reply, if set.
     pub(super) recorder: Option<Recorder>,
+    /// Other clients use up `maxclients` on purpose.
+    pub(super) competes_for_connections: bool,
     readonly: bool,
     /// Whether the client occasionally sends a command to a node that it does not believe to be the leader.
     strays: bool,
@@ -93,6 +95,7 @@ impl Client {
             connections: BTreeMap::new(),
             patience,
             recorder: None,
+            competes_for_connections: false,
             readonly: false,
             strays: true,
             silent: None,
@@ -248,11 +251,19 @@ impl Client {
         loop {
             match self.attempt(key, command).await {
                 Fate::Done(value) => return Ok(value),
-                Fate::Refused(error) if !is_worth_repeating(&error) => return Err(ErrorReply(error)),
+                Fate::Refused(error) if !self.is_worth_repeating(&error) => return Err(ErrorReply(error)),
                 Fate::Refused(error) if parse_moved(&error).is_some() => {}
                 _ => sleep(Duration::from_millis(20)).await,
             }
         }
+    }
+
+    /// Whether a client that must get through repeats its command after `error`. A node frees memory and connections only a
+    /// while after a fault has ended.
+    pub(super) fn is_worth_repeating(&self, error: &str) -> bool {
+        is_passing(error)
+            || ErrorKind::of(error) == ErrorKind::OutOfMemory
+            || self.competes_for_connections && error.starts_with("ERR max number of clients")
     }
 
     /// Where the next call on `key` goes, if a leader is known.
@@ -396,14 +407,6 @@ pub(super) fn transaction_fate(fates: &[Fate]) -> Fate {
         _ => fates.last(),
     };
     decisive.cloned().unwrap_or(Fate::Unreachable)
-}
-
-/// Whether a client that must get through repeats its command after `error`. A node frees memory and connections only a
-/// while after a fault has ended.
-pub(super) fn is_worth_repeating(error: &str) -> bool {
-    is_passing(error)
-        || ErrorKind::of(error) == ErrorKind::OutOfMemory
-        || error.starts_with("ERR max number of clients")
 }
 
 #[cfg(test)]

@@ -369,6 +369,7 @@ impl Worker {
         let mut client = Client::new(nodes, stage.grid.clone(), seed);
         client.patience = client.patience.min(stage.patience_max) + stage.write_time;
         client.recorder = Some(stage.recorder.clone());
+        client.competes_for_connections = stage.crowd.hoarders_exceed_limits;
         if stage.crowd.plain {
             client.set_plain();
         }

@@ -10,7 +10,7 @@ use weir_checker::{
 };
 use weir_resp::Value;
 
-use super::{GROUPS, Worker, client::is_worth_repeating, pause_after, words};
+use super::{GROUPS, Worker, pause_after, words};
 use crate::invariants::{Evidence, evidence, pending_is_settled};
 
 /// Number of the first client that reads back in parallel, above those of the workload.
@@ -109,7 +109,7 @@ impl Worker {
             match self.call(key, What::Deliver { group, consumer: LAST_CONSUMER }, &command).await {
                 Some(Outcome::Entries(entries)) if entries.is_empty() => return,
                 // For example, the group no longer exists. The checker reports the error.
-                Some(Outcome::Refused(error)) if !is_worth_repeating(&error) => return,
+                Some(Outcome::Refused(error)) if !self.client.is_worth_repeating(&error) => return,
                 other => pause_after(other.as_ref()).await,
             }
         }
