@@ -152,7 +152,8 @@ impl Plan {
             name == "blocked-clients-max" && value.parse().is_ok_and(|most: u64| most < CLIENTS_MAX)
         });
         let hoards = self.crowd.hoarders_exceed_limits;
-        let codes = [(fills_disk || hoards).then_some("OOM"), (limits_blocking || hoards).then_some("ERR")];
+        let runs_out = fills_disk || hoards || self.crowd.fills_shards;
+        let codes = [runs_out.then_some("OOM"), (limits_blocking || hoards).then_some("ERR")];
         codes.into_iter().flatten().map(str::to_owned).collect()
     }
 
