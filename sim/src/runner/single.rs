@@ -64,10 +64,8 @@ pub(crate) fn run(
     let nodes_min = scenario.nodes_min(seed);
     if nodes.is_some_and(|nodes| u32::from(nodes) < nodes_min) {
         eprintln!(
-            "the faults of scenario {} need at least {nodes_min} nodes for seed {seed}",
-            scenario.name()
+            "warning: the checks of this seed assume at least {nodes_min} nodes, so a violation may be false"
         );
-        return ExitCode::from(2);
     }
     plan.bug = bug;
     if let Some(nodes) = nodes {

@@ -57,9 +57,8 @@ fn run_prints_a_short_timeline_to_stderr_and_only_the_summary_to_stdout() {
 fn the_number_of_nodes_can_be_overridden_unless_members_change() {
     expect_status(0, &["run", "databases", "--seed", "1", "--nodes", "1", "--seconds", "1"]);
     assert_eq!(weir_sim(&["run", "join", "--seed", "1", "--nodes", "5"]).status.code(), Some(2));
-    for scenario in ["sick_node", "silent_node"] {
-        assert_eq!(weir_sim(&["run", scenario, "--seed", "1", "--nodes", "1"]).status.code(), Some(2));
-    }
+    let too_few = weir_sim(&["run", "sick_node", "--seed", "1", "--nodes", "1", "--seconds", "1"]);
+    assert!(String::from_utf8_lossy(&too_few.stderr).contains("assume at least 3 nodes"));
 }
 
 #[test]
