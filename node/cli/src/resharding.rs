@@ -9,7 +9,7 @@ use indicatif::{HumanBytes, HumanCount};
 use std::ffi::OsString;
 use std::time::Duration;
 use weir_admin::{
-    GroupStatus, MoveOptions, Operation, Plan, Status, abbreviate_slots, advised_shards, parse_slots,
+    GroupStatus, MoveOptions, Operation, Plan, Status, Task, abbreviate_slots, advised_shards, parse_slots,
 };
 use weir_stream::Database;
 
@@ -88,8 +88,10 @@ pub(crate) fn parse_rebalance(matches: &ArgMatches, status: &Status) -> Operatio
             let replication = replicas.map_or(status.replication, |count| count as usize);
             // With consent, a single shard may be split too.
             let splits = present == 1 && nodes > replication && matches.get_flag(CONSENT);
+            let is_unfinished = status.shards.iter().any(|shard| shard.slots.is_empty())
+                || status.operations.iter().any(|running| matches!(running.task, Task::Migrate(_)));
             match advised_shards(present + usize::from(splits), nodes, replication) {
-                shards if shards > present => reshard(shards as u32),
+                shards if shards > present || is_unfinished => reshard(shards as u32),
                 // Slots stay where an operator has put them.
                 _ => Operation::Rebalance { replicas },
             }

@@ -40,6 +40,8 @@ const DRAIN_LAST: Duration = Duration::from_secs(1);
 const DRAIN_POLL: Duration = Duration::from_millis(1);
 /// A step is resent for this long while the destination has no leader, before the attempt fails.
 const RESEND_MAX: Duration = Duration::from_secs(30);
+/// Memory can be short for a moment, until idle streams are sealed or a follower has reported a deletion.
+const RESEND_OUT_OF_MEMORY_MAX: Duration = Duration::from_secs(2);
 const RESEND_PAUSE: Duration = Duration::from_millis(50);
 
 /// The running migration, on the leader of its source.
@@ -121,8 +123,14 @@ impl Run<'_> {
     /// Submits steps to the destination, of which the last asks for its decision.
     pub(crate) async fn decide(&self, steps: Vec<Transfer>) -> Result<Decision, Error> {
         let to = self.migration.to;
-        let answer = self.link.submit(to, steps).await.pop().ok_or(Error::NoReply)?;
-        Decision::from_reply(&reply(to, answer)?).ok_or(Error::MalformedDecision)
+        let mut answers = self.link.submit(to, steps).await;
+        let last = reply(to, answers.pop().ok_or(Error::NoReply)?)?;
+        let decision = Decision::from_reply(&last).ok_or(Error::MalformedDecision)?;
+        if matches!(decision, Decision::Aborted) {
+            // An earlier step's error is the cause.
+            answers.into_iter().try_for_each(|answer| reply(to, answer).map(drop))?;
+        }
+        Ok(decision)
     }
 
     /// Runs an attempt. Unless it ends with an activation, the slots may be left frozen.
@@ -316,13 +324,17 @@ impl Run<'_> {
 
     /// Submits steps that are safe to repeat, through changes of the destination's leader.
     async fn resend_until_applied(&self, steps: Vec<Transfer>) -> Result<(), Error> {
-        let (to, until) = (self.migration.to, Instant::now() + RESEND_MAX);
+        let (to, began) = (self.migration.to, Instant::now());
+        let may_resend = |failure: &Error| match failure {
+            Error::OutOfMemory(_) => self.paused.is_none() && began.elapsed() < RESEND_OUT_OF_MEMORY_MAX,
+            _ => failure.is_transient() && began.elapsed() < RESEND_MAX,
+        };
         loop {
             self.check_wanted()?;
             let answers = self.link.submit(to, steps.clone()).await;
             match answers.into_iter().try_for_each(|answer| reply(to, answer).map(drop)) {
                 Ok(()) => break,
-                Err(failure) if failure.is_transient() && Instant::now() < until => {
+                Err(failure) if may_resend(&failure) => {
                     self.report(|progress| progress.last_error = Some(failure.to_string()));
                     sleep(RESEND_PAUSE).await;
                 }

@@ -84,6 +84,9 @@ impl Migrations {
             if !frozen {
                 run.resume();
             }
+            if let (Error::OutOfMemory(_), false) = (&error, frozen) {
+                free_staging(&run).await;
+            }
             if run.is_current() && !run.is_cancelled() {
                 run.report(|progress| {
                     if progress.last_error.as_ref() != Some(&reason) {
@@ -108,6 +111,16 @@ impl Migrations {
                 pause = (pause * 2).min(RETRY_MAX);
             }
         }
+    }
+}
+
+/// Has the destination drop its partial copy, which would keep it full until the next attempt.
+async fn free_staging(run: &Run<'_>) {
+    let offered = run.source.machine(|machine| machine.offered());
+    if let Some(offered) = offered.filter(|offered| offered.migration == run.migration.id && !offered.frozen)
+    {
+        let attempt = Attempt { source: run.source.id().0, number: offered.attempt };
+        run.link.submit(run.migration.to, vec![Transfer::Abort { attempt }]).await;
     }
 }
 

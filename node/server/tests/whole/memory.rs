@@ -101,7 +101,8 @@ async fn a_write_does_not_wait_for_the_lock_of_another_shard() {
     let other = server.shard_of(Slot(16383));
     let (has_locked, locked) = tokio::sync::oneshot::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
-    let holder = std::thread::spawn(move || {
+    #[allow(clippy::disallowed_methods, reason = "the lock must be held on another thread")]
+    let holder = tokio::task::spawn_blocking(move || {
         other.machine(move |_| {
             has_locked.send(()).unwrap();
             let _ = released.recv();
@@ -114,5 +115,5 @@ async fn a_write_does_not_wait_for_the_lock_of_another_shard() {
     assert_eq!(c.ask("DEL {b}big").await, "1");
     assert_eq!(c.ask("XADD b 2-1 f v").await, "2-1");
     drop(release);
-    holder.join().unwrap();
+    holder.await.unwrap();
 }
