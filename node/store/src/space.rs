@@ -170,6 +170,13 @@ impl GroupSpace {
         if budget.is_active() { budget.log_space() / (8 * budget.accounts.len() as u64) } else { u64::MAX }
     }
 
+    /// The number of groups in the WAL, and the size of all their logs but this one's.
+    pub fn other_logs(&self) -> (usize, u64) {
+        let groups = self.shared.groups();
+        let others = groups.iter().filter(|group| group.id != self.id);
+        (groups.len(), others.map(|group| group.state.lock().live_bytes).sum())
+    }
+
     /// The size of a new WAL segment.
     pub fn segment_bytes(&self) -> u64 {
         self.shared.spares.segment_bytes()

@@ -16,6 +16,7 @@ use weir_env::time::{Instant, sleep, sleep_until, timeout};
 use weir_store::{BlockFiles, GroupLog, Pressure};
 
 use crate::apply::Raft;
+use crate::log::store::META_LOG;
 use crate::planted;
 use crate::replication::pacing::Pacing;
 use crate::replication::pins::LogPins;
@@ -78,6 +79,9 @@ impl Compactor {
         };
         while self.status.borrow().stopped.is_none() {
             self.account_for_files().await;
+            if self.log.id() != META_LOG {
+                self.shared.share_threshold();
+            }
             let reasons = Reasons {
                 shrunk: has_lasted(&mut shrunk_since, self.has_shrunk(), SHRINK_DELAY),
                 obsolete: has_lasted(&mut obsolete_since, self.has_obsolete_files(), OBSOLETE_DELAY),

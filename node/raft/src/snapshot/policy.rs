@@ -18,6 +18,8 @@ const RETRY: Duration = Duration::from_secs(30);
 /// A snapshot before the threshold is reached needs this many times its size in log. This bounds the bytes that such
 /// snapshots write.
 const EARLY_LOG_FACTOR: u64 = 3;
+/// The logs of all shards on a node share an allowance of this many configured thresholds.
+const THRESHOLDS_PER_NODE: u64 = 3;
 
 /// The snapshots that a group has built since the process started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -112,6 +114,7 @@ impl Sizes {
 /// State shared by the applier, the snapshot builder and the compactor.
 pub(crate) struct Compaction {
     pub(crate) space: GroupSpace,
+    snapshot_log_bytes: u64,
     pub(crate) buffers: Buffers,
     /// Bytes of snapshots decoded so far; shows that an installation makes progress.
     pub(crate) restored_bytes: AtomicU64,
@@ -131,6 +134,7 @@ impl Compaction {
     pub(crate) fn new(log: &GroupLog, snapshot_log_bytes: u64, offload: Option<Arc<dyn Offload>>) -> Self {
         Self {
             space: log.register_space(),
+            snapshot_log_bytes,
             buffers: Buffers::default(),
             restored_bytes: AtomicU64::new(0),
             retained: Mutex::default(),
@@ -141,6 +145,13 @@ impl Compaction {
             requests: Mutex::new(Some(Vec::new())),
             wake: Notify::new(),
         }
+    }
+
+    /// Fits a shard's threshold to what the node's other logs leave.
+    pub(crate) fn share_threshold(&self) {
+        let (groups, others_bytes) = self.space.other_logs();
+        let shards = groups.saturating_sub(1) as u64;
+        self.sizes.lock().threshold_min = shared_threshold(self.snapshot_log_bytes, shards, others_bytes);
     }
 
     /// Called before entries are applied, so that a snapshot requested after their replies covers them.
@@ -238,9 +249,21 @@ impl Compaction {
     }
 }
 
+/// A shard's log may take what the others leave of the node's allowance, and at least an equal share of it.
+fn shared_threshold(configured: u64, shards: u64, others_bytes: u64) -> u64 {
+    let allowance = configured.saturating_mul(THRESHOLDS_PER_NODE);
+    allowance.saturating_sub(others_bytes).max(allowance / shards.max(1)).min(configured).max(1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_shards_share_three_thresholds_and_a_busy_one_keeps_its_own() {
+        assert_eq!(shared_threshold(100, 3, 900), 100);
+        assert_eq!([0, 260, 900].map(|others| shared_threshold(100, 30, others)), [100, 40, 10]);
+    }
 
     #[test]
     fn snapshot_bytes_are_linear_in_the_bytes_appended() {
