@@ -20,6 +20,7 @@ mod status;
 mod stream_query;
 mod streams;
 mod table;
+mod traffic;
 mod verification;
 mod work;
 
@@ -39,6 +40,7 @@ pub use streams::{
     DeadLetterStream, GroupRow, RecordHealth, Sample, Split, StreamList, StreamRow, StreamTotals,
 };
 pub use table::format_table;
+pub use traffic::{SlotTraffic, Traffic};
 pub use verification::{Alarm, Verdict};
 #[doc(hidden)]
 pub use work::{ChartPoint, GroupWork, JobTimes, Removals, StreamReport, TimeHistogram};

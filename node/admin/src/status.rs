@@ -209,6 +209,9 @@ pub struct GroupStatus {
     /// The uncompressed size of the stream entries that this replica keeps on disk instead.
     #[serde(default)]
     pub disk_bytes: Option<u64>,
+    /// The recent commands on all of its replicas.
+    #[serde(default)]
+    pub traffic: crate::Traffic,
     /// The voters, then the replicas that a running move adds.
     pub replicas: Vec<ReplicaStatus>,
 }

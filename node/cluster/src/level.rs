@@ -69,6 +69,7 @@ impl Level {
             Format::Corrections => Feature::Corrections,
             Format::Level8 => Feature::Level8,
             Format::Level9 => Feature::Level9,
+            Format::Level10 => Feature::Level10,
             Format::Bits => Feature::BitCommands,
             Format::RecordExpiry => Feature::RecordExpiry,
         })
@@ -126,7 +127,7 @@ pub enum Feature {
     Level8,
     /// The rules and commands of level 9.
     Level9,
-    /// Client sessions, and nodes that do not lead.
+    /// Client sessions, nodes that do not lead, and the sealing of idle streams.
     Level10,
 }
 

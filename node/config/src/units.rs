@@ -26,7 +26,7 @@ impl Unit {
             "timeout" | "tcp-keepalive" | "stream-idmp-duration" => Unit::Seconds,
             "latency-monitor-threshold" | "busy-reply-threshold" => Unit::Millis,
             "slowlog-log-slower-than" => Unit::Micros,
-            "maxmemory" | "proto-max-bulk-len" => Unit::Bytes,
+            "maxmemory" | "proto-max-bulk-len" | "replica-move-rate" => Unit::Bytes,
             _ if has("ms") => Unit::Millis,
             _ if has("bytes") || has("buffer") => Unit::Bytes,
             _ => Unit::Count,

@@ -117,6 +117,7 @@ const shardColumns = (status) => [
   { title: "Term", kind: "num wide", cell: (group) => number(group.term) },
   { title: "Slots", kind: "wide", cell: slots },
   { title: "Databases", kind: "wide", cell: (group) => group.databases.join(", ") || "–" },
+  { title: "Commands/s", kind: "num wide", cell: (group) => (group.shard == null ? "–" : number(group.traffic.commands_per_second)) },
   { title: "Keys", kind: "num wide", cell: (group) => number(group.keys) },
   { title: "Data", kind: "num wide", cell: (group) => bytes(group.disk_bytes ? group.data_bytes + group.disk_bytes : group.data_bytes) },
 ];

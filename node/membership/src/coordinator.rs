@@ -8,6 +8,7 @@ use crate::resharding::{self, Planner};
 use crate::survey::Survey;
 use crate::usage::Usage;
 use crate::{capacity, operations, upgrade};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -86,6 +87,21 @@ impl Coordinator {
             upgrade::prepare_all(&self.cluster, &survey, &mut draft).await?;
         }
         Ok(Plan { epoch: self.commit(draft).await?.epoch, ..plan })
+    }
+
+    /// Starts the next move of automatic repair, if there is one.
+    pub(crate) async fn repair(&self, overdue: &BTreeSet<NodeId>, usage: &Usage) -> Result<(), Refusal> {
+        let _turn = self.turn.lock().await;
+        let map = self.changeable().await?;
+        let survey = Survey::take(&self.cluster, &map, None).await;
+        let view = self.cluster.topology.view();
+        let is_fit = |node: &NodeId| view.symptom(*node).is_none() && !view.space_low(*node);
+        let fit = map.nodes.iter().map(|node| node.number).filter(is_fit).collect();
+        let draft = weir_env::in_place(|| operations::repair(&map, &survey, usage, overdue, &fit))?;
+        if !draft.edits.is_empty() {
+            weir_env::mark!("a replica is rebuilt automatically");
+        }
+        self.commit(draft).await.map(drop)
     }
 
     pub(crate) async fn join(&self, request: JoinRequest) -> JoinReply {

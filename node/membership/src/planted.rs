@@ -37,3 +37,9 @@ pub(crate) fn ready_for_promotion(ready: bool) -> bool {
 pub(crate) fn skips_fencing() -> bool {
     [Bug::NoFence, Bug::VoteInMemory, Bug::NoSync, Bug::ReusedRaftId].into_iter().any(planted)
 }
+
+/// `skip-shard-repair`: automatic repair moves only the metadata group.
+#[inline]
+pub(crate) fn skips_shard_repair() -> bool {
+    planted(Bug::SkipShardRepair)
+}

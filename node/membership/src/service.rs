@@ -9,6 +9,7 @@ use crate::status::Reporter;
 use crate::usage::Usage;
 use crate::{gossip, operations, reconcile, resharding, survey, upgrade};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use weir_admin::{Operation, Plan};
@@ -18,14 +19,19 @@ use weir_cluster::level::Feature;
 use weir_cluster::map::ClusterMap;
 use weir_cluster::map::membership::Edit;
 use weir_cluster::rpc::Rpc;
+use weir_config::settings::Setting;
 use weir_env::BoxFuture;
-use weir_env::time::{Instant, sleep, timeout};
+use weir_env::time::{Instant, sleep, sleep_until, timeout};
 use weir_raft::CallFrom;
 use weir_store::GroupId;
 
 const RETRY: Duration = Duration::from_millis(200);
 /// A drained node or an emptied shard stays this long before it is removed, so that busy clients get `MOVED` and not a closed connection.
 const LINGER: Duration = Duration::from_secs(2);
+/// How often the meta leader checks for replicas to rebuild.
+const REPAIR_POLL: Duration = Duration::from_millis(500);
+/// The pause after a repair has found no room.
+const REPAIR_RETRY: Duration = Duration::from_secs(3);
 
 /// A node's part in membership changes.
 pub struct Service {
@@ -33,6 +39,8 @@ pub struct Service {
     coordinator: Coordinator,
     intake: Intake,
     location: OnceLock<Location>,
+    /// Why the last attempt of automatic repair could move nothing.
+    repair_obstacle: Mutex<Option<String>>,
 }
 
 impl Service {
@@ -41,7 +49,13 @@ impl Service {
         Arc::new_cyclic(|service: &Weak<Service>| {
             let cluster = Arc::new(Cluster { context, local: service.clone() });
             let coordinator = Coordinator { cluster: cluster.clone(), turn: Default::default() };
-            Service { cluster, coordinator, intake: Intake::default(), location: OnceLock::new() }
+            Service {
+                cluster,
+                coordinator,
+                intake: Intake::default(),
+                location: OnceLock::new(),
+                repair_obstacle: Mutex::default(),
+            }
         })
     }
 
@@ -106,6 +120,48 @@ impl Service {
                     .await;
             Ok(plan)
         })
+    }
+
+    /// While this node leads the meta group, rebuilds the replicas of nodes that have been down for `delay_ms`, unless that
+    /// is 0. Never returns.
+    pub fn run_repair<'a>(
+        &'a self,
+        delay_ms: Setting,
+        local: impl Fn() -> Reporter<'a> + Send + Sync + 'a,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            loop {
+                let obstacle = match self.repair(delay_ms.get().unsigned_abs(), &local).await {
+                    Err(Refusal::Invalid(text)) => Some(text),
+                    _ => None,
+                };
+                let previous = std::mem::replace(&mut *self.repair_obstacle.lock(), obstacle.clone());
+                if obstacle.is_some() && obstacle != previous {
+                    tracing::warn!(reason = obstacle, "cannot rebuild the replicas of a dead node");
+                }
+                let pause = if obstacle.is_some() { REPAIR_RETRY } else { REPAIR_POLL };
+                sleep_until(self.cluster.peers.next_tick(pause)).await;
+            }
+        })
+    }
+
+    async fn repair<'a>(&self, delay_ms: u64, local: &impl Fn() -> Reporter<'a>) -> Result<(), Refusal> {
+        if delay_ms == 0 || !self.cluster.meta.status().borrow().ready {
+            return Ok(());
+        }
+        let (map, delay) = (self.cluster.map(), Some(Duration::from_millis(delay_ms)));
+        let members = map.nodes.iter().map(|node| node.number);
+        let overdue = members.filter(|node| self.cluster.topology.unreachable_for(*node) >= delay).collect();
+        if operations::repairable(&map, &overdue).is_empty() {
+            return Ok(());
+        }
+        self.check_files()?;
+        self.coordinator.repair(&overdue, &Usage::collect(&local()).await).await
+    }
+
+    /// Why automatic repair stands still, with a remedy. Only the meta leader knows.
+    pub fn repair_obstacle(&self) -> Option<String> {
+        self.repair_obstacle.lock().clone()
     }
 
     /// Serves [`Rpc::Join`], [`Rpc::Membership`] and [`Rpc::Gossip`]. The caller has been authenticated.

@@ -4,8 +4,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Add, AddAssign, Sub};
 use weir_admin::Resources;
+use weir_cluster::map::migration::Migration;
+use weir_cluster::map::{ClusterMap, ShardEntry};
 use weir_raft::NodeId;
 use weir_stream::SlotRange;
+
+/// Automatic moves leave a node's memory and disk divided by this number free.
+const MARGIN_DIVISOR: u64 = 8;
 
 /// One node's reply to `Rpc::Usage`, or all replies merged.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -18,6 +23,8 @@ pub(crate) struct Usage {
     /// The part of that which need not stay in memory.
     pub(crate) evictable: BTreeMap<u16, u64>,
     pub(crate) nodes: BTreeMap<NodeId, Capacity>,
+    /// The recent commands per minute of each slot that has had some.
+    pub(crate) commands: BTreeMap<u16, u64>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -88,8 +95,30 @@ impl Sub for Size {
 }
 
 impl Usage {
+    /// The same usage with less room on each node, so that a node that gets a replica can still take writes.
+    pub(crate) fn with_margin(&self) -> Usage {
+        let mut usage = self.clone();
+        for node in usage.nodes.values_mut().filter_map(|node| node.resources.as_mut()) {
+            node.memory_limit_bytes = node.memory_limit_bytes.map(|limit| limit - limit / MARGIN_DIVISOR);
+            // Writing a snapshot takes as much space again.
+            node.disk_free_bytes =
+                node.disk_free_bytes.saturating_sub(node.disk_capacity_bytes / MARGIN_DIVISOR) / 2;
+        }
+        usage
+    }
+
     pub(crate) fn bytes(&self, ranges: &[SlotRange]) -> u64 {
         sum(&self.slots, ranges)
+    }
+
+    /// The commands per minute that `shard` will get once the queued migrations have ended.
+    pub(crate) fn future_commands(&self, shard: &ShardEntry, map: &ClusterMap) -> u64 {
+        let moving = |is_counted: &dyn Fn(&Migration) -> bool| -> u64 {
+            let migrations = map.resharding.queue.iter().filter(|one| !one.cancelled && is_counted(one));
+            migrations.map(|one| sum(&self.commands, &one.ranges)).sum()
+        };
+        (sum(&self.commands, &shard.slots) + moving(&|one| one.to == shard.id))
+            .saturating_sub(moving(&|one| one.from == shard.id))
     }
 
     pub(crate) fn size(&self, ranges: &[SlotRange]) -> Size {

@@ -15,6 +15,7 @@ use crate::routing::forward::Forwarder;
 use crate::routing::router::{Held, Router};
 use crate::telemetry::Observe;
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::traffic::TrafficMeter;
 use crate::tracking::sources::Sources;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -95,6 +96,7 @@ pub struct Node {
     pub held: Held,
     /// 40 hex digits, new with each start (INFO run_id).
     pub run_id: String,
+    pub(crate) traffic: Arc<TrafficMeter>,
     pub(crate) router: Arc<Router>,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) lister: Arc<Lister>,

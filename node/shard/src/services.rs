@@ -1,6 +1,7 @@
 //! The services that a node provides to its replicas.
 
 use crate::memory::ClientMemory;
+use crate::metrics::SlotCommands;
 use std::sync::{Arc, Weak};
 use weir_cluster::topology::Topology;
 use weir_config::settings::Settings;
@@ -19,6 +20,8 @@ pub struct Services {
     pub events: Weak<dyn EventSink>,
     /// Invalidates the caches of clients.
     pub changes: Arc<dyn ChangeSink>,
+    /// Counts the commands of clients.
+    pub commands: Arc<SlotCommands>,
 }
 
 /// Receives keyspace events on the node that proposed the write.

@@ -155,6 +155,7 @@ pub async fn start_above(
         core: core.clone(),
         group: group.clone(),
         submissions,
+        seals: tiering::start_sealing(&core),
         scripts: ScriptRounds {
             queue,
             trials,

@@ -98,4 +98,4 @@ pub use stream::Bookkeeping;
 pub use values::Stats;
 pub use weir_types::{Database, EntryId, IdParseError, SLOT_COUNT, Slot, SlotRange, key_slot, parse_u64};
 #[doc(hidden)]
-pub use write::SparseStream;
+pub use write::{IdleStreams, SparseStream};

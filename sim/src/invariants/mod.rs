@@ -30,6 +30,7 @@ pub(crate) mod heals_in_time;
 pub(crate) mod healthy_nodes_reply_correctly;
 pub(crate) mod held_jobs_are_released_once;
 pub(crate) mod idle_consumers_are_removed;
+pub(crate) mod idle_streams_fit;
 pub(crate) mod jobs_end_once;
 pub(crate) mod jobs_follow_their_data;
 pub(crate) mod keyed;
@@ -158,7 +159,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 112] = [
+pub(crate) const WORDS: [(&str, &str); 113] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
@@ -345,6 +346,10 @@ pub(crate) const WORDS: [(&str, &str); 112] = [
         "the bookkeeping of a failing queue causes no OOM, and delays no other queue",
     ),
     (memory_is_bounded::NAME, "pinned memory stays within maxmemory plus the reserve"),
+    (
+        idle_streams_fit::NAME,
+        "small streams that together exceed maxmemory get no OOM, and keep their entries",
+    ),
     (drills::SKIPPED_ENTRIES_STAY, "RETAIN-UNACKED keeps an entry that no group has finished"),
     (
         drills::DELETED_RETRIES_LEAVE,

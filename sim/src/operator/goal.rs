@@ -22,6 +22,8 @@ use crate::{
 pub(crate) struct Goal {
     /// The machine of each member, by name.
     pub(crate) members: BTreeMap<String, usize>,
+    /// The machine of a dead member whose replicas should be rebuilt elsewhere.
+    pub(crate) repaired: Option<usize>,
     drained: BTreeSet<String>,
     replicas: usize,
     level: Level,
@@ -34,7 +36,7 @@ impl Goal {
         let members = (0..cluster.config.nodes).map(|index| (cluster.world.nodes[index].name.clone(), index));
         let (replicas, shards) = (cluster.config.replicas(), Some(cluster.config.shards));
         let level = cluster.config.layout.bootstrap_level().map_or(Level::NEWEST, Level);
-        Self { members: members.collect(), drained: BTreeSet::new(), replicas, level, shards }
+        Self { members: members.collect(), repaired: None, drained: BTreeSet::new(), replicas, level, shards }
     }
 
     pub(crate) fn apply(&mut self, operation: &Operation) {
@@ -105,8 +107,12 @@ impl Goal {
             }
             active.extend(state.takes_replicas().then_some(node.number));
         }
+        let mut alive = active.clone();
+        alive.retain(|node| self.repaired.is_none() || cluster.machine_of(map, *node) != self.repaired);
         map.groups().try_for_each(|group| {
-            check_redundancy(&map.voters(group).into_iter().collect(), &active, self.replicas)
+            let voters = BTreeSet::from_iter(map.voters(group));
+            let has_spare = !alive.is_subset(&voters);
+            check_redundancy(&voters, if has_spare { &alive } else { &active }, self.replicas)
                 .map_err(|text| evidence!("group {group} {text}"))
         })
     }

@@ -148,7 +148,10 @@ impl Operator {
         }
         match action {
             Action::Converge if !injector.over() => return Ok(()),
-            Action::Converge => self.armed.clear(),
+            Action::Converge => {
+                self.armed.clear();
+                injector.coverage.count_events("automatic repairs", u64::from(self.goal.repaired.is_some()));
+            }
             Action::Command(_) => self.console.cancel(),
             Action::Arm(_) | Action::Await(_) | Action::Backup(_) | Action::Sleep(_) => {}
             _ => injector.disturbed(*since, now),
@@ -186,7 +189,11 @@ impl Operator {
                 self.launch(new, cluster, injector);
             }
             Action::Stop { machine, power } => injector.park(machine, power, cluster),
-            Action::Start(machine) => injector.unpark(machine, cluster),
+            Action::Start(machine) => {
+                self.goal.repaired.take_if(|dead| *dead == machine);
+                injector.unpark(machine, cluster);
+            }
+            Action::ExpectRepair(machine) => self.goal.repaired = Some(machine),
             Action::Wipe(machine) => cluster.world.nodes[machine].disk.wipe(),
             Action::Damage(machine, what) => {
                 let disk = tamper(machine, cluster);

@@ -52,6 +52,8 @@ pub(crate) enum Action {
         power: bool,
     },
     Start(usize),
+    /// Until this stopped machine starts again, [`Action::Converge`] also waits for automatic repair to replace its replicas.
+    ExpectRepair(usize),
     Wipe(usize),
     Damage(usize, Damage),
     /// Copies a data directory, as a volume snapshot does.
@@ -110,6 +112,7 @@ impl Script {
                 Action::Join(machine)
                 | Action::Stop { machine, .. }
                 | Action::Start(machine)
+                | Action::ExpectRepair(machine)
                 | Action::Wipe(machine)
                 | Action::Damage(machine, _)
                 | Action::Backup(machine) => machine,

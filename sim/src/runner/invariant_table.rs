@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 128] = [
+const TOPICS: [(&str, &str); 129] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -57,6 +57,7 @@ const TOPICS: [(&str, &str); 128] = [
     ("full_queues_drain", "liveness"),
     ("neighbors_are_spared", "limits"),
     ("memory_is_bounded", "limits"),
+    ("idle_streams_fit", "limits"),
     ("skipped_entries_stay", "delivery"),
     ("deleted_retries_leave", "delivery"),
     ("returns_skip_backoff", "delivery"),

@@ -128,6 +128,8 @@ impl Bug {
             | ServerBug::RecallWithoutKeys
             | ServerBug::RepackDropsEntry => Scenario::BadDay,
             ServerBug::IgnoreFollowerMemory => Scenario::UnevenShards,
+            ServerBug::SealDropsEntry => Scenario::ManyStreams,
+            ServerBug::SkipShardRepair => Scenario::AutoRepair,
         }
     }
 
@@ -243,7 +245,7 @@ impl Bug {
             ServerBug::ReusedRaftId => &["one_identity_per_raft_id"],
             ServerBug::RivalGroup => &["one_history_per_group"],
             ServerBug::EarlyPromotion => &["voters_are_caught_up"],
-            ServerBug::AbandonedJoint => &["membership_converges"],
+            ServerBug::AbandonedJoint | ServerBug::SkipShardRepair => &["membership_converges"],
             ServerBug::NoFence => &["stale_copies_are_fenced"],
             ServerBug::UnsyncedManifest => &["damaged_nodes_stop", "block_files_are_intact", "adds_are_kept"],
             ServerBug::DeleteReferencedFile => &["block_files_are_intact"],
@@ -296,6 +298,7 @@ impl Bug {
             | ServerBug::RecallWithoutKeys
             | ServerBug::RepackDropsEntry => &["full_queues_drain"],
             ServerBug::IgnoreFollowerMemory => &["memory_is_bounded"],
+            ServerBug::SealDropsEntry => &["idle_streams_fit", "adds_are_kept", "nothing_skipped"],
             ServerBug::NoQuotas => &["memory_is_bounded", "neighbors_are_spared"],
             ServerBug::PurgeTooMuch => &[
                 "nothing_panics",

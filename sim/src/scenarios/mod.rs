@@ -130,6 +130,12 @@ pub(crate) enum Scenario {
     /// Nodes that hold different shards run out of memory.
     #[value(alias = "uneven-shards")]
     UnevenShards,
+    /// Small streams together exceed the nodes' memory, and get an entry now and then.
+    #[value(alias = "many-streams")]
+    ManyStreams,
+    /// A node dies, and the cluster rebuilds its replicas with no command.
+    #[value(alias = "auto-repair")]
+    AutoRepair,
     /// All features at once, while slots move, the membership changes and nodes fail.
     #[value(alias = "all-features")]
     AllFeatures,
@@ -217,6 +223,8 @@ impl Scenario {
             Self::Records => &presets::RECORDS,
             Self::BadDay => &presets::BAD_DAY,
             Self::UnevenShards => &presets::UNEVEN_SHARDS,
+            Self::ManyStreams => &presets::MANY_STREAMS,
+            Self::AutoRepair => &presets::AUTO_REPAIR,
             Self::AllFeatures => &presets::ALL_FEATURES,
             Self::Swarm => &presets::SWARM,
             Self::Standby | Self::Raft | Self::Power | Self::Wal => return None,

@@ -251,6 +251,14 @@ pub(super) static SLOW_CLUSTER: Preset = within(&[&env::SLOW_CLUSTER]);
 pub(super) static LARGE_VALUES: Preset = within(&[&env::LARGE_VALUES]);
 pub(super) static SMALL_DISK: Preset = within(&[&env::SMALL_DISK]);
 pub(super) static UNEVEN_SHARDS: Preset = within(&[&env::UNEVEN_SHARDS]);
+pub(super) static MANY_STREAMS: Preset = Preset {
+    environments: Menu::all_of(&[&env::MANY_STREAMS]),
+    operations: Menu::NONE,
+    workloads: Menu::NONE,
+    nodes: 1..=5,
+    faults: Menu::some_of(&[0, 1, 2], fault::ALL),
+    ..within(&[])
+};
 pub(super) static BUSY_CATCH_UP: Preset = within(&[&env::BUSY_CATCH_UP]);
 pub(super) static PARTIAL_NETWORK: Preset = Preset {
     environments: Menu::some_of(&[1], &[&env::PARTIAL_NETWORK_OF_THREE, &env::PARTIAL_NETWORK_OF_FIVE]),
@@ -267,6 +275,7 @@ const fn changing_members(operations: &'static [&'static op::Operation]) -> Pres
 pub(super) static JOIN: Preset = changing_members(&[&op::GROW_ONE, &op::GROW_THREE, &op::ADD_NODE]);
 pub(super) static REMOVE: Preset =
     changing_members(&[&op::REMOVE_LIVE, &op::REMOVE_DEAD, &op::LEAVE_AND_RETURN, &op::EXCHANGE_PEERS]);
+pub(super) static AUTO_REPAIR: Preset = changing_members(&[&op::AUTO_REPAIR]);
 pub(super) static REPLACE: Preset =
     Preset { environments: Menu::some_of(&[0, 0, 0, 1], &[&env::FIRST_LEVEL]), ..operating(&[&op::REPLACE]) };
 pub(super) static STALE_COPY: Preset = Preset {

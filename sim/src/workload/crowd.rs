@@ -136,6 +136,9 @@ pub(crate) struct Crowd {
     /// One client per shard writes until it gets `OOM`. Only for plans without other clients or faults.
     #[serde(default)]
     pub(crate) fills_shards: bool,
+    /// One client per shard appends to this many streams in turn. Only for plans without other clients.
+    #[serde(default)]
+    pub(crate) small_streams: usize,
     /// Poll empty streams of their own.
     #[serde(default)]
     pub(crate) pollers: usize,

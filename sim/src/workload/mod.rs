@@ -50,6 +50,7 @@ mod surface;
 mod taker;
 mod tenant;
 mod timed;
+mod trickler;
 mod trimmer;
 mod values;
 mod waiter;
@@ -323,6 +324,9 @@ impl Stage {
         }
         for tag in self.keys.iter().filter(|_| crowd.fills_shards) {
             workers.push(spawn_local(filler::run(worker(), tag.clone())));
+        }
+        for tag in self.keys.iter().filter(|_| crowd.small_streams > 0) {
+            workers.push(spawn_local(trickler::run(worker(), tag.clone())));
         }
         if crowd.flushes {
             workers.push(spawn_local(flusher::run(worker())));

@@ -47,6 +47,18 @@ fn followers_stay_within_their_memory() {
 }
 
 #[test]
+fn idle_streams_leave_memory() {
+    exercises("many_streams", &["appends to small streams"]);
+    #[cfg(debug_assertions)]
+    catches("seal-drops-entry");
+}
+
+#[test]
+fn a_dead_node_is_repaired() {
+    exercises("auto_repair", &["automatic repairs"]);
+}
+
+#[test]
 fn all_features_work_together() {
     exercises(
         "all_features",
@@ -511,7 +523,14 @@ mod system {
     #[cfg(debug_assertions)]
     #[ignore = "system: run by `just test-system`"]
     fn membership_bugs_are_detected() {
-        for bug in ["reused-raft-id", "rival-group", "early-promotion", "abandoned-joint", "no-fence"] {
+        for bug in [
+            "reused-raft-id",
+            "rival-group",
+            "early-promotion",
+            "abandoned-joint",
+            "no-fence",
+            "skip-shard-repair",
+        ] {
             catches(bug);
         }
     }

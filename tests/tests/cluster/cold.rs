@@ -4,6 +4,7 @@ mod commands;
 mod damage;
 mod deliveries;
 mod files;
+mod idle;
 mod levels;
 mod moving;
 mod recovery;

@@ -192,6 +192,10 @@ settings! {
     metrics_streams_max = "metrics-streams-max", Number, 0..=i64::MAX, Node;
     /// Largest forward clock step, in milliseconds, that cluster time follows at once.
     clock_step_ms_max = "clock-step-ms-max", Number, 0..=i64::MAX, Cluster;
+    /// Milliseconds after which a dead node's replicas are rebuilt on other nodes; 0 = never.
+    auto_repair_delay_ms = "auto-repair-delay-ms", Number, 0..=i64::MAX, Cluster;
+    /// Bytes per second at which a new replica gets its shard's existing data; 0 = no limit.
+    replica_move_rate = "replica-move-rate", Memory, 0..=i64::MAX, Cluster;
     /// Whether clients on other machines are refused while no password is set.
     protected_mode = "protected-mode", YesNo, 0..=1, Node;
 }

@@ -1,10 +1,12 @@
 //! Validates and plans what operators and joining nodes ask for. Pure: a map, a survey and sizes in, a draft out.
 
 mod join;
+mod repair;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use join::admit;
+pub(crate) use repair::{repair, repairable};
 
 use crate::capacity;
 use crate::draft::Draft;

@@ -1,14 +1,14 @@
 //! How full each node is while replicas are being placed.
 //!
-//! A replica's *weight* on a node is the fraction of the node's memory that it takes, plus the fraction of its disk, plus a
-//! constant for the work that any replica causes. A node's *load* is the sum of those weights. So whichever resource is
+//! A replica's *weight* on a node is the fraction of the node's memory that it takes, plus the fraction of its disk, plus
+//! smaller parts for the work that any replica causes and for its shard's commands. A node's *load* is the sum of those weights. So whichever resource is
 //! scarce decides, and a larger node gets more. With little data, or unknown sizes, each replica weighs 1.
 
 use crate::capacity::ShardSize;
 use crate::usage::{Capacity, Size, Usage};
 use std::collections::BTreeMap;
 use weir_cluster::ShardId;
-use weir_cluster::map::ClusterMap;
+use weir_cluster::map::{ClusterMap, ShardEntry};
 use weir_raft::NodeId;
 use weir_store::GroupId;
 
@@ -20,6 +20,9 @@ const WHOLE: u128 = 1 << 40;
 const UNKNOWN_LIMIT_BYTES: u64 = 1 << 40;
 /// The constant part of a weight, as a percentage of the mean of the other parts.
 const REPLICA_PERCENT: u64 = 25;
+/// The mean part for commands, as such a percentage. It counts from this many commands in the cluster.
+const TRAFFIC_PERCENT: u64 = 25;
+const BUSY_COMMANDS_PER_MINUTE: u64 = 60_000;
 /// A new balance is worth its moves if it changes some node's load by this percentage of the mean load.
 const WORTHWHILE_PERCENT: u64 = 20;
 
@@ -30,6 +33,7 @@ pub(super) struct Loads<'a> {
     /// Empty if replicas are only counted.
     sizes: BTreeMap<GroupId, ShardSize>,
     replica_weight: u64,
+    traffic_weights: BTreeMap<GroupId, u64>,
     nodes: BTreeMap<NodeId, Node>,
 }
 
@@ -74,7 +78,13 @@ impl<'a> Loads<'a> {
         let all = sizes.values().fold(Size::ZERO, |sum, size| sum + size.future);
         let weight_of_all = nodes.values().map(|node| fraction(all, node.limit)).min().unwrap_or(0);
         let replica_weight = (weight_of_all / map.shards.len().max(1) as u64 * REPLICA_PERCENT / 100).max(1);
-        Loads { map, sizes, replica_weight, nodes }
+        let commands: u64 = usage.commands.values().sum();
+        let traffic_weight = |shard: &ShardEntry| {
+            let (all, own) = (weight_of_all / 100 * TRAFFIC_PERCENT, usage.future_commands(shard, map));
+            (shard.id.group(), (u128::from(all) * u128::from(own) / u128::from(commands)) as u64)
+        };
+        let busy = map.shards.iter().filter(|_| commands >= BUSY_COMMANDS_PER_MINUTE);
+        Loads { map, sizes, replica_weight, traffic_weights: busy.map(traffic_weight).collect(), nodes }
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
@@ -90,7 +100,8 @@ impl<'a> Loads<'a> {
     }
 
     pub(super) fn weight(&self, group: GroupId, node: NodeId) -> u64 {
-        self.replica_weight + fraction(self.size(group).future, self.nodes[&node].limit)
+        let work = self.replica_weight + self.traffic_weights.get(&group).unwrap_or(&0);
+        work + fraction(self.size(group).future, self.nodes[&node].limit)
     }
 
     /// Whether `node` can take a replica of `group` in addition to those that are planned.

@@ -70,6 +70,23 @@ pub(crate) fn goals(
     goals
 }
 
+/// The best of `candidates` to take over the replica that `leaving` has of `group`. `None` if none has room for it.
+pub(crate) fn spare(
+    map: &ClusterMap,
+    candidates: &BTreeSet<NodeId>,
+    usage: &Usage,
+    group: GroupId,
+    leaving: NodeId,
+) -> Option<NodeId> {
+    let mut placer = Placer { map, live: candidates, loads: Loads::new(map, usage) };
+    map.shards.iter().for_each(|shard| drop(placer.keep(shard.id.group())));
+    let goal = map.goal(group);
+    let staying = Vec::from_iter(goal.iter().copied().filter(|node| *node != leaving));
+    let full = placer.loads.nodes().filter(|node| !placer.loads.has_room(group, *node));
+    let excluded = Vec::from_iter(full.chain(goal));
+    placer.best_spare(group, &staying, &excluded).map(|(_, node)| node)
+}
+
 #[derive(Clone)]
 struct Placer<'a> {
     map: &'a ClusterMap,

@@ -378,9 +378,22 @@ fn a_larger_node_gets_more() {
 }
 
 #[test]
+fn the_nodes_of_a_busy_shard_get_fewer_others() {
+    let mut world = sized_world(9, 9, &[2; 18]);
+    world.usage.commands.insert(0, 600_000);
+    world.rebalance();
+    let counts = world.per_node(|set, node| set.contains(&node));
+    let (busy, idle): (Vec<_>, Vec<_>) =
+        (1..).zip(counts).partition(|(node, _)| world.map.shards[0].replicas.contains(node));
+    assert!(busy.iter().all(|(_, few)| idle.iter().all(|(_, more)| few < more)), "{busy:?}, {idle:?}");
+}
+
+#[test]
 fn three_full_nodes_become_nine_with_even_shares_that_stay_put() {
     let mut world = World::new(9, 3, (0..16384).map(|slot| (slot, 4096)));
     world.limit_memory(|_| 65 * MB);
+    // The commands move with their slots.
+    world.usage.commands = (0..16384).map(|slot| (slot, 100)).collect();
     world.go_to(9);
     assert!(world.node_bytes().iter().all(|bytes| *bytes < 24 * MB), "{:?}", world.node_bytes());
     world.usage.slots.range_mut(..2000).for_each(|(_, bytes)| *bytes += 400);

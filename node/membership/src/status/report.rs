@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
-use weir_admin::{ImportStatus, Resources};
+use weir_admin::{ImportStatus, Resources, Traffic};
 use weir_cluster::level::Level;
 use weir_cluster::topology::Topology;
 use weir_env::BoxFuture;
-use weir_raft::{Group, Peers};
+use weir_raft::{Group, NodeId, Peers};
 use weir_shard::Shards;
 use weir_stream::Database;
 use weir_stream::transfer::Following;
@@ -32,6 +33,10 @@ pub struct Vitals {
     pub replicas_max: Option<usize>,
     /// The slot migration that it is running, as the leader of the source.
     pub migration: Option<MigrationProgress>,
+    /// Why automatic repair stands still, if it leads the metadata group.
+    pub repair_obstacle: Option<String>,
+    /// The commands that it has received recently, by shard.
+    pub traffic: BTreeMap<u32, Traffic>,
 }
 
 /// The progress of a slot migration's current attempt.
@@ -93,6 +98,9 @@ pub(super) struct Replica {
     /// Reported by the leader of a moving shard.
     pub(super) snapshot_bytes: Option<u64>,
     pub(super) incoming_snapshot_bytes: Option<u64>,
+    /// Reported by a leader that refuses writes for the sake of this node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) full_follower: Option<NodeId>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) imports: Vec<ImportStatus>,
 }
@@ -109,6 +117,8 @@ pub struct Reporter<'a> {
     pub shards: &'a Shards,
     /// The interval of Raft heartbeats.
     pub heartbeat: Duration,
+    /// The commands per minute that it has received recently, by slot.
+    pub slot_commands: Arc<BTreeMap<u16, u64>>,
     /// Its process.
     pub vitals: Vitals,
 }
@@ -133,6 +143,9 @@ impl<'a> Reporter<'a> {
                 imports: shard.machine(|machine| machine.followed().map(import_status).collect()),
                 ..self.replica(group)
             };
+            if replica.leads {
+                replica.full_follower = shard.full_follower();
+            }
             if replica.leads && map.moving(group.id()).is_some() {
                 replica.snapshot_bytes = group.snapshot_bytes().await;
             }

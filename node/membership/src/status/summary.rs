@@ -4,7 +4,9 @@ use super::report::Report;
 use super::survey::Survey;
 use super::{operations, warnings};
 use std::collections::BTreeSet;
-use weir_admin::{GroupStatus, ImportStatus, NodeState, NodeStatus, ReplicaStatus, Resources, Status};
+use weir_admin::{
+    GroupStatus, ImportStatus, NodeState, NodeStatus, ReplicaStatus, Resources, Status, Traffic,
+};
 use weir_cluster::ShardId;
 use weir_cluster::ids::META;
 use weir_cluster::level::Feature;
@@ -81,8 +83,15 @@ fn group(survey: &Survey, group: GroupId) -> GroupStatus {
         keys: newest.and_then(|replica| replica.keys),
         data_bytes: newest.and_then(|replica| replica.data_bytes),
         disk_bytes: newest.and_then(|replica| replica.disk_bytes),
+        traffic: shard.map(|shard| traffic(survey, shard.id)).unwrap_or_default(),
         replicas,
     }
+}
+
+fn traffic(survey: &Survey, shard: ShardId) -> Traffic {
+    let parts = survey.reports.values().flatten().filter_map(|report| report.vitals.traffic.get(&shard.0));
+    let total = parts.clone().map(|part| part.commands_per_second).sum();
+    Traffic::new(total, parts.flat_map(|part| part.busiest.iter().copied()))
 }
 
 fn node(survey: &Survey, entry: &NodeEntry, shards: &[GroupStatus]) -> NodeStatus {

@@ -75,6 +75,12 @@ impl Survey {
             .is_some_and(|resources| resources.disk_full)
     }
 
+    /// Whether the leader of `group` refuses writes for the sake of `node`, to which a replica is moving.
+    pub(super) fn is_full_once_moved(&self, node: NodeId, group: GroupId) -> bool {
+        self.leader(group).is_some_and(|(_, leader)| leader.full_follower == Some(node))
+            && self.map.groups().any(|other| self.joining(other).contains(&node))
+    }
+
     pub(super) fn replica(&self, node: NodeId, group: GroupId) -> Option<&Replica> {
         self.report(node)?.replicas.get(&group.0)
     }

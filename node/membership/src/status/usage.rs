@@ -24,6 +24,10 @@ impl Usage {
             all.slots.extend(usage.slots);
             all.evictable.extend(usage.evictable);
             all.nodes.extend(usage.nodes);
+            usage
+                .commands
+                .into_iter()
+                .for_each(|(slot, rate)| *all.commands.entry(slot).or_default() += rate);
         }
         all
     }
@@ -32,6 +36,7 @@ impl Usage {
         let capacity =
             Capacity { resources: local.vitals.resources, replicas_max: local.vitals.replicas_max };
         let mut usage = Usage { nodes: [(local.peers.me(), capacity)].into(), ..Usage::default() };
+        usage.commands.clone_from(&local.slot_commands);
         for shard in local.shards.led() {
             usage.shards.insert(shard.id().0);
             shard.machine(|machine| {

@@ -140,6 +140,12 @@ impl List<'_> {
                      start the workers of its queues"
                 );
                 self.add("out-of-memory", message);
+            } else if let Some(groups) = self.groups(|id, _| survey.is_full_once_moved(node.number, id)) {
+                let message = format!(
+                    "{name} has no memory left beside the replicas that are moving to it, so writes that add data to \
+                     {groups} are refused: raise maxmemory, delete data, or add a node and run `weir rebalance`"
+                );
+                self.add("out-of-memory", message);
             }
             if report.commits_refused > 0 && (report.is_out_of_memory() || survey.is_disk_full(node.number)) {
                 let message = format!(
@@ -158,6 +164,11 @@ impl List<'_> {
         if let Some(groups) = self.groups(|id, _| id != META && map.goal(id).len() < wanted) {
             let remedy = if usable < wanted { ADD_NODES } else { "run `weir rebalance`" };
             self.add("missing-replicas", format!("fewer than {wanted} replicas of {groups}: {remedy}"));
+        }
+        let reports = self.survey.reports.values().flatten();
+        let obstacle = reports.filter_map(|report| report.vitals.repair_obstacle.clone()).next();
+        if let Some(message) = obstacle.filter(|_| self.status.nodes.iter().any(|node| !node.up)) {
+            self.add("repair-blocked", message);
         }
         if wanted == 1 {
             let first = if usable < 3 { format!("{ADD_NODES}, then ") } else { String::new() };

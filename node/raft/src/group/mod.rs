@@ -100,6 +100,7 @@ struct Inner {
     pacing: Arc<Pacing>,
     elector: Arc<Elector>,
     last_tick: LastTick,
+    copy_rate: Arc<std::sync::OnceLock<crate::replication::throttle::CopyRate>>,
     /// The last term in which this replica began to transfer its leadership.
     resigned_term: AtomicU64,
     tasks: Mutex<Vec<TaskHandle>>,
@@ -300,6 +301,12 @@ impl Group {
     /// Returns the next tick of a periodic task, aligned so that tasks wake up together. See [`Peers::next_tick`].
     pub fn next_tick(&self, period: Duration) -> Instant {
         self.0.peers.next_tick(period)
+    }
+
+    /// Limits how fast a follower gets the group's existing data. `rate` returns its current limit in bytes per second, or
+    /// 0 for none. Only the first call has an effect.
+    pub fn limit_copies(&self, rate: impl Fn(NodeId) -> u64 + Send + Sync + 'static) {
+        let _ = self.0.copy_rate.set(Box::new(rate));
     }
 
     /// The index up to which the state machine has applied the log.

@@ -147,7 +147,9 @@ impl Group {
         let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
         let pins = Arc::new(LogPins::default());
         let late_acks = Arc::new(LateAcks::default());
+        let copy_rate = Arc::new(std::sync::OnceLock::new());
         let network = Network {
+            copy_rate: copy_rate.clone(),
             late_acks: late_acks.clone(),
             pins: pins.clone(),
             peers: peers.clone(),
@@ -273,6 +275,7 @@ impl Group {
             pacing,
             elector,
             last_tick,
+            copy_rate,
             resigned_term: AtomicU64::new(0),
             tasks: Mutex::new(tasks),
         })))

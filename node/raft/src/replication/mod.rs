@@ -3,7 +3,7 @@
 //! - Entries go over an [`append_stream`], in larger batches to followers that a commit does not need ([`pacing`]).
 //!   [`own_sync`] holds the leader's own sync back until one of them replies, and [`heartbeat`] times the heartbeats.
 //! - [`pins`] retain the log that a follower still needs. One that is too far behind gets a snapshot:
-//!   [`snapshot_sender`], [`snapshot_receiver`] and [`linked_receiver`].
+//!   [`snapshot_sender`], [`snapshot_receiver`] and [`linked_receiver`]. [`throttle`] limits the copy to a new replica.
 //! - [`confirmed`] and [`reversion`] handle a follower that has lost entries after acknowledging them.
 //! - On a follower, [`contact`] and [`catch_up`] track how current it is.
 //! - [`late_acks`] is a planted bug.
@@ -22,3 +22,4 @@ pub(crate) mod pins;
 pub(crate) mod reversion;
 pub(crate) mod snapshot_receiver;
 pub(crate) mod snapshot_sender;
+pub(crate) mod throttle;

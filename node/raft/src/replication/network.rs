@@ -1,6 +1,6 @@
 //! Implements openraft's network traits on top of [`Peers`].
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,6 +34,7 @@ use crate::replication::pacing::Pacing;
 use crate::replication::pins::{LogPin, LogPins, Replies};
 use crate::replication::reversion::Reversions;
 use crate::replication::snapshot_sender;
+use crate::replication::throttle::{CopyRate, Throttle};
 use crate::snapshot::file::{Snapshot, SnapshotData};
 use crate::transport::grpc::method;
 use crate::transport::latency::{Path, within};
@@ -58,6 +59,7 @@ pub(crate) struct Network {
     pub(crate) pacing: Arc<Pacing>,
     pub(crate) pins: Arc<LogPins>,
     pub(crate) late_acks: Arc<LateAcks>,
+    pub(crate) copy_rate: Arc<OnceLock<CopyRate>>,
 }
 
 impl Network {
@@ -74,6 +76,7 @@ impl Network {
             pacing: self.pacing.clone(),
             late_acks: self.late_acks.clone(),
             pin: (!beats).then(|| LogPin::new(self.pins.clone(), to)),
+            throttle: Throttle::new(to, self.copy_rate.clone()),
             beat_stream: None,
         }
     }
@@ -104,6 +107,7 @@ pub(crate) struct Link {
     late_acks: Arc<LateAcks>,
     /// `None` on a link for heartbeats, which show no progress.
     pin: Option<LogPin>,
+    throttle: Arc<Throttle>,
     /// openraft passes each heartbeat as a stream of one request. They all share this stream.
     beat_stream: Option<BeatStream>,
 }
@@ -194,13 +198,13 @@ impl Link {
 impl NetStreamAppend<TypeConfig> for Link {
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         _option: RPCOption,
     ) -> BoxFuture<'s, Result<Replies<'s>, RpcError>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
-        let pin = self.pin.clone();
+        let (pin, mut input) = (self.pin.clone(), self.throttle.clone().delay(input));
         let opening = Box::pin(async move {
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as Replies<'s>);
@@ -267,7 +271,8 @@ impl NetSnapshot<TypeConfig> for Link {
         let SnapshotData::Stored(file) = snapshot.snapshot else {
             return Err(NetworkError::from_string("snapshot is not installed on this node").into());
         };
-        let send = snapshot_sender::send(&self.peers, self.group, self.to, vote, file, self.pin.as_ref());
+        let (pin, throttle) = (self.pin.as_ref(), &*self.throttle);
+        let send = snapshot_sender::send(&self.peers, self.group, self.to, vote, file, pin, throttle);
         let index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
         let outdated = async { self.pin.as_ref()?.purged_past(index).await };
         tokio::select! {

@@ -19,13 +19,14 @@ use openraft::errors::{NetworkError, StreamingError};
 use openraft::raft::SnapshotResponse;
 use serde::{Deserialize, Serialize};
 use weir_env::mark;
-use weir_env::time::{Instant, sleep};
+use weir_env::time::{Instant, sleep, sleep_until};
 use weir_store::{BlockAddress, Error, GroupId, RecordReader, SnapshotReader};
 
 use crate::planted;
 use crate::protocol::types::{TypeConfig, Vote};
 use crate::protocol::wire;
 use crate::replication::pins::LogPin;
+use crate::replication::throttle::Throttle;
 use crate::snapshot::file::{Label, Origin, SnapshotFile};
 use crate::transport::grpc::method;
 use crate::transport::peers::rpc_error;
@@ -47,6 +48,8 @@ pub(crate) const NO_TRANSFER: &str = "no such transfer";
 const WINDOW_MAX: usize = 32;
 /// The window shrinks when a piece takes this much longer than the fastest one: it is only filling queues.
 const QUEUE_DELAY_MAX: Duration = Duration::from_millis(100);
+/// Throttled pieces are scheduled only this far ahead, so that a new rate takes effect soon.
+const THROTTLED_AHEAD_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Step {
@@ -128,6 +131,7 @@ struct Transfer<'p> {
     vote: Vote,
     file: SnapshotFile,
     pin: Option<&'p LogPin>,
+    throttle: &'p Throttle,
 }
 
 /// The source of the pieces.
@@ -236,7 +240,16 @@ impl Transfer<'_> {
             {
                 let start = offset;
                 offset += data.len() as u64;
-                in_flight.push_back(self.send_piece(start, data));
+                let due = self.throttle.reserve(data.len() as u64);
+                in_flight.push_back(async move {
+                    if let Some(due) = due {
+                        sleep_until(due).await;
+                    }
+                    self.send_piece(start, data).await
+                });
+                if due.is_some_and(|due| due > Instant::now() + THROTTLED_AHEAD_MAX) {
+                    window = in_flight.len() - 1;
+                }
             }
             let Some(sent) = in_flight.next().await.transpose()? else { return Ok(offset) };
             if !sent.stored {
@@ -248,7 +261,7 @@ impl Transfer<'_> {
             }
             fastest = fastest.min(sent.took);
             let queueing = sent.took > fastest + QUEUE_DELAY_MAX;
-            window = if queueing { window - 1 } else { window + 1 }.clamp(1, window_max);
+            window = if queueing { window.saturating_sub(1) } else { window + 1 }.clamp(1, window_max);
         }
     }
 
@@ -278,8 +291,9 @@ pub(crate) async fn send(
     vote: Vote,
     file: SnapshotFile,
     pin: Option<&LogPin>,
+    throttle: &Throttle,
 ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
-    let transfer = Transfer { peers, group, to, vote, file, pin };
+    let transfer = Transfer { peers, group, to, vote, file, pin, throttle };
     let begin = if transfer.file.files.is_empty() { Step::Begin } else { Step::BeginLinked };
     let offset = match transfer.step(begin(transfer.file.label.clone()), &[], STALL_TIMEOUT).await? {
         Answer::Next(offset) => offset,

@@ -147,7 +147,8 @@ async fn a_rejected_snapshot_is_not_published() {
     writing.push(&Bytes::from_static(b"whatever")).await.unwrap();
     let file = writing.finish().await.unwrap();
     let old = Vote::new_committed(0, from.id);
-    let response = snapshot_sender::send(&from.peers, GROUP, to, old, file, None).await.unwrap();
+    let throttle = crate::replication::throttle::Throttle::new(to, Default::default());
+    let response = snapshot_sender::send(&from.peers, GROUP, to, old, file, None, &throttle).await.unwrap();
     assert!(response.vote > old);
     let store = SnapshotStore::open(&env, &cluster.dir(to).join("snapshots")).await.unwrap();
     assert_eq!(store.latest().await.unwrap(), None);

@@ -44,6 +44,7 @@ pub(crate) fn reporter(node: &Node) -> Reporter<'_> {
         meta: &node.meta,
         shards: &node.shards,
         heartbeat: Duration::from_millis(node.config.heartbeat_ms),
+        slot_commands: node.traffic.by_slot(),
         vitals: Vitals {
             version: Some(host::WEIR_VERSION.to_owned()),
             resources: Some(resources),
@@ -51,6 +52,8 @@ pub(crate) fn reporter(node: &Node) -> Reporter<'_> {
             alarms: node.checksums.alarms().into_iter().map(|alarm| (alarm.shard, alarm.message)).collect(),
             replicas_max: Some(weir_config::descriptors::replicas_max(&node.config)),
             migration: migration_progress(node),
+            repair_obstacle: node.membership.repair_obstacle(),
+            traffic: node.traffic.by_shard(),
         },
     }
 }

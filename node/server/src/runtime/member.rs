@@ -10,6 +10,7 @@ use crate::control::files::Files;
 use crate::control::health::Monitor;
 use crate::control::{address, map, settings};
 use crate::handlers::host::memory_limit;
+use crate::handlers::membership::reporter;
 use crate::net::tls::Tls;
 use crate::node::Node;
 use crate::telemetry::metrics::Metrics;
@@ -368,6 +369,12 @@ fn start_services(node: &Arc<Node>, rpc: &RpcHandler, stop: &Stop) {
     stop.run(env, "plain-database", watch::plain_database(node.clone()));
     stop.run(env, "space", watch::space(node.clone()));
     stop.run(env, "memory", watch::memory(node.clone()));
+    stop.run(env, "traffic", node.traffic.clone().run(node.topology.clone()));
+    stop.run(env, "repair", repair(node.clone()));
+}
+
+async fn repair(node: Arc<Node>) {
+    node.membership.run_repair(node.settings.auto_repair_delay_ms.clone(), || reporter(&node)).await;
 }
 
 /// Spawns the tasks that assess the nodes' health, and move leadership accordingly.

@@ -130,6 +130,12 @@ impl Replicas {
     fn serve(&mut self, map: &ClusterMap, shard: ShardHandle) {
         let (group, id) = (shard.group().clone(), shard.id().group());
         shard.attach(wiring::shard_services(&self.node, shard.id()));
+        let (topology, rate) = (self.node.topology.clone(), self.node.settings.replica_move_rate.clone());
+        group.limit_copies(move |to| {
+            let map = topology.map();
+            let is_new = map.moving(id).is_some() && !map.voters(id).contains(&to);
+            if is_new { rate.get().unsigned_abs() } else { 0 }
+        });
         // A replica that joins the group later waits for its leader. Initializing that replica would create a rival
         // group.
         let has_first_members = map.moving(id).is_none() && !map.membership.floors.contains_key(&id.0);

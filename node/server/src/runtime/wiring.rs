@@ -160,6 +160,7 @@ pub(super) fn assemble(parts: Parts) -> Node {
         stamp_clock: parts.stamp_clock,
         tls: parts.tls,
         started: env.clock.mono(),
+        traffic: Arc::default(),
         ready: false.into(),
         asked_to_stop: channel(false).0,
         held: router.held.clone(),
@@ -198,6 +199,7 @@ pub(super) fn shard_services(node: &Node, shard: ShardId) -> weir_shard::Service
         memory: node.clients.memory.clone(),
         events: Arc::<Publisher>::downgrade(&node.publisher),
         changes: Arc::new(ReplicaSink { table: node.tracking.table.clone(), shard }),
+        commands: node.traffic.commands.clone(),
     }
 }
 

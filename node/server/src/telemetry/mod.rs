@@ -11,6 +11,7 @@ pub(crate) mod scanner;
 pub(crate) mod selection;
 pub(crate) mod settlements;
 pub mod slowlog;
+pub(crate) mod traffic;
 
 use bytes::Bytes;
 use weir_command::table::Row;

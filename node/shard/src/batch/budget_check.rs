@@ -12,7 +12,7 @@ use weir_env::{in_place, mark};
 use weir_raft::Nonce;
 use weir_stream::delivery::IndexForecast;
 use weir_stream::transfer::Transfer;
-use weir_stream::{Budget, Command, Machine, Shortage};
+use weir_stream::{Budget, Command, Element, Machine, Query, Reply, Shortage};
 
 /// A commit stores at most about this many times its size in the log, apart from amplifying writes.
 const STORED_PER_LOGGED_BYTE: u64 = 4;
@@ -54,7 +54,7 @@ impl BudgetCheck {
         batch: &mut Vec<Submission>,
         nonce: Nonce,
     ) -> Vec<Submission> {
-        let has_waited = std::mem::take(&mut self.has_waited_for_follower);
+        let mut has_waited = std::mem::take(&mut self.has_waited_for_follower);
         let Some(budget) = core.budget() else { return Vec::new() };
         let mut state = core.lock();
         let mut has_writes_ahead = {
@@ -144,6 +144,7 @@ impl BudgetCheck {
                 unapplied.add(growth);
                 added.add(growth);
             }
+            has_waited = has_waited && !deletes_data(&one.command, &state.machine);
             (at, has_writes_ahead) = (at + 1, true);
         }
         if added.bookkeeping() > 0 || added.commit_bytes > 0 || added.index.indexes > 0 {
@@ -198,6 +199,22 @@ impl Growth {
 /// Scripts were checked while they ran. A load repeats writes that its source has accepted.
 fn is_checked(command: &Command) -> bool {
     !command.is_script() && !matches!(command, Command::Transfer(_))
+}
+
+/// Whether `command` can free much memory. Workers delete single entries all the time, so those do not count.
+fn deletes_data(command: &Command, machine: &Machine) -> bool {
+    let mut deletes = false;
+    command.walk(&mut |element, context| {
+        deletes |= match element {
+            Element::Command(Command::Flush | Command::FlushAll | Command::Xtrim { .. }) => true,
+            Element::Command(Command::Del { keys }) => {
+                let exists = Query::Exists { keys: keys.clone() }.in_database(context.database);
+                machine.query_as_logged(0, &exists) != Reply::Int(0)
+            }
+            _ => false,
+        };
+    });
+    deletes
 }
 
 /// Whether a full node refuses `command` when a client or a migration sends it.

@@ -41,7 +41,7 @@ use weir_env::mark;
 use weir_env::time::{Duration, timeout};
 use weir_script::{Reach, Runnable};
 use weir_stream::transfer::SlotSet;
-use weir_stream::{Command, Machine, Query, Reply};
+use weir_stream::{Command, Machine, Query, Reply, Slot};
 
 /// How long a stopping replica waits for the outcome of its proposals.
 const SETTLE_MAX: Duration = Duration::from_millis(500);
@@ -134,6 +134,15 @@ impl std::fmt::Debug for Inner {
     }
 }
 
+/// A transaction counts with all its commands.
+fn command_count(command: &Command) -> usize {
+    match command {
+        Command::InDatabase { command, .. } | Command::Checked { command, .. } => command_count(command),
+        Command::Exec(ops) | Command::ExecWatched { ops, .. } => ops.len(),
+        _ => 1,
+    }
+}
+
 impl ShardHandle {
     /// Returns the shard's ID.
     pub fn id(&self) -> ShardId {
@@ -197,6 +206,7 @@ impl ShardHandle {
                 return pending;
             }
         };
+        self.0.core.node.count_commands(command.find_slot(|_| true), command_count(&command));
         self.resolve_cron_rules(&mut command);
         self.note_memory(&mut command);
         if chunked::has_many_ids(&command, self.0.limits.command_part_max) {
@@ -224,6 +234,7 @@ impl ShardHandle {
     ) -> Pending {
         let touches = |slots: &SlotSet| query.find_slot(|slot| slots.contains(slot)).is_some();
         let (sender, ticket, pending) = self.begin_request(park, backlog, touches);
+        self.0.core.node.count_commands(query.find_slot(|_| true), 1);
         // The ticket seeds random queries such as SRANDMEMBER.
         let query = query.with_luck(ticket);
         match &*self.0.queues.read() {
@@ -329,6 +340,9 @@ impl ShardHandle {
             sender.send(rejection.into());
             return Pending { receiver, parked: None, backlog };
         }
+        if let Reach::Slot(slot) = reach {
+            self.0.core.node.count_commands(Some(Slot(slot)), 1);
+        }
         let ticket = self.0.tickets.fetch_add(1, Ordering::Relaxed);
         let (bytes, task) = match task {
             Pipelined::Script(ref call) => (call.weight(), task),
@@ -407,6 +421,14 @@ impl ShardHandle {
     /// its tag names.
     fn serves(&self, tag: Option<Tag>) -> bool {
         self.serving() && tag.is_none_or(|tag| tag.term == self.0.core.status.term())
+    }
+
+    /// The follower with less room than this node, if the shard refuses writes for lack of memory.
+    #[doc(hidden)]
+    pub fn full_follower(&self) -> Option<weir_raft::NodeId> {
+        let core = &self.0.core;
+        let (_, node) = core.fullest_follower()?;
+        core.is_out_of_memory(&core.lock().machine).then_some(node)
     }
 
     /// Returns the replica's Raft group.

@@ -88,7 +88,7 @@ impl Shards {
         let limits = followers::limits(own, view);
         for shard in self.all() {
             let holders = limits.iter().filter(|(node, _)| view.map.holds(*node, shard.id().group()));
-            *shard.0.core.node.follower_limits.lock() = holders.map(|(_, limit)| *limit).collect();
+            *shard.0.core.node.follower_limits.lock() = holders.copied().collect();
         }
     }
 

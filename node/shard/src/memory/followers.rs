@@ -6,6 +6,7 @@
 use crate::memory::budget::NodeMemory;
 use crate::planted;
 use std::collections::BTreeMap;
+use weir_cluster::ShardId;
 use weir_cluster::topology::{MemoryReport, ReplicaMemory, View};
 use weir_raft::NodeId;
 use weir_stream::Budget;
@@ -24,22 +25,29 @@ pub(crate) struct FollowerLimit {
 
 /// The limits of the peers that can run out of memory before this node, whose current report is `own`.
 pub(crate) fn limits(own: &MemoryReport, view: &View) -> Vec<(NodeId, FollowerLimit)> {
+    let arriving = |shard: &ShardId| !view.map.voters(shard.group()).contains(&view.me);
+    let arriving = Vec::from_iter(own.replicas.keys().copied().filter(arriving));
     let limit = |(node, report): (NodeId, MemoryReport)| {
         let is_healthy = view.reachable(node) && view.symptom(node).is_none();
-        Some((node, FollowerLimit::of(&report, own, is_healthy)?))
+        Some((node, FollowerLimit::of(&report, own, &arriving, is_healthy)?))
     };
-    caught_up_reports(own, view).into_iter().filter_map(limit).collect()
+    caught_up_reports(own, &arriving, view).into_iter().filter_map(limit).collect()
 }
 
 /// The peers' reports as they will be once their replicas, including those that are moving there, have caught up.
-fn caught_up_reports(own: &MemoryReport, view: &View) -> BTreeMap<NodeId, MemoryReport> {
+fn caught_up_reports(
+    own: &MemoryReport,
+    arriving: &[ShardId],
+    view: &View,
+) -> BTreeMap<NodeId, MemoryReport> {
     let mut reports = BTreeMap::from_iter(view.peers_memory().map(|(node, report)| (node, report.clone())));
     for shard in &view.map.shards {
         let of_leader = || {
             let leader = view.live_leader(shard.id)?.number;
             view.peers_memory().find(|(node, _)| *node == leader)?.1.replicas.get(&shard.id)
         };
-        let Some(newest) = own.replicas.get(&shard.id).or_else(of_leader) else { continue };
+        let complete = own.replicas.get(&shard.id).filter(|_| !arriving.contains(&shard.id));
+        let Some(newest) = complete.or_else(of_leader) else { continue };
         for node in view.map.goal(shard.id.group()) {
             let Some(report) = reports.get_mut(&node) else { continue };
             let replica = report.replicas.entry(shard.id).or_insert(*newest);
@@ -51,12 +59,27 @@ fn caught_up_reports(own: &MemoryReport, view: &View) -> BTreeMap<NodeId, Memory
 }
 
 impl FollowerLimit {
-    /// Returns `None` if the follower has no limit, or if this node's own budget already protects it.
-    fn of(follower: &MemoryReport, own: &MemoryReport, is_healthy: bool) -> Option<FollowerLimit> {
-        let has_other_shards = follower.replicas.keys().any(|shard| !own.replicas.contains_key(shard));
+    /// Returns `None` if the follower has no limit, or if this node's own budget already protects it. This node has only a
+    /// part of the `arriving` shards, so they do not count as common.
+    fn of(
+        follower: &MemoryReport,
+        own: &MemoryReport,
+        arriving: &[ShardId],
+        is_healthy: bool,
+    ) -> Option<FollowerLimit> {
+        let is_common = |shard: &ShardId| {
+            own.replicas.contains_key(shard)
+                && follower.replicas.contains_key(shard)
+                && !arriving.contains(shard)
+        };
+        let has_other_shards = !follower.replicas.keys().all(is_common);
         let has_lower_limit = own.maxmemory == 0 || follower.maxmemory < own.maxmemory;
         let extra = |amount: fn(&ReplicaMemory) -> u64| {
-            sum_of_unshared(follower, own, amount) - sum_of_unshared(own, follower, amount)
+            let sum = |node: &MemoryReport| -> i64 {
+                let others = node.replicas.iter().filter(|(shard, _)| !is_common(shard));
+                others.map(|(_, replica)| amount(replica) as i64).sum()
+            };
+            sum(follower) - sum(own)
         };
         (follower.maxmemory > 0 && (has_other_shards || has_lower_limit)).then(|| FollowerLimit {
             maxmemory: follower.maxmemory,
@@ -98,17 +121,10 @@ impl FollowerLimit {
     }
 }
 
-/// Adds up `amount` over the shards that `node` holds and `other` does not.
-fn sum_of_unshared(node: &MemoryReport, other: &MemoryReport, amount: fn(&ReplicaMemory) -> u64) -> i64 {
-    let unshared = node.replicas.iter().filter(|(shard, _)| !other.replicas.contains_key(shard));
-    unshared.map(|(_, replica)| amount(replica) as i64).sum()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::memory::budget::ReplicaBookkeeping;
-    use weir_cluster::ShardId;
     use weir_stream::{Machine, MemoryLimit, Rules};
 
     const MIB: u64 = 1 << 20;
@@ -129,7 +145,8 @@ mod tests {
         let memory = MemoryLimit { bytes_max: own.maxmemory, bytes_elsewhere: 10 * MIB, evicts: true };
         let budget = ReplicaBookkeeping::new(Default::default()).budget(memory, own.reserve_bytes);
         Some(
-            FollowerLimit::of(&follower, &own, true)?.fit(budget, 10 * MIB).pool_bytes(&Machine::new()) / MIB,
+            FollowerLimit::of(&follower, &own, &[], true)?.fit(budget, 10 * MIB).pool_bytes(&Machine::new())
+                / MIB,
         )
     }
 
@@ -139,7 +156,7 @@ mod tests {
         let memory = NodeMemory { pinned_bytes: 15 * MIB, bookkeeping_bytes: 0, rules: Rules::Level9 };
         let excess = |maxmemory, (data, bookkeeping), is_healthy| {
             let follower = report(maxmemory, &[(ShardId(0), 1, 0), (ShardId(2), data, bookkeeping)]);
-            let limit = FollowerLimit::of(&follower, &own, is_healthy).unwrap();
+            let limit = FollowerLimit::of(&follower, &own, &[], is_healthy).unwrap();
             limit.excess_bytes(memory, 80 * MIB, 12 * MIB) / MIB
         };
         assert_eq!(excess(80, (60, 0), true), 60 - 10);
@@ -148,6 +165,14 @@ mod tests {
         assert_eq!(excess(100, (60, 0), true), 60 - 10 - 20);
         assert_eq!(excess(16, (60, 0), true), 60 - 10, "a lower limit counts as the leader's");
         assert_eq!(excess(80, (30, 30), true), 60 - 10 - 4, "the reserve covers 4 MiB of bookkeeping");
+    }
+
+    #[test]
+    fn a_replica_that_is_moving_to_the_leader_still_counts_on_the_follower() {
+        let own = report(80, &[(ShardId(0), 5, 0), (ShardId(1), 2, 0)]);
+        let follower = report(80, &[(ShardId(0), 5, 0), (ShardId(1), 70, 0)]);
+        let limit = FollowerLimit::of(&follower, &own, &[ShardId(1)], true).unwrap();
+        assert_eq!(limit.extra_data_bytes, 68 * MIB as i64);
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod backlog;
 pub(crate) mod blocked;
 pub(crate) mod budget;
 pub(crate) mod followers;
+pub(crate) mod open_blocks;
 mod prefetches;
 pub(crate) mod stream_cache;
 

@@ -22,6 +22,7 @@ use crate::memory::REPLY_BYTES_MIN;
 use crate::memory::backlog::Reserve;
 use crate::memory::blocked::BlockedClients;
 use crate::memory::budget::{NodeBookkeeping, NodeMemory};
+use crate::memory::open_blocks::OpenBlocks;
 use crate::memory::prefetches::Prefetches;
 
 /// The amount of memory to assume if the system does not report it.
@@ -50,6 +51,8 @@ pub(crate) struct Shared {
     /// The memory of all replicas that cannot be evicted. `sealed_bytes` is the memory that can.
     pinned_bytes: AtomicU64,
     sealed_bytes: AtomicU64,
+    /// The part of `pinned_bytes` that sealing could free.
+    open_bytes: AtomicU64,
     /// The part of `sealed_bytes` in replicas that cannot write block files.
     unwritable_bytes: AtomicU64,
     cached_bytes: AtomicU64,
@@ -79,6 +82,7 @@ impl Default for Shared {
             enabled: false.into(),
             pinned_bytes: 0.into(),
             sealed_bytes: 0.into(),
+            open_bytes: 0.into(),
             unwritable_bytes: 0.into(),
             cached_bytes: 0.into(),
             pools: Mutex::default(),
@@ -238,6 +242,17 @@ impl StreamCache {
         }
     }
 
+    /// The node's open blocks and their limit, which equals the cache's without `maxmemory`. `follower_bytes`
+    /// returns how much less room a follower has.
+    pub(crate) fn open_blocks(&self, follower_bytes: impl FnOnce() -> u64) -> OpenBlocks {
+        let bytes = self.0.open_bytes.load(Relaxed);
+        match self.maxmemory() {
+            None => OpenBlocks { bytes, bytes_max: self.budget_bytes() },
+            Some(max) if bytes <= OpenBlocks::floor_bytes(max) => OpenBlocks { bytes, bytes_max: bytes },
+            Some(max) => OpenBlocks::within(max, self.pinned_bytes() + follower_bytes(), bytes),
+        }
+    }
+
     /// The memory for sealed blocks and cached payloads: three quarters of what the other data leaves of `maxmemory`,
     /// or else an eighth of the machine.
     pub fn budget_bytes(&self) -> u64 {
@@ -311,6 +326,7 @@ impl StreamCache {
             self.0.pinned_changed.notify_one();
         }
         self.0.sealed_bytes.fetch_add(after.sealed_bytes.wrapping_sub(before.sealed_bytes), Relaxed);
+        self.0.open_bytes.fetch_add(after.open_bytes.wrapping_sub(before.open_bytes), Relaxed);
         if self.cached_bytes() > self.capacity() + EXTENT_BYTES || self.needs_eviction() {
             self.0.over_budget.notify_waiters();
         }

@@ -1,8 +1,10 @@
 //! Metrics of one replica.
 
 mod job_times;
+mod slot_commands;
 
 pub use job_times::{GroupTimes, JOB_BOUNDS_MS, JobHistogram, JobTimeTable};
+pub use slot_commands::SlotCommands;
 
 use std::collections::VecDeque;
 use std::time::Duration;

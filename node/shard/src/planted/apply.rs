@@ -201,7 +201,7 @@ fn faulty<'a>(
             }
             Cow::Owned(Command::Script { at_ms: *at_ms, seen: seen.clone(), ops })
         }
-        Command::Repack(_) if planted(Bug::RepackDropsEntry) => {
+        Command::Repack(_) | Command::Seal(_) if planted(entry_dropping_bug(command)) => {
             if let Some(deletion) = repacked_entry_deletion(machine, stamp, command) {
                 machine.apply(stamp, &deletion, false);
             }
@@ -214,7 +214,11 @@ fn faulty<'a>(
     }
 }
 
-/// An XDEL of the stream's first entry, unless `repack` replaces no blocks.
+fn entry_dropping_bug(command: &Command) -> Bug {
+    if matches!(command, Command::Seal(_)) { Bug::SealDropsEntry } else { Bug::RepackDropsEntry }
+}
+
+/// An XDEL of the first stream's first entry, unless `repack` replaces no blocks.
 fn repacked_entry_deletion(machine: &Machine, stamp: Stamp, repack: &Command) -> Option<Command> {
     let block_bytes = |machine: &Machine| machine.stats().sealed_bytes + machine.stats().cold_bytes;
     let (key, mut after) = (repack.keys().next()?, machine.clone());

@@ -20,6 +20,7 @@ mod status;
 
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
 use crate::memory::budget::ReplicaBookkeeping;
+use crate::memory::open_blocks::{Excess, Sealing};
 use crate::metrics::ShardMetrics;
 use crate::payloads::Payloads;
 use crate::planted;
@@ -44,7 +45,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use weir_cluster::clock::StampClock;
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
-use weir_raft::GroupStatus;
+use weir_raft::{GroupStatus, NodeId};
 use weir_stream::{Budget, Garbage, Machine, MemoryLimit};
 
 /// How long a task waits for the state lock before it lets the runtime move its thread's other tasks to
@@ -73,6 +74,7 @@ pub(crate) struct Core {
     pub(crate) payloads: Arc<Payloads>,
     /// This replica's part of the node's bookkeeping.
     pub(crate) bookkeeping: ReplicaBookkeeping,
+    pub(crate) sealing: Sealing,
     /// The replica's Raft role, and whether it is initialized or stopped.
     pub(crate) status: Status,
     /// The cluster clock, which provides the timestamps of batches.
@@ -171,6 +173,7 @@ impl Core {
             applied: Applied::new(),
             bookkeeping: ReplicaBookkeeping::new(payloads.cache.0.bookkeeping.clone()),
             payloads,
+            sealing: Sealing::default(),
             status: Status::default(),
             clock,
             garbage: GarbageQueue(Mutex::new(Some(garbage))),
@@ -207,7 +210,7 @@ impl Core {
         if !followers.is_empty() {
             budget.memory.bytes_elsewhere += self.follower_excess_bytes();
         }
-        for follower in followers {
+        for (_, follower) in followers {
             let pinned_bytes = self.payloads.cache.pinned_bytes();
             budget = follower.fit(budget, pinned_bytes.saturating_sub(self.bookkeeping.node_bytes()));
         }
@@ -216,10 +219,22 @@ impl Core {
 
     /// How much less room the shard's fullest healthy follower has than this node.
     pub(crate) fn follower_excess_bytes(&self) -> u64 {
-        let cache = &self.payloads.cache;
-        let Some(maxmemory) = cache.maxmemory() else { return 0 };
-        let (own, followers) = (cache.node_memory(), self.node.follower_limits.lock());
-        followers.iter().map(|one| one.excess_bytes(own, maxmemory, cache.reserve_bytes())).max().unwrap_or(0)
+        self.fullest_follower().map_or(0, |(bytes, _)| bytes)
+    }
+
+    /// The healthy follower with the least room, and how much less that is than this node's.
+    pub(crate) fn fullest_follower(&self) -> Option<(u64, NodeId)> {
+        let (cache, followers) = (&self.payloads.cache, self.node.follower_limits.lock());
+        let maxmemory = cache.maxmemory().filter(|_| !followers.is_empty())?;
+        let (own, reserve_bytes) = (cache.node_memory(), cache.reserve_bytes());
+        let excesses =
+            followers.iter().map(|(node, one)| (one.excess_bytes(own, maxmemory, reserve_bytes), *node));
+        excesses.max().filter(|(bytes, _)| *bytes > 0)
+    }
+
+    /// How much of its `open_bytes` this shard should seal.
+    pub(crate) fn open_excess(&self, open_bytes: u64) -> Option<Excess> {
+        self.payloads.cache.open_blocks(|| self.follower_excess_bytes()).excess(open_bytes)
     }
 
     /// Whether writes that add data get OOM if the shard has this state.
@@ -233,6 +248,9 @@ impl Core {
         self.payloads.observe(stats);
         self.bookkeeping.observe(machine.bookkeeping(), stats.groups, machine.rules());
         self.bookkeeping.observe_growth(stats.memory_bytes - stats.sealed_bytes);
+        if self.open_excess(stats.open_bytes).is_some() && self.status.is_ready_leader() {
+            self.sealing.needed.notify_one();
+        }
         stats
     }
 

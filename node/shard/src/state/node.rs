@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use weir_cluster::level::Level;
-use weir_stream::ReplyLimit;
+use weir_raft::NodeId;
+use weir_stream::{ReplyLimit, Slot};
 
 /// The node's services and the state of its disk.
 ///
@@ -18,7 +19,7 @@ pub(crate) struct NodeContext {
     quorum_reserve_used: AtomicU8,
     services: OnceLock<Services>,
     /// The shard's other replicas that can run out of memory before this one.
-    pub(crate) follower_limits: Mutex<Vec<FollowerLimit>>,
+    pub(crate) follower_limits: Mutex<Vec<(NodeId, FollowerLimit)>>,
 }
 
 impl NodeContext {
@@ -58,6 +59,13 @@ impl NodeContext {
     /// Returns the cluster's format level according to this node's copy of the cluster map.
     pub(crate) fn level(&self) -> Level {
         self.services().map_or(Level::FIRST, |services| services.topology.map().level())
+    }
+
+    /// Counts commands for the statistics of their slot.
+    pub(crate) fn count_commands(&self, slot: Option<Slot>, commands: usize) {
+        if let Some((services, slot)) = self.services().zip(slot) {
+            services.commands.add(slot, commands as u64);
+        }
     }
 
     /// Returns the size limit for a single reply, which follows from `client-output-buffer-limit`.

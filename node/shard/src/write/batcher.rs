@@ -18,6 +18,7 @@ use crate::state::holds::Held;
 use crate::write::{admission, empty_polls, level_check};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use weir_env::mark;
@@ -44,12 +45,18 @@ const SPACING_MIN: Duration = Duration::from_millis(1);
 const SPACING_REFRESH: Duration = Duration::from_millis(100);
 /// Compaction counts as stuck once successive batches have waited this long for it in vain.
 const COMPACTION_STUCK: Duration = Duration::from_secs(60);
+/// While sealing is behind, a batch has at most this many commands, which is less than the streams of one seal.
+const COMMANDS_PER_SEAL: usize = 128;
+/// Such a batch waits this long for the next seal.
+const SEAL_WAIT: Duration = Duration::from_millis(50);
 
 /// The task that proposes all of a replica's batches.
 pub(crate) struct Batcher {
     pub(crate) core: Arc<Core>,
     pub(crate) group: Group,
     pub(crate) submissions: mpsc::UnboundedReceiver<Submission>,
+    /// The commands of `storage/tiering/seal.rs`.
+    pub(crate) seals: mpsc::UnboundedReceiver<Submission>,
     pub(crate) scripts: ScriptRounds,
     pub(crate) next_nonce: u64,
     pub(crate) limits: Limits,
@@ -102,6 +109,7 @@ impl Batcher {
             if self.reply_to_empty_polls().await {
                 continue;
             }
+            self.take_seal().await;
             if !admission::try_admit(&self.core, &self.group, &self.carried.gathered) {
                 self.await_space().await;
             } else if !self.carried.gathered.is_empty() {
@@ -167,6 +175,15 @@ impl Batcher {
         }
         self.core.proposals.workers.reset();
         true
+    }
+
+    /// Adds the next command that seals idle streams. Waiting for it slows writes down before they would get OOM.
+    async fn take_seal(&mut self) {
+        let mut seal = self.seals.try_recv().ok();
+        if seal.is_none() && self.core.sealing.is_behind.load(Relaxed) {
+            seal = timeout!(SEAL_WAIT, self.seals.recv()).await.ok().flatten();
+        }
+        seal.into_iter().for_each(|seal| self.take(seal));
     }
 
     /// Waits for disk space for the gathered commands. After the write timeout, it rejects them and those behind them.
@@ -353,8 +370,10 @@ impl Batcher {
     }
 
     fn has_room(&self) -> bool {
-        self.carried.gathered.len() < self.limits.batch_commands_max
+        let count = self.carried.gathered.len();
+        count < self.limits.batch_commands_max
             && self.carried.bytes < self.limits.batch_bytes_max
+            && (count < COMMANDS_PER_SEAL || !self.core.sealing.is_behind.load(Relaxed))
     }
 
     /// Decides when the gathered commands are proposed.

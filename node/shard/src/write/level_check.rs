@@ -41,7 +41,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_level_allows_its_newest_batch_version_and_no_later_one() {
-        for (level, newest) in (1..).map(Level).zip([7, 7, 8, 10, 12, 14, 16, 18]) {
+        for (level, newest) in (1..).map(Level).zip([7, 7, 8, 10, 12, 14, 16, 18, 20, 22]) {
             assert!(allows(|| level, &[newest]).await, "level {level}");
             assert!(!allows(|| level, &[newest + 1]).await, "level {level}");
         }

@@ -99,6 +99,7 @@ impl Machine {
             Command::Xdelex { key, refs, ids } => self.xdelex(unit, key, *refs, ids),
             Command::Xackdel { key, group, refs, ids } => self.xackdel(unit, key, group, *refs, ids),
             Command::Repack(repack) => Ok(self.repack(repack)),
+            Command::Seal(seal) => Ok(self.seal(seal)),
             Command::Xnack(nack) => self.xnack(unit, nack),
             Command::Xtake(take) => self.xtake(unit, take, None, None),
             Command::XtakeWithin { take, suspects, ahead } => self.xtake(unit, take, Some(*suspects), *ahead),

@@ -60,9 +60,9 @@ impl Machine {
         let mut unit = Unit::new(self.time_at(stamp.now_ms), limit, in_exec);
         unit.want_events = want_events;
         let result = match self.foreign_slot(|visit| command.visit(Database::ZERO, visit)) {
-            // A command for a slot that the shard does not own is rejected. Background expiry is the exception: it
-            // skips the keys whose slot has moved since it was proposed, and expires the others.
-            Some(slot) if !matches!(command.inner(), Command::ExpireDue { .. }) => {
+            // A command for a slot that the shard does not own is rejected. Background expiry and sealing are the
+            // exceptions: they skip the keys whose slot has moved since they were proposed.
+            Some(slot) if !matches!(command.inner(), Command::ExpireDue { .. } | Command::Seal(_)) => {
                 Err(Refusal::NotOwned(slot))
             }
             _ if self.refuses_as_read_only(command) => Err(Refusal::read_only()),

@@ -13,7 +13,7 @@ mod piece;
 mod replicas;
 
 #[doc(hidden)]
-pub use crate::command::Repack;
+pub use crate::command::{Repack, Seal};
 pub use extent::Extent;
 pub use offload::{Packed, Run, Store, Stretch};
 pub use replicas::BlockName;

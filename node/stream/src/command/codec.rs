@@ -14,8 +14,8 @@ use serde::Deserialize;
 /// The version bytes that each format level writes, starting with level 1. The first of each pair is for an
 /// ordinary batch, and the second for a batch that moves data. A batch gets the oldest version that can hold
 /// it. `docs/internals/formats.md` lists what each version adds.
-const VERSIONS: [[u8; 2]; 9] =
-    [[7, 7], [7, 7], [7, 8], [9, 10], [11, 12], [13, 14], [15, 16], [17, 18], [19, 20]];
+const VERSIONS: [[u8; 2]; 10] =
+    [[7, 7], [7, 7], [7, 8], [9, 10], [11, 12], [13, 14], [15, 16], [17, 18], [19, 20], [21, 22]];
 /// The newest version that this build can read.
 const VERSION_MAX: u8 = VERSIONS[VERSIONS.len() - 1][1];
 /// The oldest version that this build can read. Later versions only add variants at the end, so one decoder reads

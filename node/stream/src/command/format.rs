@@ -28,6 +28,8 @@ pub enum Format {
     Level8,
     /// The switch to the rules of level 9, and the commands of that level.
     Level9,
+    /// The sealing of idle streams. Level 10.
+    Level10,
 }
 
 impl Format {
@@ -46,6 +48,7 @@ impl Format {
             Format::Corrections => 7,
             Format::Level8 => 8,
             Format::Level9 => 9,
+            Format::Level10 => 10,
         }
     }
 }

@@ -42,6 +42,7 @@ mod repack;
 mod rules;
 mod scheduler;
 mod scope;
+mod seal;
 mod sets;
 mod settings;
 mod sort;
@@ -90,6 +91,8 @@ pub use scheduler::{
     FILTER_PATTERNS_MAX, Filter, KeyLanes, LaneRecord, PRIORITIES, PRIORITY_DEFAULT, PRIORITY_RATIO_DEFAULT,
     Placement, SchedulerState, Selection, SelectionChange,
 };
+pub(crate) use seal::Merge;
+pub use seal::Seal;
 pub use sets::{Combine, SetEdit, SetQuery};
 pub use settings::{Settings, StreamSettings};
 pub use sort::Sort;
@@ -278,6 +281,9 @@ pub enum Command {
     /// Needs format level 9.
     #[doc(hidden)]
     XsettleNoting { settle: Box<Xsettle>, notes: Vec<Note> },
+    /// Seals the open blocks of idle streams. Needs format level 10.
+    #[doc(hidden)]
+    Seal(Box<Seal>),
 }
 
 impl Command {

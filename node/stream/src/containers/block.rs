@@ -82,10 +82,15 @@ impl Block {
         block
     }
 
+    /// The most entries and bytes of a block under these settings, in which 0 means no limit.
+    pub(crate) fn limits(entries_max: u32, bytes_max: u32) -> (u32, usize) {
+        let entries_max = if entries_max == 0 { ENTRIES_MAX } else { entries_max.min(ENTRIES_MAX) };
+        (entries_max, if bytes_max == 0 { BYTES_MAX } else { (bytes_max as usize).min(BYTES_MAX) })
+    }
+
     /// Whether the block is too full for an entry with these fields. A limit of 0 means no limit.
     pub(crate) fn is_full_for(&self, fields: &[impl AsRef<[u8]>], entries_max: u32, bytes_max: u32) -> bool {
-        let entries_max = if entries_max == 0 { ENTRIES_MAX } else { entries_max.min(ENTRIES_MAX) };
-        let bytes_max = if bytes_max == 0 { BYTES_MAX } else { (bytes_max as usize).min(BYTES_MAX) };
+        let (entries_max, bytes_max) = Block::limits(entries_max, bytes_max);
         let adds: usize = fields.iter().map(|s| s.as_ref().len()).sum();
         self.count >= entries_max || self.bytes.len().saturating_add(adds) >= bytes_max
     }

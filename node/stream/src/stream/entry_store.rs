@@ -10,6 +10,9 @@ use alloc::{sync::Arc, vec::Vec};
 use core::{cell::Cell, ops::ControlFlow};
 use weir_types::EntryId;
 
+/// A smaller open block takes hardly more memory than an extent would in its place.
+const OPEN_BYTES_MIN: u64 = 320;
+
 /// The sealed pieces of a stream, by [`PieceRef::first`].
 pub(crate) type Blocks = CowMap<EntryId, Piece>;
 
@@ -330,6 +333,11 @@ impl EntryStore {
         self.pieces_from(id).flat_map(move |piece| piece.blocks_from(id))
     }
 
+    /// All blocks, newest first.
+    pub(crate) fn blocks_back(&self) -> impl Iterator<Item = BlockRef<'_>> {
+        self.pieces_back_from(EntryId::MAX).flat_map(|piece| Vec::from_iter(piece.blocks()).into_iter().rev())
+    }
+
     /// The sealed blocks that start in `first..=last`.
     pub(crate) fn sealed_blocks(&self, first: EntryId, last: EntryId) -> impl Iterator<Item = BlockRef<'_>> {
         let open = self.open.as_ref().map(|open| open.first);
@@ -416,6 +424,15 @@ impl EntryStore {
     /// The memory of the sealed blocks that could be evicted.
     pub(crate) fn sealed_bytes(&self) -> u64 {
         self.resident_bytes() - self.open.as_ref().map_or(0, |open| open.memory_bytes())
+    }
+
+    /// The memory of the open block, or 0 if it is too small to be worth sealing.
+    pub(crate) fn open_bytes(&self) -> u64 {
+        self.open
+            .as_ref()
+            .map(|open| open.memory_bytes())
+            .filter(|bytes| *bytes >= OPEN_BYTES_MIN)
+            .unwrap_or(0)
     }
 
     /// The memory of the resident blocks and of the extents.

@@ -400,6 +400,7 @@ impl Item {
                         stats.pending = stream.pending;
                         stats.memory_bytes += stream.memory_bytes();
                         stats.sealed_bytes = stream.entries.sealed_bytes();
+                        stats.open_bytes = stream.entries.open_bytes();
                         stats.cold_bytes = stream.entries.cold.bytes;
                         if let Some(delivery) = &stream.delivery {
                             stats.timers = delivery.timers.waiting();

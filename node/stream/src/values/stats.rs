@@ -23,6 +23,8 @@ pub struct Stats {
     pub ending_in_part: u64,
     /// The part of `memory_bytes` in sealed stream blocks, which can be evicted.
     pub sealed_bytes: u64,
+    /// The part of `memory_bytes` in open stream blocks that are worth sealing. Staged and frozen keys have none.
+    pub open_bytes: u64,
     /// The uncompressed length of the stream blocks that are on disk. They are not part of `memory_bytes`.
     pub cold_bytes: u64,
     /// Timers that have not fired.
@@ -50,6 +52,7 @@ impl Stats {
         ending: 0,
         ending_in_part: 0,
         sealed_bytes: 0,
+        open_bytes: 0,
         cold_bytes: 0,
         timers: 0,
         retries: 0,
@@ -69,6 +72,7 @@ impl Stats {
         swap(&mut self.ending, before.ending, after.ending);
         swap(&mut self.ending_in_part, before.ending_in_part, after.ending_in_part);
         swap(&mut self.sealed_bytes, before.sealed_bytes, after.sealed_bytes);
+        swap(&mut self.open_bytes, before.open_bytes, after.open_bytes);
         swap(&mut self.cold_bytes, before.cold_bytes, after.cold_bytes);
         swap(&mut self.timers, before.timers, after.timers);
         swap(&mut self.retries, before.retries, after.retries);

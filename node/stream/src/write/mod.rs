@@ -23,5 +23,5 @@ mod sorted_sets;
 mod streams;
 mod strings;
 
-pub use streams::SparseStream;
+pub use streams::{IdleStreams, SparseStream};
 pub(crate) use strings::STRING_MAX;

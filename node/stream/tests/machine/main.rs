@@ -28,6 +28,7 @@ mod reply_limits;
 mod retention;
 mod rules;
 mod scripts;
+mod sealing;
 mod sets;
 mod snapshots;
 mod sort;

@@ -206,9 +206,9 @@ fn a_batch_round_trips_and_an_unknown_version_is_reported() {
         assert!(Batch::decode(&bytes[..cut]).is_err());
     }
     assert_eq!(Batch::decode(&[&bytes[..], b"x"].concat()), Err(DecodeError::Malformed));
-    let newer = [&[21], &bytes[1..]].concat();
-    assert_eq!(Batch::decode(&newer), Err(DecodeError::Version(21)));
-    assert!(Batch::decode(&newer).unwrap_err().to_string().contains("version 21"));
+    let newer = [&[23], &bytes[1..]].concat();
+    assert_eq!(Batch::decode(&newer), Err(DecodeError::Version(23)));
+    assert!(Batch::decode(&newer).unwrap_err().to_string().contains("version 23"));
 }
 
 /// The positions of variants and fields are permanent: logs of older nodes hold them.

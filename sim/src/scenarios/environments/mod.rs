@@ -72,6 +72,7 @@ pub(super) static ALL: &[&Environment] = &[
     &PARTIAL_NETWORK_OF_THREE,
     &PARTIAL_NETWORK_OF_FIVE,
     &UNEVEN_SHARDS,
+    &MANY_STREAMS,
 ];
 
 /// For an environment whose checks hold only for its own clients and faults.
@@ -234,6 +235,19 @@ pub(super) static UNEVEN_SHARDS: Environment = environment(4, |plan, rng| {
 .shards(2..=3)
 .brings(&[LittleMemory])
 .excludes(EVERYTHING_ELSE);
+
+/// The newest blocks of all streams do not fit into memory, but their indexes do.
+pub(super) static MANY_STREAMS: Environment = environment(3, |plan, rng| {
+    let maxmemory = rng.random_range(160..256) * KIB;
+    plan.limits = Some(Limits { maxmemory, reserve_bytes: 64 * KIB, disk_bytes: 64 * MIB });
+    plan.crowd.small_streams = rng.random_range(48..=72) / plan.shards as usize;
+    (plan.crowd.pause_ms_max, plan.keys_per_shard, plan.work_ms) = (4, 1, rng.random_range(2500..4500));
+    (plan.crowd.plain, plan.halvings) = (rng.random_bool(0.5), *pick(rng, &[2, 4, 8]));
+    plan.set("checksum-interval-ms", 1000);
+})
+.nodes(1..=5)
+.brings(&[LittleMemory])
+.excludes(&[Traffic, Operator, FullDisk, LostNode, LongOutage, SmallLimits]);
 
 pub(super) static OVERLOAD: Environment = environment(7, |plan, rng| {
     (plan.crowd.producers, plan.crowd.takers, plan.crowd.quitters) = (10, 4, 2);

@@ -58,6 +58,7 @@ pub(super) static ALL: &[&Operation] = &[
     &EXCHANGE_NODE,
     &REMOVE_LIVE,
     &REMOVE_DEAD,
+    &AUTO_REPAIR,
     &LEAVE_AND_RETURN,
     &LEAVE_AND_RETURN_UNSEEN,
     &EXCHANGE_PEERS,
@@ -78,6 +79,7 @@ pub(super) static EXCHANGE_NODE: Operation = membership(1, join::exchange).nodes
 
 pub(super) static REMOVE_LIVE: Operation = membership(1, remove::alive).nodes(4..=9).bears(&[DeferredSyncs]);
 pub(super) static REMOVE_DEAD: Operation = membership(1, remove::dead).nodes(4..=9);
+pub(super) static AUTO_REPAIR: Operation = membership(2, remove::repair).nodes(4..=9);
 pub(super) static LEAVE_AND_RETURN: Operation =
     membership(1, remove::leave_and_return).nodes(4..=4).bears(&[DeferredSyncs]);
 /// A second shard could have no live node to move to.

@@ -1,9 +1,9 @@
-//! Nodes are drained and removed, alive or dead, and shards return to a node that they had left.
+//! Nodes are drained and removed, alive or dead, a dead node is repaired, and shards return to a node that they had left.
 
 use rand::Rng;
 use weir_admin::Operation::{Drain, Rebalance, Remove, Undrain};
 
-use super::builder::{Builder, name};
+use super::builder::{Builder, GROW, name};
 use crate::{
     cluster::membership::Step,
     faults::{Cut, Fault, Who},
@@ -26,6 +26,24 @@ pub(super) fn dead(script: &mut Builder) {
     // It has to learn of its removal and exit.
     script.push(Action::Start(node));
     script.push(Action::Converge);
+}
+
+/// A node dies, and the cluster rebuilds its replicas. The node returns or is removed, afterwards or in the middle of that.
+pub(super) fn repair(script: &mut Builder) {
+    script.plan.set("auto-repair-delay-ms", script.rng.random_range(1..4000));
+    if script.chance(0.5) {
+        script.plan.set("replica-move-rate", script.rng.random_range(1 << 20..8 << 20));
+    }
+    let node = script.founder();
+    script.stop(node);
+    script.push(Action::ExpectRepair(node));
+    script.arm(GROW);
+    let is_awaited = script.chance(0.7);
+    script.push(if is_awaited { Action::Converge } else { Action::Await(Step::LearnerAdded) });
+    if script.chance(0.3) {
+        script.operate(Remove(name(node)));
+    }
+    script.push(Action::Start(node));
 }
 
 pub(super) fn leave_and_return(script: &mut Builder) {

@@ -1,11 +1,13 @@
-//! Memory limits on clusters whose nodes hold different shards.
+//! Memory limits, automatic repair and traffic on clusters whose nodes hold different shards.
 
 use anyhow::Result;
+use rand::distr::{Alphanumeric, SampleString};
+use rand::{SeedableRng, rngs::StdRng};
 use serde_json::Value;
 use weir_harness::connection::Connection;
 use weir_harness::process::Cluster;
 use weir_harness::testing::{
-    PLAIN, ask, ask_until, assert_has, call, connect, metric, plain, receive, run_weir, start,
+    PLAIN, ask, ask_until, assert_has, call, connect, metric, plain, receive, run_weir, start, wait_for,
 };
 
 use super::{change, items, placement};
@@ -61,9 +63,18 @@ async fn a_full_follower_stops_writes_while_it_is_healthy() -> Result<()> {
         assert_eq!(receive(&mut client).await, "0");
     }
     assert!(applied().await - before < 100.0);
+    // A write behind a deletion sees the memory that it has freed.
+    let in_first = status["shards"][0]["databases"][0].to_string();
+    first
+        .send_raw(format!("SELECT {in_first}\r\nDEL none\r\nSET k v\r\nDEL data\r\nSET k v\r\n").as_bytes())
+        .await?;
+    for expected in ["OK", "0", "-OOM", "1", "OK"] {
+        assert_has(&receive(&mut first).await, expected);
+    }
 
     assert_eq!(ask(&mut last, "DEL data").await, "1");
     ask_until(&mut first, "SET k v", |reply| reply == "OK").await;
+    assert_eq!(fill(&mut first, 4).await, 4);
     assert!(fill(&mut last, 15).await < 15);
     ask_until(&mut first, "SET k v", |reply| reply.starts_with("-OOM")).await;
     cluster.kill(2).await?;
@@ -100,5 +111,79 @@ async fn a_grown_cluster_is_advised_to_add_shards_and_then_has_more_room() -> Re
         let plan = run_weir(&cluster, 0, command, 0).await.stdout;
         assert!(plan.starts_with("Nothing to change") && !plan.contains("Warning"), "{plan}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_dead_node_is_repaired_as_far_as_there_is_room_and_can_return() -> Result<()> {
+    let mut cluster =
+        start(3, &format!("{PLAIN} --shards 2 --maxmemory 16mb --auto-repair-delay-ms 1s")).await;
+    let spare = cluster.join(0, "--maxmemory 8mb").await?;
+    let status = cluster.wait_healthy(0).await?;
+    for shard in 0..2 {
+        assert_eq!(fill(&mut open_shard(&cluster, &status, shard).await, 4).await, 4);
+    }
+    cluster.kill(2).await?;
+    let status = wait_for("repair runs out of room", async || {
+        let status: Value =
+            serde_json::from_str(&cluster.weir(0, "status --json").await.ok()?.stdout).ok()?;
+        items(&status["warnings"]).any(|warning| warning["code"] == "repair-blocked").then(|| status.clone())
+    })
+    .await;
+    assert_eq!(placement(&status), ["n1 n2 n4", "n1 n2 n3"]);
+
+    assert_eq!(ask(&mut connect(&cluster, spare).await, "CONFIG SET maxmemory 16mb").await, "OK");
+    assert_eq!(placement(&cluster.wait_healthy(0).await?), ["n1 n2 n4"; 2]);
+    cluster.start_node(2).await?;
+    let status = change(&cluster, 2, "node drain n1").await?;
+    assert_eq!(placement(&status), ["n2 n3 n4"; 2]);
+    assert_eq!(ask(&mut open_shard(&cluster, &status, 1).await, "LLEN data").await, "4");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_throttled_copy_waits_until_its_rate_is_raised() -> Result<()> {
+    for has_snapshot in [false, true] {
+        let cluster = start(4, &format!("{PLAIN} --shards 1 --replica-move-rate 64kb")).await;
+        let status = cluster.wait_healthy(0).await?;
+        let mut client = open_shard(&cluster, &status, 0).await;
+        // At that rate, this takes minutes.
+        for number in 0..200 {
+            let value = Alphanumeric.sample_string(&mut StdRng::seed_from_u64(number), 50_000);
+            assert_eq!(call(&mut client, &["SET", &(number % 150).to_string(), &value]).await, "OK");
+        }
+        if has_snapshot {
+            assert_eq!(ask(&mut client, "SAVE").await, "OK");
+        }
+        let drain = run_weir(&cluster, 0, "node drain n3 --yes --timeout 2", 1).await;
+        assert_eq!(ask(&mut client, "SET k v").await, "OK", "{}", drain.stderr);
+        assert_eq!(ask(&mut client, "CONFIG SET replica-move-rate 0").await, "OK");
+        assert_eq!(placement(&cluster.wait_healthy(0).await?), ["n1 n2 n4"]);
+        let installs = metric(&cluster, 3, "weir_snapshot_installs_total", &["0"]).await;
+        assert_eq!(installs > Some(0.0), has_snapshot);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_doctor_names_a_hot_shard_and_its_database() -> Result<()> {
+    let cluster = start(1, &format!("{PLAIN} --shards 3")).await;
+    let status = cluster.wait_healthy(0).await?;
+    let (mut client, database) =
+        (open_shard(&cluster, &status, 1).await, &status["shards"][1]["databases"][0]);
+    let report = wait_for("the shard counts as hot", async || {
+        client.send_raw("GET k\r\n".repeat(4000).as_bytes()).await.ok()?;
+        for _ in 0..4000 {
+            receive(&mut client).await;
+        }
+        Some(cluster.weir(0, "doctor").await.ok()?.stdout).filter(|report| report.contains("hot-shard:"))
+    })
+    .await;
+    let report = Vec::from_iter(report.split_whitespace()).join(" ");
+    assert_has(&report, "shard 1 gets");
+    assert_has(&report, &format!("% are for database {database}"));
+    let slots =
+        ask(&mut connect(&cluster, 0).await, "CLUSTER SLOT-STATS ORDERBY command-count LIMIT 1").await;
+    assert!(slots.contains("command-count") && slots.ends_with("000]]]"), "{slots}");
     Ok(())
 }

@@ -13,6 +13,7 @@ mod status;
 mod stream;
 mod text;
 mod timers;
+mod traffic;
 mod units;
 
 pub(super) use cluster::KEYSPACE_CODES;

@@ -3,7 +3,7 @@
 use crate::doctor::report::Severity::{self, Critical, Note, Warning};
 use crate::doctor::report::{Case, Report};
 
-const KNOWN: [(&str, Severity, &str); 35] = [
+const KNOWN: [(&str, Severity, &str); 36] = [
     ("no-quorum", Critical, "A Raft group has lost its majority"),
     ("no-leader", Critical, "A Raft group has no leader"),
     ("checksum-mismatch", Critical, "Replicas hold different data"),
@@ -24,6 +24,7 @@ const KNOWN: [(&str, Severity, &str); 35] = [
     ("damaged-blocks", Warning, "A node has a damaged block file"),
     ("replica-behind", Warning, "A replica has not caught up"),
     ("missing-replicas", Warning, "A shard has fewer replicas than it should"),
+    ("repair-blocked", Warning, "The replicas of a dead node cannot be rebuilt"),
     ("single-replica", Warning, "The data is not replicated"),
     ("zones", Warning, "The loss of one zone would stop a shard"),
     ("low-headroom", Warning, "A node has no room to take over from another"),

@@ -249,7 +249,7 @@ fn help() -> Reply {
         "    The same as REPLICAS.",
         "SAVECONFIG",
         "    Has no effect, because the cluster map is always saved to disk.",
-        "SLOT-STATS SLOTSRANGE <first> <last> | ORDERBY key-count [LIMIT <n>] [ASC|DESC]",
+        "SLOT-STATS SLOTSRANGE <first> <last> | ORDERBY key-count|command-count [LIMIT <n>] [ASC|DESC]",
         "    Return the number of keys in each slot that this node leads.",
         "SLOTS",
         "    List the slot ranges with the nodes that serve them, leaders first.",

@@ -1,4 +1,6 @@
-//! CLUSTER SLOT-STATS: the number of keys in each slot that this node leads.
+//! CLUSTER SLOT-STATS: the number of keys and commands of each slot that this node leads.
+//!
+//! Commands are shown only in their own order, so that other replies equal those of Redis.
 
 use super::{bulk, integer, slot_number};
 use crate::handlers::error_reply;
@@ -27,6 +29,7 @@ enum ParseError {
 enum Choice {
     Range(Slot, Slot),
     ByKeys { limit: usize, rising: bool },
+    ByCommands { limit: usize, rising: bool },
 }
 
 /// Executes the subcommand. `args` are the arguments after `SLOT-STATS`.
@@ -45,19 +48,24 @@ pub(super) fn answer(node: &Node, args: &[Bytes]) -> Reply {
         });
     }
     let mut rows: Vec<(Slot, u64)> = keys.into_iter().collect();
+    let commands = matches!(choice, Choice::ByCommands { .. }).then(|| node.traffic.commands.all());
+    let commands_of = |slot: Slot| commands.as_ref().map(|all| all[usize::from(slot.0)]);
     match choice {
         Choice::Range(first, last) => rows.retain(|(slot, _)| (first..=last).contains(slot)),
-        Choice::ByKeys { limit, rising } => {
-            // Slots with equally many keys stay in their order.
+        Choice::ByKeys { limit, rising } | Choice::ByCommands { limit, rising } => {
+            let metric = |(slot, keys): &(Slot, u64)| commands_of(*slot).unwrap_or(*keys);
+            // Slots with equal counts stay in their order.
             match rising {
-                true => rows.sort_by_key(|(_, keys)| *keys),
-                false => rows.sort_by_key(|(_, keys)| std::cmp::Reverse(*keys)),
+                true => rows.sort_by_key(metric),
+                false => rows.sort_by_key(|row| std::cmp::Reverse(metric(row))),
             }
             rows.truncate(limit);
         }
     }
     let row = |(slot, keys): (Slot, u64)| {
-        let numbers = Reply::Map(vec![(bulk("key-count"), Reply::Int(keys as i64))]);
+        let mut numbers = vec![(bulk("key-count"), Reply::Int(keys as i64))];
+        numbers.extend(commands_of(slot).map(|count| (bulk("command-count"), Reply::Int(count as i64))));
+        let numbers = Reply::Map(numbers);
         Reply::Array(vec![Reply::Int(i64::from(slot.0)), numbers])
     };
     Reply::Array(rows.into_iter().map(row).collect())
@@ -75,7 +83,8 @@ fn choice(args: &[Bytes]) -> Result<Choice, ParseError> {
             }
         }
         [word, metric, options @ ..] if is(word, "ORDERBY") => {
-            if !is(metric, "key-count") {
+            let by_keys = is(metric, "key-count");
+            if !by_keys && !is(metric, "command-count") {
                 return Err(ParseError::UnknownMetric);
             }
             let (mut limit, mut rising) = (usize::from(SLOT_COUNT), false);
@@ -92,7 +101,7 @@ fn choice(args: &[Bytes]) -> Result<Choice, ParseError> {
                     _ => return Err(ParseError::Syntax),
                 }
             }
-            Ok(Choice::ByKeys { limit, rising })
+            Ok(if by_keys { Choice::ByKeys { limit, rising } } else { Choice::ByCommands { limit, rising } })
         }
         _ => Err(ParseError::Syntax),
     }

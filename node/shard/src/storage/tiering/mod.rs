@@ -1,6 +1,6 @@
 //! Moves a replica's stream blocks to block files and maintains those files. See ADR 0039.
 //!
-//! Only `repack` goes through the log. Each replica decides the rest for itself.
+//! Only `repack` and `seal` go through the log. Each replica decides the rest for itself.
 
 mod compact;
 mod evict;
@@ -8,12 +8,13 @@ mod release;
 mod repack;
 mod rewrite;
 mod scrub;
+mod seal;
 
 use crate::request::Submission;
 use crate::state::Core;
 use crate::storage::snapshots;
 use std::sync::Arc;
-use tokio::sync::mpsc::WeakUnboundedSender;
+use tokio::sync::mpsc::{UnboundedReceiver, WeakUnboundedSender, unbounded_channel};
 use weir_env::BoxFuture;
 use weir_raft::{Group, Offload, OffloadSizes, SnapshotSink};
 
@@ -30,6 +31,13 @@ pub(crate) fn start_reclaiming(core: &Arc<Core>, group: &Group, writes: WeakUnbo
     let spawn = &core.payloads.spawn;
     spawn.spawn("shard-repack", Box::pin(repack::run(Arc::downgrade(core), writes.clone())));
     spawn.spawn("shard-file-release", Box::pin(release::run(core.clone(), group.clone(), writes)));
+}
+
+/// Starts the task that seals idle streams. Returns the queue of its commands. The task ends when that is dropped.
+pub(crate) fn start_sealing(core: &Arc<Core>) -> UnboundedReceiver<Submission> {
+    let (seals, queue) = unbounded_channel();
+    core.payloads.spawn.spawn("shard-sealing", Box::pin(seal::run(core.clone(), seals)));
+    queue
 }
 
 /// The interface through which Raft controls the replica's block files.

@@ -38,6 +38,7 @@ macro_rules! simple {
             | Command::Copy { .. }
             | Command::Restore { .. }
             | Command::Repack { .. }
+            | Command::Seal { .. }
             | Command::Retain { .. }
             | Command::ExpireRecords { .. }
             | Command::Receipts { .. }
@@ -130,6 +131,7 @@ impl Command {
             | Command::Checked { command, .. } => return command.keys(),
             Command::Delivery(command) => return command.keys(),
             Command::Repack(repack) => Inner::One(&repack.key),
+            Command::Seal(seal) => Inner::Many(seal.keys.iter()),
             Command::Set(set) => Inner::One(&set.key),
             Command::Xdel { key, .. }
             | Command::Xtrim { key, .. }
@@ -185,6 +187,7 @@ impl Command {
             Command::Repack(_) | Command::XtakeWithin { .. } | Command::XsettleNoting { .. } => {
                 Format::Level9
             }
+            Command::Seal(_) => Format::Level10,
             Command::RetainBytes { .. } => Format::ColdStreams,
             Command::WithSettings { .. } => Format::StreamSettings,
             Command::InDatabase { .. }
@@ -302,6 +305,7 @@ impl Command {
                 Cost::new(nack.group.len() + nack.ids.len() * ID_BYTES, nack.force).needing_memory(false)
             }
             Command::Repack(repack) => Cost::plain(repack.weight()),
+            Command::Seal(seal) => Cost::plain(seal.weight()),
             Command::Xsetid { .. } => Cost::plain(0).needing_memory(true),
             Command::Xgroup { group, change, .. } => match change {
                 // A queue's first worker must be able to start on a full disk.
@@ -478,6 +482,7 @@ impl Command {
             | Command::ExpireRecords { .. }
             | Command::Receipts(_)
             | Command::Repack(_)
+            | Command::Seal(_)
             | Command::TouchConsumer { .. } => {}
             Command::Xdel { .. }
             | Command::Xtrim { .. }

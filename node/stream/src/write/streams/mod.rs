@@ -9,6 +9,7 @@ mod losses;
 mod records;
 mod refs;
 mod repack;
+mod seal;
 mod settle;
 mod unacked;
 mod xack;
@@ -27,3 +28,4 @@ mod xtake;
 mod xtrim;
 
 pub use repack::SparseStream;
+pub use seal::IdleStreams;

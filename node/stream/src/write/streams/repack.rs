@@ -81,7 +81,7 @@ impl Machine {
             let (first, last) = (run.first()?.first(), run.last()?.last());
             sparse.next = last.next()?;
             if is_worth_repacking(&run)
-                && let Some(dense) = read(&run, &self.settings)
+                && let Some(dense) = dense_blocks(&run, &self.settings)
             {
                 return Some(sparse.command(Some(RepackedRun { mark, first, last, dense })));
             }
@@ -93,7 +93,9 @@ impl Machine {
         let stream = self.keyspace.stream(key).ok().flatten();
         let Some(stream) = stream.filter(|stream| !self.awaits_restore(stream)) else { return Reply::Int(0) };
         if let Some(run) = run {
-            let Some((first, last, dense)) = replacement(stream, run) else { return Reply::Int(0) };
+            let is_same = stream.repack_mark() == Some(run.mark);
+            let dense = is_same.then(|| replacement(&stream.entries, run.first, run.last, &run.dense));
+            let Some((first, last, dense)) = dense.flatten() else { return Reply::Int(0) };
             self.keyspace.change_stream(key, |stream| stream.entries.replace_blocks(first, last, dense));
         } else {
             let mark = RepackMark { last_id: stream.entries.last_id, version: self.keyspace.version() };
@@ -128,8 +130,8 @@ fn is_worth_repacking(run: &[BlockRef<'_>]) -> bool {
     2 * kept < run.iter().map(BlockRef::bytes).sum()
 }
 
-/// Returns `None` if a block is unreadable.
-fn read(run: &[BlockRef<'_>], settings: &Settings) -> Option<Vec<EntryBlock>> {
+/// The live entries of `run` in as few blocks as possible. Returns `None` if a block is unreadable.
+pub(super) fn dense_blocks(run: &[BlockRef<'_>], settings: &Settings) -> Option<Vec<EntryBlock>> {
     let (entries_max, bytes_max) = (settings.stream_node_max_entries, settings.stream_node_max_bytes);
     let (mut dense, mut scanner) = (Vec::<Block>::new(), Scanner::default());
     for block in run {
@@ -147,14 +149,16 @@ fn read(run: &[BlockRef<'_>], settings: &Settings) -> Option<Vec<EntryBlock>> {
 
 /// The range of IDs to replace, and its new blocks without the entries deleted since the leader read them.
 /// Returns `None` if the range has changed in any other way.
-fn replacement(stream: &Stream, run: &RepackedRun) -> Option<(EntryId, EntryId, Vec<Block>)> {
-    if stream.repack_mark() != Some(run.mark) {
-        return None;
-    }
-    let current = Vec::from_iter(stream.entries.sealed_blocks(run.first, run.last));
+pub(super) fn replacement(
+    entries: &EntryStore,
+    first: EntryId,
+    last: EntryId,
+    logged: &[EntryBlock],
+) -> Option<(EntryId, EntryId, Vec<Block>)> {
+    let current = Vec::from_iter(entries.sealed_blocks(first, last));
     let live = Vec::from_iter(current.iter().flat_map(|block| block.entries()).map(|entry| entry.id()));
     let mut dense = Vec::new();
-    for block in &run.dense {
+    for block in logged {
         dense.extend(block.unpack()?.with_only(|id| live.binary_search(&id).is_ok()));
     }
     let is_complete = dense.iter().flat_map(Block::iter).map(|entry| entry.id).eq(live);

@@ -1,4 +1,4 @@
-//! Adds the steps by which a leader frees memory and disk space: evictions, rewinds and repacks.
+//! Adds the steps by which a leader frees memory and disk space: evictions, rewinds, repacks and seals.
 
 use super::model::{Step, fields};
 use super::{Random, Run, STEPS_PER_RUN, command, for_each_seed, keeps_backlog, same, with_backlog};
@@ -28,9 +28,9 @@ impl Run {
     }
 
     /// Adds a large entry, and deletes it.
-    fn add_waste(&mut self) -> Result<(), String> {
+    fn add_waste(&mut self, bytes: usize) -> Result<(), String> {
         let expected = self.model.run(&Step::Add);
-        let padded = format!("{} padding {}", fields(self.model.steps), "x".repeat(WASTE_BYTES));
+        let padded = format!("{} padding {}", fields(self.model.steps), "x".repeat(bytes));
         same("reply", self.shard.run(xadd("s", "*", &padded)), expected)?;
         self.shard.lead(0);
         self.step(&Step::Delete(self.model.last_id))
@@ -104,10 +104,31 @@ fn a_backlog_that_is_repacked_agrees_with_the_reference_model() {
             if let Some(repack) = planned.take() {
                 repacks.set(repacks.get() + u32::from(run.shard.run(repack) == "1"));
             }
-            run.add_waste()?;
+            run.add_waste(WASTE_BYTES)?;
             planned = run.plan_repack();
             run.carry(random.below(2) == 0)
         })
     });
     assert!(repacks.get() > 0);
+}
+
+#[test]
+fn a_backlog_that_is_sealed_and_merged_agrees_with_the_reference_model() {
+    let seals = Cell::new(0);
+    for_each_seed(|seed| {
+        run_with(seed, |run, random| {
+            run.add_waste(400)?;
+            let machine = &run.shard.machine;
+            let Some(seal) = machine.next_seal(&mut machine.idle_streams(u64::MAX), usize::MAX) else {
+                return Ok(());
+            };
+            if random.below(4) == 0 {
+                run.step(&Step::Add)?;
+            }
+            seals.set(seals.get() + u32::from(run.shard.run(seal) == "1"));
+            run.carry(random.below(2) == 0)?;
+            run.step(&Step::Wait(0))
+        })
+    });
+    assert!(seals.get() > 0);
 }
