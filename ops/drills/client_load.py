@@ -6,7 +6,7 @@ import json
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple, cast
 
 from lib.dataset import Dataset, spread_keys
@@ -105,7 +105,9 @@ def summarize(scenario: str, step: Step, client: str, acks: list[Ack]) -> Row:
     return Row(scenario, step.name, step.kind, client, step.end - step.start, len(waits), p999, longest, met)
 
 
-def run(scenario: str, nodes: int, perform: Steps, options: argparse.Namespace) -> list[Row]:
+def run(
+    scenario: str, nodes: int, perform: Steps, options: argparse.Namespace, flags: Sequence[str] = (), nodes_max: int = 5
+) -> list[Row]:
     """Starts a cluster and the writers, performs the steps, and checks the data."""
     programs = {
         "redis-py": [sys.executable, str(CLIENTS / "py/paced_writer.py")],
@@ -113,8 +115,8 @@ def run(scenario: str, nodes: int, perform: Steps, options: argparse.Namespace) 
         "rust": [str(options.writers), "paced"],
     }
     with workspace(options.dir) as directory, contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(contextlib.closing(Cluster(options.weir, directory)))
-        cluster.bootstrap(nodes, options.shards)
+        cluster = stack.enter_context(contextlib.closing(Cluster(options.weir, directory, nodes_max, plain_ports=True)))
+        cluster.bootstrap(nodes, options.shards, *flags)
         dataset = Dataset(options.preload_mb)
         dataset.load(cluster.port(1))
         writers = [stack.enter_context(contextlib.closing(Writer(*item, cluster))) for item in programs.items()]

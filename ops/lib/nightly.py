@@ -91,6 +91,8 @@ def steps(first_seed: int) -> list[Step]:
              "just drill records --runs --jobs 50000", "just drill apps --runs", "just drill bad-day --runs"),
         step("membership", 15, "nodes and slots move under load", "just drill membership", "just drill reshard",
              "just bench replace --mb 200", "just bench migrate --mb 100", "just bench migrate --mb 100 --one-stream"),
+        step("capacity", 20, "more nodes give more room, and small streams outgrow memory", "just drill grow",
+             "just bench small-streams --maxmemory 128mb", "just bench instructions --only limit"),
         step("transfer", 10, "restore from S3, cut-over from Redis, import and export",
              "just drill backup", "just drill cutover --mb 50", "just bench transfer --mb 20 200"),
         step("standby", 15, "a standby follows, takes over and loses only what it reports",

@@ -37,6 +37,7 @@ DRILLS = [
     Task("sick-node", "a node that half works costs no more than a dead one (as root)", f"ops/drills/sick-node {WEIR}"),
     Task("membership", "replace all disks, then grow and shrink a cluster", f"ops/drills/membership-load {WRITERS}"),
     Task("reshard", "go from 3 to 6 to 2 shards under three client libraries", f"ops/drills/reshard-load {WRITERS}"),
+    Task("grow", "go from 3 to 9 to 5 nodes under maxmemory, with automatic repair", f"ops/drills/grow {WRITERS}"),
     Task("standby", "a standby 80 ms away: lag, switchovers, faults and traffic", f"ops/drills/standby-drill {WEIR}", "soak"),
     Task("backup", "archive to S3 under load, destroy the cluster and restore it", f"ops/drills/backup-drill {WEIR}"),
     Task("cutover", "move BullMQ and a consumer group from Redis, and time the pause", f"ops/drills/cutover {WEIR}", "soak"),
@@ -51,6 +52,8 @@ DRILLS = [
 BENCHMARKS = [
     Task("queues", "a job queue, compared with RabbitMQ, JetStream and Kafka", f"ops/bench/queue-bench {WEIR}", "queues"),
     Task("backlog", "streams that are larger than memory", "BIN/weir-bench backlog", "bench"),
+    Task("small-streams", "a stream per conversation, compared with Redis", f"ops/bench/small-streams {WEIR}"),
+    Task("instructions", "instructions per append and job, counted by callgrind", f"ops/bench/instructions {WEIR}", "callgrind"),
     Task("retries", "timers and group policies", "BIN/weir-bench retries", "bench"),
     Task("keys", "ordering keys, fairness and rates", f"BIN/weir-bench keys {WEIR}"),
     Task("receipts", "the CPU cost of receipts and guards", f"BIN/weir-bench receipts {WEIR}"),

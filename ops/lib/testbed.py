@@ -19,6 +19,8 @@ from lib.driver import Failure
 PEER_PORT_OFFSET = 10000
 ADMIN_PORT_OFFSET = 20000
 TIMEOUT_SECONDS = 300
+# What the manual advises for an unknown workload: 40% of the machine.
+MAXMEMORY = ("--maxmemory", str(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") * 2 // 5))
 
 
 def wait_until(what: str, condition: Callable[[], bool], nodes: Sequence[Node] = ()) -> None:

@@ -1,7 +1,7 @@
 //! The parts that all benchmarks share: common flags, the data directory, progress and output.
 
 use crate::report::figures::Figures;
-use crate::servers::weir::{NODES, leaders};
+use crate::servers::weir::{NODES, leaders, with_maxmemory};
 use anyhow::{Context, Result, ensure};
 use clap::builder::RangedU64ValueParser;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ impl Setup {
 
     /// Starts a cluster. Also returns the number of nodes that lead a shard once it is balanced.
     pub(crate) async fn start(&self, dir: &Path, arguments: &[String]) -> Result<(Cluster, usize)> {
-        let arguments = [arguments, &self.node_arguments].concat();
+        let arguments = with_maxmemory([arguments, &self.node_arguments].concat());
         let (leaders, weir, dir) = (leaders(&arguments), self.weir()?, dir.to_owned());
         let options = ClusterOptions { weir, dir, nodes: NODES, arguments, hosts: Vec::new() };
         Ok((Cluster::start(options).await?, leaders))

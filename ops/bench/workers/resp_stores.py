@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from lib.testbed import Cluster, redis_server, wait_until
+from lib.testbed import MAXMEMORY, Cluster, redis_server, wait_until
 from local_cluster import PLAIN
 from redis import Redis
 
@@ -69,7 +69,7 @@ class WeirStore(RespStore):
 @contextlib.contextmanager
 def start_weir(server: Path, at_leader: bool, directory: Path, launcher: list[str]) -> Iterator[WeirStore]:
     with contextlib.closing(Cluster(server, directory, 3, plain_ports=True)) as cluster:
-        cluster.bootstrap(3, None, launcher=launcher)
+        cluster.bootstrap(3, None, *MAXMEMORY, launcher=launcher)
         yield WeirStore(cluster, at_leader)
 
 

@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from lib.testbed import Cluster
+from lib.testbed import MAXMEMORY, Cluster
 
 from queues.servers.nodes import NODES, Nodes
 
@@ -13,6 +13,6 @@ from queues.servers.nodes import NODES, Nodes
 @contextlib.contextmanager
 def start(directory: Path, launcher: list[str], program: Path) -> Iterator[Nodes]:
     with contextlib.closing(Cluster(program, directory, NODES)) as cluster:
-        cluster.bootstrap(NODES, None, launcher=launcher)
+        cluster.bootstrap(NODES, None, *MAXMEMORY, launcher=launcher)
         version = subprocess.check_output([program, "--version"], text=True).split()[1]
         yield Nodes(directory, version, list(cluster.running.values()))

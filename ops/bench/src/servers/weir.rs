@@ -10,10 +10,10 @@ use crate::plan::Plan;
 
 pub(crate) const NODES: u16 = 3;
 
-/// Three nodes with default settings, except for the arguments after `--` and the shard count of [`Kind::WeirOneShard`].
+/// Three nodes with default settings, except for `maxmemory`, the arguments after `--` and the shard count of [`Kind::WeirOneShard`].
 pub(crate) fn options(kind: Kind, plan: &Plan, dir: &Path) -> Result<ClusterOptions> {
     let program = if kind == Kind::Before { plan.before.as_ref() } else { Some(&plan.weir) };
-    let arguments = &plan.node_arguments;
+    let arguments = &with_maxmemory(plan.node_arguments.clone());
     Ok(ClusterOptions {
         weir: program.context("no older build was named (--before)")?.clone(),
         dir: dir.to_owned(),
@@ -33,6 +33,16 @@ pub(crate) async fn with_shards(plan: &Plan, dir: &Path, count: u32) -> Result<C
 /// Weir with one shard, unless the arguments after `--` set another number.
 pub(crate) fn one_shard_by_default(plan: &Plan) -> Kind {
     if shards(&plan.node_arguments).is_some() { Kind::Weir } else { Kind::WeirOneShard }
+}
+
+/// Adds the `maxmemory` that the manual advises, 40% of the machine, unless `arguments` have one.
+pub(crate) fn with_maxmemory(mut arguments: Vec<String>) -> Vec<String> {
+    let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let total_kib = memory.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok());
+    if !arguments.iter().any(|argument| argument.starts_with("--maxmemory")) {
+        arguments.extend(total_kib.map(|kib| format!("--maxmemory={}", kib * 1024 / 5 * 2)));
+    }
+    arguments
 }
 
 /// The value of `--shards`.
