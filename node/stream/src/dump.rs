@@ -8,7 +8,7 @@ pub use crate::rdb::{
     put_raw_id, put_string, put_time_ms, types,
 };
 #[doc(hidden)]
-pub use crate::rdb::{Flattener, RELEASED_OWNER};
+pub use crate::rdb::{Flattener, RELEASED_OWNER, contents};
 
 use crate::machine::Machine;
 use crate::rdb::decode_value;

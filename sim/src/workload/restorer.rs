@@ -11,6 +11,7 @@ use weir_stream::{
     AddId, Command, ExpireWhen, GroupChange, GroupReadId, GroupStart, Machine, Query, Reply, Rules, Stamp,
     Xadd, Xreadgroup,
     delivery::{DeliveryCommand, JobRelation, RecordCommand, Xsubmit},
+    dump::contents,
     key_slot,
     transfer::{SlotSet, encode},
 };
@@ -134,7 +135,7 @@ pub(super) async fn request(
 async fn verify(me: &mut Worker, backup: &Backup, restored: bool) {
     let dumps = backup.streams().map(|key| {
         let wanted = match backup.machine.query_as_logged(0, &Query::Dump { key: key.clone().into() }) {
-            Reply::Dump(dump) => dump.payload(),
+            Reply::Dump(dump) => contents(&dump.payload()).expect("a valid payload"),
             other => panic!("the backup lacks {key}: {other:?}"),
         };
         (words(&["DUMP", &key]), wanted)
@@ -148,11 +149,9 @@ async fn verify(me: &mut Worker, backup: &Backup, restored: bool) {
     for (command, wanted) in dumps.into_iter().chain([counter]).chain(records) {
         let checked =
             me.client.insist(&backup.tag, &command).await.map_err(Evidence::from).and_then(|found| {
-                restores_are_exact::check(
-                    &command,
-                    found.bytes().map(|bytes| &bytes[..]),
-                    restored.then_some(&wanted),
-                )
+                // The leader may have merged the blocks of an idle stream.
+                let found = found.bytes().map(|bytes| contents(bytes).unwrap_or_else(|_| bytes.to_vec()));
+                restores_are_exact::check(&command, found.as_deref(), restored.then_some(&wanted))
             });
         if let Err(text) = checked {
             me.stage.recorder.violation(restores_are_exact::NAME, text);

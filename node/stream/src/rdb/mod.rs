@@ -21,6 +21,7 @@
 
 mod active_times;
 mod collections;
+mod contents;
 mod decode;
 mod flatten;
 mod functions;
@@ -35,6 +36,7 @@ mod streams;
 pub mod types;
 mod ziplist;
 
+pub use contents::contents;
 pub use decode::decode;
 pub use flatten::{Flattener, RELEASED_OWNER};
 pub use functions::{dump_functions, load_functions};
