@@ -158,6 +158,7 @@ bugs! {
     BlockedGivesUp, "blocked-gives-up", "A blocked command on the plain port waits for a leader no longer than any other";
     IgnoreLostFiles, "ignore-lost-files", "A node whose files were removed still counts as a copy";
     IgnoreFollowerMemory, "ignore-follower-memory", "A leader accepts data for which a follower has no memory";
+    PlanByCount, "plan-by-count", "Plans count replicas, and ignore their sizes and the nodes' room";
     SealDropsEntry, "seal-drops-entry", "Sealing an idle stream loses its first entry";
     SkipShardRepair, "skip-shard-repair", "Automatic repair leaves the replicas of shards on a dead node";
 }

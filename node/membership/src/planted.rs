@@ -43,3 +43,9 @@ pub(crate) fn skips_fencing() -> bool {
 pub(crate) fn skips_shard_repair() -> bool {
     planted(Bug::SkipShardRepair)
 }
+
+/// `plan-by-count`: a drain, a removal or a rebalance knows no sizes.
+#[inline]
+pub(crate) fn plans_by_count() -> bool {
+    planted(Bug::PlanByCount)
+}

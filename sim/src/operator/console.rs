@@ -26,11 +26,17 @@ pub(crate) struct Console {
     last_failure: RefCell<String>,
     /// The map epoch of the last accepted operation.
     pub(crate) epoch: Cell<u64>,
+    /// Whether the last plan warned that a node would become full.
+    pub(super) overfills: Cell<bool>,
 }
 
 impl Console {
     pub(crate) fn operate(&self, operation: &Operation) {
         self.send(&operation.command().join(" "));
+    }
+
+    pub(super) fn dry_run(&self, operation: &Operation) {
+        self.send(&format!("{} DRYRUN", operation.command().join(" ")));
     }
 
     pub(super) fn increment(&self, key: &str) {
@@ -78,6 +84,7 @@ impl Console {
             if let Some(json) = reply.bytes() {
                 let plan: Plan = serde_json::from_slice(json).expect("an operation returns its plan");
                 self.epoch.set(plan.epoch);
+                self.overfills.set(plan.warnings.iter().any(|warning| warning.contains("become full")));
             }
             self.last_failure.take();
             self.queue.borrow_mut().retain(|queued| *queued != command);

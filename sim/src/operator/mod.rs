@@ -153,6 +153,13 @@ impl Operator {
                 injector.coverage.count_events("automatic repairs", u64::from(self.goal.repaired.is_some()));
             }
             Action::Command(_) => self.console.cancel(),
+            Action::CommandIfItFits(_) if self.console.overfills.get() => {
+                injector.coverage.count_events("plans that would overfill a node", 1);
+            }
+            Action::CommandIfItFits(operation) => {
+                injector.coverage.count_events("plans that fit", 1);
+                self.actions.push_front(Action::Command(operation.clone()));
+            }
             Action::Arm(_) | Action::Await(_) | Action::Backup(_) | Action::Sleep(_) => {}
             _ => injector.disturbed(*since, now),
         }
@@ -173,6 +180,7 @@ impl Operator {
                 self.goal.apply(operation);
                 self.console.operate(operation);
             }
+            Action::CommandIfItFits(ref operation) => self.console.dry_run(operation),
             Action::Inject(ref fault) => injector.inject(fault, cluster),
             Action::Write => self.write(cluster),
             Action::Join(machine) => {
@@ -238,7 +246,9 @@ impl Operator {
             Action::Converge | Action::Await(_) => self.goal.check(cluster, map),
             // The reply may have been lost, and the name is unknown from now on.
             Action::Command(Operation::Remove(name)) if map.node_by_name(name).is_none() => Ok(()),
-            Action::Command(_) | Action::Write | Action::LoseZone { .. } => self.console.check_idle(),
+            Action::Command(_) | Action::CommandIfItFits(_) | Action::Write | Action::LoseZone { .. } => {
+                self.console.check_idle()
+            }
             Action::Join(new) | Action::Replace { new, .. } | Action::Relocate { new, .. } => {
                 cluster.node(*new).map(drop).ok_or(Blocker::NotStarted)
             }

@@ -31,6 +31,8 @@ pub(crate) enum Action {
     Converge,
     /// Repeats a `WEIR` command until it is accepted.
     Command(Operation),
+    /// Asks for the plan first, and skips the command if the plan warns that a node would become full.
+    CommandIfItFits(Operation),
     /// Writes to every shard.
     Write,
     /// Starts a spare machine with `--join`.

@@ -128,6 +128,7 @@ impl Bug {
             | ServerBug::RecallWithoutKeys
             | ServerBug::RepackDropsEntry => Scenario::BadDay,
             ServerBug::IgnoreFollowerMemory => Scenario::UnevenShards,
+            ServerBug::PlanByCount => Scenario::FullMoves,
             ServerBug::SealDropsEntry => Scenario::ManyStreams,
             ServerBug::SkipShardRepair => Scenario::AutoRepair,
         }
@@ -297,7 +298,7 @@ impl Bug {
             | ServerBug::FullRefusesDeadLetters
             | ServerBug::RecallWithoutKeys
             | ServerBug::RepackDropsEntry => &["full_queues_drain"],
-            ServerBug::IgnoreFollowerMemory => &["memory_is_bounded"],
+            ServerBug::IgnoreFollowerMemory | ServerBug::PlanByCount => &["memory_is_bounded"],
             ServerBug::SealDropsEntry => &["idle_streams_fit", "adds_are_kept", "nothing_skipped"],
             ServerBug::NoQuotas => &["memory_is_bounded", "neighbors_are_spared"],
             ServerBug::PurgeTooMuch => &[

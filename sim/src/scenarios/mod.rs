@@ -130,6 +130,9 @@ pub(crate) enum Scenario {
     /// Nodes that hold different shards run out of memory.
     #[value(alias = "uneven-shards")]
     UnevenShards,
+    /// An operator removes a node or rebalances a nearly full cluster, unless the plan warns.
+    #[value(alias = "full-moves")]
+    FullMoves,
     /// Small streams together exceed the nodes' memory, and get an entry now and then.
     #[value(alias = "many-streams")]
     ManyStreams,
@@ -223,6 +226,7 @@ impl Scenario {
             Self::Records => &presets::RECORDS,
             Self::BadDay => &presets::BAD_DAY,
             Self::UnevenShards => &presets::UNEVEN_SHARDS,
+            Self::FullMoves => &presets::FULL_MOVES,
             Self::ManyStreams => &presets::MANY_STREAMS,
             Self::AutoRepair => &presets::AUTO_REPAIR,
             Self::AllFeatures => &presets::ALL_FEATURES,

@@ -136,6 +136,9 @@ pub(crate) struct Crowd {
     /// One client per shard writes until it gets `OOM`. Only for plans without other clients or faults.
     #[serde(default)]
     pub(crate) fills_shards: bool,
+    /// Those clients stop early, and keep their data until the end.
+    #[serde(default)]
+    pub(crate) fills_once: bool,
     /// One client per shard appends to this many streams in turn. Only for plans without other clients.
     #[serde(default)]
     pub(crate) small_streams: usize,

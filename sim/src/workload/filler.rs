@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rand::Rng;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use weir_checker::reply::Fate;
 
 use super::{
@@ -17,18 +17,25 @@ use crate::{invariants::memory_is_bounded, world::pick};
 const ELEMENT_BYTES: [usize; 3] = [256, 1024, 3072];
 /// Longer than the time between two periodic reports of a node's memory.
 const REPORT_DELAY: Duration = Duration::from_millis(1500);
+/// How long a client writes if it fills its shard only once.
+pub(crate) const FILL_MS: u64 = 1200;
 
 pub(super) async fn run(mut me: Worker, tag: String) {
     let key = format!("{{{tag}}}:filler");
-    let push = format!("RPUSH {key} {}", "x".repeat(*pick(me.client.rng(), &ELEMENT_BYTES)));
+    let (fills_once, began) = (me.stage.crowd.fills_once, Instant::now());
+    let sizes = &ELEMENT_BYTES[usize::from(fills_once)..];
+    let push = format!("RPUSH {key} {}", "x".repeat(*pick(me.client.rng(), sizes)));
     while me.again().await {
+        if fills_once && began.elapsed() > Duration::from_millis(FILL_MS) {
+            continue;
+        }
         let fate = me.client.attempt(&key, &command(&push)).await;
         if !is_refused(&fate) {
             conclude(&me, "RPUSH", fate).await;
             continue;
         }
         me.stage.recorder.count_events("writes refused for memory", 1);
-        if me.client.rng().random_ratio(1, 20) {
+        if !fills_once && me.client.rng().random_ratio(1, 20) {
             me.try_command(&key, &format!("DEL {key}")).await;
         }
     }

@@ -19,7 +19,7 @@ mod driller;
 mod enqueuer;
 mod expirer;
 mod false_waker;
-mod filler;
+pub(crate) mod filler;
 mod flusher;
 pub(crate) mod hoarder;
 mod idle_workers;

@@ -318,8 +318,8 @@ fn a_replica_that_lost_power_may_wait_for_a_voter_that_stays_down() {
 
 #[test]
 fn a_memory_limit_rejects_appends() {
-    // Only the newest block of a stream has to fit.
-    let spec = SMALL.replace("shards = 1", "shards = 1, maxmemory = \"20kb\"") + "entry-bytes = 30000\n";
+    // Only the index of a stream has to fit.
+    let spec = SMALL.replace("shards = 1", "shards = 1, maxmemory = \"4kb\"") + "entry-bytes = 30000\n";
     let Report { text, json, .. } = report(0, &spec, &[]);
     assert!(number(&json, "/rejections/OOM") > 0.0 && number(&json, "/writes/acknowledged") > 0.0, "{text}");
 }

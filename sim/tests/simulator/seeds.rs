@@ -47,6 +47,11 @@ fn followers_stay_within_their_memory() {
 }
 
 #[test]
+fn a_plan_without_a_warning_overfills_no_node() {
+    exercises("full_moves", &["plans that fit", "plans that would overfill a node"]);
+}
+
+#[test]
 fn idle_streams_leave_memory() {
     exercises("many_streams", &["appends to small streams"]);
     #[cfg(debug_assertions)]

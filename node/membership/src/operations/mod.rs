@@ -37,6 +37,7 @@ pub(crate) fn needs_usage(operation: &Operation) -> bool {
 
 /// Moves replicas, and warns if they do not fit. A node may have to leave all the same, so this refuses nothing.
 fn place(draft: &mut Draft, survey: &Survey, usage: &Usage, effort: Effort) {
+    let usage = if crate::planted::plans_by_count() { &Usage::default() } else { usage };
     draft.place(&survey.live(), usage, effort);
     if draft.moved().next().is_some() {
         draft.warnings.extend(capacity::warnings(&draft.map, usage));

@@ -72,6 +72,7 @@ pub(super) static ALL: &[&Environment] = &[
     &PARTIAL_NETWORK_OF_THREE,
     &PARTIAL_NETWORK_OF_FIVE,
     &UNEVEN_SHARDS,
+    &FULL_MOVES,
     &MANY_STREAMS,
 ];
 
@@ -225,16 +226,26 @@ static BAD_DAY_ALONE: Environment = bad_day().weight(20).excludes(&[Traffic]);
 
 /// Nodes hold different sets of shards, which grow at different rates until memory runs out. There are no faults, because
 /// a node that has been away may exceed its limit.
-pub(super) static UNEVEN_SHARDS: Environment = environment(4, |plan, rng| {
+pub(super) static UNEVEN_SHARDS: Environment =
+    environment(4, fill_shards).nodes(4..=7).shards(2..=3).brings(&[LittleMemory]).excludes(EVERYTHING_ELSE);
+
+/// The shards are filled once, and then replicas move.
+pub(super) static FULL_MOVES: Environment = environment(3, |plan, rng| {
+    fill_shards(plan, rng);
+    plan.crowd.fills_once = true;
+    operations::move_full_replicas(plan, rng);
+})
+.nodes(4..=6)
+.shards(2..=3)
+.brings(&[LittleMemory, Operator, Membership])
+.excludes(EVERYTHING_ELSE);
+
+fn fill_shards(plan: &mut Plan, rng: &mut StdRng) {
     let (maxmemory, reserve_bytes) = (rng.random_range(128..320) * KIB, rng.random_range(48..80) * KIB);
     plan.limits = Some(Limits { maxmemory, reserve_bytes, disk_bytes: 64 * MIB });
     (plan.crowd.fills_shards, plan.crowd.plain) = (true, rng.random_bool(0.5));
     (plan.crowd.pause_ms_max, plan.keys_per_shard, plan.work_ms) = (10, 1, rng.random_range(1500..3000));
-})
-.nodes(4..=7)
-.shards(2..=3)
-.brings(&[LittleMemory])
-.excludes(EVERYTHING_ELSE);
+}
 
 /// The newest blocks of all streams do not fit into memory, but their indexes do.
 pub(super) static MANY_STREAMS: Environment = environment(3, |plan, rng| {

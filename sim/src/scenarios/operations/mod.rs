@@ -14,6 +14,7 @@ use weir_cluster::level::Level;
 use self::builder::Builder;
 pub(super) use self::{
     join::{join_slowly, join_with_short_timeouts},
+    remove::move_full_replicas,
     reshard::{lose_power_in_unsynced_handover, move_slots_slowly},
 };
 use super::{

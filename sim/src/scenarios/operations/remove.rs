@@ -1,6 +1,6 @@
 //! Nodes are drained and removed, alive or dead, a dead node is repaired, and shards return to a node that they had left.
 
-use rand::Rng;
+use rand::{Rng, rngs::StdRng};
 use weir_admin::Operation::{Drain, Rebalance, Remove, Undrain};
 
 use super::builder::{Builder, GROW, name};
@@ -8,6 +8,8 @@ use crate::{
     cluster::membership::Step,
     faults::{Cut, Fault, Who},
     operator::script::Action,
+    scenarios::plan::Plan,
+    workload::filler::FILL_MS,
     world::Loss,
 };
 
@@ -44,6 +46,22 @@ pub(super) fn repair(script: &mut Builder) {
         script.operate(Remove(name(node)));
     }
     script.push(Action::Start(node));
+}
+
+/// Once the shards are filled, the operator adds up to three nodes, and then rebalances or removes a node if that fits.
+pub(in crate::scenarios) fn move_full_replicas(plan: &mut Plan, rng: &mut StdRng) {
+    let script = &mut Builder::new(plan, rng, false);
+    script.push(Action::Sleep(FILL_MS));
+    let joining = script.rng.random_range(-1..=3).max(0);
+    for _ in 0..joining {
+        let machine = script.spare();
+        script.push(Action::Join(machine));
+    }
+    script.converge();
+    let rebalances = joining > 0 && script.chance(0.6);
+    let operation = if rebalances { Rebalance { replicas: None } } else { Remove(name(script.founder())) };
+    script.push(Action::CommandIfItFits(operation));
+    script.converge();
 }
 
 pub(super) fn leave_and_return(script: &mut Builder) {
