@@ -158,6 +158,9 @@ pub struct Resources {
     /// The part of `data_bytes` in stream entries that are evicted when memory is needed.
     #[serde(default)]
     pub evictable_bytes: u64,
+    /// The part of the pinned data in streams' newest blocks, which leaders move to disk when other data needs the memory.
+    #[serde(default)]
+    pub sealable_bytes: u64,
     /// The uncompressed size of the stream entries that are on disk.
     #[serde(default)]
     pub cold_bytes: u64,
@@ -183,6 +186,11 @@ impl Resources {
     /// The memory of the data that cannot be evicted.
     pub fn pinned_bytes(&self) -> u64 {
         self.data_bytes.saturating_sub(self.evictable_bytes)
+    }
+
+    /// The pinned data that cannot make room for new replicas.
+    pub fn fixed_bytes(&self) -> u64 {
+        self.pinned_bytes().saturating_sub(self.sealable_bytes)
     }
 }
 

@@ -13,6 +13,9 @@ pub fn weight(command: &Command) -> usize {
 /// Whether `command` can store far more than its own size. Under `maxmemory` a pipeline waits for it, so that the
 /// next command is checked against the memory that it took, in whichever shard.
 pub fn amplifies(command: &Command) -> bool {
+    if command.is_append() {
+        return false;
+    }
     let cost = command.cost();
     cost.growth > Growth::Value(cost.weight.max(PIPELINED_BYTES_MAX) as u64)
 }

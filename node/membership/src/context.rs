@@ -46,6 +46,13 @@ impl Context {
         self.peers.me()
     }
 
+    /// The members that are neither sick nor out of disk space.
+    pub(crate) fn fit_nodes(&self) -> std::collections::BTreeSet<NodeId> {
+        let view = self.topology.view();
+        let is_fit = |node: &NodeId| view.symptom(*node).is_none() && !view.space_low(*node);
+        view.map.nodes.iter().map(|node| node.number).filter(is_fit).collect()
+    }
+
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
         self.maps.borrow().clone()
     }

@@ -94,9 +94,7 @@ impl Coordinator {
         let _turn = self.turn.lock().await;
         let map = self.changeable().await?;
         let survey = Survey::take(&self.cluster, &map, None).await;
-        let view = self.cluster.topology.view();
-        let is_fit = |node: &NodeId| view.symptom(*node).is_none() && !view.space_low(*node);
-        let fit = map.nodes.iter().map(|node| node.number).filter(is_fit).collect();
+        let fit = self.cluster.fit_nodes();
         let draft = weir_env::in_place(|| operations::repair(&map, &survey, usage, overdue, &fit))?;
         if !draft.edits.is_empty() {
             weir_env::mark!("a replica is rebuilt automatically");

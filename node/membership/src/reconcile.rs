@@ -23,7 +23,8 @@ const RETRY: Duration = Duration::from_millis(100);
 /// miss it.
 const LAG_MIN: Duration = Duration::from_millis(20);
 const LAG_MAX: Duration = Duration::from_secs(1);
-/// A leader works on one shard at a time, but gives the others a turn after this long.
+/// A leader works on one shard at a time, but gives the others a turn after this long. A throttled copy keeps its turn,
+/// because two copies would exceed the rate.
 const TURN_MAX: Duration = Duration::from_secs(120);
 
 type Nodes = BTreeSet<NodeId>;
@@ -132,7 +133,9 @@ impl Reconciler<'_> {
         // knows. Once per term is enough.
         self.cluster.map_at(self.cluster.call_leader(Request::Version).await.ok()?, QUICK).await?;
         let (began, mut lag) = (Instant::now(), LAG_MIN);
-        while began.elapsed() < TURN_MAX && self.group.status().borrow().quorum_alive {
+        while (began.elapsed() < TURN_MAX || self.group.is_copying_at_limit())
+            && self.group.status().borrow().quorum_alive
+        {
             let roster =
                 self.group.roster().await.ok().filter(|now| now.term == first.term && now.committed)?;
             let map = self.cluster.map();

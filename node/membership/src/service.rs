@@ -152,7 +152,7 @@ impl Service {
         let (map, delay) = (self.cluster.map(), Some(Duration::from_millis(delay_ms)));
         let members = map.nodes.iter().map(|node| node.number);
         let overdue = members.filter(|node| self.cluster.topology.unreachable_for(*node) >= delay).collect();
-        if operations::repairable(&map, &overdue).is_empty() {
+        if operations::repairable(&map, &overdue, &self.cluster.fit_nodes()).is_empty() {
             return Ok(());
         }
         self.check_files()?;

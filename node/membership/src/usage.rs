@@ -46,7 +46,7 @@ impl Capacity {
     /// What the node can take in addition to its present data.
     pub(crate) fn room(&self) -> Option<Size> {
         let resources = self.resources?;
-        let left = |limit: u64| limit.saturating_sub(resources.pinned_bytes());
+        let left = |limit: u64| limit.saturating_sub(resources.fixed_bytes());
         Some(Size {
             memory_bytes: resources.memory_limit_bytes.map_or(u64::MAX, left),
             disk_bytes: if resources.disk_full { 0 } else { resources.disk_free_bytes },

@@ -5,7 +5,7 @@
 use super::check_majorities;
 use crate::draft::Draft;
 use crate::groups::{group_list, group_name};
-use crate::placement::spare;
+use crate::placement::{Effort, goals, spare};
 use crate::planted;
 use crate::survey::Survey;
 use crate::usage::Usage;
@@ -14,7 +14,7 @@ use weir_cluster::ShardId;
 use weir_cluster::admission::Refusal;
 use weir_cluster::ids::META;
 use weir_cluster::map::ClusterMap;
-use weir_cluster::map::membership::Edit;
+use weir_cluster::map::membership::{Edit, NodeState};
 use weir_raft::NodeId;
 use weir_store::GroupId;
 
@@ -22,13 +22,23 @@ type Nodes = BTreeSet<NodeId>;
 
 /// The groups that may be repaired now, those with the fewest live voters first.
 ///
-/// There are none while slots or replicas are moving, except for moves that wait for a `dead` node.
-pub(crate) fn repairable(map: &ClusterMap, dead: &Nodes) -> Vec<GroupId> {
-    let is_stuck = |group: &GroupId| {
-        map.goal(*group).iter().any(|node| dead.contains(node) && !map.voters(*group).contains(node))
+/// There are none while slots or replicas are moving, unless those moves wait for a `dead` node or for one that is not `fit`.
+pub(crate) fn repairable(map: &ClusterMap, dead: &Nodes, fit: &Nodes) -> Vec<GroupId> {
+    let joining =
+        |group: GroupId| map.goal(group).into_iter().filter(move |node| !map.voters(group).contains(node));
+    let is_stuck = |group: &GroupId| joining(*group).any(|node| dead.contains(&node));
+    let lacks_majority = |group: GroupId| {
+        let voters = map.voters(group);
+        voters.iter().filter(|node| dead.contains(node)).count() * 2 >= voters.len()
+    };
+    let can_advance = |group: &GroupId| {
+        !is_stuck(group) && !lacks_majority(*group) && joining(*group).all(|node| fit.contains(&node))
     };
     let moving = Vec::from_iter(map.groups().filter(|group| map.moving(*group).is_some()));
-    if !moving.iter().all(is_stuck) || moving.is_empty() && !map.resharding.queue.is_empty() {
+    let is_migrating = map.resharding.queue.first().is_some_and(|first| {
+        moving.is_empty() && !lacks_majority(first.from.group()) && !lacks_majority(first.to.group())
+    });
+    if moving.iter().any(can_advance) || is_migrating {
         return Vec::new();
     }
     let dead_count = |group: &GroupId| map.goal(*group).iter().filter(|node| dead.contains(node)).count();
@@ -54,35 +64,60 @@ pub(crate) fn repair(
     let (usage, mut without_room) = (usage.with_margin(), Vec::new());
     let mut targets = fit & &survey.live();
     targets.retain(|node| usage.nodes.contains_key(node));
-    for group in repairable(map, &dead) {
+    for group in repairable(map, &dead, fit) {
         let is_sized = ShardId::of(group).is_none_or(|shard| usage.shards.contains(&shard.0));
         let mut goal = map.goal(group);
         let Some(at) = goal.iter().position(|node| dead.contains(node)).filter(|_| is_sized) else {
             continue;
         };
-        let Some(to) = spare(map, &targets, &usage, group, goal[at]) else {
+        let (name, from) = (group_name(group), map.name_of(goal[at]));
+        let summary = if let Some(to) = spare(map, &targets, &usage, group, goal[at]) {
+            goal[at] = to;
+            format!("repair {name}: {} takes over from {from}, which is down", map.name_of(to))
+        } else if let Some(fewer) = fewer_voters(map, group, &dead, &targets) {
+            goal = fewer;
+            format!("repair {name}: it has {} voters without {from}, which is down", goal.len())
+        } else {
             without_room.push(group);
             continue;
         };
-        let from = std::mem::replace(&mut goal[at], to);
         if group == META {
             goal.sort_unstable();
         }
-        let (name, from, to) = (group_name(group), map.name_of(from), map.name_of(to));
-        let mut draft = Draft::new(map, format!("repair {name}: {to} takes over from {from}, which is down"));
+        let mut draft = Draft::new(map, summary);
         draft.edit(Edit::Move(group.0, goal));
         if check_majorities(&draft, survey).is_ok() {
             return Ok(draft);
         }
     }
-    match without_room.is_empty() {
-        true => Ok(Draft::new(map, String::new())),
-        false => Err(Refusal::Invalid(format!(
-            "automatic repair finds no other healthy node with room for {}: add a node with `weir start --join`, or \
-             give the nodes more memory or disk",
-            group_list(&without_room)
-        ))),
+    let has_candidate = |group: &GroupId| targets.iter().any(|node| !map.goal(*group).contains(node));
+    let groups = group_list(&without_room);
+    if without_room.is_empty() {
+        Ok(Draft::new(map, String::new()))
+    } else if without_room.iter().any(has_candidate) {
+        Err(Refusal::Invalid(format!(
+            "automatic repair finds no other healthy node with room for {groups}: add a node with `weir start --join`, \
+             or give the nodes more memory or disk"
+        )))
+    } else {
+        Err(Refusal::Invalid(format!(
+            "automatic repair has no healthy spare node for {groups}: add one with `weir start --join`"
+        )))
     }
+}
+
+/// Three of `targets` for a meta group of five, unless the shards have five replicas too. They tolerate as many further
+/// failures as four of five do.
+fn fewer_voters(map: &ClusterMap, group: GroupId, dead: &Nodes, targets: &Nodes) -> Option<Vec<NodeId>> {
+    if group != META || map.goal(META).len() <= 3 || map.replication() > 3 {
+        return None;
+    }
+    let mut draft = Draft::new(map, String::new());
+    dead.iter()
+        .filter_map(|node| map.node(*node))
+        .for_each(|node| draft.set_state(node, NodeState::Draining));
+    let voters = goals(&draft.map, targets, &Usage::default(), Effort::Repair).remove(&META)?;
+    (voters.len() == 3 && voters.iter().all(|node| targets.contains(node))).then_some(voters)
 }
 
 #[cfg(test)]
@@ -155,6 +190,20 @@ mod tests {
     }
 
     #[test]
+    fn five_metadata_voters_without_a_spare_become_three() {
+        let mut map = cluster(&[""; 5], 3, 3);
+        settle(&mut map, &[(META, vec![1, 2, 3, 4, 5])].into());
+        assert_eq!(run(&mut map, &[2], 10), (4, Ok(())));
+        assert!(map.voters(META).len() == 3 && !map.holds(2, META));
+    }
+
+    #[test]
+    fn three_nodes_are_told_to_add_one() {
+        let (moves, result) = run(&mut cluster(&[""; 3], 3, 3), &[2], 1);
+        assert!(moves == 0 && result.unwrap_err().contains("no healthy spare node"));
+    }
+
+    #[test]
     fn nothing_moves_without_a_majority_or_while_any_member_reaches_the_node() {
         let mut map = cluster(&[""; 5], 3, 3);
         assert_eq!(run(&mut map, &[2, 3], 1), (0, Ok(())));
@@ -163,6 +212,20 @@ mod tests {
         assert!(
             repair(&map, &survey, &usage(&map, 1), &[2].into(), &[4, 5].into()).unwrap().edits.is_empty()
         );
+    }
+
+    #[test]
+    fn a_move_that_cannot_advance_holds_up_no_other_repair() {
+        let mut map = cluster(&[""; 6], 3, 2);
+        settle(&mut map, &[(GroupId(2), vec![1, 3, 5])].into());
+        map.edit(Edit::Move(1, vec![4, 2, 3]));
+        let is_next = |dead: &[NodeId], fit: &[NodeId]| {
+            repairable(&map, &dead.iter().copied().collect(), &fit.iter().copied().collect())
+                .contains(&GroupId(2))
+        };
+        assert!(!is_next(&[1], &[2, 3, 4, 5, 6]));
+        assert!(is_next(&[1, 2], &[3, 4, 5, 6]), "the moving shard has no majority");
+        assert!(is_next(&[1], &[2, 3, 5, 6]), "the destination is sick");
     }
 
     #[test]

@@ -20,7 +20,7 @@ const WHOLE: u128 = 1 << 40;
 const UNKNOWN_LIMIT_BYTES: u64 = 1 << 40;
 /// The constant part of a weight, as a percentage of the mean of the other parts.
 const REPLICA_PERCENT: u64 = 25;
-/// The mean part for commands, as such a percentage. It counts from this many commands in the cluster.
+/// The mean part for commands, as such a percentage. With fewer commands than this in the cluster, it is less.
 const TRAFFIC_PERCENT: u64 = 25;
 const BUSY_COMMANDS_PER_MINUTE: u64 = 60_000;
 /// A new balance is worth its moves if it changes some node's load by this percentage of the mean load.
@@ -78,12 +78,12 @@ impl<'a> Loads<'a> {
         let all = sizes.values().fold(Size::ZERO, |sum, size| sum + size.future);
         let weight_of_all = nodes.values().map(|node| fraction(all, node.limit)).min().unwrap_or(0);
         let replica_weight = (weight_of_all / map.shards.len().max(1) as u64 * REPLICA_PERCENT / 100).max(1);
-        let commands: u64 = usage.commands.values().sum();
+        let commands = usage.commands.values().sum::<u64>().max(BUSY_COMMANDS_PER_MINUTE);
         let traffic_weight = |shard: &ShardEntry| {
             let (all, own) = (weight_of_all / 100 * TRAFFIC_PERCENT, usage.future_commands(shard, map));
             (shard.id.group(), (u128::from(all) * u128::from(own) / u128::from(commands)) as u64)
         };
-        let busy = map.shards.iter().filter(|_| commands >= BUSY_COMMANDS_PER_MINUTE);
+        let busy = map.shards.iter().filter(|_| !usage.commands.is_empty());
         Loads { map, sizes, replica_weight, traffic_weights: busy.map(traffic_weight).collect(), nodes }
     }
 

@@ -167,6 +167,6 @@ fn headroom_bytes(resources: &Resources, memory_bytes: u64, disk_bytes: u64) -> 
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let memory = resources
         .memory_limit_bytes
-        .map_or(i64::MAX, |limit| signed(limit) - signed(resources.pinned_bytes() + memory_bytes));
+        .map_or(i64::MAX, |limit| signed(limit) - signed(resources.fixed_bytes() + memory_bytes));
     memory.min(signed(resources.disk_free_bytes) - signed(disk_bytes))
 }

@@ -5,7 +5,7 @@ use super::survey::Survey;
 use crate::groups::lasting;
 use crate::placement::zone_warnings;
 use std::collections::BTreeMap;
-use weir_admin::{GroupStatus, NodeState, NodeStatus, Status, Warning};
+use weir_admin::{GroupStatus, NodeState, NodeStatus, Status, Warning, advised_shards};
 use weir_cluster::ShardId;
 use weir_cluster::ids::META;
 use weir_cluster::level::{Feature, Level};
@@ -207,8 +207,14 @@ impl List<'_> {
         let idle = node.replicas == 0 && status.nodes.iter().any(|other| other.replicas > 1);
         match node.state {
             NodeState::Active if node.up && idle && status.operations.is_empty() => {
-                let grow =
-                    if status.replication == 1 && status.nodes.len() >= 3 { " --replicas 3" } else { "" };
+                let (shards, nodes) = (status.shards.len(), status.active_nodes());
+                let grow = if status.replication == 1 && status.nodes.len() >= 3 {
+                    " --replicas 3"
+                } else if advised_shards(shards, nodes, status.replication) > shards {
+                    " --shards auto"
+                } else {
+                    ""
+                };
                 self.add("idle-node", format!("{name} holds no replicas: run `weir rebalance{grow}`"));
             }
             NodeState::Drained if node.up => {

@@ -100,7 +100,7 @@ struct Inner {
     pacing: Arc<Pacing>,
     elector: Arc<Elector>,
     last_tick: LastTick,
-    copy_rate: Arc<std::sync::OnceLock<crate::replication::throttle::CopyRate>>,
+    copy_limit: Arc<crate::replication::throttle::CopyLimit>,
     /// The last term in which this replica began to transfer its leadership.
     resigned_term: AtomicU64,
     tasks: Mutex<Vec<TaskHandle>>,
@@ -306,7 +306,12 @@ impl Group {
     /// Limits how fast a follower gets the group's existing data. `rate` returns its current limit in bytes per second, or
     /// 0 for none. Only the first call has an effect.
     pub fn limit_copies(&self, rate: impl Fn(NodeId) -> u64 + Send + Sync + 'static) {
-        let _ = self.0.copy_rate.set(Box::new(rate));
+        let _ = self.0.copy_limit.rate.set(Box::new(rate));
+    }
+
+    /// Whether a copy is making progress under the limit of [`Group::limit_copies`].
+    pub fn is_copying_at_limit(&self) -> bool {
+        self.0.copy_limit.is_in_use()
     }
 
     /// The index up to which the state machine has applied the log.

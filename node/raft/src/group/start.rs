@@ -147,9 +147,9 @@ impl Group {
         let reversions = Arc::new(Reversions::new(id, log.may_lose_tail()));
         let pins = Arc::new(LogPins::default());
         let late_acks = Arc::new(LateAcks::default());
-        let copy_rate = Arc::new(std::sync::OnceLock::new());
+        let copy_limit = Arc::<crate::replication::throttle::CopyLimit>::default();
         let network = Network {
-            copy_rate: copy_rate.clone(),
+            copy_limit: copy_limit.clone(),
             late_acks: late_acks.clone(),
             pins: pins.clone(),
             peers: peers.clone(),
@@ -275,7 +275,7 @@ impl Group {
             pacing,
             elector,
             last_tick,
-            copy_rate,
+            copy_limit,
             resigned_term: AtomicU64::new(0),
             tasks: Mutex::new(tasks),
         })))

@@ -1,6 +1,6 @@
 //! Implements openraft's network traits on top of [`Peers`].
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,7 +34,7 @@ use crate::replication::pacing::Pacing;
 use crate::replication::pins::{LogPin, LogPins, Replies};
 use crate::replication::reversion::Reversions;
 use crate::replication::snapshot_sender;
-use crate::replication::throttle::{CopyRate, Throttle};
+use crate::replication::throttle::{CopyLimit, Throttle};
 use crate::snapshot::file::{Snapshot, SnapshotData};
 use crate::transport::grpc::method;
 use crate::transport::latency::{Path, within};
@@ -59,7 +59,7 @@ pub(crate) struct Network {
     pub(crate) pacing: Arc<Pacing>,
     pub(crate) pins: Arc<LogPins>,
     pub(crate) late_acks: Arc<LateAcks>,
-    pub(crate) copy_rate: Arc<OnceLock<CopyRate>>,
+    pub(crate) copy_limit: Arc<CopyLimit>,
 }
 
 impl Network {
@@ -76,7 +76,7 @@ impl Network {
             pacing: self.pacing.clone(),
             late_acks: self.late_acks.clone(),
             pin: (!beats).then(|| LogPin::new(self.pins.clone(), to)),
-            throttle: Throttle::new(to, self.copy_rate.clone()),
+            throttle: Throttle::new(to, self.copy_limit.clone()),
             beat_stream: None,
         }
     }

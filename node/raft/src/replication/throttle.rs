@@ -18,13 +18,28 @@ use crate::protocol::wire;
 /// At a lower rate, the pause after one piece would count as a stall.
 const RATE_MIN: u64 = 64 << 10;
 
-/// Returns the current limit for a follower in bytes per second, or 0 for none.
-pub(crate) type CopyRate = Box<dyn Fn(NodeId) -> u64 + Send + Sync>;
+/// A copy that has sent nothing for this long is no longer waiting for the limit.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
+
+/// The limit of a group.
+#[derive(Default)]
+pub(crate) struct CopyLimit {
+    /// Returns the current limit for a follower in bytes per second, or 0 for none.
+    pub(crate) rate: OnceLock<Box<dyn Fn(NodeId) -> u64 + Send + Sync>>,
+    /// The latest `free_at` of its links.
+    busy_until: Mutex<Option<Instant>>,
+}
+
+impl CopyLimit {
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.busy_until.lock().is_some_and(|until| Instant::now() < until + IDLE_AFTER)
+    }
+}
 
 /// The limit of one link.
 pub(crate) struct Throttle {
     to: NodeId,
-    rate: Arc<OnceLock<CopyRate>>,
+    limit: Arc<CopyLimit>,
     /// When the bytes sent so far are paid for.
     free_at: Mutex<Instant>,
     /// The last entry that is limited.
@@ -32,17 +47,19 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    pub(crate) fn new(to: NodeId, rate: Arc<OnceLock<CopyRate>>) -> Arc<Throttle> {
-        Arc::new(Throttle { to, rate, free_at: Mutex::new(Instant::now()), history_end: OnceLock::new() })
+    pub(crate) fn new(to: NodeId, limit: Arc<CopyLimit>) -> Arc<Throttle> {
+        Arc::new(Throttle { to, limit, free_at: Mutex::new(Instant::now()), history_end: OnceLock::new() })
     }
 
     /// Returns when `bytes` may be sent, or `None` if there is no limit.
     pub(crate) fn reserve(&self, bytes: u64) -> Option<Instant> {
-        let rate = self.rate.get().map(|rate| rate(self.to)).filter(|rate| *rate > 0)?.max(RATE_MIN);
+        let rate = self.limit.rate.get().map(|rate| rate(self.to)).filter(|rate| *rate > 0)?.max(RATE_MIN);
         mark!("a copy is throttled");
         let mut free_at = self.free_at.lock();
         let due = Instant::now().max(*free_at);
         *free_at = due + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        let mut busy_until = self.limit.busy_until.lock();
+        *busy_until = Some(*free_at).max(*busy_until);
         Some(due)
     }
 

@@ -28,6 +28,7 @@ pub(crate) fn reporter(node: &Node) -> Reporter<'_> {
     let resources = Resources {
         data_bytes,
         evictable_bytes: data_bytes.saturating_sub(node.shards.pinned_bytes()),
+        sealable_bytes: node.shards.sealable_bytes(),
         cold_bytes: node.shards.cold_bytes(),
         block_file_bytes: blocks.clone().map(|stats| stats.file_bytes).sum(),
         damaged_block_files: blocks.map(|stats| stats.damaged_files).sum(),

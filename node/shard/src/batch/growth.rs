@@ -94,7 +94,11 @@ impl GrowthInFlight {
 /// Whether a command needs this check. Scripts were checked while they ran. A load repeats writes that its
 /// source has accepted, and is checked per step.
 fn is_checked(one: &Submission) -> bool {
-    one.command.cost().amplifies() && !one.command.is_script() && !matches!(one.command, Command::Transfer(_))
+    let command = &one.command;
+    !command.is_append()
+        && command.cost().amplifies()
+        && !command.is_script()
+        && !matches!(command, Command::Transfer(_))
 }
 
 pub(super) fn refuse(core: &Core, one: Submission, shortage: Shortage) {

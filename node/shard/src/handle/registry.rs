@@ -48,6 +48,12 @@ impl Shards {
         self.all().iter().map(|s| s.machine(|m| m.stats().memory_bytes)).sum::<u64>() + self.1.cached_bytes()
     }
 
+    /// The part of [`Shards::pinned_bytes`] that sealing would free when needed. A standby seals nothing.
+    pub fn sealable_bytes(&self) -> u64 {
+        let is_standby = self.all().iter().any(|shard| shard.machine(Machine::is_read_only));
+        if is_standby { 0 } else { self.1.sealable_bytes() }
+    }
+
     /// The part of [`Shards::data_bytes`] that cannot be evicted.
     pub fn pinned_bytes(&self) -> u64 {
         let pinned_bytes = |shard: &ShardHandle| {

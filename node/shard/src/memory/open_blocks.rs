@@ -8,6 +8,8 @@ use weir_env::thresholds::shrunk;
 const FLOOR_DIVISOR: u64 = 32;
 /// A shard does not look for idle streams to free less than this.
 const EXCESS_BYTES_MIN: u64 = 16 << 10;
+/// A shard with less than the node's average divided by this number seals nothing, because that would bring no relief.
+const MINOR_DIVISOR: u64 = 4;
 
 /// What apply, the sealing task and the batcher tell each other.
 #[derive(Default)]
@@ -44,10 +46,12 @@ impl OpenBlocks {
         maxmemory / FLOOR_DIVISOR
     }
 
-    /// The share of a shard with `own_bytes`. If all leaders seal theirs, three quarters of the limit remain in use.
-    pub(crate) fn excess(self, own_bytes: u64) -> Option<Excess> {
+    /// The share of a shard with `own_bytes`, among `replicas` with open blocks. If all leaders seal theirs, three quarters
+    /// of the limit remain in use.
+    pub(crate) fn excess(self, own_bytes: u64, replicas: u64) -> Option<Excess> {
         let OpenBlocks { bytes, bytes_max } = self;
-        let surplus = (bytes > bytes_max).then(|| bytes - bytes_max / 4 * 3)?;
+        let is_due = bytes > bytes_max && own_bytes * replicas * MINOR_DIVISOR >= bytes;
+        let surplus = is_due.then(|| bytes - bytes_max / 4 * 3)?;
         let share = (u128::from(own_bytes) * u128::from(surplus) / u128::from(bytes)) as u64;
         let is_urgent = bytes > bytes_max + bytes_max / 4;
         (share >= shrunk(EXCESS_BYTES_MIN)).then_some(Excess { bytes: share, is_urgent })
@@ -62,7 +66,7 @@ mod tests {
 
     fn excess(other_mib: u64, open_mib: u64, own_bytes: u64) -> Option<(u64, bool)> {
         let node = OpenBlocks::within(64 * MIB, (other_mib + open_mib) * MIB, open_mib * MIB);
-        node.excess(own_bytes).map(|excess| (excess.bytes / MIB, excess.is_urgent))
+        node.excess(own_bytes, 4).map(|excess| (excess.bytes / MIB, excess.is_urgent))
     }
 
     #[test]
@@ -71,6 +75,11 @@ mod tests {
         assert_eq!(excess(0, 36, 36 * MIB), Some((12, false)));
         assert_eq!(excess(0, 48, 12 * MIB), Some((6, true)));
         assert_eq!(excess(48, 10, 10 * MIB), Some((4, false)));
+    }
+
+    #[test]
+    fn a_shard_does_not_pay_for_the_blocks_of_others() {
+        assert_eq!(excess(0, 48, MIB), None);
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::memory::REPLY_BYTES_MIN;
 use crate::memory::backlog::Reserve;
 use crate::memory::blocked::BlockedClients;
 use crate::memory::budget::{NodeBookkeeping, NodeMemory};
-use crate::memory::open_blocks::OpenBlocks;
+use crate::memory::open_blocks::{Excess, OpenBlocks};
 use crate::memory::prefetches::Prefetches;
 
 /// The amount of memory to assume if the system does not report it.
@@ -53,6 +53,8 @@ pub(crate) struct Shared {
     sealed_bytes: AtomicU64,
     /// The part of `pinned_bytes` that sealing could free.
     open_bytes: AtomicU64,
+    /// The replicas that have a part of `open_bytes`.
+    open_replicas: AtomicU64,
     /// The part of `sealed_bytes` in replicas that cannot write block files.
     unwritable_bytes: AtomicU64,
     cached_bytes: AtomicU64,
@@ -83,6 +85,7 @@ impl Default for Shared {
             pinned_bytes: 0.into(),
             sealed_bytes: 0.into(),
             open_bytes: 0.into(),
+            open_replicas: 0.into(),
             unwritable_bytes: 0.into(),
             cached_bytes: 0.into(),
             pools: Mutex::default(),
@@ -242,15 +245,25 @@ impl StreamCache {
         }
     }
 
-    /// The node's open blocks and their limit, which equals the cache's without `maxmemory`. `follower_bytes`
-    /// returns how much less room a follower has.
-    pub(crate) fn open_blocks(&self, follower_bytes: impl FnOnce() -> u64) -> OpenBlocks {
+    /// How much a shard should seal of its `own_bytes` in open blocks. Without `maxmemory`, the node's limit for them
+    /// equals the cache's. `follower_bytes` returns how much less room a follower has.
+    pub(crate) fn open_excess(&self, own_bytes: u64, follower_bytes: impl FnOnce() -> u64) -> Option<Excess> {
         let bytes = self.0.open_bytes.load(Relaxed);
-        match self.maxmemory() {
+        let node = match self.maxmemory() {
             None => OpenBlocks { bytes, bytes_max: self.budget_bytes() },
-            Some(max) if bytes <= OpenBlocks::floor_bytes(max) => OpenBlocks { bytes, bytes_max: bytes },
+            Some(max) if bytes <= OpenBlocks::floor_bytes(max) => return None,
             Some(max) => OpenBlocks::within(max, self.pinned_bytes() + follower_bytes(), bytes),
-        }
+        };
+        node.excess(own_bytes, self.0.open_replicas.load(Relaxed))
+    }
+
+    /// The pinned memory that leaders would free by sealing, if other data needed it.
+    pub fn sealable_bytes(&self) -> u64 {
+        let can_seal =
+            self.0.node.as_ref().is_some_and(|(_, topology)| topology.map().level().has(Feature::Level10));
+        let floor_bytes =
+            self.maxmemory().filter(|_| can_seal && self.is_enabled()).map(OpenBlocks::floor_bytes);
+        floor_bytes.map_or(0, |floor_bytes| self.0.open_bytes.load(Relaxed).saturating_sub(floor_bytes))
     }
 
     /// The memory for sealed blocks and cached payloads: three quarters of what the other data leaves of `maxmemory`,
@@ -327,6 +340,9 @@ impl StreamCache {
         }
         self.0.sealed_bytes.fetch_add(after.sealed_bytes.wrapping_sub(before.sealed_bytes), Relaxed);
         self.0.open_bytes.fetch_add(after.open_bytes.wrapping_sub(before.open_bytes), Relaxed);
+        self.0
+            .open_replicas
+            .fetch_add(after.open_bytes.min(1).wrapping_sub(before.open_bytes.min(1)), Relaxed);
         if self.cached_bytes() > self.capacity() + EXTENT_BYTES || self.needs_eviction() {
             self.0.over_budget.notify_waiters();
         }

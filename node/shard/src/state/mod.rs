@@ -234,7 +234,7 @@ impl Core {
 
     /// How much of its `open_bytes` this shard should seal.
     pub(crate) fn open_excess(&self, open_bytes: u64) -> Option<Excess> {
-        self.payloads.cache.open_blocks(|| self.follower_excess_bytes()).excess(open_bytes)
+        self.payloads.cache.open_excess(open_bytes, || self.follower_excess_bytes())
     }
 
     /// Whether writes that add data get OOM if the shard has this state.

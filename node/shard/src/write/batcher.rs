@@ -180,7 +180,13 @@ impl Batcher {
     /// Adds the next command that seals idle streams. Waiting for it slows writes down before they would get OOM.
     async fn take_seal(&mut self) {
         let mut seal = self.seals.try_recv().ok();
-        if seal.is_none() && self.core.sealing.is_behind.load(Relaxed) {
+        let Carried { gathered, held, .. } = &self.carried;
+        let is_seal = |one: &Submission| matches!(one.command.inner(), weir_stream::Command::Seal(_));
+        // The next one is sent only after the previous one has been applied.
+        if seal.is_none()
+            && self.core.sealing.is_behind.load(Relaxed)
+            && !gathered.iter().chain(&held.waiting).chain(held.freed()).any(is_seal)
+        {
             seal = timeout!(SEAL_WAIT, self.seals.recv()).await.ok().flatten();
         }
         seal.into_iter().for_each(|seal| self.take(seal));

@@ -26,10 +26,32 @@ fn the_least_recently_written_streams_are_sealed_first() {
         add(&mut shard, stream, number);
     }
     shard.run(xadd("tiny", "1-1", "f v"));
-    let seal = plan(&shard, 1000);
+    let seal = plan(&shard, 600);
     assert_eq!(Vec::from_iter(seal.keys().cloned()), words("b c"));
     assert_eq!((seal.format(), shard.run(seal).as_str()), (Format::Level10, "2"));
     assert_eq!(Vec::from_iter(plan(&shard, u64::MAX).keys().cloned()), words("a"));
+}
+
+#[test]
+fn a_block_that_is_larger_than_the_excess_is_sealed_too() {
+    let mut shard = Shard::new();
+    shard.run(xadd("large", "1-1", &format!("v {}", "x".repeat(100_000))));
+    add(&mut shard, "small", 1);
+    assert_eq!(Vec::from_iter(plan(&shard, 1000).keys().cloned()), words("large"));
+}
+
+#[test]
+fn a_merge_leaves_another_stream_of_the_same_version_alone() {
+    let [(seal, _), (_, mut shard)] = ["a", "b"].map(|letter| {
+        let mut shard = Shard::new();
+        shard.run(xadd("s", "1-1", &format!("v {}", letter.repeat(300))));
+        shard.run(plan(&shard, u64::MAX));
+        shard.run(xadd("s", "2-1", &format!("v {}", letter.repeat(300))));
+        (plan(&shard, u64::MAX), shard)
+    });
+    let entries = shard.ask(whole("s"));
+    shard.run(seal);
+    assert_eq!(shard.ask(whole("s")), entries);
 }
 
 #[test]
@@ -66,6 +88,26 @@ fn a_merge_is_skipped_if_the_entries_have_changed_and_made_up_for_later() {
     add(&mut shard, "s", 3);
     shard.run(plan(&shard, u64::MAX));
     assert_eq!(blocks(&shard, "s"), "1");
+}
+
+#[test]
+fn a_dump_has_the_same_contents_whatever_the_blocks() {
+    let payload = |shard: &Shard| match shard.machine.query_as_logged(0, &Query::Dump { key: key("s") }) {
+        Reply::Dump(dump) => dump.payload(),
+        other => panic!("{other:?}"),
+    };
+    let (mut sealed, mut plain, mut other) = (Shard::new(), Shard::new(), Shard::new());
+    add(&mut sealed, "s", 1);
+    sealed.run(plan(&sealed, u64::MAX));
+    add(&mut plain, "s", 1);
+    other.run(xadd("s", "1-1", &format!("v {}", "002".repeat(100))));
+    for shard in [&mut sealed, &mut plain, &mut other] {
+        add(shard, "s", 2);
+    }
+    assert_ne!(payload(&sealed), payload(&plain));
+    let contents = |shard| dump::contents(&payload(shard)).unwrap();
+    assert_eq!(contents(&sealed), contents(&plain));
+    assert_ne!(contents(&other), contents(&plain));
 }
 
 #[test]

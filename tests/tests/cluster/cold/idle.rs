@@ -18,8 +18,14 @@ async fn small_streams_outgrow_memory_and_survive_a_replacement() -> Result<()> 
         }
     }
     assert!(metric(&cluster, 0, "weir_data_pinned_bytes", &[]).await < Some(2.0 * MIB as f64));
-    let info = ask(&mut client, "XINFO STREAM s0").await;
-    assert!(["radix-tree-keys, 1,", "radix-tree-keys, 2,"].iter().any(|few| info.contains(few)), "{info}");
+    // A merge is skipped if an append overtakes it, so single streams may have more blocks.
+    let mut blocks = 0;
+    for key in &keys[..100] {
+        let info = ask(&mut client, &format!("XINFO STREAM {key}")).await;
+        blocks +=
+            info.split(", ").skip_while(|word| *word != "radix-tree-keys").nth(1).unwrap().parse::<u64>()?;
+    }
+    assert!(blocks < 400, "100 streams of 5 entries have {blocks} blocks");
 
     cluster.kill(2).await?;
     cluster.wipe(2)?;

@@ -1,6 +1,7 @@
 //! Every kind of state survives everything that copies data, or the carrier names what it leaves out.
 
 mod kinds;
+mod sealed;
 mod shortage;
 mod state;
 

@@ -43,7 +43,7 @@ pub(super) const CHECKS: &[Check<Cluster>] = &[
     check("few-shards", "Too few shards to use the room of all nodes", few_shards),
     check("uneven-leaders", "Some nodes lead more shards than others", uneven_leaders),
     check("uneven-shards", "One shard holds much more data than the others", uneven_shards),
-    check("hot-shard", "One shard gets most of the commands", hot_shard),
+    check("hot-shard", "One shard gets far more commands than the others", hot_shard),
     check("one-hash-tag", "Nearly all streams are in one shard", one_hash_tag),
     check("unbounded-streams", "Many small streams are never trimmed", unbounded_streams),
 ];

@@ -1,4 +1,4 @@
-//! Finds a shard that gets most of the commands, and what to move out of it.
+//! Finds a shard that gets far more commands than the others, and what to move out of it.
 
 use super::Verdict;
 use crate::doctor::facts::{Cluster, Context};

@@ -67,6 +67,7 @@ fn excess_bytes(core: &Core) -> Option<u64> {
             && core.node.level().has(Feature::Level10)
             && core.payloads.can_evict()
             && !core.node.space_low()
+            && !core.lock().machine.is_read_only()
     });
     core.sealing.is_behind.store(excess.is_some_and(|excess| excess.is_urgent), Relaxed);
     Some(excess?.bytes)

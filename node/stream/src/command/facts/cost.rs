@@ -34,6 +34,12 @@ impl Command {
         });
         total
     }
+
+    /// Whether this is a single XADD, which stores only its arguments. Much cheaper than [`Command::cost`].
+    #[doc(hidden)]
+    pub fn is_append(&self) -> bool {
+        matches!(self.inner(), Command::Xadd(_))
+    }
 }
 
 impl Transfer {

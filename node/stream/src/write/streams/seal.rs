@@ -27,7 +27,7 @@ const SMALL_DIVISOR: u64 = 4;
 pub struct IdleStreams(VecDeque<(Database, Key)>);
 
 impl Machine {
-    /// The least recently written streams whose open blocks add up to at most `bytes`. Visits many keys: use a clone.
+    /// The least recently written streams whose open blocks just reach `bytes`. Visits many keys: use a clone.
     #[doc(hidden)]
     pub fn idle_streams(&self, mut bytes: u64) -> IdleStreams {
         let mut open = Vec::new();
@@ -39,9 +39,9 @@ impl Machine {
         }
         open.sort_by_key(|(version, ..)| *version);
         open.retain(|(_, open_bytes, ..)| {
-            let fits = *open_bytes <= bytes;
+            let is_needed = bytes > 0;
             bytes = bytes.saturating_sub(*open_bytes);
-            fits
+            is_needed
         });
         open.sort_by_key(|(_, _, database, _)| *database);
         let name = |(_, _, database, item): (_, _, _, &Item)| (database, Key::copy_from_slice(item.key()));
@@ -79,9 +79,12 @@ impl Machine {
             let awaits_restore = self.awaits_restore(stream);
             self.keyspace.change_stream(key, |stream| {
                 let entries = &mut stream.entries;
+                let open = merge.and_then(|_| entries.open.clone());
                 entries.seal();
                 let merged = merge.and_then(|one| replacement(entries, one.first, one.last, &one.dense));
-                if let Some((first, last, dense)) = merged {
+                if let Some((first, last, dense)) = merged
+                    && open.is_some_and(|open| ends_with(&dense, &open))
+                {
                     entries.replace_blocks(first, last, dense);
                 }
             });
@@ -92,6 +95,12 @@ impl Machine {
         }
         int(sealed)
     }
+}
+
+/// Whether the last entries of `dense` are those of `open`. After SWAPDB, another stream can have the key and the version.
+fn ends_with(dense: &[Block], open: &Block) -> bool {
+    let tail = dense.iter().flat_map(Block::iter).skip_while(|entry| Some(entry.id) < open.first_live());
+    tail.zip(open.iter()).all(|(merged, own)| merged.strings().eq(own.strings()))
 }
 
 /// Returns `None` if a merge would save no block, or a block is unreadable.
