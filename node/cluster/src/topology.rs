@@ -51,6 +51,9 @@ pub struct MemoryReport {
     pub reserve_bytes: u64,
     /// The running replicas.
     pub replicas: BTreeMap<ShardId, ReplicaMemory>,
+    /// The part of their memory that leaders would free by sealing. It is sent in a later part of the announcement.
+    #[serde(skip)]
+    pub sealable_bytes: u64,
 }
 
 /// The pinned memory of one replica.
@@ -207,6 +210,23 @@ impl View {
     #[doc(hidden)]
     pub fn peers_memory(&self) -> impl Iterator<Item = (NodeId, &MemoryReport)> {
         self.memory.iter().filter(|(node, _)| **node != self.me).map(|(node, report)| (*node, &**report))
+    }
+
+    /// The pinned memory that `node` has yet to receive for the replicas that are moving to it.
+    #[doc(hidden)]
+    pub fn arriving_bytes(&self, node: NodeId) -> u64 {
+        let held = |node: NodeId, shard: ShardId| {
+            let replica = self.memory.get(&node).and_then(|report| report.replicas.get(&shard));
+            replica.map_or(0, |replica| replica.data_bytes + replica.bookkeeping_bytes)
+        };
+        let moving = self.map.shards.iter().filter(|shard| self.map.moving(shard.id.group()).is_some());
+        let arriving =
+            moving.filter(|shard| !shard.replicas.contains(&node) && self.map.holds(node, shard.id.group()));
+        let missing = |shard: ShardId| {
+            self.live_leader(shard)
+                .map_or(0, |leader| held(leader.number, shard).saturating_sub(held(node, shard)))
+        };
+        arriving.map(|shard| missing(shard.id)).sum()
     }
 
     /// The replica ports of `node`, if it has announced any and the format level allows them.

@@ -121,10 +121,22 @@ pub(crate) fn node_changes(before: &ClusterMap, after: &ClusterMap, usage: &Usag
     };
     let change = |node: &NodeEntry| {
         let limits = usage.nodes.get(&node.number).copied().unwrap_or_default();
+        let (mut old, mut new) = (holdings(&present, node.number), holdings(&future, node.number));
+        // As in the warnings, the open blocks that stay on the node make room.
+        let sealable_bytes = limits.resources.map_or(0, |own| own.sealable_bytes).min(old.memory_bytes);
+        let stays = |shard: &&ShardEntry| {
+            shard.replicas.contains(&node.number) && after.goal(shard.id.group()).contains(&node.number)
+        };
+        let staying_bytes: u64 =
+            before.shards.iter().filter(stays).map(|shard| usage.size(&shard.slots).memory_bytes).sum();
+        let kept_bytes = u128::from(staying_bytes.min(new.memory_bytes));
+        new.memory_bytes -=
+            (kept_bytes * u128::from(sealable_bytes) / u128::from(old.memory_bytes.max(1))) as u64;
+        old.memory_bytes -= sealable_bytes;
         NodeChange {
             node: node.name.clone(),
-            before: holdings(&present, node.number),
-            after: holdings(&future, node.number),
+            before: old,
+            after: new,
             memory_limit_bytes: limits.memory_limit_bytes(),
             disk_capacity_bytes: limits.disk_capacity_bytes(),
         }

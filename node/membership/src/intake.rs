@@ -10,8 +10,16 @@ use weir_store::GroupId;
 /// A replica loses its turn when its leader has not asked about it for this long.
 const LEASE: Duration = Duration::from_secs(2);
 
+/// A new replica waits this long at most for idle streams to be sealed, because their leaders may be unable to seal.
+const SEALING_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Leaders may leave `maxmemory` divided by this number unsealed.
+const UNSEALED_DIVISOR: u64 = 32;
+
 #[derive(Default)]
-pub(crate) struct Intake(Mutex<Option<Turn>>);
+pub(crate) struct Intake {
+    turn: Mutex<Option<Turn>>,
+    lacks_room_since: Mutex<Option<Instant>>,
+}
 
 struct Turn {
     group: GroupId,
@@ -37,10 +45,25 @@ impl Intake {
         let applied = |other| context.groups.get(other).map(|group| group.applied().get());
         if !wait.is_zero() {
             self.renew(id, Instant::now());
+        } else if self.awaits_sealing(context) {
+            return Err(Refusal::Unavailable("the node is making room for the replica".to_owned()));
         } else if !self.claim(id, index, Instant::now(), applied) {
             return Err(Refusal::Unavailable("the node is receiving another replica".to_owned()));
         }
         Ok(timeout!(wait, group.applied().reached(index)).await.is_ok())
+    }
+
+    /// Whether the replicas that are moving here would exceed `maxmemory` until more idle streams have been sealed.
+    fn awaits_sealing(&self, context: &Context) -> bool {
+        let (view, now) = (context.topology.view(), Instant::now());
+        let lacks_room = view.own_memory().is_some_and(|own| {
+            let held: u64 = own.replicas.values().map(|one| one.data_bytes + one.bookkeeping_bytes).sum();
+            own.sealable_bytes > own.maxmemory / UNSEALED_DIVISOR
+                && held + view.arriving_bytes(view.me) > own.maxmemory
+        });
+        let mut since = self.lacks_room_since.lock();
+        *since = lacks_room.then(|| since.unwrap_or(now));
+        since.is_some_and(|since| now < since + SEALING_WAIT_MAX)
     }
 
     fn claim(
@@ -50,7 +73,7 @@ impl Intake {
         now: Instant,
         applied: impl Fn(GroupId) -> Option<u64>,
     ) -> bool {
-        let mut turn = self.0.lock();
+        let mut turn = self.turn.lock();
         let taken = turn.as_ref().is_some_and(|turn| {
             turn.group != group
                 && now < turn.renewed + LEASE
@@ -63,7 +86,7 @@ impl Intake {
     }
 
     fn renew(&self, group: GroupId, now: Instant) {
-        if let Some(turn) = self.0.lock().as_mut().filter(|turn| turn.group == group) {
+        if let Some(turn) = self.turn.lock().as_mut().filter(|turn| turn.group == group) {
             turn.renewed = now;
         }
     }

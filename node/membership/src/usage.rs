@@ -98,12 +98,7 @@ impl Usage {
     /// The same usage with less room on each node, so that a node that gets a replica can still take writes.
     pub(crate) fn with_margin(&self) -> Usage {
         let mut usage = self.clone();
-        for node in usage.nodes.values_mut().filter_map(|node| node.resources.as_mut()) {
-            node.memory_limit_bytes = node.memory_limit_bytes.map(|limit| limit - limit / MARGIN_DIVISOR);
-            // Writing a snapshot takes as much space again.
-            node.disk_free_bytes =
-                node.disk_free_bytes.saturating_sub(node.disk_capacity_bytes / MARGIN_DIVISOR) / 2;
-        }
+        usage.nodes.values_mut().for_each(|node| node.resources = node.resources.map(with_margin));
         usage
     }
 
@@ -136,6 +131,16 @@ impl Usage {
                 / u128::from(node.cold_bytes)) as u64
         };
         measured.map(estimate).max().unwrap_or(bytes)
+    }
+}
+
+/// The resources that automatic repair may use.
+pub(crate) fn with_margin(node: Resources) -> Resources {
+    Resources {
+        memory_limit_bytes: node.memory_limit_bytes.map(|limit| limit - limit / MARGIN_DIVISOR),
+        // Writing a snapshot takes as much space again.
+        disk_free_bytes: node.disk_free_bytes.saturating_sub(node.disk_capacity_bytes / MARGIN_DIVISOR) / 2,
+        ..node
     }
 }
 

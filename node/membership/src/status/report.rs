@@ -33,6 +33,8 @@ pub struct Vitals {
     pub replicas_max: Option<usize>,
     /// The slot migration that it is running, as the leader of the source.
     pub migration: Option<MigrationProgress>,
+    /// Whether `auto-repair-delay-ms` is set.
+    pub repairs: bool,
     /// Why automatic repair stands still, if it leads the metadata group.
     pub repair_obstacle: Option<String>,
     /// The commands that it has received recently, by shard.

@@ -103,6 +103,7 @@ fn node(survey: &Survey, entry: &NodeEntry, shards: &[GroupStatus]) -> NodeStatu
     let takeover_memory = takeover_bytes(survey, entry, shards, memory);
     let takeover_bytes =
         takeover_bytes(survey, entry, shards, |shard| memory(shard) + shard.disk_bytes.unwrap_or(0));
+    let repairs = takeover_bytes > 0 && report.is_some_and(|report| report.vitals.repairs);
     let address = |port: u16| authority(entry.host.trim_matches(['[', ']']), port);
     NodeStatus {
         name: entry.name.clone(),
@@ -127,6 +128,7 @@ fn node(survey: &Survey, entry: &NodeEntry, shards: &[GroupStatus]) -> NodeStatu
         resources,
         takeover_bytes,
         headroom_bytes: resources
+            .map(|resources| if repairs { crate::usage::with_margin(resources) } else { resources })
             .map(|resources| headroom_bytes(&resources, takeover_memory, takeover_bytes)),
         no_lead: map.is_no_lead(number),
         safe_to_stop: report.is_some()

@@ -114,12 +114,14 @@ impl Message {
         let time = clock.and_then(StampClock::announce);
         let health =
             (topology.own_health_report(), topology.with_failures(|all| all.records(Instant::now())));
+        let sealable_bytes = view.own_memory().map_or(0, |report| report.sealable_bytes);
         let encoded =
-            postcard::to_allocvec(&(announcement, replicas, ports, usage, time, health)).and_then(|bytes| {
-                // The padding has a length, so that a later release can append further parts.
-                let padding = "\0".repeat(padded_bytes.saturating_sub(bytes.len()));
-                postcard::to_extend(&padding, bytes)
-            });
+            postcard::to_allocvec(&(announcement, replicas, ports, usage, time, health, sealable_bytes))
+                .and_then(|bytes| {
+                    // The padding has a length, so that a later release can append further parts.
+                    let padding = "\0".repeat(padded_bytes.saturating_sub(bytes.len()));
+                    postcard::to_extend(&padding, bytes)
+                });
         match encoded {
             Ok(bytes) => bytes.into(),
             Err(e) => unreachable!("plain data always encodes: {e}"),
@@ -139,8 +141,10 @@ impl Message {
         let (plain_ports, rest) = optional(rest)?;
         let (usage, rest) = optional::<Usage>(rest)?;
         let (time, rest) = optional::<Option<AnnouncedTime>>(rest)?;
-        let (health, _) = optional(rest)?;
-        let (usage, time) = (usage.unwrap_or_default(), time.flatten());
+        let (health, rest) = optional(rest)?;
+        let (sealable_bytes, _) = optional(rest)?;
+        let (mut usage, time) = (usage.unwrap_or_default(), time.flatten());
+        usage.memory.iter_mut().for_each(|report| report.sealable_bytes = sealable_bytes.unwrap_or(0));
         Ok(Message { announcement, replicas, replica_ports, plain_ports, usage, time, health })
     }
 

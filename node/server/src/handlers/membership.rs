@@ -53,6 +53,7 @@ pub(crate) fn reporter(node: &Node) -> Reporter<'_> {
             alarms: node.checksums.alarms().into_iter().map(|alarm| (alarm.shard, alarm.message)).collect(),
             replicas_max: Some(weir_config::descriptors::replicas_max(&node.config)),
             migration: migration_progress(node),
+            repairs: node.settings.auto_repair_delay_ms.get() != 0,
             repair_obstacle: node.membership.repair_obstacle(),
             traffic: node.traffic.by_shard(),
         },

@@ -83,6 +83,7 @@ impl Shards {
             maxmemory: self.1.maxmemory().unwrap_or(0),
             reserve_bytes: self.1.reserve_bytes(),
             replicas: self.all().iter().map(report).collect(),
+            sealable_bytes: self.1.sealable_bytes(),
         }
     }
 
@@ -92,9 +93,12 @@ impl Shards {
     #[doc(hidden)]
     pub fn fit_to_followers(&self, own: &MemoryReport, view: &View) {
         let limits = followers::limits(own, view);
+        self.1.expect(view.arriving_bytes(view.me));
         for shard in self.all() {
             let holders = limits.iter().filter(|(node, _)| view.map.holds(*node, shard.id().group()));
             *shard.0.core.node.follower_limits.lock() = holders.copied().collect();
+            let open_bytes = shard.0.core.payloads.stats.lock().open_bytes;
+            shard.0.core.request_sealing(open_bytes);
         }
     }
 

@@ -19,6 +19,8 @@ pub(crate) struct FollowerLimit {
     groups: u64,
     extra_data_bytes: i64,
     extra_bookkeeping_bytes: i64,
+    /// The part of its arriving replicas for which sealing will make room. It is left out of `extra_data_bytes`.
+    sealed_for_arrivals_bytes: i64,
     /// Only then does it stop writes. A node that is down or sick catches up later, and may then exceed its limit.
     is_healthy: bool,
 }
@@ -29,7 +31,8 @@ pub(crate) fn limits(own: &MemoryReport, view: &View) -> Vec<(NodeId, FollowerLi
     let arriving = Vec::from_iter(own.replicas.keys().copied().filter(arriving));
     let limit = |(node, report): (NodeId, MemoryReport)| {
         let is_healthy = view.reachable(node) && view.symptom(node).is_none();
-        Some((node, FollowerLimit::of(&report, own, &arriving, is_healthy)?))
+        let limit = FollowerLimit::of(&report, own, &arriving, is_healthy)?;
+        Some((node, limit.after_sealing(view.arriving_bytes(node).min(report.sealable_bytes))))
     };
     caught_up_reports(own, &arriving, view).into_iter().filter_map(limit).collect()
 }
@@ -87,8 +90,25 @@ impl FollowerLimit {
             groups: follower.replicas.values().map(|replica| replica.groups).sum(),
             extra_data_bytes: extra(|replica| replica.data_bytes),
             extra_bookkeeping_bytes: extra(|replica| replica.bookkeeping_bytes),
+            sealed_for_arrivals_bytes: 0,
             is_healthy,
         })
+    }
+
+    /// Writes need not wait for room that only an arriving replica needs, because that replica waits for it.
+    fn after_sealing(self, bytes: u64) -> FollowerLimit {
+        let bytes = bytes as i64;
+        FollowerLimit {
+            extra_data_bytes: self.extra_data_bytes - bytes,
+            sealed_for_arrivals_bytes: bytes,
+            ..self
+        }
+    }
+
+    /// The limit as long as nothing has been sealed for the arriving replicas.
+    pub(crate) fn unsealed(self) -> FollowerLimit {
+        let extra_data_bytes = self.extra_data_bytes + self.sealed_for_arrivals_bytes;
+        FollowerLimit { extra_data_bytes, sealed_for_arrivals_bytes: 0, ..self }
     }
 
     /// How much less room for users' data the follower has than this node, which has the memory `own` and these limits.
@@ -136,7 +156,12 @@ mod tests {
                 ReplicaMemory { data_bytes: data * MIB, bookkeeping_bytes: bookkeeping * MIB, groups: 1 },
             )
         });
-        MemoryReport { maxmemory: maxmemory * MIB, reserve_bytes: 12 * MIB, replicas: replicas.collect() }
+        MemoryReport {
+            maxmemory: maxmemory * MIB,
+            reserve_bytes: 12 * MIB,
+            replicas: replicas.collect(),
+            sealable_bytes: 0,
+        }
     }
 
     /// The pool of a leader with 80 MiB, which holds the empty shard 0 and 10 MiB in shard 1.

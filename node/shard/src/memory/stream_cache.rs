@@ -55,6 +55,8 @@ pub(crate) struct Shared {
     open_bytes: AtomicU64,
     /// The replicas that have a part of `open_bytes`.
     open_replicas: AtomicU64,
+    /// Sealing makes room for this much in advance.
+    arriving_bytes: AtomicU64,
     /// The part of `sealed_bytes` in replicas that cannot write block files.
     unwritable_bytes: AtomicU64,
     cached_bytes: AtomicU64,
@@ -86,6 +88,7 @@ impl Default for Shared {
             sealed_bytes: 0.into(),
             open_bytes: 0.into(),
             open_replicas: 0.into(),
+            arriving_bytes: 0.into(),
             unwritable_bytes: 0.into(),
             cached_bytes: 0.into(),
             pools: Mutex::default(),
@@ -246,15 +249,27 @@ impl StreamCache {
     }
 
     /// How much a shard should seal of its `own_bytes` in open blocks. Without `maxmemory`, the node's limit for them
-    /// equals the cache's. `follower_bytes` returns how much less room a follower has.
-    pub(crate) fn open_excess(&self, own_bytes: u64, follower_bytes: impl FnOnce() -> u64) -> Option<Excess> {
+    /// equals the cache's. `follower_bytes` returns how much less room a follower has, given `maxmemory`.
+    pub(crate) fn open_excess(
+        &self,
+        own_bytes: u64,
+        follower_bytes: impl FnOnce(u64) -> u64,
+    ) -> Option<Excess> {
         let bytes = self.0.open_bytes.load(Relaxed);
         let node = match self.maxmemory() {
             None => OpenBlocks { bytes, bytes_max: self.budget_bytes() },
             Some(max) if bytes <= OpenBlocks::floor_bytes(max) => return None,
-            Some(max) => OpenBlocks::within(max, self.pinned_bytes() + follower_bytes(), bytes),
+            Some(max) => {
+                let expected_bytes = follower_bytes(max).max(self.0.arriving_bytes.load(Relaxed));
+                OpenBlocks::within(max, self.pinned_bytes() + expected_bytes, bytes)
+            }
         };
         node.excess(own_bytes, self.0.open_replicas.load(Relaxed))
+    }
+
+    /// Sets the pinned memory that is still to come with the replicas that are moving here.
+    pub(crate) fn expect(&self, arriving_bytes: u64) {
+        self.0.arriving_bytes.store(arriving_bytes, Relaxed);
     }
 
     /// The pinned memory that leaders would free by sealing, if other data needed it.

@@ -20,6 +20,7 @@ mod status;
 
 use crate::blocking::{AwaitedKey, Waiter, WaiterKind, Waiters, awaited};
 use crate::memory::budget::ReplicaBookkeeping;
+use crate::memory::followers::FollowerLimit;
 use crate::memory::open_blocks::{Excess, Sealing};
 use crate::metrics::ShardMetrics;
 use crate::payloads::Payloads;
@@ -234,7 +235,21 @@ impl Core {
 
     /// How much of its `open_bytes` this shard should seal.
     pub(crate) fn open_excess(&self, open_bytes: u64) -> Option<Excess> {
-        self.payloads.cache.open_excess(open_bytes, || self.follower_excess_bytes())
+        let (cache, followers) = (&self.payloads.cache, &self.node.follower_limits);
+        cache.open_excess(open_bytes, |maxmemory| {
+            let (own, reserve_bytes) = (cache.node_memory(), cache.reserve_bytes());
+            let excess = |(_, one): &(NodeId, FollowerLimit)| {
+                one.unsealed().excess_bytes(own, maxmemory, reserve_bytes)
+            };
+            followers.lock().iter().map(excess).max().unwrap_or(0)
+        })
+    }
+
+    /// Wakes the sealing task if this shard should seal some of its `open_bytes`.
+    pub(crate) fn request_sealing(&self, open_bytes: u64) {
+        if open_bytes > 0 && self.open_excess(open_bytes).is_some() && self.status.is_ready_leader() {
+            self.sealing.needed.notify_one();
+        }
     }
 
     /// Whether writes that add data get OOM if the shard has this state.
@@ -248,9 +263,7 @@ impl Core {
         self.payloads.observe(stats);
         self.bookkeeping.observe(machine.bookkeeping(), stats.groups, machine.rules());
         self.bookkeeping.observe_growth(stats.memory_bytes - stats.sealed_bytes);
-        if self.open_excess(stats.open_bytes).is_some() && self.status.is_ready_leader() {
-            self.sealing.needed.notify_one();
-        }
+        self.request_sealing(stats.open_bytes);
         stats
     }
 

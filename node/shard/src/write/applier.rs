@@ -223,7 +223,9 @@ impl Applier {
             // A client's next write is checked against the node's totals, without this lock. They must therefore be
             // updated before its reply, or the write could be refused although the client has freed memory.
             let is_last = place + 1 == batch.commands.len();
-            if has_limit && (is_last || needs_reply && self.core.has_freed_memory(&state.machine)) {
+            let may_free = !matches!(command.inner(), Command::Xadd(add) if add.trim.is_none());
+            if has_limit && (is_last || needs_reply && may_free && self.core.has_freed_memory(&state.machine))
+            {
                 self.core.observe_memory(&state.machine);
             }
             if let Some((changes, baseline)) = tracked {

@@ -187,3 +187,35 @@ async fn the_doctor_names_a_hot_shard_and_its_database() -> Result<()> {
     assert!(slots.contains("command-count") && slots.ends_with("000]]]"), "{slots}");
     Ok(())
 }
+
+#[tokio::test]
+async fn idle_streams_make_room_for_a_replica_and_no_write_is_refused() -> Result<()> {
+    let cluster = start(6, &format!("{PLAIN} --shards 2 --maxmemory 16mb")).await;
+    run_weir(&cluster, 0, "rebalance --yes", 0).await;
+    let status = cluster.wait_healthy(0).await?;
+    let (mut lists, mut streams) =
+        (open_shard(&cluster, &status, 0).await, open_shard(&cluster, &status, 1).await);
+    assert_eq!(fill(&mut lists, 11).await, 11);
+    for batch in 0..18 {
+        let add = |number| format!("XADD s{batch}-{number} 1-1 v {}\r\n", "x".repeat(3900));
+        streams.send_raw(String::from_iter((0..100).map(add)).as_bytes()).await?;
+        for _ in 0..100 {
+            assert_eq!(receive(&mut streams).await, "1-1");
+        }
+    }
+
+    let drain = format!("node drain {} --yes", status["shards"][0]["replicas"][2]["node"].as_str().unwrap());
+    let write = async {
+        loop {
+            for connection in [&mut lists, &mut streams] {
+                assert_eq!(ask(connection, "SET small value").await, "OK");
+            }
+        }
+    };
+    let output = tokio::select! {
+        output = run_weir(&cluster, 0, &drain, 0) => output,
+        () = write => unreachable!(),
+    };
+    assert!(!output.to_string().contains("become full"), "{output}");
+    Ok(())
+}
