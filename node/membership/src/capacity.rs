@@ -122,16 +122,13 @@ pub(crate) fn node_changes(before: &ClusterMap, after: &ClusterMap, usage: &Usag
     let change = |node: &NodeEntry| {
         let limits = usage.nodes.get(&node.number).copied().unwrap_or_default();
         let (mut old, mut new) = (holdings(&present, node.number), holdings(&future, node.number));
-        // As in the warnings, the open blocks that stay on the node make room.
+        // As in the warnings, open blocks make room, unless they may be in the replicas that leave.
         let sealable_bytes = limits.resources.map_or(0, |own| own.sealable_bytes).min(old.memory_bytes);
-        let stays = |shard: &&ShardEntry| {
-            shard.replicas.contains(&node.number) && after.goal(shard.id.group()).contains(&node.number)
+        let leaves = |shard: &&ShardEntry| {
+            shard.replicas.contains(&node.number) && !after.goal(shard.id.group()).contains(&node.number)
         };
-        let staying_bytes: u64 =
-            before.shards.iter().filter(stays).map(|shard| usage.size(&shard.slots).memory_bytes).sum();
-        let kept_bytes = u128::from(staying_bytes.min(new.memory_bytes));
-        new.memory_bytes -=
-            (kept_bytes * u128::from(sealable_bytes) / u128::from(old.memory_bytes.max(1))) as u64;
+        let leaving = before.shards.iter().filter(leaves).map(|shard| usage.size(&shard.slots).memory_bytes);
+        new.memory_bytes = new.memory_bytes.saturating_sub(sealable_bytes.saturating_sub(leaving.sum()));
         old.memory_bytes -= sealable_bytes;
         NodeChange {
             node: node.name.clone(),

@@ -18,7 +18,8 @@ const UNSEALED_DIVISOR: u64 = 32;
 #[derive(Default)]
 pub(crate) struct Intake {
     turn: Mutex<Option<Turn>>,
-    lacks_room_since: Mutex<Option<Instant>>,
+    /// When a replica was first refused for lack of room, and when it last was.
+    lacks_room: Mutex<Option<(Instant, Instant)>>,
 }
 
 struct Turn {
@@ -61,9 +62,10 @@ impl Intake {
             own.sealable_bytes > own.maxmemory / UNSEALED_DIVISOR
                 && held + view.arriving_bytes(view.me) > own.maxmemory
         });
-        let mut since = self.lacks_room_since.lock();
-        *since = lacks_room.then(|| since.unwrap_or(now));
-        since.is_some_and(|since| now < since + SEALING_WAIT_MAX)
+        let mut wait = self.lacks_room.lock();
+        let began = wait.filter(|(_, last)| now < *last + LEASE).map_or(now, |(began, _)| began);
+        *wait = lacks_room.then_some((began, now));
+        lacks_room && now < began + SEALING_WAIT_MAX
     }
 
     fn claim(

@@ -93,7 +93,6 @@ impl Shards {
     #[doc(hidden)]
     pub fn fit_to_followers(&self, own: &MemoryReport, view: &View) {
         let limits = followers::limits(own, view);
-        self.1.expect(view.arriving_bytes(view.me));
         for shard in self.all() {
             let holders = limits.iter().filter(|(node, _)| view.map.holds(*node, shard.id().group()));
             *shard.0.core.node.follower_limits.lock() = holders.copied().collect();

@@ -25,7 +25,8 @@ pub(crate) struct FollowerLimit {
     is_healthy: bool,
 }
 
-/// The limits of the peers that can run out of memory before this node, whose current report is `own`.
+/// The limits of the peers that can run out of memory before this node, whose current report is `own`. While replicas are
+/// moving to this node, it is among them, as it will be once they have arrived.
 pub(crate) fn limits(own: &MemoryReport, view: &View) -> Vec<(NodeId, FollowerLimit)> {
     let arriving = |shard: &ShardId| !view.map.voters(shard.group()).contains(&view.me);
     let arriving = Vec::from_iter(own.replicas.keys().copied().filter(arriving));
@@ -34,7 +35,21 @@ pub(crate) fn limits(own: &MemoryReport, view: &View) -> Vec<(NodeId, FollowerLi
         let limit = FollowerLimit::of(&report, own, &arriving, is_healthy)?;
         Some((node, limit.after_sealing(view.arriving_bytes(node).min(report.sealable_bytes))))
     };
-    caught_up_reports(own, &arriving, view).into_iter().filter_map(limit).collect()
+    let mut limits = Vec::from_iter(caught_up_reports(own, &arriving, view).into_iter().filter_map(limit));
+    let arriving_bytes = view.arriving_bytes(view.me);
+    if arriving_bytes > 0 && own.maxmemory > 0 {
+        let future = FollowerLimit {
+            maxmemory: own.maxmemory,
+            reserve_bytes: own.reserve_bytes,
+            groups: 0,
+            extra_data_bytes: arriving_bytes as i64,
+            extra_bookkeeping_bytes: 0,
+            sealed_for_arrivals_bytes: 0,
+            is_healthy: true,
+        };
+        limits.push((view.me, future.after_sealing(arriving_bytes.min(own.sealable_bytes))));
+    }
+    limits
 }
 
 /// The peers' reports as they will be once their replicas, including those that are moving there, have caught up.
@@ -105,9 +120,11 @@ impl FollowerLimit {
         }
     }
 
-    /// The limit as long as nothing has been sealed for the arriving replicas.
-    pub(crate) fn unsealed(self) -> FollowerLimit {
-        let extra_data_bytes = self.extra_data_bytes + self.sealed_for_arrivals_bytes;
+    /// The limit that decides how much a leader with `maxmemory` seals. It counts the arriving replicas in full, and also
+    /// a lower `maxmemory`, because sealing refuses no write.
+    pub(crate) fn for_sealing(self, maxmemory: u64) -> FollowerLimit {
+        let lacking_bytes = maxmemory.saturating_sub(self.maxmemory) as i64;
+        let extra_data_bytes = self.extra_data_bytes + self.sealed_for_arrivals_bytes + lacking_bytes;
         FollowerLimit { extra_data_bytes, sealed_for_arrivals_bytes: 0, ..self }
     }
 

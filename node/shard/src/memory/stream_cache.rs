@@ -55,8 +55,6 @@ pub(crate) struct Shared {
     open_bytes: AtomicU64,
     /// The replicas that have a part of `open_bytes`.
     open_replicas: AtomicU64,
-    /// Sealing makes room for this much in advance.
-    arriving_bytes: AtomicU64,
     /// The part of `sealed_bytes` in replicas that cannot write block files.
     unwritable_bytes: AtomicU64,
     cached_bytes: AtomicU64,
@@ -88,7 +86,6 @@ impl Default for Shared {
             sealed_bytes: 0.into(),
             open_bytes: 0.into(),
             open_replicas: 0.into(),
-            arriving_bytes: 0.into(),
             unwritable_bytes: 0.into(),
             cached_bytes: 0.into(),
             pools: Mutex::default(),
@@ -259,17 +256,9 @@ impl StreamCache {
         let node = match self.maxmemory() {
             None => OpenBlocks { bytes, bytes_max: self.budget_bytes() },
             Some(max) if bytes <= OpenBlocks::floor_bytes(max) => return None,
-            Some(max) => {
-                let expected_bytes = follower_bytes(max).max(self.0.arriving_bytes.load(Relaxed));
-                OpenBlocks::within(max, self.pinned_bytes() + expected_bytes, bytes)
-            }
+            Some(max) => OpenBlocks::within(max, self.pinned_bytes() + follower_bytes(max), bytes),
         };
         node.excess(own_bytes, self.0.open_replicas.load(Relaxed))
-    }
-
-    /// Sets the pinned memory that is still to come with the replicas that are moving here.
-    pub(crate) fn expect(&self, arriving_bytes: u64) {
-        self.0.arriving_bytes.store(arriving_bytes, Relaxed);
     }
 
     /// The pinned memory that leaders would free by sealing, if other data needed it.

@@ -239,7 +239,7 @@ impl Core {
         cache.open_excess(open_bytes, |maxmemory| {
             let (own, reserve_bytes) = (cache.node_memory(), cache.reserve_bytes());
             let excess = |(_, one): &(NodeId, FollowerLimit)| {
-                one.unsealed().excess_bytes(own, maxmemory, reserve_bytes)
+                one.for_sealing(maxmemory).excess_bytes(own, maxmemory, reserve_bytes)
             };
             followers.lock().iter().map(excess).max().unwrap_or(0)
         })

@@ -426,13 +426,9 @@ impl EntryStore {
         self.resident_bytes() - self.open.as_ref().map_or(0, |open| open.memory_bytes())
     }
 
-    /// The memory of the open block, or 0 if it is too small to be worth sealing.
+    /// The memory that sealing the open block would free, given that an extent takes its place.
     pub(crate) fn open_bytes(&self) -> u64 {
-        self.open
-            .as_ref()
-            .map(|open| open.memory_bytes())
-            .filter(|bytes| *bytes >= OPEN_BYTES_MIN)
-            .unwrap_or(0)
+        self.open.as_ref().map_or(0, |open| open.memory_bytes().saturating_sub(OPEN_BYTES_MIN))
     }
 
     /// The memory of the resident blocks and of the extents.

@@ -26,7 +26,7 @@ fn the_least_recently_written_streams_are_sealed_first() {
         add(&mut shard, stream, number);
     }
     shard.run(xadd("tiny", "1-1", "f v"));
-    let seal = plan(&shard, 600);
+    let seal = plan(&shard, shard.machine.stats().open_bytes / 3);
     assert_eq!(Vec::from_iter(seal.keys().cloned()), words("b c"));
     assert_eq!((seal.format(), shard.run(seal).as_str()), (Format::Level10, "2"));
     assert_eq!(Vec::from_iter(plan(&shard, u64::MAX).keys().cloned()), words("a"));

@@ -219,3 +219,28 @@ async fn idle_streams_make_room_for_a_replica_and_no_write_is_refused() -> Resul
     assert!(!output.to_string().contains("become full"), "{output}");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_leader_keeps_room_for_a_replica_that_is_moving_to_it() -> Result<()> {
+    let cluster = start(4, &format!("{PLAIN} --shards 2 --maxmemory 16mb --replica-move-rate 64kb")).await;
+    assert_eq!(placement(&cluster.wait_healthy(0).await?), ["n1 n2 n3", "n2 n3 n4"]);
+    run_weir(&cluster, 0, "rebalance --replicas 1 --yes", 0).await;
+    let status = cluster.wait_healthy(0).await?;
+    let (mut moving, mut staying) =
+        (open_shard(&cluster, &status, 0).await, open_shard(&cluster, &status, 1).await);
+    assert_eq!(fill(&mut moving, 10).await, 10);
+    // Only the leader of the other shard is left to take the replica.
+    let leaders = placement(&status);
+    let idle =
+        ["n1", "n2", "n3", "n4"].into_iter().filter(|name| !leaders.iter().any(|leader| leader == name));
+    for name in idle {
+        run_weir(&cluster, 0, &format!("node drain {name} --yes"), 0).await;
+    }
+    run_weir(&cluster, 0, &format!("node drain {} --yes --no-wait", leaders[0]), 0).await;
+    weir_harness::testing::wait_until("the leader has counted the replica", async || {
+        assert!(!ask(&mut staying, "DEL data").await.starts_with('-'));
+        fill(&mut staying, 12).await < 12
+    })
+    .await;
+    Ok(())
+}
