@@ -251,7 +251,7 @@ pub(super) static SLOW_CLUSTER: Preset = within(&[&env::SLOW_CLUSTER]);
 pub(super) static LARGE_VALUES: Preset = within(&[&env::LARGE_VALUES]);
 pub(super) static SMALL_DISK: Preset = within(&[&env::SMALL_DISK]);
 pub(super) static UNEVEN_SHARDS: Preset = within(&[&env::UNEVEN_SHARDS]);
-pub(super) static FULL_MOVES: Preset = within(&[&env::FULL_MOVES]);
+pub(super) static FULL_MOVES: Preset = Preset { nodes: 6..=6, ..within(&[&env::FULL_MOVES]) };
 pub(super) static MANY_STREAMS: Preset = Preset {
     environments: Menu::all_of(&[&env::MANY_STREAMS]),
     operations: Menu::NONE,

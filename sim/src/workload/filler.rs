@@ -17,8 +17,8 @@ use crate::{invariants::memory_is_bounded, world::pick};
 const ELEMENT_BYTES: [usize; 3] = [256, 1024, 3072];
 /// Longer than the time between two periodic reports of a node's memory.
 const REPORT_DELAY: Duration = Duration::from_millis(1500);
-/// How long a client writes if it fills its shard only once.
-pub(crate) const FILL_MS: u64 = 1200;
+/// When a client writes if it fills its shard only once. An operator first spreads the empty shards.
+pub(crate) const FILL_MS: std::ops::Range<u64> = 2000..3200;
 
 pub(super) async fn run(mut me: Worker, tag: String) {
     let key = format!("{{{tag}}}:filler");
@@ -26,7 +26,7 @@ pub(super) async fn run(mut me: Worker, tag: String) {
     let sizes = &ELEMENT_BYTES[usize::from(fills_once)..];
     let push = format!("RPUSH {key} {}", "x".repeat(*pick(me.client.rng(), sizes)));
     while me.again().await {
-        if fills_once && began.elapsed() > Duration::from_millis(FILL_MS) {
+        if fills_once && !FILL_MS.contains(&(began.elapsed().as_millis() as u64)) {
             continue;
         }
         let fate = me.client.attempt(&key, &command(&push)).await;

@@ -235,7 +235,7 @@ pub(super) static FULL_MOVES: Environment = environment(3, |plan, rng| {
     plan.crowd.fills_once = true;
     operations::move_full_replicas(plan, rng);
 })
-.nodes(4..=6)
+.nodes(6..=6)
 .shards(2..=3)
 .brings(&[LittleMemory, Operator, Membership])
 .excludes(EVERYTHING_ELSE);

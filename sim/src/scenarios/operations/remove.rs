@@ -51,8 +51,11 @@ pub(super) fn repair(script: &mut Builder) {
 /// Once the shards are filled, the operator adds up to three nodes, and then rebalances or removes a node if that fits.
 pub(in crate::scenarios) fn move_full_replicas(plan: &mut Plan, rng: &mut StdRng) {
     let script = &mut Builder::new(plan, rng, false);
-    script.push(Action::Sleep(FILL_MS));
-    let joining = script.rng.random_range(-1..=3).max(0);
+    // While one node holds all shards, their data fits on any node.
+    script.push(Action::Command(Rebalance { replicas: None }));
+    script.converge();
+    script.push(Action::Sleep(FILL_MS.end));
+    let joining = script.rng.random_range(-2..=3).max(0);
     for _ in 0..joining {
         let machine = script.spare();
         script.push(Action::Join(machine));
