@@ -159,8 +159,15 @@ impl Service {
         self.coordinator.repair(&overdue, &Usage::collect(&local()).await).await
     }
 
-    /// Why automatic repair stands still, with a remedy. Only the meta leader knows.
+    /// Why automatic repair stands still, with a remedy. Only the meta leader and the destination know.
     pub fn repair_obstacle(&self) -> Option<String> {
+        if self.intake.is_blocked(Instant::now()) {
+            let name = self.cluster.map().name_of(self.cluster.me());
+            return Some(format!(
+                "a replica of a dead node waits for memory on {name}, whose idle streams are not moving to disk: raise \
+                 its maxmemory, or check the leaders and the disk space of its shards"
+            ));
+        }
         self.repair_obstacle.lock().clone()
     }
 

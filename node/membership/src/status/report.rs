@@ -35,7 +35,7 @@ pub struct Vitals {
     pub migration: Option<MigrationProgress>,
     /// Whether `auto-repair-delay-ms` is set.
     pub repairs: bool,
-    /// Why automatic repair stands still, if it leads the metadata group.
+    /// Why automatic repair stands still, if it knows.
     pub repair_obstacle: Option<String>,
     /// The commands that it has received recently, by shard.
     pub traffic: BTreeMap<u32, Traffic>,

@@ -122,12 +122,25 @@ impl List<'_> {
         } else if node.state == NodeState::Removing {
             "it is being removed, which `weir status --wait` follows".to_owned()
         } else if self.survey.map.level().has(Feature::Membership) {
-            format!("start it again, replace it with {replace}, or run `weir node remove {name}`")
+            let repair = if self.awaits_repair(node) {
+                ". Otherwise, its replicas are rebuilt after auto-repair-delay-ms"
+            } else {
+                ""
+            };
+            format!("start it again, replace it with {replace}, or run `weir node remove {name}`{repair}")
         } else {
             format!(
                 "start it again. If its data is lost, run `weir upgrade finalize --without {name}`, then {replace}"
             )
         }
+    }
+
+    /// Whether automatic repair will move the replicas of this dead node, as far as is known.
+    fn awaits_repair(&self, node: &NodeStatus) -> bool {
+        let mut all = self.survey.reports.values().flatten().map(|report| &report.vitals);
+        node.replicas > 0
+            && all.clone().count() >= self.survey.map.replication()
+            && all.all(|vitals| vitals.repairs && vitals.repair_obstacle.is_none())
     }
 
     fn refusals(&mut self) {
