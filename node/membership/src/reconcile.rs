@@ -23,6 +23,8 @@ const RETRY: Duration = Duration::from_millis(100);
 /// miss it.
 const LAG_MIN: Duration = Duration::from_millis(20);
 const LAG_MAX: Duration = Duration::from_secs(1);
+/// A new replica waits this long for a snapshot that would shorten its copy.
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A leader works on one shard at a time, but gives the others a turn after this long. A throttled copy keeps its turn,
 /// because two copies would exceed the rate.
 const TURN_MAX: Duration = Duration::from_secs(120);
@@ -159,6 +161,10 @@ impl Reconciler<'_> {
                     }
                     if learners == roster.learners {
                         return None;
+                    }
+                    if id != META && !learners.is_subset(&roster.learners) {
+                        // The turn on the new node must not lapse meanwhile.
+                        let _ = timeout!(SNAPSHOT_WAIT_MAX, self.group.shorten_copy()).await;
                     }
                     self.commit(&roster, roster.configs.clone(), learners).await?;
                 }

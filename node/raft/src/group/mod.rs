@@ -430,6 +430,14 @@ impl Group {
         self.save().await;
     }
 
+    /// Takes a snapshot before a replica is added, if the log that it would have to copy is much larger than the data.
+    pub async fn shorten_copy(&self) {
+        if self.0.compaction.is_log_wasteful() {
+            weir_env::mark!("a snapshot shortens a copy");
+            self.save().await;
+        }
+    }
+
     /// Returns the group's current metrics.
     pub fn metrics(&self) -> GroupMetrics {
         GroupMetrics {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
+use weir_env::thresholds::shrunk;
 use weir_env::time::Instant;
 use weir_store::{FileSet, GroupLog, GroupSpace};
 
@@ -13,6 +14,8 @@ use crate::buffers::Buffers;
 use crate::planted;
 use crate::snapshot::offload::Offload;
 
+/// Copying this much log needlessly is cheaper than a snapshot.
+const WASTE_BYTES_MIN: u64 = 1 << 20;
 /// A failed snapshot is retried after this long, or after another threshold's worth of log.
 const RETRY: Duration = Duration::from_secs(30);
 /// A snapshot before the threshold is reached needs this many times its size in log. This bounds the bytes that such
@@ -186,6 +189,12 @@ impl Compaction {
     pub(crate) fn behind(&self) -> u64 {
         let sizes = self.sizes.lock();
         sizes.applied - sizes.covered
+    }
+
+    /// Whether a new snapshot would be less than half as large as the current one and the log behind it.
+    pub(crate) fn is_log_wasteful(&self) -> bool {
+        let sizes = self.sizes.lock();
+        sizes.applied - sizes.covered > 2 * sizes.data() + shrunk(WASTE_BYTES_MIN)
     }
 
     /// Records that the state was frozen for a snapshot. Returns the argument for [`Self::build_ended`].

@@ -166,6 +166,35 @@ async fn a_throttled_copy_waits_until_its_rate_is_raised() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_throttled_copy_leaves_out_a_log_that_is_larger_than_the_data() -> Result<()> {
+    let cluster = start(4, &format!("{PLAIN} --shards 1 --replica-move-rate 64kb")).await;
+    let mut client = open_shard(&cluster, &cluster.wait_healthy(0).await?, 0).await;
+    for number in 0..200 {
+        let value = Alphanumeric.sample_string(&mut StdRng::seed_from_u64(number), 50_000);
+        assert_eq!(call(&mut client, &["SET", "k", &value]).await, "OK");
+    }
+    assert_eq!(placement(&change(&cluster, 0, "node drain n3").await?), ["n1 n2 n4"]);
+    assert!(metric(&cluster, 3, "weir_snapshot_installs_total", &["0"]).await > Some(0.0));
+    Ok(())
+}
+
+#[tokio::test]
+async fn status_says_that_a_repair_is_pending_only_if_there_is_a_spare() -> Result<()> {
+    for nodes in [3, 4] {
+        let mut cluster = start(nodes, "--shards 1 --auto-repair-delay-ms 1h").await;
+        cluster.wait_healthy(0).await?;
+        cluster.kill(2).await?;
+        let status = wait_for("n3 is down", async || {
+            Some(cluster.weir(0, "status --json").await.ok()?.stdout)
+                .filter(|status| status.contains("node-down"))
+        })
+        .await;
+        assert_eq!(status.contains("rebuilt after auto-repair-delay-ms"), nodes == 4, "{status}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_doctor_names_a_hot_shard_and_its_database() -> Result<()> {
     let cluster = start(1, &format!("{PLAIN} --shards 3")).await;
     let status = cluster.wait_healthy(0).await?;
