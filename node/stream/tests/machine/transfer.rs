@@ -355,3 +355,33 @@ fn damaged_fragments_are_refused_or_leave_a_valid_state() {
         shard.ask(Query::XinfoStream { key: key("s"), full: Some(0) });
     }
 }
+
+#[test]
+fn a_seal_leaves_a_twin_from_another_shard_alone_after_swapdb() {
+    let databases = [1, 2].map(|number| Database::new(number).unwrap());
+    let seal = |shard: &Shard| {
+        shard.machine.next_seal(&mut shard.machine.idle_streams(u64::MAX), usize::MAX).unwrap()
+    };
+    let (mut shard, mut handover) = (Shard::without_slots(), None);
+    // The two streams differ only in their first entry.
+    for (sequence, database) in (0u64..).zip(databases) {
+        let mut source = Shard::new();
+        source
+            .run(xadd("s", "1-1", &format!("v {}", sequence.to_string().repeat(300))).in_database(database));
+        source.run(seal(&source));
+        source.run(xadd("s", "2-1", &format!("v {}", "x".repeat(300))).in_database(database));
+        let fragments = fragments(&source.keys());
+        assert_eq!(shard.step(Transfer::Stage { attempt: FIRST, sequence, fragments }), "OK");
+        source.step(offer(1));
+        source.step(Transfer::Freeze { attempt: 1 });
+        handover = source.machine.handover();
+    }
+    let mut handover = handover.unwrap();
+    handover.totals = handover.totals.map(|total| 2 * total);
+    shard.step(Transfer::Activate { attempt: FIRST, sequence: 2, handover });
+    let entries = |shard: &Shard| databases.map(|database| shard.ask(whole("s").in_database(database)));
+    let outdated = seal(&shard);
+    assert_eq!(shard.run(Command::SwapDatabases(databases[0], databases[1]).in_database(databases[0])), "OK");
+    let before = entries(&shard);
+    assert_eq!((shard.run(outdated).as_str(), entries(&shard)), ("1", before));
+}

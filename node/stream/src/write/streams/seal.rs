@@ -58,12 +58,19 @@ impl Machine {
             && let Some((_, key)) = streams.0.pop_front()
         {
             let item = self.keyspace.database(database).and_then(|keys| keys.get(&key));
+            let item = item.filter(|item| !self.has_twin(item));
             let merge = item.and_then(|item| merge_of(item, seal.keys.len() as u32, &self.settings));
             bytes += key.len() + merge.as_ref().map_or(0, Merge::weight);
             seal.merges.extend(merge);
             seal.keys.push(key);
         }
         Some(Command::Seal(Box::new(seal)).in_database(database))
+    }
+
+    /// Whether another database has this key with the same version, which happens if one of them came from another shard.
+    /// After a SWAPDB, apply could not tell them apart.
+    fn has_twin(&self, item: &Item) -> bool {
+        self.keyspace.in_use().filter(|(_, keys)| keys.version_of(item.key()) == item.version()).count() > 1
     }
 
     /// Replies with the number of blocks that it has sealed. Skips the keys whose slot has moved, and the merges of
@@ -97,7 +104,7 @@ impl Machine {
     }
 }
 
-/// Whether the last entries of `dense` are those of `open`. After SWAPDB, another stream can have the key and the version.
+/// Whether the last entries of `dense` are those of `open`. A twin may have arrived after the leader's check.
 fn ends_with(dense: &[Block], open: &Block) -> bool {
     let tail = dense.iter().flat_map(Block::iter).skip_while(|entry| Some(entry.id) < open.first_live());
     tail.zip(open.iter()).all(|(merged, own)| merged.strings().eq(own.strings()))
