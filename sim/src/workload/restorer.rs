@@ -109,7 +109,11 @@ async fn load(me: &mut Worker, backup: &Backup, shard: u32, id: u64) -> Option<b
 /// Ends a load, whether or not it was opened.
 pub(super) async fn end(me: &mut Worker, shard: u32, id: u64) {
     let command = words(&["WEIR", "LOAD", "END", &shard.to_string(), &id.to_string()]);
-    if let Err(error) = request(me, command, None).await {
+    // A reshard may have removed the shard, and its loads with it.
+    let is_removed = |error: &ErrorReply| error.0.starts_with(&format!("ERR there is no shard {shard}:"));
+    if let Err(error) = request(me, command, None).await
+        && !is_removed(&error)
+    {
         me.stage.recorder.violation("errors_are_expected", format!("WEIR LOAD END: {error}"));
     }
 }
