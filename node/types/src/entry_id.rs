@@ -82,6 +82,14 @@ fn until_zero(text: &[u8]) -> &[u8] {
 /// [`IdParseError`] for anything else.
 #[inline]
 pub fn parse_u64(text: &[u8]) -> Result<u64, IdParseError> {
+    /// A number with this many digits cannot overflow.
+    const SAFE_DIGITS: usize = 19;
+    let append = |number: u64, byte: &u8| byte.is_ascii_digit().then(|| number * 10 + u64::from(byte - b'0'));
+    if (1..=SAFE_DIGITS).contains(&text.len())
+        && let Some(number) = text.iter().try_fold(0, append)
+    {
+        return Ok(number);
+    }
     let text = until_zero(text);
     let spaces = text.iter().take_while(|b| matches!(b, b' ' | b'\t'..=b'\r')).count();
     let signed = &text[spaces..];

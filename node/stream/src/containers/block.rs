@@ -127,6 +127,13 @@ impl Block {
         BlockIter::new(&self.bytes, self.first)
     }
 
+    /// Like [`Block::iter`], from the first entry at or above `start`.
+    pub(crate) fn iter_from(&self, start: EntryId) -> BlockIter<'_> {
+        let mut entries = self.iter();
+        entries.skip_below(start);
+        entries
+    }
+
     /// The names and values of the entry at offset `at` of the block that `bytes` starts with. `None` if there are
     /// only zeros, which stand for a block that could not be recovered.
     pub(crate) fn strings_at(bytes: &[u8], at: usize) -> Option<impl Iterator<Item = &[u8]>> {
@@ -151,7 +158,7 @@ impl Block {
         if id < self.first || id > self.last {
             return None;
         }
-        self.iter().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
+        self.iter_from(id).next().filter(|entry| entry.id == id)
     }
 
     /// Loads the buffer into the CPU's cache, up to about where the entry `id` is.
@@ -334,6 +341,38 @@ impl<'a> BlockIter<'a> {
             before: first,
         }
     }
+
+    /// Passes over the entries below `start`. Reads only their headers, which usually have one byte for each part.
+    fn skip_below(&mut self, start: EntryId) {
+        let (mut rest, mut before) = (self.rest, self.before);
+        loop {
+            let (ms, seq, next) = match rest {
+                [_, ms, seq, len, body @ ..]
+                    if (ms | seq | len) < 0x80 && usize::from(*len) <= body.len() =>
+                {
+                    (u64::from(*ms), u64::from(*seq), &body[usize::from(*len)..])
+                }
+                [_, header @ ..] => {
+                    let mut next = header;
+                    let (ms, seq) = (varint::take_u64(&mut next), varint::take_u64(&mut next));
+                    varint::take_str(&mut next);
+                    (ms, seq, next)
+                }
+                [] => break,
+            };
+            let id = id_after(before, ms, seq);
+            if id >= start {
+                break;
+            }
+            (rest, before) = (next, id);
+        }
+        (self.rest, self.before) = (rest, before);
+    }
+}
+
+/// The ID of an entry with these numbers in its header.
+fn id_after(before: EntryId, ms: u64, seq: u64) -> EntryId {
+    EntryId { ms: before.ms + ms, seq: if ms == 0 { before.seq + seq } else { seq } }
 }
 
 impl<'a> Iterator for BlockIter<'a> {
@@ -346,7 +385,7 @@ impl<'a> Iterator for BlockIter<'a> {
         self.rest = rest;
         let ms = varint::take_u64(&mut self.rest);
         let seq = varint::take_u64(&mut self.rest);
-        let id = EntryId { ms: self.before.ms + ms, seq: if ms == 0 { self.before.seq + seq } else { seq } };
+        let id = id_after(self.before, ms, seq);
         self.before = id;
         let mut body = varint::take_str(&mut self.rest);
         let shared = flags & BLOCK_NAMES != 0;

@@ -455,8 +455,8 @@ impl EntryStore {
                 _ if piece.last() < start => continue,
                 // The common case has a loop of its own, for speed.
                 PieceRef::Block(block) => block
-                    .iter()
-                    .filter(|entry| !entry.deleted && entry.id >= start)
+                    .iter_from(start)
+                    .filter(|entry| !entry.deleted)
                     .try_for_each(|entry| visit(Found::Resident(entry))),
                 PieceRef::Extent(_) => piece.entries_from(start).try_for_each(&mut visit),
             };

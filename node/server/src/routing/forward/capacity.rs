@@ -40,7 +40,7 @@ pub(super) fn first_is_oversized(shard: &ShardHandle, work: &[Forwarded]) -> boo
 
 fn destructive_read(work: &Forwarded) -> Option<&Command> {
     match work {
-        Forwarded::Write(command, _) if command.cost().consumes => Some(command),
+        Forwarded::Write(command, _) if !command.is_append() && command.cost().consumes => Some(command),
         _ => None,
     }
 }

@@ -181,6 +181,9 @@ fn slack(peers: &Peers, node: NodeId) -> Duration {
 /// Whether `work` may pop, move, deliver or claim a job.
 fn may_take_data(work: &Forwarded) -> bool {
     let Forwarded::Write(command, wait) = work else { return is_writing_script(work) };
+    if command.is_append() {
+        return false;
+    }
     let mut takes = wait.is_some() || command.cost().consumes;
     command.walk(&mut |element, _| {
         takes |= matches!(

@@ -48,6 +48,11 @@ impl TupleSet {
         self.chunks.first()?.1.get(0)
     }
 
+    pub(crate) fn last(&self) -> Option<Tuple> {
+        let (_, chunk) = self.chunks.last()?;
+        chunk.get(chunk.len().checked_sub(1)?)
+    }
+
     /// The tuple at `position`, with one step per chunk.
     pub(crate) fn nth(&self, mut position: usize) -> Option<Tuple> {
         for (_, chunk) in self.chunks.iter() {

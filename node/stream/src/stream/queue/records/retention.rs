@@ -50,7 +50,13 @@ impl Records {
 
     /// The first record of a class, with the time at which it will have been kept for `age_ms`.
     fn oldest(&self, index: Index, class: usize, age_ms: u64) -> Option<(u64, u64)> {
-        let [found, kept_ms, number] = self.index(index).ceiling([class as u64, 0, 0])?;
+        let index = self.index(index);
+        // Every change of the stream calls this, and few streams have records of class 1. So avoid the search.
+        let [found, kept_ms, number] = match class {
+            0 => index.first()?,
+            _ if index.last()?[0] == 0 => return None,
+            _ => index.ceiling([class as u64, 0, 0])?,
+        };
         (found == class as u64).then(|| (kept_ms.saturating_add(age_ms), number))
     }
 
