@@ -80,7 +80,10 @@ impl Intake {
 
     fn awaits_room(&self, lacks_room: bool, is_repair: bool, now: Instant) -> bool {
         let mut wait = self.wait.lock();
-        let began = wait.filter(|wait| wait.is_current(now)).map_or(now, |wait| wait.began);
+        let earlier = wait.filter(|wait| wait.is_current(now));
+        let began = earlier.map_or(now, |wait| wait.began);
+        // A repair stays one if its dead node returns.
+        let is_repair = is_repair || earlier.is_some_and(|wait| wait.is_repair);
         *wait = lacks_room.then_some(Wait { began, renewed: now, is_repair });
         wait.is_some_and(|wait| is_repair || !wait.is_overdue(now))
     }
@@ -143,7 +146,7 @@ mod tests {
             let at = |seconds| start + Duration::from_secs(seconds);
             assert!((0..60).all(|second| intake.awaits_room(true, is_repair, at(second))));
             assert!(!intake.is_blocked(at(59)));
-            assert_eq!(intake.awaits_room(true, is_repair, at(60)), is_repair);
+            assert_eq!(intake.awaits_room(true, false, at(60)), is_repair, "the dead node has returned");
             assert_eq!(intake.is_blocked(at(60)), is_repair);
             assert!(!intake.awaits_room(false, is_repair, at(61)) && !intake.is_blocked(at(61)));
         }

@@ -164,7 +164,7 @@ impl Service {
         if self.intake.is_blocked(Instant::now()) {
             let name = self.cluster.map().name_of(self.cluster.me());
             return Some(format!(
-                "a replica of a dead node waits for memory on {name}, whose idle streams are not moving to disk: raise \
+                "automatic repair waits for memory on {name}, whose idle streams are not moving to disk: raise \
                  its maxmemory, or check the leaders and the disk space of its shards"
             ));
         }

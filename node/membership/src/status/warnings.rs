@@ -123,7 +123,7 @@ impl List<'_> {
             "it is being removed, which `weir status --wait` follows".to_owned()
         } else if self.survey.map.level().has(Feature::Membership) {
             let repair = if self.awaits_repair(node) {
-                ". Otherwise, its replicas are rebuilt after auto-repair-delay-ms"
+                ". Otherwise, its replicas are rebuilt after auto-repair-delay-ms where there is room"
             } else {
                 ""
             };
@@ -137,9 +137,10 @@ impl List<'_> {
 
     /// Whether automatic repair will move the replicas of this dead node, as far as is known.
     fn awaits_repair(&self, node: &NodeStatus) -> bool {
+        let usable = self.status.nodes.iter().filter(|node| node.up && node.state == NodeState::Active);
         let mut all = self.survey.reports.values().flatten().map(|report| &report.vitals);
         node.replicas > 0
-            && all.clone().count() >= self.survey.map.replication()
+            && usable.count() >= self.survey.map.replication()
             && all.all(|vitals| vitals.repairs && vitals.repair_obstacle.is_none())
     }
 
@@ -180,7 +181,8 @@ impl List<'_> {
         }
         let reports = self.survey.reports.values().flatten();
         let obstacle = reports.filter_map(|report| report.vitals.repair_obstacle.clone()).next();
-        if let Some(message) = obstacle.filter(|_| self.status.nodes.iter().any(|node| !node.up)) {
+        let is_current = self.status.nodes.iter().any(|node| !node.up) || !self.status.operations.is_empty();
+        if let Some(message) = obstacle.filter(|_| is_current) {
             self.add("repair-blocked", message);
         }
         if wanted == 1 {

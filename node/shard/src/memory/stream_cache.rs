@@ -261,10 +261,20 @@ impl StreamCache {
         node.excess(own_bytes, self.0.open_replicas.load(Relaxed))
     }
 
-    /// The pinned memory that leaders would free by sealing, if other data needed it.
+    /// The pinned memory that leaders would free by sealing, if other data needed it. A leader with a higher `maxmemory`
+    /// seals nothing for this node.
     pub fn sealable_bytes(&self) -> u64 {
-        let can_seal =
-            self.0.node.as_ref().is_some_and(|(_, topology)| topology.map().level().has(Feature::Level10));
+        let can_seal = self.0.node.as_ref().is_some_and(|(_, topology)| {
+            let view = topology.view();
+            let held = view.map.shards.iter().filter(|shard| shard.replicas.contains(&view.me));
+            let mut leaders = held.filter_map(|shard| view.live_leader(shard.id));
+            let is_as_small = |node| {
+                let mut peers = view.peers_memory();
+                node == view.me
+                    || peers.any(|(peer, report)| peer == node && Some(report.maxmemory) <= self.maxmemory())
+            };
+            view.map.level().has(Feature::Level10) && leaders.all(|leader| is_as_small(leader.number))
+        });
         let floor_bytes =
             self.maxmemory().filter(|_| can_seal && self.is_enabled()).map(OpenBlocks::floor_bytes);
         floor_bytes.map_or(0, |floor_bytes| self.0.open_bytes.load(Relaxed).saturating_sub(floor_bytes))

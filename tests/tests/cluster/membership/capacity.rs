@@ -180,16 +180,23 @@ async fn a_throttled_copy_leaves_out_a_log_that_is_larger_than_the_data() -> Res
 
 #[tokio::test]
 async fn status_says_that_a_repair_is_pending_only_if_there_is_a_spare() -> Result<()> {
-    for nodes in [3, 4] {
+    for (nodes, is_drained) in [(3, false), (4, false), (4, true)] {
         let mut cluster = start(nodes, "--shards 1 --auto-repair-delay-ms 1h").await;
         cluster.wait_healthy(0).await?;
+        if is_drained {
+            change(&cluster, 0, "node drain n4").await?;
+        }
         cluster.kill(2).await?;
         let status = wait_for("n3 is down", async || {
             Some(cluster.weir(0, "status --json").await.ok()?.stdout)
                 .filter(|status| status.contains("node-down"))
         })
         .await;
-        assert_eq!(status.contains("rebuilt after auto-repair-delay-ms"), nodes == 4, "{status}");
+        assert_eq!(
+            status.contains("rebuilt after auto-repair-delay-ms"),
+            nodes == 4 && !is_drained,
+            "{status}"
+        );
     }
     Ok(())
 }
@@ -246,6 +253,27 @@ async fn idle_streams_make_room_for_a_replica_and_no_write_is_refused() -> Resul
         () = write => unreachable!(),
     };
     assert!(!output.to_string().contains("become full"), "{output}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_expects_no_sealing_from_a_leader_with_more_memory() -> Result<()> {
+    let cluster = start(3, &format!("{PLAIN} --shards 1 --maxmemory 16mb")).await;
+    let mut client = open_shard(&cluster, &cluster.wait_healthy(0).await?, 0).await;
+    for number in 0..400 {
+        assert_eq!(
+            call(&mut client, &["XADD", &format!("s{number}"), "1-1", "v", &"x".repeat(3000)]).await,
+            "1-1"
+        );
+    }
+    let has_sealable = async |expected: bool| {
+        let status: Value =
+            serde_json::from_str(&cluster.weir(0, "status --json").await.ok()?.stdout).ok()?;
+        ((status["nodes"][2]["resources"]["sealable_bytes"].as_u64()? > 0) == expected).then_some(())
+    };
+    wait_for("n3 can have its streams sealed", async || has_sealable(true).await).await;
+    assert_eq!(ask(&mut connect(&cluster, 2).await, "CONFIG SET maxmemory 8mb").await, "OK");
+    wait_for("the leader no longer seals for n3", async || has_sealable(false).await).await;
     Ok(())
 }
 
