@@ -1,6 +1,6 @@
 //! XTAKE with AHEAD or RUN: delivers jobs for free slots, then for a buffer, and then followers. See ADR 0054.
 
-use super::xreadgroup::{Delivered, Portion, ReadOptions, deliver};
+use super::scheduler::{Delivered, Portion, ReadOptions, deliver};
 use crate::command::{Ahead, Rules, Xreadgroup};
 use crate::machine::Unit;
 use crate::read::Budget;

@@ -1,7 +1,8 @@
 //! The commands that write to streams, one file per command.
 //!
-//! Four modules are shared. `refs` deletes and trims entries that groups may still need. `settle` updates a stream's
-//! queue state at the end of a command. `unacked` implements RETAIN-UNACKED. `losses` counts the jobs that trims delete.
+//! Five modules are shared. `scheduler` chooses the entries that a read delivers. `refs` deletes and trims entries that
+//! groups may still need. `settle` updates a stream's queue state at the end of a command. `unacked` implements
+//! RETAIN-UNACKED. `losses` counts the jobs that trims delete.
 
 mod ahead;
 mod expire_records;
@@ -9,6 +10,7 @@ mod losses;
 mod records;
 mod refs;
 mod repack;
+mod scheduler;
 mod seal;
 mod settle;
 mod unacked;

@@ -1,7 +1,7 @@
 //! XTAKE: delivers what XREADGROUP with `>` would, and issues a receipt for each entry.
 
 use super::ahead::AheadTake;
-use super::xreadgroup::{Delivered, ReadOptions, deliver};
+use super::scheduler::{Delivered, ReadOptions, deliver};
 use crate::command::{Ahead, GroupReadId, Key, ReadLimits, Rule, Rules, Xtake};
 use crate::machine::{JobPhase, Machine, Unit};
 use crate::read::Budget;
