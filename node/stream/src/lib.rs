@@ -62,7 +62,7 @@ pub mod transfer;
 mod values;
 mod write;
 
-pub use base::{Extended, glob};
+pub use base::{Extended, Inconsistency, glob};
 pub use command::{
     AddId, AddOnly, Added, Aggregate, Awaited, Batch, BitEdit, BitField, BitOperation, BitQuery, BitRange,
     Bounded, ClaimTime, Combination, Combine, Command, CommonPart, Condition, Context, Cost, DecodeError,

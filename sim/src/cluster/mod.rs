@@ -9,6 +9,7 @@ pub(crate) mod membership;
 mod pair;
 mod states;
 mod steps;
+mod tables;
 pub(crate) mod tls;
 mod transfers;
 
@@ -74,6 +75,7 @@ pub(crate) struct Cluster {
     founders: String,
     election_timeout_max: Duration,
     compare_every: Duration,
+    validation: Option<tables::Turn>,
     leaders: Leaders,
     states: States,
     watermarks: Watermarks,
@@ -143,6 +145,7 @@ impl Cluster {
             logs: BTreeMap::new(),
             configured: BTreeMap::new(),
             compare_every: if loaded { COMPARE_LOADED_EVERY } else { COMPARE_EVERY },
+            validation: Some(tables::Turn::default()),
             leaders: Leaders::default(),
             states: States::default(),
             watermarks: Watermarks::default(),
@@ -213,6 +216,7 @@ impl Cluster {
             self.watch_bounds().map_err(|text| self.violation(bounds_are_kept::NAME, text))?;
             self.watch_memory().map_err(|text| self.violation(memory_is_bounded::NAME, text))?;
             self.watch_block_files().map_err(|text| self.violation(block_files_are_intact::NAME, text))?;
+            self.watch_tables()?;
             self.compare_those_at_one_index()
                 .map_err(|text| self.violation(equal_state_at_equal_index::NAME, text))?;
         }

@@ -102,6 +102,7 @@ pub(crate) mod status_is_truthful;
 pub(crate) mod surface;
 pub(crate) mod suspects_are_limited;
 pub(crate) mod switchovers_repeat_no_timer;
+pub(crate) mod tables_agree;
 pub(crate) mod time_follows_clocks;
 pub(crate) mod timers_fire_once;
 pub(crate) mod trims_are_exact;
@@ -159,9 +160,10 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 113] = [
+pub(crate) const WORDS: [(&str, &str); 114] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
+    (tables_agree::NAME, "a replica's counters and indexes equal a recount, and each job is in one place"),
     (log_matching::NAME, "log entries with the same index and term are identical"),
     (one_owner_per_slot::NAME, "each slot is owned by at most one shard"),
     (

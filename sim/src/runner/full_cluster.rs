@@ -222,6 +222,9 @@ impl Run {
         let slowness = self.stage.write_time * SEQUENTIAL_WRITES_MAX;
         self.until(FORMING_MAX + slowness, "the cluster did not form", || phase.get() == Phase::Ready)?;
         // The bug is planted only now, because the cluster might otherwise never form.
+        if self.plan.bug.is_some() {
+            self.cluster.stop_validating();
+        }
         match self.plan.bug {
             Some(Bug::FSYNC) => {
                 for node in &self.cluster.world.nodes {

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The topic of each invariant.
-const TOPICS: [(&str, &str); 129] = [
+const TOPICS: [(&str, &str); 130] = [
     ("adds_are_kept", "durability"),
     ("nothing_invented", "durability"),
     ("acks_are_final", "delivery"),
@@ -112,6 +112,7 @@ const TOPICS: [(&str, &str); 129] = [
     ("replicas_converge", "recovery"),
     ("settings_converge", "recovery"),
     ("equal_state_at_equal_index", "replication"),
+    ("tables_agree", "replication"),
     ("damaged_nodes_stop", "disk"),
     ("block_files_are_intact", "disk"),
     ("bounds_are_kept", "limits"),

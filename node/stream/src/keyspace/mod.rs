@@ -6,6 +6,7 @@
 mod agenda;
 mod databases;
 mod garbage;
+mod validate;
 
 pub use garbage::Garbage;
 

@@ -14,6 +14,7 @@ pub use timing::{GroupHash, JobPhase, JobTiming};
 
 pub(crate) use unit::Unit;
 
+use crate::base::Inconsistency;
 use crate::base::SlotSet;
 use crate::command::{Key, Query, Rules, Settings, Visitor};
 use crate::containers::Start;
@@ -58,6 +59,15 @@ impl Machine {
 
     pub(crate) fn database_of(&self, query: &Query) -> Database {
         if let Query::InDatabase { database, .. } = query { *database } else { self.keyspace.selected() }
+    }
+
+    /// Checks the invariants of all keys that the shard serves. It is meant for tests and the simulator, and takes time
+    /// proportional to the size of the state.
+    ///
+    /// # Errors
+    /// The first invariant that is broken.
+    pub fn validate(&self) -> Result<(), Inconsistency> {
+        self.keyspace.in_use().try_for_each(|(_, keys)| keys.validate())
     }
 
     /// Time of the last command, Unix milliseconds.

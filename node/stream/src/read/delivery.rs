@@ -173,7 +173,7 @@ fn show_repeat(stream: &Stream, token: &[u8], meter: &ReplyMeter) -> Reply {
         fields.extend([
             ("skipped", int(series.skipped)),
             ("entry", text(&hold.id.to_string())),
-            ("state", text(hold.state)),
+            ("state", text(hold.state.name())),
             ("group", hold.group.and_then(|name| meter.bulk(name)).unwrap_or(Reply::NilBulk)),
         ]);
     }

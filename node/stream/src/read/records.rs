@@ -4,7 +4,7 @@ use super::delivery::map;
 use crate::command::{JobList, Key, RecordQuery};
 use crate::machine::Machine;
 use crate::reply::{Refusal, Reply, ReplyMeter, int};
-use crate::stream::{JobRecord, Part, Phase, Records, Stream, due_ms};
+use crate::stream::{JobRecord, JobState, Part, Phase, Records, Stream};
 use alloc::{vec, vec::Vec};
 use weir_types::EntryId;
 
@@ -54,14 +54,9 @@ pub(crate) fn job_state(stream: &Stream, record: &JobRecord) -> &'static str {
         Phase::Ended { ending, .. } => ending.name(),
         Phase::Queued | Phase::Expiring | Phase::Alias(_) => {
             let group = stream.groups.get(record.part(Part::Group));
-            match group.and_then(|group| Some((group, group.pending.get(record.head.entry)?))) {
-                None => "waiting",
-                Some((_, row)) if !row.is_released() => "running",
-                Some((group, row)) if group.policy.is_some() && due_ms(row.delivered_ms).is_none() => {
-                    "exhausted"
-                }
-                Some(_) => "retrying",
-            }
+            let pending =
+                group.and_then(|group| Some(group.state_of_row(group.pending.get(record.head.entry)?)));
+            pending.unwrap_or(JobState::Waiting).name()
         }
     }
 }

@@ -3,6 +3,8 @@
 //! Entries are stored in *pieces*. A piece is either a block in memory, or an extent, which indexes consecutive
 //! blocks on disk. An entry is *live* until it is deleted or trimmed.
 
+mod validate;
+
 use crate::cold::{BlockRef, Extent, Found, Piece, PieceRef};
 use crate::command::Settings;
 use crate::containers::{Block, CowMap, OVERHEAD_BYTES, Start};
@@ -17,7 +19,7 @@ const OPEN_BYTES_MIN: u64 = 320;
 pub(crate) type Blocks = CowMap<EntryId, Piece>;
 
 /// Totals over the extents of a stream.
-#[derive(Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct ColdTotals {
     /// The total size of their blocks.
     pub(crate) bytes: u64,

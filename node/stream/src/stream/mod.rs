@@ -11,6 +11,7 @@ mod pending;
 mod queue;
 mod retention;
 mod trim;
+mod validate;
 
 pub use queue::{Bookkeeping, FlowStats, PolicyStats, RecordStats, SelectionStats};
 
@@ -20,10 +21,9 @@ pub(crate) use idempotence::{Idempotence, Producer, ProducerDebris, Producers, R
 pub(crate) use pending::{DELIVERIES_MAX, EXHAUSTED, NOBODY, Nack, PendingDebris, is_suspect, one_more};
 pub(crate) use queue::{
     Cause, Claim, DeferredLanes, Ending, EntryEvent, Fields, Flow, FlowDebris, FlowPosition, IdRange,
-    JobRecord, Jobs, Journal, KEY_BYTES, KeyOrder, KeyReport, Ledger, NO_IDS, Part, Pass, Payloads, Phase,
-    ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, TimerDebris, Timers, Verdict, Work, due_ms,
-    flow_changes, ids_after, is_parked, job_changes, merged_notes, record_changes, released_without_entries,
-    shortened,
+    JobRecord, JobState, Jobs, Journal, KEY_BYTES, KeyOrder, KeyReport, Ledger, NO_IDS, Part, Pass, Payloads,
+    Phase, ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, TimerDebris, Timers, Verdict, Work,
+    flow_changes, ids_after, job_changes, merged_notes, record_changes, released_without_entries, shortened,
 };
 pub(crate) use retention::Retention;
 

@@ -10,6 +10,7 @@
 
 mod batch;
 mod places;
+mod validate;
 
 pub(crate) use places::is_suspect;
 

@@ -11,6 +11,9 @@ pub(crate) struct Shard {
     pub(crate) effects: Vec<Effect>,
 }
 
+/// A larger state is validated only with its snapshots, because doing so after each command would take too long.
+const VALIDATED_BYTES_MAX: u64 = 32 << 10;
+
 pub(crate) fn all_slots() -> Command {
     Command::SetOwnedSlots { ranges: vec![SlotRange { first: Slot(0), last: Slot(SLOT_COUNT - 1) }] }
 }
@@ -26,6 +29,11 @@ impl Shard {
     pub(crate) fn run(&mut self, command: Command) -> String {
         let outcome = self.machine.apply(Stamp { now_ms: self.now_ms }, &command, true);
         self.effects = outcome.effects.into_vec();
+        if self.machine.stats().data_bytes() <= VALIDATED_BYTES_MAX
+            && let Err(problem) = self.machine.validate()
+        {
+            panic!("{problem}, under {:?} rules, after {command:?}", self.machine.rules());
+        }
         show(&outcome.reply)
     }
 
@@ -307,6 +315,7 @@ pub(crate) fn xinfo_groups(stream: &str) -> Query {
 
 /// The machine that a snapshot of this one makes, pushed in pieces of `piece` bytes.
 pub(crate) fn through_a_snapshot(machine: &Machine, piece: usize) -> Machine {
+    assert_eq!(machine.validate(), Ok(()));
     let mut snapshot = machine.snapshot();
     let mut restore = Machine::restore();
     let mut more = true;

@@ -1,5 +1,7 @@
 //! An index with totals and due times over a stream's groups, so that no command has to visit all groups.
 
+mod validate;
+
 use crate::containers::CowMap;
 use crate::stream::{EntryStore, Group, Stream};
 use alloc::sync::Arc;

@@ -15,6 +15,7 @@ mod ranges;
 mod records;
 mod retry;
 mod scans;
+mod state;
 mod sweep;
 mod timers;
 
@@ -36,8 +37,9 @@ pub(crate) use records::{
     Ending, EntryEvent, JobRecord, Journal, Part, Pass, Phase, RecordDebris, Records, Work, merged_notes,
     record_changes,
 };
-pub(crate) use retry::{Cause, Claim, due_ms, is_parked};
+pub(crate) use retry::{Cause, Claim};
 pub(crate) use scans::Scans;
+pub(crate) use state::JobState;
 pub(crate) use timers::{TimerDebris, Timers};
 
 use super::{PENDING_ROW_BYTES, Stream};

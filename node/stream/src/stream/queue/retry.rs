@@ -14,6 +14,8 @@
 //!
 //! A row whose cause is a timeout or the removal of its consumer is a *suspect*: its job may have crashed its worker.
 
+mod validate;
+
 use crate::command::{NackMode, Rule, Rules, SettleAction, Xnack};
 use crate::stream::{DELIVERIES_MAX, EXHAUSTED, EntryEvent, EntryStore, Group, NOBODY, Nack, is_suspect};
 use alloc::vec::Vec;

@@ -3,6 +3,7 @@
 
 mod fired;
 mod overlap;
+mod validate;
 
 use crate::base::varint::{put_str, take_str};
 use crate::command::{Cadence, Cron, Occurrence, Repeat, Settings, TimerRecord};

@@ -23,7 +23,7 @@ const FORGOTTEN_MAX: usize = 1024;
 
 const UNKNOWN_IN_FLIGHT: Tag = Tag::unknown(Stage::InFlight);
 
-fn stage_of(row: Nack) -> Stage {
+pub(super) fn stage_of(row: Nack) -> Stage {
     match row.is_released() {
         false => Stage::InFlight,
         true if is_parked(row.delivered_ms) => Stage::Parked,

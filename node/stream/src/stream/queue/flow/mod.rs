@@ -18,6 +18,7 @@
 //! | `keys` | moves entries between stages, and keeps the derived state consistent |
 //! | `gate`, `summary` | what one key may deliver, and which keys are ready |
 //! | `key`, `name`, `tag` | the state of one key and of one entry |
+//! | `validate` | checks the invariants |
 //! | `level7`, `downgrade` | the frozen rules of format level 7, and records for a reader at that level |
 
 mod admission;
@@ -42,6 +43,7 @@ mod report;
 mod summary;
 mod tag;
 mod turns;
+mod validate;
 
 pub(crate) use admission::{KEY_BYTES, ROW_BYTES};
 pub(crate) use bulk::FlowDebris;

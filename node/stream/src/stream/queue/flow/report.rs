@@ -4,8 +4,7 @@ use super::Flow;
 use super::gate::Gate;
 use super::tag::{STAGES, Stage, Tag};
 use crate::command::PRIORITIES;
-use crate::stream::queue::retry::due_ms;
-use crate::stream::{Group, Nack};
+use crate::stream::{Group, JobState, Nack};
 use alloc::{collections::BinaryHeap, vec::Vec};
 use weir_types::EntryId;
 
@@ -194,15 +193,14 @@ impl Group {
         let (key, oldest) = (gate.key, gate.oldest());
         let row =
             oldest.filter(|(_, tag)| tag.stage != Stage::Queued).and_then(|(id, _)| self.pending.get(id));
-        let retry_ms = row.and_then(|row| due_ms(row.delivered_ms));
+        let state = row.map(|row| self.state_of_row(row));
+        let backoff_until_ms = state.and_then(|state| state.backoff_until_ms(now_ms));
         let (reason, until_ms) = match oldest.map(|(_, tag)| tag.stage) {
             Some(Stage::Dead) => ("dead-letter", None),
             _ if gate.is_paused() => ("paused", Some(key.paused_until_ms).filter(|ms| *ms < u64::MAX)),
-            Some(Stage::Released) => match retry_ms {
-                None => ("exhausted", None),
-                Some(ms) if ms > now_ms => ("backoff", retry_ms),
-                Some(_) => (if gate.is_throttled() { "rate" } else { "ready" }, None),
-            },
+            Some(Stage::Released) if state == Some(JobState::Exhausted) => ("exhausted", None),
+            Some(Stage::Released) if backoff_until_ms.is_some() => ("backoff", backoff_until_ms),
+            Some(Stage::Released) => (if gate.is_throttled() { "rate" } else { "ready" }, None),
             Some(Stage::InFlight) => ("in-flight", None),
             _ if gate.is_throttled() => ("rate", None),
             Some(_) if key.lanes.iter().all(|lane| lane.next.is_none()) => ("perkey", None),

@@ -34,7 +34,7 @@ pub(super) struct Summary {
 }
 
 /// Sums over all keys. A key is *closed* while it is paused or has used up its KEYRATE, and *open* otherwise.
-#[derive(Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Totals {
     pub(super) ready: u64,
     /// The keys that a command or a dead letter has paused.

@@ -10,6 +10,7 @@
 //! | `errors` | holds error texts |
 //! | `quota` | the group's bounds while memory is short |
 //! | `rows` | serialization |
+//! | `validate` | checks the invariants |
 
 mod ages;
 mod errors;
@@ -19,6 +20,7 @@ mod quota;
 mod rows;
 mod runs;
 mod settled;
+mod validate;
 
 pub(crate) use leases::Verdict;
 pub(crate) use payloads::Payloads;

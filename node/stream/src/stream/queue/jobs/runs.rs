@@ -5,6 +5,7 @@
 //!
 //! Invariant: between commands, both ends of a link are in flight and have leases.
 
+use crate::base::{Validity, require, same};
 use crate::command::{JobReceipt, SettleAction, Xsettle};
 use crate::containers::CowMap;
 use crate::stream::queue::retry::Cause;
@@ -27,6 +28,14 @@ impl Runs {
     pub(super) fn memory_bytes(&self) -> u64 {
         const LINK: u64 = 80;
         self.predecessors.len() as u64 * LINK
+    }
+
+    pub(super) fn validate(&self) -> Validity {
+        require!(self.tails.is_empty(), "the followers {:?} were not returned", self.tails);
+        for (id, predecessor) in self.predecessors.iter() {
+            same("the follower of a job", self.followers.get(predecessor), Some(id))?;
+        }
+        same("the number of followers", self.followers.len(), self.predecessors.len())
     }
 
     /// Sets the predecessor of `id`, and returns the previous one.

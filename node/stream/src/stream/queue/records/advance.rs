@@ -5,7 +5,7 @@ use super::record::{Ending, JobRecord, Part, Phase};
 use super::table::{Index, Records};
 use crate::command::Settings;
 use crate::stream::queue::ranges::{ALL_IDS, IdRange};
-use crate::stream::{Group, Stream};
+use crate::stream::{Group, JobState, Stream};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem::take;
@@ -156,7 +156,7 @@ impl Stream {
     }
 
     /// The range that has left the front of the stream since it was last checked, if it has unfinished jobs.
-    fn newly_trimmed(&self) -> Option<IdRange> {
+    pub(super) fn newly_trimmed(&self) -> Option<IdRange> {
         let (records, entries) = (self.records()?, &self.entries);
         let last = if entries.len == 0 { entries.last_id } else { entries.first_id.prev()? };
         records.queued_within((records.header.trimmed_below, last)).map(|(first, _)| (first, last))
@@ -254,12 +254,14 @@ impl Stream {
     }
 
     /// Whether the job is running or can still run. A group that does not exist may yet be created.
-    fn is_needed(&self, record: &JobRecord) -> bool {
+    pub(super) fn is_needed(&self, record: &JobRecord) -> bool {
         let (entries, id) = (&self.entries, record.head.entry);
         let Some(group) = self.groups.get(record.part(Part::Group)) else { return entries.has(id) };
-        match group.pending.get(id) {
-            Some(row) => !row.is_released() || group.has_entry(entries, id),
-            None => group.will_deliver(entries, id) && entries.has(id),
+        match group.state_of(entries, id) {
+            JobState::Waiting => entries.has(id),
+            JobState::Running { .. } => true,
+            JobState::Retrying(_) | JobState::Exhausted | JobState::GivenUp => group.has_entry(entries, id),
+            JobState::Dead | JobState::Finished | JobState::Gone => false,
         }
     }
 

@@ -10,6 +10,7 @@
 //! | `retention` | shrinks and removes ended records |
 //! | `advance` | keeps the records and the queue in step |
 //! | `submit` | XSUBMIT |
+//! | `validate` | checks the invariants |
 
 mod advance;
 mod ending;
@@ -19,6 +20,7 @@ mod retention;
 mod rows;
 mod submit;
 mod table;
+mod validate;
 
 pub use table::RecordStats;
 

@@ -4,6 +4,7 @@
 
 use super::journal::EntryEvent;
 use super::record::{ALL_NOTIFIED, JobRecord, Part, Phase, merged_notes};
+use crate::base::{Validity, same, same_rows};
 use crate::command::{JobList, Note};
 use crate::containers::{
     CowMap, HashDebris, HashIndex, NumberDebris, NumberMap, Tuple, TupleDebris, TupleSet,
@@ -327,6 +328,21 @@ impl Records {
                 record.set_parts(&[(Part::Notes, &all[..])]);
             }
         });
+    }
+
+    /// Compares the indexes and totals with those of a table that is built from the rows.
+    pub(super) fn validate_indexes(&self) -> Validity {
+        let mut rebuilt = Records::default();
+        for (number, record) in self.rows.iter() {
+            rebuilt.insert(number, record.clone());
+        }
+        for (stored, recounted) in self.indexes.iter().zip(&rebuilt.indexes) {
+            same_rows("an index of the records", stored.iter(), recounted.iter())?;
+        }
+        same_rows("the index of dependents", self.edges.iter(), rebuilt.edges.iter())?;
+        same_rows("the records per group", self.groups.iter(), rebuilt.groups.iter())?;
+        let sizes = |records: &Records| (records.bytes, records.evictable_bytes, records.detailed_bytes);
+        same("the size of the records", sizes(self), sizes(&rebuilt))
     }
 
     fn reindex(&mut self, number: u64, before: &Facts, after: &Facts) {

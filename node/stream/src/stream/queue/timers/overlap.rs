@@ -5,7 +5,7 @@
 
 use super::{Timer, Timers};
 use crate::command::Repeat;
-use crate::stream::{DELIVERIES_MAX, EntryStore, Group, Stream, due_ms};
+use crate::stream::{EntryStore, Group, JobState, Stream};
 use alloc::sync::Arc;
 use bytes::Bytes;
 use weir_types::EntryId;
@@ -15,8 +15,7 @@ pub(crate) struct Hold<'a> {
     pub(crate) id: EntryId,
     /// The first group that has yet to finish it. `None` if the stream has no group for the entries of the series.
     pub(crate) group: Option<&'a Bytes>,
-    /// As in XINFO ENTRY.
-    pub(crate) state: &'static str,
+    pub(crate) state: JobState,
 }
 
 impl Stream {
@@ -33,7 +32,7 @@ impl Stream {
             }
             has_group |= is_accepted;
         }
-        (!has_group && self.entries.has(id)).then_some(Hold { id, group: None, state: "waiting" })
+        (!has_group && self.entries.has(id)).then_some(Hold { id, group: None, state: JobState::Waiting })
     }
 }
 
@@ -60,23 +59,16 @@ fn passes_filter(timer: &Timer, group: &Group) -> bool {
 }
 
 /// The state of an entry that the group is running or will deliver. `is_accepted` predicts the result of its filter.
-fn unfinished_state(
-    group: &Group,
-    entries: &EntryStore,
-    id: EntryId,
-    is_accepted: bool,
-) -> Option<&'static str> {
-    match group.pending.get(id) {
+fn unfinished_state(group: &Group, entries: &EntryStore, id: EntryId, is_accepted: bool) -> Option<JobState> {
+    let state = group.state_of(entries, id);
+    let is_unfinished = match state {
+        JobState::Waiting => is_accepted || id <= group.last_delivered_id,
         // A handler keeps running when its entry is deleted.
-        Some(row) if !row.is_released() => Some("running"),
-        Some(row) => {
-            let has_attempts = match group.policy {
-                Some(_) => due_ms(row.delivered_ms).is_some(),
-                None => row.deliveries != DELIVERIES_MAX,
-            };
-            (has_attempts && group.has_entry(entries, id)).then_some("retrying")
+        JobState::Running { .. } => true,
+        JobState::Retrying(_) => group.has_entry(entries, id),
+        JobState::Exhausted | JobState::GivenUp | JobState::Dead | JobState::Finished | JobState::Gone => {
+            false
         }
-        None if id > group.last_delivered_id && !is_accepted => None,
-        None => group.will_deliver(entries, id).then_some("waiting"),
-    }
+    };
+    is_unfinished.then_some(state)
 }

@@ -6,6 +6,7 @@ mod holding;
 mod notes;
 mod retention;
 mod runs;
+mod states;
 
 use super::*;
 

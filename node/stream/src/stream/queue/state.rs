@@ -1,0 +1,92 @@
+//! The state of a job in one group. It is not stored, but decoded from the pending list, the index and the cursor.
+//!
+//! `docs/internals/queue.md` has a diagram.
+
+use super::retry::{due_ms, is_parked};
+use crate::stream::{DELIVERIES_MAX, EntryStore, Group, Nack};
+use weir_types::EntryId;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JobState {
+    /// The group has yet to deliver it: it is ahead of the cursor, queued or deferred.
+    Waiting,
+    /// A consumer owns it. `since_ms` is the time of its last delivery, claim or renewal.
+    Running { consumer: u32, since_ms: u64 },
+    /// It is pending without an owner, and has attempts left.
+    Retrying(Retry),
+    /// It is pending without an owner, and has no attempts left.
+    Exhausted,
+    /// It has failed with FATAL in a group without a policy. Like an exhausted job, it holds back no series. Its name is
+    /// still `retrying`, because the released libraries and the console look for exhausted jobs only under a policy.
+    GivenUp,
+    /// It was dead-lettered, and still blocks its ordering key.
+    Dead,
+    /// The group no longer needs the entry, which is still in the stream.
+    Finished,
+    /// Neither the group nor the stream has the entry.
+    Gone,
+}
+
+/// What a released job waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// The end of its back-off, which may have passed.
+    Scheduled { due_ms: u64 },
+    /// The turn of its ordering key. Its back-off has ended.
+    Parked,
+    /// A claim, because the group has no policy.
+    Unscheduled,
+}
+
+impl JobState {
+    /// The name that clients see.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            JobState::Waiting => "waiting",
+            JobState::Running { .. } => "running",
+            JobState::Retrying(_) | JobState::GivenUp => "retrying",
+            JobState::Exhausted => "exhausted",
+            JobState::Dead => "dead",
+            JobState::Finished => "finished",
+            JobState::Gone => "gone",
+        }
+    }
+
+    /// When its back-off ends, if that is after `now_ms`.
+    pub(crate) fn backoff_until_ms(self, now_ms: u64) -> Option<u64> {
+        match self {
+            JobState::Retrying(Retry::Scheduled { due_ms }) if due_ms > now_ms => Some(due_ms),
+            _ => None,
+        }
+    }
+}
+
+impl Group {
+    pub(crate) fn state_of(&self, entries: &EntryStore, id: EntryId) -> JobState {
+        match self.pending.get(id) {
+            Some(row) => self.state_of_row(row),
+            None if self.will_deliver(entries, id) => JobState::Waiting,
+            None if self.tracks(id) => JobState::Dead,
+            None if entries.has(id) => JobState::Finished,
+            None => JobState::Gone,
+        }
+    }
+
+    /// The state of a pending job.
+    pub(crate) fn state_of_row(&self, row: Nack) -> JobState {
+        if !row.is_released() {
+            return JobState::Running { consumer: row.owner, since_ms: row.delivered_ms };
+        }
+        // Without a policy, a place only orders the rows, and FATAL is recorded in the delivery count.
+        if self.policy.is_none() {
+            let is_fatal = row.deliveries == DELIVERIES_MAX;
+            return if is_fatal { JobState::GivenUp } else { JobState::Retrying(Retry::Unscheduled) };
+        }
+        let place = row.delivered_ms;
+        match due_ms(place) {
+            None => JobState::Exhausted,
+            Some(_) if is_parked(place) => JobState::Retrying(Retry::Parked),
+            Some(due_ms) => JobState::Retrying(Retry::Scheduled { due_ms }),
+        }
+    }
+}
