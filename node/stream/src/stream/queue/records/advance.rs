@@ -5,7 +5,7 @@ use super::record::{Ending, JobRecord, Part, Phase};
 use super::table::{Index, Records};
 use crate::command::Settings;
 use crate::stream::queue::ranges::{ALL_IDS, IdRange};
-use crate::stream::{Group, JobState, Stream};
+use crate::stream::{Group, Stream};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem::take;
@@ -257,11 +257,9 @@ impl Stream {
     pub(super) fn is_needed(&self, record: &JobRecord) -> bool {
         let (entries, id) = (&self.entries, record.head.entry);
         let Some(group) = self.groups.get(record.part(Part::Group)) else { return entries.has(id) };
-        match group.state_of(entries, id) {
-            JobState::Waiting => entries.has(id),
-            JobState::Running { .. } => true,
-            JobState::Retrying(_) | JobState::Exhausted | JobState::GivenUp => group.has_entry(entries, id),
-            JobState::Dead | JobState::Finished | JobState::Gone => false,
+        match group.pending.get(id) {
+            Some(row) => !row.is_released() || group.has_entry(entries, id),
+            None => group.will_deliver(entries, id) && entries.has(id),
         }
     }
 
