@@ -97,6 +97,8 @@ pub(crate) struct Injector {
     pub(crate) forwarded: bool,
     /// Whether a client writes large values.
     pub(crate) has_bulk_writes: bool,
+    /// Until then, a connection that has lost a part of such a value may stay open.
+    pub(crate) stalls_until: Duration,
     /// When the latest fault that may cost a leader began.
     pub(crate) last_fault: Option<Duration>,
     /// The last time at which packets could be lost for good.
@@ -131,6 +133,7 @@ impl Injector {
             aftermath: AFTERMATH,
             forwarded: false,
             has_bulk_writes: false,
+            stalls_until: Duration::ZERO,
             last_fault: None,
             loses_packets_until: None,
             coverage: Coverage::default(),
@@ -307,6 +310,7 @@ impl Injector {
         }
         if matches!(fault, Fault::Cut { how: Loss::Lost, .. }) && self.has_bulk_writes {
             self.recorder.disturbed(now, end + STALL_AFTER_BULK_LOSS);
+            self.stalls_until = self.stalls_until.max(end + STALL_AFTER_BULK_LOSS);
         }
         let done = self.carry_out(fault, now, end, cluster);
         // The world records a crash when it happens, which can be later.

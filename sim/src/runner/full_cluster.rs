@@ -253,7 +253,8 @@ impl Run {
             }
             None => {
                 self.cluster.expect_service(self.plan.shards);
-                self.cluster.election_timeout_max() * heals_in_time::ELECTIONS_MAX
+                let elections = self.cluster.election_timeout_max() * heals_in_time::ELECTIONS_MAX;
+                elections.max(self.injector.stalls_until.saturating_sub(from))
             }
         };
         self.until(healing_max, "the cluster did not recover", || phase.get() >= Phase::Healed)?;
@@ -349,7 +350,7 @@ impl Run {
             self.stage.recorder.clone(),
         );
         self.injector.forwarded = self.stage.crowd.plain;
-        self.injector.has_bulk_writes = self.stage.crowd.writes_bulk;
+        self.injector.has_bulk_writes = self.stage.crowd.writes_bulk || self.stage.crowd.hoarders > 0;
         if let Some(conditions) = self.stage.conditions {
             self.injector.aftermath = conditions.failover_max();
         }
