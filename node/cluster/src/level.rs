@@ -127,7 +127,7 @@ pub enum Feature {
     Level8,
     /// The rules and commands of level 9.
     Level9,
-    /// Client sessions, nodes that do not lead, and the sealing of idle streams.
+    /// Client sessions, nodes that do not lead, and the rules and commands of level 10.
     Level10,
 }
 

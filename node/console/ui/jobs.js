@@ -50,7 +50,7 @@ function columns(state, { policy, limits, workers }, { nowMs, href }) {
 }
 
 function order(state, { policy, limits, flow }) {
-  if (state === "retrying" && !policy) return "Without a policy, a released job waits until a consumer claims it.";
+  if (state === "retrying" && !policy) return "Without a policy, a released job waits until a consumer claims it, even if it has failed with FATAL.";
   if (state === "exhausted") return policy?.dead_letter ? "They count as running until their dead letters are written." : "They stay pending, because the policy has no dead-letter stream.";
   if (state !== "waiting") return "Oldest first.";
   if (flow.indexing) return `Oldest first. The backlog is still being indexed${limits.filter ? ", so the filter may yet skip some of these" : ""}.`;
@@ -60,7 +60,9 @@ function order(state, { policy, limits, flow }) {
 export function Jobs({ of, state, group, page }) {
   const { act, changes, params: { ordering_key } } = page;
   const [minIdleMs, setMinIdleMs] = useState(0);
-  const selected = state === "exhausted" || state === "retrying" ? { state: "retrying", exhausted: state === "exhausted" } : { state };
+  // Only a policy counts the exhausted jobs. Without one, they are listed with the other released jobs.
+  const exhausted = group.policy ? state === "exhausted" : undefined;
+  const selected = state === "exhausted" || state === "retrying" ? { state: "retrying", exhausted } : { state };
   const request = { ...of, ...selected, ordering_key, min_idle_ms: minIdleMs };
   const { poll, rows, pager, empty, selection } = usePages("jobs", "jobs", request, changes, group.counts[state]);
   const isPending = state !== "waiting";

@@ -114,6 +114,11 @@ pub enum Error {
          standby cannot store below format level 9: upgrade the standby, and run `weir upgrade finalize` there"
     )]
     StandbyLacksLevel9,
+    #[error(
+        "a queue of the primary has state that the standby cannot store below format level 10: upgrade the standby, and run \
+         `weir upgrade finalize` there"
+    )]
+    StandbyLacksLevel10,
     #[error("shard {} of the standby has reached maxmemory: raise it", .0.0)]
     StandbyMemory(ShardId),
     #[error("shard {} of the standby has a full disk: enlarge its volumes, or delete data on the primary", .0.0)]

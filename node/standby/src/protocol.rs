@@ -177,6 +177,8 @@ pub(crate) struct Open {
     pub(crate) terms: Added<OpenTerms>,
     /// Whether the standby's shard can store the state of format level 9.
     pub(crate) has_level9: Added<bool>,
+    /// Likewise for level 10.
+    pub(crate) has_level10: Added<bool>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

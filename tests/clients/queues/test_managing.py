@@ -229,6 +229,15 @@ def test_jobs_that_get_no_dead_letter_count_as_dead(admin: Program, queue: Queue
 
 
 @once_per_package
+def test_a_fatal_job_is_listed_as_dead_without_a_policy(admin: Program, db: Db, queue: Queue) -> None:
+    db("XGROUP", "CREATE", queue.name, "workers", 0, "MKSTREAM")
+    fatal, failed = queue.add(1), queue.add(2)
+    db("XREADGROUP", "GROUP", "workers", "test", "STREAMS", queue.name, ">")
+    db("XNACK", queue.name, "workers", "FATAL", "IDS", 1, fatal)
+    db("XNACK", queue.name, "workers", "FAIL", "IDS", 1, failed)
+    assert (listed_ids(admin, "dead"), listed_ids(admin, "retrying")) == ([fatal], [failed])
+
+
 def test_a_job_that_was_queued_again_is_listed(admin: Program, db: Db, queue: Queue, workers: Group) -> None:
     Group(db, queue.name, "audit")
     ids = queue.add_many(map(NewJob, range(4)))

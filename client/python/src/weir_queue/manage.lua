@@ -188,7 +188,8 @@ local function list_pending(add, cursor, group, state)
   states.exhausted = policy.deadletter and 'running' or 'dead'
   local prefix = state == 'dead' and 'exhausted:' or ''
   local start, rows = cursor == '' and '-' or '(' .. cursor:sub(#prefix + 1), {}
-  if state == 'retrying' or (state == states.exhausted and (policy.exhausted or 0) > 0) then
+  -- Only a policy counts the exhausted jobs.
+  if state == 'retrying' or (state == states.exhausted and policy.exhausted ~= 0) then
     rows = redis.call('XPENDING', stream, group, start, '+', ROWS_MAX)
   elseif state == 'running' then
     rows = running_rows(group, start)

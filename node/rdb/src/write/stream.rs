@@ -9,7 +9,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use weir_stream::EntryId;
-use weir_stream::delivery::{FlowRecord, FlowTable, JobRow};
+use weir_stream::delivery::{FlowRecord, FlowTable, JobRow, JobTopic};
 use weir_stream::dump::types::StreamForm;
 use weir_stream::dump::{
     BackLengths, Flattener, RELEASED_OWNER, default_deduplication, put_id, put_node, put_number, put_raw_id,
@@ -292,20 +292,12 @@ impl Stream {
 }
 
 fn job_loss(row: &JobRow) -> Option<Loss> {
-    match row {
-        // JITTER is part of the policy, and a token only has a meaning while its receipts are live.
-        JobRow::Header(_)
-        | JobRow::LastTake(..)
-        | JobRow::Quota(_)
-        | JobRow::Losses(_)
-        | JobRow::WidenOnly(_) => None,
-        JobRow::Lease(..)
-        | JobRow::Suspect(..)
-        | JobRow::Follows(..)
-        | JobRow::Settled(..)
-        | JobRow::Expiry(..) => Some(Loss::Receipts),
-        JobRow::Error(..) => Some(Loss::ErrorTexts),
-        JobRow::Payload(..) => Some(Loss::ReplayedEntries),
+    match row.topic() {
+        // The loss of the policy, and that of the receipts, are reported for themselves.
+        JobTopic::Policy | JobTopic::Tokens => None,
+        JobTopic::Receipts => Some(Loss::Receipts),
+        JobTopic::ErrorTexts => Some(Loss::ErrorTexts),
+        JobTopic::ReplayedEntries => Some(Loss::ReplayedEntries),
     }
 }
 

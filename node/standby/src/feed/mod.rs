@@ -18,6 +18,7 @@ use weir_cluster::map::pairing::{self, Pairing, Role};
 use weir_env::in_place;
 use weir_env::time::{Duration, Instant};
 use weir_shard::ShardHandle;
+use weir_stream::Rules;
 use weir_stream::transfer::{
     Arrival, Check, HistoryStep, Inventory, InventoryPage, Mode, Provenance, RoundEnd, SlotSet,
 };
@@ -193,6 +194,7 @@ impl Feed {
             chunk_weight: self.chunk_weight(),
             terms: Added(Some(terms)),
             has_level9: Added(Some(machine.rules().has(Rule::Quotas))),
+            has_level10: Added(Some(machine.rules() >= Rules::Level10)),
         }
     }
 

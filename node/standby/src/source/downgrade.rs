@@ -1,6 +1,6 @@
-//! Rewrites consumer groups for a standby at format level 7 or 8.
+//! Rewrites consumer groups for a standby at an older format level.
 //!
-//! Quotas, counters and marks of suspects are left out, as is the last entry of a series that no longer has NOOVERLAP.
+//! Below level 9, quotas, counters and marks of suspects are left out, as is the last entry of a series that no longer has NOOVERLAP.
 //! For level 7, so are receipts and error texts, because the Rust worker creates them unasked. The pending entries are still
 //! sent, so no job is lost. Any other state of a higher level stops the feed.
 
@@ -13,23 +13,40 @@ use weir_stream::transfer::{Change, Fragment};
 
 /// Rewrites the fragments of one feed.
 pub(super) struct Downgrade {
-    has_level8: bool,
+    /// The newest format that the standby can store.
+    format: Format,
     has_warned: AtomicBool,
 }
 
 impl Downgrade {
     /// `None` if the standby can store everything.
     pub(super) fn for_standby(open: &Open) -> Option<Downgrade> {
-        let has_level8 = open.terms.get().is_some_and(|terms| terms.has_scheduler);
-        (open.has_level9.0 != Some(true)).then(|| Downgrade { has_level8, has_warned: false.into() })
+        let format = if open.has_level10.0 == Some(true) {
+            return None;
+        } else if open.has_level9.0 == Some(true) {
+            Format::Level9
+        } else if open.terms.get().is_some_and(|terms| terms.has_scheduler) {
+            Format::Level8
+        } else {
+            Format::Corrections
+        };
+        Some(Downgrade::to(format))
+    }
+
+    fn to(format: Format) -> Downgrade {
+        Downgrade { format, has_warned: false.into() }
     }
 
     pub(super) fn rewrite(&self, fragment: &mut Fragment) -> Result<(), Error> {
-        fragment.changes.retain_mut(Change::drop_advisory_rows);
-        if fragment.format() == Format::Level9 {
-            return Err(Error::StandbyLacksLevel9);
+        if self.format < Format::Level9 {
+            fragment.changes.retain_mut(Change::drop_advisory_rows);
         }
-        if self.has_level8 { Ok(()) } else { self.rewrite_for_level7(fragment) }
+        match fragment.format() {
+            Format::Level10 => Err(Error::StandbyLacksLevel10),
+            Format::Level9 if self.format < Format::Level9 => Err(Error::StandbyLacksLevel9),
+            _ if self.format < Format::Level8 => self.rewrite_for_level7(fragment),
+            _ => Ok(()),
+        }
     }
 
     fn rewrite_for_level7(&self, fragment: &mut Fragment) -> Result<(), Error> {
@@ -59,16 +76,7 @@ fn is_dispensable(row: &JobRow) -> bool {
     match row {
         JobRow::Header(header) => header.is_none_or(|header| header.jitter_percent == 0),
         JobRow::Payload(_, fields) => fields.is_none(),
-        JobRow::Follows(..) => false,
-        JobRow::Lease(..)
-        | JobRow::Error(..)
-        | JobRow::LastTake(..)
-        | JobRow::Settled(..)
-        | JobRow::Expiry(..)
-        | JobRow::Quota(_)
-        | JobRow::Suspect(..)
-        | JobRow::Losses(_)
-        | JobRow::WidenOnly(_) => true,
+        other => other.format() == Format::Level8,
     }
 }
 
@@ -80,8 +88,8 @@ mod tests {
 
     #[test]
     fn job_records_stop_the_feed() {
-        for has_level8 in [false, true] {
-            let downgrade = Downgrade { has_level8, has_warned: false.into() };
+        for format in [Format::Corrections, Format::Level8] {
+            let downgrade = Downgrade::to(format);
             let changes = vec![Change::Records(vec![RecordRow { number: 1, value: Some("job".into()) }])];
             assert_eq!(
                 downgrade.rewrite(&mut Fragment { key: "s".into(), changes }),
@@ -91,8 +99,19 @@ mod tests {
     }
 
     #[test]
+    fn level_9_gets_all_of_its_state() {
+        let changes = vec![
+            Change::Jobs { group: "g".into(), rows: vec![JobRow::Quota(None)] },
+            Change::Records(vec![RecordRow { number: 1, value: Some("job".into()) }]),
+        ];
+        let mut fragment = Fragment { key: "s".into(), changes: changes.clone() };
+        assert_eq!(Downgrade::to(Format::Level9).rewrite(&mut fragment), Ok(()));
+        assert_eq!(fragment.changes, changes);
+    }
+
+    #[test]
     fn level_8_gets_a_series_unless_it_has_nooverlap() {
-        let downgrade = Downgrade { has_level8: true, has_warned: false.into() };
+        let downgrade = Downgrade::to(Format::Level8);
         let every = Repeat::Every(1000);
         let series =
             TrackedSeries { cadence: Cadence::Every(1000), skips: false, previous: None, skipped: 3 };
@@ -107,7 +126,7 @@ mod tests {
 
     #[test]
     fn level_8_goes_without_a_quota_but_not_without_deferred_entries() {
-        let downgrade = Downgrade { has_level8: true, has_warned: false.into() };
+        let downgrade = Downgrade::to(Format::Level8);
         let fragment = |change| Fragment { key: "s".into(), changes: vec![change] };
         let rows = vec![JobRow::Header(None), JobRow::Quota(None)];
         let mut jobs = [fragment(Change::Jobs { group: "g".into(), rows })];

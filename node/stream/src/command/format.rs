@@ -28,7 +28,7 @@ pub enum Format {
     Level8,
     /// The switch to the rules of level 9, and the commands of that level.
     Level9,
-    /// The sealing of idle streams. Level 10.
+    /// The switch to the rules of level 10, and the commands of that level.
     Level10,
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Fragments are stored in logs and backups. The order of fields and variants is part of format level 3.
 
+use super::format::newest;
 use super::{FlowRecord, Format, JobRow, Key, PolicyState, RecordRow, Repeat, TimerRecord, UnackedScan};
 use crate::containers::{Block, Run};
 use alloc::vec::Vec;
@@ -301,10 +302,9 @@ pub struct PendingEntry {
 impl Fragment {
     /// The newest addition to the log format that it uses.
     pub fn format(&self) -> Format {
-        if self.has_level9_state() {
-            Format::Level9
-        } else if self.has_level8_state() {
-            Format::Level8
+        let of_queues = newest(self.changes.iter().map(Change::queue_format));
+        if of_queues >= Format::Level8 {
+            of_queues
         } else if self.has_corrected_state() {
             Format::Corrections
         } else if self.has_delivery_state() {
@@ -362,27 +362,6 @@ impl Fragment {
         })
     }
 
-    /// Whether it needs format level 9.
-    fn has_level9_state(&self) -> bool {
-        self.changes.iter().any(|change| match change {
-            Change::Flow { record, .. } => record.format() == Format::Level9,
-            Change::Series(series) => series.iter().any(|(_, rule)| matches!(rule, Some(Repeat::Tracked(_)))),
-            Change::Jobs { rows, .. } => {
-                rows.iter().any(|row| row.is_advisory() || matches!(row, JobRow::Follows(..)))
-            }
-            Change::Records(_) => true,
-            _ => false,
-        })
-    }
-
-    /// Whether it needs format level 8.
-    fn has_level8_state(&self) -> bool {
-        self.changes.iter().any(|change| match change {
-            Change::Flow { record, .. } => record.format() == Format::Level8,
-            other => matches!(other, Change::Jobs { .. }),
-        })
-    }
-
     /// Whether it may add more than bookkeeping to its key.
     pub fn grows(&self) -> bool {
         use Change::{Block, Create, Elements, ExtendBlock, Fields, ListRun, Members, Pages, Scores, Timers};
@@ -411,15 +390,19 @@ impl Fragment {
 pub(crate) const ELEMENT_WEIGHT: usize = 128;
 const ELEMENT_BYTES: usize = 24;
 
-impl JobRow {
-    /// Whether this is a row of level 9 that a copy can lack without losing or repeating a job. Such rows come last in their
-    /// group, so that leaving them out does not regroup the others.
-    fn is_advisory(&self) -> bool {
-        matches!(self, JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) | JobRow::Suspect(..))
-    }
-}
-
 impl Change {
+    /// The format of a change to the state of a queue, if that is at least [`Format::Level8`], and else an older one.
+    fn queue_format(&self) -> Format {
+        let is_tracked = |(_, rule): &(Bytes, Option<Repeat>)| matches!(rule, Some(Repeat::Tracked(_)));
+        match self {
+            Change::Flow { record, .. } => record.format(),
+            Change::Jobs { rows, .. } => rows.iter().map(JobRow::format).fold(Format::Level8, Format::max),
+            Change::Series(series) if series.iter().any(is_tracked) => Format::Level9,
+            Change::Records(_) => Format::Level9,
+            _ => Format::First,
+        }
+    }
+
     /// Removes the state that digests ignore, and that a standby below format level 9 does not get. Returns whether
     /// anything is left.
     #[doc(hidden)]
@@ -495,20 +478,15 @@ impl Change {
 
 /// Encodes fragments for a backup or a `WEIR LOAD`: a version byte, then postcard.
 pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
-    let version = if fragments.iter().any(Fragment::has_level9_state) {
-        VERSION_LEVEL9
-    } else if fragments.iter().any(Fragment::has_level8_state) {
-        VERSION_SCHEDULER
-    } else if fragments.iter().any(Fragment::has_corrected_state) {
-        VERSION_CORRECTIONS
-    } else if fragments.iter().any(Fragment::has_delivery_state) {
-        VERSION_DELIVERY
-    } else if fragments.iter().any(Fragment::retains_bytes) {
-        VERSION_RETAIN_BYTES
-    } else if fragments.iter().any(Fragment::names_database) {
-        VERSION_DATABASES
-    } else {
-        VERSION
+    let version = match newest(fragments.iter().map(Fragment::format)).level() {
+        ..=3 => VERSION,
+        4 => VERSION_DATABASES,
+        5 => VERSION_RETAIN_BYTES,
+        6 => VERSION_DELIVERY,
+        7 => VERSION_CORRECTIONS,
+        8 => VERSION_SCHEDULER,
+        9 => VERSION_LEVEL9,
+        10.. => VERSION_LEVEL10,
     };
     postcard::to_extend(fragments, alloc::vec![version])
         .expect("fragments have no value that postcard rejects")
@@ -520,7 +498,7 @@ pub fn encode(fragments: &[Fragment]) -> Vec<u8> {
 /// The bytes are malformed or from a newer version.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Fragment>, &'static str> {
     match bytes.split_first() {
-        Some((&(VERSION..=VERSION_LEVEL9), rest)) => match postcard::take_from_bytes(rest) {
+        Some((&(VERSION..=VERSION_LEVEL10), rest)) => match postcard::take_from_bytes(rest) {
             Ok((fragments, [])) => Ok(fragments),
             _ => Err("the fragments are malformed"),
         },
@@ -536,3 +514,4 @@ const VERSION_DELIVERY: u8 = 4;
 const VERSION_CORRECTIONS: u8 = 5;
 const VERSION_SCHEDULER: u8 = 6;
 const VERSION_LEVEL9: u8 = 7;
+const VERSION_LEVEL10: u8 = 8;

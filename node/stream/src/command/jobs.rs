@@ -1,6 +1,6 @@
 //! XTAKE, XSETTLE and their stored records. The order of variants and fields is part of format level 8.
 
-use super::{Command, Key, Op, Quota, Xreadgroup};
+use super::{Command, Format, Key, Op, Quota, Xreadgroup};
 use crate::containers::Tuple;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -232,7 +232,53 @@ pub enum JobRow {
     Follows(EntryId, Option<EntryId>),
 }
 
+/// What a [`JobRow`] is about.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobTopic {
+    /// Options and counters that belong to the group's policy.
+    Policy,
+    /// Live and settled receipts.
+    Receipts,
+    /// The tokens of takes, which have a meaning only while their receipts are live.
+    Tokens,
+    ErrorTexts,
+    ReplayedEntries,
+}
+
 impl JobRow {
+    /// The format that introduced the row.
+    #[doc(hidden)]
+    pub fn format(&self) -> Format {
+        self.facts().0
+    }
+
+    /// What a copy of the group loses without the row.
+    #[doc(hidden)]
+    pub fn topic(&self) -> JobTopic {
+        self.facts().1
+    }
+
+    fn facts(&self) -> (Format, JobTopic) {
+        match self {
+            JobRow::Header(_) => (Format::Level8, JobTopic::Policy),
+            JobRow::Lease(..) | JobRow::Settled(..) | JobRow::Expiry(..) => {
+                (Format::Level8, JobTopic::Receipts)
+            }
+            JobRow::Error(..) => (Format::Level8, JobTopic::ErrorTexts),
+            JobRow::Payload(..) => (Format::Level8, JobTopic::ReplayedEntries),
+            JobRow::LastTake(..) => (Format::Level8, JobTopic::Tokens),
+            JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) => (Format::Level9, JobTopic::Policy),
+            JobRow::Suspect(..) | JobRow::Follows(..) => (Format::Level9, JobTopic::Receipts),
+        }
+    }
+
+    /// Whether this is a row of level 9 that a copy can lack without losing or repeating a job. Such rows come last in their
+    /// group, so that leaving them out does not regroup the others.
+    pub(super) fn is_advisory(&self) -> bool {
+        matches!(self, JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) | JobRow::Suspect(..))
+    }
+
     /// The size of its variable-length part.
     pub fn bytes(&self) -> usize {
         match self {

@@ -72,8 +72,8 @@ pub use format::Format;
 pub use hashes::{FieldCondition, HashEdit, HashQuery};
 pub use hyperloglog::HyperLogLogEdit;
 pub use jobs::{
-    Ahead, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobsHeader, LastTake, Lease, Losses, SettleAction,
-    UNKNOWN_TASK, Xsettle, Xtake,
+    Ahead, ERROR_BYTES_MAX, JOBS_MAX, JobReceipt, JobRow, JobTopic, JobsHeader, LastTake, Lease, Losses,
+    SettleAction, UNKNOWN_TASK, Xsettle, Xtake,
 };
 pub use keys::Keys;
 pub use lists::{End, ListEdit, ListQuery};

@@ -20,6 +20,8 @@ pub enum Rules {
     Level8,
     /// Format level 9, which bounds the bookkeeping of queues.
     Level9,
+    /// Format level 10, which corrects the states that jobs report.
+    Level10,
 }
 
 /// One change to the behavior of a shard. [`Rule::since`] gives the format level that introduced it.
@@ -133,6 +135,10 @@ pub enum Rule {
     JobRecords,
     /// XTAKE has AHEAD and RUN, and DONE settles its receipts as one batch even if they are not in ID order.
     Runs,
+
+    // Format level 10.
+    /// A job that has failed with FATAL in a group without a policy is reported as `exhausted`. Before, it was `retrying`.
+    FatalExhaustsWithoutPolicy,
 }
 
 impl Rule {
@@ -178,13 +184,14 @@ impl Rule {
             | Rule::JobRecords
             | Rule::Runs
             | Rule::CountsLostJobs => Rules::Level9,
+            Rule::FatalExhaustsWithoutPolicy => Rules::Level10,
         }
     }
 }
 
 impl Rules {
     /// The rules of the newest format level.
-    pub const NEWEST: Rules = Rules::Level9;
+    pub const NEWEST: Rules = Rules::Level10;
 
     /// The rules of a cluster at format level `level`.
     pub const fn at_level(level: u32) -> Rules {
@@ -192,7 +199,8 @@ impl Rules {
             ..=6 => Rules::Original,
             7 => Rules::Corrected,
             8 => Rules::Level8,
-            9.. => Rules::Level9,
+            9 => Rules::Level9,
+            10.. => Rules::Level10,
         }
     }
 
@@ -212,6 +220,7 @@ impl Rules {
         match self {
             Rules::Original | Rules::Corrected | Rules::Level8 => Format::Level8,
             Rules::Level9 => Format::Level9,
+            Rules::Level10 => Format::Level10,
         }
     }
 }

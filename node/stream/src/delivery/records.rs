@@ -72,8 +72,10 @@ impl Machine {
         let found = Vec::from_iter(ids.iter().map(|id| records?.find(id)));
         let any_unfinished = found.iter().flatten().any(|(_, record)| record.is_held() || record.is_queued());
         let numbers = Vec::from_iter(found.into_iter().map(|one| Some(one?.0)));
+        let rules = self.rules;
         let states = |stream: Option<&Stream>| {
-            let state = |number: Option<u64>| Some(job_state(stream?, stream?.records()?.get(number?)?));
+            let state =
+                |number: Option<u64>| Some(job_state(stream?, stream?.records()?.get(number?)?, rules));
             Reply::Array(
                 numbers.iter().map(|one| state(*one).map_or(Reply::NilBulk, Reply::Simple)).collect(),
             )

@@ -1,6 +1,6 @@
 //! Reads of policies and timers: XINFO POLICY, XSCHEDULE LEN and XSCHEDULE LIST.
 
-use crate::command::{Cadence, DeliveryQuery, Key, Limits, Rate, Rule, Selection};
+use crate::command::{Cadence, DeliveryQuery, Key, Limits, Rate, Rule, Rules, Selection};
 use crate::machine::Machine;
 use crate::reply::{Refusal, Reply, ReplyMeter, int};
 use crate::stream::{KeyOrder, Stream, Timers};
@@ -98,7 +98,7 @@ impl Machine {
         let Some((stream, timers)) = stream.zip(stream.and_then(Stream::timers)) else {
             return Ok(Reply::Array(Vec::new()));
         };
-        Ok(show_timers(stream, timers.waiting_from(from_ms), count, with_repeat, meter))
+        Ok(self.show_timers(stream, timers.waiting_from(from_ms), count, with_repeat, meter))
     }
 
     fn list_series(&self, key: &Key, after: &[u8], count: u64, meter: &ReplyMeter) -> Result<Reply, Refusal> {
@@ -106,7 +106,25 @@ impl Machine {
         let Some((stream, timers)) = stream.zip(stream.and_then(Stream::timers)) else {
             return Ok(Reply::Array(Vec::new()));
         };
-        Ok(show_timers(stream, timers.waiting_series(after), count, true, meter))
+        Ok(self.show_timers(stream, timers.waiting_series(after), count, true, meter))
+    }
+
+    fn show_timers<'a>(
+        &self,
+        stream: &Stream,
+        timers: impl Iterator<Item = (&'a [u8], u64, impl Iterator<Item = &'a [u8]>)>,
+        count: u64,
+        with_repeat: bool,
+        meter: &ReplyMeter,
+    ) -> Reply {
+        let rows =
+            timers.take(usize::try_from(count).unwrap_or(usize::MAX)).map_while(|(token, due_ms, fields)| {
+                let fields = Reply::Array(meter.bulks(fields));
+                let mut row = vec![meter.bulk(token).unwrap_or(Reply::None), int(due_ms), fields];
+                row.extend(with_repeat.then(|| show_repeat(stream, token, self.rules, meter)));
+                meter.add(row.len() * size_of::<Reply>()).then_some(Reply::Array(row))
+            });
+        Reply::Array(rows.collect())
     }
 
     pub(crate) fn timers_at(&self, key: &Key) -> Result<Option<&Timers>, Refusal> {
@@ -140,24 +158,7 @@ fn show_selection(selection: &Selection) -> [(&'static str, Reply); 4] {
     ]
 }
 
-fn show_timers<'a>(
-    stream: &Stream,
-    timers: impl Iterator<Item = (&'a [u8], u64, impl Iterator<Item = &'a [u8]>)>,
-    count: u64,
-    with_repeat: bool,
-    meter: &ReplyMeter,
-) -> Reply {
-    let rows =
-        timers.take(usize::try_from(count).unwrap_or(usize::MAX)).map_while(|(token, due_ms, fields)| {
-            let fields = Reply::Array(meter.bulks(fields));
-            let mut row = vec![meter.bulk(token).unwrap_or(Reply::None), int(due_ms), fields];
-            row.extend(with_repeat.then(|| show_repeat(stream, token, meter)));
-            meter.add(row.len() * size_of::<Reply>()).then_some(Reply::Array(row))
-        });
-    Reply::Array(rows.collect())
-}
-
-fn show_repeat(stream: &Stream, token: &[u8], meter: &ReplyMeter) -> Reply {
+fn show_repeat(stream: &Stream, token: &[u8], rules: Rules, meter: &ReplyMeter) -> Reply {
     let Some(repeat) = stream.timers().and_then(|timers| timers.repeat(token)) else {
         return Reply::NilArray;
     };
@@ -173,7 +174,7 @@ fn show_repeat(stream: &Stream, token: &[u8], meter: &ReplyMeter) -> Reply {
         fields.extend([
             ("skipped", int(series.skipped)),
             ("entry", text(&hold.id.to_string())),
-            ("state", text(hold.state.name())),
+            ("state", text(hold.state.name(rules))),
             ("group", hold.group.and_then(|name| meter.bulk(name)).unwrap_or(Reply::NilBulk)),
         ]);
     }

@@ -28,7 +28,7 @@ impl Machine {
         let (ordering_key, priority) = group.index().map(|flow| flow.lane_of(id)).unwrap_or_default();
         let text = |text: Option<Bytes>| text.map_or(Reply::NilBulk, Reply::Bulk);
         let mut fields = vec![
-            ("state", Reply::Bulk(state.name().into())),
+            ("state", Reply::Bulk(state.name(self.rules).into())),
             ("owner", text(owner)),
             ("attempt", int(row.map_or(0, |row| row.deliveries))),
             ("until", until_ms.map_or(Reply::NilBulk, int)),

@@ -1,7 +1,7 @@
 //! XJOB and XINFO JOBS.
 
 use super::delivery::map;
-use crate::command::{JobList, Key, RecordQuery};
+use crate::command::{JobList, Key, RecordQuery, Rules};
 use crate::machine::Machine;
 use crate::reply::{Refusal, Reply, ReplyMeter, int};
 use crate::stream::{JobRecord, JobState, Part, Phase, Records, Stream};
@@ -27,7 +27,7 @@ impl Machine {
             RecordQuery::Jobs { ids, notes, inputs, fields } => {
                 let show = |id: &[u8]| {
                     let (_, record) = records.find(id).filter(|_| !meter.is_exceeded())?;
-                    let mut pairs = show_job(stream?, record, meter);
+                    let mut pairs = show_job(stream?, record, self.rules, meter);
                     pairs.extend(notes.then(|| ("notes", show_notes(record, meter))));
                     pairs.extend(inputs.then(|| ("inputs", show_inputs(records, record, meter))));
                     pairs.extend(fields.then(|| match record.is_held() {
@@ -46,7 +46,7 @@ impl Machine {
 }
 
 /// The state of a job, as clients see it.
-pub(crate) fn job_state(stream: &Stream, record: &JobRecord) -> &'static str {
+pub(crate) fn job_state(stream: &Stream, record: &JobRecord, rules: Rules) -> &'static str {
     match record.head.phase {
         Phase::Held { .. } if record.is_scheduled() => "scheduled",
         Phase::Held { .. } => "blocked",
@@ -56,7 +56,7 @@ pub(crate) fn job_state(stream: &Stream, record: &JobRecord) -> &'static str {
             let group = stream.groups.get(record.part(Part::Group));
             let pending =
                 group.and_then(|group| Some(group.state_of_row(group.pending.get(record.head.entry)?)));
-            pending.unwrap_or(JobState::Waiting).name()
+            pending.unwrap_or(JobState::Waiting).name(rules)
         }
     }
 }
@@ -65,7 +65,12 @@ fn text(value: &[u8], meter: &ReplyMeter) -> Reply {
     meter.bulk(value).unwrap_or(Reply::NilBulk)
 }
 
-fn show_job(stream: &Stream, record: &JobRecord, meter: &ReplyMeter) -> Vec<(&'static str, Reply)> {
+fn show_job(
+    stream: &Stream,
+    record: &JobRecord,
+    rules: Rules,
+    meter: &ReplyMeter,
+) -> Vec<(&'static str, Reply)> {
     let head = &record.head;
     let group = stream.groups.get(record.part(Part::Group)).filter(|_| record.is_queued());
     let pending_error = group.and_then(|group| group.error_of(head.entry));
@@ -75,7 +80,7 @@ fn show_job(stream: &Stream, record: &JobRecord, meter: &ReplyMeter) -> Vec<(&'s
     vec![
         ("id", text(record.part(Part::Id), meter)),
         ("group", text(record.part(Part::Group), meter)),
-        ("state", Reply::Bulk(job_state(stream, record).into())),
+        ("state", Reply::Bulk(job_state(stream, record, rules).into())),
         ("entry", if head.entry == EntryId::MIN { Reply::NilBulk } else { Reply::Id(head.entry) }),
         ("attempt", int(head.attempt.into())),
         ("error", if error.is_empty() { Reply::NilBulk } else { text(error, meter) }),

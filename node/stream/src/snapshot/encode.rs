@@ -9,7 +9,7 @@ use super::{
     IIDS_BYTES, JOB_RECORDS, JOBS, MAGIC, POLICY, ROWS, ROWS_MAX, RUN, SCANS, SECTION, SERIES, SHARD,
     SKIPPED, STANDBY, STREAM, STRING, TIMED_OUT, TIMERS, TRANSFERS, UNACKED, VERSION, VERSION_COLD,
     VERSION_CORRECTIONS, VERSION_DATABASES, VERSION_DELIVERY, VERSION_LEVEL_8, VERSION_LEVEL_9,
-    VERSION_TRANSFER,
+    VERSION_LEVEL_10, VERSION_TRANSFER,
 };
 use crate::base::SlotSet;
 use crate::base::varint::{put_str, put_u64};
@@ -557,6 +557,7 @@ impl Snapshot {
 /// The oldest version that can hold the state.
 fn version_of(machine: &Machine, form: Form) -> u8 {
     match machine.rules {
+        Rules::Level10 => return VERSION_LEVEL_10,
         Rules::Level9 => return VERSION_LEVEL_9,
         Rules::Level8 => return VERSION_LEVEL_8,
         Rules::Corrected => return VERSION_CORRECTIONS,

@@ -59,6 +59,7 @@
 //! - Version 12 adds records 26 and 27, and stores only the staged keys that have changed (`transfer/staging.rs`). It is
 //!   written whenever the shard follows the rules of format level 8.
 //! - Version 13 adds records 30 and 31. It is written whenever the shard follows the rules of format level 9.
+//! - Version 14 is written whenever the shard follows the rules of format level 10.
 
 mod encode;
 mod payloads;
@@ -78,6 +79,7 @@ const VERSION_DELIVERY: u8 = 10;
 const VERSION_CORRECTIONS: u8 = 11;
 const VERSION_LEVEL_8: u8 = 12;
 const VERSION_LEVEL_9: u8 = 13;
+const VERSION_LEVEL_10: u8 = 14;
 const VERSION_MIN: u8 = 1;
 /// The maximum number of pending entries, ID ranges or recurring timers in one record.
 const ROWS_MAX: usize = 256;

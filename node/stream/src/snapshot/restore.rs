@@ -4,7 +4,7 @@ use super::{
     BLOCK, COLLECTION, CONSUMER, DATABASE, END, EXTENT, FINISHED, FLOW, GROUP, HISTORY, IDEMPOTENCE, IIDS,
     JOB_RECORDS, JOBS, MAGIC, POLICY, ROWS, RUN, SCANS, SECTION, SERIES, SHARD, SKIPPED, STANDBY, STREAM,
     STRING, TIMED_OUT, TIMERS, TRANSFERS, UNACKED, VERSION_CORRECTIONS, VERSION_LEVEL_8, VERSION_LEVEL_9,
-    VERSION_MIN,
+    VERSION_LEVEL_10, VERSION_MIN,
 };
 use crate::base::{SlotSet, varint};
 use crate::cold::{self, Extent, Piece, Store};
@@ -37,7 +37,7 @@ impl fmt::Display for RestoreError {
         match self {
             RestoreError::NotASnapshot => f.write_str("not a shard snapshot"),
             RestoreError::Version(version) => {
-                write!(f, "snapshot of format version {version}, this node reads version {VERSION_LEVEL_9}")
+                write!(f, "snapshot of format version {version}, this node reads version {VERSION_LEVEL_10}")
             }
             RestoreError::Damaged(part) => write!(f, "snapshot is damaged: {part}"),
             RestoreError::Incomplete => f.write_str("snapshot is truncated"),
@@ -180,6 +180,7 @@ impl Restore {
                 Some(&VERSION_CORRECTIONS) => self.machine.rules = Rules::Corrected,
                 Some(&VERSION_LEVEL_8) => self.machine.rules = Rules::Level8,
                 Some(&VERSION_LEVEL_9) => self.machine.rules = Rules::Level9,
+                Some(&VERSION_LEVEL_10) => self.machine.rules = Rules::Level10,
                 Some(&version) => return Err(RestoreError::Version(version)),
             }
             left = &left[MAGIC.len() + 1..];

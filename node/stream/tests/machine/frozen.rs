@@ -45,7 +45,7 @@ frozen! {
         SetOptions SetQuota Deferral Records;
     DeferralStep: Evict Recall Rewind;
     DeferredRecord: Ids Bookmarks UnplacedFrom;
-    Rules: Original Corrected Level8 Level9;
+    Rules: Original Corrected Level8 Level9 Level10;
     DeliveryQuery: Policy Timers TimerCount Skipped Flow Keys Series BlockedKeys OneKey Entry SeriesByToken Records;
     Repeat: Every Cron Tracked;
     Cadence: Every Cron;

@@ -14,6 +14,7 @@ fn a_switch_is_readable_exactly_from_the_level_of_its_rules() {
         (7, Command::switch_rules(Rules::at_level(7)), &[15, 5, 1, 52, 6][..]),
         (8, Command::switch_rules(Rules::at_level(8)), &[17, 5, 1, 52, 16, 2]),
         (8, Command::Transfer(Transfer::InheritRules(Rules::Level8)), &[18, 5, 1, 40, 13, 2]),
+        (10, Command::switch_rules(Rules::at_level(10)), &[21, 5, 1, 52, 16, 4]),
     ] {
         assert_eq!(encoded(command), bytes);
         assert!(Batch::is_readable_at(bytes, level) && !Batch::is_readable_at(bytes, level - 1));
@@ -23,9 +24,13 @@ fn a_switch_is_readable_exactly_from_the_level_of_its_rules() {
 #[test]
 fn a_snapshot_records_the_rules_in_its_version() {
     let mut shard = Shard::new();
-    for (rules, version) in
-        [(Rules::Original, 6), (Rules::Corrected, 11), (Rules::Level8, 12), (Rules::Level9, 13)]
-    {
+    for (rules, version) in [
+        (Rules::Original, 6),
+        (Rules::Corrected, 11),
+        (Rules::Level8, 12),
+        (Rules::Level9, 13),
+        (Rules::Level10, 14),
+    ] {
         shard.run(Command::switch_rules(rules));
         let mut bytes = Vec::new();
         shard.machine.snapshot().next_chunk(usize::MAX, &mut bytes);

@@ -3,6 +3,7 @@
 //! `docs/internals/queue.md` has a diagram.
 
 use super::retry::{due_ms, is_parked};
+use crate::command::{Rule, Rules};
 use crate::stream::{DELIVERIES_MAX, EntryStore, Group, Nack};
 use weir_types::EntryId;
 
@@ -16,8 +17,7 @@ pub(crate) enum JobState {
     Retrying(Retry),
     /// It is pending without an owner, and has no attempts left.
     Exhausted,
-    /// It has failed with FATAL in a group without a policy. Like an exhausted job, it holds back no series. Its name is
-    /// still `retrying`, because the released libraries and the console look for exhausted jobs only under a policy.
+    /// It has failed with FATAL in a group without a policy. It counts as exhausted, but a claim can still take it.
     GivenUp,
     /// It was dead-lettered, and still blocks its ordering key.
     Dead,
@@ -40,12 +40,13 @@ pub(crate) enum Retry {
 
 impl JobState {
     /// The name that clients see.
-    pub(crate) fn name(self) -> &'static str {
+    pub(crate) fn name(self, rules: Rules) -> &'static str {
         match self {
             JobState::Waiting => "waiting",
             JobState::Running { .. } => "running",
-            JobState::Retrying(_) | JobState::GivenUp => "retrying",
-            JobState::Exhausted => "exhausted",
+            JobState::Retrying(_) => "retrying",
+            JobState::GivenUp if !rules.has(Rule::FatalExhaustsWithoutPolicy) => "retrying",
+            JobState::Exhausted | JobState::GivenUp => "exhausted",
             JobState::Dead => "dead",
             JobState::Finished => "finished",
             JobState::Gone => "gone",

@@ -59,6 +59,7 @@ impl Run {
         if rules >= Rules::Level9 {
             model.run(&Step::UpgradeToLevel9);
         }
+        model.is_level10 = rules >= Rules::Level10;
         model.run(&Step::Wait(shard.now_ms));
         model.run(&Step::Create("g", (0, 0)));
         Run { shard, model, sent: Slice::default(), received: Slice::default() }
@@ -285,6 +286,11 @@ fn the_rules_of_level_8_agree_with_the_reference_model() {
 #[test]
 fn the_rules_of_level_9_agree_with_the_reference_model() {
     for_each_seed(|seed| assert_agrees(Rules::Level9, seed, |_| None, |_| true));
+}
+
+#[test]
+fn the_rules_of_level_10_agree_with_the_reference_model() {
+    for_each_seed(|seed| assert_agrees(Rules::Level10, seed, |_| None, |_| true));
 }
 
 #[test]

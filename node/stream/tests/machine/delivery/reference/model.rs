@@ -78,6 +78,7 @@ pub(super) struct Model {
     pub(super) now: u64,
     pub(super) is_level8: bool,
     pub(super) is_level9: bool,
+    pub(super) is_level10: bool,
     /// The number of the current step, which is also the value of the entry that it adds or schedules.
     pub(super) steps: u64,
     pub(super) entries: BTreeMap<Id, Entry>,

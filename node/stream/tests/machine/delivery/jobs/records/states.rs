@@ -15,16 +15,18 @@ fn with_running_job() -> Shard {
     shard
 }
 
-/// The released libraries would list it under no state otherwise.
 #[test]
-fn a_job_that_failed_with_fatal_is_shown_as_retrying_without_a_policy() {
+fn a_job_that_failed_with_fatal_is_exhausted_without_a_policy_from_level_10() {
     let mut shard = Shard::with_records();
     shard.run(set_policy("s", PolicyChange { reset: true, ..Default::default() }));
     shard.add_jobs([job("a")]);
     shard.run(xreadgroup("g", "c", "s", ">"));
     assert_eq!(shard.run(Command::Xnack(xnack("s", "g", NackMode::Fatal, ENTRY))), "1");
-    assert_eq!(shard.job_states("a"), "retrying");
-    assert!(shard.ask(xinfo_entry("g", ENTRY)).contains("state=retrying "));
+    for (rules, state) in [(Rules::Level9, "retrying"), (Rules::Level10, "exhausted")] {
+        shard.run(Command::switch_rules(rules));
+        assert_eq!(shard.job_states("a"), state);
+        assert!(shard.ask(xinfo_entry("g", ENTRY)).contains(&format!("state={state} ")));
+    }
 }
 
 #[test]

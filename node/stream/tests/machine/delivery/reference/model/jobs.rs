@@ -366,6 +366,7 @@ impl Model {
         match group.pending.get(&id) {
             Some(Row { owner: Some(_), .. }) => "running",
             Some(Row { exhausted: true, .. }) => "exhausted",
+            Some(Row { deliveries: FATAL, .. }) if self.is_level10 && group.policy.is_none() => "exhausted",
             Some(_) => "retrying",
             None if group.flow.dead.contains(&id) => "dead",
             None if !self.entries.contains_key(&id) => "gone",
