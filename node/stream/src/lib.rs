@@ -12,6 +12,7 @@
 //! |---|---|---|
 //! | Requests | `leader` | checks and speculative execution before a write is proposed |
 //! | | `apply` | entry point for a committed write: ownership, expiry, dispatch, transactions |
+//! | | `superseded` | what the rules of older format levels do differently |
 //! | | [`delivery`] | writes for group policies, timers and dead letters |
 //! | | [`transfer`] | commands for slot migration, restore and import |
 //! | | `write` | the other write commands |
@@ -58,6 +59,7 @@ mod read;
 mod reply;
 mod snapshot;
 mod stream;
+mod superseded;
 pub mod transfer;
 mod values;
 mod write;

@@ -167,7 +167,7 @@ pub(crate) fn sub_syntax(args: &[Bytes]) -> Refused {
 }
 
 /// The reply to a HELP subcommand.
-pub(crate) fn help(head: &'static str, lines: &'static [&'static str]) -> Parsed {
+pub(crate) fn help(head: &'static str, lines: &[&'static str]) -> Parsed {
     let lines = std::iter::once(&head).chain(lines).map(|line| Reply::Simple(line)).collect();
     Ok(Request::Ready(Reply::Array(lines)))
 }

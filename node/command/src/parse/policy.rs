@@ -37,6 +37,53 @@ const OPTIONS: [&str; 18] = [
     "NARROW",
 ];
 
+/// The arguments, for COMMAND DOCS and the reference.
+pub(crate) const SYNTAX: &str = "key group [RESET] [ACKWAIT milliseconds] [BACKOFF delays] [MAXDELIVER count] [DEADLETTER target] \
+     [MAXPENDING count] [CONSUMERTTL milliseconds] [KEYFIELD field] [PERKEY count] [ONDEAD action] \
+     [RATE count milliseconds] [KEYRATE count milliseconds] [PRIORITYFIELD field] [PRIORITYRATIO count] \
+     [FILTER field count pattern [pattern ...]] [JITTER percent] [WIDENONLY enabled] [NARROW]";
+
+/// The lines of XGROUP HELP.
+pub(super) const HELP: &[&str] = &[
+    "POLICY <key> <group> [option ...]",
+    "    Show or change how the server delivers and retries the group's entries. 0 turns a limit off. Options:",
+    "    * ACKWAIT ms",
+    "      Deliver an entry again if it is not acknowledged within this time.",
+    "    * BACKOFF ms,ms,...",
+    "      Wait this long after each failed attempt. The last delay repeats.",
+    "    * MAXDELIVER count",
+    "      Deliver an entry at most this many times.",
+    "    * DEADLETTER key",
+    "      Move an entry to this stream after its last attempt.",
+    "    * MAXPENDING count",
+    "      Deliver no new entries while this many are unacknowledged.",
+    "    * CONSUMERTTL ms",
+    "      Remove a consumer that is idle for this long, and retry its entries.",
+    "    * KEYFIELD field",
+    "      Deliver entries with the same value in this field in order. Needs ACKWAIT.",
+    "    * PERKEY count",
+    "      Allow this many pending entries per key, instead of 1.",
+    "    * ONDEAD PAUSE|RELEASE",
+    "      Whether a dead letter pauses its key.",
+    "    * RATE count ms, KEYRATE count ms",
+    "      Deliver at most this many entries in any window, for the group or per key. Also written 10/1s.",
+    "    * PRIORITYFIELD field",
+    "      Deliver urgent entries first. The field holds 1 (urgent) to 5, and defaults to 3.",
+    "    * PRIORITYRATIO count",
+    "      Deliver a less urgent entry after this many have passed over it: 10 by default, 0 for never.",
+    "    * FILTER field count pattern [pattern ...]",
+    "      Deliver only entries whose field is one of these values, or starts with a prefix that ends in *.",
+    "      An empty field and a count of 0 remove the filter.",
+    "    * RESET",
+    "      Remove the policy, or replace it with the other options.",
+    "    * JITTER percent",
+    "      Shorten each back-off by a random amount of up to this percentage.",
+    "    * WIDENONLY YES|NO",
+    "      Make FILTER add to the group's filter instead of replacing it.",
+    "    * NARROW",
+    "      Replace the filter despite WIDENONLY.",
+];
+
 pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
     if args.len() == 4 {
         return show(args, false);

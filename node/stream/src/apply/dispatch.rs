@@ -3,10 +3,16 @@
 use crate::command::{Command, ReadLimits, Refs, Rules, StreamSettings};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
+use crate::write::QueueChange;
 use core::slice;
 
 impl Machine {
     pub(crate) fn dispatch(&mut self, unit: &mut Unit, command: &Command) -> Result<Reply, Refusal> {
+        if self.rules < Rules::NEWEST
+            && let Some(result) = self.dispatch_superseded(unit, command)
+        {
+            return result;
+        }
         match command {
             Command::WithSettings { settings, command } => {
                 self.execute_with_settings(unit, settings, command)
@@ -17,9 +23,7 @@ impl Machine {
             Command::Xsetid { key, last_id, entries_added, max_deleted_id } => {
                 self.xsetid(unit, key, *last_id, *entries_added, *max_deleted_id)
             }
-            Command::Xgroup { key, group, change } => {
-                self.xgroup(unit, key, group, change).inspect(|_| self.settle_groups(unit, key, &[]))
-            }
+            Command::Xgroup { key, group, change } => self.xgroup(unit, key, group, change),
             Command::Xreadgroup(read) => self.xreadgroup(unit, read, None, ReadLimits::default()),
             Command::Xack { key, group, ids } => self.xack(unit, key, group, ids),
             Command::Xclaim(claim) => self.xclaim(unit, claim),
@@ -93,7 +97,10 @@ impl Machine {
                     Command::Xtrim { key, trim } => self.xtrim(unit, key, trim, *refs),
                     other => self.dispatch(unit, other),
                 }?;
-                command.keys().for_each(|key| self.settle_groups(unit, key, &[]));
+                // DELREF may have removed pending entries.
+                for key in command.keys() {
+                    self.update_queue(unit, key, QueueChange::GROUPS);
+                }
                 Ok(reply)
             }
             Command::Xdelex { key, refs, ids } => self.xdelex(unit, key, *refs, ids),

@@ -14,6 +14,7 @@ use crate::command::{Command, Key, Rule, Stamp, Touch, Visitor};
 use crate::machine::{EventClass, Machine, Outcome, Unit};
 use crate::reply::{Refusal, Reply, ReplyLimit};
 use crate::values::{Collection, Hash};
+use crate::write::QueueChange;
 use core::ops::ControlFlow;
 use weir_types::{Database, Slot};
 
@@ -102,7 +103,7 @@ impl Machine {
         };
         debug_assert!(
             !command.keys().filter_map(|key| self.records_at(key)).any(|records| records.has_events()),
-            "{command:?} has not settled its records"
+            "{command:?} has skipped the bookkeeping of its records"
         );
         result
     }
@@ -144,9 +145,12 @@ impl Machine {
             return;
         }
         if let Some(stream) = item.stream() {
-            let (settings, awaits_restore) = (self.settings, self.awaits_restore(stream));
-            self.keyspace.change_stream(key, |stream| stream.keep_bounds(unit, &settings, self.rules));
-            self.settle_removal(unit, key, &[]);
+            let awaits_restore = self.awaits_restore(stream);
+            let settings = self.settings;
+            let rules = self.rules;
+            self.change_queue(unit, key, |stream, unit| {
+                (stream.keep_bounds(unit, &settings, rules), QueueChange::NOTHING.with_trim(true))
+            });
             if awaits_restore && self.rules.has(Rule::ExpiryKeepsRestoreHold) {
                 self.keyspace.mark_as_loaded(key);
             }

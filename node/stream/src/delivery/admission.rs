@@ -8,6 +8,7 @@ use crate::leader::{Deferral, IndexAllowance};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Reply};
 use crate::stream::{DeferredLanes, EntryStore, Fields, Flow, KEY_BYTES, ROW_BYTES};
+use crate::write::QueueChange;
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
@@ -211,15 +212,17 @@ impl Machine {
         placed: &[(EntryId, Placement)],
         catches_up: bool,
     ) -> Reply {
-        self.change_group(key, name, |entries, group| {
-            if group.flow.as_ref().is_some_and(|flow| flow.state.epoch == epoch) {
-                group.admit(entries, placed, unit.now_ms);
-                if catches_up {
-                    group.admit_open_block(entries, unit.now_ms);
+        self.change_queue(unit, key, |stream, unit| {
+            stream.change_group(name, |entries, group| {
+                if group.flow().is_some_and(|flow| flow.state.epoch == epoch) {
+                    group.admit(entries, placed, unit.now_ms);
+                    if catches_up {
+                        group.admit_open_block(entries, unit.now_ms);
+                    }
                 }
-            }
+            });
+            ((), QueueChange::GROUPS)
         });
-        self.settle_groups(unit, key, &[]);
         Reply::Ok
     }
 }

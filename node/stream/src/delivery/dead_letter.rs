@@ -4,7 +4,8 @@ use crate::command::{AddId, Command, DeliveryCommand, Key, Letter, Refs, Rule, X
 use crate::keyspace::Agenda;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Refusal, Reply, int};
-use crate::stream::{Cause, EXHAUSTED, Ending, EntryEvent, Group, is_suspect};
+use crate::stream::{Group, Place};
+use crate::write::QueueChange;
 use alloc::{boxed::Box, string::ToString, vec::Vec};
 use bytes::Bytes;
 use weir_types::{Database, EntryId};
@@ -87,7 +88,7 @@ impl Machine {
     /// Why they cannot be appended now.
     pub fn due_letters(&self, key: &Key, name: &Bytes) -> Result<Option<(DueLetters, Reply)>, &'static str> {
         let Ok((stream, group)) = self.group(key, name) else { return Ok(None) };
-        let Some(target) = group.target().filter(|_| group.pending.exhausted() > 0 && self.has_letters())
+        let Some(target) = group.target().filter(|_| group.pending().exhausted() > 0 && self.has_letters())
         else {
             return Ok(None);
         };
@@ -106,7 +107,7 @@ impl Machine {
             return Err("the dead-letter stream has used the last possible ID");
         }
         let (mut entries, mut places, mut bytes) = (Entries::new(), Vec::new(), 0);
-        for (place, id) in group.pending.released_from(EXHAUSTED).take(LETTERS_MAX) {
+        for (place, id) in group.pending().released_from(Place::FIRST_EXHAUSTED).take(LETTERS_MAX) {
             let entry = group.entry(&stream.entries, id);
             bytes += entry.as_ref().map_or(0, |entry| entry.reply_bytes());
             if bytes > BYTES_MAX && !places.is_empty() {
@@ -116,7 +117,7 @@ impl Machine {
                 Some(entry) => entries.push_found(&entry),
                 None => entries.push_gone(id),
             }
-            places.push(place);
+            places.push(place.0);
         }
         let due =
             DueLetters { database, key: key.clone(), group: name.clone(), target: target.clone(), places };
@@ -124,7 +125,7 @@ impl Machine {
     }
 
     /// Moves `letters` to the stream `target`. An entry leaves the pending list only after it has been
-    /// appended there.
+    /// appended there. The bookkeeping runs once, for all letters.
     pub(super) fn dead_letter(
         &mut self,
         unit: &mut Unit,
@@ -138,21 +139,24 @@ impl Machine {
         let (mut moved, mut failure) = (Vec::new(), None);
         for letter in letters {
             let (stream, group) = self.group(key, name)?;
-            let row = group.pending.get(letter.id);
-            let Some(row) = row.filter(|row| row.is_released() && row.delivered_ms == letter.place) else {
+            let row = group.pending().get(letter.id);
+            let Some(row) = row.filter(|row| row.place() == Some(Place(letter.place))) else {
                 continue;
             };
             if letter.fields.is_empty() {
                 if !group.has_entry(&stream.entries, letter.id) {
-                    self.change_group(key, name, |entries, group| group.drop_if_gone(entries, letter.id));
+                    self.change_group(unit, key, name, |entries, group, _| {
+                        (group.withdraw_if_gone(entries, letter.id), QueueChange::NOTHING)
+                    });
                 }
                 continue;
             }
             let (mut fields, mut error) = (own_fields(letter).to_vec(), None);
             if self.rules.has(Rule::JobReceipts) {
                 let reported = group.error_of(letter.id);
-                let has_expired =
-                    self.rules.has(Rule::Suspects) && is_suspect(letter.place) && group.has_issued_receipts();
+                let has_expired = self.rules.has(Rule::Suspects)
+                    && Place(letter.place).is_suspect()
+                    && group.has_issued_receipts();
                 error = if has_expired { Some(lease_expired(reported)) } else { reported.cloned() };
                 add_error(&mut fields, letter, error.as_ref());
             }
@@ -162,16 +166,15 @@ impl Machine {
                 failure = Some(refusal);
                 break;
             }
-            self.change_group(key, name, |_, group| {
-                group.flow.iter_mut().for_each(|flow| flow.dead_letter(letter.id));
-                group.remove_pending(letter.id);
-                group.journal.log(letter.id, EntryEvent::Finished(Ending::Dead, error));
-                group.count(|state| &mut state.dead_lettered, 1);
+            self.change_group(unit, key, name, |_, group, _| {
+                group.finish_dead(letter.id, error);
+                ((), QueueChange::NOTHING)
             });
             moved.push(letter.id);
         }
-        self.settle_groups(unit, key, &moved);
-        failure.filter(|_| moved.is_empty()).map_or_else(|| Ok(int(moved.len() as u64)), Err)
+        let count = moved.len() as u64;
+        self.update_queue(unit, key, QueueChange::finished(moved));
+        failure.filter(|_| count == 0).map_or(Ok(int(count)), Err)
     }
 }
 
@@ -209,7 +212,7 @@ fn origin_fields(letter: &Letter, key: &Key, group: &Bytes, deliveries: u64) -> 
         group.clone(),
         letter.id.to_string().into(),
         deliveries.to_string().into(),
-        Cause::of(letter.place).name().into(),
+        Place(letter.place).cause().name().into(),
     ];
     ORIGIN.into_iter().zip(values).flat_map(|(name, value)| [name.into(), value])
 }

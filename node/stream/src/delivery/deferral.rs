@@ -3,7 +3,8 @@
 use crate::command::{DeferralStep, Key, Rule};
 use crate::machine::{Machine, Unit};
 use crate::reply::Reply;
-use crate::stream::Flow;
+use crate::stream::{EntryStore, Flow};
+use crate::write::QueueChange;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use weir_types::EntryId;
@@ -55,19 +56,20 @@ impl Machine {
         step: &DeferralStep,
     ) -> Reply {
         let may_evict = self.rules.has(Rule::DeferredKeys);
-        self.change_group(key, name, |store, group| {
-            let is_current =
-                |flow: &&mut Flow| flow.state.epoch == epoch && flow.is_indexed() && !flow.is_level7();
-            match (group.flow.as_deref_mut().filter(is_current), step) {
-                (Some(flow), DeferralStep::Evict { depth }) if may_evict => flow.evict(*depth),
-                (Some(flow), DeferralStep::Rewind { kept }) if may_evict => flow.rewind(*kept),
-                (Some(flow), DeferralStep::Recall { from, entries, depth }) => {
-                    flow.recall(store, (*from, entries), *depth, unit.now_ms)
-                }
-                _ => {}
+        let now_ms = unit.now_ms;
+        let apply = |store: &EntryStore, flow: &mut Flow| match step {
+            _ if flow.state.epoch != epoch || !flow.is_indexed() || flow.is_level7() => {}
+            DeferralStep::Evict { depth } if may_evict => flow.evict(*depth),
+            DeferralStep::Rewind { kept } if may_evict => flow.rewind(*kept),
+            DeferralStep::Evict { .. } | DeferralStep::Rewind { .. } => {}
+            DeferralStep::Recall { from, entries, depth } => {
+                flow.recall(store, (*from, entries), *depth, now_ms)
             }
+        };
+        self.change_queue(unit, key, |stream, _| {
+            stream.change_group(name, |store, group| group.change_flow(|flow| apply(store, flow)));
+            ((), QueueChange::GROUPS)
         });
-        self.settle_groups(unit, key, &[]);
         Reply::Ok
     }
 }

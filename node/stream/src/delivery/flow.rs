@@ -8,6 +8,7 @@ use crate::keyspace::Agenda;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::{Group, shortened};
+use crate::write::QueueChange;
 use alloc::{format, vec::Vec};
 use bytes::Bytes;
 
@@ -21,8 +22,6 @@ const NEEDS_KEYFIELD: &str =
 const NEEDS_PRIORITYFIELD: &str =
     "ERR PRIORITYRATIO needs PRIORITYFIELD: name the field that holds an entry's priority";
 const NO_KEYS: &str = "ERR the group has no keys: set KEYFIELD with XGROUP POLICY, or omit KEY";
-const NOT_UPGRADED: &str = "TRYAGAIN the shard is still switching to format level 7";
-const NO_SCHEDULER: &str = "TRYAGAIN the shard is still switching to format level 8";
 
 /// The limits of `group` after an XGROUP POLICY.
 pub(super) fn changed_limits(
@@ -30,12 +29,8 @@ pub(super) fn changed_limits(
     policy: &PolicyChange,
     change: &LimitsChange,
 ) -> Result<Limits, Refusal> {
-    let base = group
-        .flow
-        .as_ref()
-        .filter(|_| !policy.reset)
-        .map(|flow| flow.state.limits.clone())
-        .unwrap_or_default();
+    let base =
+        group.flow().filter(|_| !policy.reset).map(|flow| flow.state.limits.clone()).unwrap_or_default();
     let rate = change.rate.unwrap_or(base.rate);
     let Some(field) = change.key_field.as_ref().or(base.key_field.as_ref()).filter(|field| !field.is_empty())
     else {
@@ -67,12 +62,8 @@ pub(super) fn changed_selection(
     policy: &PolicyChange,
     change: &SelectionChange,
 ) -> Result<Selection, Refusal> {
-    let base = group
-        .flow
-        .as_ref()
-        .filter(|_| !policy.reset)
-        .map(|flow| flow.selection().clone())
-        .unwrap_or_default();
+    let base =
+        group.flow().filter(|_| !policy.reset).map(|flow| flow.selection().clone()).unwrap_or_default();
     // These are copies, so that the state does not keep the client's buffer alive.
     let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
     let copy_filter = |filter: &Filter| Filter {
@@ -95,16 +86,6 @@ pub(super) fn changed_selection(
 }
 
 impl Machine {
-    /// Fails unless the shard has priorities and filters.
-    pub(super) fn require_scheduler(&self) -> Result<(), Refusal> {
-        if self.rules.has(Rule::FairScheduler) { Ok(()) } else { Err(Refusal::Text(NO_SCHEDULER.into())) }
-    }
-
-    /// Fails unless the shard has flow control and recurring timers. A long script can delay the switch to those rules.
-    pub(super) fn require_flow_control(&self) -> Result<(), Refusal> {
-        if self.rules.has(Rule::FlowControl) { Ok(()) } else { Err(Refusal::Text(NOT_UPGRADED.into())) }
-    }
-
     /// Pauses a group until `until_ms`, or only its ordering key `value`. An `until_ms` of 0 resumes it.
     pub(super) fn set_pause(
         &mut self,
@@ -113,15 +94,11 @@ impl Machine {
         value: Option<&[u8]>,
         until_ms: u64,
     ) -> Result<Reply, Refusal> {
-        self.require_flow_control()?;
         let (_, group) = self.group(key, name)?;
         let (value, rules) = (value.map(shortened), self.rules);
         if let Some(value) = &value {
-            let flow = group
-                .flow
-                .as_ref()
-                .filter(|flow| flow.is_keyed())
-                .ok_or_else(|| Refusal::Text(NO_KEYS.into()))?;
+            let flow =
+                group.flow().filter(|flow| flow.is_keyed()).ok_or_else(|| Refusal::Text(NO_KEYS.into()))?;
             let replaces = rules.has(Rule::ReplacePauseAtLimit) && flow.has_pause(value);
             if until_ms > 0 && flow.pauses() >= PAUSED_KEYS_MAX && !replaces {
                 let text = format!(
@@ -130,17 +107,17 @@ impl Machine {
                 return Err(Refusal::Text(text));
             }
         }
-        let freed = self.change_group(key, name, |_, group| {
-            group.set_pause(value.as_deref(), until_ms, rules, unit.now_ms)
+        self.change_group(unit, key, name, |_, group, unit| {
+            let freed = group.set_pause(value.as_deref(), until_ms, rules, unit.now_ms);
+            ((), QueueChange::finished(freed))
         });
-        self.settle_groups(unit, key, &freed.unwrap_or_default());
         unit.wake(key);
         unit.event(EventClass::Stream, if until_ms > 0 { "xgroup-pause" } else { "xgroup-resume" }, key);
         Ok(Reply::Ok)
     }
 
     pub(super) fn skip_time(&mut self, unit: &mut Unit, from_ms: u64, to_ms: u64) -> Reply {
-        let has_usage = |group: &Group| group.flow.as_ref().is_some_and(|flow| flow.has_usage());
+        let has_usage = |group: &Group| group.flow().is_some_and(|flow| flow.has_usage());
         let limited = self.streams_on(Agenda::Sweeps).filter(|(.., stream)| {
             stream.flow_groups().any(|(_, group)| has_usage(group)) && !self.awaits_restore(stream)
         });
@@ -148,7 +125,7 @@ impl Machine {
             self.with_database(unit, database, |machine, _| {
                 machine.keyspace.change_stream(&key, |stream| {
                     stream.change_flows(has_usage, |_, group| {
-                        group.flow.iter_mut().for_each(|flow| flow.skip_time(from_ms, to_ms))
+                        group.change_flow(|flow| flow.skip_time(from_ms, to_ms))
                     })
                 });
             });

@@ -1,4 +1,4 @@
-//! Work that the server does for a stream's consumers: group policies, timers and `RETAIN-UNACKED`. Format levels 6 to 9.
+//! Work that the server does for a stream's consumers: group policies, timers and `RETAIN-UNACKED`. From format level 6.
 //!
 //! Apply never acts on time alone. Each stream reports when it next has work, the keyspace indexes those times, and the
 //! leader proposes a [`DeliveryCommand::Sweep`] or [`DeliveryCommand::DeadLetter`]. See ADR 0040.
@@ -39,9 +39,10 @@ pub use dead_letter::DueLetters;
 pub use policy::DEAD_LETTER_CROSS_SLOT;
 pub use sweep::DueSweep;
 
-use crate::command::{Rule, sets_policy};
+use crate::command::sets_policy;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
+use crate::write::QueueChange;
 use alloc::vec::Vec;
 
 impl Machine {
@@ -53,10 +54,11 @@ impl Machine {
         match command {
             sets_policy!(key, group) => self.set_policy(unit, (key, group), command.policy_update()),
             DeliveryCommand::SetQuota { key, group, quota } => {
-                if self.rules.has(Rule::Quotas) {
-                    self.change_group(key, group, |_, group| group.set_quota(*quota));
-                    unit.wake(key);
-                }
+                self.change_group(unit, key, group, |_, group, _| {
+                    group.set_quota(*quota);
+                    ((), QueueChange::NOTHING)
+                });
+                unit.wake(key);
                 Ok(Reply::Ok)
             }
             DeliveryCommand::Pause { key, group, value, for_ms } => {
@@ -72,7 +74,6 @@ impl Machine {
                 Ok(self.admit(unit, (key, group), *epoch, &placed, true))
             }
             DeliveryCommand::Index { key, group, epoch, entries, catches_up } => {
-                self.require_scheduler()?;
                 Ok(self.admit(unit, (key, group), *epoch, entries, *catches_up))
             }
             DeliveryCommand::Deferral { key, group, epoch, step } => {
@@ -94,8 +95,11 @@ impl Machine {
             DeliveryCommand::CorrectRules => Ok(self.switch_rules(unit, Rules::Corrected)),
             DeliveryCommand::SwitchRules(rules) => Ok(self.switch_rules(unit, *rules)),
             DeliveryCommand::Seen { key, group, consumer, at_ms } => {
-                self.change_group(key, group, |_, group| {
-                    group.consumers.get_mut(consumer).map(|one| one.seen_ms = one.seen_ms.max(*at_ms))
+                self.change_group(unit, key, group, |_, group, _| {
+                    if let Some(number) = group.number_of(consumer) {
+                        group.keep_alive(number, *at_ms);
+                    }
+                    ((), QueueChange::NOTHING)
                 });
                 Ok(Reply::Ok)
             }

@@ -6,13 +6,13 @@ use crate::keyspace::Garbage;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
 use crate::stream::released_without_entries;
+use crate::write::QueueChange;
 use alloc::format;
 use bytes::Bytes;
 use weir_types::{Database, key_slot};
 
 const OWN_TARGET: &str = "ERR DEADLETTER must name another stream";
 const NO_STREAM: &str = "WRONGTYPE the DEADLETTER key is not a stream: delete it, or name another key";
-const NOT_UPGRADED: &str = "TRYAGAIN the shard is still switching to format level 9";
 const OTHER_FIELD: &str = "ERR the group has WIDENONLY and filters by another field: add NARROW to replace its filter, or use `weir policy`";
 /// The error for a dead-letter stream that could not be changed atomically with its source.
 pub const DEAD_LETTER_CROSS_SLOT: &str = "CROSSSLOT the dead-letter stream must be in the same slot as its source: use a \
@@ -30,27 +30,17 @@ impl Machine {
         (key, group): (&Key, &Bytes),
         mut update: PolicyUpdate,
     ) -> Result<Reply, Refusal> {
-        if update.format >= Format::Level9 && !self.rules.has(Rule::WidenOnlyFilters) {
-            return Err(Refusal::Text(NOT_UPGRADED.into()));
-        }
-        if update.format >= Format::Level8 {
-            self.require_scheduler()?;
-        }
-        if update.format >= Format::Corrections {
-            self.require_flow_control()?;
-            // Set an option of `change` explicitly, because RESET without others would remove the policy.
-            if update.change.reset {
-                update.change.max_pending.get_or_insert(0);
-            }
+        // Set an option of `change` explicitly, because RESET without others would remove the policy.
+        if update.format >= Format::Corrections && update.change.reset {
+            update.change.max_pending.get_or_insert(0);
         }
         let PolicyUpdate { change, limits, selection, jitter_percent, .. } = &update;
         let (_, before) = self.group(key, group)?;
-        let (is_new, limits) = (before.policy.is_none(), changed_limits(before, change, limits)?);
+        let (is_new, limits) = (before.policy().is_none(), changed_limits(before, change, limits)?);
         let mut selection = changed_selection(before, change, selection)?;
-        // RESET with other options keeps WIDENONLY, because older clients send it with every policy.
-        let is_widen_only = update.widen_only.unwrap_or_else(|| before.is_widen_only());
-        if is_widen_only && !is_new && !update.narrows {
-            let current = before.flow.as_ref().and_then(|flow| flow.selection().filter.as_ref());
+        let options = before.options().updated(&update);
+        if options.is_widen_only && !is_new && !update.narrows {
+            let current = before.flow().and_then(|flow| flow.selection().filter.as_ref());
             selection.filter = widened(current, selection.filter)?;
         }
         let (had_filter, has_filter) = (before.has_filter(), selection.filter.is_some());
@@ -63,35 +53,41 @@ impl Machine {
             }
             self.keyspace.stream(target).map_err(|_| Refusal::Text(NO_STREAM.into()))?;
         }
-        let (rules, epoch) = (self.rules, self.keyspace.version());
-        let settles = rules.has(Rule::SettleAfterPolicyChange);
-        let freed = self.keyspace.change_stream(key, |stream| {
-            let done = stream.change_group(group, |entries, group| {
-                let done = group.set_limits((limits, selection), (rules, epoch), unit.now_ms);
+        let rules = self.rules;
+        let epoch = self.keyspace.version();
+        let has_bookkeeping = rules.has(Rule::SettleAfterPolicyChange);
+        self.change_queue(unit, key, |stream, unit| {
+            let reconfigured = stream.change_group(group, |entries, group| {
+                let reconfigured = group.set_limits((limits, selection), (rules, epoch), unit.now_ms);
                 group.change_policy(change, unit.now_ms);
-                group.set_widen_only(is_widen_only && group.policy.is_some());
+                group.set_options(options);
                 if change.reset || jitter_percent.is_some() {
                     group.set_jitter(jitter_percent.unwrap_or(0));
                 }
-                if settles && is_new && group.policy.is_some() {
+                if has_bookkeeping && is_new && group.policy().is_some() {
                     for id in released_without_entries(entries, group) {
-                        group.drop_if_gone(entries, id);
+                        group.withdraw_if_gone(entries, id);
                     }
                 }
-                done
-            })?;
-            unit.discard(Garbage::of_flow(done.debris));
+                reconfigured
+            });
+            let reconfigured = reconfigured.unwrap_or_default();
+            unit.discard(Garbage::of_flow(reconfigured.debris));
             match (had_filter, has_filter) {
                 (false, true) => stream.expect_filtered(),
                 (true, false) => stream.stop_expecting_filtered(),
                 _ => {}
             }
             stream.change_group(group, |entries, group| group.admit_open_block(entries, unit.now_ms));
-            Some(done.freed)
+            (
+                (),
+                if has_bookkeeping {
+                    QueueChange::finished(reconfigured.freed)
+                } else {
+                    QueueChange::NOTHING
+                },
+            )
         });
-        if settles {
-            self.settle_groups(unit, key, &freed.flatten().unwrap_or_default());
-        }
         unit.wake(key);
         unit.event(EventClass::Stream, "xgroup-policy", key);
         Ok(Reply::Ok)

@@ -20,7 +20,6 @@ impl Machine {
         key: &Key,
         command: &RecordCommand,
     ) -> Result<Reply, Refusal> {
-        self.require_records()?;
         match command {
             RecordCommand::Submit(submit) => self.xsubmit(unit, key, submit),
             RecordCommand::Cancel(ids) => self.xcancel(unit, key, ids),

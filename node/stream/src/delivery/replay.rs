@@ -3,6 +3,7 @@
 use crate::command::Key;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
+use crate::write::QueueChange;
 use bytes::Bytes;
 use weir_types::EntryId;
 
@@ -17,9 +18,8 @@ impl Machine {
         id: EntryId,
         fields: &[Bytes],
     ) -> Result<Reply, Refusal> {
-        self.require_receipts()?;
         let (stream, group) = self.group(key, name)?;
-        if group.policy.is_none() {
+        if group.policy().is_none() {
             return Err(Refusal::Text(NO_POLICY.into()));
         }
         if id > stream.entries.last_id {
@@ -29,10 +29,10 @@ impl Machine {
         if record.is_some_and(|(_, record)| record.has_expired(unit.now_ms)) {
             return Ok(Reply::Int(0));
         }
-        let replayed =
-            self.change_group(key, name, |entries, group| group.replay(entries, id, fields, unit.now_ms));
-        self.settle_return(key, &[id]);
-        self.settle_records(unit, key);
+        let ids = [id];
+        let replayed = self.change_group(unit, key, name, |entries, group, unit| {
+            (group.replay(entries, id, fields, unit.now_ms), QueueChange::ATTEMPTS.with_returned(Some(&ids)))
+        });
         unit.wake(key);
         Ok(Reply::Int(replayed.unwrap_or(false).into()))
     }

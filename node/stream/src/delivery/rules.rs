@@ -40,7 +40,7 @@ impl Machine {
             queues.map(move |item| (database, Key::copy_from_slice(item.key())))
         });
         for (database, key) in queues.collect::<Vec<_>>() {
-            self.with_database(unit, database, |machine, unit| machine.settle_groups(unit, &key, &[]));
+            self.with_database(unit, database, |machine, unit| machine.convert_queue(unit, &key));
         }
     }
 }

@@ -5,6 +5,7 @@ use crate::keyspace::Agenda;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Reply, int};
 use crate::stream::{Stream, Timers, Work};
+use crate::write::QueueChange;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use weir_types::{Database, Slot};
@@ -145,23 +146,29 @@ impl Machine {
         blocked: Option<&[(Bytes, Bytes)]>,
         occurrences: Option<&[Occurrence]>,
     ) -> Reply {
-        let (now_ms, limit, settings) = (unit.now_ms, limit as usize, self.settings);
-        let admits = occurrences.is_some() || !self.rules.has(Rule::FullNodeDefersIndexing);
-        let swept = self.keyspace.change_stream(key, |stream| {
+        let now_ms = unit.now_ms;
+        let limit = limit as usize;
+        let settings = self.settings;
+        let rules = self.rules;
+        let admits = occurrences.is_some() || !rules.has(Rule::FullNodeDefersIndexing);
+        let fired = self.change_queue(unit, key, |stream, unit| {
             let fired = stream.fire_timers(now_ms, limit, occurrences, admits, &settings);
-            let trimmed = if fired > 0 { stream.keep_bounds(unit, &settings, self.rules) } else { 0 };
+            let has_trimmed = fired > 0 && stream.keep_bounds(unit, &settings, rules) > 0;
             stream.forget_tokens(now_ms, limit);
-            (fired, trimmed, stream.sweep_groups(now_ms, limit, blocked, self.rules))
+            let removed = stream.sweep_groups(now_ms, limit, blocked, rules);
+            for (name, count) in
+                [("xadd", fired), ("xtrim", has_trimmed.into()), ("xgroup-delconsumer", removed)]
+            {
+                for _ in 0..count {
+                    unit.event(EventClass::Stream, name, key);
+                }
+            }
+            (fired, QueueChange::GROUPS.with_trim(has_trimmed))
         });
-        let (fired, trimmed, removed) = swept.unwrap_or_default();
-        for (name, count) in [("xadd", fired), ("xtrim", trimmed.min(1)), ("xgroup-delconsumer", removed)] {
-            (0..count).for_each(|_| unit.event(EventClass::Stream, name, key));
-        }
         unit.wake(key);
-        self.settle(unit, key, &[], if trimmed > 0 { Some(&[]) } else { None });
         if self.records_at(key).is_some() {
             self.change_records(unit, key, Work::Sweep { limit, admits }, |_, _| ());
         }
-        int(fired)
+        int(fired.unwrap_or(0))
     }
 }

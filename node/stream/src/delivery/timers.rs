@@ -9,7 +9,6 @@ use bytes::Bytes;
 use weir_types::EntryId;
 
 const NEVER: &str = "ERR the CRON expression matches no future time: check its day and month";
-const NOT_UPGRADED: &str = "TRYAGAIN the shard is still switching to format level 9";
 
 impl Machine {
     pub(super) fn schedule(
@@ -51,10 +50,6 @@ impl Machine {
         fields: &[Bytes],
         replace: bool,
     ) -> Result<Reply, Refusal> {
-        self.require_flow_control()?;
-        if repeat.tracked().is_some() && !self.rules.has(Rule::SeriesSkipOverlaps) {
-            return Err(Refusal::Text(NOT_UPGRADED.into()));
-        }
         let timers = self.timers_at(key)?;
         let old = timers.and_then(|timers| timers.repeat(token));
         let repeat = repeat.replacing(old);

@@ -55,13 +55,13 @@ impl<'a> GroupView<'a> {
 
     /// The state of its keys, rate and pause, if it has any of them.
     pub fn flow_stats(&self) -> Option<FlowStats> {
-        self.group.flow.as_ref().map(|flow| flow.stats())
+        self.group.flow().map(|flow| flow.stats())
     }
 
     /// The state of its priorities and filter, if it has either.
     #[doc(hidden)]
     pub fn selection_stats(&self) -> Option<SelectionStats> {
-        self.group.flow.as_ref()?.selection_stats()
+        self.group.flow()?.selection_stats()
     }
 
     /// Its name.
@@ -71,7 +71,7 @@ impl<'a> GroupView<'a> {
 
     /// The number of entries that were delivered but not acknowledged.
     pub fn pending(&self) -> u64 {
-        self.group.pending.len()
+        self.group.pending().len()
     }
 
     /// The number of pending entries that were trimmed or deleted, and not replayed. Costs one step per 64 trimmed
@@ -82,7 +82,7 @@ impl<'a> GroupView<'a> {
             return in_stream;
         }
         let replayed = self.group.payloads().count_below(self.entries.first_id);
-        let before_first = self.group.pending.count_below(self.entries.first_id);
+        let before_first = self.group.pending().count_below(self.entries.first_id);
         let gone = before_first.saturating_sub(replayed) + self.pending_deleted();
         // A stream from an old RDB file does not know its highest deleted ID.
         gone.max(in_stream.saturating_sub(self.entries.len))
@@ -90,7 +90,7 @@ impl<'a> GroupView<'a> {
 
     /// The part of [`Self::pending_trimmed`] that lies after the stream's first entry. Visits each block at most once.
     fn pending_deleted(&self) -> u64 {
-        let pending = self.group.pending.iter_from(self.entries.first_id).map(|(id, _)| id);
+        let pending = self.group.pending().iter_from(self.entries.first_id).map(|(id, _)| id);
         let mut pending = pending.take_while(|id| *id <= self.entries.max_deleted_id).peekable();
         let mut count = 0;
         while let Some(&first) = pending.peek() {
@@ -109,12 +109,12 @@ impl<'a> GroupView<'a> {
 
     /// The number of pending entries older than each of [`AGES_MS`]. Costs one step per 64 old entries.
     pub fn pending_older(&self, now_ms: u64) -> [u64; AGES_MS.len()] {
-        self.group.pending.delivered_by(AGES_MS.map(|age| now_ms.saturating_sub(age)), CHUNKS_OPENED)
+        self.group.pending().delivered_by(AGES_MS.map(|age| now_ms.saturating_sub(age)), CHUNKS_OPENED)
     }
 
     /// The oldest delivery that is still pending, in Unix milliseconds.
     pub fn oldest_delivery_ms(&self) -> Option<u64> {
-        self.group.pending.oldest_ms()
+        self.group.pending().oldest_ms()
     }
 
     /// The number of entries that were not delivered yet. If deletions hide it, the entries are counted, and each block
@@ -130,12 +130,12 @@ impl<'a> GroupView<'a> {
 
     /// Its consumers, by name.
     pub fn consumers(&self) -> impl Iterator<Item = ConsumerView<'a>> + use<'a> {
-        self.group.consumers.iter().map(|(name, consumer)| ConsumerView::new(name, consumer))
+        self.group.consumers().iter().map(|(name, consumer)| ConsumerView::new(name, consumer))
     }
 
     /// The consumer called `name`.
     pub fn consumer<'n>(&self, name: &'n [u8]) -> Option<ConsumerView<'n>> {
-        self.group.consumers.get(name).map(|consumer| ConsumerView::new(name, consumer))
+        self.group.consumers().get(name).map(|consumer| ConsumerView::new(name, consumer))
     }
 }
 

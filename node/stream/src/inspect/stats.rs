@@ -154,19 +154,19 @@ fn stats_of(stream: &Stream, now_ms: u64, left: &mut Left) -> StreamStats {
             seen_ms: consumer.seen_ms,
             active_ms: consumer.active_ms,
         };
-        let members: Vec<_> = group.consumers.iter().take(left.consumers).map(member).collect();
+        let members: Vec<_> = group.consumers().iter().take(left.consumers).map(member).collect();
         left.consumers -= members.len();
         let cursor = group.position(entries);
         groups.push(GroupStats {
             name: name.clone(),
-            consumers: group.consumers.len() as u64,
-            pending: group.pending.len(),
-            pending_older: group.pending.delivered_by(times_ms, CHUNKS_OPENED),
+            consumers: group.consumers().len() as u64,
+            pending: group.pending().len(),
+            pending_older: group.pending().delivered_by(times_ms, CHUNKS_OPENED),
             members,
             last_delivered_id: cursor,
             distance_ms: distance_ms(entries, cursor),
             lag: group.counted_lag(entries, &mut left.blocks),
-            oldest_delivery_ms: group.pending.oldest_ms(),
+            oldest_delivery_ms: group.pending().oldest_ms(),
         });
     }
     left.groups -= groups.len();

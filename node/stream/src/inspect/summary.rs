@@ -97,8 +97,8 @@ impl<'a> StreamSummary<'a> {
             let lag = group.counted_lag(entries, &mut blocks);
             GroupSummary {
                 name,
-                consumers: group.consumers.len() as u64,
-                pending: group.pending.len(),
+                consumers: group.consumers().len() as u64,
+                pending: group.pending().len(),
                 lag: lag.unwrap_or(entries.len),
                 lag_exact: lag.is_some(),
                 last_delivered_id: group.position(entries),
@@ -121,7 +121,7 @@ impl<'a> StreamSummary<'a> {
 
     /// The number of a group's pending entries with a lower ID than `id`.
     pub fn pending_before(&self, group: &Key, id: EntryId) -> u64 {
-        self.stream.groups.get(group).map_or(0, |group| group.pending.count_below(id))
+        self.stream.groups.get(group).map_or(0, |group| group.pending().count_below(id))
     }
 
     /// Its statistics, with up to `limit` groups and `limit` consumers. The cost follows what is listed.

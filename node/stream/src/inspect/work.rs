@@ -2,7 +2,7 @@
 
 use super::{GroupView, StreamSummary};
 use crate::command::UNKNOWN_TASK;
-use crate::stream::{EXHAUSTED, Nack, ROW_BYTES, RecordStats};
+use crate::stream::{PendingRow, Place, ROW_BYTES, RecordStats};
 
 /// The most pending entries that one count examines.
 const ROWS_MAX: usize = 10_000;
@@ -35,7 +35,7 @@ impl GroupView<'_> {
 
     /// The number of pending entries that a consumer has.
     pub fn running(&self) -> u64 {
-        self.pending() - self.group.pending.released()
+        self.pending() - self.group.pending().released()
     }
 
     /// When the oldest running attempt started, in Unix milliseconds. Examines a few thousand leases.
@@ -51,15 +51,16 @@ impl GroupView<'_> {
     /// A lower bound of the entries that have failed an attempt, and wait for another or are in it. A replay does not
     /// count until it has failed again. Examines a few thousand pending entries.
     pub fn failing(&self) -> u64 {
-        let is_failing = |row: &Nack| match row.is_released() {
-            true => row.deliveries > 0 && row.delivered_ms < EXHAUSTED,
-            false => row.deliveries > 1,
+        let is_failing = |row: &PendingRow| match row.place() {
+            Some(place) => row.deliveries > 0 && !place.is_exhausted(),
+            None => row.deliveries > 1,
         };
-        let seen = self.group.pending.iter().take(ROWS_MAX).filter(|(_, row)| is_failing(row)).count() as u64;
+        let seen =
+            self.group.pending().iter().take(ROWS_MAX).filter(|(_, row)| is_failing(row)).count() as u64;
         // Beyond the sample, retries cannot be told from jobs that workers have returned unstarted.
         let unspent = self
             .group
-            .pending
+            .pending()
             .iter()
             .take(ROWS_MAX)
             .filter(|(_, row)| row.is_released() && row.deliveries == 0);
@@ -71,7 +72,8 @@ impl GroupView<'_> {
 
     /// A lower bound of the jobs that wait for a worker that knows their task. Examines a few thousand retries.
     pub fn unknown_tasks(&self) -> u64 {
-        let waiting = self.group.pending.released_from(0).take_while(|(place, _)| *place < EXHAUSTED);
+        let waiting =
+            self.group.pending().released_from(Place::FIRST).take_while(|(place, _)| !place.is_exhausted());
         let errors = waiting.take(ROWS_MAX).filter_map(|(_, id)| self.group.error_of(id));
         errors.filter(|error| error.starts_with(UNKNOWN_TASK)).count() as u64
     }
@@ -89,7 +91,7 @@ impl GroupView<'_> {
     /// Whether the node's memory budget holds back first deliveries. The leader lets such a group probe with single
     /// jobs, which does not end the wait.
     pub fn waits_for_memory(&self) -> bool {
-        let probes = u64::from(self.group.pending.released() > 0);
+        let probes = u64::from(self.group.pending().released() > 0);
         self.group.room_for_any_key() <= probes || self.is_index_clogged()
     }
 

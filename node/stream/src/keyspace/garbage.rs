@@ -82,9 +82,8 @@ impl Garbage {
 
     /// Wraps a destroyed group if it is large, and frees it immediately otherwise.
     pub(crate) fn of_group(group: Arc<Group>) -> Option<Garbage> {
-        let flow_bytes = group.flow.as_ref().map_or(0, |flow| flow.memory_bytes());
-        let job_bytes = group.jobs.as_ref().map_or(0, |jobs| jobs.memory_bytes());
-        if (group.pending.len() + group.consumers.len() as u64) * 32 + flow_bytes + job_bytes <= SMALL_BYTES {
+        if (group.pending().len() + group.consumers().len() as u64) * 32 + group.queue_bytes() <= SMALL_BYTES
+        {
             return None;
         }
         let mut heaps = Vec::new();
@@ -186,14 +185,12 @@ fn shed_collection(value: Value, heaps: &mut Vec<Heap>) {
 }
 
 fn shed_group(group: Arc<Group>, heaps: &mut Vec<Heap>) {
-    if let Some(group) = Arc::into_inner(group) {
-        push_map(group.consumers, Heap::Consumers, heaps);
-        push_map(group.names, Heap::Names, heaps);
-        heaps.extend(group.flow.map(|flow| Heap::Flow(flow.into_debris())));
-        heaps.extend(group.jobs.map(|jobs| Heap::Jobs { _freed_at_once: jobs }));
-        if group.pending.len() > 0 {
-            heaps.push(Heap::Pending(group.pending.into_debris()));
-        }
+    if let Some(tables) = Arc::into_inner(group).map(Group::into_debris) {
+        push_map(tables.consumers, Heap::Consumers, heaps);
+        push_map(tables.names, Heap::Names, heaps);
+        heaps.extend(tables.flow.map(Heap::Flow));
+        heaps.extend(tables.jobs.map(|jobs| Heap::Jobs { _freed_at_once: jobs }));
+        heaps.extend(tables.pending.map(Heap::Pending));
     }
 }
 

@@ -93,7 +93,7 @@ impl Machine {
     pub fn claim_due_ms(&self, key: &Key, group: &[u8], min_idle_ms: u64) -> Option<u64> {
         let (stream, group) = self.group(key, group).ok()?;
         let (_, oldest) = group.claimable(&stream.entries, u64::MAX, 0).next()?;
-        Some(if oldest.is_released() { 0 } else { oldest.delivered_ms.saturating_add(min_idle_ms) })
+        Some(oldest.delivered_ms().map_or(0, |at_ms| at_ms.saturating_add(min_idle_ms)))
     }
 
     /// Like [`Machine::claim_due_ms`], but may return an earlier time if that is still after `now_ms`. It then avoids a
@@ -102,7 +102,7 @@ impl Machine {
     pub fn next_claim_check_ms(&self, now_ms: u64, key: &Key, group: &[u8], min_idle_ms: u64) -> Option<u64> {
         let indexed = Some(self.group(key, group).ok()?.1).filter(|group| group.index().is_some());
         let earliest_ms =
-            indexed.and_then(|group| group.pending.oldest_ms()).map(|ms| ms.saturating_add(min_idle_ms));
+            indexed.and_then(|group| group.pending().oldest_ms()).map(|ms| ms.saturating_add(min_idle_ms));
         earliest_ms.filter(|ms| *ms > now_ms).or_else(|| self.claim_due_ms(key, group, min_idle_ms))
     }
 
@@ -121,12 +121,12 @@ impl Machine {
         let stream = keys.get(key)?.stream()?;
         let group = stream.groups.get(group)?;
         let number = match group.due_retries(now_ms, None, None).next() {
-            Some(id) => *group.timed_out.get(&id)?,
+            Some(id) => *group.timed_out().get(&id)?,
             None => group.next_grace()?.0,
         };
         if group.deliverable_to(Some(number), &stream.entries, now_ms, *claim_min_idle_ms, None, 1) > 0 {
             return None;
         }
-        group.names.get(&number).zip(group.next_offer_ms(number))
+        group.name_of(number).zip(group.next_offer_ms(number))
     }
 }

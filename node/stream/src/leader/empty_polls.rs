@@ -53,11 +53,11 @@ impl Machine {
             return false;
         };
         let Some(group) = stream.groups.get(&read.group) else { return false };
-        let Some(consumer) = group.consumers.get(&read.consumer) else { return false };
+        let Some(consumer) = group.consumers().get(&read.consumer) else { return false };
         let ttl_ms = group.policy().map_or(0, |policy| policy.consumer_ttl_ms);
         group.deliverable_to(None, &stream.entries, now_ms, claim, suspects, 1) == 0
             && group.next_timeout_ms().is_none_or(|at_ms| at_ms > now_ms)
-            && group.flow.as_ref().and_then(|flow| flow.next_sweep_ms()).is_none_or(|at_ms| at_ms > now_ms)
+            && group.flow().and_then(|flow| flow.next_sweep_ms()).is_none_or(|at_ms| at_ms > now_ms)
             && (ttl_ms == 0 || now_ms.saturating_sub(consumer.seen_ms) < self.rules.unlogged_polls_ms(ttl_ms))
             && stream.records().is_none_or(|records| !records.has_expired_jobs(now_ms))
             && !stream.has_record_changes()

@@ -101,7 +101,7 @@ impl Machine {
         };
         let new_index = |key: &[u8], group: &[u8], settings_bytes: usize, sets_key_field: bool| {
             let pending =
-                stream(key).and_then(|stream| stream.groups.get(group)).map_or(0, |one| one.pending.len());
+                stream(key).and_then(|stream| stream.groups.get(group)).map_or(0, |one| one.pending().len());
             let pending_bytes = match sets_key_field && pending > 0 {
                 true => pending * ENTRY_BYTES_MAX + self.owed_key_bytes(),
                 false => pending * ROW_BYTES,

@@ -53,9 +53,9 @@ struct Activity {
 impl Activity {
     fn of(group: &Group) -> Activity {
         Activity {
-            delivered_ms: group.consumers.iter().filter_map(|(_, one)| one.active_ms).max().unwrap_or(0),
-            pending: group.pending.len(),
-            failed: group.pending.released(),
+            delivered_ms: group.consumers().iter().filter_map(|(_, one)| one.active_ms).max().unwrap_or(0),
+            pending: group.pending().len(),
+            failed: group.pending().released(),
             setbacks: group.policy_stats().map_or(0, |stats| stats.redelivered + stats.dead_lettered),
             was_blocked: is_blocked(group),
         }
@@ -89,7 +89,7 @@ impl Machine {
         for (database, key, stream) in
             self.streams_on(Agenda::Policies).filter(|(.., stream)| !self.awaits_restore(stream))
         {
-            for (name, group) in stream.groups.iter().filter(|(_, group)| group.policy.is_some()) {
+            for (name, group) in stream.groups.iter().filter(|(_, group)| group.policy().is_some()) {
                 let mut quota = sizer.as_mut().map(|sizer| sizer.quota_for(group));
                 if let (Some(sizer), Some(quota)) = (&mut sizer, &mut quota)
                     && sizer.is_stalled(quota, group)
@@ -122,7 +122,7 @@ impl Machine {
                     commands.push(Command::Delivery(Box::new(deferral)).in_database(database));
                 }
                 if let Some(quota) =
-                    quota.filter(|_| group.waits_for_memory() && running(group) <= group.pending.released())
+                    quota.filter(|_| group.waits_for_memory() && running(group) <= group.pending().released())
                 {
                     let probe = set_quota((database, key, name), Some(with_probe(quota, group)));
                     probes_of_blocked.extend(is_blocked(group).then(|| probe.clone()));
@@ -215,7 +215,7 @@ impl Sizer {
         let mut pending_max = follow(old.map(|old| old.pending_max), group.pending_under_quota(), share);
         let running = running(group);
         if group.waits_for_memory()
-            && running > group.pending.released()
+            && running > group.pending().released()
             && running * JOB_BYTES <= self.pool_bytes / 4
         {
             self.pool_bytes -= running * JOB_BYTES;
@@ -241,9 +241,9 @@ fn follow(bound: Option<u64>, held: u64, share: u64) -> u64 {
 }
 
 fn is_busy(group: &Group, now_ms: u64) -> bool {
-    group.pending.len() > 0
+    group.pending().len() > 0
         || group
-            .consumers
+            .consumers()
             .iter()
             .any(|(_, one)| one.active_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < BUSY_MS))
 }
@@ -257,7 +257,7 @@ fn failed(group: &Group) -> u64 {
 }
 
 fn running(group: &Group) -> u64 {
-    group.pending.len() - group.pending.released()
+    group.pending().len() - group.pending().released()
 }
 
 fn must_shrink(group: &Group, quota: &Quota) -> bool {

@@ -13,7 +13,7 @@ const MARKER: &[u8] = b"weir-active-times";
 
 /// Appends the times, unless each equals the consumer's seen time, which is what a reader assumes without them.
 pub(super) fn put(out: &mut Vec<u8>, groups: &[Group]) {
-    let consumers = || groups.iter().flat_map(|group| group.consumers.iter());
+    let consumers = || groups.iter().flat_map(|group| group.consumers().iter());
     if consumers().any(|(_, consumer)| consumer.active_ms != Some(consumer.seen_ms)) {
         out.extend_from_slice(MARKER);
         consumers().for_each(|(_, consumer)| put_time_ms(out, consumer.active_ms));
@@ -28,9 +28,9 @@ pub(super) fn restore(stream: &mut Stream, from: &mut Reader<'_>) -> Result<(), 
     let groups: Vec<Bytes> = stream.groups.iter().map(|(name, _)| name.clone()).collect();
     for name in groups {
         let restored = stream.change_group(&name, |_, group| -> Result<(), DumpError> {
-            let consumers: Vec<Bytes> = group.consumers.iter().map(|(name, _)| name.clone()).collect();
+            let consumers: Vec<Bytes> = group.consumers().iter().map(|(name, _)| name.clone()).collect();
             for name in consumers {
-                group.consumers.get_mut(&name[..]).ok_or(DumpError::Value)?.active_ms = from.time_ms()?;
+                group.set_active(&name, from.time_ms()?);
             }
             Ok(())
         });

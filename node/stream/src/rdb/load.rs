@@ -4,8 +4,8 @@ use super::primitives::{Reader, UNPACKED_MAX};
 use super::types::{HASH_TEMPLATE_LISTPACK_REF, HASH_TEMPLATE_REF, Kind};
 use super::{DumpError, Part, Visitor, active_times, decode, open_payload};
 use crate::command::Settings;
-use crate::command::fragment::{AppendRecord, ConsumerInfo, PendingEntry};
-use crate::stream::{Consumer, Group, Idempotence, NOBODY, Nack, Record, Stream};
+use crate::command::fragment::{AppendRecord, ConsumerInfo};
+use crate::stream::{Group, Idempotence, Record, Stream};
 use crate::values::{END_MS_MAX, Hash, List, SetValue, SortedSet, Typed, Value};
 use alloc::sync::Arc;
 use bytes::Bytes;
@@ -120,12 +120,10 @@ impl StreamBuilder {
             }
             (Part::Consumer(ConsumerInfo { name, seen_ms, active_ms, .. }), Some((_, group))) => {
                 // A new group numbers its consumers from 0, as the decoder does.
-                let number = group.see(&name, seen_ms);
-                group.consumers.insert(name, Consumer { number, seen_ms, active_ms, pending: 0 });
+                group.see(&name, seen_ms);
+                group.set_active(&name, active_ms);
             }
-            (Part::Pending(PendingEntry { id, owner, delivered_ms, deliveries }), Some((_, group))) => {
-                group.set_pending(id, Nack { owner: owner.unwrap_or(NOBODY), delivered_ms, deliveries });
-            }
+            (Part::Pending(entry), Some((_, group))) => group.restore_row(&entry),
             (Part::GroupEnd, group) => {
                 let (name, group) = group.take().ok_or(DumpError::Value)?;
                 self.stream.add_group(name, group);

@@ -6,7 +6,7 @@ use super::types::{
 };
 use super::{BackLengths, active_times, put_footer, put_id, put_number, put_raw_id, put_string, put_time_ms};
 use crate::cold::{Load, PieceRef, Scanner, Unreadable};
-use crate::stream::{Group, Idempotence, Nack, Stream};
+use crate::stream::{Attempt, Group, Idempotence, Stream};
 use crate::values::{Collection, Value};
 use alloc::vec::Vec;
 use weir_types::EntryId;
@@ -77,7 +77,7 @@ fn put_head(out: &mut Vec<u8>, kind: u8, members: u64) {
 
 /// The oldest form that holds all of the stream, its type and the version of the format that has it.
 fn form_of(stream: &Stream) -> (StreamForm, u8, u16) {
-    let released = stream.groups.iter().any(|(_, group)| group.pending.released() > 0);
+    let released = stream.groups.iter().any(|(_, group)| group.pending().released() > 0);
     let remembers = stream.idempotence.as_ref().is_some_and(|known| !known.is_untouched());
     match (released, remembers) {
         (true, _) => (StreamForm::Released, STREAM_5, 14),
@@ -138,40 +138,39 @@ fn put_stream(
 
 /// The group with the cursor and the pending list that Redis needs to deliver exactly its unfinished entries.
 fn flat_group(name: &[u8], group: &Group, stream: &Stream, flattener: &Flattener) -> Group {
-    let (last_delivered_id, entries_read) = group.portable_cursor(&stream.entries);
-    let mut flat = Group { last_delivered_id, entries_read, flow: None, jobs: None, ..group.clone() };
+    let mut flat = group.portable(&stream.entries);
     if let Some((cursor, overtaken)) = flattener.overtaken(name) {
-        flat.last_delivered_id = last_delivered_id.max(cursor);
-        for id in overtaken.into_iter().filter(|id| group.pending.get(*id).is_none()) {
+        flat.last_delivered_id = flat.last_delivered_id.max(cursor);
+        for id in overtaken.into_iter().filter(|id| group.pending().get(*id).is_none()) {
             // An owner keeps the payload loadable in servers without XNACK.
-            let owner = flat.see(RELEASED_OWNER, 0);
-            flat.set_pending(id, Nack { owner, delivered_ms: 0, deliveries: 0 });
+            let consumer = flat.see(RELEASED_OWNER, 0);
+            flat.deliver(id, Attempt { consumer, at_ms: 0, deliveries: 0 });
         }
     }
     flat
 }
 
 fn put_group(out: &mut Vec<u8>, group: &Group, form: StreamForm) {
-    put_number(out, group.pending.len());
-    for (id, nack) in group.pending.iter() {
+    put_number(out, group.pending().len());
+    for (id, row) in group.pending().iter() {
         put_raw_id(out, id);
-        put_time_ms(out, Some(if nack.is_released() { 0 } else { nack.delivered_ms }));
-        put_number(out, nack.deliveries);
+        put_time_ms(out, Some(row.delivered_ms().unwrap_or(0)));
+        put_number(out, row.deliveries);
     }
-    put_number(out, group.consumers.len() as u64);
-    for (name, consumer) in group.consumers.iter() {
+    put_number(out, group.consumers().len() as u64);
+    for (name, consumer) in group.consumers().iter() {
         put_string(out, name);
         put_time_ms(out, Some(consumer.seen_ms));
         if form >= StreamForm::Activity {
             put_time_ms(out, consumer.active_ms);
         }
         put_number(out, consumer.pending);
-        let rows = group.pending.iter_owned_from(consumer.number, EntryId::MIN);
+        let rows = group.pending().iter_owned_from(consumer.number, EntryId::MIN);
         rows.for_each(|(id, _)| put_raw_id(out, id));
     }
     if form >= StreamForm::Released {
-        put_number(out, group.pending.released());
-        group.pending.oldest_first(None).for_each(|(id, _)| put_raw_id(out, id));
+        put_number(out, group.pending().released());
+        group.pending().oldest_first(None).for_each(|(id, _)| put_raw_id(out, id));
     }
 }
 

@@ -64,15 +64,18 @@ impl Machine {
         if with_stats && self.rules.has(Rule::PolicyReportsSkipped) {
             fields.push(("skipped", int(stream.count_skipped())));
         }
-        let limits =
-            group.flow.iter().map(|flow| &flow.state.limits).find(|limits| **limits != Limits::default());
+        let limits = group
+            .flow()
+            .into_iter()
+            .map(|flow| &flow.state.limits)
+            .find(|limits| **limits != Limits::default());
         fields.extend(limits.into_iter().flat_map(show_limits));
         let selection =
-            group.flow.iter().map(|flow| flow.selection()).find(|selection| selection.is_active());
+            group.flow().into_iter().map(|flow| flow.selection()).find(|selection| selection.is_active());
         fields.extend(selection.into_iter().flat_map(show_selection));
         let (jitter, replayed) = (group.jitter_percent(), group.payloads().len());
         fields.extend((jitter > 0).then(|| ("jitter", int(jitter.into()))));
-        fields.extend(group.is_widen_only().then_some(("widenonly", Reply::Int(1))));
+        fields.extend(group.options().fields().into_iter().map(|(name, value)| (name, int(value))));
         fields.extend((with_stats && replayed > 0).then(|| ("replayed", int(replayed))));
         Ok(map(fields))
     }

@@ -17,11 +17,11 @@ impl Machine {
         id: EntryId,
     ) -> Result<Reply, Refusal> {
         let (stream, group) = self.group(key, name)?;
-        let row = group.pending.get(id);
+        let row = group.pending().get(id);
         let state = group.state_of(&stream.entries, id);
         let (owner, until_ms) = match state {
             JobState::Running { consumer, since_ms } => {
-                (Some(group.name_of(consumer)), group.lease_ms().map(|ms| since_ms.saturating_add(ms)))
+                (group.name_of(consumer).cloned(), group.lease_ms().map(|ms| since_ms.saturating_add(ms)))
             }
             _ => (None, state.backoff_until_ms(now_ms)),
         };

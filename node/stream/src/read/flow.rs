@@ -11,7 +11,7 @@ use bytes::Bytes;
 impl Machine {
     pub(super) fn show_flow(&self, key: &Key, group: &Bytes) -> Result<Reply, Refusal> {
         let (stream, group) = self.group(key, group)?;
-        let stats = group.flow.as_ref().map(|flow| flow.stats()).unwrap_or_default();
+        let stats = group.flow().map(|flow| flow.stats()).unwrap_or_default();
         let until_ms = Some(stats.paused_until_ms).filter(|ms| (1..u64::MAX).contains(ms));
         let mut fields = vec![
             ("paused", int((stats.paused_until_ms > 0).into())),
@@ -24,11 +24,11 @@ impl Machine {
             ("paused-keys", int(stats.paused_keys)),
             ("throttled-keys", int(stats.throttled_keys)),
         ];
-        if let Some(stats) = group.flow.as_ref().and_then(|flow| flow.selection_stats()) {
+        if let Some(stats) = group.flow().and_then(|flow| flow.selection_stats()) {
             fields.push(("queued-by-priority", Reply::Array(stats.queued.map(int).into())));
             fields.push(("filtered", int(stats.filtered)));
         }
-        let deferred = group.flow.as_ref().map_or(0, |flow| flow.deferred());
+        let deferred = group.flow().map_or(0, |flow| flow.deferred());
         fields.extend((deferred > 0).then(|| ("deferred", int(deferred))));
         Ok(map(fields))
     }
@@ -60,7 +60,7 @@ impl Machine {
 }
 
 fn key_rows(group: &Group, keys: Vec<KeyReport<'_>>, now_ms: u64, meter: &ReplyMeter) -> Reply {
-    let has_priorities = group.flow.as_ref().is_some_and(|flow| flow.selection().priority_field.is_some());
+    let has_priorities = group.flow().is_some_and(|flow| flow.selection().priority_field.is_some());
     let rows = keys.into_iter().map_while(|key| {
         let owned = key.row.filter(|row| !row.is_released());
         let mut fields = vec![
@@ -68,7 +68,7 @@ fn key_rows(group: &Group, keys: Vec<KeyReport<'_>>, now_ms: u64, meter: &ReplyM
             ("backlog", int(key.backlog)),
             ("pending", int(key.pending)),
             ("id", key.oldest.map_or(Reply::NilBulk, Reply::Id)),
-            ("owner", owned.map_or(Reply::NilBulk, |row| Reply::Bulk(group.name_of(row.owner)))),
+            ("owner", owned.map_or(Reply::NilBulk, |row| Reply::Bulk(group.owner_of(row)))),
             ("age", int(key.oldest.map_or(0, |id| now_ms.saturating_sub(id.ms)))),
             ("reason", Reply::Bulk(key.reason.into())),
             ("until", key.until_ms.map_or(Reply::NilBulk, int)),

@@ -66,7 +66,7 @@ impl Machine {
                 stream
                     .groups
                     .get(group)
-                    .and_then(|group| group.flow.as_ref())
+                    .and_then(|group| group.flow())
                     .map_or(1, |flow| 8 * flow.stats().keys)
             }),
             Query::Delivery(DeliveryQuery::Records { key, query }) => {

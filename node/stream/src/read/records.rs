@@ -55,7 +55,7 @@ pub(crate) fn job_state(stream: &Stream, record: &JobRecord, rules: Rules) -> &'
         Phase::Queued | Phase::Expiring | Phase::Alias(_) => {
             let group = stream.groups.get(record.part(Part::Group));
             let pending =
-                group.and_then(|group| Some(group.state_of_row(group.pending.get(record.head.entry)?)));
+                group.and_then(|group| Some(group.state_of_row(group.pending().get(record.head.entry)?)));
             pending.unwrap_or(JobState::Waiting).name(rules)
         }
     }

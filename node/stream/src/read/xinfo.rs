@@ -4,7 +4,7 @@ use crate::cold::Found;
 use crate::command::Key;
 use crate::machine::Machine;
 use crate::reply::{Entries, Refusal, Reply, ReplyMeter, int};
-use crate::stream::{Consumer, EntryStore, Group, Idempotence, Nack, Retention, Stream};
+use crate::stream::{Consumer, EntryStore, Group, Idempotence, PendingRow, Retention, Stream};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
@@ -55,8 +55,8 @@ impl Machine {
         let group = |(name, group): (&Bytes, &alloc::sync::Arc<Group>)| {
             Reply::Map(vec![
                 field("name", Reply::Bulk(name.clone())),
-                field("consumers", int(group.consumers.len() as u64)),
-                field("pending", int(group.pending.len())),
+                field("consumers", int(group.consumers().len() as u64)),
+                field("pending", int(group.pending().len())),
                 field("last-delivered-id", Reply::Id(group.position(&stream.entries))),
                 field("entries-read", known(group.entries_delivered())),
                 field("lag", known(group.lag(&stream.entries))),
@@ -77,7 +77,7 @@ impl Machine {
                 field("inactive", consumer.active_ms.map_or(Reply::Int(-1), age)),
             ])
         };
-        Ok(Reply::Array(group.consumers.iter().map(consumer).collect()))
+        Ok(Reply::Array(group.consumers().iter().map(consumer).collect()))
     }
 }
 
@@ -132,30 +132,30 @@ fn entry(entry: Option<Found<'_>>, meter: &ReplyMeter) -> Reply {
 }
 
 fn full_group(name: &Bytes, group: &Group, entries: &EntryStore, count: usize) -> Reply {
-    let row = |(id, nack): (EntryId, Nack)| {
-        let owner = Reply::Bulk(group.name_of(nack.owner));
-        let delivered_ms = if nack.is_released() { 0 } else { nack.delivered_ms };
-        Reply::Array(vec![Reply::Id(id), owner, int(delivered_ms), int(nack.deliveries)])
+    let row = |(id, row): (EntryId, PendingRow)| {
+        let owner = Reply::Bulk(group.owner_of(row));
+        let delivered_ms = row.delivered_ms().unwrap_or(0);
+        Reply::Array(vec![Reply::Id(id), owner, int(delivered_ms), int(row.deliveries)])
     };
     let consumers =
-        group.consumers.iter().map(|(name, consumer)| full_consumer(name, consumer, group, count));
+        group.consumers().iter().map(|(name, consumer)| full_consumer(name, consumer, group, count));
     Reply::Map(vec![
         field("name", Reply::Bulk(name.clone())),
         field("last-delivered-id", Reply::Id(group.position(entries))),
         field("entries-read", known(group.entries_delivered())),
         field("lag", known(group.lag(entries))),
-        field("pel-count", int(group.pending.len())),
-        field("nacked-count", int(group.pending.released())),
-        field("pending", Reply::Array(group.pending.iter().take(count).map(row).collect())),
+        field("pel-count", int(group.pending().len())),
+        field("nacked-count", int(group.pending().released())),
+        field("pending", Reply::Array(group.pending().iter().take(count).map(row).collect())),
         field("consumers", Reply::Array(consumers.collect())),
     ])
 }
 
 fn full_consumer(name: &Bytes, consumer: &Consumer, group: &Group, count: usize) -> Reply {
-    let row = |(id, nack): (EntryId, Nack)| {
-        Reply::Array(vec![Reply::Id(id), int(nack.delivered_ms), int(nack.deliveries)])
+    let row = |(id, row): (EntryId, PendingRow)| {
+        Reply::Array(vec![Reply::Id(id), int(row.delivered_ms().unwrap_or(0)), int(row.deliveries)])
     };
-    let rows = group.pending.iter_owned_from(consumer.number, EntryId::MIN);
+    let rows = group.pending().iter_owned_from(consumer.number, EntryId::MIN);
     Reply::Map(vec![
         field("name", Reply::Bulk(name.clone())),
         field("seen-time", int(consumer.seen_ms)),

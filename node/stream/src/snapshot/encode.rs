@@ -414,7 +414,7 @@ impl Snapshot {
     }
 
     fn write_policy(&mut self, key: Key, group: Bytes) -> Step {
-        let state = find_group(&self.machine, &key, &group).and_then(|group| group.policy.as_deref());
+        let state = find_group(&self.machine, &key, &group).and_then(Group::policy_state);
         let next = At::Consumer { key, group, after: None };
         let Some(state) = state else { return Step::skip_to(next) };
         put_postcard(&mut self.payload, state);
@@ -424,7 +424,7 @@ impl Snapshot {
     fn write_consumer(&mut self, key: Key, group: Bytes, after: Option<Bytes>) -> Step {
         let start = after.as_ref().map_or(Start::Edge, |after| Start::Beyond(&after[..]));
         let found = find_group(&self.machine, &key, &group);
-        let Some((name, consumer)) = found.and_then(|group| group.consumers.iter_from(start).next()) else {
+        let Some((name, consumer)) = found.and_then(|group| group.consumers().iter_from(start).next()) else {
             return Step::skip_to(At::Rows { key, group, from: EntryId::MIN });
         };
         put_consumer(&mut self.payload, name, consumer);
@@ -445,7 +445,7 @@ impl Snapshot {
 
     /// Writes the next part of [`Group::timed_out`].
     fn write_timed_out(&mut self, key: Key, group: Bytes, from: EntryId) -> Step {
-        let rows = find_group(&self.machine, &key, &group).map(|group| &group.timed_out);
+        let rows = find_group(&self.machine, &key, &group).map(Group::timed_out);
         let Some(rows) = rows.filter(|rows| !rows.is_empty()) else {
             return Step::skip_to(At::Flow { key, group, at: FlowPosition::State });
         };

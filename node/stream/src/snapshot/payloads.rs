@@ -5,7 +5,7 @@ use crate::base::varint::{put_str, put_u64};
 use crate::cold::Extent;
 use crate::containers::Block;
 use crate::machine::Machine;
-use crate::stream::{Consumer, Group, Idempotence, Nack, Producer, Retention, Stream};
+use crate::stream::{Consumer, Group, Idempotence, NOBODY, PendingRow, Producer, Retention, Stream};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
@@ -106,7 +106,7 @@ pub(super) fn put_group(out: &mut Vec<u8>, name: &[u8], group: &Group) {
     put_str(out, name);
     put_id(out, group.last_delivered_id);
     put_option(out, group.entries_read);
-    put_u64(out, group.next_number.into());
+    put_u64(out, group.next_number().into());
 }
 
 pub(super) fn put_consumer(out: &mut Vec<u8>, name: &[u8], consumer: &Consumer) {
@@ -119,14 +119,15 @@ pub(super) fn put_consumer(out: &mut Vec<u8>, name: &[u8], consumer: &Consumer) 
 /// Writes up to [`ROWS_MAX`] pending entries, starting at `from`. Returns the last ID written, or `None` if there
 /// were none.
 pub(super) fn put_rows(out: &mut Vec<u8>, group: Option<&Group>, from: EntryId) -> Option<EntryId> {
-    let rows: Vec<(EntryId, Nack)> = group?.pending.iter_from(from).take(ROWS_MAX).collect();
+    let rows: Vec<(EntryId, PendingRow)> = group?.pending().iter_from(from).take(ROWS_MAX).collect();
     let (last, _) = *rows.last()?;
     put_u64(out, rows.len() as u64);
-    for (id, nack) in rows {
+    for (id, row) in rows {
+        let entry = row.to_stored(id);
         put_id(out, id);
-        put_u64(out, nack.owner.into());
-        put_u64(out, nack.delivered_ms);
-        put_u64(out, nack.deliveries);
+        put_u64(out, entry.owner.unwrap_or(NOBODY).into());
+        put_u64(out, entry.delivered_ms);
+        put_u64(out, entry.deliveries);
     }
     Some(last)
 }

@@ -8,11 +8,12 @@ use super::{
 };
 use crate::base::{SlotSet, varint};
 use crate::cold::{self, Extent, Piece, Store};
+use crate::command::fragment::{ConsumerInfo, PendingEntry};
 use crate::command::{Key, RecordRow, Repeat, Rules, Settings, TimerRecord};
 use crate::containers::{Block, Run};
 use crate::keyspace::Databases;
 use crate::machine::Machine;
-use crate::stream::{Consumer, Group, IdRange, Idempotence, Nack, Record, Retention, Scans, Stream};
+use crate::stream::{Group, IdRange, Idempotence, NOBODY, Record, Retention, Scans, Stream};
 use crate::values::{Head, Item, VERSION_END, Value};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -385,7 +386,7 @@ impl Restore {
         self.close_group();
         let name = from.bytes()?;
         let mut group = Group::new(from.id()?, from.option()?);
-        group.next_number = from.number()?;
+        group.restore_next_number(from.number()?);
         from.end()?;
         if self.stream.is_none() {
             return Err(from.damaged());
@@ -395,7 +396,7 @@ impl Restore {
     }
 
     fn policy(&mut self, payload: &[u8]) -> Option<()> {
-        self.group.as_mut()?.1.policy = Some(postcard::from_bytes(payload).ok()?);
+        self.group.as_mut()?.1.restore_policy(Some(postcard::from_bytes(payload).ok()?));
         Some(())
     }
 
@@ -453,15 +454,18 @@ impl Restore {
     fn timed_out(&mut self, payload: &[u8]) -> Option<()> {
         let rows: Vec<(EntryId, u32)> = postcard::from_bytes(payload).ok()?;
         let (_, group) = self.group.as_mut()?;
-        rows.into_iter().all(|(id, consumer)| group.timed_out.insert(id, consumer).is_none()).then_some(())
+        rows.into_iter()
+            .all(|(id, consumer)| group.restore_timeout(id, Some(consumer)).is_none())
+            .then_some(())
     }
 
     fn consumer(&mut self, mut from: Payload<'_>) -> Result<(), RestoreError> {
         let name = from.bytes()?;
         let (number, seen_ms, active_ms) = (from.number()?, from.u64()?, from.option()?);
         let Some((_, group)) = self.group.as_mut() else { return Err(from.damaged()) };
-        group.names.insert(number, name.clone());
-        group.consumers.insert(name, Consumer { number, seen_ms, active_ms, pending: 0 });
+        if !group.restore_consumer(&ConsumerInfo { name, number, seen_ms, active_ms }) {
+            return Err(from.damaged());
+        }
         from.end()
     }
 
@@ -469,11 +473,12 @@ impl Restore {
         let Some((_, group)) = self.group.as_mut() else { return Err(from.damaged()) };
         for _ in 0..from.u64()? {
             let id = from.id()?;
-            let nack = Nack { owner: from.number()?, delivered_ms: from.u64()?, deliveries: from.u64()? };
-            if !group.names.contains_key(&nack.owner) && !nack.is_released() {
+            let owner = Some(from.number()?).filter(|owner| *owner != NOBODY);
+            let entry = PendingEntry { id, owner, delivered_ms: from.u64()?, deliveries: from.u64()? };
+            if owner.is_some_and(|owner| group.name_of(owner).is_none()) {
                 return Err(from.damaged());
             }
-            group.set_pending(id, nack);
+            group.restore_row(&entry);
         }
         from.end()
     }

@@ -18,11 +18,13 @@ pub use queue::{Bookkeeping, FlowStats, PolicyStats, RecordStats, SelectionStats
 pub(crate) use entry_store::{Blocks, EntryStore, is_within};
 pub(crate) use group::{Consumer, Group};
 pub(crate) use idempotence::{Idempotence, Producer, ProducerDebris, Producers, Record};
-pub(crate) use pending::{DELIVERIES_MAX, EXHAUSTED, NOBODY, Nack, PendingDebris, is_suspect, one_more};
+pub(crate) use pending::{
+    Attempt, Cause, DELIVERIES_MAX, Holder, NOBODY, PendingDebris, PendingRow, Place, Schedule, one_more,
+};
 pub(crate) use queue::{
-    Cause, Claim, DeferredLanes, Ending, EntryEvent, Fields, Flow, FlowDebris, FlowPosition, IdRange,
-    JobRecord, JobState, Jobs, Journal, KEY_BYTES, KeyOrder, KeyReport, Ledger, NO_IDS, Part, Pass, Payloads,
-    Phase, ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, TimerDebris, Timers, Verdict, Work,
+    Claim, DeferredLanes, Ending, EntryEvent, Fields, Flow, FlowDebris, FlowPosition, IdRange, JobRecord,
+    JobState, Jobs, Journal, KEY_BYTES, KeyOrder, KeyReport, Ledger, NO_IDS, Part, Pass, Payloads, Phase,
+    ROW_BYTES, Reader, RecordDebris, Records, RowPosition, Scans, TimerDebris, Timers, Verdict, Work,
     flow_changes, ids_after, job_changes, merged_notes, record_changes, released_without_entries, shortened,
 };
 pub(crate) use retention::Retention;
@@ -55,7 +57,7 @@ pub(crate) struct Stream {
 
 impl Stream {
     /// Calls `change` on a group, and updates the stream's counters and indexes. Returns `None` if the group does not
-    /// exist. If pending entries may have changed, the command must then settle the stream's records.
+    /// exist. A command calls it within `Machine::change_queue`, so that the bookkeeping follows.
     pub(crate) fn change_group<R>(
         &mut self,
         name: &[u8],
@@ -63,12 +65,11 @@ impl Stream {
     ) -> Option<R> {
         let has_records = self.records().is_some_and(|records| records.follows(name));
         let (result, events) = self.edit_group(name, |entries, group| {
-            if has_records {
-                group.journal.open();
-            }
-            let result = change(entries, group);
-            group.return_followers(entries, None);
-            (result, group.journal.close())
+            group.journaled(has_records, |group| {
+                let result = change(entries, group);
+                group.return_followers(entries, None);
+                result
+            })
         })?;
         if has_records {
             self.post_events(name, events);
@@ -86,12 +87,12 @@ impl Stream {
             return None;
         }
         let group = Arc::make_mut(self.groups.get_mut(name)?);
-        self.consumers -= group.consumers.len() as u64;
-        self.pending -= group.pending.len();
+        self.consumers -= group.consumers().len() as u64;
+        self.pending -= group.pending().len();
         let (before, old_cursor) = (group.facts(), group.last_delivered_id);
         let result = change(&self.entries, group);
-        self.consumers += group.consumers.len() as u64;
-        self.pending += group.pending.len();
+        self.consumers += group.consumers().len() as u64;
+        self.pending += group.pending().len();
         let (after, cursor) = (group.facts(), group.last_delivered_id);
         if cursor < old_cursor {
             self.rescan_from(cursor);
@@ -103,8 +104,8 @@ impl Stream {
     /// Removes a group and returns it.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> Option<Arc<Group>> {
         let group = self.groups.remove(name)?;
-        self.consumers -= group.consumers.len() as u64;
-        self.pending -= group.pending.len();
+        self.consumers -= group.consumers().len() as u64;
+        self.pending -= group.pending().len();
         self.reindex_group(name, group.facts(), GroupFacts::default());
         self.rescan_from(EntryId::MIN);
         Some(group)
@@ -112,8 +113,8 @@ impl Stream {
 
     /// Adds a group. The name must not be in use.
     pub(crate) fn add_group(&mut self, name: Bytes, group: Group) {
-        self.consumers += group.consumers.len() as u64;
-        self.pending += group.pending.len();
+        self.consumers += group.consumers().len() as u64;
+        self.pending += group.pending().len();
         self.reindex_group(&name, GroupFacts::default(), group.facts());
         self.rescan_from(group.last_delivered_id);
         self.groups.insert(name, Arc::new(group));

@@ -6,19 +6,22 @@
 //! Because both point to chunks instead of rows, a row takes only about 22 bytes.
 //!
 //! A *released* row (see XNACK) has no owner and no idle time. A third index orders those rows by a unique number,
-//! their *place*. That is the order of release or, under a policy, the order of their retries (`queue/retry.rs`).
+//! their *place*. That is the order of release or, under a policy, the order of their retries (`pending/place.rs`).
 
 mod batch;
-mod places;
+mod place;
+mod place_index;
+mod row;
 mod validate;
 
-pub(crate) use places::is_suspect;
+pub(crate) use place::{Cause, Place, Schedule};
+pub(crate) use row::{Attempt, DELIVERIES_MAX, Holder, NOBODY, PendingRow, one_more};
 
 use crate::containers::{CowMap, Debris, Iter, Start, differences, unshared};
 use alloc::{collections::BinaryHeap, vec::Vec};
 use core::cmp::{Ordering, Reverse};
 use core::mem;
-use places::{ByPlace, Places};
+use place_index::{ByPlace, PlaceIndex};
 use smallvec::SmallVec;
 use triomphe::Arc;
 use weir_types::EntryId;
@@ -30,49 +33,6 @@ const CHUNK_FEW: usize = 16;
 /// Two chunks are merged only if they have at most this many rows together.
 const MERGED_MAX: usize = 48;
 
-/// The owner of released rows.
-pub(crate) const NOBODY: u32 = u32::MAX;
-
-/// The lowest place of an exhausted row.
-pub(crate) const EXHAUSTED: u64 = 1 << 62;
-
-/// The state of one pending entry. Redis calls this a NACK.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Nack {
-    /// The number of the consumer that owns the entry, or [`NOBODY`] if it is released.
-    pub(crate) owner: u32,
-    /// The time of the last delivery, in Unix milliseconds. A released row stores its place here instead.
-    pub(crate) delivered_ms: u64,
-    /// The number of times that the entry has been delivered.
-    pub(crate) deliveries: u64,
-}
-
-/// The delivery count that XNACK FATAL sets, to mark an entry that no consumer can process. It is the largest integer
-/// that a reply can hold, and further deliveries do not increase it.
-pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
-
-/// Increments a delivery count, unless it is [`DELIVERIES_MAX`].
-pub(crate) fn one_more(deliveries: u64) -> u64 {
-    if deliveries == DELIVERIES_MAX { deliveries } else { deliveries.saturating_add(1) }
-}
-
-impl Nack {
-    /// Whether the entry has been released, and so has no owner.
-    pub(crate) fn is_released(&self) -> bool {
-        self.owner == NOBODY
-    }
-
-    /// Whether the entry has been idle for at least `min_idle_ms`. A released entry always counts as idle.
-    pub(crate) fn is_idle(&self, now_ms: u64, min_idle_ms: u64) -> bool {
-        self.is_released() || now_ms.saturating_sub(self.delivered_ms) >= min_idle_ms
-    }
-
-    /// The idle time that clients see, in milliseconds, or `None` if the entry is released.
-    pub(crate) fn idle_ms(&self, now_ms: u64) -> Option<u64> {
-        (!self.is_released()).then(|| now_ms.saturating_sub(self.delivered_ms))
-    }
-}
-
 /// The pending entries of a group. Each row has one owner, and every change keeps the indexes consistent with the
 /// rows.
 #[derive(Clone, Default)]
@@ -83,8 +43,8 @@ pub(crate) struct PendingList {
     /// The oldest delivery time and the key of each chunk.
     by_age: CowMap<(u64, EntryId), ()>,
     /// The IDs of the released rows, by place.
-    released: Places,
-    /// The number of released rows that have no attempts left. Their places start at [`EXHAUSTED`].
+    released: PlaceIndex,
+    /// The number of released rows that have no attempts left.
     exhausted: u64,
     len: u64,
 }
@@ -108,7 +68,7 @@ const NEVER: u64 = u64::MAX;
 #[derive(Clone)]
 enum Rows {
     Narrow { base: EntryId, base_ms: u64, rows: Vec<NarrowRow> },
-    Wide(Vec<(EntryId, Nack)>),
+    Wide(Vec<(EntryId, PendingRow)>),
 }
 
 #[derive(Clone, Copy)]
@@ -117,23 +77,22 @@ struct NarrowRow {
     ms: i32,
     seq: u32,
     /// The delivery time relative to the chunk's base time, or the place of a released row.
-    delivered: i32,
+    time_or_place: i32,
     owner: u32,
     deliveries: u32,
 }
 
 impl Rows {
-    fn new(id: EntryId, nack: Nack) -> Rows {
-        let mut rows = Rows::Narrow { base: id, base_ms: nack.delivered_ms, rows: Vec::new() };
-        rows.insert(0, id, nack);
+    fn new(id: EntryId, row: PendingRow) -> Rows {
+        let mut rows = Rows::Narrow { base: id, base_ms: row.time_or_place, rows: Vec::new() };
+        rows.insert(0, id, row);
         rows
     }
 
-    fn from_rows(rows: &[(EntryId, Nack)]) -> Rows {
+    fn from_rows(rows: &[(EntryId, PendingRow)]) -> Rows {
         let base = rows.first().map_or(EntryId::MIN, |(id, _)| *id);
-        let delivered = rows.iter().find(|(_, nack)| !nack.is_released());
-        let base_ms = delivered.map_or(0, |(_, nack)| nack.delivered_ms);
-        let narrow = rows.iter().map(|(id, nack)| NarrowRow::new(base, base_ms, *id, *nack)).collect();
+        let base_ms = rows.iter().find_map(|(_, row)| row.delivered_ms()).unwrap_or(0);
+        let narrow = rows.iter().map(|(id, row)| NarrowRow::new(base, base_ms, *id, *row)).collect();
         match narrow {
             Some(rows) => Rows::Narrow { base, base_ms, rows },
             None => Rows::Wide(rows.to_vec()),
@@ -147,14 +106,14 @@ impl Rows {
         }
     }
 
-    fn get(&self, at: usize) -> (EntryId, Nack) {
+    fn get(&self, at: usize) -> (EntryId, PendingRow) {
         match self {
             Rows::Narrow { base, base_ms, rows } => rows[at].widen(*base, *base_ms),
             Rows::Wide(rows) => rows[at],
         }
     }
 
-    fn iter(&self) -> impl Iterator<Item = (EntryId, Nack)> + '_ {
+    fn iter(&self) -> impl Iterator<Item = (EntryId, PendingRow)> + '_ {
         (0..self.len()).map(|at| self.get(at))
     }
 
@@ -169,23 +128,23 @@ impl Rows {
         }
     }
 
-    fn insert(&mut self, at: usize, id: EntryId, nack: Nack) {
+    fn insert(&mut self, at: usize, id: EntryId, row: PendingRow) {
         if let Rows::Narrow { base, base_ms, rows } = self
-            && let Some(row) = NarrowRow::new(*base, *base_ms, id, nack)
+            && let Some(narrow) = NarrowRow::new(*base, *base_ms, id, row)
         {
-            return rows.insert(at, row);
+            return rows.insert(at, narrow);
         }
-        self.widen().insert(at, (id, nack));
+        self.widen().insert(at, (id, row));
     }
 
-    fn set(&mut self, at: usize, id: EntryId, nack: Nack) {
+    fn set(&mut self, at: usize, id: EntryId, row: PendingRow) {
         if let Rows::Narrow { base, base_ms, rows } = self
-            && let Some(row) = NarrowRow::new(*base, *base_ms, id, nack)
+            && let Some(narrow) = NarrowRow::new(*base, *base_ms, id, row)
         {
-            rows[at] = row;
+            rows[at] = narrow;
             return;
         }
-        self.widen()[at] = (id, nack);
+        self.widen()[at] = (id, row);
     }
 
     fn remove(&mut self, at: usize) {
@@ -199,7 +158,7 @@ impl Rows {
         }
     }
 
-    fn widen(&mut self) -> &mut Vec<(EntryId, Nack)> {
+    fn widen(&mut self) -> &mut Vec<(EntryId, PendingRow)> {
         if let Rows::Narrow { .. } = self {
             *self = Rows::Wide(self.iter().collect());
         }
@@ -211,14 +170,14 @@ impl Rows {
 }
 
 impl NarrowRow {
-    fn new(base: EntryId, base_ms: u64, id: EntryId, nack: Nack) -> Option<NarrowRow> {
+    fn new(base: EntryId, base_ms: u64, id: EntryId, row: PendingRow) -> Option<NarrowRow> {
         let offset = |from: u64, to: u64| i32::try_from(i128::from(to) - i128::from(from)).ok();
         Some(NarrowRow {
             ms: offset(base.ms, id.ms)?,
             seq: u32::try_from(id.seq).ok()?,
-            delivered: offset(if nack.is_released() { 0 } else { base_ms }, nack.delivered_ms)?,
-            owner: nack.owner,
-            deliveries: u32::try_from(nack.deliveries).ok()?,
+            time_or_place: offset(if row.is_released() { 0 } else { base_ms }, row.time_or_place)?,
+            owner: row.owner,
+            deliveries: u32::try_from(row.deliveries).ok()?,
         })
     }
 
@@ -229,33 +188,34 @@ impl NarrowRow {
 
     /// The [`NarrowRow::key`] that a row with `id` would have, if it can have one.
     fn id_key(base: EntryId, id: EntryId) -> Option<i64> {
-        NarrowRow::new(base, 0, id, Nack { owner: 0, delivered_ms: 0, deliveries: 0 }).map(NarrowRow::key)
+        NarrowRow::new(base, 0, id, PendingRow { owner: 0, time_or_place: 0, deliveries: 0 })
+            .map(NarrowRow::key)
     }
 
-    fn widen(self, base: EntryId, base_ms: u64) -> (EntryId, Nack) {
+    fn widen(self, base: EntryId, base_ms: u64) -> (EntryId, PendingRow) {
         let id = EntryId { ms: base.ms.wrapping_add_signed(self.ms.into()), seq: self.seq.into() };
         let base_ms = if self.owner == NOBODY { 0 } else { base_ms };
-        let delivered_ms = base_ms.wrapping_add_signed(self.delivered.into());
-        (id, Nack { owner: self.owner, delivered_ms, deliveries: self.deliveries.into() })
+        let time_or_place = base_ms.wrapping_add_signed(self.time_or_place.into());
+        (id, PendingRow { owner: self.owner, time_or_place, deliveries: self.deliveries.into() })
     }
 }
 
 impl Chunk {
     fn new(rows: Rows) -> Chunk {
         let mut chunk = Chunk { oldest_ms: NEVER, oldest: 0, released: 0, rows: Rows::Wide(Vec::new()) };
-        rows.iter().for_each(|(_, nack)| chunk.row_added(nack));
+        rows.iter().for_each(|(_, row)| chunk.row_added(row));
         chunk.rows = rows;
         chunk
     }
 
     /// Updates the chunk's summary after a row was added.
-    fn row_added(&mut self, nack: Nack) {
-        if nack.is_released() {
+    fn row_added(&mut self, row: PendingRow) {
+        let Some(delivered_ms) = row.delivered_ms() else {
             self.released += 1;
             return;
-        }
-        match nack.delivered_ms.cmp(&self.oldest_ms) {
-            Ordering::Less => (self.oldest_ms, self.oldest) = (nack.delivered_ms, 1),
+        };
+        match delivered_ms.cmp(&self.oldest_ms) {
+            Ordering::Less => (self.oldest_ms, self.oldest) = (delivered_ms, 1),
             Ordering::Equal => self.oldest += 1,
             Ordering::Greater => {}
         }
@@ -263,10 +223,10 @@ impl Chunk {
 
     /// Updates the chunk's summary after a row was removed. Scans the other rows only if it was the last one with the
     /// oldest time.
-    fn row_removed(&mut self, nack: Nack) {
-        if nack.is_released() {
+    fn row_removed(&mut self, row: PendingRow) {
+        if row.is_released() {
             self.released -= 1;
-        } else if nack.delivered_ms == self.oldest_ms {
+        } else if row.delivered_ms() == Some(self.oldest_ms) {
             self.oldest -= 1;
             if self.oldest == 0 {
                 *self = Chunk::new(mem::replace(&mut self.rows, Rows::Wide(Vec::new())));
@@ -277,10 +237,10 @@ impl Chunk {
     /// Each owner with its number of rows.
     fn owners(&self) -> SmallVec<[(u32, u32); 16]> {
         let mut owners = SmallVec::<[(u32, u32); 16]>::new();
-        for (_, nack) in self.rows.iter() {
-            match owners.iter_mut().rfind(|(owner, _)| *owner == nack.owner) {
+        for (_, row) in self.rows.iter() {
+            match owners.iter_mut().rfind(|(owner, _)| *owner == row.owner) {
                 Some((_, count)) => *count += 1,
-                None => owners.push((nack.owner, 1)),
+                None => owners.push((row.owner, 1)),
             }
         }
         owners
@@ -293,56 +253,56 @@ impl PendingList {
         self.len
     }
 
-    pub(crate) fn get(&self, id: EntryId) -> Option<Nack> {
+    pub(crate) fn get(&self, id: EntryId) -> Option<PendingRow> {
         let (_, chunk) = self.chunks.floor(&id)?;
         chunk.rows.position(id).ok().map(|at| chunk.rows.get(at).1)
     }
 
     /// Adds or replaces a row, and returns the old one.
-    pub(crate) fn set(&mut self, id: EntryId, nack: Nack) -> Option<Nack> {
+    pub(crate) fn set(&mut self, id: EntryId, row: PendingRow) -> Option<PendingRow> {
         match self.chunks.floor(&id).map(|(key, chunk)| (*key, chunk.rows.position(id), chunk.rows.len())) {
-            Some((key, Ok(at), _)) => Some(self.replace(key, at, id, nack)),
+            Some((key, Ok(at), _)) => Some(self.replace(key, at, id, row)),
             Some((key, Err(at), len)) if len < CHUNK_MAX => {
-                self.insert_into(key, at, id, nack);
+                self.insert_into(key, at, id, row);
                 None
             }
             // The row follows the last one of a full chunk. Start a new chunk instead of splitting: IDs usually
             // increase, so this leaves the chunks full.
             Some((_, Err(CHUNK_MAX), _)) => {
-                self.attach(id, Chunk::new(Rows::new(id, nack)));
+                self.attach(id, Chunk::new(Rows::new(id, row)));
                 None
             }
             Some((key, Err(_), _)) => {
                 self.split(key);
-                self.set(id, nack)
+                self.set(id, row)
             }
             // The row precedes all chunks. Give its new chunk the lowest possible key, so that it also takes any
             // other early rows.
             None => {
-                self.attach(EntryId::MIN, Chunk::new(Rows::new(id, nack)));
+                self.attach(EntryId::MIN, Chunk::new(Rows::new(id, row)));
                 None
             }
         }
     }
 
     /// Removes a row and returns it.
-    pub(crate) fn remove(&mut self, id: EntryId) -> Option<Nack> {
+    pub(crate) fn remove(&mut self, id: EntryId) -> Option<PendingRow> {
         let (key, chunk) = self.chunks.floor_mut(&id)?;
         let (key, at) = (*key, chunk.rows.position(id).ok()?);
         let chunk = unshared(chunk);
-        let (_, nack) = chunk.rows.get(at);
+        let (_, row) = chunk.rows.get(at);
         chunk.rows.remove(at);
         let left = chunk.rows.len();
         let oldest = chunk.oldest_ms;
-        chunk.row_removed(nack);
+        chunk.row_removed(row);
         let oldest_now = chunk.oldest_ms;
         self.len -= 1;
-        if nack.is_released() {
-            self.vacate(nack.delivered_ms);
+        if let Some(place) = row.place() {
+            self.vacate(place);
         }
-        self.count_owner(nack.owner, key, -1);
+        self.count_owner(row.owner, key, -1);
         self.shrunk(key, left, (oldest, oldest_now));
-        Some(nack)
+        Some(row)
     }
 
     /// Updates the chunk at `key` after a removal has left it `left` rows, and changed its oldest delivery time.
@@ -359,7 +319,7 @@ impl PendingList {
     }
 
     /// Iterates over the rows in ID order, starting at `id`.
-    pub(crate) fn iter_from(&self, id: EntryId) -> impl Iterator<Item = (EntryId, Nack)> + '_ {
+    pub(crate) fn iter_from(&self, id: EntryId) -> impl Iterator<Item = (EntryId, PendingRow)> + '_ {
         let from = self.chunks.floor(&id).map_or(id, |(key, _)| *key);
         let chunks = self.chunks.iter_from(Start::At(&from));
         chunks.flat_map(|(_, chunk)| chunk.rows.iter()).skip_while(move |(row, _)| *row < id)
@@ -371,12 +331,12 @@ impl PendingList {
         &self,
         id: EntryId,
         latest_ms: Option<u64>,
-    ) -> impl Iterator<Item = (EntryId, Nack)> + '_ {
+    ) -> impl Iterator<Item = (EntryId, PendingRow)> + '_ {
         let from = self.chunks.floor(&id).map_or(id, |(key, _)| *key);
         let chunks = self.chunks.iter_from(Start::At(&from)).map(|(_, chunk)| chunk);
         let old = chunks.filter(move |chunk| Some(chunk.oldest_ms) <= latest_ms || chunk.released > 0);
-        old.flat_map(|chunk| chunk.rows.iter()).filter(move |(row, nack)| {
-            *row >= id && (Some(nack.delivered_ms) <= latest_ms || nack.is_released())
+        old.flat_map(|chunk| chunk.rows.iter()).filter(move |(other, row)| {
+            *other >= id && (row.is_released() || row.delivered_ms() <= latest_ms)
         })
     }
 
@@ -387,7 +347,7 @@ impl PendingList {
         OldestFirst {
             list: self,
             latest_ms,
-            released: self.released.iter_from(0),
+            released: self.released.iter_from(Place::FIRST),
             unopened: self.by_age.iter(),
             next: None,
             opened: BinaryHeap::new(),
@@ -400,13 +360,13 @@ impl PendingList {
     }
 
     /// The released rows from `place` on, with their places.
-    pub(crate) fn released_from(&self, place: u64) -> ByPlace<'_> {
+    pub(crate) fn released_from(&self, place: Place) -> ByPlace<'_> {
         self.released.iter_from(place)
     }
 
-    /// The highest occupied place that is not above `place`.
-    pub(crate) fn last_place_up_to(&self, place: u64) -> Option<u64> {
-        self.released.floor(place)
+    /// The place for a row that is released under a policy, which is after all others with this schedule.
+    pub(crate) fn place_for(&self, schedule: Schedule, cause: Cause) -> Place {
+        Place::last_of(schedule, cause, |place| self.released.floor(place))
     }
 
     /// The number of released rows that have no attempts left.
@@ -414,13 +374,13 @@ impl PendingList {
         self.exhausted
     }
 
-    /// The place for the next row that is released, which is after all others.
-    pub(crate) fn next_release(&self) -> u64 {
-        self.released.floor(u64::MAX).map_or(1, |last| last.saturating_add(1))
+    /// The place for a row that is released without a policy, which is after all others.
+    pub(crate) fn next_place(&self) -> Place {
+        Place(self.released.floor(Place(u64::MAX)).map_or(1, |last| last.0.saturating_add(1)))
     }
 
     /// The released row at this place.
-    pub(crate) fn released_at(&self, place: u64) -> Option<EntryId> {
+    pub(crate) fn released_at(&self, place: Place) -> Option<EntryId> {
         self.released.get(place)
     }
 
@@ -428,12 +388,15 @@ impl PendingList {
     pub(crate) fn differences<'a>(
         &'a self,
         old: Option<&'a PendingList>,
-    ) -> impl Iterator<Item = (EntryId, Option<Nack>)> + Send {
+    ) -> impl Iterator<Item = (EntryId, Option<PendingRow>)> + Send {
         differences(old.into_iter().flat_map(|old| old.unshared_rows(Some(self))), self.unshared_rows(old))
     }
 
     /// Iterates over the rows of the chunks that are not shared with `other`.
-    fn unshared_rows<'a>(&'a self, other: Option<&'a PendingList>) -> impl Iterator<Item = (EntryId, Nack)> {
+    fn unshared_rows<'a>(
+        &'a self,
+        other: Option<&'a PendingList>,
+    ) -> impl Iterator<Item = (EntryId, PendingRow)> {
         let chunks = self.chunks.diff(other.map(|other| &other.chunks)).filter_map(|(other, own)| {
             own.filter(|(_, own)| other.is_none_or(|(_, other)| !Arc::ptr_eq(own, other)))
         });
@@ -450,16 +413,16 @@ impl PendingList {
         &self,
         owner: u32,
         id: EntryId,
-    ) -> impl Iterator<Item = (EntryId, Nack)> + '_ {
+    ) -> impl Iterator<Item = (EntryId, PendingRow)> + '_ {
         let from = self.chunks.floor(&id).map_or(id, |(key, _)| *key);
         let mine = self.by_owner.iter_from(Start::At(&(owner, from)));
         let mine = mine.map(|(key, _)| *key).take_while(move |(number, _)| *number == owner);
         mine.filter_map(|(_, key)| self.chunks.get(&key))
             .flat_map(|chunk| chunk.rows.iter())
-            .filter(move |(row, nack)| nack.owner == owner && *row >= id)
+            .filter(move |(other, row)| row.owner == owner && *other >= id)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (EntryId, Nack)> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (EntryId, PendingRow)> + '_ {
         self.iter_from(EntryId::MIN)
     }
 
@@ -498,8 +461,9 @@ impl PendingList {
         for (at, (oldest, key)) in old.enumerate() {
             match (at < open).then(|| self.chunks.get(key)).flatten() {
                 Some(chunk) => {
-                    let owned = chunk.rows.iter().filter(|(_, nack)| !nack.is_released());
-                    owned.for_each(|(_, nack)| add(nack.delivered_ms, 1));
+                    for delivered_ms in chunk.rows.iter().filter_map(|(_, row)| row.delivered_ms()) {
+                        add(delivered_ms, 1);
+                    }
                 }
                 None => add(*oldest, self.len / self.chunks.len() as u64),
             }
@@ -519,7 +483,7 @@ impl PendingList {
         let before = self.len;
         for key in keys {
             let mut rows = self.detach(key);
-            rows.retain(|(_, nack)| nack.owner != owner);
+            rows.retain(|(_, row)| row.owner != owner);
             if !rows.is_empty() {
                 self.attach(key, Chunk::new(Rows::from_rows(&rows)));
             }
@@ -537,48 +501,48 @@ impl PendingList {
         }
     }
 
-    fn replace(&mut self, key: EntryId, at: usize, id: EntryId, nack: Nack) -> Nack {
-        let Some(chunk) = self.chunks.get_mut(&key).map(unshared) else { return nack };
+    fn replace(&mut self, key: EntryId, at: usize, id: EntryId, row: PendingRow) -> PendingRow {
+        let Some(chunk) = self.chunks.get_mut(&key).map(unshared) else { return row };
         let (_, old) = chunk.rows.get(at);
-        chunk.rows.set(at, id, nack);
+        chunk.rows.set(at, id, row);
         let oldest = chunk.oldest_ms;
-        chunk.row_added(nack);
+        chunk.row_added(row);
         chunk.row_removed(old);
         let oldest_now = chunk.oldest_ms;
         self.move_age(key, oldest, oldest_now);
-        if old.is_released() {
-            self.vacate(old.delivered_ms);
+        if let Some(place) = old.place() {
+            self.vacate(place);
         }
-        if nack.is_released() {
-            self.occupy(nack.delivered_ms, id);
+        if let Some(place) = row.place() {
+            self.occupy(place, id);
         }
-        if old.owner != nack.owner {
+        if old.owner != row.owner {
             self.count_owner(old.owner, key, -1);
-            self.count_owner(nack.owner, key, 1);
+            self.count_owner(row.owner, key, 1);
         }
         old
     }
 
-    fn insert_into(&mut self, key: EntryId, at: usize, id: EntryId, nack: Nack) {
+    fn insert_into(&mut self, key: EntryId, at: usize, id: EntryId, row: PendingRow) {
         let Some(chunk) = self.chunks.get_mut(&key).map(unshared) else { return };
-        chunk.rows.insert(at, id, nack);
+        chunk.rows.insert(at, id, row);
         let oldest = chunk.oldest_ms;
-        chunk.row_added(nack);
+        chunk.row_added(row);
         let oldest_now = chunk.oldest_ms;
-        if nack.is_released() {
-            self.occupy(nack.delivered_ms, id);
+        if let Some(place) = row.place() {
+            self.occupy(place, id);
         }
         self.len += 1;
         self.move_age(key, oldest, oldest_now);
-        self.count_owner(nack.owner, key, 1);
+        self.count_owner(row.owner, key, 1);
     }
 
-    fn occupy(&mut self, place: u64, id: EntryId) {
-        self.exhausted += u64::from(self.released.set(place, Some(id)).is_none() && place >= EXHAUSTED);
+    fn occupy(&mut self, place: Place, id: EntryId) {
+        self.exhausted += u64::from(self.released.set(place, Some(id)).is_none() && place.is_exhausted());
     }
 
-    fn vacate(&mut self, place: u64) {
-        self.exhausted -= u64::from(self.released.set(place, None).is_some() && place >= EXHAUSTED);
+    fn vacate(&mut self, place: Place) {
+        self.exhausted -= u64::from(self.released.set(place, None).is_some() && place.is_exhausted());
     }
 
     fn move_age(&mut self, key: EntryId, from: u64, to: u64) {
@@ -607,26 +571,23 @@ impl PendingList {
         for (owner, count) in chunk.owners() {
             self.by_owner.insert((owner, key), count);
         }
-        for (id, nack) in
-            chunk.rows.iter().filter(|(_, nack)| nack.is_released()).take(chunk.released as usize)
+        for (id, row) in chunk.rows.iter().filter(|(_, row)| row.is_released()).take(chunk.released as usize)
         {
-            self.occupy(nack.delivered_ms, id);
+            self.occupy(Place(row.time_or_place), id);
         }
         self.chunks.insert(key, Arc::new(chunk));
     }
 
     /// Removes a chunk from the list and all indexes, and returns its rows.
-    fn detach(&mut self, key: EntryId) -> Vec<(EntryId, Nack)> {
+    fn detach(&mut self, key: EntryId) -> Vec<(EntryId, PendingRow)> {
         let Some(chunk) = self.chunks.remove(&key) else { return Vec::new() };
         self.len -= chunk.rows.len() as u64;
         self.by_age.remove(&(chunk.oldest_ms, key));
         for (owner, _) in chunk.owners() {
             self.by_owner.remove(&(owner, key));
         }
-        for (_, nack) in
-            chunk.rows.iter().filter(|(_, nack)| nack.is_released()).take(chunk.released as usize)
-        {
-            self.vacate(nack.delivered_ms);
+        for (_, row) in chunk.rows.iter().filter(|(_, row)| row.is_released()).take(chunk.released as usize) {
+            self.vacate(Place(row.time_or_place));
         }
         chunk.rows.iter().collect()
     }
@@ -686,9 +647,9 @@ pub(crate) struct OldestFirst<'a> {
 }
 
 impl Iterator for OldestFirst<'_> {
-    type Item = (EntryId, Nack);
+    type Item = (EntryId, PendingRow);
 
-    fn next(&mut self) -> Option<(EntryId, Nack)> {
+    fn next(&mut self) -> Option<(EntryId, PendingRow)> {
         if let Some((_, id)) = self.released.next() {
             return Some((id, self.list.get(id)?));
         }
@@ -707,9 +668,9 @@ impl Iterator for OldestFirst<'_> {
                 (_, Some((_, key))) => {
                     self.next = None;
                     let rows = self.list.chunks.get(&key).into_iter().flat_map(|chunk| chunk.rows.iter());
-                    let old = |nack: &Nack| !nack.is_released() && Some(nack.delivered_ms) <= self.latest_ms;
-                    let old = rows.filter(|(_, nack)| old(nack));
-                    self.opened.extend(old.map(|(id, nack)| Reverse((nack.delivered_ms, id))));
+                    let owned = rows.filter_map(|(id, row)| Some((row.delivered_ms()?, id)));
+                    self.opened
+                        .extend(owned.filter(|(at_ms, _)| Some(*at_ms) <= self.latest_ms).map(Reverse));
                 }
             }
         }

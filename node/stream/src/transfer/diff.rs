@@ -3,7 +3,7 @@
 use crate::cold::{BlockRef, Piece, PieceRef, Scanner};
 use crate::command::fragment::{
     AppendRecord, Change, ConsumerInfo, Deduplication, ELEMENT_WEIGHT, EntryBlock, HashField, Header,
-    Initial, ListRun, PendingEntry, StreamInfo,
+    Initial, ListRun, StreamInfo,
 };
 use crate::command::{JobRow, RecordRow, TimerRecord};
 use crate::containers::{CowMap, Pair, differences};
@@ -261,10 +261,10 @@ fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group, entries: &
     // therefore removed and sent in full.
     let recreated = old.is_some_and(|old| {
         let renamed = |pair: Pair<&(u32, Bytes)>| matches!(pair, (Some(old), Some(new)) if old != new);
-        new.next_number < old.next_number || new.names.diff(Some(&old.names)).any(renamed)
+        new.next_number() < old.next_number() || new.names().diff(Some(old.names())).any(renamed)
     });
     let old = old.filter(|_| !recreated);
-    let consumers = move || new.consumers.diff(old.map(|old| &old.consumers));
+    let consumers = move || new.consumers().diff(old.map(Group::consumers));
     let removed = consumers().filter_map(|(old, new)| {
         let (name, old) = old?;
         new.is_none_or(|(_, new)| new.number != old.number).then(|| name.clone())
@@ -278,17 +278,11 @@ fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group, entries: &
             active_ms: one.active_ms,
         })
     });
-    let pending = new.pending.differences(old.map(|old| &old.pending)).map(|(id, row)| match row {
-        Some(row) => {
-            let owner = (!row.is_released()).then_some(row.owner);
-            Edit::Put(
-                PendingEntry { id, owner, delivered_ms: row.delivered_ms, deliveries: row.deliveries },
-                0,
-            )
-        }
+    let pending = new.pending().differences(old.map(Group::pending)).map(|(id, row)| match row {
+        Some(row) => Edit::Put(row.to_stored(id), 0),
         None => Edit::Remove(id, 0),
     });
-    let ((last_delivered_id, entries_read), next_number) = (new.portable_cursor(entries), new.next_number);
+    let ((last_delivered_id, entries_read), next_number) = (new.portable_cursor(entries), new.next_number());
     let changes = (recreated.then(|| Change::RemoveGroup(name.clone())).into_iter())
         .chain([Change::Group { name: name.clone(), last_delivered_id, entries_read, next_number }])
         .chain(grouped(removed, Bytes::len, |names| Change::RemoveConsumers { group: name.clone(), names }))
@@ -302,9 +296,9 @@ fn group<'a>(name: &'a Bytes, old: Option<&'a Group>, new: &'a Group, entries: &
             |ids| Change::RemovePending { group: name.clone(), ids },
             |entries| Change::Pending { group: name.clone(), entries },
         ));
-    let policy = (old.and_then(|old| old.policy.as_ref()) != new.policy.as_ref())
-        .then(|| Change::Policy { group: name.clone(), state: new.policy.as_deref().cloned() });
-    let timed_out = edits_by_id(old.map(|old| &old.timed_out), &new.timed_out);
+    let policy = (old.and_then(Group::policy_state) != new.policy_state())
+        .then(|| Change::Policy { group: name.clone(), state: new.policy_state().cloned() });
+    let timed_out = edits_by_id(old.map(Group::timed_out), new.timed_out());
     let timed_out = grouped(timed_out, |_| 0, |rows| Change::TimedOut { group: name.clone(), rows });
     let flow = flow_changes(old, new).map(|record| Change::Flow { group: name.clone(), record });
     let jobs =

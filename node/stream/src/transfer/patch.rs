@@ -3,15 +3,13 @@
 use super::error::FragmentError;
 use crate::cold::{BlockRef, Extent, Piece, PieceRef};
 use crate::command::BACKOFF_STEPS_MAX;
-use crate::command::fragment::{
-    Change, ConsumerInfo, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo,
-};
-use crate::containers::{CowMap, RangeMap, Run};
+use crate::command::fragment::{Change, EntryBlock, Fragment, Header, Initial, PendingEntry, StreamInfo};
+use crate::containers::{RangeMap, Run};
 use crate::keyspace::Keyspace;
-use crate::stream::{Consumer, EntryStore, Group, NOBODY, Nack, Record, Retention, Stream};
+use crate::stream::{EntryStore, Group, Record, Retention, Stream};
 use crate::values::{END_MS_MAX, Head, Item, StringValue, VERSION_END, Value};
 use crate::write::STRING_MAX;
-use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
 
@@ -129,7 +127,9 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
         Change::Skipped(ranges) => return edit_ranges(&mut stream.ledger_mut().1.skipped.0, ranges),
         Change::TimedOut { group, rows } => {
             return in_group(stream, group, &|group| {
-                edit_by_id(&mut group.timed_out, rows);
+                for (id, consumer) in rows {
+                    group.restore_timeout(*id, *consumer);
+                }
                 Ok(())
             });
         }
@@ -163,7 +163,7 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
             let steps = state.as_ref().map_or(0, |state| state.policy.backoff_ms.len());
             check(steps <= BACKOFF_STEPS_MAX, FragmentError::TooManyBackoffSteps)?;
             return in_group(stream, group, &|group| {
-                group.policy = state.clone().map(Box::new);
+                group.restore_policy(state.clone());
                 Ok(())
             });
         }
@@ -190,39 +190,31 @@ fn edit_stream(stream: &mut Stream, change: &Change) -> Result<(), FragmentError
             }
             return in_group(stream, name, &|group| {
                 (group.last_delivered_id, group.entries_read) = (*last_delivered_id, *entries_read);
-                group.next_number = group.next_number.max(*next_number);
+                group.restore_next_number(*next_number);
                 Ok(())
             });
         }
         Change::RemoveGroup(name) => drop(stream.remove_group(name)),
         Change::Consumers { group, consumers } => {
             return in_group(stream, group, &|group| {
-                consumers.iter().try_for_each(|one| put_consumer(group, one))
+                check(
+                    consumers.iter().all(|one| group.restore_consumer(one)),
+                    FragmentError::DuplicateConsumer,
+                )
             });
         }
         Change::RemoveConsumers { group, names } => {
-            stream.edit_group(group, |_, group| {
-                group.keeping_jobs(|group| names.iter().for_each(|name| _ = group.remove_consumer(name)))
-            });
+            stream.edit_group(group, |_, group| group.patch_removed_consumers(names));
         }
         Change::Pending { group, entries } => {
             return in_group(stream, group, &|group| {
-                // Preserve the timeouts and the flow control. Replacing a pending entry would change them,
-                // and a diff resends them only if they differ.
-                let kept = (core::mem::take(&mut group.timed_out), group.flow.take());
-                let applied =
-                    group.keeping_jobs(|group| entries.iter().try_for_each(|one| put_pending(group, one)));
-                (group.timed_out, group.flow) = kept;
-                group.note_causes(entries.iter().map(|one| one.id));
-                applied
+                entries.iter().try_for_each(|entry| check_pending(group, entry))?;
+                group.patch_rows(entries);
+                Ok(())
             });
         }
         Change::RemovePending { group, ids } => {
-            stream.edit_group(group, |_, group| {
-                let flow = group.flow.take();
-                group.keeping_jobs(|group| ids.iter().for_each(|id| _ = group.remove_pending(*id)));
-                group.flow = flow;
-            });
+            stream.edit_group(group, |_, group| group.patch_removed_rows(ids));
         }
         _ => return Err(FragmentError::WrongType),
     }
@@ -239,10 +231,6 @@ fn edit_ranges(ranges: &mut RangeMap, edits: &[(EntryId, Option<EntryId>)]) -> R
         };
     }
     Ok(())
-}
-
-fn edit_by_id<V: Copy>(map: &mut CowMap<EntryId, V>, edits: &[(EntryId, Option<V>)]) {
-    edits.iter().for_each(|(id, value)| _ = map.set(*id, *value));
 }
 
 fn put_block(entries: &mut EntryStore, packed: &EntryBlock) -> Result<(), FragmentError> {
@@ -328,28 +316,7 @@ fn set_info(stream: &mut Stream, info: &StreamInfo) -> Result<(), FragmentError>
     Ok(())
 }
 
-fn put_consumer(group: &mut Group, info: &ConsumerInfo) -> Result<(), FragmentError> {
-    let ConsumerInfo { number, seen_ms, active_ms, .. } = *info;
-    let pending = match group.consumers.get(&info.name[..]) {
-        Some(known) if known.number == number => known.pending,
-        None if number != NOBODY && !group.names.contains_key(&number) => 0,
-        _ => return Err(FragmentError::DuplicateConsumer),
-    };
-    group.names.insert(number, info.name.clone());
-    group.consumers.insert(info.name.clone(), Consumer { number, seen_ms, active_ms, pending });
-    group.next_number = group.next_number.max(number + 1);
-    Ok(())
-}
-
-fn put_pending(group: &mut Group, entry: &PendingEntry) -> Result<(), FragmentError> {
-    let PendingEntry { id, owner, delivered_ms, deliveries } = *entry;
-    check(i64::try_from(delivered_ms).is_ok(), FragmentError::DeliveryTimeTooLarge)?;
-    match owner {
-        Some(owner) => check(group.names.contains_key(&owner), FragmentError::NoConsumer)?,
-        // Remove any other entry at this release position. A later part of the diff changes or removes that
-        // entry anyway.
-        None => _ = group.pending.released_at(delivered_ms).map(|other| group.remove_pending(other)),
-    }
-    group.set_pending(id, Nack { owner: owner.unwrap_or(NOBODY), delivered_ms, deliveries });
-    Ok(())
+fn check_pending(group: &Group, entry: &PendingEntry) -> Result<(), FragmentError> {
+    check(i64::try_from(entry.delivered_ms).is_ok(), FragmentError::DeliveryTimeTooLarge)?;
+    check(entry.owner.is_none_or(|owner| group.name_of(owner).is_some()), FragmentError::NoConsumer)
 }

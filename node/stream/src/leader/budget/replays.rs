@@ -75,7 +75,7 @@ impl ReplayRequest<'_> {
         if held + self.unapplied_bytes == 0 && self.may_exceed_share {
             return None;
         }
-        let flow = self.group.flow.as_deref();
+        let flow = self.group.flow();
         let spare = match flow.and_then(|flow| flow.load_of_key(self.fields)) {
             // The key runs only once all its letters are back, so keys with fewer letters left must still find room.
             Some(key) if flow.is_some_and(|flow| flow.awaits_replay(self.id)) => {

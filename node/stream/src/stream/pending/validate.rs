@@ -1,6 +1,6 @@
 //! Compares the indexes of a pending list with its rows.
 
-use super::{CHUNK_MAX, Chunk, PendingList};
+use super::{CHUNK_MAX, Chunk, PendingList, Place};
 use crate::base::{Validity, require, same, same_rows};
 
 impl PendingList {
@@ -23,7 +23,11 @@ impl PendingList {
         same("the number of exhausted rows", self.exhausted, rebuilt.exhausted)?;
         same_rows("the index by owner", self.by_owner.iter(), rebuilt.by_owner.iter())?;
         same_rows("the index by age", self.by_age.iter(), rebuilt.by_age.iter())?;
-        same_rows("the index by place", self.released_from(0), rebuilt.released_from(0))?;
+        same_rows(
+            "the index by place",
+            self.released_from(Place::FIRST),
+            rebuilt.released_from(Place::FIRST),
+        )?;
         // The rebuilt index would hide two rows with one place.
         let released = self.iter().filter(|(_, row)| row.is_released()).count();
         same("the number of released rows", self.released.len(), released)

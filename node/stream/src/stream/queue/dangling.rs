@@ -23,9 +23,9 @@ impl Stream {
             debris.extend(group.drop_queued(trimmed, deleted.iter().copied().filter(|id| !entries.has(*id))));
         });
         self.drop_released(|entries, group| {
-            let is_released = |id: &EntryId| group.pending.get(*id).is_some_and(|row| row.is_released());
+            let is_released = |id: &EntryId| group.pending().get(*id).is_some_and(|row| row.is_released());
             let mut ids: Vec<_> = deleted.iter().copied().filter(is_released).collect();
-            if group.pending.first().is_some_and(|first| entries.has_trimmed(first)) {
+            if group.pending().first().is_some_and(|first| entries.has_trimmed(first)) {
                 ids.extend(group.trimmed_released(entries));
             }
             ids
@@ -46,7 +46,9 @@ impl Stream {
                 if let Some(last) = ids.last().filter(|id| entries.has_trimmed(**id)) {
                     group.note_trim_checked(*last);
                 }
-                ids.into_iter().for_each(|id| _ = group.drop_if_gone(entries, id));
+                for id in ids {
+                    group.withdraw_if_gone(entries, id);
+                }
             });
         }
     }
@@ -57,5 +59,5 @@ pub(crate) fn released_without_entries(entries: &EntryStore, group: &Group) -> V
 }
 
 fn released(group: &Group) -> impl Iterator<Item = EntryId> + '_ {
-    group.pending.iter_owned_from(NOBODY, EntryId::MIN).map(|(id, _)| id)
+    group.pending().iter_owned_from(NOBODY, EntryId::MIN).map(|(id, _)| id)
 }

@@ -19,7 +19,7 @@ impl<'a> Held<'a> {
         let sources: [Box<dyn Iterator<Item = EntryId>>; 3] = [
             Box::new(group.queued_from(from)),
             Box::new(group.started_from(from)),
-            Box::new(group.pending.iter_from(from).map(|(id, _)| id)),
+            Box::new(group.pending().iter_from(from).map(|(id, _)| id)),
         ];
         Held { group, sources: sources.map(Iterator::peekable) }
     }

@@ -101,7 +101,7 @@ impl Group {
             has_policy: true,
             is_bounded: policy.max_pending > 0 || self.quota().is_some(),
             has_quota: self.quota().is_some(),
-            pending: self.pending.len(),
+            pending: self.pending().len(),
             has_letters: stats.exhausted > 0 && policy.dead_letter.is_some(),
             waiting: stats.waiting,
             exhausted: stats.exhausted,

@@ -120,13 +120,13 @@ impl Stream {
         let Some(group) = self.groups.get(group).filter(|group| group.policy.is_none()) else {
             return Vec::new();
         };
-        let Some(owner) = group.consumers.get(consumer).map(|one| one.number) else { return Vec::new() };
-        let seek = |from: EntryId| group.pending.iter_owned_from(owner, from).next().map(|(id, _)| id);
+        let Some(owner) = group.consumers().get(consumer).map(|one| one.number) else { return Vec::new() };
+        let seek = |from: EntryId| group.pending().iter_owned_from(owner, from).next().map(|(id, _)| id);
         if self.unacked().is_none() {
-            let last = group.pending.iter_owned_from(owner, EntryId::MIN).last().map(|(id, _)| id);
+            let last = group.pending().iter_owned_from(owner, EntryId::MIN).last().map(|(id, _)| id);
             return Vec::from_iter(seek(EntryId::MIN).zip(last));
         }
-        let is_owned = |id: EntryId| group.pending.get(id).is_some_and(|row| row.owner == owner);
+        let is_owned = |id: EntryId| group.pending().get(id).is_some_and(|row| row.owner() == Some(owner));
         self.runs(ALL_IDS, seek, is_owned).collect()
     }
 
@@ -324,7 +324,7 @@ impl Stream {
         let next_pending = |from: EntryId| ahead.next_held(from);
         let mut held = self.held_from(passed);
         let all_need = move |id: EntryId| held.iter_mut().all(|held| held.needs(id));
-        let mut runs: Vec<IdRange> = match ahead.pending.len() + ahead.queued() <= rows_max {
+        let mut runs: Vec<IdRange> = match ahead.pending().len() + ahead.queued() <= rows_max {
             true => self.runs(passed, next_pending, all_need).collect(),
             false => Vec::from_iter(next_pending(first).map(|from| (from, passed.1))),
         };

@@ -37,7 +37,7 @@ pub(crate) use records::{
     Ending, EntryEvent, JobRecord, Journal, Part, Pass, Phase, RecordDebris, Records, Work, merged_notes,
     record_changes,
 };
-pub(crate) use retry::{Cause, Claim};
+pub(crate) use retry::Claim;
 pub(crate) use scans::Scans;
 pub(crate) use state::JobState;
 pub(crate) use timers::{TimerDebris, Timers};

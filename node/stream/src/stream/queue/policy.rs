@@ -53,8 +53,8 @@ impl Group {
 
     pub(crate) fn policy_stats(&self) -> Option<PolicyStats> {
         let PolicyState { redelivered, dead_lettered, dropped, .. } = **self.policy.as_ref()?;
-        let exhausted = self.pending.exhausted();
-        let waiting = self.pending.released() - exhausted;
+        let exhausted = self.pending().exhausted();
+        let waiting = self.pending().released() - exhausted;
         Some(PolicyStats { waiting, exhausted, redelivered, dead_lettered, dropped })
     }
 
@@ -67,13 +67,13 @@ impl Group {
 
     /// How many new entries MAXPENDING, RATE, a pause and the quota allow.
     pub(crate) fn room(&self) -> u64 {
-        self.room_beside(self.pending.len()).min(self.room_in_quota())
+        self.room_beside(self.pending().len()).min(self.room_in_quota())
     }
 
     /// How many retries MAXPENDING, RATE and a pause allow. Retries need this limit too: after replays, or after
     /// MAXPENDING was lowered, more of them can be waiting than may be in flight.
     pub(crate) fn room_for_retries(&self) -> u64 {
-        self.room_beside(self.pending.len() - self.pending.released())
+        self.room_beside(self.pending().len() - self.pending().released())
     }
 
     fn room_beside(&self, taken: u64) -> u64 {

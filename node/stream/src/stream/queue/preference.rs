@@ -3,8 +3,7 @@
 //! The consumer that timed out gets the retry only after a grace period, so that one broken worker cannot use up all
 //! attempts.
 
-use super::retry::due_ms;
-use crate::stream::{Group, is_suspect};
+use crate::stream::{Group, Place};
 use core::iter::from_fn;
 use weir_types::EntryId;
 
@@ -34,7 +33,7 @@ impl Group {
         consumer: Option<u32>,
         mut suspects: Option<u64>,
     ) -> impl Iterator<Item = EntryId> + '_ {
-        let mut rows = self.policy.as_ref().map(|_| self.pending.released_from(0));
+        let mut rows = self.policy.as_ref().map(|_| self.pending().released_from(Place::FIRST));
         let (mut retry_of, mut passed_over) = (self.schedule_for(consumer), 0);
         from_fn(move || {
             let rows = rows.as_mut()?;
@@ -47,7 +46,7 @@ impl Group {
                 let (place, id) = rows.next()?;
                 let retry = retry_of((place, id)).filter(|retry| retry.due_ms <= now_ms)?;
                 if retry.offered_ms <= now_ms {
-                    suspects = suspects.map(|left| left - u64::from(is_suspect(place)));
+                    suspects = suspects.map(|left| left - u64::from(place.is_suspect()));
                     return Some(id);
                 }
                 passed_over += 1;
@@ -60,7 +59,7 @@ impl Group {
         let parked = self.next_grace().map(|(_, until_ms)| until_ms);
         self.policy
             .iter()
-            .flat_map(|_| self.pending.released_from(0))
+            .flat_map(|_| self.pending().released_from(Place::FIRST))
             .map_while(self.schedule_for(Some(consumer)))
             .take(PASSED_OVER_MAX)
             .map(|retry| retry.offered_ms)
@@ -69,12 +68,12 @@ impl Group {
     }
 
     /// Returns a function from the place and ID of a released row to its times, or to `None` if it is exhausted.
-    fn schedule_for(&self, consumer: Option<u32>) -> impl FnMut((u64, EntryId)) -> Option<Retry> + '_ {
+    fn schedule_for(&self, consumer: Option<u32>) -> impl FnMut((Place, EntryId)) -> Option<Retry> + '_ {
         let wait_ms = self.policy().map_or(0, |policy| policy.ack_wait_ms);
         let mut others_seen_ms = None;
-        move |(place, id): (u64, EntryId)| {
-            let due_ms = due_ms(place)?;
-            let failed = consumer.filter(|number| self.timed_out.get(&id) == Some(number));
+        move |(place, id): (Place, EntryId)| {
+            let due_ms = place.due_ms()?;
+            let failed = consumer.filter(|number| self.timed_out().get(&id) == Some(number));
             let seen_ms =
                 failed.and_then(|one| *others_seen_ms.get_or_insert_with(|| self.others_seen_ms(one)));
             let grace_ms = match seen_ms {
@@ -89,7 +88,7 @@ impl Group {
 
     /// When any consumer but this one was last seen.
     fn others_seen_ms(&self, number: u32) -> Option<u64> {
-        self.consumers.iter().filter(|(_, one)| one.number != number).map(|(_, one)| one.seen_ms).max()
+        self.consumers().iter().filter(|(_, one)| one.number != number).map(|(_, one)| one.seen_ms).max()
     }
 }
 

@@ -1,57 +1,15 @@
-//! Schedules the retries of pending entries in a group with a policy.
+//! Decides when a failed attempt is retried, and when a job has no attempts left. `pending/place.rs` encodes the result.
 //!
-//! A released row has a unique number, its *place*, by which the pending list indexes it. Under a policy, the place
-//! encodes the row's schedule, so that index also serves as the queue of retries and of dead letters:
-//!
-//! ```text
-//! bit 62     exhausted: no attempts are left
-//! 61..=20    Unix milliseconds: when the retry is due, or when the row was exhausted
-//! 19..=2     the order within that millisecond
-//! 1..=0      the cause of the last failure
-//! ```
-//!
-//! The layout is part of format level 6. Invariant: a row that is not exhausted has attempts left.
+//! Invariant: under a policy, a released row is exhausted exactly if it has failed with FATAL or has reached MAXDELIVER.
 //!
 //! A row whose cause is a timeout or the removal of its consumer is a *suspect*: its job may have crashed its worker.
 
 mod validate;
 
 use crate::command::{NackMode, Rule, Rules, SettleAction, Xnack};
-use crate::stream::{DELIVERIES_MAX, EXHAUSTED, EntryEvent, EntryStore, Group, NOBODY, Nack, is_suspect};
+use crate::stream::{Attempt, Cause, DELIVERIES_MAX, EntryStore, Group, Holder, PendingRow, Place, Schedule};
 use alloc::vec::Vec;
 use weir_types::EntryId;
-
-const TIME_SHIFT: u32 = 20;
-const WITHIN_MS: u64 = (1 << TIME_SHIFT) - 1;
-const CAUSE: u64 = 3;
-/// The latest time that a place can encode, in the year 2109. The values above it are spare room for rows that
-/// overflow their millisecond.
-const TIME_MS_MAX: u64 = (EXHAUSTED >> TIME_SHIFT) - (1 << 20);
-
-/// Why an attempt failed. The numbers are permanent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
-    Timeout = 0,
-    Nack = 1,
-    Fatal = 2,
-    ConsumerRemoved = 3,
-}
-
-impl Cause {
-    pub(crate) fn of(place: u64) -> Cause {
-        [Cause::Timeout, Cause::Nack, Cause::Fatal, Cause::ConsumerRemoved][(place & CAUSE) as usize]
-    }
-
-    /// The value of `dead-reason`.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Cause::Timeout => "ack-timeout",
-            Cause::Nack => "nack",
-            Cause::Fatal => "fatal",
-            Cause::ConsumerRemoved => "consumer-removed",
-        }
-    }
-}
 
 /// What a claim does to the delivery count.
 #[derive(Clone, Copy, PartialEq)]
@@ -63,29 +21,66 @@ pub(crate) enum Claim {
     SetsCount,
 }
 
+/// The end of an attempt that did not succeed.
+#[derive(Clone, Copy)]
+pub(super) struct Failure {
+    /// The attempts that count toward MAXDELIVER.
+    pub(super) deliveries: u64,
+    pub(super) cause: Cause,
+    pub(super) at_ms: u64,
+}
+
 /// The first millisecond at which `delay_ms` has certainly passed. It is one later than the sum, because `from_ms`
 /// was rounded down.
 fn after(from_ms: u64, delay_ms: u64) -> u64 {
     from_ms.saturating_add(delay_ms).saturating_add((delay_ms > 0).into())
 }
 
-/// When the row at `place` is due. `None` if it is exhausted.
-pub(crate) fn due_ms(place: u64) -> Option<u64> {
-    (place < EXHAUSTED).then_some(place >> TIME_SHIFT)
-}
-
-/// Whether a retry is *parked*: it was due, and waits for the turn of its ordering key. A parked retry gets the latest possible
-/// time, so that it does not delay other retries.
-pub(crate) fn is_parked(place: u64) -> bool {
-    due_ms(place).is_some_and(|due_ms| due_ms >= TIME_MS_MAX)
-}
-
 impl Group {
+    /// Releases an entry for a retry at `due_ms`, or as exhausted if it has no attempts left.
+    pub(super) fn retry_at(&mut self, id: EntryId, failure: Failure, due_ms: u64) {
+        self.release_with(id, failure, Schedule::Due { at_ms: due_ms });
+    }
+
+    /// Like [`Group::retry_at`], without a back-off.
+    pub(super) fn retry_at_once(&mut self, id: EntryId, failure: Failure) {
+        self.retry_at(id, failure, failure.at_ms);
+    }
+
+    fn release_with(&mut self, id: EntryId, failure: Failure, retry: Schedule) {
+        let Failure { deliveries, cause, at_ms } = failure;
+        let is_spent =
+            cause == Cause::Fatal || self.policy().is_some_and(|policy| policy.is_spent(deliveries));
+        let schedule = if is_spent { Schedule::Exhausted { since_ms: at_ms } } else { retry };
+        self.release(id, self.pending().place_for(schedule, cause), deliveries);
+    }
+
+    fn release_without_policy(&mut self, id: EntryId, deliveries: u64, cause: Cause) {
+        let deliveries = if cause == Cause::Fatal { DELIVERIES_MAX } else { deliveries };
+        self.release(id, self.pending().next_place(), deliveries);
+    }
+
+    fn backoff_end_ms(&self, id: EntryId, attempt: u64, failed_ms: u64) -> u64 {
+        let backoff_ms = self.policy().map_or(0, |policy| policy.backoff_after(attempt));
+        after(failed_ms, self.jittered(backoff_ms, id, attempt, failed_ms))
+    }
+
+    /// Gives a released entry another schedule.
+    fn reschedule(&mut self, id: EntryId, retry: Schedule, now_ms: u64) {
+        if let Some(row) = self.pending().get(id)
+            && let Some(place) = row.place()
+        {
+            self.release_with(
+                id,
+                Failure { deliveries: row.deliveries, cause: place.cause(), at_ms: now_ms },
+                retry,
+            );
+        }
+    }
+
     /// Parks a due retry until its ordering key allows it. [`Group::start_batch`] then delivers it.
     pub(crate) fn park_retry(&mut self, id: EntryId, now_ms: u64) {
-        if let Some(row) = self.pending.get(id) {
-            self.requeue(id, row.deliveries, Cause::of(row.delivered_ms), TIME_MS_MAX, now_ms);
-        }
+        self.reschedule(id, Schedule::Parked, now_ms);
     }
 
     /// Parks up to `limit` of the retries that `consumer` could get now, so that they take their turns with the new
@@ -100,33 +95,31 @@ impl Group {
     ) {
         let wait_ms = self.policy().map_or(0, |policy| policy.ack_wait_ms);
         for id in Vec::from_iter(self.offered_retries(now_ms, Some(consumer), suspects).take(limit)) {
-            let failed = self.timed_out.get(&id).copied().filter(|failed| *failed != consumer);
-            let due_ms = self.pending.get(id).and_then(|row| due_ms(row.delivered_ms));
-            if self.drop_if_gone(entries, id) {
+            let failed = self.timed_out().get(&id).copied().filter(|failed| *failed != consumer);
+            let due_ms = self.pending().get(id).and_then(|row| row.place()?.due_ms());
+            if self.withdraw_if_gone(entries, id) {
                 continue;
             }
             self.park_retry(id, now_ms);
             // The retry still prefers other consumers than the one at which it timed out.
-            let until_ms =
-                due_ms.map(|due_ms| due_ms.saturating_add(wait_ms)).filter(|until_ms| *until_ms > now_ms);
-            if let (Some(failed), Some(until_ms), Some(flow)) = (failed, until_ms, &mut self.flow) {
-                self.timed_out.insert(id, failed);
+            let until_ms = due_ms.map(|due_ms| due_ms.saturating_add(wait_ms));
+            if let Some(failed) = failed
+                && let Some(until_ms) = until_ms.filter(|until_ms| *until_ms > now_ms)
+                && let Some(flow) = &mut self.flow
+            {
                 flow.begin_grace(id, until_ms);
+                self.note_timeout(id, failed);
             }
         }
     }
 
     pub(super) fn unpark_retries(&mut self, now_ms: u64) {
-        let mut parked: Vec<_> = self
-            .pending
-            .released_from(TIME_MS_MAX << TIME_SHIFT)
-            .filter(|row| is_parked(row.0))
-            .map(|row| row.1)
-            .collect();
-        parked.sort_unstable();
-        for id in parked {
-            let Some(row) = self.pending.get(id) else { continue };
-            self.requeue(id, row.deliveries, Cause::of(row.delivered_ms), now_ms, now_ms);
+        let parked =
+            self.pending().released_from(Place::FIRST_PARKED).take_while(|(place, _)| place.is_parked());
+        let mut ids = Vec::from_iter(parked.map(|(_, id)| id));
+        ids.sort_unstable();
+        for id in ids {
+            self.reschedule(id, Schedule::Due { at_ms: now_ms }, now_ms);
         }
     }
 
@@ -134,44 +127,54 @@ impl Group {
     /// retry that timed out counts as due when the consumer that had it may have it again.
     pub(crate) fn next_retry_ms(&self) -> Option<u64> {
         self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
-        let (place, _) = self.pending.released_from(0).next()?;
-        due_ms(place).into_iter().chain(self.next_grace().map(|(_, until_ms)| until_ms)).min()
+        let (place, _) = self.pending().released_from(Place::FIRST).next()?;
+        place.due_ms().into_iter().chain(self.next_grace().map(|(_, until_ms)| until_ms)).min()
     }
 
     /// Like [`Group::next_retry_ms`], for a reader that takes no suspects.
     pub(crate) fn next_ordinary_retry_ms(&self) -> Option<u64> {
         self.policy.as_ref().filter(|_| self.room_for_retries() > 0)?;
-        let mut rows = self.pending.released_from(0);
+        let mut rows = self.pending().released_from(Place::FIRST);
         rows.skip_suspects();
-        due_ms(rows.next()?.0)
+        rows.next()?.0.due_ms()
     }
 
     /// When the oldest delivery times out.
     pub(crate) fn next_timeout_ms(&self) -> Option<u64> {
         let wait_ms = Some(self.policy()?.ack_wait_ms).filter(|ms| *ms > 0)?;
-        Some(after(self.pending.oldest_ms()?, wait_ms))
+        Some(after(self.pending().oldest_ms()?, wait_ms))
+    }
+
+    /// Whether the next attempt of a pending entry would be its last.
+    pub(crate) fn awaits_last_attempt(&self, id: EntryId) -> bool {
+        let attempts = self.pending().get(id).map_or(0, |row| row.deliveries);
+        self.policy().is_some_and(|policy| policy.is_spent(attempts.saturating_add(1)))
     }
 
     /// Returns whether a claim may take the row. If the delivery would exceed MAXDELIVER, marks the idle entry as
     /// exhausted instead.
     pub(crate) fn admit_claim(
         &mut self,
-        (id, row): (EntryId, Nack),
+        id: EntryId,
+        row: PendingRow,
         now_ms: u64,
         min_idle_ms: u64,
         claim: Claim,
     ) -> bool {
         let is_idle = row.is_idle(now_ms, min_idle_ms) && self.predecessor_of(id).is_none();
         let Some(policy) = self.policy() else { return is_idle };
-        match row.is_released() {
-            true if row.delivered_ms >= EXHAUSTED => claim == Claim::SetsCount,
-            true if is_parked(row.delivered_ms) && self.schedules_retries() => true,
-            true => min_idle_ms == 0 || due_ms(row.delivered_ms).is_some_and(|due_ms| due_ms <= now_ms),
-            false if is_idle && claim == Claim::Delivers && policy.is_spent(row.deliveries) => {
-                self.requeue(id, row.deliveries, Cause::Timeout, now_ms, now_ms);
+        match row.place() {
+            Some(place) if place.is_exhausted() => claim == Claim::SetsCount,
+            Some(place) if place.is_parked() && self.schedules_retries() => true,
+            Some(place) => min_idle_ms == 0 || place.due_ms().is_some_and(|due_ms| due_ms <= now_ms),
+            None if is_idle && claim == Claim::Delivers && policy.is_spent(row.deliveries) => {
+                self.retry_at_once(
+                    id,
+                    Failure { deliveries: row.deliveries, cause: Cause::Timeout, at_ms: now_ms },
+                );
                 false
             }
-            false => is_idle,
+            None => is_idle,
         }
     }
 
@@ -187,23 +190,22 @@ impl Group {
             return 0;
         };
         let latest_ms = now_ms.checked_sub(after(0, wait_ms));
-        let rows: Vec<_> = self.pending.oldest_owned_first(latest_ms).take(limit).collect();
         let mut count = 0;
-        for (id, row) in &rows {
-            if count >= limit || !self.is_owned(*id) {
+        for (id, row) in Vec::from_iter(self.pending().oldest_owned_first(latest_ms).take(limit)) {
+            let Holder::Consumer(attempt) = row.holder() else { continue };
+            if count >= limit || !self.is_running(id) {
                 continue;
             }
-            count += self.fail(
+            let at_ms = attempt.at_ms.saturating_add(wait_ms);
+            count += self.abandon(
                 entries,
-                *id,
-                row.deliveries,
-                row.delivered_ms.saturating_add(wait_ms),
-                Cause::Timeout,
+                id,
+                Failure { deliveries: row.deliveries, cause: Cause::Timeout, at_ms },
             );
-            if rules.has(Rule::RetryPrefersOtherConsumer)
-                && self.pending.get(*id).is_some_and(|row| row.delivered_ms < EXHAUSTED)
+            let place = self.pending().get(id).and_then(PendingRow::place);
+            if place.is_some_and(|place| !place.is_exhausted()) && rules.has(Rule::RetryPrefersOtherConsumer)
             {
-                self.timed_out.insert(*id, row.owner);
+                self.note_timeout(id, attempt.consumer);
             }
         }
         count.min(limit)
@@ -217,18 +219,37 @@ impl Group {
         now_ms: u64,
         limit: usize,
     ) -> usize {
-        let rows: Vec<_> = self.pending.iter_owned_from(owner, EntryId::MIN).take(limit).collect();
         let mut count = 0;
-        for (id, row) in &rows {
-            if count < limit && self.is_owned(*id) {
-                count += self.fail(entries, *id, row.deliveries, now_ms, Cause::ConsumerRemoved);
+        for (id, row) in Vec::from_iter(self.pending().iter_owned_from(owner, EntryId::MIN).take(limit)) {
+            if count < limit && self.is_running(id) {
+                let failure =
+                    Failure { deliveries: row.deliveries, cause: Cause::ConsumerRemoved, at_ms: now_ms };
+                count += self.abandon(entries, id, failure);
             }
         }
         count.min(limit)
     }
 
-    /// Applies XNACK to one entry under a policy. Returns whether the entry was pending, or has become so through
-    /// FORCE.
+    /// Ends an attempt that had no result, and the rest of its run. Returns the number of those jobs.
+    fn abandon(&mut self, entries: &EntryStore, id: EntryId, failure: Failure) -> usize {
+        let is_follower = self.end_run_at(id);
+        if !is_follower && !self.withdraw_if_gone(entries, id) {
+            self.retry_at(id, failure, self.backoff_end_ms(id, failure.deliveries, failure.at_ms));
+        }
+        usize::from(!is_follower) + self.return_followers(entries, Some(failure.cause))
+    }
+
+    /// Ends an attempt without counting it. The retry is due at once.
+    pub(super) fn release_unspent(&mut self, id: EntryId, attempt: Attempt, cause: Cause) {
+        let deliveries = attempt.deliveries.saturating_sub(1);
+        if self.policy.is_some() {
+            self.retry_at_once(id, Failure { deliveries, cause, at_ms: attempt.at_ms });
+        } else {
+            self.release_without_policy(id, deliveries, cause);
+        }
+    }
+
+    /// Applies XNACK to one entry. Returns whether the entry was pending, or has become so through FORCE.
     pub(crate) fn nack(
         &mut self,
         entries: &EntryStore,
@@ -237,65 +258,101 @@ impl Group {
         now_ms: u64,
         rules: Rules,
     ) -> bool {
-        let row = self.pending.get(id);
-        if row.is_none() && !(nack.force && entries.has(id)) {
-            return false;
-        }
-        if row.is_none()
+        self.cut_run(id);
+        let row = self.pending().get(id);
+        let is_released = if row.is_none() && !(nack.force && entries.has(id)) {
+            false
+        } else if self.policy.is_none() {
+            self.nack_without_policy(nack, id, row)
+        } else if row.is_none()
             && let Some(is_queued) = self.requeue_finished(id)
         {
-            self.journal.log_changed([id]);
-            return is_queued;
+            self.note_index_change(id);
+            is_queued
+        } else {
+            self.nack_under_policy(entries, nack, id, now_ms, rules);
+            true
+        };
+        self.return_followers(entries, None);
+        is_released
+    }
+
+    fn nack_without_policy(&mut self, nack: &Xnack, id: EntryId, row: Option<PendingRow>) -> bool {
+        if row.is_none() && self.tracks(id) {
+            return false;
         }
+        let before = row.map_or(0, |row| row.deliveries);
+        let deliveries = match (nack.retry_count, nack.mode) {
+            (Some(count), _) => count,
+            (None, NackMode::Silent) => before.saturating_sub(1),
+            (None, NackMode::Fail) => before,
+            (None, NackMode::Fatal) => DELIVERIES_MAX,
+        };
+        let place = row.and_then(PendingRow::place).unwrap_or_else(|| self.pending().next_place());
+        self.release(id, place, deliveries);
+        true
+    }
+
+    fn nack_under_policy(
+        &mut self,
+        entries: &EntryStore,
+        nack: &Xnack,
+        id: EntryId,
+        now_ms: u64,
+        rules: Rules,
+    ) {
+        let row = self.pending().get(id);
         // A repeated XNACK changes nothing, so a client can retry it after a failover.
-        if row.is_some_and(|row| row.is_released())
+        if row.is_some_and(PendingRow::is_released)
             && nack.retry_count.is_none()
             && nack.mode != NackMode::Fatal
         {
-            return true;
+            return;
         }
         let attempt = nack.retry_count.unwrap_or_else(|| row.map_or(0, |row| row.deliveries));
         let at_once = nack.mode == NackMode::Silent && rules.has(Rule::SilentNackSkipsBackoff);
-        let due_ms = if at_once { now_ms } else { self.retry_ms(id, attempt, now_ms) };
+        let due_ms = if at_once { now_ms } else { self.backoff_end_ms(id, attempt, now_ms) };
         let (deliveries, cause) = match (nack.retry_count, nack.mode) {
             (None, NackMode::Silent) => (attempt.saturating_sub(1), self.silent_cause(id)),
             // An operator's retry reports no result, so a suspect stays one.
-            (Some(_), NackMode::Silent) if rules.has(Rule::Suspects) => match row {
-                Some(row) if !row.is_released() => (attempt, self.silent_cause(id)),
-                Some(row) if is_suspect(row.delivered_ms) => (attempt, Cause::Timeout),
+            (Some(_), NackMode::Silent) if rules.has(Rule::Suspects) => match row.map(PendingRow::holder) {
+                Some(Holder::Consumer(_)) => (attempt, self.silent_cause(id)),
+                Some(Holder::Nobody(place)) if place.is_suspect() => (attempt, Cause::Timeout),
                 _ => (attempt, Cause::Nack),
             },
             (None, NackMode::Fatal) => (attempt, Cause::Fatal),
             _ => (attempt, Cause::Nack),
         };
-        if !self.drop_if_gone(entries, id) {
-            self.requeue(id, deliveries, cause, due_ms, now_ms);
+        if !self.withdraw_if_gone(entries, id) {
+            self.retry_at(id, Failure { deliveries, cause, at_ms: now_ms }, due_ms);
         }
-        true
     }
 
-    /// Applies XSETTLE FAIL, FATAL, SILENT or UNSTARTED to a row. If the lease has expired, the row is already released.
+    /// Applies XSETTLE FAIL, FATAL, SILENT or UNSTARTED to a pending entry. If the lease has expired, the entry is already
+    /// released.
     pub(super) fn end_attempt(
         &mut self,
         entries: &EntryStore,
-        (id, row): (EntryId, Nack),
+        id: EntryId,
         action: SettleAction,
         delay_ms: Option<u64>,
         now_ms: u64,
     ) {
-        let is_scheduled = row.is_released() && (delay_ms.is_none() || row.delivered_ms >= EXHAUSTED);
+        let Some(row) = self.pending().get(id) else { return };
+        let is_scheduled = row.place().is_some_and(|place| delay_ms.is_none() || place.is_exhausted());
         let (deliveries, cause, due_ms) = match action {
             SettleAction::Silent | SettleAction::Unstarted => {
                 (row.deliveries.saturating_sub(1), self.silent_cause(id), now_ms)
             }
             SettleAction::Fatal => (row.deliveries, Cause::Fatal, now_ms),
             _ if is_scheduled => return,
-            _ => (row.deliveries, Cause::Nack, self.retry_ms(id, row.deliveries, now_ms)),
+            _ => (row.deliveries, Cause::Nack, self.backoff_end_ms(id, row.deliveries, now_ms)),
         };
         if self.policy.is_none() {
             self.release_without_policy(id, deliveries, cause);
-        } else if !self.drop_if_gone(entries, id) {
-            self.requeue(id, deliveries, cause, delay_ms.map_or(due_ms, |ms| after(now_ms, ms)), now_ms);
+        } else if !self.withdraw_if_gone(entries, id) {
+            let due_ms = delay_ms.map_or(due_ms, |ms| after(now_ms, ms));
+            self.retry_at(id, Failure { deliveries, cause, at_ms: now_ms }, due_ms);
         }
     }
 
@@ -304,131 +361,35 @@ impl Group {
         if self.was_taken_as_suspect(id) { Cause::Timeout } else { Cause::Nack }
     }
 
-    fn release_without_policy(&mut self, id: EntryId, deliveries: u64, cause: Cause) {
-        let deliveries = if cause == Cause::Fatal { DELIVERIES_MAX } else { deliveries };
-        let delivered_ms = self.pending.next_release();
-        self.set_pending(id, Nack { owner: NOBODY, delivered_ms, deliveries });
-    }
-
-    /// Returns whether the entry is no longer in the stream. If so, also removes it from the pending list and counts
-    /// it as dropped.
-    pub(crate) fn drop_if_gone(&mut self, entries: &EntryStore, id: EntryId) -> bool {
-        let gone = !self.has_entry(entries, id);
-        let error = gone.then(|| self.error_of(id).cloned()).flatten();
-        if gone && self.remove_pending(id).is_some() {
-            self.journal.log(id, EntryEvent::Vanished(error));
-            self.count(|state| &mut state.dropped, 1);
-        }
-        gone
-    }
-
     /// When a group gets a policy, makes its already released rows due at once, in their existing order.
     pub(super) fn enter_policy(&mut self) {
-        for (id, deliveries, _) in self.take_released(|_, _| true) {
-            let cause = if deliveries == DELIVERIES_MAX { Cause::Fatal } else { Cause::Nack };
-            self.requeue(id, deliveries, cause, 0, 0);
-        }
+        self.release_again(
+            |_, _| true,
+            |group, id, _, deliveries| {
+                let cause = if deliveries == DELIVERIES_MAX { Cause::Fatal } else { Cause::Nack };
+                group.retry_at_once(id, Failure { deliveries, cause, at_ms: 0 });
+            },
+        );
     }
 
     /// Turns exhausted rows into ordinary released rows, once the policy is gone.
     pub(super) fn leave_policy(&mut self) {
-        self.timed_out = Default::default();
+        self.forget_timeouts();
         self.set_quota(None);
-        for (id, deliveries, cause) in self.take_released(|place, _| place >= EXHAUSTED) {
-            self.release_without_policy(id, deliveries, cause);
-        }
+        self.release_again(
+            |place, _| place.is_exhausted(),
+            |group, id, place, deliveries| group.release_without_policy(id, deliveries, place.cause()),
+        );
     }
 
     /// Exhausts or revives released rows after MAXDELIVER has changed.
     pub(super) fn apply_max_deliver(&mut self, now_ms: u64) {
         let Some(policy) = self.policy().cloned() else { return };
-        let is_misplaced = |place: u64, deliveries: u64| {
-            (place >= EXHAUSTED) != (Cause::of(place) == Cause::Fatal || policy.is_spent(deliveries))
+        let is_misplaced = |place: Place, deliveries: u64| {
+            place.is_exhausted() != (place.cause() == Cause::Fatal || policy.is_spent(deliveries))
         };
-        for (id, deliveries, cause) in self.take_released(is_misplaced) {
-            self.requeue(id, deliveries, cause, now_ms, now_ms);
-        }
-    }
-
-    /// Removes the released rows whose place and deliveries match, and returns them in order.
-    fn take_released(&mut self, matches: impl Fn(u64, u64) -> bool) -> Vec<(EntryId, u64, Cause)> {
-        let rows = self.pending.released_from(0).filter_map(|(place, id)| {
-            let deliveries = self.pending.get(id)?.deliveries;
-            matches(place, deliveries).then(|| (id, deliveries, Cause::of(place)))
+        self.release_again(is_misplaced, |group, id, place, deliveries| {
+            group.retry_at_once(id, Failure { deliveries, cause: place.cause(), at_ms: now_ms });
         });
-        let rows: Vec<_> = rows.collect();
-        // The callers reinsert the rows. Detach flow control meanwhile, so that the rows keep their ordering keys.
-        let flow = self.flow.take();
-        self.keeping_jobs(|group| rows.iter().for_each(|(id, ..)| _ = group.remove_pending(*id)));
-        self.flow = flow;
-        rows
-    }
-
-    fn is_owned(&self, id: EntryId) -> bool {
-        self.pending.get(id).is_some_and(|row| !row.is_released())
-    }
-
-    /// Ends an attempt that had no result, and the rest of its run. Returns the number of those jobs.
-    fn fail(
-        &mut self,
-        entries: &EntryStore,
-        id: EntryId,
-        attempt: u64,
-        failed_ms: u64,
-        cause: Cause,
-    ) -> usize {
-        let is_follower = self.end_run_at(id);
-        if !is_follower && !self.drop_if_gone(entries, id) {
-            self.requeue(id, attempt, cause, self.retry_ms(id, attempt, failed_ms), failed_ms);
-        }
-        usize::from(!is_follower) + self.return_followers(entries, Some(cause))
-    }
-
-    /// Releases a row that is in flight, due at once and without counting its attempt.
-    pub(super) fn release_unspent(&mut self, (id, row): (EntryId, Nack), cause: Cause) {
-        let deliveries = row.deliveries.saturating_sub(1);
-        match self.policy {
-            Some(_) => self.requeue(id, deliveries, cause, row.delivered_ms, row.delivered_ms),
-            None => self.release_without_policy(id, deliveries, cause),
-        }
-    }
-
-    /// Whether the next attempt of a pending entry would be its last.
-    pub(crate) fn awaits_last_attempt(&self, id: EntryId) -> bool {
-        let attempts = self.pending.get(id).map_or(0, |row| row.deliveries);
-        self.policy().is_some_and(|policy| policy.is_spent(attempts.saturating_add(1)))
-    }
-
-    fn retry_ms(&self, id: EntryId, attempt: u64, failed_ms: u64) -> u64 {
-        let backoff_ms = self.policy().map_or(0, |policy| policy.backoff_after(attempt));
-        after(failed_ms, self.jittered(backoff_ms, id, attempt, failed_ms))
-    }
-
-    pub(super) fn requeue(
-        &mut self,
-        id: EntryId,
-        deliveries: u64,
-        cause: Cause,
-        due_ms: u64,
-        failed_ms: u64,
-    ) {
-        let exhausted =
-            cause == Cause::Fatal || self.policy().is_some_and(|policy| policy.is_spent(deliveries));
-        let (class, at_ms) = if exhausted { (EXHAUSTED, failed_ms) } else { (0, due_ms) };
-        let place = self.free_place(class | (at_ms.min(TIME_MS_MAX) << TIME_SHIFT)) | cause as u64;
-        self.set_pending(id, Nack { owner: NOBODY, delivered_ms: place, deliveries });
-    }
-
-    /// Returns the first place after all rows of the millisecond that begins at the place `start`. If that
-    /// millisecond is full, uses the next one with room.
-    fn free_place(&self, mut start: u64) -> u64 {
-        loop {
-            let end = start | WITHIN_MS;
-            match self.pending.last_place_up_to(end).filter(|last| *last >= start) {
-                None => return start,
-                Some(last) if last | CAUSE < end => return (last | CAUSE) + 1,
-                Some(_) => start = end + 1,
-            }
-        }
     }
 }

@@ -2,9 +2,8 @@
 //!
 //! `docs/internals/queue.md` has a diagram.
 
-use super::retry::{due_ms, is_parked};
 use crate::command::{Rule, Rules};
-use crate::stream::{DELIVERIES_MAX, EntryStore, Group, Nack};
+use crate::stream::{DELIVERIES_MAX, EntryStore, Group, Holder, PendingRow, Schedule};
 use weir_types::EntryId;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +63,7 @@ impl JobState {
 
 impl Group {
     pub(crate) fn state_of(&self, entries: &EntryStore, id: EntryId) -> JobState {
-        match self.pending.get(id) {
+        match self.pending().get(id) {
             Some(row) => self.state_of_row(row),
             None if self.will_deliver(entries, id) => JobState::Waiting,
             None if self.tracks(id) => JobState::Dead,
@@ -74,20 +73,24 @@ impl Group {
     }
 
     /// The state of a pending job.
-    pub(crate) fn state_of_row(&self, row: Nack) -> JobState {
-        if !row.is_released() {
-            return JobState::Running { consumer: row.owner, since_ms: row.delivered_ms };
+    pub(crate) fn state_of_row(&self, row: PendingRow) -> JobState {
+        match row.holder() {
+            Holder::Consumer(attempt) => {
+                JobState::Running { consumer: attempt.consumer, since_ms: attempt.at_ms }
+            }
+            Holder::Nobody(place) if self.policy.is_some() => match place.schedule() {
+                Schedule::Due { at_ms } => JobState::Retrying(Retry::Scheduled { due_ms: at_ms }),
+                Schedule::Parked => JobState::Retrying(Retry::Parked),
+                Schedule::Exhausted { .. } => JobState::Exhausted,
+            },
+            // Without a policy, a place only orders the rows, and FATAL is recorded in the delivery count.
+            Holder::Nobody(_) if row.deliveries == DELIVERIES_MAX => JobState::GivenUp,
+            Holder::Nobody(_) => JobState::Retrying(Retry::Unscheduled),
         }
-        // Without a policy, a place only orders the rows, and FATAL is recorded in the delivery count.
-        if self.policy.is_none() {
-            let is_fatal = row.deliveries == DELIVERIES_MAX;
-            return if is_fatal { JobState::GivenUp } else { JobState::Retrying(Retry::Unscheduled) };
-        }
-        let place = row.delivered_ms;
-        match due_ms(place) {
-            None => JobState::Exhausted,
-            Some(_) if is_parked(place) => JobState::Retrying(Retry::Parked),
-            Some(due_ms) => JobState::Retrying(Retry::Scheduled { due_ms }),
-        }
+    }
+
+    /// Whether the state is [`JobState::Running`].
+    pub(crate) fn is_running(&self, id: EntryId) -> bool {
+        self.pending().get(id).is_some_and(|row| !row.is_released())
     }
 }

@@ -46,7 +46,7 @@ impl Stream {
         for (group, consumer) in blocked.unwrap_or_default() {
             if self.groups.get(group).is_some_and(|group| group.next_consumer_check_ms().is_some()) {
                 self.change_group(group, |_, group| {
-                    group.consumers.get_mut(consumer).map(|consumer| consumer.seen_ms = now_ms)
+                    group.consumers().contains_key(consumer).then(|| group.see(consumer, now_ms))
                 });
             }
         }
@@ -68,7 +68,7 @@ impl Stream {
 impl Group {
     pub(super) fn next_consumer_check_ms(&self) -> Option<u64> {
         let state = self.policy.as_deref()?;
-        (state.policy.consumer_ttl_ms > 0 && !self.consumers.is_empty()).then_some(state.check_consumers_ms)
+        (state.policy.consumer_ttl_ms > 0 && !self.consumers().is_empty()).then_some(state.check_consumers_ms)
     }
 
     pub(crate) fn checks_consumers(&self, now_ms: u64) -> bool {
@@ -80,13 +80,14 @@ impl Group {
     fn remove_idle_consumers(&mut self, entries: &EntryStore, now_ms: u64, limit: &mut usize, rules: Rules) {
         let Some(ttl_ms) = self.policy().map(|policy| policy.consumer_ttl_ms) else { return };
         let idle_ms_max = ttl_ms.saturating_add(rules.unlogged_polls_ms(ttl_ms));
-        let idle = self.consumers.iter().filter(|(_, one)| now_ms.saturating_sub(one.seen_ms) > idle_ms_max);
+        let idle =
+            self.consumers().iter().filter(|(_, one)| now_ms.saturating_sub(one.seen_ms) > idle_ms_max);
         let idle: Vec<_> = idle.map(|(name, one)| (name.clone(), one.number)).take(*limit + 1).collect();
         for (name, number) in idle {
             *limit -= self.release_owned(entries, number, now_ms, *limit);
             let Some(left) = limit.checked_sub(1) else { return };
             *limit = left;
-            self.remove_consumer(&name);
+            self.withdraw_consumer(&name);
         }
         // Also check at half the TTL. A reader that happens to be between two blocking reads at one check is then
         // seen as blocked at the other.
@@ -94,7 +95,7 @@ impl Group {
             half_ms if half_ms > now_ms => half_ms,
             _ => seen_ms.saturating_add(idle_ms_max).saturating_add(1),
         };
-        let next_ms = self.consumers.iter().map(|(_, one)| next_check(one.seen_ms)).min().unwrap_or(0);
+        let next_ms = self.consumers().iter().map(|(_, one)| next_check(one.seen_ms)).min().unwrap_or(0);
         if let Some(state) = self.policy.as_deref_mut() {
             state.check_consumers_ms =
                 next_ms.max(now_ms.saturating_add(CHECK_EVERY_MS_MIN.max(ttl_ms / 16)));

@@ -1,11 +1,11 @@
 //! XTAKE with AHEAD or RUN: delivers jobs for free slots, then for a buffer, and then followers. See ADR 0054.
 
-use super::scheduler::{Delivered, Portion, ReadOptions, deliver};
+use super::scheduler::{Delivered, Portion, ReadOptions, Scheduler};
 use crate::command::{Ahead, Rules, Xreadgroup};
 use crate::machine::Unit;
 use crate::read::Budget;
 use crate::reply::Entries;
-use crate::stream::{EntryStore, Group, Nack};
+use crate::stream::{Attempt, EntryStore, Group};
 use alloc::vec::Vec;
 use core::mem::replace;
 use weir_types::EntryId;
@@ -22,11 +22,11 @@ pub(super) struct AheadTake<'a> {
 }
 
 impl AheadTake<'_> {
-    /// Returns the delivered entries like [`deliver`].
+    /// Returns the delivered entries like [`Scheduler::deliver`].
     pub(super) fn deliver(mut self, unit: &mut Unit, ahead: Ahead, options: ReadOptions) -> Option<Entries> {
         // The reply is built once, for all portions.
         let want_reply = replace(&mut unit.want_reply, false);
-        self.deliver_portion(unit, Portion::Slots(ahead.slots.min(self.left())), options);
+        self.deliver_portion(unit, Portion::Immediate(ahead.slots.min(self.left())), options);
         if self.may_exceed_slots() {
             // Other workers may have waited for these jobs too.
             if !self.read.woken && self.taken.ids.len() as u64 == ahead.slots {
@@ -47,15 +47,9 @@ impl AheadTake<'_> {
 
     fn deliver_portion(&mut self, unit: &Unit, portion: Portion, options: ReadOptions) {
         let options = ReadOptions { portion: Some(portion), ..options };
-        deliver(
-            self.entries,
-            self.group,
-            (unit, self.rules),
-            self.read,
-            options,
-            self.budget,
-            Some(self.taken),
-        );
+        let scheduler =
+            Scheduler { entries: self.entries, unit, rules: self.rules, read: self.read, options };
+        scheduler.deliver(self.group, self.budget, Some(self.taken));
     }
 
     fn may_exceed_slots(&self) -> bool {
@@ -63,7 +57,7 @@ impl AheadTake<'_> {
         // After XGROUP SETID, the cursor could reach a retry that this take has already delivered.
         self.taken.retries.iter().all(|id| *id <= group.last_delivered_id)
             && group.quota().is_none()
-            && group.flow.as_ref().is_none_or(|flow| !flow.has_rate())
+            && group.flow().is_none_or(|flow| !flow.has_rate())
             && group.policy().is_some_and(|policy| !policy.is_spent(1))
     }
 
@@ -72,7 +66,7 @@ impl AheadTake<'_> {
         match self.group.policy().map_or(0, |policy| policy.max_pending) {
             _ if self.budget.is_spent() => 0,
             0 => self.left(),
-            bound => self.left().min((bound / 2).saturating_sub(self.group.pending.len())),
+            bound => self.left().min((bound / 2).saturating_sub(self.group.pending().len())),
         }
     }
 
@@ -80,24 +74,23 @@ impl AheadTake<'_> {
         let mut left = Some(self.room_for_followers()).filter(|room| *room > 0)?;
         let AheadTake { entries, group, read, rules, budget, taken } = self;
         let may_lead = |id: &EntryId| {
-            group.pending.get(*id).is_some_and(|row| row.deliveries == 1) && !group.was_taken_as_suspect(*id)
+            group.pending().get(*id).is_some_and(|row| row.deliveries == 1)
+                && !group.was_taken_as_suspect(*id)
         };
         let firsts = Vec::from_iter(taken.ids.iter().copied().filter(may_lead));
-        let (owner, payloads) = (group.consumers.get(&read.consumer)?.number, group.payloads().clone());
-        let links = group.flow.as_mut()?.start_followers(&firsts, length_max, (now_ms, *rules), |id| {
+        let consumer = group.number_of(&read.consumer)?;
+        let payloads = group.payloads().clone();
+        let links = group.start_followers(&firsts, length_max, now_ms, *rules, |id| {
             left -= 1;
             if budget.counts_bytes() {
                 budget.spend_bytes(payloads.entry(entries, id).as_ref());
             }
             left > 0 && !budget.is_spent()
-        });
+        })?;
         let mut ids = Vec::from_iter(links.iter().map(|(id, _)| *id));
         taken.ids.extend(&ids);
         ids.sort_unstable();
-        let gained = group.assign_all(&ids, Nack { owner, delivered_ms: now_ms, deliveries: 1 });
-        if gained > 0 {
-            group.add_delivered(&read.consumer, gained, now_ms);
-        }
+        group.deliver_all(&ids, Attempt { consumer, at_ms: now_ms, deliveries: 1 });
         group.link_followers(&links);
         Some(())
     }

@@ -25,7 +25,7 @@ impl Stream {
         if !(may_remove && has_policies && refs != Refs::Acked && rules.has(Rule::CountsLostJobs)) {
             return self.trim(unit, trim, refs, settings);
         }
-        let with_policy = self.groups.iter().filter(|(_, group)| group.policy.is_some());
+        let with_policy = self.groups.iter().filter(|(_, group)| group.policy().is_some());
         let at_risk = SmallVec::<[_; 2]>::from_iter(with_policy.filter_map(|(name, group)| {
             let passed = count_through(entries, group.last_delivered_id, trim.to);
             (passed.is_some() || group.queued() > 0).then(|| (name.clone(), passed))
@@ -33,7 +33,7 @@ impl Stream {
         let removed = self.trim(unit, trim, refs, settings);
         for (name, passed) in at_risk.into_iter().filter(|_| removed > 0) {
             let Some(group) = self.groups.get(&name) else { continue };
-            // The index keeps its rows until the command settles, including those of an earlier trim.
+            // The index keeps its rows until the command's bookkeeping, including those of an earlier trim.
             let is_gone = |id: &EntryId| self.entries.len == 0 || *id < self.entries.first_id;
             let queued = group.queued_from(first).take_while(is_gone).count() as u64;
             let lost = queued + passed.map_or(0, |passed| removed.saturating_sub(passed));

@@ -1,18 +1,20 @@
 //! The commands that write to streams, one file per command.
 //!
-//! Five modules are shared. `scheduler` chooses the entries that a read delivers. `refs` deletes and trims entries that
-//! groups may still need. `settle` updates a stream's queue state at the end of a command. `unacked` implements
-//! RETAIN-UNACKED. `losses` counts the jobs that trims delete.
+//! Six modules are shared. `scheduler` chooses the entries that a read delivers, and `deliverable` predicts them.
+//! `refs` deletes and trims entries that
+//! groups may still need. `queue_change` does the bookkeeping after a change to a queue. `unacked`
+//! implements RETAIN-UNACKED. `losses` counts the jobs that trims delete.
 
 mod ahead;
+mod deliverable;
 mod expire_records;
 mod losses;
+mod queue_change;
 mod records;
 mod refs;
 mod repack;
 mod scheduler;
 mod seal;
-mod settle;
 mod unacked;
 mod xack;
 mod xadd;
@@ -29,5 +31,6 @@ mod xsettle;
 mod xtake;
 mod xtrim;
 
+pub(crate) use queue_change::QueueChange;
 pub use repack::SparseStream;
 pub use seal::IdleStreams;

@@ -1,4 +1,4 @@
-//! Updates a stream's job records at the end of a command. See ADR 0053.
+//! Brings a stream's job records and its queue in step. See ADR 0053.
 
 use crate::command::{Key, Xclaim};
 use crate::machine::{EventClass, Machine, Unit};
@@ -7,13 +7,6 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 impl Machine {
-    /// Lets the records follow what the current command has done to the stream's entries and groups.
-    pub(crate) fn settle_records(&mut self, unit: &mut Unit, key: &Key) {
-        if self.has_record_changes(key) {
-            self.change_records(unit, key, Work::Changes, |_, _| ());
-        }
-    }
-
     /// Withdraws expired jobs before a delivery. Returns `false` if too many have expired at once. The group must then
     /// deliver nothing, and its readers are woken by the sweeps that withdraw the rest.
     pub(super) fn expire_jobs(&mut self, unit: &mut Unit, key: &Key, group: &[u8]) -> bool {
@@ -74,14 +67,10 @@ impl Machine {
                 unit.wake(key);
             }
             if trimmed > 0 || !deleted.is_empty() {
-                self.settle_queue(unit, key, &[], Some(&deleted));
+                self.update_groups(unit, key, &[], Some(&deleted));
             } else if !has_events {
                 return result;
             }
         }
-    }
-
-    fn has_record_changes(&self, key: &Key) -> bool {
-        matches!(self.keyspace.stream(key), Ok(Some(stream)) if stream.has_record_changes())
     }
 }

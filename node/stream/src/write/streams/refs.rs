@@ -3,7 +3,6 @@
 //! KEEPREF leaves the pending lists alone, and DELREF also removes the entries from them. ACKED keeps every entry
 //! that a group *holds*, which means that the group has it pending or has not read it yet.
 
-use crate::cold::PieceRef;
 use crate::command::{Refs, Rule, Rules, Settings, Trim, TrimTo};
 use crate::keyspace::Garbage;
 use crate::machine::Unit;
@@ -11,19 +10,16 @@ use crate::stream::{Blocks, EntryStore, Stream};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
-/// The maximum number of entries that one trim with ACKED examines before [`Rule::AckedTrimPassesHeld`].
-const LOOKS_MAX: usize = 16_384;
-
 impl Stream {
     /// Removes the entry from the pending lists of all groups, except those that hold their own copy after a replay.
     pub(crate) fn drop_references(&mut self, id: EntryId) {
         let holding = self
             .groups
             .iter()
-            .filter(|(_, group)| group.pending.get(id).is_some() && group.payloads().block(id).is_none());
+            .filter(|(_, group)| group.pending().get(id).is_some() && group.payloads().block(id).is_none());
         let names: Vec<_> = holding.map(|(name, _)| name.clone()).collect();
         for name in names {
-            self.change_group(&name, |_, group| group.remove_pending(id));
+            self.change_group(&name, |_, group| group.withdraw(id));
         }
     }
 
@@ -68,13 +64,13 @@ impl Stream {
         let names: Vec<_> = self.groups.iter().map(|(name, _)| name.clone()).collect();
         for name in names {
             self.change_group(&name, |entries, group| {
-                let rows = group.pending.iter_from(first).map(|(id, _)| id);
+                let rows = group.pending().iter_from(first).map(|(id, _)| id);
                 let rows = rows.take_while(|id| entries.len == 0 || *id < left);
                 let trimmed: Vec<EntryId> =
                     rows.filter(|id| before.has(*id) && group.payloads().block(*id).is_none()).collect();
-                trimmed.into_iter().for_each(|id| {
-                    group.remove_pending(id);
-                });
+                for id in trimmed {
+                    group.withdraw(id);
+                }
             });
         }
     }
@@ -87,9 +83,10 @@ impl Stream {
             TrimTo::MinId(_) => u64::MAX,
         };
         let most = surplus.min(trim.removals_max(settings));
-        let free = match rules.has(Rule::AckedTrimPassesHeld) {
-            true => self.take_trimmable(trim, most),
-            false => self.free_entries(trim, most),
+        let free = if rules.has(Rule::AckedTrimPassesHeld) {
+            self.take_trimmable(trim, most)
+        } else {
+            self.trimmable_at_front(trim, most)
         };
         self.entries.take_out_all(&free);
         self.recount_skipped(&free);
@@ -98,39 +95,5 @@ impl Stream {
             self.prune_ledger(&free);
         }
         free.len() as u64
-    }
-
-    /// The version of [`Stream::take_trimmable`] before [`Rule::AckedTrimPassesHeld`]. It always starts at the front, and
-    /// stops at the first entry that a group has not delivered.
-    fn free_entries(&self, trim: &Trim, most: u64) -> Vec<EntryId> {
-        let mut free = Vec::new();
-        let Some(reached) = self.groups.iter().map(|(_, group)| group.position(&self.entries)).min() else {
-            return free;
-        };
-        let (mut looks, mut left) = (LOOKS_MAX, self.entries.len);
-        for block in self.entries.pieces().flat_map(PieceRef::blocks) {
-            let whole = match trim.to {
-                TrimTo::MaxLen(max) => left.saturating_sub(block.live()) >= max,
-                TrimTo::MinId(min) => block.last() < min,
-            };
-            if trim.approximate && !whole {
-                break;
-            }
-            left = left.saturating_sub(block.live());
-            for id in block.entries().map(|entry| entry.id()) {
-                let wanted = match trim.to {
-                    TrimTo::MaxLen(_) => true,
-                    TrimTo::MinId(min) => id < min,
-                };
-                if !wanted || id > reached || looks == 0 || free.len() as u64 >= most {
-                    return free;
-                }
-                looks -= 1;
-                if !self.is_held(id) {
-                    free.push(id);
-                }
-            }
-        }
-        free
     }
 }

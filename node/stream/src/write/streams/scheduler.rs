@@ -1,20 +1,18 @@
 //! Chooses and delivers the entries of one XREADGROUP or XTAKE: claims first, then due retries, then queued entries, and
 //! then those at the cursor. In an indexed group, `stream/queue/flow/turns.rs` decides whose turn it is.
 
+use super::deliverable::VANISHED_MAX;
 use crate::cold::{Found, PieceRef};
 use crate::command::{Rules, Xreadgroup};
 use crate::machine::Unit;
 use crate::read::Budget;
 use crate::reply::Entries;
-use crate::stream::{Claim, EntryEvent, EntryStore, Group, Nack, Payloads, Reader, is_suspect, one_more};
+use crate::stream::{Attempt, Claim, EntryStore, Group, Payloads, PendingRow, Place, Reader, one_more};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
+use smallvec::SmallVec;
 use weir_types::EntryId;
 
-/// The maximum number of undeliverable pending entries that one read skips, such as those whose stream entries were
-/// deleted. CLAIM does not remove those (XAUTOCLAIM and XCLAIM do), so they stay the oldest, and every CLAIM meets
-/// them again.
-const VANISHED_MAX: usize = 4096;
 /// The maximum number of due retries that one read moves to the lanes of their ordering keys.
 const PARKED_MAX: usize = 4096;
 
@@ -33,7 +31,8 @@ pub(super) struct ReadOptions {
 /// A part of a take with AHEAD or RUN, and the most jobs in it. They are collected in the order of their turns.
 #[derive(Clone, Copy)]
 pub(super) enum Portion {
-    Slots(u64),
+    /// Jobs that the worker can start at once.
+    Immediate(u64),
     /// It ends before a last attempt, so that no job dies without having run.
     Buffer(u64),
 }
@@ -46,391 +45,375 @@ pub(super) struct Delivered {
     pub(super) retries: Vec<EntryId>,
 }
 
-/// Serves a read with `>`: claims idle entries, and then delivers due retries and new entries.
-///
-/// Returns `None` if there was nothing to deliver. The list is empty if no reply is wanted. `ids` collects the delivered
-/// retries and queued entries and, without NOACK, also the entries at the cursor.
-pub(super) fn deliver(
-    entries: &EntryStore,
-    group: &mut Group,
-    (unit, rules): (&Unit, Rules),
-    read: &Xreadgroup,
-    ReadOptions { claim, suspects, marks_suspects, portion }: ReadOptions,
-    budget: &mut Budget,
-    ids: Option<&mut Delivered>,
-) -> Option<Entries> {
-    let owner = group.see(&read.consumer, unit.now_ms);
-    let payloads = group.payloads().clone();
-    let mut delivery = Delivery {
-        unit,
-        rules,
-        owner,
-        left: portion
-            .map_or_else(|| count_max(read), |(Portion::Slots(count) | Portion::Buffer(count))| count),
-        portion,
-        suspects,
-        marks_suspects,
-        list: Entries::new(),
-        gained: 0,
-        any: false,
-        active: !read.noack,
-        noack: read.noack,
-        ids,
-        payloads: &payloads,
-        with_delivery: claim.is_some(),
-        shares_budget: read.keys.len() > 1 || portion.is_some(),
-    };
-    if let Some(min_idle_ms) = claim {
-        delivery.claim(entries, group, min_idle_ms, budget);
-    }
-    if group.schedules_retries() {
-        if suspects != Some(0) {
-            group.park_due_retries(entries, owner, None, unit.now_ms, PARKED_MAX);
-        }
-        // Suspects must not use up the limit ahead of the retries that this read can deliver.
-        if suspects.is_some() {
-            group.park_due_retries(entries, owner, Some(0), unit.now_ms, PARKED_MAX);
-        }
-    } else if group.policy.is_some() {
-        delivery.retry(entries, group, budget);
-    }
-    if !group.reads_at_cursor() {
-        delivery.deliver_queued(entries, group, budget);
-    }
-    if group.reads_at_cursor() {
-        delivery.left = delivery.left.min(group.room());
-        delivery.deliver_new(entries, group, budget);
-    }
-    if !delivery.any {
-        return None;
-    }
-    if delivery.active {
-        group.add_delivered(&read.consumer, delivery.gained, unit.now_ms);
-    }
-    Some(delivery.list)
+/// One read with `>` from one stream.
+pub(super) struct Scheduler<'a> {
+    pub(super) entries: &'a EntryStore,
+    pub(super) unit: &'a Unit,
+    pub(super) rules: Rules,
+    pub(super) read: &'a Xreadgroup,
+    pub(super) options: ReadOptions,
 }
 
-/// The entries that one read delivers from one stream, and the progress of that read.
-struct Delivery<'a> {
+impl Scheduler<'_> {
+    /// Claims idle entries, and then delivers due retries and new entries.
+    ///
+    /// Returns `None` if there was nothing to deliver. The list is empty if no reply is wanted. `delivered` collects the
+    /// retries and the queued entries and, without NOACK, also the entries at the cursor.
+    pub(super) fn deliver(
+        self,
+        group: &mut Group,
+        budget: &mut Budget,
+        delivered: Option<&mut Delivered>,
+    ) -> Option<Entries> {
+        let Scheduler { entries, unit, rules, read, options } = self;
+        let consumer = group.see(&read.consumer, unit.now_ms);
+        let payloads = group.payloads().clone();
+        let mut progress = Progress {
+            entries,
+            payloads: &payloads,
+            unit,
+            rules,
+            read,
+            options,
+            consumer,
+            budget,
+            delivered,
+            left: match options.portion {
+                Some(Portion::Immediate(count) | Portion::Buffer(count)) => count,
+                None => count_max(read),
+            },
+            suspects_left: options.suspects,
+            list: Entries::new(),
+            has_delivered: false,
+        };
+        if let Some(min_idle_ms) = options.claim {
+            progress.claim(group, min_idle_ms);
+        }
+        let has_claimed = progress.has_delivered;
+        if group.schedules_retries() {
+            progress.park_retries(group);
+        } else if group.policy().is_some() {
+            progress.deliver_retries(group);
+        }
+        if !group.reads_at_cursor() {
+            progress.deliver_queued(group);
+        }
+        if group.reads_at_cursor() {
+            progress.deliver_at_cursor(group);
+        }
+        if has_claimed || progress.has_delivered && !read.noack {
+            group.set_active(&read.consumer, Some(unit.now_ms));
+        }
+        progress.has_delivered.then_some(progress.list)
+    }
+}
+
+/// A [`Scheduler`] at work.
+struct Progress<'a> {
+    entries: &'a EntryStore,
+    /// The group's held payloads at the start of the read. NOACK removes them before the reply is built.
+    payloads: &'a Payloads,
     unit: &'a Unit,
     rules: Rules,
-    owner: u32,
+    read: &'a Xreadgroup,
+    options: ReadOptions,
+    consumer: u32,
+    budget: &'a mut Budget,
+    delivered: Option<&'a mut Delivered>,
     /// How many more entries the read may deliver.
     left: u64,
     /// How many of them may be suspects, if that is limited.
-    suspects: Option<u64>,
-    marks_suspects: bool,
-    portion: Option<Portion>,
+    suspects_left: Option<u64>,
     list: Entries,
-    /// The number of pending entries that the consumer has gained through this read.
-    gained: u64,
-    any: bool,
-    /// Whether a delivery updates the consumer's active time.
-    active: bool,
-    noack: bool,
-    /// See [`deliver`].
-    ids: Option<&'a mut Delivered>,
-    /// The group's held payloads at the start of the read. NOACK removes them before the reply is built.
-    payloads: &'a Payloads,
-    /// Whether the reply includes each entry's idle time and earlier delivery count, as it does with CLAIM.
-    with_delivery: bool,
-    /// Whether other streams or portions are read with the same [`Budget`].
-    shares_budget: bool,
+    has_delivered: bool,
 }
 
-impl Delivery<'_> {
+impl Progress<'_> {
+    fn is_full(&self) -> bool {
+        self.left == 0 || self.budget.is_spent()
+    }
+
     fn is_for_buffer(&self) -> bool {
-        matches!(self.portion, Some(Portion::Buffer(_)))
+        matches!(self.options.portion, Some(Portion::Buffer(_)))
+    }
+
+    /// The attempt that follows `earlier` deliveries.
+    fn attempt_after(&self, earlier: u64) -> Attempt {
+        Attempt { consumer: self.consumer, at_ms: self.unit.now_ms, deliveries: one_more(earlier) }
     }
 
     /// Claims idle pending entries from any consumer. They stay pending even with NOACK.
-    fn claim(&mut self, entries: &EntryStore, group: &mut Group, min_idle_ms: u64, budget: &mut Budget) {
-        let (now_ms, payloads) = (self.unit.now_ms, self.payloads);
-        let mut claimed: Vec<(EntryId, Nack)> = Vec::new();
-        for (id, nack) in group.claimable(entries, now_ms, min_idle_ms) {
-            let entry = payloads.entry(entries, id);
-            if self.left == 0 || budget.is_spent() {
+    fn claim(&mut self, group: &mut Group, min_idle_ms: u64) {
+        let now_ms = self.unit.now_ms;
+        let mut candidates = Vec::new();
+        for (id, row) in group.claimable(self.entries, now_ms, min_idle_ms) {
+            if self.is_full() {
                 break;
             }
-            if group.policy().is_some_and(|policy| policy.is_spent(nack.deliveries)) {
-                claimed.push((id, nack));
-                continue;
+            // An entry without attempts left is exhausted below, and takes no room.
+            if !group.policy().is_some_and(|policy| policy.is_spent(row.deliveries)) {
+                self.left -= 1;
+                self.budget.spend(self.payloads.entry(self.entries, id).as_ref());
             }
-            self.left -= 1;
-            budget.spend(entry.as_ref());
-            claimed.push((id, nack));
+            candidates.push((id, row));
         }
-        for (id, nack) in claimed {
-            if !group.may_redeliver(id)
-                || !group.admit_claim((id, nack), now_ms, min_idle_ms, Claim::Delivers)
-            {
+        for (id, row) in candidates {
+            if !group.may_redeliver(id) || !group.admit_claim(id, row, now_ms, min_idle_ms, Claim::Delivers) {
                 continue;
             }
             if self.unit.want_reply
-                && let Some(entry) =
-                    payloads.entry(entries, id).filter(|entry| self.unit.meter.add_entry(entry))
+                && let Some(entry) = self.payloads.entry(self.entries, id)
+                && self.unit.meter.add_entry(&entry)
             {
                 // As in Redis, a released entry is reported as if it had been delivered at time 0.
-                let idle_ms = nack.idle_ms(now_ms).unwrap_or(now_ms);
-                self.list.push_found_delivered(&entry, idle_ms, nack.deliveries);
+                let idle_ms = row.idle_ms(now_ms).unwrap_or(now_ms);
+                self.list.push_found_delivered(&entry, idle_ms, row.deliveries);
             }
             group.count_delivery(id, now_ms, self.rules);
-            let deliveries = one_more(nack.deliveries);
-            let nack = Nack { owner: self.owner, delivered_ms: now_ms, deliveries };
-            self.gained += u64::from(group.hand_over(id, nack));
-            self.any = true;
-            self.active = true;
+            group.deliver(id, self.attempt_after(row.deliveries));
+            self.has_delivered = true;
         }
     }
 
-    /// Delivers the retries that are due, ahead of all new entries. In a group that has ordering keys under the rules
-    /// of format level 7, a retry whose key is paused, or at its KEYRATE or PERKEY, is parked until the key allows it.
-    fn retry(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
-        let (now_ms, payloads) = (self.unit.now_ms, self.payloads);
-        let (mut due, mut gone, mut parked) = (Vec::new(), Vec::new(), Vec::new());
+    /// In an indexed group, moves the due retries to their lanes, where they wait for their turn.
+    fn park_retries(&self, group: &mut Group) {
+        let now_ms = self.unit.now_ms;
+        if self.suspects_left != Some(0) {
+            group.park_due_retries(self.entries, self.consumer, None, now_ms, PARKED_MAX);
+        }
+        // Suspects must not use up the limit ahead of the retries that this read can deliver.
+        if self.suspects_left.is_some() {
+            group.park_due_retries(self.entries, self.consumer, Some(0), now_ms, PARKED_MAX);
+        }
+    }
+
+    /// In any other group, delivers the due retries ahead of all new entries. One that the group's limits hold back is
+    /// parked until they allow it.
+    fn deliver_retries(&mut self, group: &mut Group) {
+        let now_ms = self.unit.now_ms;
+        let payloads = self.payloads;
+        let mut due = Vec::new();
+        let mut gone = Vec::new();
+        let mut parked = Vec::new();
         let room = group.room_for_retries();
-        for id in group.offered_retries(now_ms, Some(self.owner), self.suspects) {
-            let is_full = self.left == 0 || budget.is_spent() || (due.len() + gone.len()) as u64 == room;
-            if is_full || gone.len() + parked.len() == VANISHED_MAX {
+        for id in group.offered_retries(now_ms, Some(self.consumer), self.suspects_left) {
+            let has_room = (due.len() + gone.len()) as u64 != room;
+            if self.is_full() || !has_room || gone.len() + parked.len() == VANISHED_MAX {
                 break;
             }
-            match payloads.entry(entries, id) {
+            match payloads.entry(self.entries, id) {
                 None => gone.push(id),
                 Some(_) if !group.may_redeliver(id) => parked.push(id),
                 Some(_) if self.is_for_buffer() && group.awaits_last_attempt(id) => self.left = 0,
                 Some(entry) => {
                     self.left -= 1;
-                    budget.spend(Some(&entry));
+                    self.budget.spend(Some(&entry));
                     due.push(id);
                 }
             }
         }
-        gone.into_iter().for_each(|id| _ = group.drop_if_gone(entries, id));
+        for id in gone {
+            group.withdraw_if_gone(self.entries, id);
+        }
         due.sort_unstable();
         // XGROUP SETID may have moved the cursor back before a retry. Deliver no new entries then, or the reply could
         // contain that entry twice.
         if due.last().is_some_and(|id| *id > group.last_delivered_id) {
             self.left = 0;
         }
-        for entry in due.into_iter().filter_map(|id| payloads.entry(entries, id)) {
+        for id in due {
+            let Some(entry) = payloads.entry(self.entries, id) else { continue };
             // Check again, because an earlier retry in this loop may have used up the rate of the same ordering key.
-            if group.may_redeliver(entry.id()) {
-                group.count_delivery(entry.id(), now_ms, self.rules);
-                let before = self.take(group, entry.id(), true, Group::hand_over);
-                self.show(&entry, before);
+            if group.may_redeliver(id) {
+                group.count_delivery(id, now_ms, self.rules);
+                let earlier = self.take(group, id, true, Group::deliver);
+                self.show(&entry, earlier);
             } else {
-                parked.push(entry.id());
+                parked.push(id);
             }
         }
-        parked.into_iter().for_each(|id| group.park_retry(id, now_ms));
+        for id in parked {
+            group.park_retry(id, now_ms);
+        }
     }
 
     /// Delivers entries from the group's index. Their lanes take turns, but the reply is sorted by ID.
-    ///
-    /// Finding an entry is the most expensive step, and a follower needs it only for its size. Entries are therefore
-    /// measured only once their size could end the read.
-    fn deliver_queued(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
+    fn deliver_queued(&mut self, group: &mut Group) {
+        let entries = self.entries;
         let payloads = self.payloads;
-        let reader = Reader { consumer: self.owner, now_ms: self.unit.now_ms };
-        let (mut started, mut taken, mut unmeasured, mut piece_bytes) =
-            (Vec::new(), Vec::new(), Vec::new(), 0u64);
-        let (mut turns, for_buffer) = (Vec::new(), self.is_for_buffer());
-        while self.left > 0 && !budget.is_spent() {
-            group.start_batch(reader, self.rules, (&mut self.suspects, for_buffer), &mut started, |id| {
-                turns.extend(self.portion.map(|_| id));
-                self.left -= 1;
-                budget.spend_count();
-                if budget.counts_bytes() {
-                    unmeasured.push(id);
-                    let piece = payloads.block(id).map(PieceRef::Block).or_else(|| entries.piece_of(id));
-                    piece_bytes = piece_bytes.saturating_add(piece.map_or(0, PieceRef::bytes));
-                    if !budget.outlasts(unmeasured.len() as u64, piece_bytes) {
-                        unmeasured
-                            .drain(..)
-                            .for_each(|id| budget.spend_bytes(payloads.entry(entries, id).as_ref()));
-                        piece_bytes = 0;
-                    }
-                }
-                // With NOACK, each entry frees its key before the next one is chosen.
-                self.left > 0 && !budget.is_spent() && !self.noack
-            });
+        let reader = Reader { consumer: self.consumer, now_ms: self.unit.now_ms };
+        let for_buffer = self.is_for_buffer();
+        let mut sizes = LazySizes { entries, payloads, unmeasured: Vec::new(), piece_bytes: 0 };
+        let mut started = Vec::new();
+        let mut taken = Vec::new();
+        let mut turns = Vec::new();
+        while !self.is_full() {
+            group.start_batch(
+                reader,
+                self.rules,
+                (&mut self.suspects_left, for_buffer),
+                &mut started,
+                |id| {
+                    turns.extend(self.options.portion.map(|_| id));
+                    self.left -= 1;
+                    sizes.spend(id, self.budget);
+                    // With NOACK, each entry frees its key before the next one is chosen.
+                    self.left > 0 && !self.budget.is_spent() && !self.read.noack
+                },
+            );
             if started.is_empty() {
                 break;
             }
-            if self.noack || started.iter().any(|(_, is_retry)| *is_retry) {
-                let take = |(id, is_retry)| (id, self.take(group, id, is_retry, Group::assign));
-                taken.extend(started.drain(..).map(take));
+            if self.read.noack || started.iter().any(|(_, is_retry)| *is_retry) {
+                for (id, is_retry) in started.drain(..) {
+                    let deliver = |group: &mut Group, id, attempt| group.deliver_all(&[id], attempt);
+                    taken.push((id, self.take(group, id, is_retry, deliver)));
+                }
             } else {
                 let ids = Vec::from_iter(started.drain(..).map(|(id, _)| id));
-                self.take_queued(group, &ids);
+                self.take_new(group, &ids);
                 taken.extend(ids.into_iter().map(|id| (id, None)));
             }
         }
-        if let Some(all) = &mut self.ids {
-            all.ids.truncate(all.ids.len().saturating_sub(turns.len()));
-            all.ids.append(&mut turns);
+        if let Some(delivered) = &mut self.delivered {
+            delivered.ids.truncate(delivered.ids.len().saturating_sub(turns.len()));
+            delivered.ids.append(&mut turns);
         }
-        if self.shares_budget || group.reads_at_cursor() {
-            unmeasured.into_iter().for_each(|id| budget.spend_bytes(payloads.entry(entries, id).as_ref()));
+        // Other streams, portions or the entries at the cursor may use the rest of the budget.
+        if self.read.keys.len() > 1 || self.options.portion.is_some() || group.reads_at_cursor() {
+            sizes.measure(self.budget);
         }
-        if self.unit.want_reply {
-            taken.sort_unstable_by_key(|(id, _)| *id);
-            if payloads.len() == 0 {
-                return entries.visit_scattered(&taken, |entry, before| self.show(&entry, *before));
-            }
-            for (id, before) in taken {
-                payloads.entry(entries, id).inspect(|entry| self.show(entry, before));
+        if !self.unit.want_reply {
+            return;
+        }
+        taken.sort_unstable_by_key(|(id, _)| *id);
+        if payloads.len() == 0 {
+            return entries.visit_scattered(&taken, |entry, earlier| self.show(&entry, *earlier));
+        }
+        for (id, earlier) in taken {
+            if let Some(entry) = payloads.entry(entries, id) {
+                self.show(&entry, earlier);
             }
         }
     }
 
-    /// Gives a retry or a queued entry to the consumer, by calling `assign`. For a retry, returns its earlier delivery
+    /// Delivers the entries after the group's cursor, and advances the cursor.
+    fn deliver_at_cursor(&mut self, group: &mut Group) {
+        let entries = self.entries;
+        self.left = self.left.min(group.room());
+        if entries.last_id <= group.last_delivered_id || self.is_full() {
+            return;
+        }
+        let Some(start) = group.last_delivered_id.next() else { return };
+        let payloads = self.payloads;
+        let mut ids = SmallVec::<[EntryId; 8]>::new();
+        entries.walk(start, EntryId::MAX, |entry| {
+            let id = entry.id();
+            // After XGROUP SETID, the cursor can pass an entry that the group holds as a replay.
+            let entry = payloads.held(id).unwrap_or(entry);
+            group.advance(entries, id);
+            group.count_delivery(id, self.unit.now_ms, self.rules);
+            if self.read.noack {
+                group.finish_at_cursor(id);
+                self.has_delivered = true;
+            } else {
+                ids.push(id);
+            }
+            self.show(&entry, None);
+            self.left -= 1;
+            self.list.expect(self.left.min(entries.len));
+            self.budget.spend(Some(&entry));
+            if self.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        if !ids.is_empty() {
+            self.take_new(group, &ids);
+        }
+        self.list.read_ahead(entries);
+    }
+
+    /// Gives a retry or a queued entry to the consumer, by calling `deliver`. For a retry, returns its earlier delivery
     /// count.
     fn take(
         &mut self,
         group: &mut Group,
         id: EntryId,
         is_retry: bool,
-        assign: impl FnOnce(&mut Group, EntryId, Nack) -> bool,
+        deliver: impl FnOnce(&mut Group, EntryId, Attempt),
     ) -> Option<u64> {
-        let released = is_retry.then(|| group.pending.get(id)).flatten();
-        let before = released.map(|row| row.deliveries);
-        group.count(|state| &mut state.redelivered, before.is_some().into());
-        let row = Nack {
-            owner: self.owner,
-            delivered_ms: self.unit.now_ms,
-            deliveries: one_more(before.unwrap_or(0)),
-        };
-        if let Some(all) = &mut self.ids {
-            all.ids.push(id);
-            all.retries.extend(is_retry.then_some(id));
+        let released = is_retry.then(|| group.pending().get(id)).flatten();
+        let earlier = released.map(|row| row.deliveries);
+        group.count(|state| &mut state.redelivered, earlier.is_some().into());
+        if let Some(delivered) = &mut self.delivered {
+            delivered.ids.push(id);
+            delivered.retries.extend(is_retry.then_some(id));
         }
-        if self.noack {
-            group.journal.log(id, EntryEvent::Owned(row.deliveries));
-            group.journal.log_done([id]);
-            group.remove_pending(id);
-            group.flow.iter_mut().for_each(|flow| flow.row_changed(id, None));
+        let attempt = self.attempt_after(earlier.unwrap_or(0));
+        if self.read.noack {
+            group.finish_on_delivery(id, attempt.deliveries);
         } else {
-            self.gained += u64::from(assign(group, id, row));
+            deliver(group, id, attempt);
         }
-        if self.marks_suspects && released.is_some_and(|row| is_suspect(row.delivered_ms)) {
+        if self.options.marks_suspects && released.and_then(PendingRow::place).is_some_and(Place::is_suspect)
+        {
             group.mark_suspect(id);
         }
-        self.any = true;
-        before
+        self.has_delivered = true;
+        earlier
     }
 
-    /// Like [`Delivery::take`] without NOACK, for ascending entries that are delivered for the first time.
-    fn take_queued(&mut self, group: &mut Group, ids: &[EntryId]) {
-        let row = Nack { owner: self.owner, delivered_ms: self.unit.now_ms, deliveries: 1 };
-        self.ids.iter_mut().for_each(|all| all.ids.extend(ids));
-        self.gained += group.assign_all(ids, row);
-        self.any = true;
-    }
-
-    /// Adds an entry to the reply, if one is wanted. `deliveries` is the earlier delivery count of a retry.
-    fn show(&mut self, entry: &Found<'_>, deliveries: Option<u64>) {
-        match (self.unit.want_reply, self.with_delivery) {
-            (true, true) => {
-                let (idle_ms, deliveries) = deliveries.map_or((0, 0), |before| (self.unit.now_ms, before));
-                self.list.push_found_delivered(entry, idle_ms, deliveries);
-            }
-            (true, false) => self.list.push_found(entry),
-            (false, _) => {}
+    /// Like [`Progress::take`] without NOACK, for ascending entries that are delivered for the first time.
+    fn take_new(&mut self, group: &mut Group, ids: &[EntryId]) {
+        if let Some(delivered) = &mut self.delivered {
+            delivered.ids.extend(ids);
         }
+        group.deliver_all(ids, self.attempt_after(0));
+        self.has_delivered = true;
     }
 
-    /// Delivers the entries after the group's cursor, and advances the cursor.
-    fn deliver_new(&mut self, entries: &EntryStore, group: &mut Group, budget: &mut Budget) {
-        if entries.last_id <= group.last_delivered_id || self.left == 0 || budget.is_spent() {
+    /// Adds an entry to the reply, if one is wanted. `earlier` is the earlier delivery count of a retry. With CLAIM, the
+    /// reply includes it, and the entry's idle time.
+    fn show(&mut self, entry: &Found<'_>, earlier: Option<u64>) {
+        if !self.unit.want_reply {
             return;
         }
-        let Some(start) = group.last_delivered_id.next() else { return };
-        let nack = Nack { owner: self.owner, delivered_ms: self.unit.now_ms, deliveries: 1 };
-        let payloads = self.payloads;
-        entries.walk(start, EntryId::MAX, |entry| {
-            // After XGROUP SETID, the cursor can pass an entry that the group holds as a replay.
-            let entry = payloads.held(entry.id()).unwrap_or(entry);
-            group.advance(entries, entry.id());
-            group.count_delivery(entry.id(), self.unit.now_ms, self.rules);
-            if self.noack {
-                group.journal.log(entry.id(), EntryEvent::Owned(1));
-                group.journal.log_done([entry.id()]);
-                group.end_lease(entry.id());
-            } else {
-                self.ids.iter_mut().for_each(|all| all.ids.push(entry.id()));
-                self.gained += u64::from(group.hand_over(entry.id(), nack));
-            }
-            self.show(&entry, None);
-            self.any = true;
-            self.left -= 1;
-            self.list.expect(self.left.min(entries.len));
-            budget.spend(Some(&entry));
-            if self.left > 0 && !budget.is_spent() {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
-        });
-        self.list.read_ahead(entries);
+        match (self.options.claim, earlier) {
+            (None, _) => self.list.push_found(entry),
+            (Some(_), None) => self.list.push_found_delivered(entry, 0, 0),
+            (Some(_), Some(earlier)) => self.list.push_found_delivered(entry, self.unit.now_ms, earlier),
+        }
     }
 }
 
-impl Group {
-    /// Returns the pending entries that a CLAIM with `min_idle_ms` would take, in that order. Leaves out those that
-    /// are no longer in the stream, and those that flow control holds back.
-    pub(crate) fn claimable<'a>(
-        &'a self,
-        entries: &'a EntryStore,
-        now_ms: u64,
-        min_idle_ms: u64,
-    ) -> impl Iterator<Item = (EntryId, Nack)> + 'a {
-        // This is `None` if `min_idle_ms` reaches back before time 0. No delivery is that old.
-        let latest_ms = now_ms.checked_sub(min_idle_ms);
-        let flow = self.flow.as_ref().filter(|_| self.pending.oldest_ms() <= latest_ms);
-        let sorted = flow.and_then(|flow| flow.few_open_in_flight()).map(|ids| {
-            let rows = ids.filter_map(|id| Some((id, self.pending.get(id)?)));
-            let mut rows = Vec::from_iter(rows.filter(|(_, row)| Some(row.delivered_ms) <= latest_ms));
-            rows.sort_unstable_by_key(|(id, row)| (row.delivered_ms, *id));
-            rows
-        });
-        // Under a policy, released entries are delivered as retries, so CLAIM leaves them alone.
-        let by_age = sorted.is_none().then(|| match self.policy {
-            Some(_) => self.pending.oldest_owned_first(latest_ms),
-            None => self.pending.oldest_first(latest_ms),
-        });
-        let rows = sorted.into_iter().flatten().chain(by_age.into_iter().flatten());
-        let mut passed = if self.allowance() == 0 { VANISHED_MAX } else { 0 };
-        let rows = rows.map_while(move |(id, row)| {
-            let is_open = self.may_redeliver(id) && self.has_entry(entries, id);
-            passed += usize::from(!is_open);
-            (passed <= VANISHED_MAX).then_some(is_open.then_some((id, row)))
-        });
-        rows.flatten()
+/// Charges queued entries to a budget. Finding an entry is the most expensive step of its delivery, and a follower needs it
+/// only for its size. So entries are measured only once their size could end the read.
+struct LazySizes<'a> {
+    entries: &'a EntryStore,
+    payloads: &'a Payloads,
+    unmeasured: Vec<EntryId>,
+    /// An upper bound of their size: that of the blocks and extents in which they are.
+    piece_bytes: u64,
+}
+
+impl LazySizes<'_> {
+    #[inline]
+    fn spend(&mut self, id: EntryId, budget: &mut Budget) {
+        budget.spend_count();
+        if !budget.counts_bytes() {
+            return;
+        }
+        self.unmeasured.push(id);
+        let piece = self.payloads.block(id).map(PieceRef::Block).or_else(|| self.entries.piece_of(id));
+        self.piece_bytes = self.piece_bytes.saturating_add(piece.map_or(0, PieceRef::bytes));
+        if !budget.outlasts(self.unmeasured.len() as u64, self.piece_bytes) {
+            self.measure(budget);
+        }
     }
 
-    /// How many entries a read with `>` would find, given its CLAIM and SUSPECTS. Leaves out the retries that should go to
-    /// a consumer other than `consumer`. Counting stops soon after `enough`.
-    pub(crate) fn deliverable_to(
-        &self,
-        consumer: Option<u32>,
-        entries: &EntryStore,
-        now_ms: u64,
-        claim: Option<u64>,
-        suspects: Option<u64>,
-        enough: u64,
-    ) -> u64 {
-        let claimable =
-            claim.into_iter().flat_map(|min_idle_ms| self.claimable(entries, now_ms, min_idle_ms));
-        let pending = self
-            .due_retries(now_ms, consumer, suspects)
-            .chain(claimable.map(|(id, _)| id))
-            .take(enough as usize);
-        let new = match self.reads_at_cursor() {
-            true => entries.count_after(self.last_delivered_id, enough).min(self.room()),
-            false => self.startable(consumer.map(|consumer| Reader { consumer, now_ms }), suspects),
-        };
-        (pending.count() as u64 + new).min(self.allowance())
+    fn measure(&mut self, budget: &mut Budget) {
+        for id in self.unmeasured.drain(..) {
+            budget.spend_bytes(self.payloads.entry(self.entries, id).as_ref());
+        }
+        self.piece_bytes = 0;
     }
 }
 

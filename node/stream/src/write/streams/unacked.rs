@@ -3,6 +3,7 @@
 //! A scan finds those entries. Its position is stored in the stream, so each command continues where the last
 //! stopped.
 
+use super::queue_change::QueueChange;
 use crate::command::{Key, Refs, Rule, Rules, Settings, Trim, TrimTo, UnackedScan};
 use crate::machine::{Machine, Unit};
 use crate::reply::Reply;
@@ -15,14 +16,6 @@ use weir_types::EntryId;
 const LOOKS_MAX: usize = 2048;
 
 impl Stream {
-    /// Restarts the scan, because entries are about to leave a pending list together with their consumer or group.
-    /// Only the original rules need this: later ones record such entries in the ledger.
-    pub(crate) fn rescan_unacked(&mut self, rules: Rules) {
-        if !rules.has(Rule::QueueLedger) && self.unacked().is_some() {
-            self.delivery_mut().unacked = Some(UnackedScan::default());
-        }
-    }
-
     /// Records the entries in `acked` as finished, and continues the scan. Returns the number of entries removed.
     ///
     /// The scan visits only finished entries, so its cost does not depend on how many entries are still pending or
@@ -86,48 +79,20 @@ impl Stream {
             stop
         })
     }
-
-    /// The version of [`Stream::drop_finished`] for the original rules, under which an entry counts as finished as
-    /// soon as no group needs it.
-    pub(super) fn drop_unneeded(&mut self, unit: &mut Unit, acked: &[EntryId], settings: &Settings) -> u64 {
-        let Some(scan) = self.unacked() else { return 0 };
-        let reached = self.slowest_cursor().min(self.entries.last_id);
-        let pending = self.groups.iter().filter_map(|(_, group)| group.pending.first());
-        let first_held = pending.chain(reached.next()).min().unwrap_or(EntryId::MAX);
-        let before = self.entries.len;
-        if self.entries.len > 0 && self.entries.first_id < first_held {
-            let trim = Trim { to: TrimTo::MinId(first_held), approximate: false, limit: None };
-            self.trim(unit, &trim, Refs::Keep, settings);
-        }
-        let is_free = |id: &EntryId| (first_held..=reached).contains(id) && !self.is_held(*id);
-        let mut free: Vec<EntryId> = acked.iter().copied().filter(is_free).collect();
-        let (mut next, mut looks) = (UnackedScan { checked: reached, behind: false }, 0);
-        self.entries.walk(scan.checked.next().unwrap_or(EntryId::MAX), reached, |entry| {
-            free.extend(Some(entry.id()).filter(is_free));
-            looks += 1;
-            if looks < LOOKS_MAX {
-                return ControlFlow::Continue(());
-            }
-            next = UnackedScan { checked: entry.id(), behind: true };
-            ControlFlow::Break(())
-        });
-        free.into_iter().for_each(|id| _ = self.entries.take_out(id));
-        self.delivery_mut().unacked = Some(next);
-        before - self.entries.len
-    }
 }
 
 impl Machine {
     /// Turns RETAIN-UNACKED on or off for a stream.
     pub(crate) fn retain_unacked(&mut self, unit: &mut Unit, key: &Key, enabled: bool) -> Reply {
-        self.keyspace.change_stream(key, |stream| {
-            if self.rules.has(Rule::QueueLedger) {
+        let has_ledger = self.rules.has(Rule::QueueLedger);
+        self.change_queue(unit, key, |stream, _| {
+            if has_ledger {
                 stream.switch_ledger(enabled);
             }
             stream.delivery_mut().unacked = enabled.then(UnackedScan::default);
             stream.expect_filtered();
+            ((), QueueChange::GROUPS)
         });
-        self.settle_groups(unit, key, &[]);
         Reply::Ok
     }
 }

@@ -1,6 +1,7 @@
 //! XACK: removes entries from a group's pending entries list (PEL).
 
-use crate::command::{Key, Rule};
+use super::queue_change::QueueChange;
+use crate::command::Key;
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
 use alloc::vec::Vec;
@@ -8,35 +9,33 @@ use bytes::Bytes;
 use weir_types::EntryId;
 
 impl Machine {
-    /// If the key or group does not exist, the reply is 0 and the IDs are not parsed. Otherwise, one invalid ID fails
-    /// the whole command.
     pub(crate) fn xack(
         &mut self,
         unit: &mut Unit,
         key: &Key,
-        group: &Bytes,
+        name: &Bytes,
         ids: &[Bytes],
     ) -> Result<Reply, Refusal> {
-        let Some(stream) = self.keyspace.stream(key)?.filter(|stream| stream.groups.contains_key(group))
-        else {
-            return Ok(Reply::Int(0));
-        };
-        let settles = stream.delivery.is_some();
-        let ids: Result<Vec<EntryId>, _> = ids.iter().map(|id| EntryId::parse(id, 0)).collect();
-        let mut ids = ids.map_err(|_| Refusal::bad_id())?;
-        // Under the original rules, RETAIN-UNACKED also examines the IDs that were not pending.
-        let keeps_all = !self.rules.has(Rule::AckFinishesOnlyPending);
-        let acked = self.change_group(key, group, |_, group| {
-            let before = group.pending.len();
-            match keeps_all {
-                true => ids.iter().for_each(|id| _ = group.remove_pending(*id)),
-                false => group.acknowledge_all(&mut ids),
-            }
-            before - group.pending.len()
+        let Some(mut ids) = self.acknowledged_ids(key, name, ids)? else { return Ok(Reply::Int(0)) };
+        let count = self.change_group(unit, key, name, |_, group, _| {
+            group.finish_all(&mut ids);
+            (ids.len() as u64, QueueChange::finished(ids))
         });
-        if settles {
-            self.settle_groups(unit, key, &ids);
+        Ok(int(count.unwrap_or(0)))
+    }
+
+    /// Parses the IDs of XACK or XACKDEL. One invalid ID fails the whole command. If the key or the group does not exist,
+    /// the IDs are not parsed, and the result is `None`.
+    pub(crate) fn acknowledged_ids(
+        &self,
+        key: &Key,
+        name: &Bytes,
+        ids: &[Bytes],
+    ) -> Result<Option<Vec<EntryId>>, Refusal> {
+        if !self.keyspace.stream(key)?.is_some_and(|stream| stream.groups.contains_key(name)) {
+            return Ok(None);
         }
-        Ok(int(acked.unwrap_or(0)))
+        let ids: Result<Vec<EntryId>, _> = ids.iter().map(|id| EntryId::parse(id, 0)).collect();
+        ids.map(Some).map_err(|_| Refusal::bad_id())
     }
 }

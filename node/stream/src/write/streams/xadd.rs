@@ -1,5 +1,6 @@
 //! XADD: chooses the ID, appends the entry, records it for deduplication, trims the stream and wakes blocked readers.
 
+use super::queue_change::QueueChange;
 use crate::command::{AddId, Idempotent, Key, Refs, Rule, Xadd};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
@@ -38,7 +39,7 @@ impl Machine {
         unit.event(EventClass::Stream, "xadd", &add.key);
         if trimmed > 0 {
             unit.event(EventClass::Stream, "xtrim", &add.key);
-            self.settle_removal(unit, &add.key, &[]);
+            self.update_queue(unit, &add.key, QueueChange::NOTHING.with_trim(true));
         }
         unit.entry_added(&add.key, id, add.trim.is_some());
         Ok(Reply::Id(id))

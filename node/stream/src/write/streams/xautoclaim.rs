@@ -1,12 +1,13 @@
 //! XAUTOCLAIM: scans part of a group's pending list, and transfers the entries that have been idle long enough to a
 //! consumer.
 
+use super::queue_change::QueueChange;
 use super::xclaim::{Claimed, is_delivery};
 use super::xreadgroup::RELEASED_MAX;
 use crate::command::{Key, Rules};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
-use crate::stream::{Claim, EntryStore, Group, Nack, Records, one_more};
+use crate::stream::{Attempt, Claim, EntryStore, Group, PendingRow, Records, one_more};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
@@ -39,9 +40,9 @@ impl Machine {
         let count = if self.expire_jobs(unit, key, group) { count } else { 0 };
         let records = self.group(key, group)?.0.shared_records();
         let scan = Scan { group, records, min_idle_ms, start, count, justid, rules: self.rules };
-        let reply =
-            self.change_group(key, group, |entries, group| claim_idle(entries, group, unit, consumer, scan));
-        self.settle_groups(unit, key, &[]);
+        let reply = self.change_group(unit, key, group, |entries, group, unit| {
+            (claim_idle(entries, group, unit, consumer, scan), QueueChange::GROUPS)
+        });
         Ok(reply.unwrap_or(Reply::NilArray))
     }
 }
@@ -66,32 +67,32 @@ fn claim_idle(
         && left > 0
         && looks > 0
     {
-        let rows: Vec<(EntryId, Nack)> =
-            group.pending.iter_from(from).take(SCAN_BATCH.min(looks) as usize).collect();
+        let rows: Vec<(EntryId, PendingRow)> =
+            group.pending().iter_from(from).take(SCAN_BATCH.min(looks) as usize).collect();
         if rows.is_empty() {
             break;
         }
-        for (id, nack) in rows {
+        for (id, row) in rows {
             if left == 0 {
                 break;
             }
             looks -= 1;
             next = id.next();
-            let delivers = is_delivery(Some(nack), scan.justid);
-            let is_idle = nack.is_idle(now_ms, scan.min_idle_ms);
+            let delivers = is_delivery(Some(row), scan.justid);
+            let is_idle = row.is_idle(now_ms, scan.min_idle_ms);
             let may_be_running =
                 scan.records.as_ref().is_some_and(|all| all.may_be_running((scan.group, group), id, is_idle));
-            if (group.holds_key(nack) || may_be_running) && !group.has_entry(entries, id) {
+            if (group.holds_key(row) || may_be_running) && !group.has_entry(entries, id) {
                 continue;
             }
-            if group.drop_if_gone(entries, id) {
+            if group.withdraw_if_gone(entries, id) {
                 vanished.push(id);
                 left -= 1;
             } else if (!delivers || group.may_claim(id))
-                && group.admit_claim((id, nack), now_ms, scan.min_idle_ms, kind)
+                && group.admit_claim(id, row, now_ms, scan.min_idle_ms, kind)
             {
-                let deliveries = if scan.justid { nack.deliveries } else { one_more(nack.deliveries) };
-                group.set_pending(id, Nack { owner, delivered_ms: now_ms, deliveries });
+                let deliveries = if scan.justid { row.deliveries } else { one_more(row.deliveries) };
+                group.deliver(id, Attempt { consumer: owner, at_ms: now_ms, deliveries });
                 if delivers {
                     group.count_delivery(id, now_ms, scan.rules);
                 }
@@ -102,10 +103,10 @@ fn claim_idle(
         }
     }
     if any {
-        group.touch_active(consumer, now_ms);
+        group.set_active(consumer, Some(now_ms));
     }
     unit.reply(|| {
-        let cursor = next.and_then(|from| group.pending.iter_from(from).next());
+        let cursor = next.and_then(|from| group.pending().iter_from(from).next());
         let cursor = cursor.map_or(EntryId::MIN, |(id, _)| id);
         let vanished = vanished.into_iter().map(Reply::Id).collect();
         Reply::Array(alloc::vec![Reply::Id(cursor), claimed.reply(), Reply::Array(vanished)])

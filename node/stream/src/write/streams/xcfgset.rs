@@ -1,5 +1,6 @@
 //! XCFGSET, which sets a stream's deduplication window and retention limits, and XIDMPRECORD.
 
+use super::queue_change::QueueChange;
 use crate::command::{Idempotent, Key, Rule};
 use crate::keyspace::Garbage;
 use crate::machine::{EventClass, Machine, Unit};
@@ -37,19 +38,20 @@ impl Machine {
         bytes: Option<u64>,
     ) -> Reply {
         let settings = self.settings;
-        let trimmed = self.keyspace.change_stream(key, |stream| {
+        let rules = self.rules;
+        self.change_queue(unit, key, |stream, unit| {
             let before = stream.retention;
             stream.retention = Retention {
                 maxlen: maxlen.unwrap_or(before.maxlen),
                 duration_s: duration_s.unwrap_or(before.duration_s),
                 bytes: bytes.unwrap_or(before.bytes),
             };
-            stream.keep_bounds(unit, &settings, self.rules)
+            let has_trimmed = stream.keep_bounds(unit, &settings, rules) > 0;
+            if has_trimmed {
+                unit.event(EventClass::Stream, "xtrim", key);
+            }
+            ((), QueueChange::NOTHING.with_trim(has_trimmed))
         });
-        if trimmed.is_some_and(|trimmed| trimmed > 0) {
-            unit.event(EventClass::Stream, "xtrim", key);
-            self.settle_removal(unit, key, &[]);
-        }
         Reply::Ok
     }
 

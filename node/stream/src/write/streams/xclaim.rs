@@ -1,10 +1,11 @@
 //! XCLAIM: transfers the given pending entries to a consumer.
 
+use super::queue_change::QueueChange;
 use super::xreadgroup::RELEASED_MAX;
 use crate::command::{ClaimTime, Rules, Xclaim};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Entries, Refusal, Reply};
-use crate::stream::{Claim, EntryStore, Group, Nack, Records, ids_after, one_more};
+use crate::stream::{Attempt, Claim, EntryStore, Group, PendingRow, Records, ids_after, one_more};
 use alloc::{sync::Arc, vec::Vec};
 use weir_types::EntryId;
 
@@ -42,24 +43,23 @@ impl Machine {
         self.group(&claim.key, &claim.group)?;
         self.expire_claimed(unit, claim);
         let (_, group) = self.group(&claim.key, &claim.group)?;
-        let (cursor, last_id) = (group.last_delivered_id, claim.last_id.filter(|_| group.reads_at_cursor()));
+        let cursor = group.last_delivered_id;
+        let last_id = claim.last_id.filter(|last_id| *last_id > cursor && group.reads_at_cursor());
         self.notify_new_consumer(unit, &claim.key, &claim.group, &claim.consumer);
-        let claimed = self.keyspace.change_stream(&claim.key, |stream| {
-            if let Some(last_id) = last_id.filter(|last_id| *last_id > cursor) {
-                stream.skipping(self.rules, ids_after(cursor, last_id), |stream| {
+        let rules = self.rules;
+        let claimed = self.change_queue(unit, &claim.key, |stream, unit| {
+            if let Some(last_id) = last_id {
+                stream.skipping(rules, ids_after(cursor, last_id), |stream| {
                     stream.change_group(&claim.group, |_, group| group.last_delivered_id = last_id)
                 });
                 stream.post_jump(&claim.group);
             }
             let records = stream.shared_records();
-            stream.change_group(&claim.group, |entries, group| {
-                claim_ids(entries, group, unit, claim, self.rules, records)
-            })
+            let claimed = stream.change_group(&claim.group, |entries, group| {
+                claim_ids(entries, group, unit, claim, rules, records)
+            });
+            (claimed, QueueChange::GROUPS.with_returned(claim.force.then_some(&claim.ids)))
         });
-        if claim.force {
-            self.settle_return(&claim.key, &claim.ids);
-        }
-        self.settle_groups(unit, &claim.key, &[]);
         Ok(claimed.flatten().map_or(Reply::NilArray, Claimed::reply))
     }
 }
@@ -84,17 +84,19 @@ fn claim_ids(
         (None, false) => Claim::Delivers,
     };
     for &id in &claim.ids {
-        let pending = group.pending.get(id);
+        let pending = group.pending().get(id);
         // An entry that is no longer in the stream is removed from the pending list, whatever its idle time. If it
         // still blocks its ordering key, it stays pending instead, and only JUSTID can claim it.
         // So does a running job with a record.
-        let may_be_running = |row: Nack| {
-            let is_idle = row.is_idle(now_ms, claim.min_idle_ms) && !(claim.justid && row.owner == owner);
+        let may_be_running = |row: PendingRow| {
+            let is_idle =
+                row.is_idle(now_ms, claim.min_idle_ms) && !(claim.justid && row.owner() == Some(owner));
             records.as_ref().is_some_and(|records| records.may_be_running((&claim.group, group), id, is_idle))
         };
-        let is_gone = match pending.is_some_and(|row| group.holds_key(row) || may_be_running(row)) {
-            true => !claim.justid && !group.has_entry(entries, id),
-            false => group.drop_if_gone(entries, id),
+        let is_gone = if pending.is_some_and(|row| group.holds_key(row) || may_be_running(row)) {
+            !claim.justid && !group.has_entry(entries, id)
+        } else {
+            group.withdraw_if_gone(entries, id)
         };
         if is_gone {
             continue;
@@ -102,8 +104,8 @@ fn claim_ids(
         let delivers = is_delivery(pending, claim.justid);
         let before = match pending {
             _ if delivers && !group.may_claim(id) => continue,
-            Some(nack) if !group.admit_claim((id, nack), now_ms, claim.min_idle_ms, kind) => continue,
-            Some(nack) => nack.deliveries,
+            Some(row) if !group.admit_claim(id, row, now_ms, claim.min_idle_ms, kind) => continue,
+            Some(row) => row.deliveries,
             // A pending entry that FORCE creates starts with one delivery. It has no idle time to check.
             None if claim.force && group.index().is_none() && !group.tracks(id) => 1,
             None => continue,
@@ -113,7 +115,7 @@ fn claim_ids(
             None if claim.justid => before,
             None => one_more(before),
         };
-        group.set_pending(id, Nack { owner, delivered_ms, deliveries });
+        group.deliver(id, Attempt { consumer: owner, at_ms: delivered_ms, deliveries });
         if delivers {
             group.count_delivery(id, now_ms, rules);
         }
@@ -121,14 +123,14 @@ fn claim_ids(
         any = true;
     }
     if any {
-        group.touch_active(&claim.consumer, now_ms);
+        group.set_active(&claim.consumer, Some(now_ms));
     }
     claimed
 }
 
 /// Whether a claim counts as a delivery, and so is subject to flow control. A JUSTID claim of an owned entry does
 /// not, because workers use it as a heartbeat for an entry in flight.
-pub(super) fn is_delivery(row: Option<Nack>, justid: bool) -> bool {
+pub(super) fn is_delivery(row: Option<PendingRow>, justid: bool) -> bool {
     !justid || row.is_none_or(|row| row.is_released())
 }
 

@@ -1,6 +1,7 @@
 //! XDEL: marks entries as deleted. They stay in the pending lists, unless they are waiting for a retry or are
 //! exhausted under a group's policy.
 
+use super::queue_change::QueueChange;
 use crate::command::Key;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
@@ -11,14 +12,14 @@ impl Machine {
         if self.keyspace.stream(key)?.is_none() {
             return Ok(Reply::Int(0));
         }
-        let deleted = self
-            .keyspace
-            .change_stream(key, |stream| ids.iter().filter(|id| stream.entries.delete(**id)).count() as u64);
-        let deleted = deleted.unwrap_or(0);
-        if deleted > 0 {
+        let deleted = self.change_queue(unit, key, |stream, unit| {
+            let deleted = ids.iter().filter(|id| stream.entries.delete(**id)).count() as u64;
+            if deleted == 0 {
+                return (0, QueueChange::NOTHING);
+            }
             unit.event(EventClass::Stream, "xdel", key);
-            self.settle_removal(unit, key, ids);
-        }
-        Ok(int(deleted))
+            (deleted, QueueChange::NOTHING.with_deleted(ids))
+        });
+        Ok(int(deleted.unwrap_or(0)))
     }
 }

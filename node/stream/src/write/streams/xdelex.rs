@@ -1,5 +1,6 @@
 //! XDELEX and XACKDEL: delete entries with the options KEEPREF, DELREF or ACKED. The reply has one code per ID.
 
+use super::queue_change::QueueChange;
 use crate::command::{Key, Refs, Rule};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply};
@@ -16,15 +17,14 @@ impl Machine {
         ids: &[EntryId],
     ) -> Result<Reply, Refusal> {
         self.keyspace.stream(key)?;
-        let codes = self.keyspace.change_stream(key, |stream| {
-            ids.iter().map(|id| stream.delete_with_refs(*id, refs)).collect::<Vec<_>>()
+        let codes = self.change_queue(unit, key, |stream, _| {
+            let codes = Vec::from_iter(ids.iter().map(|id| stream.delete_with_refs(*id, refs)));
+            (codes, QueueChange::GROUPS.with_deleted(ids))
         });
-        self.settle(unit, key, &[], Some(ids));
         Ok(reply_per_id(unit, key, ids.len(), codes))
     }
 
-    /// If the key or group does not exist, the reply is -1 for each ID, and the IDs are not parsed. Otherwise, one
-    /// invalid ID fails the whole command.
+    /// If the key or group does not exist, the reply is -1 for each ID.
     pub(crate) fn xackdel(
         &mut self,
         unit: &mut Unit,
@@ -33,27 +33,25 @@ impl Machine {
         refs: Refs,
         ids: &[Bytes],
     ) -> Result<Reply, Refusal> {
-        if !self.keyspace.stream(key)?.is_some_and(|stream| stream.groups.contains_key(group)) {
+        let Some(ids) = self.acknowledged_ids(key, group, ids)? else {
             return Ok(reply_per_id(unit, key, ids.len(), None));
-        }
-        let ids: Result<Vec<EntryId>, _> = ids.iter().map(|id| EntryId::parse(id, 0)).collect();
-        let ids = ids.map_err(|_| Refusal::bad_id())?;
-        let codes = self.keyspace.change_stream(key, |stream| {
-            let ack_and_delete = |id: &EntryId| {
-                let acked = stream.change_group(group, |_, group| group.acknowledge(*id));
-                match acked.flatten() {
-                    None => -1,
-                    // The entry was acknowledged, so report 1 instead of -1 even if it had already been deleted.
-                    Some(_) => stream.delete_with_refs(*id, refs).abs(),
+        };
+        let finishes_kept = self.rules.has(Rule::AckDelFinishesKept);
+        let codes = self.change_queue(unit, key, |stream, _| {
+            let mut codes = Vec::with_capacity(ids.len());
+            let mut kept = Vec::new();
+            for &id in &ids {
+                let was_pending = stream.change_group(group, |_, group| group.finish(id)) == Some(true);
+                // An acknowledged entry reports 1 instead of -1 even if it had already been deleted.
+                let code = if was_pending { stream.delete_with_refs(id, refs).abs() } else { -1 };
+                // Code 2 means that the entry is kept, because another group needs it.
+                if code == 2 && finishes_kept {
+                    kept.push(id);
                 }
-            };
-            ids.iter().map(ack_and_delete).collect::<Vec<_>>()
+                codes.push(code);
+            }
+            (codes, QueueChange::finished(kept).with_deleted(&ids))
         });
-        // Code 2 means that the entry was acknowledged, but is kept because another group needs it.
-        let kept = ids.iter().zip(codes.iter().flatten()).filter(|(_, code)| **code == 2);
-        let acked: Vec<_> =
-            kept.filter(|_| self.rules.has(Rule::AckDelFinishesKept)).map(|(id, _)| *id).collect();
-        self.settle(unit, key, &acked, Some(&ids[..]));
         Ok(reply_per_id(unit, key, ids.len(), codes))
     }
 }

@@ -1,6 +1,7 @@
 //! XGROUP CREATE, SETID, DESTROY, CREATECONSUMER, DELCONSUMER.
 
-use crate::command::{GroupChange, GroupStart, Key};
+use super::queue_change::QueueChange;
+use crate::command::{GroupChange, GroupStart, Key, Rules};
 use crate::keyspace::Garbage;
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
@@ -23,92 +24,21 @@ impl Machine {
         if stream.is_none() && !may_create {
             return Err(Refusal::xgroup_without_key());
         }
-        let rules = self.rules;
-        let skipped = |stream: &Stream| skipped_by(change, stream, group).unwrap_or(NO_IDS);
         match change {
-            GroupChange::Create { at, entries_read, .. } => {
-                if has_group {
-                    return Err(Refusal::busy_group());
-                }
-                if stream.is_none() {
-                    let value = Value::Stream(unit.new_stream());
-                    self.keyspace.put(key, value, None);
-                }
-                self.keyspace.change_stream(key, |stream| {
-                    let new =
-                        Group::new(start(*at, &stream.entries), counter(*entries_read, &stream.entries));
-                    stream.skipping(rules, skipped(stream), |stream| {
-                        stream.add_group(Bytes::copy_from_slice(group), new)
-                    });
-                    stream.post_jump(group);
-                });
-                unit.event(EventClass::Stream, "xgroup-create", key);
-                Ok(Reply::Ok)
+            GroupChange::Create { .. } if has_group => return Err(Refusal::busy_group()),
+            GroupChange::Create { .. } if stream.is_none() => {
+                self.keyspace.put(key, Value::Stream(unit.new_stream()), None);
             }
-            GroupChange::Destroy => {
-                let removed = self.keyspace.change_stream(key, |stream| {
-                    stream.rescan_unacked(rules);
-                    let removed =
-                        stream.skipping(rules, skipped(stream), |stream| stream.remove_group(group));
-                    if removed.as_ref().is_some_and(|removed| removed.has_filter()) {
-                        stream.stop_expecting_filtered();
-                    }
-                    removed.inspect(|_| stream.post_jump(group))
-                });
-                Ok(Reply::Int(match removed.flatten() {
-                    Some(removed) => {
-                        unit.wake(key);
-                        unit.event(EventClass::Stream, "xgroup-destroy", key);
-                        unit.discard(Garbage::of_group(removed));
-                        1
-                    }
-                    None => 0,
-                }))
-            }
-            _ if !has_group => Err(Refusal::no_group_for_key(key, group)),
-            GroupChange::SetId { at, entries_read } => {
-                let set_id = |entries: &EntryStore, group: &mut Group| {
-                    group.last_delivered_id = start(*at, entries);
-                    group.entries_read = counter(*entries_read, entries);
-                    group.drop_queued(EntryId::MAX, core::iter::empty())
-                };
-                self.keyspace.change_stream(key, |stream| {
-                    let debris =
-                        stream.skipping(rules, skipped(stream), |stream| stream.change_group(group, set_id));
-                    unit.discard(Garbage::of_flow(debris.flatten()));
-                    stream.expect_filtered();
-                    stream.post_jump(group);
-                    stream.change_group(group, |entries, group| group.admit_open_block(entries, unit.now_ms))
-                });
-                unit.event(EventClass::Stream, "xgroup-setid", key);
-                Ok(Reply::Ok)
-            }
-            GroupChange::CreateConsumer { consumer } => {
-                self.notify_new_consumer(unit, key, group, consumer);
-                let created = self.change_group(key, group, |_, group| {
-                    let absent = !group.consumers.contains_key(consumer);
-                    if absent {
-                        group.see(consumer, unit.now_ms);
-                    }
-                    absent
-                });
-                Ok(int(u64::from(created.unwrap_or(false))))
-            }
-            GroupChange::DelConsumer { consumer } => {
-                let pending = self.keyspace.change_stream(key, |stream| {
-                    stream.rescan_unacked(rules);
-                    stream.removing_consumer(rules, (&group[..], &consumer[..]), |stream| {
-                        stream.change_group(group, |entries, group| {
-                            delete_consumer(entries, group, unit, key, consumer)
-                        })
-                    })?
-                });
-                if pending.flatten().is_some() {
-                    unit.event(EventClass::Stream, "xgroup-delconsumer", key);
-                }
-                Ok(int(pending.flatten().unwrap_or(0)))
-            }
+            GroupChange::Create { .. } | GroupChange::Destroy => {}
+            _ if !has_group => return Err(Refusal::no_group_for_key(key, group)),
+            GroupChange::CreateConsumer { consumer } => self.notify_new_consumer(unit, key, group, consumer),
+            GroupChange::SetId { .. } | GroupChange::DelConsumer { .. } => {}
         }
+        let rules = self.rules;
+        let reply = self.change_queue(unit, key, |stream, unit| {
+            (apply_change(stream, unit, key, group, change, rules), QueueChange::GROUPS)
+        });
+        reply.ok_or_else(Refusal::xgroup_without_key)
     }
 
     /// Emits the `xgroup-createconsumer` event if the consumer does not exist yet. Call it before creating the
@@ -116,26 +46,89 @@ impl Machine {
     pub(crate) fn notify_new_consumer(&self, unit: &mut Unit, key: &Key, group: &[u8], consumer: &[u8]) {
         if unit.want_events
             && let Ok((_, group)) = self.group(key, group)
-            && !group.consumers.contains_key(consumer)
+            && !group.consumers().contains_key(consumer)
         {
             unit.event(EventClass::Stream, "xgroup-createconsumer", key);
         }
     }
 
-    /// Calls `change` on a group. Returns `None` if the stream or the group does not exist.
-    pub(crate) fn change_group<R>(
-        &mut self,
-        key: &[u8],
-        group: &[u8],
-        change: impl FnOnce(&EntryStore, &mut Group) -> R,
-    ) -> Option<R> {
-        self.keyspace.change_stream(key, |stream| stream.change_group(group, change))?
-    }
-
     /// Updates the seen time of a blocked reader's consumer, and creates the consumer if necessary. Does nothing if
     /// the group does not exist.
-    pub(crate) fn touch_consumer(&mut self, unit: &Unit, key: &[u8], group: &[u8], consumer: &[u8]) {
-        self.change_group(key, group, |_, group| group.see(consumer, unit.now_ms));
+    pub(crate) fn touch_consumer(&mut self, unit: &mut Unit, key: &Key, group: &[u8], consumer: &[u8]) {
+        self.change_group(unit, key, group, |_, group, unit| {
+            (group.see(consumer, unit.now_ms), QueueChange::NOTHING)
+        });
+    }
+}
+
+/// Applies a subcommand that [`Machine::xgroup`] has checked.
+fn apply_change(
+    stream: &mut Stream,
+    unit: &mut Unit,
+    key: &Key,
+    name: &[u8],
+    change: &GroupChange,
+    rules: Rules,
+) -> Reply {
+    let skipped = skipped_by(change, stream, name).unwrap_or(NO_IDS);
+    match change {
+        GroupChange::Create { at, entries_read, .. } => {
+            let new = Group::new(start(*at, &stream.entries), counter(*entries_read, &stream.entries));
+            stream.skipping(rules, skipped, |stream| stream.add_group(Bytes::copy_from_slice(name), new));
+            stream.post_jump(name);
+            unit.event(EventClass::Stream, "xgroup-create", key);
+            Reply::Ok
+        }
+        GroupChange::Destroy => {
+            stream.rescan_without_ledger(rules);
+            let Some(removed) = stream.skipping(rules, skipped, |stream| stream.remove_group(name)) else {
+                return Reply::Int(0);
+            };
+            if removed.has_filter() {
+                stream.stop_expecting_filtered();
+            }
+            stream.post_jump(name);
+            unit.wake(key);
+            unit.event(EventClass::Stream, "xgroup-destroy", key);
+            unit.discard(Garbage::of_group(removed));
+            Reply::Int(1)
+        }
+        GroupChange::SetId { at, entries_read } => {
+            let set_id = |entries: &EntryStore, group: &mut Group| {
+                group.last_delivered_id = start(*at, entries);
+                group.entries_read = counter(*entries_read, entries);
+                group.drop_queued(EntryId::MAX, core::iter::empty())
+            };
+            let debris = stream.skipping(rules, skipped, |stream| stream.change_group(name, set_id));
+            unit.discard(Garbage::of_flow(debris.flatten()));
+            stream.expect_filtered();
+            stream.post_jump(name);
+            stream.change_group(name, |entries, group| group.admit_open_block(entries, unit.now_ms));
+            unit.event(EventClass::Stream, "xgroup-setid", key);
+            Reply::Ok
+        }
+        GroupChange::CreateConsumer { consumer } => {
+            let is_new = stream.change_group(name, |_, group| {
+                let is_new = group.number_of(consumer).is_none();
+                if is_new {
+                    group.see(consumer, unit.now_ms);
+                }
+                is_new
+            });
+            int(u64::from(is_new == Some(true)))
+        }
+        GroupChange::DelConsumer { consumer } => {
+            stream.rescan_without_ledger(rules);
+            let pending = stream.removing_consumer(rules, (name, &consumer[..]), |stream| {
+                stream.change_group(name, |entries, group| {
+                    delete_consumer(entries, group, unit, key, consumer)
+                })?
+            });
+            if pending.is_some() {
+                unit.event(EventClass::Stream, "xgroup-delconsumer", key);
+            }
+            int(pending.unwrap_or(0))
+        }
     }
 }
 
@@ -171,12 +164,12 @@ fn delete_consumer(
     key: &Key,
     name: &[u8],
 ) -> Option<u64> {
-    let Consumer { number, pending, .. } = *group.consumers.get(name)?;
-    if group.policy.is_some() {
+    let Consumer { number, pending, .. } = *group.consumers().get(name)?;
+    if group.policy().is_some() {
         group.release_owned(entries, number, unit.now_ms, usize::MAX);
         unit.wake(key);
     }
-    group.remove_consumer(name);
+    group.withdraw_consumer(name);
     Some(pending)
 }
 

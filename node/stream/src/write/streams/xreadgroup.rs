@@ -1,12 +1,13 @@
 //! XREADGROUP: delivers claimed, retried and new entries to a consumer, or returns the consumer's own pending
 //! entries.
 
-use super::scheduler::{Delivered, ReadOptions, count_max, deliver};
-use crate::command::{GroupReadId, Key, ReadLimits, Rule, Xreadgroup};
+use super::queue_change::QueueChange;
+use super::scheduler::{Delivered, ReadOptions, Scheduler, count_max};
+use crate::command::{GroupReadId, Key, ReadLimits, Xreadgroup};
 use crate::machine::{Machine, Unit};
 use crate::read::Budget;
 use crate::reply::{Entries, Refusal, Reply};
-use crate::stream::{EntryEvent, EntryStore, Group, Nack, ids_after, one_more};
+use crate::stream::{Attempt, EntryStore, Group, NO_IDS, PendingRow, ids_after, one_more};
 use alloc::vec::Vec;
 use weir_types::EntryId;
 
@@ -28,7 +29,8 @@ impl Machine {
         self.have_group(read.keys.iter().map(|(key, _)| key), &read.group)?;
         let mut streams = Vec::new();
         let mut budget = Budget::new(limits);
-        let (mut claim, mut acked) = (claim, Delivered::default());
+        let mut claim = claim;
+        let rules = self.rules;
         for (key, from) in &read.keys {
             if budget.is_spent() {
                 break;
@@ -36,64 +38,55 @@ impl Machine {
             // Once a key is read with an ID instead of `>`, CLAIM no longer applies to it or to any later key.
             claim = claim.filter(|_| history_after(*from).is_none());
             let options = ReadOptions { claim, ..ReadOptions::default() };
-            let settles = self.release_overdue(unit, key, &read.group);
+            let is_queue = self.catch_up(unit, key, &read.group);
             let must_wait =
-                settles && !self.expire_jobs(unit, key, &read.group) && history_after(*from).is_none();
+                is_queue && !self.expire_jobs(unit, key, &read.group) && history_after(*from).is_none();
             if must_wait || read.woken && self.has_nothing(unit.now_ms, key, read, *from, options) {
                 continue;
             }
             self.notify_new_consumer(unit, key, &read.group, &read.consumer);
-            let shown = self.keyspace.change_stream(key, |stream| {
-                let (shown, passed) = stream.change_group(&read.group, |entries, group| {
+            let shown = self.change_queue(unit, key, |stream, unit| {
+                let mut delivered = Delivered::default();
+                let mut passed = NO_IDS;
+                let shown = stream.change_group(&read.group, |entries, group| {
+                    if let Some(id) = history_after(*from) {
+                        return Some(show_history(entries, group, unit, read, id, &mut budget));
+                    }
                     let cursor = group.last_delivered_id;
-                    let shown = match history_after(*from) {
-                        None => deliver(
-                            entries,
-                            group,
-                            (unit, self.rules),
-                            read,
-                            options,
-                            &mut budget,
-                            read.noack.then_some(&mut acked),
-                        ),
-                        Some(id) => Some(show_history(entries, group, unit, read, id, &mut budget)),
-                    };
-                    (shown, ids_after(cursor, group.last_delivered_id))
-                })?;
+                    let scheduler = Scheduler { entries, unit, rules, read, options };
+                    let shown = scheduler.deliver(group, &mut budget, read.noack.then_some(&mut delivered));
+                    passed = ids_after(cursor, group.last_delivered_id);
+                    shown
+                });
                 if read.noack && stream.ledger().is_some() {
-                    stream.finish(passed, self.rules);
+                    stream.finish(passed, rules);
                 }
-                shown
+                (shown.flatten(), QueueChange::finished(delivered.ids))
             });
             streams.extend(shown.flatten().map(|entries| (key.clone(), entries)));
-            if settles {
-                self.settle_groups(unit, key, &core::mem::take(&mut acked).ids);
-            }
         }
         Ok(if streams.is_empty() { Reply::NilArray } else { Reply::Streams(streams) })
     }
 
-    /// Releases the group's deliveries that have timed out, so that a read need not wait for the next sweep. Returns
-    /// whether the stream needs [`Machine::settle_groups`].
-    pub(super) fn release_overdue(&mut self, unit: &mut Unit, key: &Key, name: &[u8]) -> bool {
+    /// Does the timed work of a group before a read, so that the read need not wait for the next sweep. Returns whether
+    /// the stream has any queue state.
+    pub(super) fn catch_up(&mut self, unit: &mut Unit, key: &Key, name: &[u8]) -> bool {
         let stream = self.keyspace.stream(key).ok().flatten();
         let Some(stream) = stream.filter(|stream| stream.delivery.is_some()) else { return false };
-        let group = stream.groups.get(name);
-        let timeout_ms = group.and_then(|group| group.next_timeout_ms());
-        let is_behind =
-            group.and_then(|group| group.flow.as_ref()).is_some_and(|flow| flow.is_behind(unit.now_ms));
+        let is_due = stream.groups.get(name).is_some_and(|group| {
+            group.next_timeout_ms().is_some_and(|at_ms| at_ms <= unit.now_ms)
+                || group.flow().is_some_and(|flow| flow.is_behind(unit.now_ms))
+        });
         let rules = self.rules;
-        if rules.has(Rule::QueueLedger) && stream.needs_conversion()
-            || rules.has(Rule::FairScheduler) && stream.has_level7_flows()
-        {
-            self.settle_groups(unit, key, &[]);
+        if stream.needs_conversion_to(rules) {
+            self.convert_queue(unit, key);
         }
-        if is_behind || timeout_ms.is_some_and(|at_ms| at_ms <= unit.now_ms) {
-            self.change_group(key, name, |entries, group| {
+        if is_due {
+            self.change_group(unit, key, name, |entries, group, unit| {
                 group.advance_flow(unit.now_ms, RELEASED_MAX);
-                group.release_overdue(entries, unit.now_ms, RELEASED_MAX, rules)
+                group.release_overdue(entries, unit.now_ms, RELEASED_MAX, rules);
+                ((), QueueChange::ATTEMPTS)
             });
-            self.settle_records(unit, key);
             unit.wake(key);
         }
         true
@@ -109,7 +102,7 @@ impl Machine {
         options: ReadOptions,
     ) -> bool {
         let Ok((stream, group)) = self.group(key, &read.group) else { return false };
-        let consumer = group.consumers.get(&read.consumer).map(|consumer| consumer.number);
+        let consumer = group.number_of(&read.consumer);
         history_after(from).is_none()
             && group.deliverable_to(consumer, &stream.entries, now_ms, options.claim, options.suspects, 1)
                 == 0
@@ -141,20 +134,19 @@ fn show_history(
     let (mut list, payloads) = (Entries::new(), group.payloads().clone());
     let Some(start) = after.next() else { return list };
     let count_max = usize::try_from(count_max(read)).unwrap_or(usize::MAX);
-    let mut rows: Vec<(EntryId, Nack)> = Vec::new();
-    for (id, nack) in group.pending.iter_owned_from(owner, start).take(count_max) {
+    let mut rows: Vec<(EntryId, PendingRow)> = Vec::new();
+    for (id, row) in group.pending().iter_owned_from(owner, start).take(count_max) {
         if budget.is_spent() {
             break;
         }
         budget.spend(payloads.entry(entries, id).as_ref());
-        rows.push((id, nack));
+        rows.push((id, row));
     }
-    for (id, nack) in rows {
+    for (id, row) in rows {
         let entry = payloads.entry(entries, id);
-        if entry.is_some() && group.policy.is_none() {
-            let deliveries = one_more(nack.deliveries);
-            group.journal.log(id, EntryEvent::Owned(deliveries));
-            group.pending.set(id, Nack { delivered_ms: unit.now_ms, deliveries, ..nack });
+        if entry.is_some() && group.policy().is_none() {
+            let deliveries = one_more(row.deliveries);
+            group.deliver_to_owner(id, Attempt { consumer: owner, at_ms: unit.now_ms, deliveries });
         }
         match entry {
             _ if !unit.want_reply => {}

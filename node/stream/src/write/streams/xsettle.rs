@@ -1,5 +1,6 @@
 //! XSETTLE: ends or renews the attempts that receipts name.
 
+use super::queue_change::QueueChange;
 use crate::command::{IDMP_DURATION_S_DEFAULT, Note, Rule, SettleAction, Xsettle};
 use crate::machine::{JobPhase, Machine, Unit};
 use crate::reply::{Refusal, Reply};
@@ -9,9 +10,6 @@ use weir_types::EntryId;
 
 /// The most expired receipts that one command forgets, beyond as many as it names. Sweeps forget the rest.
 const EXPIRED_MAX: usize = 1024;
-
-const NOT_UPGRADED: &str = "TRYAGAIN the shard has not switched to format level 8 yet";
-const NOT_AT_LEVEL_9: &str = "TRYAGAIN the shard has not switched to format level 9 yet";
 
 /// The notes to set in the record `number`, once the receipt at `position` is accepted.
 pub(crate) struct NewNotes<'a> {
@@ -27,11 +25,11 @@ impl Machine {
         settle: &Xsettle,
         notes: &[Note],
     ) -> Result<Reply, Refusal> {
-        self.require_action(settle.action)?;
         let (stream, _) = self.group(&settle.key, &settle.group)?;
-        let (has_records, cancelled) = (stream.records().is_some(), cancelled_entries(stream, settle));
+        let cancelled = cancelled_entries(stream, settle);
         let window_s = stream.idempotence.as_ref().map_or(IDMP_DURATION_S_DEFAULT, |one| one.duration_s);
-        let (now_ms, until_ms) = (unit.now_ms, unit.now_ms.saturating_add(u64::from(window_s) * 1000));
+        let now_ms = unit.now_ms;
+        let until_ms = now_ms.saturating_add(u64::from(window_s) * 1000);
         if settle.guard {
             match self.check_guard(settle, now_ms)? {
                 Verdict::Ok => {}
@@ -41,11 +39,13 @@ impl Machine {
             }
         }
         let noted = self.check_notes(settle, notes)?;
-        let verdicts = self.keyspace.change_stream(&settle.key, |stream| {
+        let rules = self.rules;
+        let verdicts = self.change_queue(unit, &settle.key, |stream, unit| {
             let verdicts = stream.change_group(&settle.group, |entries, group| {
                 group.expire_receipts(now_ms, EXPIRED_MAX + settle.receipts.len());
-                group.settle(entries, settle, &cancelled, (now_ms, until_ms), self.rules)
-            })?;
+                group.settle(entries, settle, &cancelled, (now_ms, until_ms), rules)
+            });
+            let verdicts = verdicts.unwrap_or_default();
             // A change copies the whole record, so a receipt that is renewed many times stores only its last note.
             let accepted = noted.iter().filter(|new| verdicts[new.position] == Verdict::Ok);
             let mut latest = BTreeMap::new();
@@ -53,32 +53,10 @@ impl Machine {
             for (number, notes) in latest {
                 stream.records_mut().set_notes(number, notes);
             }
-            Some(verdicts)
+            let changed = report(unit, settle, &verdicts);
+            (verdicts, changed)
         });
-        let verdicts = verdicts.flatten().unwrap_or_default();
-        if matches!(settle.action, SettleAction::Done | SettleAction::Fail | SettleAction::Fatal) {
-            let ended = settle.receipts.iter().zip(&verdicts).filter(|(_, verdict)| **verdict == Verdict::Ok);
-            unit.time_jobs(
-                &settle.key,
-                &settle.group,
-                JobPhase::Running,
-                ended.map(|(one, _)| one.taken_ms()),
-            );
-        }
-        match settle.action {
-            SettleAction::Done => {
-                let done =
-                    settle.receipts.iter().zip(&verdicts).filter(|(_, verdict)| **verdict == Verdict::Ok);
-                self.settle_groups(unit, &settle.key, &Vec::from_iter(done.map(|(receipt, _)| receipt.id)));
-            }
-            SettleAction::Fail | SettleAction::Fatal | SettleAction::Silent | SettleAction::Unstarted => {
-                unit.wake(&settle.key)
-            }
-            SettleAction::Renew => {}
-        }
-        if has_records && settle.action != SettleAction::Done {
-            self.settle_records(unit, &settle.key);
-        }
+        let verdicts = verdicts.unwrap_or_default();
         Ok(unit
             .reply(|| Reply::Array(verdicts.iter().map(|verdict| Reply::Simple(verdict.name())).collect())))
     }
@@ -93,7 +71,7 @@ impl Machine {
         if notes.is_empty() {
             return Ok(changes);
         }
-        self.require_records()?;
+        self.rules.require(Rule::JobRecords)?;
         let (stream, group) = self.group(&settle.key, &settle.group)?;
         let per_receipt = notes.chunks(if settle.receipts.len() == 1 { notes.len() } else { 1 });
         for (position, (receipt, notes)) in settle.receipts.iter().zip(per_receipt).enumerate() {
@@ -115,7 +93,7 @@ impl Machine {
 
     /// The verdict on all receipts of a guard in the selected database.
     pub(crate) fn check_guard(&self, settle: &Xsettle, now_ms: u64) -> Result<Verdict, Refusal> {
-        self.require_action(settle.action)?;
+        self.rules.require_action(settle.action)?;
         let (stream, group) = self.group(&settle.key, &settle.group)?;
         Ok(match group.check_guard(settle, now_ms) {
             // A guard that fails changes nothing, so the expired receipts are removed from a copy.
@@ -128,21 +106,25 @@ impl Machine {
             verdict => verdict,
         })
     }
+}
 
-    fn require_action(&self, action: SettleAction) -> Result<(), Refusal> {
-        self.require_receipts()?;
-        if action == SettleAction::Unstarted && !self.rules.has(Rule::RefundsRates) {
-            return Err(Refusal::Text(NOT_AT_LEVEL_9.into()));
+/// Reports the times of the attempts that have ended, wakes readers for the retries, and returns what has changed.
+fn report(unit: &mut Unit, settle: &Xsettle, verdicts: &[Verdict]) -> QueueChange<'static> {
+    let accepted = || {
+        let pairs = settle.receipts.iter().zip(verdicts);
+        pairs.filter(|(_, verdict)| **verdict == Verdict::Ok).map(|(receipt, _)| receipt)
+    };
+    if matches!(settle.action, SettleAction::Done | SettleAction::Fail | SettleAction::Fatal) {
+        let starts_ms = accepted().map(|receipt| receipt.taken_ms());
+        unit.time_jobs(&settle.key, &settle.group, JobPhase::Running, starts_ms);
+    }
+    match settle.action {
+        SettleAction::Done => QueueChange::finished(accepted().map(|receipt| receipt.id).collect()),
+        SettleAction::Fail | SettleAction::Fatal | SettleAction::Silent | SettleAction::Unstarted => {
+            unit.wake(&settle.key);
+            QueueChange::ATTEMPTS
         }
-        Ok(())
-    }
-
-    pub(crate) fn require_records(&self) -> Result<(), Refusal> {
-        if self.rules.has(Rule::JobRecords) { Ok(()) } else { Err(Refusal::Text(NOT_AT_LEVEL_9.into())) }
-    }
-
-    pub(crate) fn require_receipts(&self) -> Result<(), Refusal> {
-        if self.rules.has(Rule::JobReceipts) { Ok(()) } else { Err(Refusal::Text(NOT_UPGRADED.into())) }
+        SettleAction::Renew => QueueChange::ATTEMPTS,
     }
 }
 

@@ -1,7 +1,8 @@
 //! XTAKE: delivers what XREADGROUP with `>` would, and issues a receipt for each entry.
 
 use super::ahead::AheadTake;
-use super::scheduler::{Delivered, ReadOptions, deliver};
+use super::queue_change::QueueChange;
+use super::scheduler::{Delivered, ReadOptions, Scheduler};
 use crate::command::{Ahead, GroupReadId, Key, ReadLimits, Rule, Rules, Xtake};
 use crate::machine::{JobPhase, Machine, Unit};
 use crate::read::Budget;
@@ -15,7 +16,6 @@ const WAIT_MS_MAX: u64 = 365 * 86_400_000;
 
 const NO_ACKWAIT: &str = "ERR XTAKE needs a group with ACKWAIT, which is the length of a lease: set it with \
                           XGROUP POLICY key group ACKWAIT 30s";
-const NOT_UPGRADED: &str = "TRYAGAIN the shard has not switched to format level 9 yet";
 
 impl Machine {
     pub(crate) fn xtake(
@@ -25,10 +25,6 @@ impl Machine {
         suspects: Option<u64>,
         ahead: Option<Ahead>,
     ) -> Result<Reply, Refusal> {
-        self.require_receipts()?;
-        if suspects.is_some() && !self.rules.has(Rule::Suspects) {
-            return Err(Refusal::Text(NOT_UPGRADED.into()));
-        }
         let read = &take.read;
         let [(key, _)] = &read.keys[..] else { return Ok(Reply::NilArray) };
         let (stream, group) = self.group(key, &read.group)?;
@@ -40,12 +36,13 @@ impl Machine {
         let list =
             self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take, suspects, ahead));
         if has_records {
-            self.settle_records(unit, key);
+            // The records follow the renewals of a repeated take, and the reply shows them.
+            self.update_queue(unit, key, QueueChange::ATTEMPTS);
         }
         let Some(list) = list.filter(|list| !list.is_empty()) else { return Ok(Reply::NilArray) };
         let (stream, group) = self.group(key, &read.group)?;
         Ok(list.into_jobs(|id| {
-            let (receipt, attempt) = (group.receipt_of(id)?, group.pending.get(id)?.deliveries);
+            let (receipt, attempt) = (group.receipt_of(id)?, group.pending().get(id)?.deliveries);
             let is_suspect = suspects.map(|_| group.was_taken_as_suspect(id));
             let record = stream.records().and_then(|records| records.of_entry(&read.group, id));
             let record = record
@@ -65,13 +62,13 @@ impl Machine {
     }
 
     /// Renews and returns the jobs that the consumer still holds under a repeated token, or `None` if there are none.
-    fn take_again(&mut self, unit: &Unit, key: &Key, take: &Xtake) -> Option<Entries> {
+    fn take_again(&mut self, unit: &mut Unit, key: &Key, take: &Xtake) -> Option<Entries> {
         let (token, read) = (take.token.as_deref()?, &take.read);
         let mut held = self.group(key, &read.group).ok()?.1.held_under(&read.consumer, Some(token));
         if held.is_empty() {
             return None;
         }
-        self.change_group(key, &read.group, |entries, group| {
+        self.change_group(unit, key, &read.group, |entries, group, unit| {
             // A follower could not be settled without the receipt of its predecessor.
             let mut kept = BTreeSet::new();
             held.retain(|receipt| {
@@ -82,11 +79,11 @@ impl Machine {
             });
             let mut list = Entries::new();
             if unit.want_reply {
-                held.iter()
-                    .filter_map(|receipt| group.entry(entries, receipt.id))
-                    .for_each(|entry| list.push_found(&entry));
+                for entry in held.iter().filter_map(|receipt| group.entry(entries, receipt.id)) {
+                    list.push_found(&entry);
+                }
             }
-            (!held.is_empty()).then_some(list)
+            ((!held.is_empty()).then_some(list), QueueChange::NOTHING)
         })?
     }
 
@@ -104,17 +101,15 @@ impl Machine {
             ..ReadOptions::default()
         };
         let read = &take.read;
-        self.release_overdue(unit, key, &read.group);
+        self.catch_up(unit, key, &read.group);
         if read.woken && self.has_nothing(unit.now_ms, key, read, GroupReadId::New, options) {
             return None;
         }
         self.notify_new_consumer(unit, key, &read.group, &read.consumer);
         let rules = self.rules;
-        let list = self.change_group(key, &read.group, |entries, group| {
-            deliver_jobs(entries, group, unit, take, (options, ahead), rules)
-        });
-        self.settle_groups(unit, key, &[]);
-        list?
+        self.change_group(unit, key, &read.group, |entries, group, unit| {
+            (deliver_jobs(entries, group, unit, take, options, ahead, rules), QueueChange::GROUPS)
+        })?
     }
 }
 
@@ -123,23 +118,24 @@ fn deliver_jobs(
     group: &mut Group,
     unit: &mut Unit,
     take: &Xtake,
-    (options, ahead): (ReadOptions, Option<Ahead>),
+    options: ReadOptions,
+    ahead: Option<Ahead>,
     rules: Rules,
 ) -> Option<Entries> {
-    let (mut budget, mut taken) =
-        (Budget::new(ReadLimits { max_count: None, max_size: take.max_size }), Delivered::default());
+    let mut budget = Budget::new(ReadLimits { max_count: None, max_size: take.max_size });
+    let mut taken = Delivered::default();
     let list = if let Some(ahead) = ahead {
         AheadTake { entries, group, read: &take.read, rules, budget: &mut budget, taken: &mut taken }
             .deliver(unit, ahead, options)?
     } else {
-        let mut list =
-            deliver(entries, group, (&*unit, rules), &take.read, options, &mut budget, Some(&mut taken))?;
+        let scheduler = Scheduler { entries, unit, rules, read: &take.read, options };
+        let mut list = scheduler.deliver(group, &mut budget, Some(&mut taken))?;
         taken.ids.sort_unstable();
         list.sort_by_id();
         list
     };
     let Delivered { ids, mut retries } = taken;
-    let consumer = group.consumers.get(&take.read.consumer)?.number;
+    let consumer = group.number_of(&take.read.consumer)?;
     group.issue_receipts(&ids, consumer, take.token.as_deref(), unit.now_ms);
     retries.sort_unstable();
     let times_ms = unit.now_ms.saturating_sub(WAIT_MS_MAX)..=unit.now_ms;

@@ -1,5 +1,6 @@
 //! XTRIM, and trimming to a stream's retention limits.
 
+use super::queue_change::QueueChange;
 use crate::command::{Key, Refs, Rule, Rules, Settings, Trim, TrimTo};
 use crate::machine::{EventClass, Machine, Unit};
 use crate::reply::{Refusal, Reply, int};
@@ -17,23 +18,22 @@ impl Machine {
         if self.keyspace.stream(key)?.is_none() {
             return Ok(Reply::Int(0));
         }
-        let (settings, rules) = (self.settings, self.rules);
-        let removed = self.keyspace.change_stream(key, |stream| {
-            let removed = stream.trim_as_asked(unit, trim, refs, &settings, rules);
+        let settings = self.settings;
+        let rules = self.rules;
+        let removed = self.change_queue(unit, key, |stream, unit| {
+            let mut removed = stream.trim_as_asked(unit, trim, refs, &settings, rules);
             let is_short = matches!(trim.to, TrimTo::MaxLen(max) if stream.entries.len <= max);
-            if removed > 0 || is_short || refs != Refs::Acked || !rules.has(Rule::AckedTrimPassesHeld) {
-                return removed;
-            }
             // Clients take 0 to mean that nothing is left to remove.
-            stream.pass_held(trim);
-            stream.trim_as_asked(unit, trim, refs, &settings, rules)
+            if removed == 0 && !is_short && refs == Refs::Acked && rules.has(Rule::AckedTrimPassesHeld) {
+                stream.pass_held(trim);
+                removed = stream.trim_as_asked(unit, trim, refs, &settings, rules);
+            }
+            if removed > 0 {
+                unit.event(EventClass::Stream, "xtrim", key);
+            }
+            (removed, QueueChange::NOTHING.with_trim(removed > 0))
         });
-        let removed = removed.unwrap_or(0);
-        if removed > 0 {
-            unit.event(EventClass::Stream, "xtrim", key);
-            self.settle_removal(unit, key, &[]);
-        }
-        Ok(int(removed))
+        Ok(int(removed.unwrap_or(0)))
     }
 }
 

@@ -160,7 +160,8 @@ impl Group {
         now_ms: u64,
     ) {
         let payloads = self.payloads().clone();
-        let Some(flow) = self.flow.as_deref_mut().filter(|flow| flow.is_indexed()) else { return };
+        let cursor = self.last_delivered_id;
+        let Some((flow, rows)) = self.flow_with_rows().filter(|(flow, _)| flow.is_indexed()) else { return };
         let mut deferred = Vec::new();
         if flow.has_unknown_keys() {
             for (id, placed) in placed {
@@ -168,13 +169,13 @@ impl Group {
                     Some(held) => flow.identify(*id, &flow.place(held.strings()), now_ms, &mut deferred),
                     None => flow.identify(*id, placed, now_ms, &mut deferred),
                 }
-                flow.note_cause(*id, self.pending.get(*id));
+                flow.note_cause(*id, rows.get(*id));
             }
             if flow.unknown[Stage::Queued as usize] == 0 && deferred.is_empty() {
                 flow.readmit(placed, now_ms);
             }
         }
-        let start = self.last_delivered_id.next().filter(|_| !flow.has_queued_without_key());
+        let start = cursor.next().filter(|_| !flow.has_queued_without_key());
         let (Some(start), mut placed) = (start, placed.iter()) else { return self.defer(deferred) };
         entries.walk(start, EntryId::MAX, |entry| {
             let Some((id, placed)) = placed.find(|(id, _)| *id == entry.id()) else {
@@ -236,16 +237,18 @@ impl Group {
     ) {
         let cursor = self.last_delivered_id;
         self.advance(entries, id);
-        let Some(flow) = self.flow.as_deref_mut().filter(|_| self.pending.get(id).is_none()) else { return };
+        let Some((flow, rows)) = self.flow_with_rows().filter(|(_, rows)| rows.get(id).is_none()) else {
+            return;
+        };
         if !placed.matches {
             flow.scheduler.iter_mut().for_each(|state| state.filtered = state.filtered.saturating_add(1));
-            self.journal.log_changed([id]);
+            self.note_index_change(id);
             return;
         }
         if flow.undelivered() == 0 {
             flow.state.delivered_id = cursor;
         }
-        match (flow.started.len() > self.pending.len()).then(|| flow.tag_of(id)).flatten() {
+        match (flow.started.len() > rows.len()).then(|| flow.tag_of(id)).flatten() {
             dead if flow.extend_bookmark(id, placed) => {
                 flow.retag(id, dead, None);
                 deferred.push(id);

@@ -4,7 +4,7 @@ use super::Flow;
 use super::batch::Started;
 use super::tag::{Stage, Tag};
 use crate::command::Rules;
-use crate::stream::{EntryEvent, Group};
+use crate::stream::Group;
 use alloc::{collections::VecDeque, vec::Vec};
 use weir_types::EntryId;
 
@@ -22,11 +22,12 @@ impl Flow {
 
     /// Starts followers for the entries in `firsts`, which are in flight. Their keys take turns, until each run has
     /// `length_max` jobs or `wants_more` returns `false`. Returns each follower with its predecessor, in that order.
-    pub(crate) fn start_followers(
+    fn start_followers(
         &mut self,
         firsts: &[EntryId],
         length_max: u64,
-        (now_ms, rules): (u64, Rules),
+        now_ms: u64,
+        rules: Rules,
         mut wants_more: impl FnMut(EntryId) -> bool,
     ) -> Vec<(EntryId, EntryId)> {
         let mut runs = VecDeque::from_iter(firsts.iter().filter_map(|id| self.open_run(*id)));
@@ -44,6 +45,12 @@ impl Flow {
         }
         self.end_batch(batch);
         links
+    }
+
+    /// Puts an entry that was in flight back into its lane.
+    pub(crate) fn queue_again(&mut self, id: EntryId) {
+        let tag = self.tag_of(id);
+        self.retag(id, tag, tag.map(|tag| Tag { stage: Stage::Queued, ..tag }));
     }
 
     fn open_run(&self, first: EntryId) -> Option<OpenRun> {
@@ -66,19 +73,20 @@ impl Flow {
 }
 
 impl Group {
-    /// Whether [`Group::queue_again`] would keep the order of the entry's key.
-    pub(crate) fn may_queue_again(&self, id: EntryId) -> bool {
-        id <= self.last_delivered_id && self.index().and_then(|flow| flow.has_later_retry(id)) == Some(false)
+    /// See [`Flow::start_followers`]. The caller must deliver them.
+    pub(crate) fn start_followers(
+        &mut self,
+        firsts: &[EntryId],
+        length_max: u64,
+        now_ms: u64,
+        rules: Rules,
+        wants_more: impl FnMut(EntryId) -> bool,
+    ) -> Option<Vec<(EntryId, EntryId)>> {
+        Some(self.flow.as_mut()?.start_followers(firsts, length_max, now_ms, rules, wants_more))
     }
 
-    /// Undoes the first delivery of an entry.
-    pub(crate) fn queue_again(&mut self, id: EntryId) {
-        // Flow control is detached meanwhile, so that the entry keeps its ordering key.
-        let Some(mut flow) = self.flow.take() else { return };
-        self.remove_pending(id);
-        let tag = flow.tag_of(id);
-        flow.retag(id, tag, tag.map(|tag| Tag { stage: Stage::Queued, ..tag }));
-        self.flow = Some(flow);
-        self.journal.log(id, EntryEvent::Released(0));
+    /// Whether [`Group::release_unstarted`] would keep the order of the entry's key.
+    pub(crate) fn may_queue_again(&self, id: EntryId) -> bool {
+        id <= self.last_delivered_id && self.index().and_then(|flow| flow.has_later_retry(id)) == Some(false)
     }
 }

@@ -7,8 +7,7 @@ use super::tag::{Level, Stage, Tag, id_of};
 use super::turns::{Demand, Reader, Rooms};
 use super::{Flow, FlowDebris};
 use crate::command::{Limits, Rule, Rules, Selection};
-use crate::stream::queue::retry::is_parked;
-use crate::stream::{EntryStore, Group, Nack, is_suspect};
+use crate::stream::{EntryStore, Group, PendingRow};
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
 use core::iter::from_fn;
@@ -23,11 +22,11 @@ const FORGOTTEN_MAX: usize = 1024;
 
 const UNKNOWN_IN_FLIGHT: Tag = Tag::unknown(Stage::InFlight);
 
-pub(super) fn stage_of(row: Nack) -> Stage {
-    match row.is_released() {
-        false => Stage::InFlight,
-        true if is_parked(row.delivered_ms) => Stage::Parked,
-        true => Stage::Released,
+pub(super) fn stage_of(row: PendingRow) -> Stage {
+    match row.place() {
+        None => Stage::InFlight,
+        Some(place) if place.is_parked() => Stage::Parked,
+        Some(_) => Stage::Released,
     }
 }
 
@@ -41,7 +40,7 @@ pub(crate) struct Reconfigured {
 
 impl Flow {
     /// Updates an entry's stage after its pending row has changed. `row` is `None` if the row was removed.
-    pub(crate) fn row_changed(&mut self, id: EntryId, row: Option<Nack>) {
+    pub(crate) fn row_changed(&mut self, id: EntryId, row: Option<PendingRow>) {
         if !self.is_indexed() {
             return;
         }
@@ -54,11 +53,11 @@ impl Flow {
 
     /// Derives from its pending row whether a parked entry is a suspect.
     #[inline]
-    pub(super) fn note_cause(&mut self, id: EntryId, row: Option<Nack>) {
-        if let Some(row) = row.filter(|row| stage_of(*row) == Stage::Parked)
+    pub(super) fn note_cause(&mut self, id: EntryId, row: Option<PendingRow>) {
+        if let Some(place) = row.and_then(PendingRow::place).filter(|place| place.is_parked())
             && let Some(tag) = self.tag_of(id)
         {
-            self.set_suspect(id, tag, is_suspect(row.delivered_ms));
+            self.set_suspect(id, tag, place.is_suspect());
         }
     }
 
@@ -138,8 +137,9 @@ impl Group {
 
     /// Calls [`Flow::note_cause`] for entries whose tags or pending rows were restored. Either can arrive without the other.
     pub(crate) fn note_causes(&mut self, ids: impl Iterator<Item = EntryId>) {
-        if let Some(flow) = self.flow.as_deref_mut() {
-            ids.for_each(|id| flow.note_cause(id, self.pending.get(id)));
+        let Some((flow, rows)) = self.flow_with_rows() else { return };
+        for id in ids {
+            flow.note_cause(id, rows.get(id));
         }
     }
 
@@ -173,7 +173,7 @@ impl Group {
         let tables = self.flow.iter().flat_map(|flow| [&flow.queued, &flow.started]);
         let tracked = tables.filter_map(|table| table.ceiling([from.ms, from.seq, 0])).map(id_of);
         let deferred = self.flow.as_ref().and_then(|flow| flow.deferred.ids.ceiling(from));
-        tracked.chain(deferred).chain(self.pending.iter_from(from).next().map(|(id, _)| id)).min()
+        tracked.chain(deferred).chain(self.pending().iter_from(from).next().map(|(id, _)| id)).min()
     }
 
     /// The queued entries from `from` on, in ID order.
@@ -297,7 +297,7 @@ impl Group {
 
     /// If a parked retry timed out, returns the consumer that had it, and the time from which it may have it again.
     fn grace_of(&self, id: EntryId) -> Option<(u32, u64)> {
-        Some((*self.timed_out.get(&id)?, self.flow.as_ref()?.grace.get(id.ms, id.seq)?))
+        Some((*self.timed_out().get(&id)?, self.flow.as_ref()?.grace.get(id.ms, id.seq)?))
     }
 
     /// As [`Group::grace_of`], for the entry whose turn it is.
@@ -308,7 +308,7 @@ impl Group {
 
     /// Takes queued entries and parked retries in their turn, and counts their deliveries. After each one, `wants_more`
     /// decides whether to go on. Adds them to `started` in ID order, with whether each is a retry. The caller then sets
-    /// their pending rows with [`Group::assign`], and calls again until this adds nothing. Each suspect is subtracted from
+    /// their pending rows with [`Group::deliver_all`], and calls again until this adds nothing. Each suspect is subtracted from
     /// `suspects`. A batch `for_buffer` stops before a last attempt.
     pub(crate) fn start_batch(
         &mut self,
@@ -386,7 +386,7 @@ impl Group {
 
     /// Whether the group has ordering keys and a consumer owns this row. Claims then keep the row even if its entry
     /// was deleted, so that the key stays blocked until the consumer is done.
-    pub(crate) fn holds_key(&self, row: Nack) -> bool {
+    pub(crate) fn holds_key(&self, row: PendingRow) -> bool {
         self.key_field().is_some() && !row.is_released()
     }
 
@@ -468,9 +468,9 @@ impl Group {
         let old = self.flow.take().unwrap_or_default();
         let dead =
             old.started.iter().filter(|row| Tag::decode(row[2]).is_some_and(|tag| tag.stage == Stage::Dead));
-        let freed = dead.map(id_of).filter(|id| self.pending.get(*id).is_none()).collect();
+        let freed = dead.map(id_of).filter(|id| self.pending().get(*id).is_none()).collect();
         self.unpark_retries(now_ms);
-        let rows = self.pending.iter().take_while(|_| is_indexed).map(|(id, row)| (id, stage_of(row)));
+        let rows = self.pending().iter().take_while(|_| is_indexed).map(|(id, row)| (id, stage_of(row)));
         let flow = self.flow.insert(Box::new(old.without_keys(&Vec::from_iter(rows))));
         flow.state.limits = limits;
         Reconfigured { freed, debris: Some(old.into_debris()) }

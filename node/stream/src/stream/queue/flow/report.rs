@@ -4,7 +4,7 @@ use super::Flow;
 use super::gate::Gate;
 use super::tag::{STAGES, Stage, Tag};
 use crate::command::PRIORITIES;
-use crate::stream::{Group, JobState, Nack};
+use crate::stream::{Group, JobState, PendingRow};
 use alloc::{collections::BinaryHeap, vec::Vec};
 use weir_types::EntryId;
 
@@ -59,7 +59,7 @@ pub(crate) struct KeyReport<'a> {
     pub(crate) pending: u64,
     /// The key's oldest unfinished entry. `row` is its pending row, if it has one.
     pub(crate) oldest: Option<EntryId>,
-    pub(crate) row: Option<Nack>,
+    pub(crate) row: Option<PendingRow>,
     pub(crate) reason: &'static str,
     /// When the pause or back-off ends.
     pub(crate) until_ms: Option<u64>,
@@ -192,7 +192,7 @@ impl Group {
     fn report<'a>(&self, gate: &Gate<'a>, now_ms: u64) -> KeyReport<'a> {
         let (key, oldest) = (gate.key, gate.oldest());
         let row =
-            oldest.filter(|(_, tag)| tag.stage != Stage::Queued).and_then(|(id, _)| self.pending.get(id));
+            oldest.filter(|(_, tag)| tag.stage != Stage::Queued).and_then(|(id, _)| self.pending().get(id));
         let state = row.map(|row| self.state_of_row(row));
         let backoff_until_ms = state.and_then(|state| state.backoff_until_ms(now_ms));
         let (reason, until_ms) = match oldest.map(|(_, tag)| tag.stage) {

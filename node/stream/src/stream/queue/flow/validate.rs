@@ -16,7 +16,7 @@ impl Group {
         self.validate_started(flow)?;
         flow.validate_keys()?;
 
-        let mut rebuilt = Group { pending: self.pending.clone(), ..Group::default() };
+        let mut rebuilt = self.only_rows();
         for record in flow_changes(None, self) {
             require!(rebuilt.restore_flow(&record).is_some(), "{record:?} cannot be restored");
         }
@@ -32,7 +32,7 @@ impl Group {
             require!(previous < Some(id), "{id} is queued twice");
             require!(entries.has(id), "{id} is queued, but its entry is gone");
             require!(id <= self.last_delivered_id, "{id} is both queued and ahead of the cursor");
-            require!(self.pending.get(id).is_none(), "{id} is both queued and pending");
+            require!(self.pending().get(id).is_none(), "{id} is both queued and pending");
             require!(flow.started.get(id.ms, id.seq).is_none(), "{id} is both queued and started");
             previous = Some(id);
         }
@@ -51,13 +51,13 @@ impl Group {
             let id = id_of(row);
             require!(previous < Some(id), "{id} is started twice");
             let stage = Tag::decode(row[2]).map(|tag| tag.stage);
-            let expected = self.pending.get(id).map_or(Stage::Dead, stage_of);
+            let expected = self.pending().get(id).map_or(Stage::Dead, stage_of);
             require!(stage == Some(expected), "{id} has the stage {stage:?} instead of {expected:?}");
             pending += u64::from(expected != Stage::Dead);
             previous = Some(id);
         }
         if flow.is_indexed() {
-            same("the number of pending entries in the index", pending, self.pending.len())?;
+            same("the number of pending entries in the index", pending, self.pending().len())?;
         }
         for id in flow.grace.iter().map(id_of) {
             let is_parked = flow.tag_of(id).is_some_and(|tag| tag.stage == Stage::Parked);

@@ -6,7 +6,7 @@
 use super::Jobs;
 use crate::command::{JobReceipt, LastTake, Lease, Rule, Rules, SettleAction, Xsettle};
 use crate::stream::queue::flow::Flow;
-use crate::stream::{EXHAUSTED, EntryStore, Group, Nack};
+use crate::stream::{Attempt, EntryStore, Group, PendingRow};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use weir_types::EntryId;
@@ -97,17 +97,17 @@ impl Group {
     /// The receipts of the consumer's last take that are still live, if that take had this token.
     pub(crate) fn held_under(&self, consumer: &[u8], token: Option<&[u8]>) -> Vec<JobReceipt> {
         let last = token.and_then(|token| {
-            let last = self.jobs.as_ref()?.last_takes.get(&self.consumers.get(consumer)?.number)?;
+            let last = self.jobs.as_ref()?.last_takes.get(&self.consumers().get(consumer)?.number)?;
             (last.token == token).then_some(&last.receipts)
         });
         last.into_iter().flatten().copied().filter(|receipt| self.live(*receipt).is_some()).collect()
     }
 
     /// The lease and the pending row of a receipt, if it is live.
-    fn live(&self, receipt: JobReceipt) -> Option<(Lease, Nack)> {
+    fn live(&self, receipt: JobReceipt) -> Option<(Lease, PendingRow)> {
         let lease = *self.jobs.as_ref()?.leases.get(&receipt.id)?;
-        let is_live = lease.fence == receipt.fence && self.names.contains_key(&lease.consumer);
-        Some((lease, self.pending.get(receipt.id).filter(|_| is_live)?))
+        let is_live = lease.fence == receipt.fence && self.name_of(lease.consumer).is_some();
+        Some((lease, self.pending().get(receipt.id).filter(|_| is_live)?))
     }
 
     pub(crate) fn is_live(&self, receipt: JobReceipt) -> bool {
@@ -162,7 +162,7 @@ impl Group {
                     (SettleAction::Renew, true) => Verdict::Stale,
                     (SettleAction::Done, true) => {
                         if self.is_live(*one) {
-                            self.drop_if_gone(entries, one.id);
+                            self.withdraw_if_gone(entries, one.id);
                         }
                         Verdict::Stale
                     }
@@ -171,8 +171,8 @@ impl Group {
             return receipts.iter().map(settle_one).collect();
         };
         jobs.settled.insert(receipts, settle, until_ms, jobs.quota.as_ref());
-        self.acknowledge_all(&mut ids);
-        self.see_number(holder, now_ms);
+        self.finish_all(&mut ids);
+        self.keep_alive(holder, now_ms);
         self.drop_finished_take(holder);
         vec![Verdict::Ok; receipts.len()]
     }
@@ -217,23 +217,22 @@ impl Group {
         // After a renewal or a timeout, the row no longer has the time under which the delivery was counted.
         // The fences of a large take run ahead of the clock.
         if settle.action == SettleAction::Unstarted
-            && !row.is_released()
-            && row.delivered_ms <= receipt.fence / FENCES_PER_MS
+            && let Some(delivered_ms) = row.delivered_ms().filter(|at_ms| *at_ms <= receipt.taken_ms())
             && let Some(flow) = self.flow.as_deref_mut()
         {
-            flow.refund(receipt.id, row.delivered_ms);
+            flow.refund(receipt.id, delivered_ms);
         }
         match settle.action {
-            SettleAction::Done => _ = self.acknowledge(receipt.id),
+            SettleAction::Done => _ = self.finish(receipt.id),
             action => {
                 if !self.end_run_at(receipt.id) {
-                    self.end_attempt(entries, (receipt.id, row), action, settle.delay_ms, now_ms);
+                    self.end_attempt(entries, receipt.id, action, settle.delay_ms, now_ms);
                     self.end_lease(receipt.id);
                 }
                 self.return_followers(entries, None);
             }
         }
-        self.see_number(lease.consumer, now_ms);
+        self.keep_alive(lease.consumer, now_ms);
         self.drop_finished_take(lease.consumer);
         Verdict::Ok
     }
@@ -241,8 +240,7 @@ impl Group {
     /// Frees the last take of an idle consumer, once repeating its token could return nothing.
     fn drop_finished_take(&mut self, number: u32) {
         let Some(take) = self.jobs.as_ref().and_then(|jobs| jobs.last_takes.get(&number)) else { return };
-        let consumer = self.names.get(&number).and_then(|name| self.consumers.get(name));
-        if consumer.is_some_and(|one| one.pending == 0)
+        if self.consumer(number).is_some_and(|one| one.pending == 0)
             && take.receipts.iter().rev().all(|one| self.live(*one).is_none())
         {
             self.jobs.iter_mut().for_each(|jobs| jobs.set_last_take(number, None));
@@ -253,29 +251,13 @@ impl Group {
     /// has attempts left, and the group's limits would let it be delivered now.
     pub(crate) fn renew(&mut self, receipt: JobReceipt, now_ms: u64) -> bool {
         let Some((lease, row)) = self.live(receipt) else { return false };
-        let may_revive =
-            || row.delivered_ms < EXHAUSTED && self.room_for_retries() > 0 && self.may_redeliver(receipt.id);
-        if row.is_released() && !may_revive() {
+        let may_revive = || self.room_for_retries() > 0 && self.may_redeliver(receipt.id);
+        if row.place().is_some_and(|place| place.is_exhausted() || !may_revive()) {
             return false;
         }
-        let row = Nack { owner: lease.consumer, delivered_ms: now_ms, ..row };
-        self.keeping_jobs(|group| group.set_pending(receipt.id, row));
-        self.see_number(lease.consumer, now_ms);
+        let attempt = Attempt { consumer: lease.consumer, at_ms: now_ms, deliveries: row.deliveries };
+        self.deliver_renewed(receipt.id, attempt);
+        self.keep_alive(lease.consumer, now_ms);
         true
-    }
-
-    /// Calls `change`, whose changes to the pending list then end no lease and remove no error text or payload.
-    pub(crate) fn keeping_jobs<R>(&mut self, change: impl FnOnce(&mut Group) -> R) -> R {
-        let jobs = self.jobs.take();
-        let result = change(self);
-        self.jobs = jobs;
-        result
-    }
-
-    /// Keeps CONSUMERTTL from removing a worker that only settles and renews.
-    fn see_number(&mut self, number: u32, now_ms: u64) {
-        if let Some(consumer) = self.names.get(&number).and_then(|name| self.consumers.get_mut(name)) {
-            consumer.seen_ms = consumer.seen_ms.max(now_ms);
-        }
     }
 }

@@ -8,6 +8,7 @@
 //! | `settled` | remembers the settled receipts for a while |
 //! | `payloads` | holds the contents of replayed entries |
 //! | `errors` | holds error texts |
+//! | `options` | the newer options of the policy |
 //! | `quota` | the group's bounds while memory is short |
 //! | `rows` | serialization |
 //! | `validate` | checks the invariants |
@@ -15,6 +16,7 @@
 mod ages;
 mod errors;
 mod leases;
+mod options;
 mod payloads;
 mod quota;
 mod rows;
@@ -32,12 +34,13 @@ use crate::stream::Group;
 use alloc::sync::Arc;
 use bytes::Bytes;
 use errors::Errors;
+use options::Options;
 use runs::Runs;
 use settled::Settled;
 use twox_hash::XxHash3_64;
 use weir_types::EntryId;
 
-/// The job state of a group. It is created by the first XTAKE, JITTER, WIDENONLY, replay, quota or loss.
+/// The job state of a group. It is created by the first XTAKE, JITTER, option, replay, quota or loss.
 ///
 /// Invariant: an entry with a lease, an error text or a payload is pending.
 #[derive(Clone, Default)]
@@ -50,7 +53,7 @@ pub(crate) struct Jobs {
     errors: Errors,
     quota: Option<Quota>,
     losses: Losses,
-    is_widen_only: bool,
+    options: Options,
     payloads: Payloads,
     /// By the number of the consumer.
     last_takes: CowMap<u32, Arc<LastTake>>,
@@ -103,6 +106,13 @@ impl Jobs {
 }
 
 impl Group {
+    /// Makes the entry's receipt stale, if it has one.
+    pub(crate) fn end_lease(&mut self, id: EntryId) {
+        if let Some(jobs) = &mut self.jobs {
+            jobs.end_lease(id);
+        }
+    }
+
     /// The last error text of a pending entry.
     pub(crate) fn error_of(&self, id: EntryId) -> Option<&Bytes> {
         self.jobs.as_ref()?.errors.texts.get(&id)
@@ -116,17 +126,6 @@ impl Group {
     pub(crate) fn count_lost(&mut self, count: u64, now_ms: u64) {
         let losses = &mut self.jobs.get_or_insert_default().losses;
         *losses = Losses { count: losses.count.saturating_add(count), last_ms: now_ms };
-    }
-
-    /// Whether FILTER adds to the group's filter instead of replacing it.
-    pub(crate) fn is_widen_only(&self) -> bool {
-        self.jobs.as_ref().is_some_and(|jobs| jobs.is_widen_only)
-    }
-
-    pub(crate) fn set_widen_only(&mut self, is_on: bool) {
-        if is_on != self.is_widen_only() {
-            self.jobs.get_or_insert_default().is_widen_only = is_on;
-        }
     }
 
     pub(crate) fn jitter_percent(&self) -> u8 {

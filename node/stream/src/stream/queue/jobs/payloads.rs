@@ -4,6 +4,7 @@
 use super::Jobs;
 use crate::cold::Found;
 use crate::containers::{Block, CowMap};
+use crate::stream::queue::retry::Failure;
 use crate::stream::{Cause, EntryStore, Group, NOBODY};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -103,12 +104,12 @@ impl Group {
         fields: &[Bytes],
         now_ms: u64,
     ) -> bool {
-        if self.pending.get(id).is_some() || self.will_deliver(entries, id) {
+        if self.pending().get(id).is_some() || self.will_deliver(entries, id) {
             return false;
         }
         self.jobs.get_or_insert_default().set_payload(id, Some(fields));
         self.flow.iter_mut().for_each(|flow| flow.track_replayed(id, fields, now_ms));
-        self.requeue(id, 0, Cause::Nack, now_ms, now_ms);
+        self.retry_at_once(id, Failure { deliveries: 0, cause: Cause::Nack, at_ms: now_ms });
         true
     }
 
@@ -117,7 +118,7 @@ impl Group {
     pub(crate) fn trimmed_released(&self, entries: &EntryStore) -> Vec<EntryId> {
         let holding = self.jobs.as_ref().filter(|jobs| jobs.payloads.len() > 0);
         let from = holding.map_or(EntryId::MIN, |jobs| jobs.header.trim_checked);
-        let released = self.pending.iter_owned_from(NOBODY, from).map(|(id, _)| id);
+        let released = self.pending().iter_owned_from(NOBODY, from).map(|(id, _)| id);
         released.take_while(|id| entries.has_trimmed(*id)).collect()
     }
 

@@ -1,5 +1,6 @@
 //! Stores a group's quota, and reports how much of it is in use. `leader/quotas.rs` sizes it.
 
+use super::options::Options;
 use crate::command::{JobsHeader, Quota, SettleAction};
 use crate::stream::Group;
 use weir_types::EntryId;
@@ -38,7 +39,7 @@ impl Group {
                 jobs.header == JobsHeader::default()
                     && jobs.payloads.len() == 0
                     && jobs.losses.count == 0
-                    && !jobs.is_widen_only
+                    && jobs.options == Options::default()
             });
         }
     }
@@ -46,7 +47,7 @@ impl Group {
     /// Adds room for the errors of the exhausted entries and of `more`, if dead letters are about to take them away.
     pub(crate) fn with_room_for_letters(&self, quota: Quota, more: u64) -> Quota {
         let has_target = self.policy().is_some_and(|policy| policy.dead_letter.is_some());
-        let letters = if has_target { LETTERS_MAX.min(self.pending.exhausted() + more) } else { 0 };
+        let letters = if has_target { LETTERS_MAX.min(self.pending().exhausted() + more) } else { 0 };
         Quota { error_bytes_max: quota.error_bytes_max.saturating_add(letters * LETTER_ERROR_BYTES), ..quota }
     }
 
@@ -54,13 +55,13 @@ impl Group {
     pub(super) fn quota_for_error(&self, id: EntryId, action: SettleAction) -> Option<Quota> {
         let quota = *self.quota()?;
         let is_last =
-            action == SettleAction::Fatal || self.policy()?.is_spent(self.pending.get(id)?.deliveries);
+            action == SettleAction::Fatal || self.policy()?.is_spent(self.pending().get(id)?.deliveries);
         Some(if is_last { self.with_room_for_letters(quota, 1) } else { quota })
     }
 
     /// The pending entries that count toward the quota. Replayed entries have a share of their own.
     pub(crate) fn pending_under_quota(&self) -> u64 {
-        self.pending.len().saturating_sub(self.payloads().len())
+        self.pending().len().saturating_sub(self.payloads().len())
     }
 
     /// How many first deliveries the quota allows.
@@ -71,7 +72,7 @@ impl Group {
     /// How many first deliveries the quota allows any ordering key, even a failing one.
     pub(crate) fn room_for_any_key(&self) -> u64 {
         let may_have_failing_keys =
-            self.index().is_some() && self.pending.released() >= Quota::FAILING_KEY_ENTRIES;
+            self.index().is_some() && self.pending().released() >= Quota::FAILING_KEY_ENTRIES;
         if may_have_failing_keys { self.room_after_failure() } else { self.room_in_quota() }
     }
 

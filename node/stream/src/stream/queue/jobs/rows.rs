@@ -1,6 +1,7 @@
 //! Converts a group's job state to and from the rows of snapshots and fragments.
 
 use super::Jobs;
+use super::options::Options;
 use crate::command::{JobRow, LastTake};
 use crate::containers::{Block, Start, Tuple};
 use crate::stream::Group;
@@ -20,7 +21,6 @@ pub(crate) struct RowPosition(usize, Tuple);
 
 fn key_of(row: &JobRow) -> Tuple {
     match row {
-        JobRow::Header(_) | JobRow::Quota(_) | JobRow::Losses(_) | JobRow::WidenOnly(_) => [0; 3],
         JobRow::Lease(id, _)
         | JobRow::Error(id, _)
         | JobRow::Payload(id, _)
@@ -28,6 +28,8 @@ fn key_of(row: &JobRow) -> Tuple {
         | JobRow::Follows(id, _) => [id.ms, id.seq, 0],
         JobRow::LastTake(consumer, _) => [u64::from(*consumer), 0, 0],
         JobRow::Settled(row, _) | JobRow::Expiry(row, _) => *row,
+        // The other tables are short, and a record repeats them from their start.
+        _ => [0; 3],
     }
 }
 
@@ -66,7 +68,7 @@ impl Jobs {
             8 => Box::new(self.quota.into_iter().map(|quota| JobRow::Quota(Some(quota)))),
             9 => Box::new((self.losses.count > 0).then_some(JobRow::Losses(self.losses)).into_iter()),
             10 => Box::new(self.suspects.iter_from(from).map(|(id, ())| JobRow::Suspect(*id, true))),
-            11 => Box::new(self.is_widen_only.then_some(JobRow::WidenOnly(true)).into_iter()),
+            11 => Box::new(self.options.rows_since(Options::default()).into_iter()),
             _ => return None,
         })
     }
@@ -92,10 +94,7 @@ impl Jobs {
             .chain(settled.map(|(row, present)| JobRow::Settled(row, present)))
             .chain(expiry.map(|(row, present)| JobRow::Expiry(row, present)))
             .chain(links.map(|(id, predecessor)| JobRow::Follows(id, predecessor.copied())))
-            .chain(
-                (old.is_some_and(|old| old.is_widen_only) != self.is_widen_only)
-                    .then_some(JobRow::WidenOnly(self.is_widen_only)),
-            )
+            .chain(self.options.rows_since(old.map(|old| old.options).unwrap_or_default()))
             .chain((old.and_then(|old| old.quota) != self.quota).then_some(JobRow::Quota(self.quota)))
             .chain(
                 (old.map(|old| old.losses).unwrap_or_default() != self.losses)
@@ -147,7 +146,6 @@ impl Group {
                 JobRow::Header(Some(header)) => jobs.header = *header,
                 JobRow::Quota(quota) => jobs.quota = *quota,
                 JobRow::Losses(losses) => jobs.losses = *losses,
-                JobRow::WidenOnly(is_on) => jobs.is_widen_only = *is_on,
                 JobRow::Header(None) => self.jobs = None,
                 JobRow::Lease(id, lease) => _ = jobs.leases.set(*id, *lease),
                 JobRow::Suspect(id, present) => _ = jobs.suspects.set(*id, present.then_some(())),
@@ -156,6 +154,7 @@ impl Group {
                 JobRow::LastTake(consumer, take) => jobs.set_last_take(*consumer, take.clone()),
                 JobRow::Settled(row, present) => _ = jobs.settled.by_fence.set(*row, *present),
                 JobRow::Expiry(row, present) => _ = jobs.settled.by_expiry.set(*row, *present),
+                option => jobs.options.restore(option)?,
             }
         }
         Some(())

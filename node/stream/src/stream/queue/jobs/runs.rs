@@ -8,8 +8,7 @@
 use crate::base::{Validity, require, same};
 use crate::command::{JobReceipt, SettleAction, Xsettle};
 use crate::containers::CowMap;
-use crate::stream::queue::retry::Cause;
-use crate::stream::{EntryStore, Group};
+use crate::stream::{Cause, EntryStore, Group, Holder};
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::iter::successors;
 use core::mem::take;
@@ -89,6 +88,13 @@ impl Group {
         self.runs()?.predecessors.get(&id).copied()
     }
 
+    /// Removes a job from its run, and marks its followers to be returned.
+    pub(crate) fn cut_run(&mut self, id: EntryId) {
+        if let Some(jobs) = &mut self.jobs {
+            jobs.runs.cut(id);
+        }
+    }
+
     /// Records the followers that a take has delivered, each with its predecessor.
     pub(crate) fn link_followers(&mut self, links: &[(EntryId, EntryId)]) {
         for (id, predecessor) in links {
@@ -140,14 +146,16 @@ impl Group {
         tail.retain(|id| self.predecessor_of(*id).is_some());
         let may_queue = crash.is_none() && tail.iter().all(|id| self.may_queue_again(*id));
         for &id in &tail {
-            let Some(row) = self.pending.get(id) else { continue };
-            if self.drop_if_gone(entries, id) {
+            let holder = self.pending().get(id).map(|row| row.holder());
+            debug_assert!(matches!(holder, Some(Holder::Consumer(_))), "the follower {id} is not running");
+            let Some(Holder::Consumer(attempt)) = holder else { continue };
+            if self.withdraw_if_gone(entries, id) {
                 continue;
             }
             if may_queue {
-                self.queue_again(id);
+                self.release_unstarted(id);
             } else {
-                self.release_unspent((id, row), crash.unwrap_or(Cause::Nack));
+                self.release_unspent(id, attempt, crash.unwrap_or(Cause::Nack));
                 self.end_lease(id);
             }
         }

@@ -10,13 +10,13 @@ impl Group {
         let Some(jobs) = self.jobs.as_deref() else { return Ok(()) };
         require!(jobs.quota.is_none() || self.policy.is_some(), "there is a quota without a policy");
         for (id, _) in jobs.errors.texts.iter() {
-            require!(self.pending.get(*id).is_some(), "{id} has an error text, but is not pending");
+            require!(self.pending().get(*id).is_some(), "{id} has an error text, but is not pending");
         }
         for (id, _) in jobs.payloads.0.iter() {
-            require!(self.pending.get(*id).is_some(), "{id} has a payload, but is not pending");
+            require!(self.pending().get(*id).is_some(), "{id} has a payload, but is not pending");
         }
         for (consumer, _) in jobs.last_takes.iter() {
-            require!(self.names.contains_key(consumer), "the removed consumer {consumer} has a last take");
+            require!(self.names().contains_key(consumer), "the removed consumer {consumer} has a last take");
         }
         same("the number of settled receipts", jobs.settled.by_expiry.len(), jobs.settled.by_fence.len())?;
         self.validate_leases(jobs)?;
@@ -32,8 +32,8 @@ impl Group {
 
     fn validate_leases(&self, jobs: &Jobs) -> Validity {
         for (id, lease) in jobs.leases.iter() {
-            let row = self.pending.get(*id);
-            let fits = row.is_some_and(|row| row.is_released() || row.owner == lease.consumer);
+            let row = self.pending().get(*id);
+            let fits = row.is_some_and(|row| row.owner().is_none_or(|owner| owner == lease.consumer));
             require!(fits, "{id} is leased to consumer {}, but its row is {row:?}", lease.consumer);
             require!(lease.fence <= jobs.header.last_fence, "{id} has a fence that was never issued");
         }
@@ -42,7 +42,7 @@ impl Group {
         }
         for (follower, predecessor) in jobs.runs.predecessors.iter() {
             for id in [follower, predecessor] {
-                let is_running = self.pending.get(*id).is_some_and(|row| !row.is_released());
+                let is_running = self.pending().get(*id).is_some_and(|row| !row.is_released());
                 require!(
                     is_running && jobs.leases.contains_key(id),
                     "{id} is in a run, but has no live lease"

@@ -5,7 +5,7 @@ use super::record::{Ending, JobRecord, Part, Phase};
 use super::table::{Index, Records};
 use crate::command::Settings;
 use crate::stream::queue::ranges::{ALL_IDS, IdRange};
-use crate::stream::{Group, Stream};
+use crate::stream::{Group, JobState, Stream};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::mem::take;
@@ -101,9 +101,7 @@ impl Records {
 
     /// Whether a claim must leave the pending row of a deleted entry alone, because its job may still be running.
     pub(crate) fn may_be_running(&self, (name, group): (&[u8], &Group), id: EntryId, is_idle: bool) -> bool {
-        (!is_idle || group.lease_ms().is_some())
-            && self.of_entry(name, id).is_some()
-            && group.pending.get(id).is_some_and(|row| !row.is_released())
+        (!is_idle || group.lease_ms().is_some()) && self.of_entry(name, id).is_some() && group.is_running(id)
     }
 
     fn first_due(&self, index: Index, now_ms: u64) -> Option<u64> {
@@ -195,7 +193,9 @@ impl Stream {
             if pass.unblocked.is_empty() {
                 break;
             }
-            take(&mut pass.unblocked).into_iter().for_each(|number| self.release(number, pass));
+            for number in take(&mut pass.unblocked) {
+                self.append_if_ready(number, pass);
+            }
         }
         let records = self.records_mut();
         records.keep_bytes(now_ms, limit);
@@ -257,9 +257,11 @@ impl Stream {
     pub(super) fn is_needed(&self, record: &JobRecord) -> bool {
         let (entries, id) = (&self.entries, record.head.entry);
         let Some(group) = self.groups.get(record.part(Part::Group)) else { return entries.has(id) };
-        match group.pending.get(id) {
-            Some(row) => !row.is_released() || group.has_entry(entries, id),
-            None => group.will_deliver(entries, id) && entries.has(id),
+        match group.state_of(entries, id) {
+            JobState::Waiting => entries.has(id),
+            JobState::Running { .. } => true,
+            JobState::Retrying(_) | JobState::Exhausted | JobState::GivenUp => group.has_entry(entries, id),
+            JobState::Dead | JobState::Finished | JobState::Gone => false,
         }
     }
 
@@ -312,10 +314,11 @@ impl Stream {
         pass.deleted.push(id);
         let found = self.edit_group(record.part(Part::Group), |_, group| {
             let error = group.error_of(id).cloned();
-            let is_running = group.pending.get(id).is_some_and(|row| !row.is_released());
-            match is_running {
-                true => group.drop_payload(id),
-                false => _ = group.remove_pending(id),
+            let is_running = group.is_running(id);
+            if is_running {
+                group.drop_payload(id);
+            } else {
+                group.withdraw(id);
             }
             (is_running, error)
         });
@@ -329,7 +332,7 @@ impl Stream {
     }
 
     /// Appends a held job if it is ready. Beyond the limits of `pass`, it stays scheduled for the next sweep.
-    fn release(&mut self, number: u64, pass: &mut Pass) {
+    fn append_if_ready(&mut self, number: u64, pass: &mut Pass) {
         let is_ready = |record: &&JobRecord| record.is_scheduled() && record.head.due_ms <= pass.now_ms;
         let Some(record) = self.record(number).filter(is_ready).filter(|_| pass.may_append()).cloned() else {
             return;
