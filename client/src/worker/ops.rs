@@ -163,16 +163,16 @@ pub(super) async fn take(
     config: Config,
     whose: Whose,
     count: usize,
-    in_hand: BTreeSet<EntryId>,
+    held: BTreeSet<EntryId>,
 ) -> Result<(Vec<Taken>, bool), Error> {
-    let wanted = count + in_hand.len();
+    let wanted = count + held.len();
     let pending = client.xpending_entries(&config.stream, &config.group, wanted as u64);
     let (rows, min_idle) = match whose {
         Whose::Own => (pending.consumer(&config.consumer).await?, Duration::ZERO),
         Whose::Idle(idle) => (pending.idle(idle).await?, idle),
     };
     let all = rows.len() < wanted;
-    let mut fresh: Vec<PendingEntry> = rows.into_iter().filter(|row| !in_hand.contains(&row.id)).collect();
+    let mut fresh: Vec<PendingEntry> = rows.into_iter().filter(|row| !held.contains(&row.id)).collect();
     let more = !all || fresh.len() > count;
     fresh.truncate(count);
     if fresh.is_empty() {
@@ -237,7 +237,7 @@ pub(super) async fn deliver_again(
 ///
 /// In this order, a crash cannot lose the entry. The copy has an idempotency ID, so a retry within the
 /// deduplication window does not duplicate it.
-pub(super) async fn bury(
+pub(super) async fn dead_letter(
     client: Client,
     config: Config,
     dead_letters: Bytes,

@@ -14,7 +14,7 @@ use weir_env::time::Instant;
 const LEASE_OVER_SILENCE: u32 = 4;
 
 impl Runner {
-    pub(super) fn happened(&mut self, event: Event) {
+    pub(super) fn on_event(&mut self, event: Event) {
         match event {
             Event::Read { counted, result } => {
                 self.reading = false;
@@ -136,7 +136,7 @@ impl Runner {
                     }
                 }
             }
-            Event::Buried(id, reason, result) => match result {
+            Event::DeadLettered(id, reason, result) => match result {
                 Ok(()) => {
                     self.jobs.remove(&id);
                     self.done.dead_lettered += 1;
@@ -145,7 +145,7 @@ impl Runner {
                 }
                 Err(error) => {
                     if let Some(job) = self.jobs.get_mut(&id) {
-                        job.state = State::Doomed(reason, Instant::now() + self.config.retry.0);
+                        job.state = State::Exhausted(reason, Instant::now() + self.config.retry.0);
                     }
                     self.failed(&error);
                     if self.fatal.is_some() {
@@ -194,7 +194,7 @@ impl Runner {
         let mut job = Job { counted: server_retries, arrival: self.received, ..Job::new(entry, deliveries) };
         if !server_retries && self.config.dead_letters.is_some() && deliveries > self.config.deliveries_max {
             // The earlier consumers exited without reporting a failure.
-            job.state = State::Doomed("delivered too often without success".to_owned(), Instant::now());
+            job.state = State::Exhausted("delivered too often without success".to_owned(), Instant::now());
         }
         self.jobs.insert(id, job);
     }

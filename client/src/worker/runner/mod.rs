@@ -51,7 +51,7 @@ pub(super) struct Runner {
     /// Entries that were handled but not yet acknowledged.
     to_ack: BTreeSet<EntryId>,
     /// Requests in flight.
-    asked: FuturesUnordered<BoxFuture<'static, Event>>,
+    requests: FuturesUnordered<BoxFuture<'static, Event>>,
     reading: bool,
     acking: bool,
     taking: bool,
@@ -103,7 +103,7 @@ enum State {
     /// A request for this entry is in flight.
     Asked,
     /// The entry failed permanently for this reason, and moves to the dead-letter stream at this time.
-    Doomed(String, Instant),
+    Exhausted(String, Instant),
 }
 
 /// The result of a handler call.
@@ -131,7 +131,7 @@ enum Event {
     Acked(Vec<EntryId>, Result<(), Error>),
     Renewed(Vec<EntryId>, Instant, Result<Vec<EntryId>, Error>),
     DeliveredAgain(EntryId, Result<Option<Entry>, Error>),
-    Buried(EntryId, String, Result<(), Error>),
+    DeadLettered(EntryId, String, Result<(), Error>),
     GaveBack(Result<u64, Error>),
     GroupMade(Result<(), Error>),
     Forgot(Result<u64, Error>),
@@ -164,7 +164,7 @@ impl Runner {
             running: 0,
             received: 0,
             to_ack: BTreeSet::new(),
-            asked: FuturesUnordered::new(),
+            requests: FuturesUnordered::new(),
             reading: false,
             acking: false,
             taking: false,
@@ -212,14 +212,14 @@ impl Runner {
             if stopping && self.is_idle() {
                 break;
             }
-            let wake = self.next_moment(now, stopping);
+            let wake = self.next_timer(now, stopping);
             tokio::select! {
                 biased;
                 // Dropping the handle requests a stop and closes the channel. A closed channel is always
                 // ready, so the pattern disables this branch to keep it from starving the others.
                 Ok(()) = self.stop.changed() => {}
                 Some(end) = self.ends.1.recv() => self.ended(end),
-                Some(event) = self.asked.next() => self.happened(event),
+                Some(event) = self.requests.next() => self.on_event(event),
                 () = sleep_until(wake) => {}
             }
             if self.has_buffer() {
@@ -247,8 +247,8 @@ impl Runner {
         while let Ok(end) = self.ends.1.try_recv() {
             self.ended(end);
         }
-        while let Some(Some(event)) = self.asked.next().now_or_never() {
-            self.happened(event);
+        while let Some(Some(event)) = self.requests.next().now_or_never() {
+            self.on_event(event);
         }
     }
 
@@ -294,7 +294,7 @@ impl Runner {
         self.acknowledge(now);
         self.release_failed(now, stopping);
         self.renew(now);
-        self.go_on_with_jobs(now, stopping);
+        self.advance_jobs(now, stopping);
         self.advance_attempts(now, stopping);
         if stopping || now < self.quiet_until {
             return;
@@ -352,13 +352,13 @@ impl Runner {
     }
 
     fn ask(&self, future: impl Future<Output = Event> + Send + 'static) {
-        self.asked.push(Box::pin(future));
+        self.requests.push(Box::pin(future));
     }
 
     fn take(&mut self, whose: Whose, room: usize) {
         self.taking = true;
-        let in_hand = self.held_ids().copied().collect();
-        let take = ops::take(self.client.clone(), self.config.clone(), whose, room, in_hand);
+        let held = self.held_ids().copied().collect();
+        let take = ops::take(self.client.clone(), self.config.clone(), whose, room, held);
         self.ask(async move { Event::Took(whose, take.await) });
     }
 
@@ -398,7 +398,7 @@ impl Runner {
     }
 
     /// Starts the handlers, retries and dead-letter moves that are due.
-    fn go_on_with_jobs(&mut self, now: Instant, stopping: bool) {
+    fn advance_jobs(&mut self, now: Instant, stopping: bool) {
         if stopping {
             self.give_back();
         }
@@ -412,7 +412,9 @@ impl Runner {
         for (id, job) in &self.jobs {
             match &job.state {
                 State::Ready if self.running + starts.len() < self.config.concurrency => starts.push(*id),
-                State::Waits(until) | State::Doomed(_, until) if retries && *until <= now => starts.push(*id),
+                State::Waits(until) | State::Exhausted(_, until) if retries && *until <= now => {
+                    starts.push(*id)
+                }
                 _ => {}
             }
             if in_order {
@@ -420,7 +422,7 @@ impl Runner {
             }
         }
         for id in starts {
-            self.go_on_with(id);
+            self.advance_job(id);
         }
     }
 
@@ -438,7 +440,7 @@ impl Runner {
         self.ask(async move { Event::GaveBack(back.await) });
     }
 
-    fn go_on_with(&mut self, id: EntryId) {
+    fn advance_job(&mut self, id: EntryId) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         match std::mem::replace(&mut job.state, State::Asked) {
             State::Ready => self.handle(id),
@@ -446,12 +448,12 @@ impl Runner {
                 let again = ops::deliver_again(self.client.clone(), self.config.clone(), id);
                 self.ask(async move { Event::DeliveredAgain(id, again.await) });
             }
-            State::Doomed(reason, _) => {
+            State::Exhausted(reason, _) => {
                 let Some(dead) = self.config.dead_letters.clone() else { return };
                 let (entry, deliveries) = (job.entry.clone(), job.deliveries);
                 let (client, config) = (self.client.clone(), self.config.clone());
-                let bury = ops::bury(client, config, dead, entry, deliveries, reason.clone());
-                self.ask(async move { Event::Buried(id, reason, bury.await) });
+                let request = ops::dead_letter(client, config, dead, entry, deliveries, reason.clone());
+                self.ask(async move { Event::DeadLettered(id, reason, request.await) });
             }
             other => job.state = other,
         }
@@ -508,7 +510,7 @@ impl Runner {
                     // Another consumer owns the entry now.
                     self.jobs.remove(&id);
                 } else if self.config.dead_letters.is_some() && is_last {
-                    job.state = State::Doomed(why, Instant::now());
+                    job.state = State::Exhausted(why, Instant::now());
                 } else {
                     let (min, max) = self.config.retry;
                     let attempts = u32::try_from(job.deliveries).unwrap_or(u32::MAX);
@@ -520,7 +522,7 @@ impl Runner {
     }
 
     /// Returns the time of the next timer.
-    fn next_moment(&self, now: Instant, stopping: bool) -> Instant {
+    fn next_timer(&self, now: Instant, stopping: bool) -> Instant {
         let mut next = now + self.config.lease;
         let mut sooner = |at: Instant| next = next.min(at);
         if !self.renewing {
@@ -546,7 +548,7 @@ impl Runner {
             sooner(self.quiet_until);
         }
         for job in self.jobs.values() {
-            if let State::Waits(until) | State::Doomed(_, until) = &job.state
+            if let State::Waits(until) | State::Exhausted(_, until) = &job.state
                 && *until > now
             {
                 sooner(*until);
@@ -565,7 +567,7 @@ impl Job {
     }
 
     fn has_failed(&self) -> bool {
-        matches!(self.state, State::Waits(_) | State::Doomed(..))
+        matches!(self.state, State::Waits(_) | State::Exhausted(..))
     }
 
     fn new(entry: Entry, deliveries: u64) -> Job {
