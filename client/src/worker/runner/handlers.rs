@@ -1,73 +1,94 @@
-//! Runs handlers on the application's runtime, and enforces their timeout even if they block their threads.
+//! Runs handlers on the application's runtime, counts their slots, and collects their results.
 
-use super::{End, Runner};
+use super::context::Context;
+use super::events::HandlerResult;
+use super::inputs;
+use super::watchdog::Watchdog;
 use crate::handler_scope::IN_HANDLER;
-use crate::worker::delivery::{Ownership, Requests};
-use crate::worker::{Delivery, HandlerError, Stop};
-use crate::{EntryId, Error, Receipt, Settle};
+use crate::worker::{BatchHandler, Config, Delivery, Handler, HandlerError, Stop};
+use crate::{Client, Error, Settle};
 use futures_util::FutureExt;
-use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
 use weir_env::time::{Instant, timeout};
 use weir_env::{BoxFuture, TaskHandle};
 
-const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// A handler is *stuck* if its task has not reported its timeout this long after it was due.
-const TIMEOUT_GRACE: Duration = Duration::from_secs(1);
 /// How much longer than the handler timeout the whole runtime may be blocked before the worker fails.
 const BLOCKED_RUNTIME_MAX: Duration = Duration::from_secs(60);
 
-/// When a handler's task began, if it has. The channel closes when the task ends.
-type Began = watch::Receiver<Option<Instant>>;
-
-/// The calls of a worker that has a handler timeout.
-#[derive(Default)]
-pub(super) struct Watchdog {
-    calls: Vec<HandlerCall>,
-    /// The handlers that have been reported as failed, and may still block their threads.
-    stuck: BTreeMap<EntryId, Began>,
-    pub(super) next_check: Option<Instant>,
+/// Each call occupies a slot from its start until its engine calls [`Handlers::free_slot`].
+pub(super) struct Handlers {
+    handler: Handler,
+    batch_handler: Option<BatchHandler>,
+    runtime: Handle,
+    slots: usize,
+    occupied_slots: usize,
+    /// When a handler last started or finished, or the runtime last responded.
+    last_progress: Instant,
+    watchdog: Watchdog,
+    sender: mpsc::UnboundedSender<HandlerResult>,
+    receiver: mpsc::UnboundedReceiver<HandlerResult>,
 }
 
-struct HandlerCall {
-    id: EntryId,
-    receipt: Option<Receipt>,
-    /// The task or the watchdog reports the result, whichever closes these first.
-    requests: Arc<AssertUnwindSafe<Mutex<Requests>>>,
-    ownership: Arc<Ownership>,
-    began: Began,
-    is_in_batch: bool,
-}
-
-impl Watchdog {
-    fn add(&mut self, delivery: &Delivery, is_in_batch: bool) -> watch::Sender<Option<Instant>> {
-        let (sender, began) = watch::channel(None);
-        let (id, receipt, requests) = (delivery.entry.id, delivery.receipt, delivery.requests.clone());
-        self.calls.push(HandlerCall {
-            id,
-            receipt,
-            requests,
-            ownership: delivery.ownership.clone(),
-            began,
-            is_in_batch,
-        });
-        self.next_check.get_or_insert_with(|| Instant::now() + CHECK_EVERY);
-        sender
+impl Handlers {
+    pub(super) fn new(
+        config: &Config,
+        handler: Handler,
+        batch_handler: Option<BatchHandler>,
+        runtime: Handle,
+        now: Instant,
+    ) -> Handlers {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        Handlers {
+            handler,
+            batch_handler,
+            runtime,
+            slots: config.concurrency,
+            occupied_slots: 0,
+            last_progress: now,
+            watchdog: Watchdog::default(),
+            sender,
+            receiver,
+        }
     }
-}
 
-impl Runner {
-    pub(super) fn spawn_handler(&mut self, mut delivery: Delivery) -> TaskHandle {
-        let (id, receipt, requests) = (delivery.entry.id, delivery.receipt, delivery.requests.clone());
-        let (handler, ends) = (self.handler.clone(), self.ends.0.clone());
-        let limit = self.config.handler_timeout;
+    pub(super) fn idle_slots(&self) -> usize {
+        self.slots.saturating_sub(self.occupied_slots)
+    }
+
+    pub(super) fn free_slot(&mut self) {
+        self.occupied_slots -= 1;
+    }
+
+    pub(super) fn last_progress(&self) -> Instant {
+        self.last_progress
+    }
+
+    pub(super) fn note_progress(&mut self) {
+        self.last_progress = Instant::now();
+    }
+
+    /// Waits for the result of a handler. This method is cancel safe.
+    pub(super) async fn next_result(&mut self) -> Option<HandlerResult> {
+        self.receiver.recv().await
+    }
+
+    pub(super) fn try_next_result(&mut self) -> Option<HandlerResult> {
+        self.receiver.try_recv().ok()
+    }
+
+    pub(super) fn spawn(&mut self, cx: &Context, mut delivery: Delivery) -> TaskHandle {
+        let id = delivery.entry.id;
+        let receipt = delivery.receipt;
+        let requests = delivery.requests.clone();
+        let handler = self.handler.clone();
+        let results = self.sender.clone();
+        let limit = cx.config.handler_timeout;
         let watched = limit.map(|_| self.watchdog.add(&delivery, false));
-        let stuck = self.watchdog.stuck.get(&id).cloned();
-        let inputs = self.look_up_inputs(&delivery);
+        let stuck = self.watchdog.stuck_call(id);
+        let inputs = inputs::look_up(cx, &delivery);
         let call = async move {
             // Otherwise each retry of one job would block another thread.
             if let Some(mut earlier) = stuck {
@@ -91,28 +112,31 @@ impl Runner {
             // A panic or a timeout is always an ordinary failure.
             requests.on_error.take_if(|_| !matches!(outcome, Ok(Err(_))));
             let failure = outcome.flatten().err().map(|error| error.message);
-            let _ = ends.send(End { id, took: began.elapsed(), failure, receipt, requests });
+            let took = began.elapsed();
+            let _ = results.send(HandlerResult { id, took, failure, receipt, requests });
         };
-        self.running += 1;
-        self.last_progress = Instant::now();
-        self.spawn_on_handler_runtime(Box::pin(task))
+        self.occupied_slots += 1;
+        self.note_progress();
+        self.spawn_on_runtime(&cx.client, Box::pin(task))
     }
 
-    /// Spawns the batch handler, which reports one result per job. Returns `None` if there is nothing to call.
-    pub(super) fn spawn_batch(&mut self, mut deliveries: Vec<Delivery>) -> Option<TaskHandle> {
-        if deliveries.len() <= 1 {
-            return deliveries.pop().map(|delivery| self.spawn_handler(delivery));
+    /// Spawns the batch handler, which reports one result per job. Returns `None` without jobs.
+    pub(super) fn spawn_batch(&mut self, cx: &Context, mut batch: Vec<Delivery>) -> Option<TaskHandle> {
+        if batch.len() <= 1 {
+            return batch.pop().map(|delivery| self.spawn(cx, delivery));
         }
-        let (handler, ends, limit) =
-            (self.batch_handler.clone()?, self.ends.0.clone(), self.config.handler_timeout);
-        let (mut jobs, mut watched) = (Vec::new(), Vec::new());
-        for delivery in &deliveries {
+        let handler = self.batch_handler.clone()?;
+        let results = self.sender.clone();
+        let limit = cx.config.handler_timeout;
+        let mut jobs = Vec::new();
+        let mut watched = Vec::new();
+        for delivery in &batch {
             jobs.push((delivery.entry.id, delivery.receipt, delivery.requests.clone()));
             if limit.is_some() {
                 watched.push(self.watchdog.add(delivery, true));
             }
         }
-        let call = async move { IN_HANDLER.scope((), handler(deliveries)).await };
+        let call = async move { IN_HANDLER.scope((), handler(batch)).await };
         let task = async move {
             let began = Instant::now();
             for watched in &watched {
@@ -126,60 +150,50 @@ impl Runner {
                     Ok(Ok(failures)) => failures.get(index).cloned().flatten(),
                     // Any of the jobs may be the cause, so none fails permanently.
                     Ok(Err(error)) | Err(error) => {
-                        requests.on_error.take_if(|(action, _)| outcome.is_err() || *action == Settle::Fatal);
+                        let on_error = &mut requests.on_error;
+                        on_error.take_if(|(action, _)| outcome.is_err() || *action == Settle::Fatal);
                         Some(error.message.clone())
                     }
                 };
                 requests.on_error.take_if(|_| failure.is_none());
                 if !requests.closed {
-                    let _ = ends.send(End { id, took, failure, receipt, requests });
+                    let _ = results.send(HandlerResult { id, took, failure, receipt, requests });
                 }
             }
         };
-        self.running += 1;
-        self.last_progress = Instant::now();
-        Some(self.spawn_on_handler_runtime(Box::pin(task)))
+        self.occupied_slots += 1;
+        self.note_progress();
+        Some(self.spawn_on_runtime(&cx.client, Box::pin(task)))
+    }
+
+    /// When [`Handlers::fail_stuck`] has work next.
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        self.watchdog.next_check()
     }
 
     /// Reports the timeouts of stuck handlers, which frees their slots.
-    pub(super) fn fail_stuck_handlers(&mut self, now: Instant) {
-        let Watchdog { calls, stuck, next_check } = &mut self.watchdog;
-        let is_due = next_check.is_some_and(|at| at <= now);
-        let Some(limit) = self.config.handler_timeout.filter(|_| is_due) else { return };
-        stuck.retain(|_, began| began.has_changed().is_ok());
-        for call in std::mem::take(calls).into_iter().filter(|call| call.began.has_changed().is_ok()) {
-            let took = now.saturating_duration_since(call.began.borrow().unwrap_or(now));
-            if took < limit.saturating_add(TIMEOUT_GRACE) {
-                calls.push(call);
-                continue;
-            }
-            let HandlerCall { id, receipt, requests, ownership, began, is_in_batch } = call;
-            let has_result = requests.lock().close().closed;
-            if !has_result {
-                // The failure ends the receipt. Without one, the worker may keep the entry for a retry.
-                if receipt.is_some() {
-                    ownership.set_lost(true);
-                }
-                // The retries of a batch must not wait for a thread that another of its jobs may be blocking.
-                if !is_in_batch {
-                    stuck.entry(id).or_insert(began);
-                }
-                let failure = Some(format!("not done within {limit:?}, and its thread is blocked"));
-                let _ = self.ends.0.send(End { id, took, failure, receipt, requests: Requests::default() });
-            }
+    pub(super) fn fail_stuck(&mut self, config: &Config, now: Instant) {
+        if let Some(limit) = config.handler_timeout {
+            self.watchdog.check(limit, &self.sender, now);
         }
-        *next_check = (!calls.is_empty()).then(|| now + CHECK_EVERY);
     }
 
-    /// A blocked runtime can run no other job. After the handler timeout the loop therefore waits for the runtime, so that
-    /// the leases expire and other workers get the jobs. Fails if the runtime does not recover.
-    pub(super) async fn wait_for_stuck_runtime(&mut self) -> Result<(), Error> {
-        let limit = self.config.handler_timeout;
-        if self.running == 0 || limit.is_none_or(|limit| self.last_progress.elapsed() <= limit) {
+    /// Waits for a runtime that has made no progress within the handler timeout.
+    ///
+    /// A blocked runtime can run no other job, so the loop lets the leases expire, and other workers
+    /// get the jobs. Fails if the runtime does not recover.
+    pub(super) async fn wait_for_runtime(
+        &mut self,
+        client: &Client,
+        config: &Config,
+        stop: &watch::Receiver<Stop>,
+    ) -> Result<(), Error> {
+        let Some(limit) = config.handler_timeout else { return Ok(()) };
+        if self.occupied_slots == 0 || self.last_progress.elapsed() <= limit {
             return Ok(());
         }
-        let probe = self.spawn_on_handler_runtime(Box::pin(async {}));
-        let mut stop = self.stop.clone();
+        let probe = self.spawn_on_runtime(client, Box::pin(async {}));
+        let mut stop = stop.clone();
         let is_aborted = async move { stop.wait_for(|stop| *stop == Stop::Now).await.is_ok() };
         let has_failed = tokio::select! {
             biased;
@@ -187,19 +201,18 @@ impl Runner {
             true = is_aborted => false,
         };
         // A topic member loses its partitions instead, and can get them back.
-        if has_failed && self.config.valid_until.is_none() {
-            return Err(Error::Invalid(
-                "handlers have blocked every thread of the runtime; restart the process, and move blocking calls to \
-                 spawn_blocking".into(),
-            ));
+        if has_failed && config.valid_until.is_none() {
+            let why = "handlers have blocked every thread of the runtime; restart the process, and \
+                       move blocking calls to spawn_blocking";
+            return Err(Error::Invalid(why.into()));
         }
-        self.last_progress = Instant::now();
+        self.note_progress();
         Ok(())
     }
 
-    fn spawn_on_handler_runtime(&self, task: BoxFuture<'static, ()>) -> TaskHandle {
-        let _runtime = self.handler_runtime.enter();
-        self.client.env().spawn.spawn("weir-client handler", task)
+    fn spawn_on_runtime(&self, client: &Client, task: BoxFuture<'static, ()>) -> TaskHandle {
+        let _runtime = self.runtime.enter();
+        client.env().spawn.spawn("weir-client handler", task)
     }
 }
 

@@ -1,25 +1,28 @@
-//! The worker under a group policy, where the server retries, reclaims and dead-letters entries.
+//! The worker's copy of the group policy, under which the server retries, reclaims and dead-letters.
 //!
-//! The worker then only renews the entries that it holds, and releases those that fail. It reads the policy
-//! periodically, so that one can be set, changed or removed while it runs.
+//! The worker reads the policy periodically, so that one can be set, changed or removed while it runs.
 
-use super::{ACKS_MAX, Event, Job, Runner};
-use crate::error::{Error, Fate};
-use crate::worker::ops::{self, Releases};
-use crate::worker::{LEASE_MIN, Taken};
-use crate::{Nack, Policy};
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use super::context::Context;
+use super::events::Event;
+use crate::worker::{Config, LEASE_MIN, ops};
+use crate::{Error, Policy};
 use std::time::Duration;
 use weir_env::time::Instant;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The interval after the server rejected the check. Each rejection appears in its statistics or ACL log.
+/// The interval after the server rejected a check. Each rejection shows in its statistics or ACL log.
 pub(super) const CHECK_REJECTED_EVERY: Duration = Duration::from_secs(60);
+
+pub(super) struct GroupPolicy {
+    mode: Mode,
+    /// When to read the policy next, or `None` while that request is in flight.
+    next_check: Option<Instant>,
+    configured_lease: Duration,
+}
 
 /// Which side retries failed entries.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Mode {
+enum Mode {
     /// The first check has not completed, so the worker does not read yet.
     Undetermined,
     /// The group has no policy.
@@ -29,63 +32,109 @@ pub(super) enum Mode {
     Server(Box<Policy>),
 }
 
-impl Runner {
-    pub(super) fn policy(&self) -> Option<&Policy> {
+pub(super) enum PolicyChange {
+    /// The group has a new or a different policy.
+    Set,
+    Removed,
+}
+
+impl GroupPolicy {
+    pub(super) fn new(config: &Config, now: Instant) -> GroupPolicy {
+        let configured_lease = config.lease;
+        GroupPolicy { mode: Mode::Undetermined, next_check: Some(now), configured_lease }
+    }
+
+    pub(super) fn get(&self) -> Option<&Policy> {
         match &self.mode {
             Mode::Server(policy) => Some(policy),
             _ => None,
         }
     }
 
-    /// Whether the group delivers its entries in another order than that of their IDs.
-    pub(super) fn reorders(&self) -> bool {
-        self.policy().is_some_and(|policy| policy.key_field.is_some() || policy.priority_field.is_some())
+    pub(super) fn is_determined(&self) -> bool {
+        self.mode != Mode::Undetermined
     }
 
-    /// Whether the worker handles a partition of a topic in ID order, even after it takes over from a crashed member.
-    pub(super) fn keeps_partition_order(&self) -> bool {
-        self.config.exclusive
-            && self.config.concurrency == 1
+    /// Whether the worker follows a policy, and therefore leaves retries to the server.
+    pub(super) fn is_set(&self) -> bool {
+        self.get().is_some()
+    }
+
+    /// Whether the group may have a policy, including one that the worker cannot read.
+    pub(super) fn may_be_set(&self) -> bool {
+        self.mode != Mode::Client
+    }
+
+    /// Whether the group delivers its entries in another order than that of their IDs.
+    pub(super) fn reorders(&self) -> bool {
+        let Some(policy) = self.get() else { return false };
+        policy.key_field.is_some() || policy.priority_field.is_some()
+    }
+
+    /// Whether the worker handles a partition in ID order, even after it replaces a crashed member.
+    pub(super) fn keeps_partition_order(&self, config: &Config) -> bool {
+        config.exclusive
+            && config.concurrency == 1
             && !self.reorders()
-            && self.policy().is_some_and(|policy| policy.backoff.first().is_none_or(Duration::is_zero))
+            && self.get().is_some_and(|policy| policy.backoff.first().is_none_or(Duration::is_zero))
+    }
+
+    pub(super) fn deliveries_max(&self) -> Option<u64> {
+        self.get()?.deliveries_max
+    }
+
+    pub(super) fn is_last_attempt(&self, number: u64) -> bool {
+        self.deliveries_max().is_some_and(|max| number >= max)
     }
 
     /// Returns the time within which held entries must be renewed.
     pub(super) fn lease(&self) -> Duration {
-        let limits = self.policy().into_iter().flat_map(|policy| [policy.ack_wait, policy.consumer_ttl]);
-        limits.flatten().fold(self.config.lease, Duration::min).max(LEASE_MIN)
+        let limits = self.get().into_iter().flat_map(|policy| [policy.ack_wait, policy.consumer_ttl]);
+        limits.flatten().fold(self.configured_lease, Duration::min).max(LEASE_MIN)
     }
 
-    /// With ordering keys, discards the prefetched entries that were not renewed in time. The server has taken them
-    /// back, and later entries of their keys may be finished.
-    pub(super) fn discard_overtaken(&mut self, now: Instant) {
-        let keyed = self.policy().filter(|policy| policy.key_field.is_some());
-        let Some(ack_wait) = keyed.and_then(|policy| policy.ack_wait) else { return };
-        self.jobs.retain(|_, job| !job.is_ready() || now < job.held_since + ack_wait.max(LEASE_MIN));
+    /// `ACKWAIT`, or a shorter `CONSUMERTTL`. Returns `None` without `ACKWAIT`.
+    pub(super) fn server_lease(&self) -> Option<Duration> {
+        let policy = self.get()?;
+        Some(policy.ack_wait?.min(policy.consumer_ttl.unwrap_or(Duration::MAX)).max(LEASE_MIN))
     }
 
-    /// Starts handlers in the order of delivery. In ID order, an old backlog would starve other keys and urgent entries.
-    pub(super) fn start_in_delivery_order(&mut self) {
-        let ready = self.jobs.iter().filter(|(_, job)| job.is_ready());
-        let mut ready: BinaryHeap<_> = ready.map(|(id, job)| Reverse((job.arrival, *id))).collect();
-        while self.running < self.config.concurrency
-            && let Some(Reverse((_, id))) = ready.pop()
+    /// Records the lease of a taken job. `ACKWAIT` may have been shortened since the last check.
+    pub(super) fn note_lease(&mut self, lease: Duration) {
+        if let Mode::Server(policy) = &mut self.mode
+            && policy.consumer_ttl != Some(lease)
         {
-            self.handle(id);
+            policy.ack_wait = policy.ack_wait.min(Some(lease));
         }
     }
 
-    pub(super) fn check_policy(&mut self, now: Instant) {
-        if self.next_policy_check.take_if(|at| *at <= now).is_some() {
-            let check = ops::read_policy(self.client.clone(), self.config.clone());
-            self.ask(async move { Event::Policy(check.await.map(|policy| policy.map(Box::new))) });
+    pub(super) fn next_check(&self) -> Option<Instant> {
+        self.next_check
+    }
+
+    /// Moves the next check to the time that `at` returns, unless a check is in flight.
+    pub(super) fn reschedule_check(&mut self, at: impl FnOnce() -> Instant) {
+        if self.next_check.is_some() {
+            self.next_check = Some(at());
         }
     }
 
-    pub(super) fn policy_checked(&mut self, result: Result<Option<Box<Policy>>, Error>) {
+    /// Reads the policy if a check is due.
+    pub(super) fn check(&mut self, cx: &Context, now: Instant) {
+        if self.next_check.take_if(|at| *at <= now).is_some() {
+            let read = ops::read_policy(cx.client.clone(), cx.config.clone());
+            cx.send(async move { Event::PolicyChecked(read.await.map(|policy| policy.map(Box::new))) });
+        }
+    }
+
+    pub(super) fn on_checked(
+        &mut self,
+        cx: &Context,
+        result: Result<Option<Box<Policy>>, Error>,
+    ) -> Option<PolicyChange> {
         let (mode, pause) = match result {
             Ok(policy) => (policy.map_or(Mode::Client, Mode::Server), CHECK_EVERY),
-            Err(error) if error.is_passing() => (self.mode.clone(), self.client.options().backoff_max),
+            Err(error) if error.is_passing() => (self.mode.clone(), cx.client.options().backoff_max),
             // The next read recreates the group.
             Err(Error::Server(error)) if error.code() == "NOGROUP" || error.message() == "no such key" => {
                 (Mode::Client, CHECK_EVERY)
@@ -94,128 +143,35 @@ impl Runner {
             // The server has no policies, at least until it is upgraded.
             Err(_) => (Mode::Client, CHECK_REJECTED_EVERY),
         };
-        self.next_policy_check = Some(Instant::now() + pause);
-        if mode != self.mode {
-            self.switch_to(mode);
+        self.next_check = Some(Instant::now() + pause);
+        if mode == self.mode {
+            return None;
         }
-        self.queue_failed();
+        log_mode(&cx.config, &mode);
+        let was_set = self.is_set();
+        self.mode = mode;
+        if self.is_set() { Some(PolicyChange::Set) } else { was_set.then_some(PolicyChange::Removed) }
     }
+}
 
-    fn switch_to(&mut self, mode: Mode) {
-        let (stream, group) = (self.config.stream.escape_ascii(), self.config.group.escape_ascii());
-        match &mode {
-            Mode::Server(policy) if policy.ack_wait.is_none() && policy.consumer_ttl.is_none() => {
-                tracing::warn!(
-                    target: "weir_client", %stream, %group,
-                    "group policy has no ACKWAIT or CONSUMERTTL, so entries of a crashed worker wait for its restart"
-                )
-            }
-            Mode::Server(policy) => {
-                tracing::info!(target: "weir_client", %stream, %group, ?policy, "following the group policy");
-            }
-            Mode::Denied => tracing::warn!(
+fn log_mode(config: &Config, mode: &Mode) {
+    let stream = config.stream.escape_ascii();
+    let group = config.group.escape_ascii();
+    match mode {
+        Mode::Server(policy) if policy.ack_wait.is_none() && policy.consumer_ttl.is_none() => {
+            tracing::warn!(
                 target: "weir_client", %stream, %group,
-                "cannot read the group policy, so the worker retries by itself; allow +xinfo|policy"
-            ),
-            Mode::Client | Mode::Undetermined => {}
+                "group policy has no ACKWAIT or CONSUMERTTL, so entries of a crashed worker wait \
+                 for its restart"
+            )
         }
-        let previous = std::mem::replace(&mut self.mode, mode);
-        if self.policy().is_some() {
-            // The held entries may be close to a new ACKWAIT.
-            self.next_renewal = Instant::now();
-            self.receipts.renew_by(self.next_renewal);
-        } else if matches!(previous, Mode::Server(_)) {
-            self.claim_released();
-        }
-    }
-
-    /// Claims released entries soon, because the server no longer redelivers them.
-    pub(super) fn claim_released(&mut self) {
-        self.next_claim = Instant::now();
-        self.recover |= self.config.exclusive;
-    }
-
-    /// Under a policy, queues failed entries for release instead of retrying or dead-lettering them.
-    fn queue_failed(&mut self) {
-        if self.policy().is_some() {
-            let failed = self.jobs.extract_if(.., |_, job| job.has_failed());
-            let delivery = |job: Job| if job.counted { job.deliveries } else { u64::MAX };
-            self.to_release.extend(failed.map(|(id, job)| (id, delivery(job))));
-        }
-    }
-
-    /// Gives failed entries back to the server.
-    pub(super) fn release_failed(&mut self, now: Instant, stopping: bool) {
-        if stopping {
-            self.queue_failed();
-        } else if self.policy().is_some() && self.jobs.values().any(Job::has_failed) {
-            // They wait for a check. If the policy is gone, a released entry would return without any back-off.
-            self.next_policy_check = self.next_policy_check.map(|_| now);
-        }
-        // A renewal that arrived after the release would claim the entry back.
-        if self.to_release.is_empty() || self.releasing || self.renewing || now < self.quiet_until {
-            return;
-        }
-        self.releasing = true;
-        let entries: Releases = self.to_release.iter().take(ACKS_MAX).map(|(id, n)| (*id, *n)).collect();
-        let release = ops::release(self.client.clone(), self.config.clone(), entries.clone());
-        self.ask(async move { Event::Released(entries, release.await) });
-    }
-
-    pub(super) fn released(&mut self, entries: &Releases, result: Result<(), Error>) {
-        self.releasing = false;
-        if self.is_settled(result.as_ref().err()) {
-            // An entry may have come back and failed again in the meantime.
-            self.to_release.retain(|id, deliveries| entries.get(id) != Some(deliveries));
-            if self.policy().is_none() {
-                self.claim_released();
-            }
-        }
-    }
-
-    /// Releases pending entries that the worker does not hold: those of a previous run or of a lost reply.
-    pub(super) fn release_strays(&mut self) {
-        // The entries of a read in flight would look like strays.
-        if self.reading {
-            return;
-        }
-        self.taking = true;
-        // A crash counts as an attempt, or an entry that causes one would be retried forever. A lost reply does not.
-        let why = if self.resumed { Nack::Silent } else { Nack::Fail };
-        let held = self.held_ids().chain(self.to_release.keys()).copied().collect();
-        let release = ops::release_strays(self.client.clone(), self.config.clone(), why, held);
-        self.ask(async move { Event::ReleasedStrays(release.await) });
-    }
-
-    pub(super) fn strays_released(&mut self, result: Result<bool, Error>) {
-        self.taking = false;
-        if self.is_settled(result.as_ref().err()) {
-            self.recover = result.unwrap_or(false);
-            self.resumed |= !self.recover;
-            if self.policy().is_none() {
-                self.claim_released();
-            }
-        }
-    }
-
-    /// Handles the error of a release, if any. Returns `false` if the release should be repeated.
-    pub(super) fn is_settled(&mut self, error: Option<&Error>) -> bool {
-        match error {
-            None => self.went_well(),
-            Some(error @ Error::Auth(_)) => tracing::warn!(
-                target: "weir_client", %error, "cannot release entries, so they wait for ACKWAIT; allow +xnack"
-            ),
-            Some(error) => self.failed(error),
-        }
-        error.is_none_or(|error| {
-            self.fatal.is_some() || !(error.is_passing() || error.fate() == Fate::Unknown)
-        })
-    }
-
-    /// Receives entries once their delivery counts are known.
-    pub(super) fn look_up_counts(&mut self, entries: Vec<Taken>) {
-        self.reading = true;
-        let lookup = ops::with_counts(self.client.clone(), self.config.clone(), entries);
-        self.ask(async move { Event::Read { counted: true, result: Ok(lookup.await) } });
+        Mode::Server(policy) => tracing::info!(
+            target: "weir_client", %stream, %group, ?policy, "following the group policy"
+        ),
+        Mode::Denied => tracing::warn!(
+            target: "weir_client", %stream, %group,
+            "cannot read the group policy, so the worker retries by itself; allow +xinfo|policy"
+        ),
+        Mode::Client | Mode::Undetermined => {}
     }
 }

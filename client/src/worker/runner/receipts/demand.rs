@@ -1,10 +1,11 @@
 //! Decides when a worker with a buffer takes jobs, and how many.
 
+use super::attempts::Capacity;
 use super::pace::Pace;
-use super::suspects::Limit;
-use crate::worker::receipt_ops;
-use crate::worker::runner::Runner;
+use super::suspects::{Limit, Suspects};
+use crate::worker::runner::context::Context;
 use crate::worker::runner::policy::CHECK_REJECTED_EVERY;
+use crate::worker::{Config, receipt_ops};
 use crate::{Error, TakenJob};
 use std::time::Duration;
 use weir_env::time::Instant;
@@ -22,16 +23,16 @@ pub(super) struct Portions {
 
 #[derive(Default)]
 pub(super) struct Demand {
-    pub(super) pace: Pace,
+    pace: Pace,
     /// What the last take asked for.
-    pub(super) asked: Portions,
+    requested: Portions,
     /// Whether the last take could return a suspect.
     has_polled: bool,
     /// When to look for suspects again, or `None` while there may be some.
     next_poll: Option<Instant>,
     last_suspect: Option<Instant>,
     /// Whether the last reply was full. Otherwise a take that cannot block would only poll.
-    pub(super) has_backlog: bool,
+    has_backlog: bool,
     /// Set by a reply with several jobs that cannot share a batch, and cleared by one with none.
     has_retries: bool,
     /// When the worker last found that it cannot take ahead.
@@ -45,7 +46,8 @@ impl Demand {
 
     /// Returns whether the last take failed because the server lacks `AHEAD` and `RUN`.
     pub(super) fn note_rejection(&mut self, error: &Error) -> bool {
-        let is_rejection = self.asked.ahead + self.asked.run > 0 && receipt_ops::is_unknown_option(error);
+        let has_options = self.requested.ahead + self.requested.run > 0;
+        let is_rejection = has_options && receipt_ops::is_unknown_option(error);
         if is_rejection {
             self.rejected = Some(Instant::now());
         }
@@ -64,7 +66,7 @@ impl Demand {
     pub(super) fn note_reply(&mut self, jobs: &[TakenJob], sent: Instant) {
         let now = Instant::now();
         let has_suspect = jobs.iter().any(|job| job.is_suspect);
-        self.has_backlog = jobs.len() >= self.asked.count.saturating_add(self.asked.ahead);
+        self.has_backlog = jobs.len() >= self.requested.count.saturating_add(self.requested.ahead);
         let retries = jobs.iter().filter(|job| job.is_suspect || job.attempt > 1).count();
         self.has_retries = retries > 1 || (self.has_retries && retries > 0);
         if self.has_polled {
@@ -76,73 +78,90 @@ impl Demand {
             self.pace.note_take(now - sent, job_bytes);
         }
     }
-}
 
-impl Runner {
+    pub(super) fn note_call(&mut self, took: Duration) {
+        self.pace.note_call(took);
+    }
+
+    /// Reacts to jobs that were returned because they did not start in time.
+    pub(super) fn note_returns(&mut self, has_slow_handler: bool) {
+        self.pace.shrink(has_slow_handler);
+        self.has_backlog = false;
+    }
+
+    /// The number of free slots that the last take was to fill.
+    pub(super) fn requested_count(&self) -> usize {
+        self.requested.count
+    }
+
     /// Returns what to take now, if anything. No take may be in flight.
-    pub(super) fn plan_take(&mut self, now: Instant) -> Option<Portions> {
-        let admits_suspect = self.receipts.suspects.limit(now) == Limit::One;
-        let portions = if self.batch_handler.is_some() {
-            self.plan_batches(now)
+    ///
+    /// With `is_in_doubt`, the jobs of a lost reply must not wait for a free slot.
+    pub(super) fn plan(
+        &mut self,
+        cx: &Context,
+        suspects: &Suspects,
+        capacity: Capacity,
+        is_in_doubt: bool,
+        now: Instant,
+    ) -> Option<Portions> {
+        let limit = suspects.limit(now);
+        let portions = if cx.handles_batches {
+            let portions = self.plan_batches(&cx.config, capacity, now);
+            Portions { count: portions.count.max(usize::from(is_in_doubt)), ..portions }
+        } else if let Some(portions) = self.plan_ahead(&cx.config, &limit, capacity, now) {
+            portions
         } else {
-            self.plan_ahead(now, admits_suspect)
+            let recovers = is_in_doubt && !self.is_rejected(now);
+            Portions { ahead: usize::from(recovers), ..Portions::default() }
         };
-        self.receipts.demand.asked = portions;
-        self.receipts.demand.has_polled = admits_suspect && portions.count > 0;
+        self.requested = portions;
+        self.has_polled = limit == Limit::One && portions.count > 0;
         (portions.count > 0 || portions.ahead > 0).then_some(portions)
     }
 
-    fn plan_ahead(&mut self, now: Instant, admits_suspect: bool) -> Portions {
-        // These slots stay free until the reply, because a follower becomes ready only when its predecessor frees another.
-        let count = self.free_slots(now).saturating_sub(self.receipts.buffer.ready.len());
-        let (held, may_buffer) = (self.receipts.buffer.unstarted.len(), self.settles_behind(now));
+    /// Returns `None` if neither a slot nor the buffer needs jobs.
+    fn plan_ahead(
+        &mut self,
+        config: &Config,
+        limit: &Limit,
+        capacity: Capacity,
+        now: Instant,
+    ) -> Option<Portions> {
+        let Capacity { free_slots, unstarted, ready, may_buffer } = capacity;
+        // These slots stay free until the reply, because a follower becomes ready only when its
+        // predecessor frees another.
+        let count = free_slots.saturating_sub(ready);
+        let admits_suspect = *limit == Limit::One;
         // A suspect that runs for long does not disable the buffer.
-        let holds_new_suspect =
-            matches!(self.receipts.suspects.limit(now), Limit::ZeroFor(age) if age < SUSPECT_POLL_EVERY);
-        let demand = &mut self.receipts.demand;
-        let drains_suspects = demand.next_poll.is_none() && (admits_suspect || holds_new_suspect);
-        let is_poll_due = demand.next_poll.map_or(drains_suspects, |at| admits_suspect && at <= now);
-        let is_low = demand.pace.left_at_reply(held) * 4 < demand.pace.size * 3
-            && held * 4 < demand.pace.size_max() * 3;
-        let refills = may_buffer && demand.has_backlog && !is_poll_due && is_low;
+        let holds_new_suspect = matches!(limit, Limit::ZeroFor(age) if *age < SUSPECT_POLL_EVERY);
+        let drains_suspects = self.next_poll.is_none() && (admits_suspect || holds_new_suspect);
+        let is_poll_due = self.next_poll.map_or(drains_suspects, |at| admits_suspect && at <= now);
+        let pace = &mut self.pace;
+        let is_low = pace.left_at_reply(unstarted) * 4 < pace.size * 3 && unstarted * 4 < pace.size_max() * 3;
+        let refills = may_buffer && self.has_backlog && !is_poll_due && is_low;
         if count == 0 && !refills {
-            // The jobs of a lost reply must not wait for a free slot.
-            let recovers = self.receipts.in_doubt && !demand.is_rejected(now);
-            return Portions { ahead: usize::from(recovers), ..Portions::default() };
+            return None;
         }
-        demand.pace.resize(self.config.concurrency, self.config.runs);
+        pace.resize(config.concurrency, config.runs);
         // Otherwise a whole buffer would run between any two suspects.
         if !may_buffer || drains_suspects {
-            return Portions { count, ..Portions::default() };
+            return Some(Portions { count, ..Portions::default() });
         }
         // While slots are free, the unstarted jobs are followers, which keep only their own slots busy.
-        let left = if count > 0 { 0 } else { demand.pace.left_at_reply(held) };
-        let ahead = demand.pace.size.saturating_sub(left).min(demand.pace.size_max().saturating_sub(held));
-        Portions {
-            count,
-            ahead,
-            run: if self.config.runs && ahead > 0 { demand.pace.run_length() } else { 0 },
-        }
+        let left = if count > 0 { 0 } else { pace.left_at_reply(unstarted) };
+        let ahead = pace.size.saturating_sub(left).min(pace.size_max().saturating_sub(unstarted));
+        let run = if config.runs && ahead > 0 { pace.run_length() } else { 0 };
+        Some(Portions { count, ahead, run })
     }
 
-    fn plan_batches(&self, now: Instant) -> Portions {
-        let (demand, size, slots) = (&self.receipts.demand, self.config.batch_size, self.free_slots(now));
-        let room = slots.saturating_mul(size).saturating_sub(self.receipts.buffer.unstarted.len());
+    fn plan_batches(&self, config: &Config, capacity: Capacity, now: Instant) -> Portions {
+        let Capacity { free_slots, unstarted, .. } = capacity;
+        let room = free_slots.saturating_mul(config.batch_size).saturating_sub(unstarted);
         // More retries are likely, and each needs a slot.
-        let count = if demand.has_retries { room.min(slots) } else { room };
-        let run = if self.config.runs && !demand.is_rejected(now) { size } else { 0 };
-        Portions { count: count.max(usize::from(self.receipts.in_doubt)), ahead: 0, run }
-    }
-
-    /// Reports once that the options for taking ahead have no effect.
-    pub(in crate::worker::runner) fn warn_of_no_buffer(&mut self) {
-        if self.config.takes_ahead() && !std::mem::replace(&mut self.receipts.has_warned_of_no_buffer, true) {
-            tracing::warn!(
-                target: "weir_client",
-                "taking jobs only for free slots; take_ahead and runs need a policy with ACKWAIT, format level 9, and \
-                 the permissions +xtake +xsettle"
-            );
-        }
+        let count = if self.has_retries { room.min(free_slots) } else { room };
+        let run = if config.runs && !self.is_rejected(now) { config.batch_size } else { 0 };
+        Portions { count, ahead: 0, run }
     }
 }
 

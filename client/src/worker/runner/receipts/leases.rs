@@ -1,162 +1,232 @@
-//! Renews the leases of jobs with receipts, and reports their loss.
+//! The attempts that wait for a handler, are being handled or are committing, and their renewal.
 
-use super::records::is_cancelled;
-use super::{Attempt, ReceiptEvent, Receipts, Stage};
-use crate::worker::receipt_ops::{self, Outcome, Settlement};
-use crate::worker::runner::Runner;
-use crate::worker::{Config, LEASE_MIN};
-use crate::{Client, EntryId, Receipt};
-use std::time::Duration;
+use super::attempt::{Attempt, receipts_of};
+use super::records::{Record, forward_progress};
+use crate::worker::delivery::Requests;
+use crate::worker::receipt_ops::{self, Settlement};
+use crate::worker::runner::context::Context;
+use crate::worker::runner::events::ReceiptEvent;
+use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::{Config, Delivery};
+use crate::{EntryId, Receipt, TakenJob};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use weir_env::TaskHandle;
 use weir_env::time::Instant;
 
 /// How often the timeout of a renewal doubles, at most.
 const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 
-impl Receipts {
-    /// Schedules a renewal for `at`, unless one is due sooner.
-    pub(in crate::worker::runner) fn renew_by(&mut self, at: Instant) {
-        self.next_renewal = Some(self.next_renewal.map_or(at, |next| next.min(at)));
-    }
+#[derive(Default)]
+pub(super) struct Leases {
+    held: BTreeMap<Receipt, Held>,
+    is_renewing: bool,
+    /// The number of consecutive renewals that have failed.
+    failed_renewals: u32,
+    /// When to renew next, or `None` if no attempt needs it.
+    next_renewal: Option<Instant>,
+    /// A lower bound on `confirmed` of the attempts that are not overdue.
+    oldest_confirmed: Option<Instant>,
 }
 
-impl Runner {
-    /// `ACKWAIT`, or a shorter `CONSUMERTTL`. Returns `None` without `ACKWAIT`.
-    pub(super) fn server_lease(&self) -> Option<Duration> {
-        let policy = self.policy()?;
-        Some(policy.ack_wait?.min(policy.consumer_ttl.unwrap_or(Duration::MAX)).max(LEASE_MIN))
+struct Held {
+    attempt: Attempt,
+    stage: Stage,
+}
+
+pub(super) enum Stage {
+    Ready(TakenJob),
+    Running(Arc<TaskHandle>),
+    Committing,
+}
+
+impl Leases {
+    pub(super) fn len(&self) -> usize {
+        self.held.len()
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = EntryId> {
+        self.held.keys().map(|receipt| receipt.id)
+    }
+
+    /// The receipts of the held attempts at an entry, oldest first.
+    pub(super) fn receipts(&self, id: EntryId) -> impl DoubleEndedIterator<Item = Receipt> {
+        self.held.range(receipts_of(id)).map(|(receipt, _)| *receipt)
+    }
+
+    pub(super) fn get(&self, receipt: Receipt) -> Option<&Attempt> {
+        Some(&self.held.get(&receipt)?.attempt)
+    }
+
+    pub(super) fn get_mut(&mut self, receipt: Receipt) -> Option<&mut Attempt> {
+        Some(&mut self.held.get_mut(&receipt)?.attempt)
+    }
+
+    pub(super) fn record(&self, receipt: Receipt) -> Option<&Record> {
+        self.get(receipt)?.record.as_ref()
+    }
+
+    pub(super) fn record_mut(&mut self, receipt: Receipt) -> Option<&mut Record> {
+        self.get_mut(receipt)?.record.as_mut()
+    }
+
+    pub(super) fn stage(&self, receipt: Receipt) -> Option<&Stage> {
+        Some(&self.held.get(&receipt)?.stage)
+    }
+
+    pub(super) fn unstarted_job(&self, receipt: Receipt) -> Option<&TakenJob> {
+        let Stage::Ready(job) = self.stage(receipt)? else { return None };
+        Some(job)
+    }
+
+    pub(super) fn unstarted(&self) -> impl Iterator<Item = (Receipt, &Attempt)> {
+        let unstarted = self.held.iter().filter(|(_, held)| matches!(held.stage, Stage::Ready(_)));
+        unstarted.map(|(receipt, held)| (*receipt, &held.attempt))
+    }
+
+    pub(super) fn overdue_unstarted(&self) -> Vec<Receipt> {
+        let overdue = self.unstarted().filter(|(_, attempt)| attempt.ownership.is_overdue());
+        overdue.map(|(receipt, _)| receipt).collect()
+    }
+
+    /// Holds a job from the take that was `sent` at this time.
+    pub(super) fn hold(
+        &mut self,
+        policy: &GroupPolicy,
+        job: TakenJob,
+        record: Option<Record>,
+        sent: Instant,
+        now: Instant,
+    ) {
+        let attempt = Attempt {
+            number: job.attempt,
+            confirmed: now,
+            ownership: Arc::default(),
+            permit: None,
+            record,
+            run: None,
+            _charge: None,
+        };
+        self.oldest_confirmed.get_or_insert(now);
+        // The lease began at some time after `sent`, and the reply may have been delayed ever since.
+        attempt.ownership.set_overdue(now - sent >= job.lease);
+        self.renew_by(sent + policy.lease() / 3);
+        self.held.insert(job.receipt, Held { attempt, stage: Stage::Ready(job) });
+    }
+
+    /// Removes an unstarted attempt, which the caller must pass to [`Leases::hold_running`].
+    pub(super) fn open_delivery(&mut self, cx: &Context, receipt: Receipt) -> Option<(Attempt, Delivery)> {
+        let Held { mut attempt, stage } = self.held.remove(&receipt)?;
+        let Stage::Ready(job) = stage else { return None };
+        let inputs = attempt.record.as_mut().and_then(|record| record.inputs.take());
+        let progress = attempt.record.is_some().then(|| forward_progress(cx, receipt));
+        let requests = Requests { progress, ..Requests::default() };
+        let delivery = Delivery {
+            stream: cx.config.stream.clone(),
+            entry: job.entry,
+            deliveries: job.attempt,
+            receipt: Some(receipt),
+            previous_error: job.error,
+            record_id: job.record_id.map(|id| String::from_utf8_lossy(&id).into_owned()),
+            inputs: inputs.map(Arc::from).unwrap_or_default(),
+            ownership: attempt.ownership.clone(),
+            requests: Arc::new(AssertUnwindSafe(Mutex::new(requests))),
+        };
+        Some((attempt, delivery))
+    }
+
+    pub(super) fn hold_running(&mut self, receipt: Receipt, attempt: Attempt, task: Arc<TaskHandle>) {
+        self.held.insert(receipt, Held { attempt, stage: Stage::Running(task) });
+    }
+
+    /// Marks an attempt as committing, and returns it with its previous stage.
+    pub(super) fn begin_commit(&mut self, receipt: Receipt) -> Option<(&mut Attempt, Stage)> {
+        let Held { attempt, stage } = self.held.get_mut(&receipt)?;
+        Some((attempt, std::mem::replace(stage, Stage::Committing)))
+    }
+
+    pub(super) fn remove(&mut self, receipt: Receipt) -> Option<Attempt> {
+        Some(self.held.remove(&receipt)?.attempt)
+    }
+
+    /// Cancels the handlers, and notifies any tasks that they have given their delivery to.
+    pub(super) fn abort(&self) {
+        for Held { attempt, stage } in self.held.values() {
+            if let Stage::Running(task) = stage {
+                task.abort();
+                attempt.ownership.set_overdue(true);
+            }
+        }
+    }
+
+    /// Schedules a renewal for `at`, unless one is due sooner.
+    pub(super) fn renew_by(&mut self, at: Instant) {
+        self.next_renewal = Some(self.next_renewal.map_or(at, |next| next.min(at)));
+    }
+
+    /// When [`Leases::maintain`] has work next.
+    pub(super) fn next_timer(&self, policy: &GroupPolicy) -> Option<Instant> {
+        let renewal = self.next_renewal.filter(|_| !self.is_renewing);
+        self.first_deadline(policy).into_iter().chain(renewal).min()
     }
 
     /// No attempt becomes overdue before this time.
-    fn first_deadline(&self) -> Option<Instant> {
-        Some(self.receipts.oldest_confirmed? + self.server_lease()?)
+    fn first_deadline(&self, policy: &GroupPolicy) -> Option<Instant> {
+        Some(self.oldest_confirmed? + policy.server_lease()?)
     }
 
-    fn mark_overdue(&mut self, now: Instant) {
-        let Some(lease) = self.server_lease() else { return };
-        let attempts = self.receipts.held.values().map(|(attempt, _)| attempt);
+    /// Marks the leases that are overdue, and renews all leases if that is due.
+    pub(super) fn maintain(&mut self, cx: &Context, policy: &GroupPolicy, now: Instant) {
+        if self.first_deadline(policy).is_some_and(|at| at <= now) {
+            self.mark_overdue(policy, now);
+        }
+        if self.is_renewing || self.next_renewal.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let ours = self.held.iter().filter(|(_, held)| !held.attempt.ownership.is_lost());
+        let attempts = Vec::from_iter(ours.map(|(receipt, held)| (*receipt, held.attempt.number)));
+        if attempts.is_empty() {
+            return;
+        }
+        // The request times out after a third of this. If replies are merely slow, a later one must
+        // get through.
+        let doublings = self.failed_renewals.min(TIMEOUT_DOUBLINGS_MAX);
+        let lease = policy.lease().saturating_mul(1 << doublings);
+        let config = Config { lease, ..cx.config.clone() };
+        self.is_renewing = true;
+        self.renew_by(now + policy.lease() / 3);
+        let receipts = attempts.iter().map(|(receipt, _)| *receipt).collect();
+        let renew = receipt_ops::settle(cx.client.clone(), config, Settlement::RENEW, attempts);
+        cx.send(async move { ReceiptEvent::Renewed { sent: now, receipts, outcome: renew.await } });
+    }
+
+    fn mark_overdue(&mut self, policy: &GroupPolicy, now: Instant) {
+        let Some(lease) = policy.server_lease() else { return };
+        let attempts = self.held.values().map(|held| &held.attempt);
         for attempt in attempts.clone().filter(|attempt| attempt.confirmed + lease <= now) {
             attempt.ownership.set_overdue(true);
         }
         let current = attempts.filter(|attempt| !attempt.ownership.is_overdue());
-        self.receipts.oldest_confirmed = current.map(|attempt| attempt.confirmed).min();
+        self.oldest_confirmed = current.map(|attempt| attempt.confirmed).min();
     }
 
-    /// When [`Runner::maintain_leases`] has work next.
-    pub(in crate::worker::runner) fn next_lease_timer(&self) -> Option<Instant> {
-        let renewal = self.receipts.next_renewal.filter(|_| !self.receipts.renewing);
-        self.first_deadline().into_iter().chain(renewal).min()
+    pub(super) fn end_renewal(&mut self, succeeded: bool) {
+        self.is_renewing = false;
+        self.failed_renewals = if succeeded { 0 } else { self.failed_renewals.saturating_add(1) };
     }
 
-    /// Marks the leases that are overdue, and renews all leases if that is due.
-    pub(super) fn maintain_leases(&mut self, now: Instant) {
-        if self.first_deadline().is_some_and(|at| at <= now) {
-            self.mark_overdue(now);
-        }
-        if self.receipts.renewing || self.receipts.next_renewal.take_if(|at| *at <= now).is_none() {
-            return;
-        }
-        let ours = self.receipts.held.iter().filter(|(_, (attempt, _))| !attempt.ownership.is_lost());
-        let attempts = Vec::from_iter(ours.map(|(receipt, (attempt, _))| (*receipt, attempt.number)));
-        if attempts.is_empty() {
-            return;
-        }
-        // The request times out after a third of this. If replies are merely slow, a later one must get through.
-        let lease =
-            self.lease().saturating_mul(1 << self.receipts.failed_renewals.min(TIMEOUT_DOUBLINGS_MAX));
-        let config = Config { lease, ..self.config.clone() };
-        self.receipts.renewing = true;
-        self.receipts.renew_by(now + self.lease() / 3);
-        let receipts = attempts.iter().map(|(receipt, _)| *receipt).collect();
-        let renew = receipt_ops::settle(self.client.clone(), config, Settlement::RENEW, attempts);
-        self.request(async move { ReceiptEvent::Renewed { sent: now, receipts, outcome: renew.await } });
-    }
-
-    pub(super) fn leases_renewed(&mut self, sent: Instant, receipts: Vec<Receipt>, outcome: Outcome) {
-        let now = Instant::now();
-        self.receipts.renewing = false;
-        self.receipts.failed_renewals =
-            if outcome.stale.is_ok() { 0 } else { self.receipts.failed_renewals.saturating_add(1) };
-        if let Some(error) = &outcome.rejection {
-            self.fall_back(error);
-        }
-        let stale = match outcome.stale {
-            Ok(stale) => stale,
-            Err(error) if receipt_ops::is_transient(&error) => {
-                return self.receipts.renew_by(now + self.lease() / 12);
-            }
-            Err(error) => {
-                tracing::warn!(target: "weir_client", %error, "cannot renew leases");
-                return self.drop_overdue();
-            }
-        };
-        stale.into_iter().for_each(|receipt| self.lose_lease(receipt));
-        // The lease restarted at some time after `sent`, and the reply may have been delayed ever since.
-        let is_overdue = self.server_lease().is_some_and(|lease| now - sent >= lease);
-        self.receipts.oldest_confirmed = Some(self.receipts.oldest_confirmed.map_or(sent, |at| at.min(sent)));
-        for receipt in receipts {
-            if let Some((attempt, _)) = self.receipts.held.get_mut(&receipt) {
+    /// Records that the renewal that was `sent` at this time has succeeded.
+    pub(super) fn confirm(&mut self, policy: &GroupPolicy, renewed: &[Receipt], sent: Instant, now: Instant) {
+        // The lease restarted at some time after `sent`, and the reply may have been delayed since.
+        let is_overdue = policy.server_lease().is_some_and(|lease| now - sent >= lease);
+        self.oldest_confirmed = Some(self.oldest_confirmed.map_or(sent, |at| at.min(sent)));
+        for receipt in renewed {
+            if let Some(attempt) = self.get_mut(*receipt) {
                 attempt.confirmed = sent;
                 attempt.ownership.set_overdue(is_overdue);
             }
         }
     }
-
-    /// Drops the unstarted attempts that are overdue. Without renewals they could never start.
-    fn drop_overdue(&mut self) {
-        let overdue = self.receipts.held.iter().filter(|(_, (attempt, stage))| {
-            matches!(stage, Stage::Ready(_)) && attempt.ownership.is_overdue()
-        });
-        let overdue = Vec::from_iter(overdue.map(|(receipt, _)| *receipt));
-        for receipt in overdue {
-            self.withdraw(receipt);
-            self.receipts.held.remove(&receipt);
-        }
-    }
-
-    /// Notifies the handler of a stale receipt, or discards the attempt if it has not started.
-    pub(super) fn lose_lease(&mut self, receipt: Receipt) {
-        if matches!(self.receipts.held.get(&receipt), Some((_, Stage::Ready(_) | Stage::Running(_)))) {
-            self.withdraw(receipt);
-        }
-        if let Some((Attempt { record: Some(record), .. }, Stage::Running(_))) =
-            self.receipts.held.get_mut(&receipt)
-        {
-            record.is_stale = true;
-        }
-        match self.receipts.held.get(&receipt) {
-            Some((attempt, Stage::Running(_))) => self.report_stale(receipt, attempt),
-            Some((attempt, Stage::Ready(_))) => {
-                self.report_stale(receipt, attempt);
-                self.let_go(receipt);
-            }
-            // The worker's own settlement may have ended the lease. Its reply will show that.
-            Some((_, Stage::Committing)) | None => {}
-        }
-    }
-
-    /// Notifies the handler, and reports the loss of a lease once per attempt, unless the job was cancelled.
-    pub(super) fn report_stale(&self, receipt: Receipt, attempt: &Attempt) {
-        if attempt.ownership.is_lost() {
-            return;
-        }
-        let (id, silent) = (receipt.id, attempt.confirmed.elapsed());
-        if let Some(record) = &attempt.record {
-            let (client, stream, record_id) =
-                (self.client.clone(), self.config.stream.clone(), record.id.clone());
-            self.request(async move {
-                if !is_cancelled(&client, &stream, record_id).await {
-                    report_loss(&client, &stream, id, silent);
-                }
-                ReceiptEvent::Reported
-            });
-        } else {
-            report_loss(&self.client, &self.config.stream, id, silent);
-        }
-        attempt.ownership.set_lost(true);
-    }
-}
-
-fn report_loss(client: &Client, stream: &[u8], id: EntryId, silent: Duration) {
-    tracing::warn!(target: "weir_client", %id, ?silent, "lost the lease on a job; consider a longer ACKWAIT");
-    client.options().observer.lost(stream, id, silent);
 }

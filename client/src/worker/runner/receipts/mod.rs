@@ -1,226 +1,383 @@
-//! The worker's jobs with receipts.
+//! The engine with receipts, which takes jobs with `XTAKE` and tracks each attempt separately.
 //!
-//! These are tracked per attempt, apart from the entries that `XREADGROUP` delivers. A worker holds both kinds for a
-//! while after a policy, a permission or the format level has changed, and finishes each in the way that it was read.
+//! This module routes each event to the parts that it concerns. A part imports only those below it.
 //!
-//! | Module | Job |
+//! | Module | Owns |
 //! |---|---|
-//! | `take` | decides whether to use receipts, takes jobs, and starts their handlers |
-//! | `leases` | renews leases, and reports their loss |
-//! | `records` | reads inputs, sends progress, and lets go of cancelled jobs |
-//! | `settle` | sends the results of handlers |
-//! | `batches` | stores the results of many jobs with one command |
-//! | `suspects` | decides when the process may hold a job whose last attempt had no result |
-//! | `takeover` | does so for an ordered partition, without changing its order |
-//! | `buffer` | starts or returns the jobs of a worker that takes ahead or handles batches |
-//! | `demand` | decides what such a worker takes |
-//! | `pace` | sizes its buffer |
-//! | `runs` | keeps consecutive jobs of an ordering key in order |
-//! | `gather` | forms the batches of a batch handler |
+//! | `dispatch` | starting handlers for the free slots |
+//! | `ready` | the choice of the next job or batch |
+//! | `take` | the use of receipts, and the `XTAKE` requests |
+//! | `demand`, `pace` | how many jobs a worker with a buffer takes |
+//! | `takeover` | the retries of an ordered partition after a crash |
+//! | `runs` | the order of consecutive jobs of an ordering key |
+//! | `attempts` | the moves of an attempt between the next four parts |
+//! | `buffer` | the unstarted jobs of a worker that takes ahead or handles batches |
+//! | `leases` | the held attempts and their renewal |
+//! | `commits` | the requests that store the writes and results of handlers |
+//! | `results` | the finished attempts and their `XSETTLE` requests |
+//! | `attempt`, `records` | the state of one attempt, and of its job's record |
+//! | `suspects` | the permits to hold a job whose last attempt had no result |
 
-mod batches;
+mod attempt;
+mod attempts;
 mod buffer;
+mod commits;
 mod demand;
-mod gather;
+mod dispatch;
 mod leases;
 mod pace;
+mod ready;
 mod records;
+mod results;
 mod runs;
-mod settle;
 mod suspects;
 mod take;
 mod takeover;
 
-use super::{End, Runner};
-use crate::worker::delivery::Ownership;
-use crate::worker::receipt_ops::{Commit, FullWarning, Outcome, Settlement};
-use crate::worker::tally::Charge;
-use crate::{EntryId, Error, Guarded, JobStatus, PendingEntry, Receipt, Settled, TakenJob};
-use buffer::Buffer;
-use bytes::Bytes;
-use demand::Demand;
+use super::context::Context;
+use super::entries::Entries;
+use super::events::{HandlerResult, ReceiptEvent, Success};
+use super::handlers::Handlers;
+use super::inputs::{self, INPUTS_DELAY, Obstacle};
+use super::policy::GroupPolicy;
+use crate::worker::Config;
+use crate::worker::receipt_ops::{self, Outcome, Settlement};
+use crate::{EntryId, Error, JobStatus, Receipt, Settled, TakenJob};
+use attempts::Attempts;
+use demand::Portions;
+use dispatch::Dispatcher;
+use leases::Stage;
+use ready::Ready;
 use records::Record;
-use runs::Run;
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use runs::Runs;
 use std::sync::Arc;
-use suspects::{Permit, Suspects};
-use takeover::Takeover;
-use weir_env::TaskHandle;
+use suspects::Suspects;
+use take::{Plan, Taker};
 use weir_env::time::Instant;
 
-#[derive(Default)]
 pub(super) struct Receipts {
-    support: Support,
-    suspects: Suspects,
-    takeover: Takeover,
-    buffer: Buffer,
-    demand: Demand,
-    runs: BTreeMap<Receipt, Run>,
-    has_warned_of_no_buffer: bool,
-    /// The attempts that wait for a handler, are being handled, or are committing their writes.
-    held: BTreeMap<Receipt, (Attempt, Stage)>,
-    /// The attempts whose results the server has yet to confirm.
-    finished: BTreeMap<Receipt, (Attempt, Settlement)>,
-    /// The attempt numbers of unconfirmed successes that did not depend on their receipts.
-    successes: BTreeMap<EntryId, u64>,
-    /// The token of the next `XTAKE`. It changes only after one has returned jobs.
-    token: Option<Bytes>,
-    /// Whether a lost reply may have delivered jobs under that token.
-    in_doubt: bool,
-    /// The number of settlements in flight.
-    settling: usize,
-    /// The commits that wait for the next batch. Their attempts are still held.
-    unsent: Vec<(Commit, End)>,
-    batches_in_flight: usize,
-    renewing: bool,
-    /// The number of consecutive renewals that have failed.
-    failed_renewals: u32,
-    /// When to renew next, or `None` if no attempt needs it.
-    next_renewal: Option<Instant>,
-    /// A lower bound on `confirmed` of the held attempts that are not overdue.
-    oldest_confirmed: Option<Instant>,
-    full_warning: FullWarning,
+    taker: Taker,
+    runs: Runs,
+    attempts: Attempts,
 }
 
-/// Whether the server accepts `XTAKE` and `XSETTLE` from this user.
-#[derive(Default, Clone, Copy, PartialEq)]
-enum Support {
-    #[default]
-    Untested,
-    Available,
-    Rejected {
-        until: Instant,
-    },
-}
-
-struct Attempt {
-    number: u64,
-    /// When the server last confirmed the lease.
-    confirmed: Instant,
-    ownership: Arc<Ownership>,
-    /// Set if the job is a suspect.
-    permit: Option<Arc<Permit>>,
-    record: Option<Record>,
-    /// The head of its run, if it is part of one.
-    run: Option<Receipt>,
-    /// Counts the bytes of its writes and result until it is settled.
-    _charge: Option<Charge>,
-}
-
-impl Attempt {
-    /// An overdue job waits for its renewal, because later jobs of its key may be finished by now.
-    fn can_start(&self) -> bool {
-        !self.ownership.is_overdue() && self.record.as_ref().is_none_or(|record| record.inputs.is_some())
-    }
-}
-
-enum Stage {
-    Ready(TakenJob),
-    Running(Arc<TaskHandle>),
-    Committing,
-}
-
-/// The result of a request.
-pub(super) enum ReceiptEvent {
-    Probed(Result<(), Error>),
-    Listed(Result<Vec<PendingEntry>, Error>),
-    Waited,
-    Taken {
-        sent: Instant,
-        result: Result<Vec<TakenJob>, Error>,
-    },
-    Renewed {
-        sent: Instant,
-        receipts: Vec<Receipt>,
-        outcome: Outcome,
-    },
-    Settled(Vec<Receipt>, Outcome),
-    Committed(Receipt, Box<End>, Result<Guarded, Error>),
-    BatchCommitted(Vec<(Commit, End)>, Result<Vec<Settled>, Error>),
-    RunCommitted(Receipt, Vec<(Commit, End)>, Option<Vec<Settled>>),
-    InputsRead(Receipt, Result<Vec<JobStatus>, Error>),
-    /// A progress note found that its receipt is stale.
-    Stale(Receipt),
-    /// The request has passed on its own result.
-    Reported,
+/// The parts of the worker that the event loop lends to this engine for one call.
+pub(super) struct Shared<'a> {
+    pub(super) cx: &'a mut Context,
+    pub(super) policy: &'a mut GroupPolicy,
+    pub(super) handlers: &'a mut Handlers,
+    /// The other engine may hold an earlier delivery of a job, and recovers pending entries.
+    pub(super) entries: &'a mut Entries,
 }
 
 impl Receipts {
-    /// Workers with a custom environment share no state, because a simulation has many processes and clocks in one.
+    /// Workers with a custom environment share no state, because a simulation has many processes and
+    /// clocks in one.
     pub(super) fn new(has_custom_env: bool) -> Receipts {
         let suspects = if has_custom_env { Suspects::default() } else { Suspects::of_process() };
-        Receipts { suspects, ..Receipts::default() }
+        let attempts = Attempts { suspects, ..Attempts::default() };
+        Receipts { taker: Taker::default(), runs: Runs::default(), attempts }
+    }
+
+    /// Whether the next read should be an `XTAKE`.
+    pub(super) fn is_usable(&self, policy: &GroupPolicy, now: Instant) -> bool {
+        self.taker.is_usable(policy, now)
+    }
+
+    pub(super) fn warn_of_no_buffer(&mut self, config: &Config) {
+        self.taker.warn_of_no_buffer(config);
     }
 
     pub(super) fn held_count(&self) -> usize {
-        self.held.len()
+        self.attempts.leases.len()
     }
 
-    pub(super) fn finished_count(&self) -> usize {
-        self.finished.len()
+    /// The number of results that the server has yet to confirm.
+    pub(super) fn backlog(&self) -> usize {
+        self.attempts.results.len()
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.held.is_empty() && self.finished.is_empty()
+        self.held_count() == 0 && self.backlog() == 0
     }
 
     pub(super) fn has_ready(&self) -> bool {
-        self.held.values().any(|(_, stage)| matches!(stage, Stage::Ready(_)))
+        self.attempts.leases.unstarted().next().is_some()
     }
 
-    pub(super) fn ids(&self) -> impl Iterator<Item = &EntryId> {
-        self.held.keys().chain(self.finished.keys()).map(|receipt| &receipt.id)
+    pub(super) fn ids(&self) -> impl Iterator<Item = EntryId> {
+        self.attempts.leases.ids().chain(self.attempts.results.ids())
     }
 
-    /// Cancels the handlers, and notifies any tasks that they have given their delivery to.
     pub(super) fn abort(&self) {
-        for (attempt, stage) in self.held.values() {
-            if let Stage::Running(task) = stage {
-                task.abort();
-                attempt.ownership.set_overdue(true);
+        self.attempts.leases.abort();
+    }
+
+    pub(super) fn renew_by(&mut self, at: Instant) {
+        self.attempts.leases.renew_by(at);
+    }
+
+    /// When [`Receipts::advance`] has work next.
+    pub(super) fn next_timer(
+        &self,
+        cx: &Context,
+        policy: &GroupPolicy,
+        entries: &Entries,
+        now: Instant,
+    ) -> Option<Instant> {
+        let buffer_timer = Ready::new(&self.attempts, entries).next_timer(cx, now);
+        self.attempts.leases.next_timer(policy).into_iter().chain(buffer_timer).min()
+    }
+
+    /// Starts the work that is due for the jobs that the worker has taken.
+    pub(super) fn advance(&mut self, shared: Shared, now: Instant, stopping: bool) {
+        let Shared { cx, policy, handlers, entries } = shared;
+        let Receipts { taker, runs, attempts } = self;
+        attempts.leases.maintain(cx, policy, now);
+        let demand = taker.demand();
+        Dispatcher { cx, policy, handlers, entries, attempts, runs, demand, now }.advance(stopping);
+        attempts.results.send(cx, now);
+        attempts.commits.send_batches(cx);
+        if taker.abandon_lost_reply(cx, policy, now, stopping) {
+            entries.release_strays(cx, self.ids());
+        }
+    }
+
+    /// Takes up to `room` jobs, or as many as the buffer needs. No read may be in flight.
+    pub(super) fn take(&mut self, shared: Shared, room: usize, now: Instant) {
+        let Shared { cx, policy, handlers, entries } = shared;
+        let portions = if cx.has_buffer() {
+            let is_rejected = self.taker.demand().is_rejected(now);
+            let capacity = self.attempts.capacity(cx, handlers.idle_slots(), is_rejected);
+            self.taker.plan(cx, &self.attempts.suspects, capacity, now)
+        } else {
+            Some(Portions { count: room, ..Portions::default() })
+        };
+        let Some(portions) = portions else { return };
+        // Once the server has this result, the take can ask for the next suspect.
+        if self.attempts.results.has_suspect() {
+            return;
+        }
+        let batch_deadline = Ready::new(&self.attempts, entries).batch_deadline(cx);
+        let plan = Plan { portions, batch_deadline, is_idle: self.is_idle() };
+        self.taker.take(cx, policy, &self.attempts.suspects, plan, now);
+    }
+
+    pub(super) fn on_handled(&mut self, shared: Shared, receipt: Receipt, handled: HandlerResult) {
+        let Shared { cx, policy, handlers, .. } = shared;
+        let attempts = &mut self.attempts;
+        if !cx.has_buffer() {
+            // A commit keeps the slot, so that a single handler sees the writes of its last call.
+            if !handled.needs_commit() {
+                handlers.free_slot();
+            }
+            return attempts.finish(cx, receipt, handled);
+        }
+        if attempts.leases.get(receipt).is_some_and(|attempt| attempt.is_at_risk(policy)) {
+            attempts.buffer.pin(receipt);
+        }
+        if let Some(started) = attempts.buffer.note_end(receipt)
+            && !cx.handles_batches
+        {
+            self.taker.demand().note_call(handlers.last_progress() - started);
+        }
+        let Some((attempt, previous)) = attempts.leases.begin_commit(receipt) else { return };
+        // The jobs of a batch share their task, and the last of them frees the slot.
+        if let Stage::Running(task) = previous
+            && Arc::into_inner(task).is_some()
+        {
+            handlers.free_slot();
+        }
+        attempt._charge = attempts.commits.charge(&handled.requests);
+        match attempt.run {
+            Some(head) => self.runs.on_handled(cx, attempts, head, receipt, handled),
+            None => attempts.finish(cx, receipt, handled),
+        }
+    }
+
+    pub(super) fn on_event(&mut self, mut shared: Shared, event: ReceiptEvent) {
+        let Shared { cx, policy, handlers, entries } = &mut shared;
+        match event {
+            ReceiptEvent::Probed(result) => self.taker.on_probed(cx, policy, result),
+            ReceiptEvent::TakeoverListed(result) => self.taker.takeover().on_listed(cx, policy, result),
+            ReceiptEvent::TakeoverResumed => cx.is_reading = false,
+            ReceiptEvent::Taken { sent, result: Ok(jobs) } => self.on_taken(&mut shared, sent, jobs),
+            ReceiptEvent::Taken { sent, result: Err(error) } => {
+                self.taker.on_failed(cx, policy, &mut self.attempts.suspects, sent, &error);
+            }
+            ReceiptEvent::InputsRead(receipt, result) => self.on_inputs_read(cx, receipt, result),
+            ReceiptEvent::Renewed { sent, receipts, outcome } => {
+                self.on_renewed(cx, policy, sent, &receipts, outcome);
+            }
+            ReceiptEvent::StaleProgress(receipt) => self.lose_lease(cx, receipt),
+            ReceiptEvent::Settled(receipts, outcome) => {
+                if let Some(error) = &outcome.rejection {
+                    self.taker.fall_back(policy, error);
+                }
+                let has_released = self.attempts.results.on_settled(cx, &receipts, outcome.stale);
+                if has_released && !policy.is_set() {
+                    entries.claim_released(&cx.config);
+                }
+            }
+            ReceiptEvent::Committed(receipt, handled, result) => {
+                free_commit_slot(cx, handlers);
+                self.runs.on_committed_alone(cx, &mut self.attempts, receipt, *handled, result);
+            }
+            ReceiptEvent::BatchCommitted(batch, result) => {
+                self.on_batch_committed(cx, handlers, batch, result.unwrap_or_default());
+            }
+            ReceiptEvent::RunCommitted { head, jobs, verdicts } => {
+                self.runs.on_committed_together(cx, &mut self.attempts, head, jobs, verdicts);
+            }
+        }
+    }
+
+    fn on_taken(&mut self, shared: &mut Shared, sent: Instant, jobs: Vec<TakenJob>) {
+        let reserved = self.taker.on_taken(shared.cx, &jobs, sent);
+        let mut buffered = Vec::new();
+        if shared.cx.has_buffer() {
+            buffered.extend(jobs.iter().map(|job| (job.receipt, job.follows)));
+        }
+        for job in jobs {
+            let TakenJob { receipt, is_suspect, .. } = job;
+            self.hold(shared, job, sent);
+            if let Some(permit) = &reserved {
+                let permit = is_suspect.then(|| Arc::clone(permit));
+                self.taker.takeover().admit(&mut self.attempts, receipt, permit);
+            } else if is_suspect {
+                self.attempts.admit_suspect(shared.policy, receipt, Instant::now());
+            }
+        }
+        let slots = if shared.cx.handles_batches { 0 } else { self.taker.demand().requested_count() };
+        self.fill_buffer(shared.policy, &buffered, slots);
+        self.attempts.results.drop_stale_successes();
+    }
+
+    fn hold(&mut self, shared: &mut Shared, job: TakenJob, sent: Instant) {
+        let now = Instant::now();
+        let id = job.entry.id;
+        // The job may have timed out during a stall, and come back to this worker.
+        for earlier in Vec::from_iter(self.attempts.leases.receipts(id)) {
+            self.lose_lease(shared.cx, earlier);
+        }
+        shared.entries.supersede(id);
+        shared.policy.note_lease(job.lease);
+        let record = Record::open(shared.cx, &job);
+        self.attempts.leases.hold(shared.policy, job, record, sent, now);
+        self.attempts.reuse_success(id);
+    }
+
+    /// Adds the jobs of a reply, each with the entry that it follows. The first `slots` of them were
+    /// taken for free slots.
+    fn fill_buffer(&mut self, policy: &GroupPolicy, jobs: &[(Receipt, Option<EntryId>)], slots: usize) {
+        let arrived = Instant::now();
+        let Some(&(first, _)) = jobs.first() else { return };
+        let attempts = &mut self.attempts;
+        for (index, &(receipt, follows)) in jobs.iter().enumerate() {
+            if attempts.leases.get(receipt).is_none() {
+                continue;
+            }
+            if let Some(predecessor) = follows {
+                if self.runs.join(attempts, receipt, predecessor).is_none() {
+                    attempts.give_back(receipt);
+                    continue;
+                }
+            } else {
+                attempts.buffer.mark_ready(receipt);
+            }
+            let has_slot = index < slots && follows.is_none();
+            let job = attempts.leases.unstarted_job(receipt);
+            let priority = job.and_then(|job| buffer::priority_of(&job.entry, policy));
+            attempts.buffer.insert(receipt, arrived, has_slot, priority);
+        }
+        attempts.buffer.mark_urgent(first);
+    }
+
+    fn on_inputs_read(&mut self, cx: &mut Context, receipt: Receipt, read: Result<Vec<JobStatus>, Error>) {
+        let Some(job) = self.attempts.leases.unstarted_job(receipt) else { return };
+        let checked = inputs::check(&job.entry, job.input_count, read);
+        let Some(record) = self.attempts.leases.record_mut(receipt) else { return };
+        let settlement = match checked {
+            Ok(inputs) => {
+                record.inputs = Some(inputs);
+                return;
+            }
+            Err(Obstacle::NotYet) => Settlement::give_back(Some(INPUTS_DELAY)),
+            Err(Obstacle::Failure(action, why)) => {
+                let id = receipt.id;
+                tracing::warn!(target: "weir_client", %id, why, "job failed without running");
+                Settlement::failure(action, None, &why)
+            }
+        };
+        self.runs.withdraw(cx, &mut self.attempts, receipt);
+        self.attempts.settle(receipt, settlement);
+    }
+
+    fn on_renewed(
+        &mut self,
+        cx: &mut Context,
+        policy: &GroupPolicy,
+        sent: Instant,
+        receipts: &[Receipt],
+        outcome: Outcome,
+    ) {
+        let now = Instant::now();
+        self.attempts.leases.end_renewal(outcome.stale.is_ok());
+        if let Some(error) = &outcome.rejection {
+            self.taker.fall_back(policy, error);
+        }
+        match outcome.stale {
+            Ok(stale) => {
+                for receipt in stale {
+                    self.lose_lease(cx, receipt);
+                }
+                self.attempts.leases.confirm(policy, receipts, sent, now);
+            }
+            Err(error) if receipt_ops::is_transient(&error) => {
+                self.renew_by(now + policy.lease() / 12);
+            }
+            Err(error) => {
+                tracing::warn!(target: "weir_client", %error, "cannot renew leases");
+                // Without renewals, these could never start.
+                for receipt in self.attempts.leases.overdue_unstarted() {
+                    self.runs.withdraw(cx, &mut self.attempts, receipt);
+                    self.attempts.leases.remove(receipt);
+                }
+            }
+        }
+    }
+
+    fn lose_lease(&mut self, cx: &mut Context, receipt: Receipt) {
+        if matches!(self.attempts.leases.stage(receipt), Some(Stage::Ready(_) | Stage::Running(_))) {
+            self.runs.withdraw(cx, &mut self.attempts, receipt);
+        }
+        self.attempts.lose_lease(cx, receipt);
+    }
+
+    fn on_batch_committed(
+        &mut self,
+        cx: &mut Context,
+        handlers: &mut Handlers,
+        batch: Vec<Success>,
+        verdicts: Vec<Settled>,
+    ) {
+        self.attempts.commits.end_batch();
+        let mut verdicts = verdicts.into_iter();
+        for success in batch {
+            if let Some(verdict) = verdicts.next() {
+                free_commit_slot(cx, handlers);
+                self.attempts.on_verdict(cx, success, verdict);
+            } else {
+                // A single job may have caused the error.
+                self.attempts.commits.send_alone(cx, success);
             }
         }
     }
 }
 
-/// All possible receipts of an entry.
-fn receipts_of(id: EntryId) -> RangeInclusive<Receipt> {
-    Receipt { id, fence: 0 }..=Receipt { id, fence: u64::MAX }
-}
-
-impl Runner {
-    /// Starts the work that is due for the jobs that the worker has taken.
-    pub(super) fn advance_attempts(&mut self, now: Instant, stopping: bool) {
-        self.maintain_leases(now);
-        if self.has_buffer() {
-            self.advance_buffer(now, stopping);
-        } else {
-            self.start_attempts();
-        }
-        self.send_settlements(now);
-        self.send_batches();
-        self.release_unreceived(now, stopping);
-    }
-
-    pub(super) fn on_receipt_event(&mut self, event: ReceiptEvent) {
-        match event {
-            ReceiptEvent::Probed(result) => self.probed(result),
-            ReceiptEvent::Listed(result) => self.takeover_listed(result),
-            ReceiptEvent::Waited => self.reading = false,
-            ReceiptEvent::Taken { sent, result } => self.jobs_taken(sent, result),
-            ReceiptEvent::Renewed { sent, receipts, outcome } => self.leases_renewed(sent, receipts, outcome),
-            ReceiptEvent::Settled(receipts, outcome) => self.attempts_settled(&receipts, outcome),
-            ReceiptEvent::Committed(receipt, end, result) => self.committed_alone(receipt, *end, result),
-            ReceiptEvent::RunCommitted(head, jobs, verdicts) => self.run_committed(head, jobs, verdicts),
-            ReceiptEvent::BatchCommitted(batch, result) => self.batch_committed(batch, result),
-            ReceiptEvent::InputsRead(receipt, result) => self.inputs_read(receipt, result),
-            ReceiptEvent::Stale(receipt) => self.lose_lease(receipt),
-            ReceiptEvent::Reported => {}
-        }
-    }
-
-    fn request(&self, future: impl Future<Output = ReceiptEvent> + Send + 'static) {
-        self.ask(async move { super::Event::Receipt(future.await) });
+/// Frees the slot that a commit has kept. With a buffer, it was freed when the handler returned.
+fn free_commit_slot(cx: &Context, handlers: &mut Handlers) {
+    if !cx.has_buffer() {
+        handlers.free_slot();
     }
 }

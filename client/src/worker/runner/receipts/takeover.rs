@@ -3,10 +3,12 @@
 //! Other workers pass over a suspect that cannot start, which would break the order here. This worker gets its [`Permit`]
 //! before it takes an entry, and takes nothing while it waits.
 
-use super::ReceiptEvent;
-use super::suspects::Permit;
+use super::attempts::Attempts;
+use super::suspects::{Permit, Suspects};
 use crate::worker::receipt_ops::{self, Settlement};
-use crate::worker::runner::Runner;
+use crate::worker::runner::context::Context;
+use crate::worker::runner::events::ReceiptEvent;
+use crate::worker::runner::policy::GroupPolicy;
 use crate::{EntryId, Error, PendingEntry, Receipt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +28,7 @@ pub(super) struct Takeover {
     /// The entries that were returned in the search for the first.
     passed: BTreeSet<EntryId>,
     /// The permit for the take in flight.
-    pub(super) permit: Option<Arc<Permit>>,
+    permit: Option<Arc<Permit>>,
 }
 
 impl Takeover {
@@ -61,56 +63,68 @@ impl Takeover {
         }
         is_first
     }
-}
 
-impl Runner {
     /// Returns whether the worker may take one entry now. Otherwise, a later event makes it ask again.
-    pub(super) fn prepare_takeover(&mut self, now: Instant) -> bool {
-        if !self.receipts.takeover.is_listed {
-            self.reading = true;
-            let list = self.client.xpending_entries(&self.config.stream, &self.config.group, ENTRIES_MAX);
-            self.request(async move { ReceiptEvent::Listed(list.await) });
-        } else if self.receipts.is_idle() {
-            let is_last = self.receipts.takeover.left.values().next() == Some(&true);
-            self.receipts.takeover.permit = self.receipts.suspects.admit(is_last, now);
-            if self.receipts.takeover.permit.is_none() {
-                self.pause_takeover();
+    pub(super) fn prepare(
+        &mut self,
+        cx: &mut Context,
+        suspects: &Suspects,
+        is_idle: bool,
+        now: Instant,
+    ) -> bool {
+        if !self.is_listed {
+            cx.is_reading = true;
+            let list = cx.client.xpending_entries(&cx.config.stream, &cx.config.group, ENTRIES_MAX);
+            cx.send(async move { ReceiptEvent::TakeoverListed(list.await) });
+        } else if is_idle {
+            let is_last = self.left.values().next() == Some(&true);
+            self.permit = suspects.admit(is_last, now);
+            if self.permit.is_none() {
+                pause(cx);
             }
         }
-        self.receipts.takeover.permit.is_some()
+        self.permit.is_some()
     }
 
-    pub(super) fn pause_takeover(&mut self) {
-        self.reading = true;
-        self.request(async {
-            sleep(RECHECK).await;
-            ReceiptEvent::Waited
-        });
+    pub(super) fn take_permit(&mut self) -> Option<Arc<Permit>> {
+        self.permit.take()
     }
 
-    pub(super) fn takeover_listed(&mut self, result: Result<Vec<PendingEntry>, Error>) {
-        self.reading = false;
+    pub(super) fn on_listed(
+        &mut self,
+        cx: &mut Context,
+        policy: &GroupPolicy,
+        result: Result<Vec<PendingEntry>, Error>,
+    ) {
+        cx.is_reading = false;
         if result.as_ref().is_err_and(receipt_ops::is_transient) {
-            return self.pause_takeover();
+            return pause(cx);
         }
         // The next take reports a lasting error, such as a missing group.
         let rows = result.unwrap_or_default();
-        let max = self.policy().and_then(|policy| policy.deliveries_max).unwrap_or(u64::MAX);
+        let max = policy.deliveries_max().unwrap_or(u64::MAX);
         let waiting = rows.iter().filter(|row| row.consumer.is_empty() && row.deliveries < max);
         let left = waiting.map(|row| (row.id, row.deliveries + 1 == max)).collect();
-        self.receipts.takeover = Takeover { is_listed: true, left, ..Takeover::default() };
+        *self = Takeover { is_listed: true, left, ..Takeover::default() };
     }
 
     /// Gives an entry back unless it is the next in order. `permit` is set for a suspect.
-    pub(super) fn admit_in_order(&mut self, receipt: Receipt, permit: Option<Arc<Permit>>) {
-        let Some((mut attempt, stage)) = self.receipts.held.remove(&receipt) else { return };
+    pub(super) fn admit(&mut self, attempts: &mut Attempts, job: Receipt, permit: Option<Arc<Permit>>) {
+        let Some(attempt) = attempts.leases.get_mut(job) else { return };
         attempt.permit = permit;
-        if self.receipts.takeover.accept(receipt.id, attempt.number) {
-            self.receipts.held.insert(receipt, (attempt, stage));
-        } else {
-            self.receipts.finished.insert(receipt, (attempt, Settlement::give_back(None)));
+        if !self.accept(job.id, attempt.number) {
+            attempts.settle(job, Settlement::give_back(None));
         }
     }
+}
+
+/// Delays the next take.
+pub(super) fn pause(cx: &mut Context) {
+    cx.is_reading = true;
+    cx.send(async {
+        sleep(RECHECK).await;
+        ReceiptEvent::TakeoverResumed
+    });
 }
 
 #[cfg(test)]
