@@ -22,7 +22,7 @@ pub(super) struct Context {
     pub(super) is_reading: bool,
     /// Whether a claim, a release of strays or the creation of the group is in flight.
     pub(super) is_recovering: bool,
-    backoff_until: Instant,
+    pub(super) backoff_until: Instant,
     consecutive_failures: u32,
     /// The first permanent error, which stops the worker.
     pub(super) fatal: Option<Error>,
@@ -50,7 +50,11 @@ impl Context {
         self.requests.push(Box::pin(request.map(Into::into)));
     }
 
-    /// Whether jobs with receipts wait in a buffer, to be started ahead of a take or in batches.
+    pub(super) fn is_fetching(&self) -> bool {
+        self.is_reading || self.is_recovering
+    }
+
+    /// Whether jobs with receipts wait in a buffer, because the worker takes ahead or in batches.
     pub(super) fn has_buffer(&self) -> bool {
         self.config.takes_ahead() || self.handles_batches
     }
@@ -77,10 +81,6 @@ impl Context {
     pub(super) fn count_acknowledged(&mut self, entries: usize) {
         self.totals.acknowledged += entries as u64;
         self.client.options().observer.acknowledged(&self.config.stream, entries);
-    }
-
-    pub(super) fn backoff_until(&self) -> Instant {
-        self.backoff_until
     }
 
     pub(super) fn is_backing_off(&self, now: Instant) -> bool {

@@ -61,7 +61,7 @@ pub(super) enum EntryEvent {
     GroupCreated(Result<(), Error>),
     Renewed { sent: Instant, ids: Vec<EntryId>, lost: Result<Vec<EntryId>, Error> },
     Redelivered(EntryId, Result<Option<Entry>, Error>),
-    DeadLettered { id: EntryId, reason: String, result: Result<(), Error> },
+    DeadLettered(EntryId, String, Result<(), Error>),
     Acked(Vec<EntryId>, Result<(), Error>),
     Released(Releases, Result<(), Error>),
     GivenBack(Result<u64, Error>),

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use weir_env::time::{Instant, timeout};
 use weir_env::{BoxFuture, TaskHandle};
 
-/// How much longer than the handler timeout the whole runtime may be blocked before the worker fails.
+/// How long after the handler timeout the whole runtime may stay blocked before the worker fails.
 const BLOCKED_RUNTIME_MAX: Duration = Duration::from_secs(60);
 
 /// Each call occupies a slot from its start until its engine calls [`Handlers::free_slot`].
@@ -29,7 +29,7 @@ pub(super) struct Handlers {
     last_progress: Instant,
     watchdog: Watchdog,
     sender: mpsc::UnboundedSender<HandlerResult>,
-    receiver: mpsc::UnboundedReceiver<HandlerResult>,
+    pub(super) results: mpsc::UnboundedReceiver<HandlerResult>,
 }
 
 impl Handlers {
@@ -40,7 +40,7 @@ impl Handlers {
         runtime: Handle,
         now: Instant,
     ) -> Handlers {
-        let (sender, receiver) = mpsc::unbounded_channel();
+        let (sender, results) = mpsc::unbounded_channel();
         Handlers {
             handler,
             batch_handler,
@@ -50,7 +50,7 @@ impl Handlers {
             last_progress: now,
             watchdog: Watchdog::default(),
             sender,
-            receiver,
+            results,
         }
     }
 
@@ -70,21 +70,12 @@ impl Handlers {
         self.last_progress = Instant::now();
     }
 
-    /// Waits for the result of a handler. This method is cancel safe.
-    pub(super) async fn next_result(&mut self) -> Option<HandlerResult> {
-        self.receiver.recv().await
-    }
-
-    pub(super) fn try_next_result(&mut self) -> Option<HandlerResult> {
-        self.receiver.try_recv().ok()
-    }
-
     pub(super) fn spawn(&mut self, cx: &Context, mut delivery: Delivery) -> TaskHandle {
         let id = delivery.entry.id;
         let receipt = delivery.receipt;
         let requests = delivery.requests.clone();
         let handler = self.handler.clone();
-        let results = self.sender.clone();
+        let sender = self.sender.clone();
         let limit = cx.config.handler_timeout;
         let watched = limit.map(|_| self.watchdog.add(&delivery, false));
         let stuck = self.watchdog.stuck_call(id);
@@ -113,7 +104,7 @@ impl Handlers {
             requests.on_error.take_if(|_| !matches!(outcome, Ok(Err(_))));
             let failure = outcome.flatten().err().map(|error| error.message);
             let took = began.elapsed();
-            let _ = results.send(HandlerResult { id, took, failure, receipt, requests });
+            let _ = sender.send(HandlerResult { id, took, failure, receipt, requests });
         };
         self.occupied_slots += 1;
         self.note_progress();
@@ -126,7 +117,7 @@ impl Handlers {
             return batch.pop().map(|delivery| self.spawn(cx, delivery));
         }
         let handler = self.batch_handler.clone()?;
-        let results = self.sender.clone();
+        let sender = self.sender.clone();
         let limit = cx.config.handler_timeout;
         let mut jobs = Vec::new();
         let mut watched = Vec::new();
@@ -150,14 +141,16 @@ impl Handlers {
                     Ok(Ok(failures)) => failures.get(index).cloned().flatten(),
                     // Any of the jobs may be the cause, so none fails permanently.
                     Ok(Err(error)) | Err(error) => {
-                        let on_error = &mut requests.on_error;
-                        on_error.take_if(|(action, _)| outcome.is_err() || *action == Settle::Fatal);
+                        let is_fatal = matches!(requests.on_error, Some((Settle::Fatal, _)));
+                        if outcome.is_err() || is_fatal {
+                            requests.on_error = None;
+                        }
                         Some(error.message.clone())
                     }
                 };
                 requests.on_error.take_if(|_| failure.is_none());
                 if !requests.closed {
-                    let _ = results.send(HandlerResult { id, took, failure, receipt, requests });
+                    let _ = sender.send(HandlerResult { id, took, failure, receipt, requests });
                 }
             }
         };
@@ -180,8 +173,8 @@ impl Handlers {
 
     /// Waits for a runtime that has made no progress within the handler timeout.
     ///
-    /// A blocked runtime can run no other job, so the loop lets the leases expire, and other workers
-    /// get the jobs. Fails if the runtime does not recover.
+    /// A blocked runtime can run no other job, so the loop lets the leases expire, and other
+    /// workers get the jobs. Fails if the runtime does not recover.
     pub(super) async fn wait_for_runtime(
         &mut self,
         client: &Client,

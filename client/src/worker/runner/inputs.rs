@@ -1,4 +1,4 @@
-//! Reads and checks the inputs of a job: the records of the jobs that it was submitted to run after.
+//! Reads and checks the inputs of a job: the records of the jobs that it runs after.
 
 use super::context::Context;
 use super::events::Event;

@@ -4,7 +4,7 @@
 //! as tasks on the application's runtime. Both report back to the loop as events.
 //!
 //! [`Entries`] reads with `XREADGROUP`, and [`Receipts`] with `XTAKE`. Both hold work for a while
-//! after a policy, a permission or the format level has changed, and each finishes what it has read.
+//! after a policy, a permission or the format level has changed, and each finishes its own.
 
 mod context;
 mod entries;
@@ -19,7 +19,7 @@ use super::{BatchHandler, Config, Handler, Stop, WorkDone, receipt_ops};
 use crate::{Client, Error, Policy, router::jittered};
 use context::{Context, IDS_MAX};
 use entries::Entries;
-use events::{Event, HandlerResult};
+use events::{EntryEvent, Event, HandlerResult, ReceiptEvent, Success};
 use futures_util::{FutureExt, StreamExt};
 use handlers::Handlers;
 use policy::{GroupPolicy, PolicyChange};
@@ -96,9 +96,9 @@ impl Runner {
             tokio::select! {
                 biased;
                 // Dropping the handle requests a stop and closes the channel. A closed channel is
-                // always ready, so the pattern disables this branch to keep it from starving others.
+                // always ready, so the pattern disables this branch, which would starve the rest.
                 Ok(()) = self.stop.changed() => {}
-                Some(handled) = self.handlers.next_result() => self.on_handled(handled),
+                Some(handled) = self.handlers.results.recv() => self.on_handled(handled),
                 Some(event) = self.cx.requests.next() => self.on_event(event),
                 () = sleep_until(wake) => {}
             }
@@ -119,8 +119,7 @@ impl Runner {
     }
 
     fn is_idle(&self) -> bool {
-        let is_fetching = self.cx.is_reading || self.cx.is_recovering;
-        !is_fetching && self.entries.is_idle() && self.receipts.is_idle()
+        !self.cx.is_fetching() && self.entries.is_idle() && self.receipts.is_idle()
     }
 
     /// Borrows the engine with receipts together with the state that it works on.
@@ -201,7 +200,7 @@ impl Runner {
 
     /// Returns when [`Runner::advance`] has work next.
     fn next_timer(&self, now: Instant, stopping: bool) -> Instant {
-        let backoff_until = self.cx.backoff_until();
+        let backoff_until = self.cx.backoff_until;
         let policy_check = self.policy.next_check().filter(|_| !stopping);
         let claim = self.entries.next_claim(&self.cx, &self.policy);
         let claim = claim.filter(|_| !stopping && self.room() > 0);
@@ -219,7 +218,7 @@ impl Runner {
 
     /// Handles all ready events. With a buffer, handlers could otherwise starve the requests.
     fn drain_events(&mut self) {
-        while let Some(handled) = self.handlers.try_next_result() {
+        while let Ok(handled) = self.handlers.results.try_recv() {
             self.on_handled(handled);
         }
         while let Some(Some(event)) = self.cx.requests.next().now_or_never() {

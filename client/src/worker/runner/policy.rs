@@ -1,6 +1,6 @@
-//! The worker's copy of the group policy, under which the server retries, reclaims and dead-letters.
+//! The worker's copy of the group policy, under which the server retries and dead-letters.
 //!
-//! The worker reads the policy periodically, so that one can be set, changed or removed while it runs.
+//! It is read periodically, so that a policy can be set, changed or removed while the worker runs.
 
 use super::context::Context;
 use super::events::Event;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use weir_env::time::Instant;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The interval after the server rejected a check. Each rejection shows in its statistics or ACL log.
+/// The interval after a rejected check. Each rejection shows in the server's statistics or ACL log.
 pub(super) const CHECK_REJECTED_EVERY: Duration = Duration::from_secs(60);
 
 pub(super) struct GroupPolicy {
@@ -89,8 +89,9 @@ impl GroupPolicy {
 
     /// Returns the time within which held entries must be renewed.
     pub(super) fn lease(&self) -> Duration {
-        let limits = self.get().into_iter().flat_map(|policy| [policy.ack_wait, policy.consumer_ttl]);
-        limits.flatten().fold(self.configured_lease, Duration::min).max(LEASE_MIN)
+        let limits = self.get().map(|policy| [policy.ack_wait, policy.consumer_ttl]);
+        let limits = limits.unwrap_or_default().into_iter().flatten();
+        limits.fold(self.configured_lease, Duration::min).max(LEASE_MIN)
     }
 
     /// `ACKWAIT`, or a shorter `CONSUMERTTL`. Returns `None` without `ACKWAIT`.
@@ -123,7 +124,10 @@ impl GroupPolicy {
     pub(super) fn check(&mut self, cx: &Context, now: Instant) {
         if self.next_check.take_if(|at| *at <= now).is_some() {
             let read = ops::read_policy(cx.client.clone(), cx.config.clone());
-            cx.send(async move { Event::PolicyChecked(read.await.map(|policy| policy.map(Box::new))) });
+            cx.send(async move {
+                let result = read.await.map(|policy| policy.map(Box::new));
+                Event::PolicyChecked(result)
+            });
         }
     }
 
@@ -150,7 +154,10 @@ impl GroupPolicy {
         log_mode(&cx.config, &mode);
         let was_set = self.is_set();
         self.mode = mode;
-        if self.is_set() { Some(PolicyChange::Set) } else { was_set.then_some(PolicyChange::Removed) }
+        if self.is_set() {
+            return Some(PolicyChange::Set);
+        }
+        was_set.then_some(PolicyChange::Removed)
     }
 }
 

@@ -3,10 +3,7 @@
 use super::outbox::Outbox;
 use crate::router::jittered;
 use crate::worker::delivery::Ownership;
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::{EntryEvent, HandlerResult};
-use crate::worker::runner::handlers::Handlers;
-use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::runner::{Context, EntryEvent, GroupPolicy, HandlerResult, Handlers};
 use crate::worker::{Config, Delivery, LEASE_MIN, ops};
 use crate::{Entry, EntryId, Error, Settle};
 use std::cmp::Reverse;
@@ -81,10 +78,12 @@ impl Job {
     }
 
     /// Starts the job's handler, its redelivery, or its move to the dead-letter stream.
-    fn advance(&mut self, cx: &Context, handlers: &mut Handlers) {
-        let id = self.entry.id;
+    fn advance(&mut self, cx: &Context, handlers: &mut Handlers, id: EntryId) {
         match std::mem::replace(&mut self.state, State::InFlight) {
-            State::Ready => self.state = State::Running(handlers.spawn(cx, self.delivery(&cx.config))),
+            State::Ready => {
+                let task = handlers.spawn(cx, self.delivery(&cx.config));
+                self.state = State::Running(task);
+            }
             State::Retrying(_) => {
                 let request = ops::deliver_again(cx.client.clone(), cx.config.clone(), id);
                 cx.send(async move { EntryEvent::Redelivered(id, request.await) });
@@ -96,7 +95,7 @@ impl Job {
                 let entry = self.entry.clone();
                 let why = reason.clone();
                 let request = ops::dead_letter(client, config, stream, entry, self.deliveries, why);
-                cx.send(async move { EntryEvent::DeadLettered { id, reason, result: request.await } });
+                cx.send(async move { EntryEvent::DeadLettered(id, reason, request.await) });
             }
             other => self.state = other,
         }
@@ -214,11 +213,11 @@ impl Jobs {
         }
         let idle_slots = handlers.idle_slots();
         let mut started = 0;
-        for job in self.held.values_mut() {
+        for (id, job) in &mut self.held {
             let can_start = job.is_ready() && started < idle_slots;
             let is_due = !policy.is_set() && job.due().is_some_and(|at| at <= now);
             if can_start || is_due {
-                job.advance(cx, handlers);
+                job.advance(cx, handlers, *id);
                 started += 1;
             }
             // A single handler gets the entries in order.
@@ -228,8 +227,8 @@ impl Jobs {
         }
     }
 
-    /// With ordering keys, discards the prefetched entries that were not renewed in time. The server
-    /// has taken them back, and later entries of their keys may be finished.
+    /// With ordering keys, discards the prefetched entries that were not renewed in time. The
+    /// server has taken them back, and later entries of their keys may be finished.
     fn discard_overtaken(&mut self, policy: &GroupPolicy, now: Instant) {
         let keyed = policy.get().filter(|policy| policy.key_field.is_some());
         let Some(ack_wait) = keyed.and_then(|policy| policy.ack_wait) else { return };
@@ -244,7 +243,7 @@ impl Jobs {
             && let Some(Reverse((_, id))) = ready.pop()
             && let Some(job) = self.held.get_mut(&id)
         {
-            job.advance(cx, handlers);
+            job.advance(cx, handlers, id);
         }
     }
 
@@ -371,8 +370,9 @@ impl Jobs {
             }
             // The idle time at which others claim entries must exceed a consumer's longest pause.
             let silent = sent.saturating_duration_since(job.confirmed);
+            let lease_proposed = silent * LEASE_OVER_SILENCE;
             tracing::warn!(
-                target: "weir_client", %id, ?silent, lease_proposed = ?(silent * LEASE_OVER_SILENCE),
+                target: "weir_client", %id, ?silent, ?lease_proposed,
                 "entry claimed by another consumer; consider a longer lease"
             );
             cx.client.options().observer.lost(&cx.config.stream, id, silent);

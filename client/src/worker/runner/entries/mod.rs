@@ -7,10 +7,7 @@ mod jobs;
 mod outbox;
 mod recovery;
 
-use super::context::Context;
-use super::events::{EntryEvent, HandlerResult};
-use super::handlers::Handlers;
-use super::policy::GroupPolicy;
+use super::{Context, EntryEvent, GroupPolicy, HandlerResult, Handlers};
 use crate::worker::{Config, Taken, ops};
 use crate::{EntryId, Error};
 use jobs::Jobs;
@@ -86,7 +83,7 @@ impl Entries {
         self.recovery.claim_released(config);
     }
 
-    /// Under a policy, queues failed entries for release instead of retrying or dead-lettering them.
+    /// Under a policy, queues failed entries for release instead of a retry or a dead letter.
     pub(super) fn queue_failed(&mut self, policy: &GroupPolicy) {
         if policy.is_set() {
             self.jobs.release_failed(&mut self.outbox);
@@ -203,7 +200,7 @@ impl Entries {
             EntryEvent::Redelivered(id, result) => {
                 self.jobs.on_redelivered(cx, policy, &mut self.outbox, id, result);
             }
-            EntryEvent::DeadLettered { id, reason, result } => {
+            EntryEvent::DeadLettered(id, reason, result) => {
                 self.jobs.on_dead_lettered(cx, id, reason, result);
             }
             EntryEvent::Acked(ids, result) => self.outbox.on_acked(cx, &ids, result),

@@ -1,8 +1,7 @@
 //! The entries that the worker is done with, until the server has acknowledged or released them.
 
 use crate::worker::ops::{self, Releases};
-use crate::worker::runner::context::{Context, IDS_MAX};
-use crate::worker::runner::events::EntryEvent;
+use crate::worker::runner::{Context, EntryEvent, IDS_MAX};
 use crate::{EntryId, Error, Nack};
 use std::collections::BTreeSet;
 use weir_env::time::Instant;

@@ -1,12 +1,11 @@
 //! Claims or releases the pending entries that the worker does not hold.
 //!
-//! These are the idle entries of other consumers, and *strays*: those of a previous run or a lost reply.
+//! These are the idle entries of other consumers, and *strays*: the entries of a previous run or
+//! of a lost reply.
 
 use crate::router::jittered;
 use crate::worker::ops::{self, Whose};
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::EntryEvent;
-use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::runner::{Context, EntryEvent, GroupPolicy};
 use crate::worker::{Config, Taken, ids_of};
 use crate::{EntryId, Error, Nack};
 use std::time::Duration;
@@ -96,8 +95,8 @@ impl Recovery {
             return;
         }
         cx.is_recovering = true;
-        // A crash counts as an attempt, or an entry that causes one would be retried forever. A lost
-        // reply does not.
+        // A crash counts as an attempt, or an entry that causes one would be retried forever. A
+        // lost reply does not.
         let why = if self.has_resumed { Nack::Silent } else { Nack::Fail };
         let release = ops::release_strays(cx.client.clone(), cx.config.clone(), why, held.collect());
         cx.send(async move { EntryEvent::StraysReleased(release.await) });

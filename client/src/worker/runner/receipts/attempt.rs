@@ -3,9 +3,7 @@
 use super::records::{Record, is_cancelled};
 use super::suspects::Permit;
 use crate::worker::delivery::Ownership;
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::Event;
-use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::runner::{Context, Event, GroupPolicy};
 use crate::worker::tally::Charge;
 use crate::{Client, EntryId, Receipt};
 use std::ops::RangeInclusive;

@@ -7,9 +7,7 @@ use super::pace::JOBS_MAX;
 use super::results::Results;
 use super::suspects::{Limit, Suspects};
 use crate::worker::receipt_ops::{self, Settlement};
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::{HandlerResult, Success};
-use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::runner::{Context, GroupPolicy, HandlerResult, Success};
 use crate::{EntryId, Error, Guarded, Receipt, Settle, Settled};
 use weir_env::time::Instant;
 
@@ -83,15 +81,16 @@ impl Attempts {
         }
     }
 
-    /// Finishes a job without running it again, if the success of the previous attempt came too late.
+    /// Finishes a job without running it again, if its previous attempt succeeded too late.
     ///
-    /// A process that is paused for longer than `ACKWAIT` can lose its job to its own blocked `XTAKE`.
+    /// A process that pauses for longer than `ACKWAIT` can lose its job to its own blocked `XTAKE`.
     pub(super) fn reuse_success(&mut self, id: EntryId) {
         let Some(number) = self.results.reusable_success(id) else { return };
-        let next = self
-            .leases
-            .receipts(id)
-            .find(|receipt| self.leases.unstarted_job(*receipt).is_some_and(|job| job.attempt == number + 1));
+        let is_next = |receipt: &Receipt| {
+            let job = self.leases.unstarted_job(*receipt);
+            job.is_some_and(|job| job.attempt == number + 1)
+        };
+        let next = self.leases.receipts(id).find(is_next);
         if let Some(receipt) = next {
             self.results.note_success(id, number + 1);
             self.buffer.remove(receipt);
@@ -127,7 +126,7 @@ impl Attempts {
         }
     }
 
-    /// Passes on the result of a handler, even if the lease seems lost. Only the server can decide that.
+    /// Passes on a handler's result even if the lease seems lost, which only the server can decide.
     pub(super) fn finish(&mut self, cx: &mut Context, receipt: Receipt, handled: HandlerResult) {
         let record = self.leases.record(receipt);
         if handled.needs_commit() {

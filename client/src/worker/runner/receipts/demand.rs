@@ -3,7 +3,7 @@
 use super::attempts::Capacity;
 use super::pace::Pace;
 use super::suspects::{Limit, Suspects};
-use crate::worker::runner::context::Context;
+use crate::worker::runner::Context;
 use crate::worker::runner::policy::CHECK_REJECTED_EVERY;
 use crate::worker::{Config, receipt_ops};
 use crate::{Error, TakenJob};
@@ -54,7 +54,8 @@ impl Demand {
         is_rejection
     }
 
-    /// The suspects of a crashed run come with the turns of their key, so one poll without any does not end the series.
+    /// The suspects of a crashed run come with the turns of their key, so one poll without any does
+    /// not end the series.
     fn note_poll(&mut self, has_suspect: bool, now: Instant) {
         if has_suspect {
             self.last_suspect = Some(now);
@@ -138,7 +139,8 @@ impl Demand {
         let drains_suspects = self.next_poll.is_none() && (admits_suspect || holds_new_suspect);
         let is_poll_due = self.next_poll.map_or(drains_suspects, |at| admits_suspect && at <= now);
         let pace = &mut self.pace;
-        let is_low = pace.left_at_reply(unstarted) * 4 < pace.size * 3 && unstarted * 4 < pace.size_max() * 3;
+        let has_room = unstarted * 4 < pace.size_max() * 3;
+        let is_low = pace.left_at_reply(unstarted) * 4 < pace.size * 3 && has_room;
         let refills = may_buffer && self.has_backlog && !is_poll_due && is_low;
         if count == 0 && !refills {
             return None;
@@ -148,7 +150,7 @@ impl Demand {
         if !may_buffer || drains_suspects {
             return Some(Portions { count, ..Portions::default() });
         }
-        // While slots are free, the unstarted jobs are followers, which keep only their own slots busy.
+        // While slots are free, the unstarted jobs are followers, which occupy only their own slots.
         let left = if count > 0 { 0 } else { pace.left_at_reply(unstarted) };
         let ahead = pace.size.saturating_sub(left).min(pace.size_max().saturating_sub(unstarted));
         let run = if config.runs && ahead > 0 { pace.run_length() } else { 0 };

@@ -7,10 +7,7 @@ use super::pace::HORIZON_MAX;
 use super::ready::Ready;
 use super::runs::Runs;
 use crate::Receipt;
-use crate::worker::runner::context::Context;
-use crate::worker::runner::entries::Entries;
-use crate::worker::runner::handlers::Handlers;
-use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::runner::{Context, Entries, GroupPolicy, Handlers};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use weir_env::time::Instant;
@@ -104,7 +101,8 @@ impl Dispatcher<'_> {
 
     fn may_start(&self) -> bool {
         let idle_slots = self.handlers.idle_slots();
-        let capacity = self.attempts.capacity(self.cx, idle_slots, self.demand.is_rejected(self.now));
+        let is_rejected = self.demand.is_rejected(self.now);
+        let capacity = self.attempts.capacity(self.cx, idle_slots, is_rejected);
         capacity.free_slots > 0 && self.attempts.buffer.pinned_count() < idle_slots
     }
 

@@ -4,9 +4,7 @@ use super::attempt::{Attempt, receipts_of};
 use super::records::{Record, forward_progress};
 use crate::worker::delivery::Requests;
 use crate::worker::receipt_ops::{self, Settlement};
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::ReceiptEvent;
-use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::runner::{Context, GroupPolicy, ReceiptEvent};
 use crate::worker::{Config, Delivery};
 use crate::{EntryId, Receipt, TakenJob};
 use parking_lot::Mutex;
@@ -110,7 +108,7 @@ impl Leases {
             _charge: None,
         };
         self.oldest_confirmed.get_or_insert(now);
-        // The lease began at some time after `sent`, and the reply may have been delayed ever since.
+        // The lease began at some time after `sent`, and the reply may have been delayed since.
         attempt.ownership.set_overdue(now - sent >= job.lease);
         self.renew_by(sent + policy.lease() / 3);
         self.held.insert(job.receipt, Held { attempt, stage: Stage::Ready(job) });

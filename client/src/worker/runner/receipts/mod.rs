@@ -7,7 +7,7 @@
 //! | `dispatch` | starting handlers for the free slots |
 //! | `ready` | the choice of the next job or batch |
 //! | `take` | the use of receipts, and the `XTAKE` requests |
-//! | `demand`, `pace` | how many jobs a worker with a buffer takes |
+//! | `demand` | how many jobs a worker with a buffer takes |
 //! | `takeover` | the retries of an ordered partition after a crash |
 //! | `runs` | the order of consecutive jobs of an ordering key |
 //! | `attempts` | the moves of an attempt between the next four parts |
@@ -16,6 +16,7 @@
 //! | `commits` | the requests that store the writes and results of handlers |
 //! | `results` | the finished attempts and their `XSETTLE` requests |
 //! | `attempt`, `records` | the state of one attempt, and of its job's record |
+//! | `pace` | the size of the buffer |
 //! | `suspects` | the permits to hold a job whose last attempt had no result |
 
 mod attempt;
@@ -34,12 +35,8 @@ mod suspects;
 mod take;
 mod takeover;
 
-use super::context::Context;
-use super::entries::Entries;
-use super::events::{HandlerResult, ReceiptEvent, Success};
-use super::handlers::Handlers;
 use super::inputs::{self, INPUTS_DELAY, Obstacle};
-use super::policy::GroupPolicy;
+use super::{Context, Entries, GroupPolicy, HandlerResult, Handlers, ReceiptEvent, Success};
 use crate::worker::Config;
 use crate::worker::receipt_ops::{self, Outcome, Settlement};
 use crate::{EntryId, Error, JobStatus, Receipt, Settled, TakenJob};
@@ -71,8 +68,8 @@ pub(super) struct Shared<'a> {
 }
 
 impl Receipts {
-    /// Workers with a custom environment share no state, because a simulation has many processes and
-    /// clocks in one.
+    /// Workers with a custom environment share no state, because a simulation has many processes
+    /// and clocks in one.
     pub(super) fn new(has_custom_env: bool) -> Receipts {
         let suspects = if has_custom_env { Suspects::default() } else { Suspects::of_process() };
         let attempts = Attempts { suspects, ..Attempts::default() };
@@ -248,7 +245,8 @@ impl Receipts {
                 self.attempts.admit_suspect(shared.policy, receipt, Instant::now());
             }
         }
-        let slots = if shared.cx.handles_batches { 0 } else { self.taker.demand().requested_count() };
+        let requested = self.taker.demand().requested_count();
+        let slots = if shared.cx.handles_batches { 0 } else { requested };
         self.fill_buffer(shared.policy, &buffered, slots);
         self.attempts.results.drop_stale_successes();
     }
@@ -267,8 +265,8 @@ impl Receipts {
         self.attempts.reuse_success(id);
     }
 
-    /// Adds the jobs of a reply, each with the entry that it follows. The first `slots` of them were
-    /// taken for free slots.
+    /// Adds the jobs of a reply, each with the entry that it follows. The first `slots` of them
+    /// were taken for free slots.
     fn fill_buffer(&mut self, policy: &GroupPolicy, jobs: &[(Receipt, Option<EntryId>)], slots: usize) {
         let arrived = Instant::now();
         let Some(&(first, _)) = jobs.first() else { return };
@@ -348,7 +346,8 @@ impl Receipts {
     }
 
     fn lose_lease(&mut self, cx: &mut Context, receipt: Receipt) {
-        if matches!(self.attempts.leases.stage(receipt), Some(Stage::Ready(_) | Stage::Running(_))) {
+        let stage = self.attempts.leases.stage(receipt);
+        if matches!(stage, Some(Stage::Ready(_) | Stage::Running(_))) {
             self.runs.withdraw(cx, &mut self.attempts, receipt);
         }
         self.attempts.lose_lease(cx, receipt);

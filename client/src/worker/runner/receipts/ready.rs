@@ -5,9 +5,7 @@ use super::attempts::Attempts;
 use super::buffer::Buffer;
 use super::leases::Leases;
 use crate::Receipt;
-use crate::worker::runner::context::Context;
-use crate::worker::runner::entries::Entries;
-use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::runner::{Context, Entries, GroupPolicy};
 use weir_env::time::Instant;
 
 /// A view of the buffered jobs that wait for neither a predecessor nor an earlier delivery.

@@ -2,9 +2,8 @@
 
 use crate::commands::records::PROGRESS_NOTE;
 use crate::worker::receipt_ops;
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::{Event, ReceiptEvent};
 use crate::worker::runner::inputs;
+use crate::worker::runner::{Context, Event, ReceiptEvent};
 use crate::{Client, JobState, JobStatus, Receipt, Settle, Settled, TakenJob};
 use bytes::Bytes;
 use std::time::Duration;

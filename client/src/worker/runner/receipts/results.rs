@@ -2,8 +2,7 @@
 
 use super::attempt::{Attempt, receipts_of};
 use crate::worker::receipt_ops::{self, Settlement};
-use crate::worker::runner::context::{Context, IDS_MAX};
-use crate::worker::runner::events::ReceiptEvent;
+use crate::worker::runner::{Context, IDS_MAX, ReceiptEvent};
 use crate::{EntryId, Error, Receipt, Settle};
 use std::collections::BTreeMap;
 use weir_env::time::Instant;

@@ -1,13 +1,12 @@
 //! Starts and settles the jobs of a run in order.
 //!
-//! A run has one commit in flight at a time, for as many of its finished jobs as can share it, so the
-//! server never replies `early`. Any outcome but success frees the ordering key. It is therefore sent
-//! last, when no handler of the run is left.
+//! A run has one commit in flight at a time, for as many of its finished jobs as can share it, so
+//! the server never replies `early`. Any outcome but success frees the ordering key. It is
+//! therefore sent last, when no handler of the run is left.
 
 use super::attempts::Attempts;
 use super::commits::{self, BATCH_BYTES_MAX};
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::{HandlerResult, Success};
+use crate::worker::runner::{Context, HandlerResult, Success};
 use crate::{EntryId, Error, Guarded, Receipt, Settled};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -218,7 +217,8 @@ impl Runs {
             attempts.on_committed(cx, receipt, handled, result);
         } else {
             run.discarded.extend(run.succeeded.drain(..).map(|job| job.commit.receipt));
-            let later = run.setback.replace(Setback { receipt, handled, commit_result: Some(result) });
+            let setback = Setback { receipt, handled, commit_result: Some(result) };
+            let later = run.setback.replace(setback);
             run.discarded.extend(later.map(|setback| setback.receipt));
             run.cut(attempts, head, head);
         }

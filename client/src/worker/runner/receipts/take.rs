@@ -4,9 +4,8 @@ use super::attempts::Capacity;
 use super::demand::{Demand, Portions};
 use super::suspects::{Limit, Permit, Suspects};
 use super::takeover::{self, Takeover};
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::ReceiptEvent;
-use crate::worker::runner::policy::{CHECK_REJECTED_EVERY, GroupPolicy};
+use crate::worker::runner::policy::CHECK_REJECTED_EVERY;
+use crate::worker::runner::{Context, GroupPolicy, ReceiptEvent};
 use crate::worker::{Config, ops, receipt_ops};
 use crate::{Error, Fate, TakenJob};
 use bytes::Bytes;
@@ -132,7 +131,7 @@ impl Taker {
         }
     }
 
-    /// Records a reply. If the take was part of a takeover, returns the permit that it had reserved.
+    /// Records a reply. If the take was part of a takeover, returns its reserved permit.
     pub(super) fn on_taken(
         &mut self,
         cx: &mut Context,
@@ -192,8 +191,8 @@ impl Taker {
         self.support = Support::Rejected { until: now + CHECK_REJECTED_EVERY };
     }
 
-    /// Returns `true` if no further take will recover the jobs of a lost reply. The caller must then
-    /// release them.
+    /// Returns `true` if no further take will recover the jobs of a lost reply. The caller must
+    /// then release them.
     pub(super) fn abandon_lost_reply(
         &mut self,
         cx: &Context,
@@ -201,8 +200,8 @@ impl Taker {
         now: Instant,
         stopping: bool,
     ) -> bool {
-        let is_fetching = cx.is_reading || cx.is_recovering;
-        let abandons = self.is_in_doubt && !is_fetching && (stopping || !self.is_usable(policy, now));
+        let will_take = !stopping && self.is_usable(policy, now);
+        let abandons = self.is_in_doubt && !will_take && !cx.is_fetching();
         if abandons {
             self.is_in_doubt = false;
         }

@@ -1,14 +1,13 @@
-//! Retries the entries that the previous owner of an ordered partition left, one at a time and in ID order.
+//! Retries the entries that the previous owner of an ordered partition left, one at a time and in
+//! ID order.
 //!
-//! Other workers pass over a suspect that cannot start, which would break the order here. This worker gets its [`Permit`]
-//! before it takes an entry, and takes nothing while it waits.
+//! Other workers pass over a suspect that cannot start, which would break the order here. This
+//! worker gets its [`Permit`] before it takes an entry, and takes nothing while it waits.
 
 use super::attempts::Attempts;
 use super::suspects::{Permit, Suspects};
 use crate::worker::receipt_ops::{self, Settlement};
-use crate::worker::runner::context::Context;
-use crate::worker::runner::events::ReceiptEvent;
-use crate::worker::runner::policy::GroupPolicy;
+use crate::worker::runner::{Context, GroupPolicy, ReceiptEvent};
 use crate::{EntryId, Error, PendingEntry, Receipt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +16,8 @@ use weir_env::time::{Instant, sleep};
 
 /// The most pending entries that a takeover examines.
 const ENTRIES_MAX: u64 = 10_000;
-/// The wait for a permit, or for an entry that is not due. A blocking take would hold the permit meanwhile.
+/// The wait for a permit, or for an entry that is not due. A blocking take would hold the permit
+/// meanwhile.
 const RECHECK: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -41,8 +41,8 @@ impl Takeover {
         self.left.clear();
     }
 
-    /// Returns whether a delivered entry may start. After a second crash, the first entry is due last, so the worker returns
-    /// the others until it arrives.
+    /// Returns whether a delivered entry may start. After a second crash, the first entry is due
+    /// last, so the worker returns the others until it arrives.
     fn accept(&mut self, id: EntryId, attempt: u64) -> bool {
         if !self.left.contains_key(&id) {
             // The server delivers a new entry only if no retry is due.
@@ -56,15 +56,15 @@ impl Takeover {
             self.left.remove(&id);
             self.passed.clear();
         } else if !self.passed.insert(id) {
-            // The server repeats itself, so the earlier entries are delayed or gone. Later ones may still be due, because a
-            // group with a filter always offers its lowest ID.
+            // The server repeats itself, so the earlier entries are delayed or gone. Later ones may
+            // still be due, because a group with a filter always offers its lowest ID.
             let first_due = std::mem::take(&mut self.passed).pop_first().unwrap_or(id);
             self.left = self.left.split_off(&first_due);
         }
         is_first
     }
 
-    /// Returns whether the worker may take one entry now. Otherwise, a later event makes it ask again.
+    /// Returns whether the worker may take one entry now. If not, a later event makes it retry.
     pub(super) fn prepare(
         &mut self,
         cx: &mut Context,
