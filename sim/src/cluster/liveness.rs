@@ -141,7 +141,10 @@ impl Monitor {
             let Some((leader, _)) = leader_of(cluster, shard) else { continue };
             let known = self.leaders.entry(shard).or_insert(leader);
             if leader.term > known.term {
-                leaders_are_stable::check(shard, std::mem::replace(known, leader), leader, recovering)?;
+                let old = std::mem::replace(known, leader);
+                // Slow syncs never heal, so the node may fall sick again each time its probation ends.
+                let has_fault = recovering || cluster.world.has_slow_disk(old.node);
+                leaders_are_stable::check(shard, old, leader, has_fault)?;
             }
         }
         Ok(())

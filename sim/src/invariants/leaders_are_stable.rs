@@ -12,9 +12,9 @@ pub(crate) struct Leader {
     pub(crate) preferred: bool,
 }
 
-/// Checks an election. `recovering`: the failover time of the last fault has not passed yet.
-pub(crate) fn check(shard: u32, old: Leader, new: Leader, recovering: bool) -> Result<(), Evidence> {
-    if recovering || (new.preferred && !old.preferred) {
+/// Checks an election. `has_fault`: the failover time of the last fault has not passed yet, or the old leader's disk is slow.
+pub(crate) fn check(shard: u32, old: Leader, new: Leader, has_fault: bool) -> Result<(), Evidence> {
+    if has_fault || (new.preferred && !old.preferred) {
         return Ok(());
     }
     Err(evidence!(

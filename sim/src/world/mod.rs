@@ -542,6 +542,13 @@ impl World {
         self.nodes.iter().map(|node| node.controls.sync_ms()).max().unwrap_or(0)
     }
 
+    /// Whether the node may find its disk slow, compared with those of the others. Under load, a write takes two syncs.
+    pub(crate) fn has_slow_disk(&self, index: usize) -> bool {
+        let sync_ms = |index: usize| self.nodes[index].controls.sync_ms();
+        let fastest_ms = (0..self.nodes.len()).map(sync_ms).min().unwrap_or(0);
+        2 * sync_ms(index) > 3 * fastest_ms + 100
+    }
+
     /// The skew of each node's wall clock.
     pub(crate) fn skews_ms(&self) -> Vec<i64> {
         self.nodes.iter().map(|node| node.skew_ms.load(Ordering::Relaxed)).collect()
