@@ -238,6 +238,7 @@ def test_a_fatal_job_is_listed_as_dead_without_a_policy(admin: Program, db: Db, 
     assert (listed_ids(admin, "dead"), listed_ids(admin, "retrying")) == ([fatal], [failed])
 
 
+@once_per_package
 def test_a_job_that_was_queued_again_is_listed(admin: Program, db: Db, queue: Queue, workers: Group) -> None:
     Group(db, queue.name, "audit")
     ids = queue.add_many(map(NewJob, range(4)))

@@ -183,7 +183,7 @@ end
 
 local function list_pending(add, cursor, group, state)
   local policy = as_map(redis.call('XINFO', 'POLICY', stream, group) or {})
-  -- As in `counts`, an exhausted job is running until it has a dead letter, and dead if it will get none.
+  -- An exhausted job is running until it has a dead letter, and dead if it will get none.
   local states = { running = 'running', cancelling = 'running', retrying = 'retrying' }
   states.exhausted = policy.deadletter and 'running' or 'dead'
   local prefix = state == 'dead' and 'exhausted:' or ''

@@ -38,7 +38,7 @@ const OPTIONS: [&str; 18] = [
 ];
 
 /// The arguments, for COMMAND DOCS and the reference.
-pub(crate) const SYNTAX: &str = "key group [RESET] [ACKWAIT milliseconds] [BACKOFF delays] [MAXDELIVER count] [DEADLETTER target] \
+pub(crate) const ARGUMENTS: &str = "key group [RESET] [ACKWAIT milliseconds] [BACKOFF delays] [MAXDELIVER count] [DEADLETTER target] \
      [MAXPENDING count] [CONSUMERTTL milliseconds] [KEYFIELD field] [PERKEY count] [ONDEAD action] \
      [RATE count milliseconds] [KEYRATE count milliseconds] [PRIORITYFIELD field] [PRIORITYRATIO count] \
      [FILTER field count pattern [pattern ...]] [JITTER percent] [WIDENONLY enabled] [NARROW]";
@@ -140,7 +140,8 @@ pub(crate) fn xgroup(args: &[Bytes]) -> Parsed {
             "ONDEAD" => return Err("ERR ONDEAD takes PAUSE or RELEASE".into()),
             "RATE" => PolicyOption::Rate(rate(name, &args[at + 1..])?),
             "KEYRATE" => PolicyOption::KeyRate(rate(name, &args[at + 1..])?),
-            _ => PolicyOption::ConsumerTtl(duration(name, value()?)?),
+            "CONSUMERTTL" => PolicyOption::ConsumerTtl(duration(name, value()?)?),
+            _ => return Err(SYNTAX.into()),
         });
     }
     let command = DeliveryCommand::set_options(args[2].clone(), args[3].clone(), parsed);

@@ -264,7 +264,7 @@ const XGROUP: &[Row] = &[
         REDIS_VERSION,
         "O(1); O(N) to create or remove a policy or to change MAXDELIVER or keys, N being the unfinished entries",
         "Sets or returns how the server filters, orders, limits, retries and dead-letters the entries of a group.",
-        policy::SYNTAX,
+        policy::ARGUMENTS,
     ),
 row("xgroup|replay", -7, WRITE, SECOND, Insert, jobs::replay).doc(STREAM, REDIS_VERSION, "O(1)",
 "Delivers a finished entry to one group again, whether or not the stream still has it.",

@@ -55,7 +55,7 @@ struct Source {
     shard: SourceShard,
     clones: Arc<Clones>,
     chunk_weight: usize,
-    /// Set if the standby is below format level 9.
+    /// Set if the standby is below the newest format level.
     downgrade: Option<Arc<Downgrade>>,
     calls: mpsc::Receiver<Asked>,
     /// The number of parts that were made, and the last of them.

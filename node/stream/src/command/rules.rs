@@ -20,7 +20,7 @@ pub enum Rules {
     Level8,
     /// Format level 9, which bounds the bookkeeping of queues.
     Level9,
-    /// Format level 10, which corrects the states that jobs report.
+    /// Format level 10, which corrects further rules of jobs.
     Level10,
 }
 
@@ -115,7 +115,7 @@ pub enum Rule {
     SeriesSkipOverlaps,
     /// A trim with ACKED continues past the entries that groups hold. Before, it stopped at the first queued one.
     AckedTrimPassesHeld,
-    /// WIDENONLY and NARROW are available in XGROUP POLICY. Before, they fail with `TRYAGAIN`.
+    /// WIDENONLY and NARROW are available in XGROUP POLICY. Before, they fail with `TRYAGAIN`, like any option of a newer format.
     WidenOnlyFilters,
     /// A finished entry never counts as skipped. Before, it could in a stream with filters.
     ExactSkipped,
@@ -139,6 +139,9 @@ pub enum Rule {
     // Format level 10.
     /// A job that has failed with FATAL in a group without a policy is reported as `exhausted`. Before, it was `retrying`.
     FatalExhaustsWithoutPolicy,
+    /// A read with NOACK that passes a running job again also ends its run. Before, it only made the job's receipt stale,
+    /// and the followers could not commit.
+    NoackEndsRun,
 }
 
 impl Rule {
@@ -184,7 +187,7 @@ impl Rule {
             | Rule::JobRecords
             | Rule::Runs
             | Rule::CountsLostJobs => Rules::Level9,
-            Rule::FatalExhaustsWithoutPolicy => Rules::Level10,
+            Rule::FatalExhaustsWithoutPolicy | Rule::NoackEndsRun => Rules::Level10,
         }
     }
 }

@@ -20,6 +20,7 @@ impl Stream {
         same("the number of consumers", self.consumers, consumers)?;
         same("the number of pending entries", self.pending, pending)?;
         self.validate_group_index()?;
+        self.validate_ledger()?;
         if let Some(timers) = self.timers() {
             timers.validate()?;
         }

@@ -166,7 +166,7 @@ fn a_damaged_snapshot_is_refused_or_harmless_but_never_a_panic() {
     let mut newer = bytes.clone();
     newer[8] = 200;
     let refusal = shown(&newer).unwrap_err();
-    assert_eq!(refusal.to_string(), "snapshot of format version 200, this node reads version 13");
+    assert_eq!(refusal.to_string(), "snapshot of format version 200, this node reads version 14");
     for cut in 0..bytes.len() {
         assert!(shown(&bytes[..cut]).is_err(), "cut at {cut}");
     }

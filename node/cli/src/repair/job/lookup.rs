@@ -10,7 +10,7 @@ use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use indicatif::HumanCount;
 use weir_admin::Name;
-use weir_admin::dlq::{Connection, Filter, Letter, Scan};
+use weir_admin::dlq::{Connection, Filter, Letter, Policy, Scan};
 use weir_admin::job::{LetterSearch, Record, State, Status, is_unavailable};
 use weir_admin::repair::{Flow, KeyQuery, Settings, Timer};
 use weir_client::{Entry, StreamInfo};
@@ -152,7 +152,7 @@ async fn added(target: &mut Target, group: Option<&Name>, id: EntryId) -> Result
 
 /// Uses only the letter, because its source may be gone.
 fn of_letter(key: Name, letter: &Letter) -> Job {
-    let mut group = InGroup::new(letter.group[..].into(), Status::new(State::Finished), 0);
+    let mut group = InGroup::new(letter.group[..].into(), Status::new(State::Finished), &Policy::default());
     group.set_letter(key, letter);
     Job {
         stream: letter.stream[..].into(),
@@ -166,7 +166,7 @@ fn of_letter(key: Name, letter: &Letter) -> Job {
 async fn add_group(job: &mut Job, target: &mut Target, group: Name, id: EntryId) -> Result<()> {
     let policy = target.policy(&group).await?;
     let state = Status::read(&mut target.link, &target.stream, &group, id).await?;
-    let mut found = InGroup::new(group, state, policy.max_deliver);
+    let mut found = InGroup::new(group, state, &policy);
     match found.job.state {
         State::Waiting | State::Retrying => found.held_by = held_by(target, &found, id).await?,
         state if !state.is_unfinished() => {
@@ -210,12 +210,13 @@ async fn note_letter(target: &mut Target, key: &Name, group: &Name, id: EntryId)
 }
 
 impl InGroup {
-    fn new(group: Name, job: Status, max_deliver: u64) -> InGroup {
+    fn new(group: Name, job: Status, policy: &Policy) -> InGroup {
         InGroup {
             group,
             blocks_key: job.state == State::Dead,
             job,
-            max_deliver,
+            max_deliver: policy.max_deliver,
+            has_policy: *policy != Policy::default(),
             held_by: None,
             dead_letter: None,
         }

@@ -55,6 +55,9 @@ struct InGroup {
     job: Status,
     /// 0 without a limit.
     max_deliver: u64,
+    /// Whether the group has any setting or counter of a policy.
+    #[serde(skip)]
+    has_policy: bool,
     /// What delays the delivery, in words.
     held_by: Option<String>,
     /// Whether the job is dead and has paused its ordering key.

@@ -116,7 +116,8 @@ fn group_rows(job: &Job, group: &InGroup, target: &Target) -> Vec<(&'static str,
         ),
         (
             "Retry now",
-            has_failed.then(|| target.suggestion("give-back", &[stream, name], &format!("--id {entry}"))),
+            (has_failed && group.has_policy)
+                .then(|| target.suggestion("give-back", &[stream, name], &format!("--id {entry}"))),
         ),
         (
             "Give up",

@@ -11,6 +11,7 @@
 //! record through the journal. The callers decide whether and when a transition happens.
 
 use super::Group;
+use crate::command::{Rule, Rules};
 use crate::stream::{Attempt, Ending, EntryEvent, EntryStore, PendingRow, Place};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -160,10 +161,13 @@ impl Group {
 
     /// Finishes the entry at the cursor for a read with NOACK. If XGROUP SETID has moved the cursor back over a pending
     /// row, that row stays, as in Redis.
-    pub(crate) fn finish_at_cursor(&mut self, id: EntryId) {
+    pub(crate) fn finish_at_cursor(&mut self, id: EntryId, rules: Rules) {
         self.journal.log(id, EntryEvent::Owned(1));
         self.journal.log_done([id]);
         self.end_lease(id);
+        if rules.has(Rule::NoackEndsRun) {
+            self.cut_run(id);
+        }
     }
 
     /// Finishes an entry whose dead letter has been appended. Under ONDEAD PAUSE, it keeps blocking its ordering key.

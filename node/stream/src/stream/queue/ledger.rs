@@ -11,6 +11,7 @@
 use super::held::{Held, count_held};
 use super::ranges::{ALL_IDS, IdSet};
 use super::{IdRange, ids_after};
+use crate::base::{Validity, require};
 use crate::command::{Rule, Rules};
 use crate::stream::{EntryStore, Stream};
 use alloc::{sync::Arc, vec::Vec};
@@ -45,6 +46,26 @@ impl Stream {
     /// Returns the entries and the ledger, and creates the ledger if necessary.
     pub(crate) fn ledger_mut(&mut self) -> (&EntryStore, &mut Ledger) {
         (&self.entries, Arc::make_mut(self.delivery.get_or_insert_default()).ledger.get_or_insert_default())
+    }
+
+    /// Checks that the ranges of each set ascend, and that finished entries are listed only under RETAIN-UNACKED.
+    pub(crate) fn validate_ledger(&self) -> Validity {
+        let Some(ledger) = self.ledger() else { return Ok(()) };
+        require!(
+            self.unacked().is_some() || ledger.finished.0.is_empty(),
+            "the ledger lists finished entries"
+        );
+        for set in [&ledger.finished, &ledger.skipped] {
+            let mut previous = None;
+            for (first, last) in set.0.iter_from(EntryId::MIN) {
+                require!(
+                    previous < Some(first) && first <= last,
+                    "the ledger's range {first} to {last} overlaps"
+                );
+                previous = Some(last);
+            }
+        }
+        Ok(())
     }
 
     /// Whether the stream is a *queue*: it uses a policy, flow control or RETAIN-UNACKED.

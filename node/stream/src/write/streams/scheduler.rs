@@ -314,7 +314,7 @@ impl Progress<'_> {
             group.advance(entries, id);
             group.count_delivery(id, self.unit.now_ms, self.rules);
             if self.read.noack {
-                group.finish_at_cursor(id);
+                group.finish_at_cursor(id, self.rules);
                 self.has_delivered = true;
             } else {
                 ids.push(id);

@@ -146,9 +146,11 @@ impl Group {
         tail.retain(|id| self.predecessor_of(*id).is_some());
         let may_queue = crash.is_none() && tail.iter().all(|id| self.may_queue_again(*id));
         for &id in &tail {
-            let holder = self.pending().get(id).map(|row| row.holder());
-            debug_assert!(matches!(holder, Some(Holder::Consumer(_))), "the follower {id} is not running");
-            let Some(Holder::Consumer(attempt)) = holder else { continue };
+            let Some(Holder::Consumer(attempt)) = self.pending().get(id).map(|row| row.holder()) else {
+                // Only a malformed fragment links a job that is not running.
+                self.cut_run(id);
+                continue;
+            };
             if self.withdraw_if_gone(entries, id) {
                 continue;
             }

@@ -63,6 +63,22 @@ fn an_early_result_or_guard_changes_nothing_and_can_be_repeated() {
 }
 
 #[test]
+fn a_read_with_noack_ends_the_run_of_a_job_that_it_passes_again() {
+    let (mut shard, [first, second, _]) = running();
+    shard.run(Command::switch_rules(Rules::Level10));
+    shard.run(crate::delivery::set_policy("s", PolicyChange { reset: true, ..Default::default() }));
+    let change = GroupChange::SetId { at: GroupStart::Id(EntryId::MIN), entries_read: None };
+    shard.run(Command::Xgroup { key: key("s"), group: key("g"), change });
+    let Command::Xreadgroup(read) = xreadgroup("g", "other", "s", ">") else { panic!("a group read") };
+    assert_eq!(
+        shard.run(Command::Xreadgroup(Xreadgroup { count: Some(1), noack: true, ..read })),
+        "s: 1-0 k x"
+    );
+    assert_eq!(shard.settle(Done, &[first, second]), "[stale stale]");
+    assert_eq!(states(&shard), "running 1, retrying 0, retrying 0");
+}
+
+#[test]
 fn one_transaction_commits_a_run_once() {
     for per_guard in 1..=3 {
         let (mut shard, run) = running();
