@@ -1,5 +1,6 @@
 //! The consumers of a group, with their numbers and the times at which they were seen.
 
+use super::latest_seen::LatestSeen;
 use super::{Consumer, Group};
 use crate::base::{Validity, require, same};
 use crate::stream::{NOBODY, PendingRow};
@@ -31,10 +32,25 @@ impl Group {
 
     /// Sets a consumer's seen time to `now_ms`, and returns its number. Creates the consumer if necessary.
     pub(crate) fn see(&mut self, name: &[u8], now_ms: u64) -> u32 {
-        if let Some(consumer) = self.consumers.get_mut(name) {
-            consumer.seen_ms = now_ms;
-            return consumer.number;
+        let number = match self.consumers.get_mut(name) {
+            Some(consumer) => {
+                if now_ms < consumer.seen_ms {
+                    self.latest_seen.forget(consumer.seen_ms);
+                }
+                consumer.seen_ms = now_ms;
+                consumer.number
+            }
+            None => self.add_consumer(name, now_ms),
+        };
+        self.latest_seen.raise(number, now_ms);
+        // Only a retry that has timed out needs the times, and a rebuild visits all consumers.
+        if self.latest_seen.is_stale && !self.timed_out.is_empty() {
+            self.latest_seen = self.rebuilt_latest_seen();
         }
+        number
+    }
+
+    fn add_consumer(&mut self, name: &[u8], now_ms: u64) -> u32 {
         let number = self.free_number();
         let name = Bytes::copy_from_slice(name);
         self.consumers
@@ -45,9 +61,21 @@ impl Group {
 
     /// Moves the seen time of an existing consumer forward to `at_ms`, so that CONSUMERTTL does not remove it.
     pub(crate) fn keep_alive(&mut self, number: u32, at_ms: u64) {
-        if let Some(consumer) = self.consumer_mut(number) {
-            consumer.seen_ms = consumer.seen_ms.max(at_ms);
+        if let Some(consumer) = self.consumer_mut(number).filter(|consumer| consumer.seen_ms < at_ms) {
+            consumer.seen_ms = at_ms;
+            self.latest_seen.raise(number, at_ms);
         }
+    }
+
+    /// When any consumer but this one was last seen.
+    pub(crate) fn others_seen_ms(&self, number: u32) -> Option<u64> {
+        let has_others = self.consumers.len() > usize::from(self.names.contains_key(&number));
+        let latest = if self.latest_seen.is_stale { self.rebuilt_latest_seen() } else { self.latest_seen };
+        has_others.then(|| latest.apart_from(number))
+    }
+
+    fn rebuilt_latest_seen(&self) -> LatestSeen {
+        LatestSeen::of(self.consumers.iter().map(|(_, consumer)| (consumer.number, consumer.seen_ms)))
     }
 
     /// Sets [`Consumer::active_ms`].
@@ -78,6 +106,15 @@ impl Group {
             let rows = self.pending.iter_owned_from(consumer.number, EntryId::MIN).count() as u64;
             same("a consumer's number of pending entries", consumer.pending, rows)?;
             owned += rows;
+        }
+        let latest = self.consumers.iter().map(|(_, one)| one).max_by_key(|one| one.seen_ms);
+        for number in latest.map(|one| one.number).into_iter().chain([NOBODY]) {
+            let others = self.consumers.iter().filter(|(_, one)| one.number != number);
+            same(
+                "the latest seen time",
+                self.others_seen_ms(number),
+                others.map(|(_, one)| one.seen_ms).max(),
+            )?;
         }
         same("the number of rows that have an owner", self.pending.len() - self.pending.released(), owned)
     }

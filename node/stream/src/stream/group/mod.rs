@@ -4,6 +4,7 @@
 //! `consumers`, and a copy through `restore`. The policy, the index and the leases belong to `queue`.
 
 mod consumers;
+mod latest_seen;
 mod restore;
 mod transitions;
 
@@ -13,6 +14,7 @@ use crate::command::PolicyState;
 use crate::containers::CowMap;
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
+use latest_seen::LatestSeen;
 use weir_types::EntryId;
 
 /// A set of consumers that share a stream's entries, so that each entry goes to one of them.
@@ -32,6 +34,7 @@ pub(crate) struct Group {
     names: CowMap<u32, Bytes>,
     /// The number for the next new consumer. Once all numbers have been used, a free one is searched for instead.
     next_number: u32,
+    latest_seen: LatestSeen,
     pending: PendingList,
     pub(super) policy: Option<Box<PolicyState>>,
     /// For each entry that waits for a retry after a timeout, the number of the consumer that had it.

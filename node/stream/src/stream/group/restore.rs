@@ -36,6 +36,7 @@ impl Group {
         };
         self.names.insert(number, info.name.clone());
         self.consumers.insert(info.name.clone(), Consumer { number, seen_ms, active_ms, pending });
+        self.latest_seen.is_stale = true;
         self.restore_next_number(number + 1);
         true
     }

@@ -207,6 +207,7 @@ impl Group {
     pub(crate) fn withdraw_consumer(&mut self, name: &[u8]) {
         let Some(consumer) = self.consumers.remove(name) else { return };
         self.names.remove(&consumer.number);
+        self.latest_seen.forget(consumer.seen_ms);
         let owned = || self.pending.iter_owned_from(consumer.number, EntryId::MIN).map(|(id, _)| id);
         if let Some(jobs) = &mut self.jobs {
             jobs.set_last_take(consumer.number, None);

@@ -85,11 +85,6 @@ impl Group {
             Some(Retry { due_ms, offered_ms: due_ms.saturating_add(grace_ms) })
         }
     }
-
-    /// When any consumer but this one was last seen.
-    fn others_seen_ms(&self, number: u32) -> Option<u64> {
-        self.consumers().iter().filter(|(_, one)| one.number != number).map(|(_, one)| one.seen_ms).max()
-    }
 }
 
 struct Retry {
