@@ -13,6 +13,7 @@ pub(crate) const SKIPPED_ENTRIES_STAY: &str = "skipped_entries_stay";
 pub(crate) const DELETED_RETRIES_LEAVE: &str = "deleted_retries_leave";
 pub(crate) const RETURNS_SKIP_BACKOFF: &str = "returns_skip_backoff";
 pub(crate) const RATES_ARE_REFUNDED: &str = "rates_are_refunded";
+pub(crate) const NEW_JOBS_GET_TURNS: &str = "new_jobs_get_turns";
 pub(crate) const TIMERS_ARE_REPLACED: &str = "timers_are_replaced";
 pub(crate) const EXPIRY_PAUSES_PER_DATABASE: &str = "expiry_pauses_per_database";
 pub(crate) const ESTIMATES_ARE_KEPT: &str = "estimates_are_kept";
@@ -73,6 +74,9 @@ pub(crate) const WAKE: Kind =
 
 /// Runs after [`WAKE`], when a cluster that upgrades has had time to reach format level 9.
 pub(crate) const REFUND: Kind = Kind { invariant: RATES_ARE_REFUNDED, steps: refund_rate, rounds_max: 1 };
+
+/// Runs after [`REFUND`], and needs format level 10.
+pub(crate) const ALTERNATE: Kind = Kind { invariant: NEW_JOBS_GET_TURNS, steps: postpone_job, rounds_max: 1 };
 
 /// Whether `reply` is as `expected`. After a leading `... `, the expected values may be anywhere in the reply.
 pub(crate) fn matches(expected: &str, reply: &str) -> bool {
@@ -171,6 +175,25 @@ fn refund_rate(_: &mut StdRng) -> Vec<Step> {
         Write("XGROUP POLICY KEY g ACKWAIT 3600000 RATE 1 3600000; XADD KEY 3 f c", "3-0"),
         Script(TAKE_AND_RETURN, "ok"),
         Write("XREADGROUP GROUP g c STREAMS KEY >", "KEY 2-0 f b"),
+    ]
+}
+
+fn postpone_job(rng: &mut StdRng) -> Vec<Step> {
+    // Each job is due again at once. Retries get at most two turns in a row, so the second job starts by the fourth take.
+    const TAKE_FOUR: &str = "for _ = 1, 4 do \
+        local job = redis.call('XTAKE', KEYS[1], 'g', 'c', 'RETRIES', 'ALTERNATE')[1] \
+        redis.call('XSETTLE', KEYS[1], 'g', 'SILENT', 'RECEIPTS', 1, job[4]) end \
+        return 'ok'";
+    let policies = [
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000", "OK"),
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000 KEYFIELD absent", "OK"),
+    ];
+    vec![
+        Write("XGROUP CREATE KEY g 0 MKSTREAM", "OK"),
+        *pick(rng, &policies),
+        Write("XADD KEY 1 f a; XADD KEY 2 f b", "2-0"),
+        Script(TAKE_FOUR, "ok"),
+        Read("XINFO POLICY KEY g", "... waiting 2"),
     ]
 }
 

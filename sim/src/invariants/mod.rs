@@ -359,6 +359,7 @@ pub(crate) const WORDS: [(&str, &str); 114] = [
     ),
     (drills::RETURNS_SKIP_BACKOFF, "a job returned with XNACK SILENT is available at once"),
     (drills::RATES_ARE_REFUNDED, "a job returned with XSETTLE UNSTARTED does not count toward RATE"),
+    (drills::NEW_JOBS_GET_TURNS, "with RETRIES ALTERNATE, a new job starts although a retry is always due"),
     (drills::ESTIMATES_ARE_KEPT, "a HyperLogLog counts all that was added or merged"),
     (drills::SMALL_CAPS_HOLD, "MAXLEN ~ leaves at most twice its length"),
     (drills::MEMBER_RANGES_SPAN_SCORES, "once a range by member has covered several scores, it always does"),

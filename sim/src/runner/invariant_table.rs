@@ -62,6 +62,7 @@ const TOPICS: [(&str, &str); 130] = [
     ("deleted_retries_leave", "delivery"),
     ("returns_skip_backoff", "delivery"),
     ("rates_are_refunded", "delivery"),
+    ("new_jobs_get_turns", "delivery"),
     ("timers_are_replaced", "time"),
     ("expiry_pauses_per_database", "time"),
     ("ids_increase", "ordering"),
@@ -171,7 +172,7 @@ mod tests {
     use std::{collections::BTreeSet, path::Path};
 
     use super::*;
-    use crate::invariants::drills::{KINDS, REFUND};
+    use crate::invariants::drills::{ALTERNATE, KINDS, REFUND};
 
     /// Files of invariants: name and text.
     fn files() -> Vec<(String, String)> {
@@ -211,7 +212,7 @@ mod tests {
         let names: BTreeSet<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
         let mut expected: BTreeSet<&str> = TOPICS.iter().map(|(name, _)| *name).collect();
         // These check against a model or known replies, and the integration tests break them with planted bugs.
-        let drills = KINDS.into_iter().chain([REFUND]).map(|kind| kind.invariant);
+        let drills = KINDS.into_iter().chain([REFUND, ALTERNATE]).map(|kind| kind.invariant);
         for name in [crate::invariants::LOG, crate::invariants::RAFT_GROUP].into_iter().chain(drills) {
             assert!(!bugs(name).is_empty(), "{name}");
             expected.remove(name);

@@ -89,6 +89,7 @@ impl Bug {
             | ServerBug::KeepDeletedRetries
             | ServerBug::SilentBackoff
             | ServerBug::NoRefund
+            | ServerBug::NoAlternation
             | ServerBug::IgnoreReplace
             | ServerBug::MergeNothing
             | ServerBug::TrimWholeBlocks
@@ -259,6 +260,7 @@ impl Bug {
             ServerBug::DeadLetterWithoutWake => &["blocked_readers_wake"],
             ServerBug::DropSkipped => &["skipped_entries_stay"],
             ServerBug::KeepDeletedRetries => &["deleted_retries_leave"],
+            ServerBug::NoAlternation => &["new_jobs_get_turns"],
             ServerBug::NoRefund => &["rates_are_refunded"],
             ServerBug::SilentBackoff => &["returns_skip_backoff"],
             ServerBug::LoseInvalidation => &["caches_converge"],

@@ -447,6 +447,7 @@ mod system {
             "keep-deleted-retries",
             "silent-backoff",
             "no-refund",
+            "no-alternation",
             "ignore-replace",
             "pause-all-databases",
         ] {

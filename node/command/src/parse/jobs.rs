@@ -24,6 +24,7 @@ const ACTIONS: [(&str, SettleAction); 6] = [
 pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
     let (mut count, mut block, mut token, mut suspects) = (None, None, None, None);
     let (mut ahead, mut run) = (None, None);
+    let mut alternates = None;
     for option in args[4..].chunks(2) {
         match option {
             [word, arg] if is(word, "COUNT") && count.is_none() => {
@@ -41,6 +42,12 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
             [word, arg] if is(word, "TOKEN") && token.is_none() => token = Some(arg.clone()),
             [word, arg] if is(word, "SUSPECTS") && suspects.is_none() => {
                 suspects = Some(unsigned(arg).ok_or("ERR SUSPECTS must be 0 or a positive integer")?);
+            }
+            [word, arg] if is(word, "RETRIES") && alternates.is_none() => {
+                if !is(arg, "FIRST") && !is(arg, "ALTERNATE") {
+                    return Err("ERR RETRIES takes FIRST or ALTERNATE".into());
+                }
+                alternates = Some(is(arg, "ALTERNATE"));
             }
             _ => return Err(SYNTAX.into()),
         }
@@ -68,6 +75,9 @@ pub(crate) fn xtake(args: &[Bytes]) -> Parsed {
     let take = Box::new(Xtake { read, token, max_size: None });
     let ahead = ahead.or(run).map(|_| Ahead { slots, run: run.unwrap_or(1) });
     let command = match (suspects, ahead) {
+        _ if alternates == Some(true) => {
+            Command::XtakeAlternating { take, suspects: suspects.unwrap_or(u64::MAX), ahead }
+        }
         (None, None) => Command::Xtake(take),
         _ => Command::XtakeWithin { take, suspects: suspects.unwrap_or(u64::MAX), ahead },
     };

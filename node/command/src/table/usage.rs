@@ -40,7 +40,9 @@ fn brief_usage(row: &Row) -> Option<&'static str> {
             "XSETTLE key group [GUARD] DONE|FAIL|FATAL|SILENT|UNSTARTED|RENEW [DELAY ms] [ERROR text] \
              [NOTE name value]... [EACHNOTE name n value ...] RECEIPTS n receipt ..."
         }
-        "xtake" => "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t] [SUSPECTS n] [AHEAD n] [RUN n]",
+        "xtake" => {
+            "XTAKE key group consumer [COUNT n] [BLOCK ms] [TOKEN t] [SUSPECTS n] [AHEAD n] [RUN n] [RETRIES FIRST|ALTERNATE]"
+        }
         _ => return None,
     })
 }

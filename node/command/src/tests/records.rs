@@ -169,3 +169,15 @@ fn mistakes_are_refused_with_the_cause() {
         assert!(error.starts_with("ERR ") && error.contains(cause), "{line}: {error}");
     }
 }
+
+#[test]
+fn only_a_take_that_alternates_needs_level_10() {
+    for (options, format) in [
+        ("RETRIES first", Format::Level8),
+        ("RETRIES FIRST SUSPECTS 1", Format::Level9),
+        ("retries alternate", Format::Level10),
+        ("RETRIES ALTERNATE AHEAD 3", Format::Level10),
+    ] {
+        assert_eq!(write(&format!("XTAKE s g c {options}")).format(), format, "{options}");
+    }
+}

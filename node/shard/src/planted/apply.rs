@@ -169,16 +169,22 @@ fn faulty<'a>(
         Command::Xreadgroup(read) if planted(Bug::RetriesGoFirst) => {
             take_retry(machine, stamp, read).map_or(Cow::Borrowed(command), Cow::Owned)
         }
-        Command::XtakeWithin { .. } if planted(Bug::UnlimitedSuspects) => {
+        Command::XtakeWithin { .. } | Command::XtakeAlternating { .. } if planted(Bug::UnlimitedSuspects) => {
             let mut command = command.clone();
-            if let Command::XtakeWithin { suspects, .. } = &mut command {
+            if let Command::XtakeWithin { suspects, .. } | Command::XtakeAlternating { suspects, .. } =
+                &mut command
+            {
                 *suspects = u64::MAX;
             }
             Cow::Owned(command)
         }
-        Command::XtakeWithin { .. } if planted(Bug::AheadTakesAnything) => {
+        Command::XtakeWithin { .. } | Command::XtakeAlternating { .. }
+            if planted(Bug::AheadTakesAnything) =>
+        {
             let mut command = command.clone();
-            if let Command::XtakeWithin { take, ahead: Some(ahead), .. } = &mut command {
+            if let Command::XtakeWithin { take, ahead: Some(ahead), .. }
+            | Command::XtakeAlternating { take, ahead: Some(ahead), .. } = &mut command
+            {
                 ahead.slots = take.read.count.unwrap_or(ahead.slots);
             }
             Cow::Owned(command)
@@ -197,6 +203,19 @@ fn faulty<'a>(
                     && settle.action == SettleAction::Unstarted
                 {
                     settle.action = SettleAction::Silent;
+                }
+            }
+            Cow::Owned(Command::Script { at_ms: *at_ms, seen: seen.clone(), ops })
+        }
+        Command::Script { at_ms, seen, ops } if planted(Bug::NoAlternation) => {
+            let mut ops = ops.clone();
+            for op in &mut ops {
+                if let Op::Command(Command::XtakeAlternating { take, suspects, ahead }) = op {
+                    *op = Op::Command(Command::XtakeWithin {
+                        take: take.clone(),
+                        suspects: *suspects,
+                        ahead: *ahead,
+                    });
                 }
             }
             Cow::Owned(Command::Script { at_ms: *at_ms, seen: seen.clone(), ops })

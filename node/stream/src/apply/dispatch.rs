@@ -3,7 +3,7 @@
 use crate::command::{Command, ReadLimits, Refs, Rules, StreamSettings};
 use crate::machine::{Machine, Unit};
 use crate::reply::{Refusal, Reply};
-use crate::write::QueueChange;
+use crate::write::{QueueChange, TakeOptions};
 use core::slice;
 
 impl Machine {
@@ -108,8 +108,17 @@ impl Machine {
             Command::Repack(repack) => Ok(self.repack(repack)),
             Command::Seal(seal) => Ok(self.seal(seal)),
             Command::Xnack(nack) => self.xnack(unit, nack),
-            Command::Xtake(take) => self.xtake(unit, take, None, None),
-            Command::XtakeWithin { take, suspects, ahead } => self.xtake(unit, take, Some(*suspects), *ahead),
+            Command::Xtake(take) => self.xtake(unit, take, TakeOptions::default()),
+            Command::XtakeWithin { take, suspects, ahead } => self.xtake(
+                unit,
+                take,
+                TakeOptions { suspects: Some(*suspects), ahead: *ahead, alternates: false },
+            ),
+            Command::XtakeAlternating { take, suspects, ahead } => self.xtake(
+                unit,
+                take,
+                TakeOptions { suspects: Some(*suspects), ahead: *ahead, alternates: true },
+            ),
             Command::Xsettle(settle) => self.xsettle(unit, settle, &[]),
             Command::XsettleNoting { settle, notes } => self.xsettle(unit, settle, notes),
             Command::XreadgroupWithin { read, claim_min_idle_ms, limits } => {

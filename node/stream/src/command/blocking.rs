@@ -45,7 +45,8 @@ impl Command {
             }
             Command::EditList { .. } => Some(Awaited::Elements(1)),
             Command::EditSortedSet { .. } => Some(Awaited::Member),
-            Command::XtakeWithin { take, suspects: 0, .. } => {
+            Command::XtakeWithin { take, suspects: 0, .. }
+            | Command::XtakeAlternating { take, suspects: 0, .. } => {
                 Some(Awaited::OrdinaryEntries(take.read.group.clone()))
             }
             _ => self.group_read().map(|(read, claim_min_idle_ms)| {
@@ -58,7 +59,8 @@ impl Command {
     /// How many new entries, elements or members of one key a woken command keeps from other blocked clients.
     pub fn demand(&self) -> u64 {
         match self.inner() {
-            Command::XtakeWithin { ahead: Some(ahead), .. } => ahead.slots.max(1),
+            Command::XtakeWithin { ahead: Some(ahead), .. }
+            | Command::XtakeAlternating { ahead: Some(ahead), .. } => ahead.slots.max(1),
             _ => self.taken_max(),
         }
     }
@@ -68,7 +70,9 @@ impl Command {
         let at_most = |count: Option<u64>| count.filter(|count| *count > 0).unwrap_or(u64::MAX);
         match self.inner() {
             Command::Xreadgroup(read) => at_most(read.count),
-            Command::Xtake(take) | Command::XtakeWithin { take, .. } => at_most(take.read.count),
+            Command::Xtake(take)
+            | Command::XtakeWithin { take, .. }
+            | Command::XtakeAlternating { take, .. } => at_most(take.read.count),
             Command::XreadgroupWithin { read, limits, .. } => {
                 at_most(read.count).min(at_most(limits.max_count))
             }

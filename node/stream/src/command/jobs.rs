@@ -115,7 +115,8 @@ impl Command {
     pub fn job_take(&self) -> Option<(&Xtake, Option<u64>)> {
         match self.inner() {
             Command::Xtake(take) => Some((&**take, None)),
-            Command::XtakeWithin { take, suspects, .. } => Some((&**take, Some(*suspects))),
+            Command::XtakeWithin { take, suspects, .. }
+            | Command::XtakeAlternating { take, suspects, .. } => Some((&**take, Some(*suspects))),
             _ => None,
         }
     }

@@ -284,6 +284,9 @@ pub enum Command {
     /// Seals the open blocks of idle streams. Needs format level 10.
     #[doc(hidden)]
     Seal(Box<Seal>),
+    /// XTAKE with RETRIES ALTERNATE. Without SUSPECTS, `suspects` is `u64::MAX`. Needs format level 10.
+    #[doc(hidden)]
+    XtakeAlternating { take: Box<Xtake>, suspects: u64, ahead: Option<Ahead> },
 }
 
 impl Command {
@@ -292,7 +295,9 @@ impl Command {
     pub fn group_read(&self) -> Option<(&Xreadgroup, Option<u64>)> {
         match self.inner() {
             Command::Xreadgroup(read) => Some((read, None)),
-            Command::Xtake(take) | Command::XtakeWithin { take, .. } => Some((&take.read, None)),
+            Command::Xtake(take)
+            | Command::XtakeWithin { take, .. }
+            | Command::XtakeAlternating { take, .. } => Some((&take.read, None)),
             Command::XreadgroupWithin { read, claim_min_idle_ms, .. } => Some((read, *claim_min_idle_ms)),
             _ => None,
         }
@@ -310,7 +315,9 @@ impl Command {
     pub fn woken(mut self) -> Command {
         match self.inner_mut() {
             Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => read.woken = true,
-            Command::Xtake(take) | Command::XtakeWithin { take, .. } => take.read.woken = true,
+            Command::Xtake(take)
+            | Command::XtakeWithin { take, .. }
+            | Command::XtakeAlternating { take, .. } => take.read.woken = true,
             _ => {}
         }
         self

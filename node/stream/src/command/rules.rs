@@ -142,6 +142,12 @@ pub enum Rule {
     /// A read with NOACK that passes a running job again also ends its run. Before, it only made the job's receipt stale,
     /// and the followers could not commit.
     NoackEndsRun,
+    /// XTAKE has RETRIES ALTERNATE. Before, it fails with `TRYAGAIN`.
+    AlternatingTakes,
+    /// Under a quota, AHEAD and RUN may use half of its room. Before, they had no effect.
+    QuotaAllowsRuns,
+    /// A submission with UNIQUE waits behind a running job that has expired. Before, it merged into that job.
+    UniqueSkipsExpired,
 }
 
 impl Rule {
@@ -187,7 +193,11 @@ impl Rule {
             | Rule::JobRecords
             | Rule::Runs
             | Rule::CountsLostJobs => Rules::Level9,
-            Rule::FatalExhaustsWithoutPolicy | Rule::NoackEndsRun => Rules::Level10,
+            Rule::FatalExhaustsWithoutPolicy
+            | Rule::NoackEndsRun
+            | Rule::AlternatingTakes
+            | Rule::QuotaAllowsRuns
+            | Rule::UniqueSkipsExpired => Rules::Level10,
         }
     }
 }

@@ -55,9 +55,10 @@ impl Machine {
             None => _ = self.keyspace.put(key, Value::Stream(unit.new_stream()), None),
         }
         unit.event(EventClass::Stream, "xsubmit", key);
+        let rules = self.rules;
         let merged = self.change_records(unit, key, Work::Changes, |stream, pass| {
             touch(stream);
-            let target = stream.submit(submit, &inputs, &notes, pass)?;
+            let target = stream.submit(submit, &inputs, &notes, rules, pass)?;
             Some(bulk(stream.records()?.get(target)?.part(Part::Id)))
         });
         Ok(unit.reply(|| match merged.flatten() {

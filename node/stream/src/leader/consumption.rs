@@ -36,7 +36,10 @@ impl DeliveryLimits {
         command.edit_leaves(&mut |leaf| {
             if let Command::XreadgroupWithin { read, claim_min_idle_ms, limits } = leaf {
                 limits.max_size = each.narrow(read, claim_min_idle_ms.is_some(), limits.max_size, stats);
-            } else if let Command::Xtake(take) | Command::XtakeWithin { take, .. } = leaf {
+            } else if let Command::Xtake(take)
+            | Command::XtakeWithin { take, .. }
+            | Command::XtakeAlternating { take, .. } = leaf
+            {
                 take.max_size = each.max_size(&take.read, stats);
             } else if let Command::Xreadgroup(read) = leaf
                 && let max_size @ Some(_) = each.max_size(read, stats)

@@ -76,7 +76,9 @@ impl Machine {
             Command::Xreadgroup(read) | Command::XreadgroupWithin { read, .. } => {
                 at_most(read.count.unwrap_or(u64::MAX))
             }
-            Command::Xtake(take) | Command::XtakeWithin { take, .. } => {
+            Command::Xtake(take)
+            | Command::XtakeWithin { take, .. }
+            | Command::XtakeAlternating { take, .. } => {
                 at_most(take.read.count.unwrap_or(1).saturating_mul(JOB_STEPS))
             }
             Command::Xsettle(settle) if settle.guard => settle.receipts.len() as u64 * JOB_STEPS,

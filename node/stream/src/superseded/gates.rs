@@ -13,6 +13,7 @@ impl Rules {
                 self.require(Rule::JobReceipts)?;
                 self.require(Rule::Suspects)
             }
+            Command::XtakeAlternating { .. } => self.require(Rule::AlternatingTakes),
             Command::Xsettle(settle) | Command::XsettleNoting { settle, .. } => {
                 self.require_action(settle.action)
             }

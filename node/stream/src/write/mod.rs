@@ -23,6 +23,6 @@ mod sorted_sets;
 mod streams;
 mod strings;
 
-pub(crate) use streams::QueueChange;
 pub use streams::{IdleStreams, SparseStream};
+pub(crate) use streams::{QueueChange, TakeOptions};
 pub(crate) use strings::STRING_MAX;

@@ -30,7 +30,7 @@ frozen! {
         Xackdel Xnack XreadgroupWithin ExecWatched Copy EditString SetMany Restore EditHash EditSet
         EditSortedSet EditList Sort SetManyIf Script Retain Transfer EditBits ExpireRecords InDatabase
         Checked Move CopyTo SwapDatabases FlushAll WithSettings Receipts RetainBytes Delivery EditHyperLogLog
-        Xtake Xsettle Repack XtakeWithin XsettleNoting Seal;
+        Xtake Xsettle Repack XtakeWithin XsettleNoting Seal XtakeAlternating;
     RecordCommand: Submit Cancel Configure Shrink;
     JobRelation: Unique Debounce After;
     RecordQuery: Jobs Summary List;

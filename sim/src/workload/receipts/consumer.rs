@@ -70,6 +70,7 @@ impl Consumer {
         let (prefix, token, first_sent_us) = (&pipeline.prefix, recorder.token(), recorder.now());
         let name = format!("{}.{}", self.me.name, self.generation);
         let mut suspects: Option<usize> = *pick(self.me.client.rng(), &[None, Some(0), Some(1)]);
+        let mut alternates = token % 2 == 0;
         loop {
             let rng = self.me.client.rng();
             let block =
@@ -80,11 +81,14 @@ impl Consumer {
             };
             let mut line = format!("XTAKE {prefix}:{step} {GROUP} {name} COUNT {count}{block} TOKEN {token}");
             line.extend(suspects.map(|limit| format!(" SUSPECTS {limit}")));
+            line.extend(alternates.then_some(" RETRIES ALTERNATE"));
             self.set_patience(PATIENCE + Duration::from_millis(BLOCK_MS));
             let sent_us = recorder.now();
             let fate = self.me.client.attempt(prefix, &command(&line)).await;
             // This take may still arrive and become the consumer's last one, so the next token gets a new consumer.
             self.generation += u32::from(matches!(fate, Fate::Unknown(_)));
+            // The cluster may be below format level 10.
+            alternates &= !matches!(fate, Fate::Refused(_));
             let Some(reply) = conclude(&self.me, &line, fate).await else { continue };
             let Some(attempts) = protocol::attempts(&reply) else {
                 unexpected(&self.me, &line, &reply);

@@ -112,7 +112,13 @@ impl Connection {
     fn without_blocking(&self, command: &Prepared) -> Option<Prepared> {
         let Prepared {
             row,
-            request: Request::Write(take @ (Command::Xtake(_) | Command::XtakeWithin { .. }), Some(_)),
+            request:
+                Request::Write(
+                    take @ (Command::Xtake(_)
+                    | Command::XtakeWithin { .. }
+                    | Command::XtakeAlternating { .. }),
+                    Some(_),
+                ),
             args,
             ..
         } = command

@@ -56,6 +56,7 @@ macro_rules! bulk {
             | Command::XreadgroupWithin { .. }
             | Command::Xtake { .. }
             | Command::XtakeWithin { .. }
+            | Command::XtakeAlternating { .. }
             | Command::Xautoclaim { .. }
             | Command::Del { .. }
             | Command::SetMany { .. }
@@ -120,9 +121,9 @@ impl Command {
             Command::Xreadgroup(read) => Inner::GroupRead(read.keys.iter()),
             Command::Xclaim(claim) => Inner::One(&claim.key),
             Command::Xnack(nack) => Inner::One(&nack.key),
-            Command::Xtake(take) | Command::XtakeWithin { take, .. } => {
-                Inner::GroupRead(take.read.keys.iter())
-            }
+            Command::Xtake(take)
+            | Command::XtakeWithin { take, .. }
+            | Command::XtakeAlternating { take, .. } => Inner::GroupRead(take.read.keys.iter()),
             Command::Xsettle(settle) | Command::XsettleNoting { settle, .. } => Inner::One(&settle.key),
             Command::XreadgroupWithin { read, .. } => Inner::GroupRead(read.keys.iter()),
             Command::WithRefs { command, .. }
@@ -187,7 +188,7 @@ impl Command {
             Command::Repack(_) | Command::XtakeWithin { .. } | Command::XsettleNoting { .. } => {
                 Format::Level9
             }
-            Command::Seal(_) => Format::Level10,
+            Command::Seal(_) | Command::XtakeAlternating { .. } => Format::Level10,
             Command::RetainBytes { .. } => Format::ColdStreams,
             Command::WithSettings { .. } => Format::StreamSettings,
             Command::InDatabase { .. }
@@ -278,7 +279,9 @@ impl Command {
                 let mixes_history = delivers && read.keys.iter().any(|(_, from)| !from.is_new());
                 Cost { deliveries: delivers.into(), mixes_history, ..cost }
             }
-            Command::Xtake(take) | Command::XtakeWithin { take, .. } => {
+            Command::Xtake(take)
+            | Command::XtakeWithin { take, .. }
+            | Command::XtakeAlternating { take, .. } => {
                 let names = [&take.read.group, &take.read.consumer].into_iter().chain(&take.token);
                 Cost { deliveries: 1, ..Cost::plain(strings(names)).consuming(true) }
             }
@@ -491,6 +494,7 @@ impl Command {
             | Command::Xreadgroup(..)
             | Command::Xtake(_)
             | Command::XtakeWithin { .. }
+            | Command::XtakeAlternating { .. }
             | Command::Xclaim(..)
             | Command::Xautoclaim { .. }
             | Command::Del { .. }

@@ -2,6 +2,7 @@
 //!
 //! The commands that change it are in [`crate::delivery`].
 
+mod alternation;
 mod bookkeeping;
 mod dangling;
 mod flow;
@@ -26,8 +27,8 @@ pub use records::RecordStats;
 
 pub(crate) use dangling::released_without_entries;
 pub(crate) use flow::{
-    DeferredLanes, Fields, Flow, FlowDebris, FlowPosition, KEY_BYTES, KeyOrder, KeyReport, ROW_BYTES, Reader,
-    flow_changes, shortened,
+    BatchOptions, DeferredLanes, Fields, Flow, FlowDebris, FlowPosition, KEY_BYTES, KeyOrder, KeyReport,
+    ROW_BYTES, Reader, flow_changes, shortened,
 };
 pub(super) use index::GroupFacts;
 pub(crate) use jobs::{Jobs, Payloads, RowPosition, Verdict, job_changes};

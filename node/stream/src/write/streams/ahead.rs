@@ -1,7 +1,7 @@
 //! XTAKE with AHEAD or RUN: delivers jobs for free slots, then for a buffer, and then followers. See ADR 0054.
 
 use super::scheduler::{Delivered, Portion, ReadOptions, Scheduler};
-use crate::command::{Ahead, Rules, Xreadgroup};
+use crate::command::{Ahead, Rule, Rules, Xreadgroup};
 use crate::machine::Unit;
 use crate::read::Budget;
 use crate::reply::Entries;
@@ -31,7 +31,7 @@ impl AheadTake<'_> {
             // Other workers may have waited for these jobs too.
             if !self.read.woken && self.taken.ids.len() as u64 == ahead.slots {
                 let options = ReadOptions { suspects: Some(0), ..options };
-                self.deliver_portion(unit, Portion::Buffer(self.left()), options);
+                self.deliver_portion(unit, Portion::Buffer(self.left_ahead()), options);
             }
             if ahead.run > 1 {
                 self.deliver_followers(ahead.run, unit.now_ms);
@@ -45,6 +45,11 @@ impl AheadTake<'_> {
         self.read.count.unwrap_or(1).saturating_sub(self.taken.ids.len() as u64)
     }
 
+    /// Jobs that do not start at once leave half of a quota's room to other workers, and all room that is kept for healthy keys.
+    fn left_ahead(&self) -> u64 {
+        self.left().min(self.group.room_after_failure().min(self.group.room_in_quota()) / 2)
+    }
+
     fn deliver_portion(&mut self, unit: &Unit, portion: Portion, options: ReadOptions) {
         let options = ReadOptions { portion: Some(portion), ..options };
         let scheduler =
@@ -56,7 +61,7 @@ impl AheadTake<'_> {
         let group = &*self.group;
         // After XGROUP SETID, the cursor could reach a retry that this take has already delivered.
         self.taken.retries.iter().all(|id| *id <= group.last_delivered_id)
-            && group.quota().is_none()
+            && (group.quota().is_none() || self.rules.has(Rule::QuotaAllowsRuns))
             && group.flow().is_none_or(|flow| !flow.has_rate())
             && group.policy().is_some_and(|policy| !policy.is_spent(1))
     }
@@ -65,8 +70,8 @@ impl AheadTake<'_> {
     fn room_for_followers(&self) -> u64 {
         match self.group.policy().map_or(0, |policy| policy.max_pending) {
             _ if self.budget.is_spent() => 0,
-            0 => self.left(),
-            bound => self.left().min((bound / 2).saturating_sub(self.group.pending().len())),
+            0 => self.left_ahead(),
+            bound => self.left_ahead().min((bound / 2).saturating_sub(self.group.pending().len())),
         }
     }
 

@@ -59,11 +59,27 @@ impl Group {
             .due_retries(now_ms, consumer, suspects)
             .chain(claimable.map(|(id, _)| id))
             .take(enough as usize);
-        let new = if self.reads_at_cursor() {
+        let new = self.new_deliverable(
+            entries,
+            consumer.map(|consumer| Reader { consumer, now_ms }),
+            suspects,
+            enough,
+        );
+        (pending.count() as u64 + new).min(self.allowance())
+    }
+
+    /// The part of [`Group::deliverable_to`] that is at the cursor or in the index, where parked retries count too.
+    pub(super) fn new_deliverable(
+        &self,
+        entries: &EntryStore,
+        reader: Option<Reader>,
+        suspects: Option<u64>,
+        enough: u64,
+    ) -> u64 {
+        if self.reads_at_cursor() {
             entries.count_after(self.last_delivered_id, enough).min(self.room())
         } else {
-            self.startable(consumer.map(|consumer| Reader { consumer, now_ms }), suspects)
-        };
-        (pending.count() as u64 + new).min(self.allowance())
+            self.startable(reader, suspects)
+        }
     }
 }

@@ -34,3 +34,4 @@ mod xtrim;
 pub(crate) use queue_change::QueueChange;
 pub use repack::SparseStream;
 pub use seal::IdleStreams;
+pub(crate) use xtake::TakeOptions;

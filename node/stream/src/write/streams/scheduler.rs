@@ -7,7 +7,9 @@ use crate::command::{Rules, Xreadgroup};
 use crate::machine::Unit;
 use crate::read::Budget;
 use crate::reply::Entries;
-use crate::stream::{Attempt, Claim, EntryStore, Group, Payloads, PendingRow, Place, Reader, one_more};
+use crate::stream::{
+    Attempt, BatchOptions, Claim, EntryStore, Group, Payloads, PendingRow, Place, Reader, one_more,
+};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use smallvec::SmallVec;
@@ -26,6 +28,8 @@ pub(super) struct ReadOptions {
     /// Whether to call [`Group::mark_suspect`] for each suspect that is delivered.
     pub(super) marks_suspects: bool,
     pub(super) portion: Option<Portion>,
+    /// RETRIES ALTERNATE.
+    pub(super) alternates: bool,
 }
 
 /// A part of a take with AHEAD or RUN, and the most jobs in it. They are collected in the order of their turns.
@@ -82,7 +86,6 @@ impl Scheduler<'_> {
                 Some(Portion::Immediate(count) | Portion::Buffer(count)) => count,
                 None => count_max(read),
             },
-            suspects_left: options.suspects,
             list: Entries::new(),
             has_delivered: false,
         };
@@ -122,8 +125,6 @@ struct Progress<'a> {
     delivered: Option<&'a mut Delivered>,
     /// How many more entries the read may deliver.
     left: u64,
-    /// How many of them may be suspects, if that is limited.
-    suspects_left: Option<u64>,
     list: Entries,
     has_delivered: bool,
 }
@@ -178,16 +179,30 @@ impl Progress<'_> {
     /// In an indexed group, moves the due retries to their lanes, where they wait for their turn.
     fn park_retries(&self, group: &mut Group) {
         let now_ms = self.unit.now_ms;
-        if self.suspects_left != Some(0) {
+        if self.options.suspects != Some(0) {
             group.park_due_retries(self.entries, self.consumer, None, now_ms, PARKED_MAX);
         }
         // Suspects must not use up the limit ahead of the retries that this read can deliver.
-        if self.suspects_left.is_some() {
+        if self.options.suspects.is_some() {
             group.park_due_retries(self.entries, self.consumer, Some(0), now_ms, PARKED_MAX);
         }
     }
 
-    /// In any other group, delivers the due retries ahead of all new entries. One that the group's limits hold back is
+    /// How many retries [`Progress::deliver_retries`] may examine.
+    fn room_for_retries(&self, group: &Group) -> u64 {
+        let room = group.room_for_retries();
+        if !self.options.alternates || group.pending().released() == 0 {
+            return room;
+        }
+        let count = room.min(self.left);
+        let share = group.share_of_new(count);
+        match group.new_deliverable(self.entries, None, None, share).min(share) {
+            0 => room,
+            kept => count - kept,
+        }
+    }
+
+    /// In any other group, delivers the due retries ahead of the new entries. One that the group's limits hold back is
     /// parked until they allow it.
     fn deliver_retries(&mut self, group: &mut Group) {
         let now_ms = self.unit.now_ms;
@@ -195,8 +210,8 @@ impl Progress<'_> {
         let mut due = Vec::new();
         let mut gone = Vec::new();
         let mut parked = Vec::new();
-        let room = group.room_for_retries();
-        for id in group.offered_retries(now_ms, Some(self.consumer), self.suspects_left) {
+        let room = self.room_for_retries(group);
+        for id in group.offered_retries(now_ms, Some(self.consumer), self.options.suspects) {
             let has_room = (due.len() + gone.len()) as u64 != room;
             if self.is_full() || !has_room || gone.len() + parked.len() == VANISHED_MAX {
                 break;
@@ -242,25 +257,23 @@ impl Progress<'_> {
         let entries = self.entries;
         let payloads = self.payloads;
         let reader = Reader { consumer: self.consumer, now_ms: self.unit.now_ms };
-        let for_buffer = self.is_for_buffer();
+        let mut batch = BatchOptions {
+            suspects_left: self.options.suspects,
+            is_for_buffer: self.is_for_buffer(),
+            alternates: self.options.alternates,
+        };
         let mut sizes = LazySizes { entries, payloads, unmeasured: Vec::new(), piece_bytes: 0 };
         let mut started = Vec::new();
         let mut taken = Vec::new();
         let mut turns = Vec::new();
         while !self.is_full() {
-            group.start_batch(
-                reader,
-                self.rules,
-                (&mut self.suspects_left, for_buffer),
-                &mut started,
-                |id| {
-                    turns.extend(self.options.portion.map(|_| id));
-                    self.left -= 1;
-                    sizes.spend(id, self.budget);
-                    // With NOACK, each entry frees its key before the next one is chosen.
-                    self.left > 0 && !self.budget.is_spent() && !self.read.noack
-                },
-            );
+            group.start_batch(reader, self.rules, &mut batch, &mut started, |id| {
+                turns.extend(self.options.portion.map(|_| id));
+                self.left -= 1;
+                sizes.spend(id, self.budget);
+                // With NOACK, each entry frees its key before the next one is chosen.
+                self.left > 0 && !self.budget.is_spent() && !self.read.noack
+            });
             if started.is_empty() {
                 break;
             }

@@ -17,13 +17,20 @@ const WAIT_MS_MAX: u64 = 365 * 86_400_000;
 const NO_ACKWAIT: &str = "ERR XTAKE needs a group with ACKWAIT, which is the length of a lease: set it with \
                           XGROUP POLICY key group ACKWAIT 30s";
 
+/// SUSPECTS, AHEAD and RUN, and RETRIES ALTERNATE.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TakeOptions {
+    pub(crate) suspects: Option<u64>,
+    pub(crate) ahead: Option<Ahead>,
+    pub(crate) alternates: bool,
+}
+
 impl Machine {
     pub(crate) fn xtake(
         &mut self,
         unit: &mut Unit,
         take: &Xtake,
-        suspects: Option<u64>,
-        ahead: Option<Ahead>,
+        options: TakeOptions,
     ) -> Result<Reply, Refusal> {
         let read = &take.read;
         let [(key, _)] = &read.keys[..] else { return Ok(Reply::NilArray) };
@@ -33,8 +40,7 @@ impl Machine {
         if has_records && !self.expire_jobs(unit, key, &read.group) {
             return Ok(Reply::NilArray);
         }
-        let list =
-            self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take, suspects, ahead));
+        let list = self.take_again(unit, key, take).or_else(|| self.take_new(unit, key, take, options));
         if has_records {
             // The records follow the renewals of a repeated take, and the reply shows them.
             self.update_queue(unit, key, QueueChange::ATTEMPTS);
@@ -43,7 +49,7 @@ impl Machine {
         let (stream, group) = self.group(key, &read.group)?;
         Ok(list.into_jobs(|id| {
             let (receipt, attempt) = (group.receipt_of(id)?, group.pending().get(id)?.deliveries);
-            let is_suspect = suspects.map(|_| group.was_taken_as_suspect(id));
+            let is_suspect = options.suspects.map(|_| group.was_taken_as_suspect(id));
             let record = stream.records().and_then(|records| records.of_entry(&read.group, id));
             let record = record
                 .filter(|(_, record)| record.is_queued())
@@ -56,7 +62,7 @@ impl Machine {
                 is_suspect,
                 record,
                 follows: group.predecessor_of(id),
-                sorts_by_fence: ahead.is_some(),
+                sorts_by_fence: options.ahead.is_some(),
             })
         }))
     }
@@ -92,11 +98,12 @@ impl Machine {
         unit: &mut Unit,
         key: &Key,
         take: &Xtake,
-        suspects: Option<u64>,
-        ahead: Option<Ahead>,
+        options: TakeOptions,
     ) -> Option<Entries> {
+        let TakeOptions { suspects, ahead, alternates } = options;
         let options = ReadOptions {
             suspects,
+            alternates,
             marks_suspects: self.rules.has(Rule::Suspects),
             ..ReadOptions::default()
         };

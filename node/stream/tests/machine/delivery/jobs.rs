@@ -1,6 +1,7 @@
 //! XTAKE, XSETTLE and XGROUP REPLAY: the commands and helpers that their tests share.
 
 mod ahead;
+mod alternation;
 mod bounds;
 mod carriers;
 mod failures;
@@ -47,6 +48,15 @@ pub(super) fn with_ahead(take: Command, extra: u64, run: u64) -> Command {
     let slots = take.read.count.unwrap();
     take.read.count = Some(slots + extra);
     Command::XtakeWithin { take, suspects, ahead: Some(Ahead { slots, run }) }
+}
+
+/// Adds RETRIES ALTERNATE to an XTAKE.
+pub(super) fn alternating(take: Command) -> Command {
+    match take {
+        Command::Xtake(take) => Command::XtakeAlternating { take, suspects: u64::MAX, ahead: None },
+        Command::XtakeWithin { take, suspects, ahead } => Command::XtakeAlternating { take, suspects, ahead },
+        other => panic!("{other:?}"),
+    }
 }
 
 /// XTAKE with COUNT, AHEAD and RUN, as the consumer `a`.

@@ -222,6 +222,11 @@ fn run(
     Ok(())
 }
 
+/// The seeds take turns among the rules that have runs and job records.
+fn rules_with_records(seed: u64) -> Rules {
+    [Rules::Level10, Rules::Level9][seed as usize % 2]
+}
+
 /// Calls `run` with as many seeds as the environment asks for.
 #[allow(clippy::disallowed_methods, reason = "a test reads its size from the environment")]
 fn for_each_seed(run: impl Fn(u64)) {
@@ -326,7 +331,7 @@ fn workers_with_receipts_agree_with_the_reference_model() {
         step => matches!(step, Step::Wait(..=50) | Step::Delete(_) | Step::Trim(_) | Step::RetainUnacked(_)),
     };
     for_each_seed(|seed| {
-        for rules in [Rules::Level8, Rules::Level9] {
+        for rules in [Rules::Level8, Rules::Level9, Rules::Level10] {
             assert_agrees(rules, seed, |at| with_backlog(seed, at, true), uses_receipts);
         }
     });

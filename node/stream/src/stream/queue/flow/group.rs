@@ -7,6 +7,7 @@ use super::tag::{Level, Stage, Tag, id_of};
 use super::turns::{Demand, Reader, Rooms};
 use super::{Flow, FlowDebris};
 use crate::command::{Limits, Rule, Rules, Selection};
+use crate::stream::queue::alternation::prefers_new;
 use crate::stream::{EntryStore, Group, PendingRow};
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
@@ -28,6 +29,16 @@ pub(super) fn stage_of(row: PendingRow) -> Stage {
         Some(place) if place.is_parked() => Stage::Parked,
         Some(_) => Stage::Released,
     }
+}
+
+/// What a reader asks of [`Group::start_batch`].
+pub(crate) struct BatchOptions {
+    /// How many more suspects it takes, if that is limited.
+    pub(crate) suspects_left: Option<u64>,
+    /// Whether to stop before a last attempt.
+    pub(crate) is_for_buffer: bool,
+    /// RETRIES ALTERNATE.
+    pub(crate) alternates: bool,
 }
 
 /// What a change of a group's limits leaves for the caller to do.
@@ -291,7 +302,12 @@ impl Group {
         let withholds = reader.is_some() && flow.grace.len() > 0;
         Some(run(
             flow,
-            Demand { rooms, busy_lanes_keep_turns: false, is_withheld: withholds.then_some(&is_withheld) },
+            Demand {
+                rooms,
+                busy_lanes_keep_turns: false,
+                prefers_new: false,
+                is_withheld: withholds.then_some(&is_withheld),
+            },
         ))
     }
 
@@ -308,17 +324,16 @@ impl Group {
 
     /// Takes queued entries and parked retries in their turn, and counts their deliveries. After each one, `wants_more`
     /// decides whether to go on. Adds them to `started` in ID order, with whether each is a retry. The caller then sets
-    /// their pending rows with [`Group::deliver_all`], and calls again until this adds nothing. Each suspect is subtracted from
-    /// `suspects`. A batch `for_buffer` stops before a last attempt.
+    /// their pending rows with [`Group::deliver_all`], and calls again until this adds nothing.
     pub(crate) fn start_batch(
         &mut self,
         reader: Reader,
         rules: Rules,
-        (suspects, for_buffer): (&mut Option<u64>, bool),
+        options: &mut BatchOptions,
         started: &mut Vec<(EntryId, bool)>,
         mut wants_more: impl FnMut(EntryId) -> bool,
     ) -> Option<()> {
-        let mut rooms = self.rooms(*suspects);
+        let mut rooms = self.rooms(options.suspects_left);
         let chosen = if self.index().is_none() {
             let id = self.flow.as_deref_mut().filter(|_| rooms.new > 0)?.take_unindexed()?;
             self.count_delivery(id, reader.now_ms, rules);
@@ -327,14 +342,20 @@ impl Group {
         } else {
             let mut batch = Started::default();
             let busy_lanes_keep_turns = rules.has(Rule::BusyLanesKeepTurns);
-            let choose =
-                |flow: &Flow, demand: Demand<'_>| flow.choose(&Demand { busy_lanes_keep_turns, ..demand });
+            let alternates = options.alternates;
+            let choose = |flow: &Flow, demand: Demand<'_>| {
+                let prefers_new = alternates && prefers_new(flow.state.turn);
+                flow.choose(&Demand { busy_lanes_keep_turns, prefers_new, ..demand })
+            };
             while let Some(choice) = self.with_demand(Some(reader), rooms, choose)? {
-                if for_buffer && choice.tag.stage == Stage::Parked && self.awaits_last_attempt(choice.id) {
+                if options.is_for_buffer
+                    && choice.tag.stage == Stage::Parked
+                    && self.awaits_last_attempt(choice.id)
+                {
                     break;
                 }
                 let flow = self.flow.as_deref_mut()?;
-                if let Some(left) = suspects.as_mut()
+                if let Some(left) = options.suspects_left.as_mut()
                     && flow.is_suspect(choice.id, choice.tag)
                 {
                     *left -= 1;

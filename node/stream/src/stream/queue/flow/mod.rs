@@ -48,6 +48,7 @@ mod validate;
 pub(crate) use admission::{KEY_BYTES, ROW_BYTES};
 pub(crate) use bulk::FlowDebris;
 pub(crate) use eviction::DeferredLanes;
+pub(crate) use group::BatchOptions;
 pub(crate) use placement::{Fields, shortened};
 pub(crate) use records::{FlowPosition, flow_changes};
 pub use report::{FlowStats, SelectionStats};

@@ -11,7 +11,7 @@ use super::Flow;
 use super::batch::Started;
 use super::gate::Gate;
 use super::key::{KeyState, Lane, Offer};
-use super::summary::Ring;
+use super::summary::{Ring, queued_rank};
 use super::tag::{Level, Stage, Tag, id_of};
 use crate::command::{PRIORITIES, Rules};
 use crate::containers::Tuple;
@@ -64,10 +64,13 @@ impl Rooms {
 }
 
 /// What a reader can take.
+#[derive(Clone, Copy)]
 pub(super) struct Demand<'a> {
     pub(super) rooms: Rooms,
     /// See [`crate::command::Rule::BusyLanesKeepTurns`]. It affects which entry is next, but not whether there is one.
     pub(super) busy_lanes_keep_turns: bool,
+    /// Whether this delivery should be a new entry, if one can start. It too affects only which entry is next.
+    pub(super) prefers_new: bool,
     /// Whether a retry is meant for other consumers. `None` if no retry is.
     pub(super) is_withheld: Option<&'a dyn Fn(EntryId) -> bool>,
 }
@@ -75,17 +78,28 @@ pub(super) struct Demand<'a> {
 impl Demand<'_> {
     /// The entry that the reader would get from a key's lane.
     fn entry(&self, flow: &Flow, gate: &Gate<'_>, lane: &Lane) -> Option<(EntryId, Tag)> {
-        let retry = (lane.next? == Stage::Parked && self.rooms.retries > 0).then(|| {
-            match self.rooms.skips_suspects {
-                true => gate.ordinary_retry(lane, &flow.ordinary),
-                false => gate.head(lane, Stage::Parked),
-            }
+        let has_retry = lane.next? == Stage::Parked;
+        if has_retry
+            && self.prefers_new
+            && let Some(new) = self.new_entry(gate, lane)
+        {
+            return Some(new);
+        }
+        let retry = (has_retry && self.rooms.retries > 0).then(|| match self.rooms.skips_suspects {
+            true => gate.ordinary_retry(lane, &flow.ordinary),
+            false => gate.head(lane, Stage::Parked),
         });
         match retry.flatten() {
             Some((id, _)) if self.is_withheld.is_some_and(|is_withheld| is_withheld(id)) => {}
             Some(retry) => return Some(retry),
             None => {}
         }
+        self.new_entry(gate, lane)
+    }
+
+    /// The first queued entry of a ready lane, if it can start.
+    #[inline]
+    fn new_entry(&self, gate: &Gate<'_>, lane: &Lane) -> Option<(EntryId, Tag)> {
         let offer = gate.counts.first_offer();
         (self.rooms.of(offer) > 0 && gate.room() > 0).then(|| gate.head(lane, Stage::Queued))?
     }
@@ -125,7 +139,11 @@ impl Flow {
         let mut ready = Level::ALL.into_iter().filter(|level| self.has_front(*level, demand));
         let level = by_ratio(&mut ready, |level| ratio > 0 && passed[level.index()] >= ratio)?;
         let passes_level = ready.next().is_some();
-        let [.., number] = self.front(level, demand)?;
+        let mut front = self.front(level, demand)?;
+        if demand.prefers_new && self.summary.ring(level, Offer::Retry).len() > 0 {
+            front = self.front_with_new(level, demand, front).unwrap_or(front);
+        }
+        let [.., number] = front;
 
         // A key whose urgent entries always use up its limits is rarely ready when a lower level has its turn. The
         // ratio therefore also applies within the key.
@@ -174,6 +192,27 @@ impl Flow {
         }
         let fronts = successors(Some(first), |[class, ..]| self.least_busy(level, demand, class + 1));
         fronts.min_by_key(|[class, turn, _]| turn.saturating_add(handicap(class - first[0])))
+    }
+
+    /// Like [`Flow::front`], among the lanes that can start a new entry.
+    ///
+    /// A lane that also has a due retry is ranked with the retries, which may be too many to search. Such a lane competes
+    /// only when it is the `front` of all lanes or, because PERKEY does not bound its retries, if it has no key.
+    fn front_with_new(&self, level: Level, demand: &Demand<'_>, front: Tuple) -> Option<Tuple> {
+        let rank_if_new = |number: u64| {
+            let gate = self.gate(number)?;
+            let lane = gate.key.lane(level).filter(|lane| lane.next.is_some())?;
+            demand.new_entry(&gate, lane).map(|_| queued_rank(number, lane, self.ranking()))
+        };
+        let without_retries = Demand { rooms: Rooms { retries: 0, ..demand.rooms }, ..*demand };
+        let candidates = [
+            self.front(level, &without_retries),
+            rank_if_new(front[2]),
+            self.find_key(None).and_then(rank_if_new),
+        ];
+        let least_class = candidates.iter().flatten().map(|[class, ..]| *class).min()?;
+        let by_turn = |rank: &Tuple| (rank[1].saturating_add(handicap(rank[0] - least_class)), *rank);
+        candidates.into_iter().flatten().min_by_key(by_turn)
     }
 
     /// Whether the ready lanes of a level can differ in their entries in flight.

@@ -4,7 +4,7 @@ use super::advance::Pass;
 use super::record::{Head, JobRecord, Part, Phase, packed};
 use super::table::Records;
 use crate::base::varint;
-use crate::command::{ExpireWhen, JobRelation, Xsubmit};
+use crate::command::{ExpireWhen, JobRelation, Rule, Rules, Xsubmit};
 use crate::stream::Stream;
 use alloc::vec::Vec;
 
@@ -43,10 +43,14 @@ impl Xsubmit {
 
 impl Records {
     /// The job into which a submission with this name merges.
-    fn merge_target(&self, submit: &Xsubmit, name: &[u8]) -> Option<u64> {
+    fn merge_target(&self, submit: &Xsubmit, name: &[u8], rules: Rules) -> Option<u64> {
         let is_unique = matches!(submit.relation, Some(JobRelation::Unique(_)));
-        let may_finish =
-            |number: &u64| self.get(*number).is_some_and(|one| one.head.phase != Phase::Cancelling);
+        // A job that was withdrawn during an attempt gets no other.
+        let may_finish = |number: &u64| match self.get(*number).map(|record| record.head.phase) {
+            None | Some(Phase::Cancelling) => false,
+            Some(Phase::Expiring) => !rules.has(Rule::UniqueSkipsExpired),
+            Some(_) => true,
+        };
         self.named(name, true)
             .or_else(|| self.named(name, false).filter(|number| is_unique && may_finish(number)))
     }
@@ -81,6 +85,7 @@ impl Stream {
         submit: &Xsubmit,
         inputs: &[u64],
         notes: &[u8],
+        rules: Rules,
         pass: &mut Pass,
     ) -> Option<u64> {
         let (now_ms, name) = (pass.now_ms, submit.name());
@@ -92,7 +97,7 @@ impl Stream {
         }
         let next_entry = self.next_entry_id(now_ms);
         let records = self.records_mut();
-        if let Some(target) = records.merge_target(submit, &name) {
+        if let Some(target) = records.merge_target(submit, &name, rules) {
             records.merge(target, submit, notes, now_ms);
             pass.unblocked.push(target);
             return Some(target);

@@ -294,3 +294,25 @@ fn a_long_run_travels_with_its_group() {
         assert_eq!(shard.machine.stats().pending, 1);
     }
 }
+
+#[test]
+fn from_level_10_a_run_may_use_half_of_a_quota() {
+    for (rules, length) in [(Rules::Level9, 1), (Rules::Level10, 21)] {
+        let mut shard = Shard::with_ordered_jobs(&"x ".repeat(100));
+        shard.run(Command::switch_rules(rules));
+        let quota = Some(Quota {
+            pending_max: 82,
+            failing_keys_pending_max: 41,
+            indexed_max: 1000,
+            long_errors_max: 0,
+            error_bytes_max: 0,
+            settled_max: 100,
+        });
+        shard.run(crate::delivery::command(DeliveryCommand::SetQuota {
+            key: key("s"),
+            group: key("g"),
+            quota,
+        }));
+        assert_eq!(shard.jobs(xtake_ahead(1, 99, 100)).len(), length, "{rules:?}");
+    }
+}

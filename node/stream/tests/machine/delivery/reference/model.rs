@@ -209,6 +209,7 @@ impl Model {
                 let group = self.groups.entry(name).or_default();
                 (group.cursor, group.flow.is_level8) = (cursor, self.is_level8);
                 group.flow.is_level9 = self.is_level9;
+                group.flow.is_level10 = self.is_level10;
             }
             Step::Destroy(name) => return flag(self.groups.remove(name).is_some()),
             Step::In(name, ref step) => {

@@ -1,11 +1,11 @@
 //! Mixes submissions, cancellations and notes into the other steps, and compares the job records too.
 
 use super::model::{GroupStep, JobName, JobStep, Model, Step, Submission, list};
-use super::{Random, Run, STEPS_PER_RUN, for_each_seed, keeps_backlog, same};
+use super::{Random, Run, STEPS_PER_RUN, for_each_seed, keeps_backlog, rules_with_records, same};
 use crate::support::show;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use weir_stream::delivery::{JobList, RecordQuery, Rules};
+use weir_stream::delivery::{JobList, RecordQuery};
 
 const ENDINGS: [&str; 5] = ["done", "dead", "cancelled", "expired", "dropped"];
 
@@ -40,9 +40,14 @@ impl Random {
         let in_group = |step| Step::In("g", GroupStep::Job(step));
         match (self.below(40), model.groups.get("g"), dead) {
             (0..2, ..) => Step::CancelJobs((0..=self.below(2)).map(|_| self.job_id(model)).collect()),
-            (2..6, Some(_), _) => {
-                in_group(JobStep::Take { consumer: "a", count: 2, token: None, suspects: None, ahead: None })
-            }
+            (2..6, Some(_), _) => in_group(JobStep::Take {
+                consumer: "a",
+                count: 2,
+                token: None,
+                suspects: None,
+                ahead: None,
+                alternates: false,
+            }),
             (6..10, Some(group), _) if !group.jobs.issued.is_empty() => {
                 in_group(JobStep::Note(self.settle(model, "g")))
             }
@@ -87,7 +92,7 @@ impl Run {
 /// Returns the states in which jobs have been.
 fn run_with_records(seed: u64, allowed: fn(&Step) -> bool) -> BTreeSet<&'static str> {
     let block_entries = [1, 4, 100][(seed % 3) as usize];
-    let (mut run, mut random) = (Run::new(Rules::Level9, block_entries), Random(seed));
+    let (mut run, mut random) = (Run::new(rules_with_records(seed), block_entries), Random(seed));
     let (mut history, mut states) = (Vec::new(), BTreeSet::new());
     for position in 0..STEPS_PER_RUN {
         let step = match position % 125 {

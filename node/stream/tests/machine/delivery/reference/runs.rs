@@ -1,9 +1,8 @@
 //! Adds AHEAD and RUN to the takes of a group with a backlog.
 
 use super::model::{Ahead, GroupStep, JobStep, Limits, Model, Policy, Step};
-use super::{Random, Run, STEPS_PER_RUN, for_each_seed, keeps_backlog};
+use super::{Random, Run, STEPS_PER_RUN, for_each_seed, keeps_backlog, rules_with_records};
 use std::cell::Cell;
-use weir_stream::delivery::Rules;
 
 impl Random {
     /// Most of these policies allow runs.
@@ -19,7 +18,7 @@ impl Random {
     }
 
     /// Replaces most reads and takes.
-    fn taking_ahead(&mut self, step: Step) -> Step {
+    fn taking_ahead(&mut self, model: &Model, step: Step) -> Step {
         let (group, consumer) = match step {
             Step::In(
                 group,
@@ -30,7 +29,8 @@ impl Random {
         let (count, extra) = self.pick(&[(0, 2), (0, 9), (1, 1), (1, 12), (2, 6), (9, 0)]);
         let ahead = Some(Ahead { extra, run: self.pick(&[1, 2, 4, 9]) });
         let (token, suspects) = (self.pick(&[None, None, Some("t")]), self.pick(&[None, Some(0), Some(1)]));
-        Step::In(group, GroupStep::Job(JobStep::Take { consumer, count, token, suspects, ahead }))
+        let alternates = self.alternates(model);
+        Step::In(group, GroupStep::Job(JobStep::Take { consumer, count, token, suspects, ahead, alternates }))
     }
 }
 
@@ -40,7 +40,8 @@ fn has_followers(model: &Model) -> bool {
 
 /// Returns the number of steps after which there were followers.
 fn run_ahead(seed: u64, has_records: bool, allowed: fn(&Step) -> bool) -> u64 {
-    let (mut run, mut random) = (Run::new(Rules::Level9, [1, 4, 100][(seed % 3) as usize]), Random(seed));
+    let (mut run, mut random) =
+        (Run::new(rules_with_records(seed), [1, 4, 100][(seed % 3) as usize]), Random(seed));
     let (mut history, mut with_followers) = (Vec::new(), 0);
     for position in 0..STEPS_PER_RUN {
         let step = match position % 100 {
@@ -52,7 +53,7 @@ fn run_ahead(seed: u64, has_records: bool, allowed: fn(&Step) -> bool) -> u64 {
             _ if has_records => random.step_with_records(&run.model, allowed),
             _ => std::iter::repeat_with(|| random.step(&run.model)).find(allowed).unwrap(),
         };
-        let step = random.taking_ahead(step);
+        let step = random.taking_ahead(&run.model, step);
         let mut result = run.step(&step);
         if result.is_ok() && has_records {
             result = run.compare_records();

@@ -110,9 +110,21 @@ impl Random {
             _ => {
                 let suspects =
                     if model.is_level9 { self.pick(&[None, Some(0), Some(0), Some(1)]) } else { None };
-                JobStep::Take { consumer, count: 1 + self.below(4), token, suspects, ahead: None }
+                let count = 1 + self.below(4);
+                JobStep::Take {
+                    consumer,
+                    count,
+                    token,
+                    suspects,
+                    ahead: None,
+                    alternates: self.alternates(model),
+                }
             }
         }
+    }
+
+    pub(super) fn alternates(&mut self, model: &Model) -> bool {
+        model.is_level10 && self.below(4) > 0
     }
 
     /// Most of its receipts are live, and the others recent.
@@ -279,12 +291,12 @@ fn settle_command(group: Name, settle: &Settle, guard: bool) -> Command {
 
 fn job_command(group: Name, step: &JobStep, number: u64) -> Command {
     match *step {
-        JobStep::Take { consumer, count, token, suspects, ahead } => {
-            let take = with_suspects(xtake(group, consumer, count, token), suspects);
-            match ahead {
-                Some(ahead) => with_ahead(take, ahead.extra, ahead.run),
-                None => take,
+        JobStep::Take { consumer, count, token, suspects, ahead, alternates } => {
+            let mut take = with_suspects(xtake(group, consumer, count, token), suspects);
+            if let Some(ahead) = ahead {
+                take = with_ahead(take, ahead.extra, ahead.run);
             }
+            if alternates { crate::delivery::jobs::alternating(take) } else { take }
         }
         JobStep::Settle(ref settle) => settle_command(group, settle, false),
         JobStep::Note(ref settle) => with_notes(

@@ -64,3 +64,17 @@ fn validation_finds_a_table_that_a_copy_has_lost() {
         assert!(problem.contains(expected), "{problem}");
     }
 }
+
+#[test]
+fn from_level_10_a_unique_job_does_not_merge_into_one_that_has_expired_while_running() {
+    for (rules, states) in [(Rules::Level9, "expired, expired"), (Rules::Level10, "expired, waiting")] {
+        let mut shard = Shard::with_records();
+        shard.run(Command::switch_rules(rules));
+        shard.add_jobs([expiring(unique("a"), 10)]);
+        let receipts = shard.receipts::<1>("c");
+        shard.wait_ms(20);
+        shard.run(submit_job(unique("b")));
+        shard.settle(SettleAction::Fail, &receipts);
+        assert_eq!(shard.job_states("a b"), states, "{rules:?}");
+    }
+}

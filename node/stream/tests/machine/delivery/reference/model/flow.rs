@@ -87,6 +87,7 @@ pub(super) struct KeyState {
 pub(crate) struct Flow {
     pub(super) is_level8: bool,
     pub(super) is_level9: bool,
+    pub(super) is_level10: bool,
     pub(crate) limits: Limits,
     pub(super) selection: Selection,
     /// The undelivered entries below the cursor.
@@ -102,7 +103,7 @@ pub(crate) struct Flow {
     pub(super) paused_until: u64,
     pub(super) deliveries: Vec<u64>,
     /// The turn of the last delivery.
-    turn: Turn,
+    pub(super) turn: Turn,
     events: u64,
 }
 

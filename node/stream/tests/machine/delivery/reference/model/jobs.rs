@@ -15,6 +15,7 @@ pub(crate) enum JobStep {
         token: Option<Name>,
         suspects: Option<u64>,
         ahead: Option<Ahead>,
+        alternates: bool,
     },
     Settle(Settle),
     /// XSETTLE with a note for each receipt: the number of the step plus the receipt's position.
@@ -55,9 +56,16 @@ pub(crate) struct Jobs {
     /// How many more suspects the current take may deliver, and those that it has delivered.
     pub(super) suspects_left: Option<u64>,
     pub(super) started_suspects: Vec<Id>,
+    /// Whether the current take has RETRIES ALTERNATE.
+    pub(super) alternates: bool,
 }
 
 impl Jobs {
+    /// Whether the current take prefers a new job for the delivery with this number.
+    pub(super) fn prefers_new(&self, delivery: u64) -> bool {
+        self.alternates && delivery.wrapping_mul(0x9e37_79b9_7f4a_7c15) < 1 << 63
+    }
+
     pub(super) fn skips(&self, row: &Row) -> bool {
         row.is_suspect() && self.suspects_left == Some(0)
     }
@@ -191,9 +199,12 @@ impl Group {
 impl Model {
     pub(super) fn job_command(&mut self, name: Name, step: &JobStep) -> String {
         match *step {
-            JobStep::Take { consumer, count, token, suspects, ahead } => {
-                let suspects = suspects.or_else(|| ahead.map(|_| u64::MAX));
-                self.take(name, consumer, count as usize, token, suspects, ahead)
+            JobStep::Take { consumer, count, token, suspects, ahead, alternates } => {
+                let suspects = suspects.or_else(|| (ahead.is_some() || alternates).then_some(u64::MAX));
+                self.groups.get_mut(name).unwrap().jobs.alternates = alternates;
+                let reply = self.take(name, consumer, count as usize, token, suspects, ahead);
+                self.groups.get_mut(name).unwrap().jobs.alternates = false;
+                reply
             }
             JobStep::Settle(ref settle) => self.settle_receipts(name, settle),
             JobStep::Note(ref settle) => self.settle_with_note(name, settle),

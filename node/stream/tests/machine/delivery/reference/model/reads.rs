@@ -33,7 +33,7 @@ impl Group {
             return self.read_in_turns(consumer, count, noack, now);
         }
         let ((due, mut held), mut ids, cursor) =
-            (self.retries(consumer, count, now), Vec::new(), self.cursor);
+            (self.retries(consumer, count - self.kept_for_new(stream, count), now), Vec::new(), self.cursor);
         let is_stopped =
             self.offered(consumer, now).iter().any(|(id, row)| !row.is_suspect() && self.stops_buffer(*id));
         // No reply has an entry twice.
@@ -58,12 +58,36 @@ impl Group {
             self.cursor = *id;
             self.flow.count_delivery(*id, now);
             self.jobs.make_stale(*id);
+            if self.flow.is_level10 {
+                self.cut_run_after(*id);
+            }
             ids.push(*id);
             if !noack {
                 self.deliver(*id, consumer, 1, now);
             }
         }
         ids
+    }
+
+    /// How many of `count` deliveries no retry may use.
+    fn kept_for_new(&self, stream: &[Id], count: usize) -> usize {
+        if !self.jobs.alternates {
+            return 0;
+        }
+        let possible = count.min(self.room(self.rows(|row| row.owner.is_some()).len()));
+        let queued = self.flow.queued.len();
+        let delivery = self
+            .cursor
+            .0
+            .wrapping_add(self.cursor.1)
+            .wrapping_add(self.redelivered)
+            .wrapping_sub(queued as u64);
+        let share = (possible + usize::from(self.jobs.prefers_new(delivery))) / 2;
+        let new = if queued > 0 { queued } else { stream.iter().filter(|id| **id > self.cursor).count() };
+        match share.min(new).min(self.room(self.pending.len())).min(self.room_in_quota(false)) {
+            0 => 0,
+            kept => count - possible + kept,
+        }
     }
 
     /// How many more entries MAXPENDING, RATE and a pause allow.

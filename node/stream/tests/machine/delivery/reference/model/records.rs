@@ -173,9 +173,10 @@ impl Model {
             return "!NOJOB".into();
         };
         let debounces = matches!(new.name, Some(JobName::Debounce(_)));
-        let takes_merges = |job: &Record| {
-            job.is_held() || !debounces && job.is_queued() && job.withdrawn != Some("cancelled")
-        };
+        let may_run_again =
+            |job: &Record| job.withdrawn.is_none_or(|how| how == "expired" && !self.is_level10);
+        let takes_merges =
+            |job: &Record| job.is_held() || !debounces && job.is_queued() && may_run_again(job);
         let id = records.named(new.name, takes_merges).unwrap_or(new.id);
         records.ids.insert(new.id, id);
         let first = Record { group: new.group, name: new.name, inputs, submitted: now, ..Record::default() };

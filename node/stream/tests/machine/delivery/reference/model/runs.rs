@@ -23,6 +23,10 @@ pub(super) struct Runs {
 }
 
 impl Group {
+    fn half_of_quota(&self) -> usize {
+        self.room_in_quota(true).min(self.room_in_quota(false)) / 2
+    }
+
     /// Delivers jobs for `slots`, then for a buffer, and then followers. Returns them in that order.
     pub(super) fn read_ahead(
         &mut self,
@@ -36,7 +40,7 @@ impl Group {
         let policy = self.policy.clone().unwrap();
         let has_rate = self.flow.limits.rate.0 > 0 || self.flow.limits.key_rate.0 > 0;
         if has_rate
-            || self.quota.is_some()
+            || self.quota.is_some() && !self.flow.is_level10
             || policy.max_deliver == 1
             || ids.iter().any(|id| *id > self.cursor)
         {
@@ -44,17 +48,24 @@ impl Group {
         }
         if ids.len() == slots {
             (self.jobs.suspects_left, self.runs.fills_buffer) = (Some(0), true);
-            ids.extend(self.read_unsorted(stream, consumer, ahead.extra as usize, false, now));
+            ids.extend(self.read_unsorted(
+                stream,
+                consumer,
+                self.half_of_quota().min(ahead.extra as usize),
+                false,
+                now,
+            ));
             self.runs.fills_buffer = false;
         }
         let pending_max = match policy.max_pending {
             0 => usize::MAX,
             bound => bound as usize / 2,
         };
+        let count_max = (slots + ahead.extra as usize).min(ids.len() + self.half_of_quota());
         let mut runs = Vec::from_iter(ids.iter().filter(|id| self.may_lead(**id)).map(|id| vec![*id]));
         for _ in 1..ahead.run {
             for run in &mut runs {
-                let has_room = ids.len() < slots + ahead.extra as usize && self.pending.len() < pending_max;
+                let has_room = ids.len() < count_max && self.pending.len() < pending_max;
                 let next = self.flow.of(&self.flow.key_of[&run[0]], &self.flow.queued).first().copied();
                 if let Some(id) = next.filter(|id| has_room && *id > run[0]) {
                     ids.push(self.start(id, consumer, false, now));

@@ -9,6 +9,8 @@ struct Offer {
     key: Key,
     level: Level,
     id: Id,
+    /// Whether the lane has a retry that may start, even if it offers something else.
+    has_retry: bool,
 }
 
 /// The first of the ready levels that has not used up the ratio, or else the last.
@@ -79,11 +81,13 @@ impl Group {
         let mut offers = Vec::new();
         for (key, state) in &self.flow.keys {
             for &level in state.lanes.keys() {
-                let id = self
-                    .heads(key, level, is_skipped)
-                    .into_iter()
-                    .find(|id| !is_withheld(id) && self.may_start(*id));
-                offers.extend(id.map(|id| Offer { key: key.clone(), level, id }));
+                let mut heads = self.heads(key, level, is_skipped);
+                let has_retry = heads.first().is_some_and(|id| self.pending.contains_key(id));
+                if self.jobs.prefers_new(self.flow.turn) {
+                    heads.reverse();
+                }
+                let id = heads.into_iter().find(|id| !is_withheld(id) && self.may_start(*id));
+                offers.extend(id.map(|id| Offer { key: key.clone(), level, id, has_retry }));
             }
         }
         offers
@@ -98,13 +102,22 @@ impl Group {
         let in_flight = |offer: &Offer| {
             self.pending_of(&offer.key).0.iter().filter(|id| flow.level_of[id] == level).count() as u64
         };
+        let front = |rivals: Vec<&'a Offer>| {
+            let fewest = rivals.iter().map(|offer| in_flight(offer)).min()?;
+            rivals.into_iter().min_by_key(|offer| {
+                let (state, excess) = (&flow.keys[&offer.key], in_flight(offer) - fewest);
+                let turn = state.lanes[&level].turn;
+                (flow.is_level9.then(|| turn + (excess * excess).min(256)), excess, turn, state.born)
+            })
+        };
         let rivals = || offers.iter().filter(|offer| offer.level == level);
-        let fewest = rivals().map(in_flight).min()?;
-        let first = rivals().min_by_key(|offer| {
-            let (state, excess) = (&flow.keys[&offer.key], in_flight(offer) - fewest);
-            let turn = state.lanes[&level].turn;
-            (flow.is_level9.then(|| turn + (excess * excess).min(256)), excess, turn, state.born)
-        })?;
+        let mut first = front(rivals().collect())?;
+        if self.jobs.prefers_new(flow.turn) && rivals().any(|offer| offer.has_retry) {
+            let without_retry = front(rivals().filter(|offer| !offer.has_retry).collect());
+            let candidates = [without_retry, Some(first), rivals().find(|offer| offer.key.is_none())];
+            let new = candidates.into_iter().flatten().filter(|offer| !self.pending.contains_key(&offer.id));
+            first = front(new.collect()).unwrap_or(first);
+        }
         let own = || offers.iter().filter(|offer| offer.key == first.key && offer.level >= level);
         let lanes = &flow.keys[&first.key].lanes;
         let lane = by_ratio(&own().map(|offer| offer.level).collect(), ratio, |level| lanes[&level].passed)?;

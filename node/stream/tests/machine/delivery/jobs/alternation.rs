@@ -1,0 +1,98 @@
+//! With RETRIES ALTERNATE, neither postponed nor healthy jobs can starve the other kind.
+
+use super::*;
+use crate::delivery::keyed;
+
+const STARTS: u64 = 200;
+
+/// Where the postponed jobs are, relative to the healthy ones.
+#[derive(Debug, Clone, Copy)]
+enum Layout {
+    NoIndex,
+    NoKeys,
+    OwnKeys,
+    /// Only the postponed jobs have keys.
+    HealthyWithoutKey,
+    OneWideKey,
+}
+
+const LAYOUTS: [Layout; 5] =
+    [Layout::NoIndex, Layout::NoKeys, Layout::OwnKeys, Layout::HealthyWithoutKey, Layout::OneWideKey];
+
+/// Has `count` due retries, and then more healthy jobs than a test starts.
+fn with_postponed(layout: Layout, count: u64) -> Shard {
+    let limits = match layout {
+        Layout::NoIndex => Default::default(),
+        Layout::OneWideKey => keyed(10_000, None),
+        _ => keyed(1, None),
+    };
+    let mut shard = Shard::with_options(Rules::Level10, ack_wait(60_000), limits, Default::default());
+    for n in 1..=count + STARTS {
+        let fields = match layout {
+            Layout::OwnKeys | Layout::HealthyWithoutKey if n <= count => format!("k {n}"),
+            Layout::OwnKeys | Layout::OneWideKey => "k healthy".into(),
+            _ => "no key".into(),
+        };
+        shard.run(xadd("s", &format!("{n}-0"), &fields));
+        if n == count {
+            shard.lead(0);
+            let receipts = Vec::from_iter(shard.jobs(xtake("g", "a", count, None)).iter().map(receipt_of));
+            shard.settle(SettleAction::Silent, &receipts);
+        }
+    }
+    shard.lead(0);
+    shard
+}
+
+/// Starts [`STARTS`] jobs, and returns how many of them were healthy. The others are due again at once.
+fn healthy_starts(shard: &mut Shard, postponed: u64, take: impl Fn() -> Command) -> u64 {
+    let mut started = Vec::new();
+    while (started.len() as u64) < STARTS {
+        let receipts = Vec::from_iter(shard.jobs(take()).iter().map(receipt_of));
+        assert!(!receipts.is_empty());
+        for receipt in receipts {
+            let is_healthy = receipt.id.ms > postponed;
+            shard.settle(if is_healthy { SettleAction::Done } else { SettleAction::Silent }, &[receipt]);
+            started.push(is_healthy);
+        }
+    }
+    started[..STARTS as usize].iter().filter(|is_healthy| **is_healthy).count() as u64
+}
+
+#[test]
+fn healthy_and_postponed_jobs_each_get_about_half_of_the_starts() {
+    for layout in LAYOUTS {
+        // One ordered key starts only one job per take.
+        let counts: &[u64] = if matches!(layout, Layout::OwnKeys) { &[1] } else { &[1, 5] };
+        for (postponed, count) in [30, 2000].into_iter().flat_map(|one| counts.iter().map(move |n| (one, *n)))
+        {
+            let mut shard = with_postponed(layout, postponed);
+            let healthy = healthy_starts(&mut shard, postponed, || alternating(xtake("g", "a", count, None)));
+            assert!(
+                (80..=130).contains(&healthy),
+                "{healthy} with {layout:?}, {postponed} postponed, COUNT {count}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_take_without_the_option_keeps_its_order() {
+    for layout in LAYOUTS {
+        let mut shard = with_postponed(layout, 300);
+        assert!(healthy_starts(&mut shard, 300, || xtake("g", "a", 1, None)) <= 1, "{layout:?}");
+    }
+}
+
+#[test]
+fn an_ordered_key_still_waits_for_its_retry() {
+    let mut shard = Shard::with_ordered_jobs("x x");
+    assert!(shard.run(alternating(xtake("g", "a", 1, None))).starts_with("!TRYAGAIN"));
+    shard.run(Command::switch_rules(Rules::Level10));
+    for _ in 0..10 {
+        let receipts =
+            Vec::from_iter(shard.jobs(alternating(xtake("g", "a", 2, None))).iter().map(receipt_of));
+        assert_eq!(Vec::from_iter(receipts.iter().map(|receipt| receipt.id)), [id("1-0")]);
+        shard.settle(SettleAction::Silent, &receipts);
+    }
+}
