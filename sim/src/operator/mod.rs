@@ -40,7 +40,7 @@ use crate::{
     },
     workload::keys_of_every_shard,
     world::{
-        Loss,
+        CLEAN_EXIT, Loss,
         disk::{SimDisk, is_block_file},
     },
 };
@@ -284,7 +284,8 @@ impl Operator {
                 no_false_alarms::check(&host.name, false, Some(evidence), tampered)
                     .map_err(|text| cluster.violation(no_false_alarms::NAME, text))?
             }
-            None if tampered => damaged_nodes_stop::check(&host.name, Some(Excuse::Damaged), message)
+            // The damage may be harmless, and the node may have been asked to stop.
+            None if tampered && message != CLEAN_EXIT => damaged_nodes_stop::check(&host.name, Some(Excuse::Damaged), message)
                 .map_err(|text| cluster.violation(damaged_nodes_stop::NAME, text))?,
             _ => return Ok(false),
         }
