@@ -285,8 +285,10 @@ impl Operator {
                     .map_err(|text| cluster.violation(no_false_alarms::NAME, text))?
             }
             // The damage may be harmless, and the node may have been asked to stop.
-            None if tampered && message != CLEAN_EXIT => damaged_nodes_stop::check(&host.name, Some(Excuse::Damaged), message)
-                .map_err(|text| cluster.violation(damaged_nodes_stop::NAME, text))?,
+            None if tampered && message != CLEAN_EXIT => {
+                damaged_nodes_stop::check(&host.name, Some(Excuse::Damaged), message)
+                    .map_err(|text| cluster.violation(damaged_nodes_stop::NAME, text))?
+            }
             _ => return Ok(false),
         }
         if self.goal.includes(index) && machine.config.borrow().replace {

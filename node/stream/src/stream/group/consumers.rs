@@ -7,6 +7,9 @@ use crate::stream::{NOBODY, PendingRow};
 use bytes::Bytes;
 use weir_types::EntryId;
 
+/// How many timeouts a read examines to decide whether to rebuild [`LatestSeen`].
+const TIMEOUTS_EXAMINED: usize = 64;
+
 impl Group {
     /// The name of the consumer with this number.
     pub(crate) fn name_of(&self, number: u32) -> Option<&Bytes> {
@@ -43,8 +46,10 @@ impl Group {
             None => self.add_consumer(name, now_ms),
         };
         self.latest_seen.raise(number, now_ms);
-        // Only a retry that has timed out needs the times, and a rebuild visits all consumers.
-        if self.latest_seen.is_stale && !self.timed_out.is_empty() {
+        // A rebuild visits all consumers, and only one at which a retry has timed out needs the times.
+        let has_timed_out =
+            || self.timed_out.iter().take(TIMEOUTS_EXAMINED).any(|(_, other)| *other == number);
+        if self.latest_seen.is_stale && has_timed_out() {
             self.latest_seen = self.rebuilt_latest_seen();
         }
         number

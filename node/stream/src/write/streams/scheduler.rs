@@ -195,9 +195,12 @@ impl Progress<'_> {
             return room;
         }
         let count = room.min(self.left);
-        let share = group.share_of_new(count);
+        // No read delivers both a retry beyond the cursor and a new entry, so whole takes alternate then.
+        let is_exclusive = group.pending().last() > Some(group.last_delivered_id);
+        let share = group.share_of_new(if is_exclusive { count.min(1) } else { count });
         match group.new_deliverable(self.entries, None, None, share).min(share) {
             0 => room,
+            _ if is_exclusive => 0,
             kept => count - kept,
         }
     }

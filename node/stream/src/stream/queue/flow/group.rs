@@ -7,7 +7,7 @@ use super::tag::{Level, Stage, Tag, id_of};
 use super::turns::{Demand, Reader, Rooms};
 use super::{Flow, FlowDebris};
 use crate::command::{Limits, Rule, Rules, Selection};
-use crate::stream::queue::alternation::prefers_new;
+use crate::stream::queue::alternation::Preference;
 use crate::stream::{EntryStore, Group, PendingRow};
 use alloc::{boxed::Box, vec, vec::Vec};
 use bytes::Bytes;
@@ -305,7 +305,7 @@ impl Group {
             Demand {
                 rooms,
                 busy_lanes_keep_turns: false,
-                prefers_new: false,
+                preference: Preference::Usual,
                 is_withheld: withholds.then_some(&is_withheld),
             },
         ))
@@ -344,8 +344,8 @@ impl Group {
             let busy_lanes_keep_turns = rules.has(Rule::BusyLanesKeepTurns);
             let alternates = options.alternates;
             let choose = |flow: &Flow, demand: Demand<'_>| {
-                let prefers_new = alternates && prefers_new(flow.state.turn);
-                flow.choose(&Demand { busy_lanes_keep_turns, prefers_new, ..demand })
+                let preference = if alternates { Preference::of(flow.state.turn) } else { Preference::Usual };
+                flow.choose(&Demand { busy_lanes_keep_turns, preference, ..demand })
             };
             while let Some(choice) = self.with_demand(Some(reader), rooms, choose)? {
                 if options.is_for_buffer

@@ -7,6 +7,7 @@ use super::tag::{Level, Stage};
 use crate::command::PRIORITIES;
 use crate::containers::{NumberSet, Tuple, TupleSet};
 use alloc::vec::Vec;
+use core::num::NonZeroU8;
 
 /// The ready lanes of one priority level, the least busy first. A row is a lane's *rank*: (1 + its
 /// entries in flight, its turn, its key).
@@ -14,7 +15,9 @@ pub(super) type Ring = TupleSet;
 
 /// The index of the first ring of [fallbacks](Summary::fallback_ring).
 const FALLBACKS: usize = Offer::ALL.len() * PRIORITIES;
-const RINGS: usize = 2 * FALLBACKS;
+/// The index of the first ring of [mixed lanes](Summary::mixed_ring).
+const MIXED: usize = 2 * FALLBACKS;
+const RINGS: usize = 3 * FALLBACKS;
 
 fn ring_of(level: Level, offer: Offer) -> usize {
     Offer::ALL.len() * level.index() + offer as usize
@@ -23,7 +26,7 @@ fn ring_of(level: Level, offer: Offer) -> usize {
 #[derive(Clone, Default)]
 pub(super) struct Summary {
     rings: [Ring; FALLBACKS],
-    /// Empty until the first retry, which keeps idle groups small.
+    /// The rings from [`FALLBACKS`] on. Empty until the first retry, which keeps idle groups small.
     fallbacks: Vec<Ring>,
     /// The keys that XGROUP PAUSE has paused, as (end of the pause, key, 0).
     pub(super) pauses: TupleSet,
@@ -87,8 +90,9 @@ pub(super) struct Standing {
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Place {
     ring: u8,
-    /// A second ring that has the lane at the same rank.
-    fallback: Option<u8>,
+    /// Further rings that have a lane with a retry, at the same rank.
+    fallback: Option<NonZeroU8>,
+    mixed: Option<NonZeroU8>,
     class: u32,
     turn: u64,
 }
@@ -103,15 +107,21 @@ impl Place {
             Ranking::Constant => (1, 0),
         };
         let fallback = lane.fallback.filter(|_| offer == Offer::Retry);
-        let fallback = fallback.map(|other| (FALLBACKS + ring_of(lane.level, other)) as u8);
-        Place { ring: ring_of(lane.level, offer) as u8, fallback, class, turn }
+        let fallback =
+            fallback.and_then(|other| NonZeroU8::new((FALLBACKS + ring_of(lane.level, other)) as u8));
+        Place { ring: ring_of(lane.level, offer) as u8, fallback, mixed: None, class, turn }
     }
 
-    /// The lane's place in each of its two rings.
+    /// The lane's place in each of its rings.
     #[inline]
-    fn split(self) -> [Option<Place>; 2] {
-        let own = Place { fallback: None, ..self };
-        [Some(own), self.fallback.map(|ring| Place { ring, ..own })]
+    fn split(self) -> [Option<Place>; 3] {
+        let own = Place { fallback: None, mixed: None, ..self };
+        let in_ring = |ring: NonZeroU8| Place { ring: ring.get(), ..own };
+        [Some(own), self.fallback.map(in_ring), self.mixed.map(in_ring)]
+    }
+
+    fn has_further_rings(self) -> bool {
+        self.fallback.is_some() || self.mixed.is_some()
     }
 
     fn rank(self, number: u64) -> Tuple {
@@ -147,7 +157,12 @@ impl Standing {
                     Stage::Parked => Offer::Retry,
                     _ => gate.counts.first_offer(),
                 };
-                places[lane.level.index()] = Place::of(lane, offer, ranking);
+                let mut place = Place::of(lane, offer, ranking);
+                if offer == Offer::Retry && lane.count(Stage::Queued) > 0 && gate.room() > 0 {
+                    place.mixed =
+                        NonZeroU8::new((MIXED + ring_of(lane.level, gate.counts.first_offer())) as u8);
+                }
+                places[lane.level.index()] = place;
                 ready |= 1 << lane.level.index();
             }
         }
@@ -187,14 +202,23 @@ impl Summary {
 
     /// The lanes of `level` whose next entry is a retry, and which make this offer to a reader that takes no suspects.
     pub(super) fn fallback_ring(&self, level: Level, offer: Offer) -> &Ring {
+        self.further_ring(FALLBACKS + ring_of(level, offer))
+    }
+
+    /// The lanes of `level` whose next entry is a retry, and which could also start a new entry with this offer.
+    pub(super) fn mixed_ring(&self, level: Level, offer: Offer) -> &Ring {
+        self.further_ring(MIXED + ring_of(level, offer))
+    }
+
+    fn further_ring(&self, index: usize) -> &Ring {
         static NONE: Ring = Ring::EMPTY;
-        self.fallbacks.get(ring_of(level, offer)).unwrap_or(&NONE)
+        self.fallbacks.get(index - FALLBACKS).unwrap_or(&NONE)
     }
 
     #[inline]
     fn ring_mut(&mut self, index: usize) -> &mut Ring {
         let Some(fallback) = index.checked_sub(FALLBACKS) else { return &mut self.rings[index] };
-        self.fallbacks.resize_with(FALLBACKS, Ring::default);
+        self.fallbacks.resize_with(RINGS - FALLBACKS, Ring::default);
         &mut self.fallbacks[fallback]
     }
 
@@ -207,6 +231,13 @@ impl Summary {
         }
     }
 
+    fn move_in_all_rings(&mut self, number: u64, before: Option<Place>, after: Option<Place>) {
+        let [before, after] = [before, after].map(|place| place.map_or([None; 3], Place::split));
+        for (before, after) in before.into_iter().zip(after) {
+            self.move_lane(number, before, after);
+        }
+    }
+
     /// Updates the summary after the key `number` has changed.
     #[inline]
     pub(super) fn update(&mut self, number: u64, before: &Standing, after: &Standing) {
@@ -214,10 +245,13 @@ impl Summary {
         while levels != 0 {
             let level = levels.trailing_zeros() as usize;
             levels &= levels - 1;
-            let before = before.place(level).map_or([None; 2], Place::split);
-            let after = after.place(level).map_or([None; 2], Place::split);
-            self.move_lane(number, before[0], after[0]);
-            self.move_lane(number, before[1], after[1]);
+            let before = before.place(level);
+            let after = after.place(level);
+            if before.is_some_and(Place::has_further_rings) || after.is_some_and(Place::has_further_rings) {
+                self.move_in_all_rings(number, before, after);
+            } else {
+                self.move_lane(number, before, after);
+            }
         }
         if before.paused_until_ms != after.paused_until_ms {
             self.pauses.remove([before.paused_until_ms, number, 0]);
@@ -273,7 +307,6 @@ impl Summary {
 }
 
 /// Collects the changes of many keys, and applies them in one pass over each ring. The pauses must not change.
-#[derive(Default)]
 pub(super) struct SummaryRevision {
     /// The keys whose rows are removed, in ascending order, and the rows that replace them.
     moved: Vec<u64>,
@@ -281,6 +314,13 @@ pub(super) struct SummaryRevision {
     running: Vec<Tuple>,
     /// The change of each total, which wraps around if it is negative.
     totals: Totals,
+}
+
+impl Default for SummaryRevision {
+    fn default() -> SummaryRevision {
+        let rings = [const { Vec::new() }; RINGS];
+        SummaryRevision { moved: Vec::new(), rings, running: Vec::new(), totals: Totals::default() }
+    }
 }
 
 impl SummaryRevision {

@@ -11,10 +11,11 @@ use super::Flow;
 use super::batch::Started;
 use super::gate::Gate;
 use super::key::{KeyState, Lane, Offer};
-use super::summary::{Ring, queued_rank};
+use super::summary::Ring;
 use super::tag::{Level, Stage, Tag, id_of};
 use crate::command::{PRIORITIES, Rules};
 use crate::containers::Tuple;
+use crate::stream::queue::alternation::Preference;
 use core::iter::successors;
 use weir_types::EntryId;
 
@@ -64,13 +65,12 @@ impl Rooms {
 }
 
 /// What a reader can take.
-#[derive(Clone, Copy)]
 pub(super) struct Demand<'a> {
     pub(super) rooms: Rooms,
     /// See [`crate::command::Rule::BusyLanesKeepTurns`]. It affects which entry is next, but not whether there is one.
     pub(super) busy_lanes_keep_turns: bool,
-    /// Whether this delivery should be a new entry, if one can start. It too affects only which entry is next.
-    pub(super) prefers_new: bool,
+    /// It too affects only which entry is next.
+    pub(super) preference: Preference,
     /// Whether a retry is meant for other consumers. `None` if no retry is.
     pub(super) is_withheld: Option<&'a dyn Fn(EntryId) -> bool>,
 }
@@ -80,7 +80,7 @@ impl Demand<'_> {
     fn entry(&self, flow: &Flow, gate: &Gate<'_>, lane: &Lane) -> Option<(EntryId, Tag)> {
         let has_retry = lane.next? == Stage::Parked;
         if has_retry
-            && self.prefers_new
+            && self.preference == Preference::NewJob
             && let Some(new) = self.new_entry(gate, lane)
         {
             return Some(new);
@@ -139,11 +139,8 @@ impl Flow {
         let mut ready = Level::ALL.into_iter().filter(|level| self.has_front(*level, demand));
         let level = by_ratio(&mut ready, |level| ratio > 0 && passed[level.index()] >= ratio)?;
         let passes_level = ready.next().is_some();
-        let mut front = self.front(level, demand)?;
-        if demand.prefers_new && self.summary.ring(level, Offer::Retry).len() > 0 {
-            front = self.front_with_new(level, demand, front).unwrap_or(front);
-        }
-        let [.., number] = front;
+        let with_new = (demand.preference != Preference::Usual).then(|| self.front_with_new(level, demand));
+        let [.., number] = with_new.flatten().or_else(|| self.front(level, demand))?;
 
         // A key whose urgent entries always use up its limits is rarely ready when a lower level has its turn. The
         // ratio therefore also applies within the key.
@@ -186,33 +183,34 @@ impl Flow {
     /// The rank of the lane of `level` whose turn it is, among those that have an entry for the reader.
     #[inline]
     fn front(&self, level: Level, demand: &Demand<'_>) -> Option<Tuple> {
-        let first = self.least_busy(level, demand, 0)?;
+        self.first_by_turn(demand, |class| self.least_busy(level, demand, class))
+    }
+
+    /// Like [`Flow::front`], among the lanes that can start a new entry, whether or not they also have a retry.
+    #[inline]
+    fn front_with_new(&self, level: Level, demand: &Demand<'_>) -> Option<Tuple> {
+        // Without retries, these are the usual lanes.
+        if self.summary.ring(level, Offer::Retry).len() == 0 {
+            return None;
+        }
+        self.first_by_turn(demand, |class| {
+            let offers =
+                [Offer::New, Offer::NewAfterFailure].into_iter().filter(|offer| demand.rooms.of(*offer) > 0);
+            let rings = offers
+                .flat_map(|offer| [self.summary.ring(level, offer), self.summary.mixed_ring(level, offer)]);
+            rings.filter_map(|ring| ring.ceiling([class, 0, 0])).min()
+        })
+    }
+
+    /// Applies the [`handicap`]. `least_busy` returns the lowest rank from a class on.
+    #[inline(always)]
+    fn first_by_turn(&self, demand: &Demand<'_>, least_busy: impl Fn(u64) -> Option<Tuple>) -> Option<Tuple> {
+        let first = least_busy(0)?;
         if !demand.busy_lanes_keep_turns || !self.may_have_busy_lanes() {
             return Some(first);
         }
-        let fronts = successors(Some(first), |[class, ..]| self.least_busy(level, demand, class + 1));
+        let fronts = successors(Some(first), |[class, ..]| least_busy(class + 1));
         fronts.min_by_key(|[class, turn, _]| turn.saturating_add(handicap(class - first[0])))
-    }
-
-    /// Like [`Flow::front`], among the lanes that can start a new entry.
-    ///
-    /// A lane that also has a due retry is ranked with the retries, which may be too many to search. Such a lane competes
-    /// only when it is the `front` of all lanes or, because PERKEY does not bound its retries, if it has no key.
-    fn front_with_new(&self, level: Level, demand: &Demand<'_>, front: Tuple) -> Option<Tuple> {
-        let rank_if_new = |number: u64| {
-            let gate = self.gate(number)?;
-            let lane = gate.key.lane(level).filter(|lane| lane.next.is_some())?;
-            demand.new_entry(&gate, lane).map(|_| queued_rank(number, lane, self.ranking()))
-        };
-        let without_retries = Demand { rooms: Rooms { retries: 0, ..demand.rooms }, ..*demand };
-        let candidates = [
-            self.front(level, &without_retries),
-            rank_if_new(front[2]),
-            self.find_key(None).and_then(rank_if_new),
-        ];
-        let least_class = candidates.iter().flatten().map(|[class, ..]| *class).min()?;
-        let by_turn = |rank: &Tuple| (rank[1].saturating_add(handicap(rank[0] - least_class)), *rank);
-        candidates.into_iter().flatten().min_by_key(by_turn)
     }
 
     /// Whether the ready lanes of a level can differ in their entries in flight.

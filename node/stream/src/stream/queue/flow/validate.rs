@@ -110,6 +110,8 @@ impl Flow {
                 let [own, other] =
                     [self, rebuilt].map(|flow| flow.summary.fallback_ring(level, offer).iter());
                 same_rows("a ring of fallbacks", own, other)?;
+                let [own, other] = [self, rebuilt].map(|flow| flow.summary.mixed_ring(level, offer).iter());
+                same_rows("a ring of mixed lanes", own, other)?;
             }
         }
         if let Some(running) = &self.summary.running {

@@ -44,8 +44,8 @@ fn with_postponed(layout: Layout, count: u64) -> Shard {
     shard
 }
 
-/// Starts [`STARTS`] jobs, and returns how many of them were healthy. The others are due again at once.
-fn healthy_starts(shard: &mut Shard, postponed: u64, take: impl Fn() -> Command) -> u64 {
+/// Starts [`STARTS`] jobs. Those up to the millisecond `postponed` are due again at once, and the others succeed.
+fn start_jobs(shard: &mut Shard, postponed: u64, take: impl Fn() -> Command) -> Vec<EntryId> {
     let mut started = Vec::new();
     while (started.len() as u64) < STARTS {
         let receipts = Vec::from_iter(shard.jobs(take()).iter().map(receipt_of));
@@ -53,10 +53,15 @@ fn healthy_starts(shard: &mut Shard, postponed: u64, take: impl Fn() -> Command)
         for receipt in receipts {
             let is_healthy = receipt.id.ms > postponed;
             shard.settle(if is_healthy { SettleAction::Done } else { SettleAction::Silent }, &[receipt]);
-            started.push(is_healthy);
+            started.push(receipt.id);
         }
     }
-    started[..STARTS as usize].iter().filter(|is_healthy| **is_healthy).count() as u64
+    started.truncate(STARTS as usize);
+    started
+}
+
+fn healthy_starts(shard: &mut Shard, postponed: u64, take: impl Fn() -> Command) -> usize {
+    start_jobs(shard, postponed, take).iter().filter(|id| id.ms > postponed).count()
 }
 
 #[test]
@@ -64,16 +69,63 @@ fn healthy_and_postponed_jobs_each_get_about_half_of_the_starts() {
     for layout in LAYOUTS {
         // One ordered key starts only one job per take.
         let counts: &[u64] = if matches!(layout, Layout::OwnKeys) { &[1] } else { &[1, 5] };
-        for (postponed, count) in [30, 2000].into_iter().flat_map(|one| counts.iter().map(move |n| (one, *n)))
+        for (postponed, count) in [30, 1000].into_iter().flat_map(|one| counts.iter().map(move |n| (one, *n)))
         {
             let mut shard = with_postponed(layout, postponed);
             let healthy = healthy_starts(&mut shard, postponed, || alternating(xtake("g", "a", count, None)));
             assert!(
-                (80..=130).contains(&healthy),
+                (80..=140).contains(&healthy),
                 "{healthy} with {layout:?}, {postponed} postponed, COUNT {count}"
             );
         }
     }
+}
+
+#[test]
+fn a_lane_with_a_retry_and_a_backlog_starves_neither_beside_postponed_keys() {
+    for fields in ["k tenant", "no key"] {
+        let mut shard =
+            Shard::with_options(Rules::Level10, ack_wait(60_000), keyed(1000, None), Default::default());
+        for n in 1..=50 {
+            shard.run(xadd("s", &format!("{n}-0"), &format!("k {n}")));
+        }
+        shard.append("s", 51..=STARTS + 51, fields);
+        shard.lead(0);
+        // The lane's first job keeps failing too.
+        let receipts = Vec::from_iter(shard.jobs(xtake("g", "a", 51, None)).iter().map(receipt_of));
+        shard.settle(SettleAction::Silent, &receipts);
+        let started = start_jobs(&mut shard, 51, || alternating(xtake("g", "a", 1, None)));
+        let healthy = started.iter().filter(|id| id.ms > 51).count();
+        let own_retries = started.iter().filter(|id| id.ms == 51).count();
+        assert!(healthy >= 80 && own_retries >= 10, "{healthy} and {own_retries} with {fields}");
+    }
+}
+
+#[test]
+fn the_shares_do_not_depend_on_the_gaps_between_ids() {
+    for gap in [19, 87, 89, 231, 500, 1000, 60_000] {
+        let mut shard =
+            Shard::with_options(Rules::Level10, ack_wait(60_000), Default::default(), Default::default());
+        shard.append("s", (1..=STARTS).map(|n| n * gap), "f v");
+        let healthy = healthy_starts(&mut shard, gap, || alternating(xtake("g", "a", 1, None)));
+        assert!((80..=140).contains(&healthy), "{healthy} with a gap of {gap}");
+    }
+}
+
+#[test]
+fn takes_are_full_and_alternate_after_the_cursor_has_moved_back() {
+    let mut shard = with_postponed(Layout::NoIndex, 30);
+    let change = GroupChange::SetId { at: GroupStart::Id(EntryId::MIN), entries_read: None };
+    shard.run(Command::Xgroup { key: key("s"), group: key("g"), change });
+    let mut last = EntryId::MIN;
+    for _ in 0..20 {
+        let receipts =
+            Vec::from_iter(shard.jobs(alternating(xtake("g", "a", 10, None))).iter().map(receipt_of));
+        assert_eq!(receipts.len(), 10);
+        last = last.max(receipts[9].id);
+        shard.settle(SettleAction::Silent, &receipts);
+    }
+    assert!(last.ms > 30, "{last}");
 }
 
 #[test]

@@ -61,9 +61,9 @@ pub(crate) struct Jobs {
 }
 
 impl Jobs {
-    /// Whether the current take prefers a new job for the delivery with this number.
-    pub(super) fn prefers_new(&self, delivery: u64) -> bool {
-        self.alternates && delivery.wrapping_mul(0x9e37_79b9_7f4a_7c15) < 1 << 63
+    /// Whether the delivery with this number is among the first `percent` in the order of preference for new jobs.
+    pub(super) fn prefers_new(&self, delivery: u64, percent: u64) -> bool {
+        self.alternates && delivery.wrapping_mul(0x9e37_79b9_7f4a_7c15) < u64::MAX / 100 * percent
     }
 
     pub(super) fn skips(&self, row: &Row) -> bool {

@@ -76,16 +76,15 @@ impl Group {
         }
         let possible = count.min(self.room(self.rows(|row| row.owner.is_some()).len()));
         let queued = self.flow.queued.len();
-        let delivery = self
-            .cursor
-            .0
-            .wrapping_add(self.cursor.1)
-            .wrapping_add(self.redelivered)
-            .wrapping_sub(queued as u64);
-        let share = (possible + usize::from(self.jobs.prefers_new(delivery))) / 2;
+        let position = self.cursor.0.wrapping_add(self.cursor.1).wrapping_sub(queued as u64);
+        let hash = position.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let prefers_new = self.jobs.prefers_new((hash ^ hash >> 32).wrapping_add(self.redelivered), 45);
+        let is_exclusive = self.pending.keys().any(|id| *id > self.cursor);
+        let share = (if is_exclusive { possible.min(1) } else { possible } + usize::from(prefers_new)) / 2;
         let new = if queued > 0 { queued } else { stream.iter().filter(|id| **id > self.cursor).count() };
         match share.min(new).min(self.room(self.pending.len())).min(self.room_in_quota(false)) {
             0 => 0,
+            _ if is_exclusive => count,
             kept => count - possible + kept,
         }
     }

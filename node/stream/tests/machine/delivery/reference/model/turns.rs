@@ -9,8 +9,8 @@ struct Offer {
     key: Key,
     level: Level,
     id: Id,
-    /// Whether the lane has a retry that may start, even if it offers something else.
-    has_retry: bool,
+    /// Whether the lane can start a new entry, even if it offers a retry.
+    has_new: bool,
 }
 
 /// The first of the ready levels that has not used up the ratio, or else the last.
@@ -82,12 +82,12 @@ impl Group {
         for (key, state) in &self.flow.keys {
             for &level in state.lanes.keys() {
                 let mut heads = self.heads(key, level, is_skipped);
-                let has_retry = heads.first().is_some_and(|id| self.pending.contains_key(id));
-                if self.jobs.prefers_new(self.flow.turn) {
+                let has_new = heads.iter().any(|id| !self.pending.contains_key(id) && self.may_start(*id));
+                if self.jobs.prefers_new(self.flow.turn, 45) {
                     heads.reverse();
                 }
                 let id = heads.into_iter().find(|id| !is_withheld(id) && self.may_start(*id));
-                offers.extend(id.map(|id| Offer { key: key.clone(), level, id, has_retry }));
+                offers.extend(id.map(|id| Offer { key: key.clone(), level, id, has_new }));
             }
         }
         offers
@@ -111,13 +111,8 @@ impl Group {
             })
         };
         let rivals = || offers.iter().filter(|offer| offer.level == level);
-        let mut first = front(rivals().collect())?;
-        if self.jobs.prefers_new(flow.turn) && rivals().any(|offer| offer.has_retry) {
-            let without_retry = front(rivals().filter(|offer| !offer.has_retry).collect());
-            let candidates = [without_retry, Some(first), rivals().find(|offer| offer.key.is_none())];
-            let new = candidates.into_iter().flatten().filter(|offer| !self.pending.contains_key(&offer.id));
-            first = front(new.collect()).unwrap_or(first);
-        }
+        let with_new = rivals().filter(|offer| offer.has_new && self.jobs.prefers_new(flow.turn, 55));
+        let first = front(with_new.collect()).or_else(|| front(rivals().collect()))?;
         let own = || offers.iter().filter(|offer| offer.key == first.key && offer.level >= level);
         let lanes = &flow.keys[&first.key].lanes;
         let lane = by_ratio(&own().map(|offer| offer.level).collect(), ratio, |level| lanes[&level].passed)?;
