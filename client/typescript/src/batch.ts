@@ -3,11 +3,14 @@
 import { AsyncResource } from "node:async_hooks";
 import type { Attempt } from "./attempt.js";
 import { callAsHandler } from "./call-stack.js";
-import { type BatchHandler, Fatal, type RunningJob } from "./job.js";
+import { type BatchHandler, Fatal, RetryAfter, type RunningJob } from "./job.js";
 import { isError } from "./result.js";
 import type { Starter } from "./starting.js";
 
+const INTERRUPTED = "another job of its batch was cancelled, or lost its lease";
+
 interface Member {
+  attempt: Attempt;
   job: RunningJob;
   resolve: (value: unknown) => void;
   reject: (error: unknown) => void;
@@ -21,7 +24,7 @@ export async function runBatch(starter: Starter, attempts: Attempt[], handler: B
     attempt.batch = attempts;
     attempt.handler = (job) => {
       proceed();
-      return new Promise((resolve, reject) => joined.set(attempt, { job, resolve, reject }));
+      return new Promise((resolve, reject) => joined.set(attempt, { attempt, job, resolve, reject }));
     };
     void starter.run(attempt, now).then(proceed);
   };
@@ -41,17 +44,28 @@ async function call(handler: BatchHandler<unknown>, members: Member[]): Promise<
   const jobs = members.map(({ job }) => job);
   try {
     const returned = await new AsyncResource("weir-queue").runInAsyncScope(() => callAsHandler(() => handler(jobs)));
+    if (returned == null && mayHaveStoppedEarly(members)) throw new RetryAfter("0s", INTERRUPTED);
     const outcomes = checkedOutcomes(returned, members.length);
     if (outcomes.length > 1 && members.some(({ job }, index) => job !== jobs[index])) {
       throw new TypeError("the handler changed its list; change a copy, and return the outcomes in the original order");
     }
     for (const [index, member] of members.entries()) conclude(member, outcomes[index]);
   } catch (cause) {
-    // The retries run alone, and so find the job that is to blame.
-    const isShared = cause instanceof Fatal && members.length > 1;
-    const error = isShared ? new Error(`a batch of ${members.length} jobs failed: ${cause.message}`, { cause }) : cause;
+    const error = sharedError(cause, members);
     for (const { reject } of members) reject(error);
   }
+}
+
+/** Whether the handler may have seen a job's signal. Only its outcomes then show which jobs it has finished. */
+function mayHaveStoppedEarly(members: Member[]): boolean {
+  return members.some(({ attempt: { controller } }) => controller.isWatched && controller.signal.aborted);
+}
+
+function sharedError(cause: unknown, members: Member[]): unknown {
+  if (mayHaveStoppedEarly(members) && !(cause instanceof RetryAfter)) return new RetryAfter("0s", INTERRUPTED);
+  // The retries run alone, and so find the job that is to blame.
+  const isShared = cause instanceof Fatal && members.length > 1;
+  return isShared ? new Error(`a batch of ${members.length} jobs failed: ${cause.message}`, { cause }) : cause;
 }
 
 function conclude(member: Member, outcome: unknown): void {

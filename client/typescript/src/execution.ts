@@ -24,12 +24,18 @@ const NO_INPUTS = "the job's record is gone or belongs to another group, so it h
 /** These would end the commit's transaction, or change its connection. */
 const FORBIDDEN = /^(|MULTI|EXEC|DISCARD|WATCH|SELECT|RESET|QUIT|AUTH|HELLO|CLIENT|MONITOR|\w*SUBSCRIBE)$/i;
 
+class Controller extends AbortController {
+  /** Whether the handler has read `job.signal`. */
+  isWatched = false;
+}
+
 const CONTROLLER = Symbol("controller");
 /** Node creates a signal on first use, which is slow. So is a getter per job. */
 const SIGNAL: PropertyDescriptor = {
   enumerable: true,
   configurable: true,
-  get(this: { [CONTROLLER]: AbortController }) {
+  get(this: { [CONTROLLER]: Controller }) {
+    this[CONTROLLER].isWatched = true;
     return this[CONTROLLER].signal;
   },
 };
@@ -52,7 +58,7 @@ export interface Taken {
 }
 
 export class Execution {
-  readonly controller = new AbortController();
+  readonly controller = new Controller();
   readonly fields: Record<string, string>;
   readonly writes: Command[] = [];
   #destinations: Set<Stream> | undefined;
@@ -102,7 +108,7 @@ export class Execution {
 
   #job(inputs: JobStatus[]): RunningJob {
     const { taken, controller, fields } = this;
-    const job: Omit<RunningJob, "signal"> & { [CONTROLLER]?: AbortController } = {
+    const job: Omit<RunningJob, "signal"> & { [CONTROLLER]?: Controller } = {
       id: taken.id,
       recordId: taken.job,
       inputs,

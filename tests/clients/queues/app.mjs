@@ -1,4 +1,5 @@
 // The TypeScript library's side of the shared scenarios. app.py describes the protocol.
+import { once } from "node:events";
 import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
@@ -56,8 +57,20 @@ async function handle(job) {
   return conclude(job);
 }
 
+async function endAtSignal({ data, signal }, jobs) {
+  if (!signal.aborted) await once(signal, "abort");
+  if (data.at_signal === "raise") signal.throwIfAborted();
+  return { "too few": [null], outcomes: jobs.map(() => null) }[data.at_signal];
+}
+
 async function handleBatch(jobs) {
   emit({ event: "batch", numbers: jobs.map(({ data }) => data.n) });
+  const stopper = jobs.find(({ data, attempt }) => data.at_signal && attempt === 1);
+  if (stopper) return endAtSignal(stopper, jobs);
+  if (jobs.some(({ data }) => data.ignores_signal)) {
+    for (const job of jobs) await handle(job);
+    return undefined;
+  }
   const outcomes = [];
   for (const job of jobs) outcomes.push(await (job.data.fails_batch ? handle(job) : handle(job).catch((error) => error)));
   return jobs.some(({ data }) => data.omits_outcome) ? outcomes.slice(1) : outcomes;

@@ -111,8 +111,21 @@ async def handle_async(job):
     return conclude(job)
 
 
+def end_at_signal(job, jobs):
+    job.cancelled.wait()
+    if job.data["at_signal"] == "raise":
+        raise ValueError("stopped")
+    return {"nothing": None, "too few": [None], "outcomes": [None] * len(jobs)}[job.data["at_signal"]]
+
+
 def handle_batch(jobs):
     emit(event="batch", numbers=[job.data["n"] for job in jobs])
+    if stopper := next((job for job in jobs if "at_signal" in job.data and job.attempt == 1), None):
+        return end_at_signal(stopper, jobs)
+    if any("ignores_signal" in job.data for job in jobs):
+        for job in jobs:
+            begin(job)
+        return None
     outcomes = []
     for job in jobs:
         try:

@@ -87,6 +87,40 @@ def test_a_cancellation_spares_the_rest_of_the_batch(backlog, queue, tmp_path):
     assert (sorted(backlog.commits()), queue.job("1").status().state) == ([0, 2], "cancelled")
 
 
+@pytest.mark.parametrize("ending", ["nothing", "raise", pytest.param("too few", marks=pytest.mark.slow)])
+def test_a_batch_that_stops_for_a_cancelled_job_returns_the_others(backlog, queue, ending):
+    backlog.add(1, at_signal=ending)
+    backlog.add(3)
+    worker = backlog.worker("--drain", size=4)
+    worker.wait_for("batch")
+    queue.job("0").cancel()
+    assert worker.summary() == {"done": 3, "returned": 4}
+    assert (sorted(backlog.commits()), backlog.retries()) == ([1, 2, 3], [])
+    assert queue.job("0").status().state == "cancelled"
+
+
+def test_a_batch_that_stops_for_a_lost_lease_returns_the_others(app, backlog, db):
+    backlog.add(1, at_signal="nothing")
+    backlog.add(3)
+    worker = backlog.worker("--drain", size=4)
+    worker.wait_for("batch")
+    [[entry_id, _]] = db("XRANGE", app.name, "-", "+", "COUNT", 1)
+    db("XNACK", app.name, "workers", "FAIL", "IDS", 1, entry_id)
+    worker.finish()
+    assert (sorted(backlog.commits()), backlog.retries()) == ([0, 1, 2, 3], [0])
+
+
+@pytest.mark.parametrize("instructions", [{"at_signal": "outcomes"}, {"ignores_signal": True, "wait_for_file": "go"}])
+def test_a_batch_that_continues_after_a_cancellation_runs_once(backlog, queue, tmp_path, instructions):
+    backlog.add(3, **instructions)
+    worker = backlog.worker("--drain", size=3)
+    worker.wait_for("batch")
+    queue.job("0").cancel()
+    until(lambda: "was cancelled" in worker.log)
+    (tmp_path / "go").touch()
+    assert (worker.summary(), batches(worker)) == ({"done": 2, "returned": 1}, [[0, 1, 2]])
+
+
 def test_a_failure_returns_the_later_jobs_of_its_key(backlog):
     backlog.add(8, keys=2)
     backlog.amend(2, failures=1)

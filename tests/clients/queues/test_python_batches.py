@@ -175,6 +175,17 @@ def test_progress_cancellation_and_writes_stay_per_job_in_a_child(app, db, queue
     assert (handles[2].result(), db("LRANGE", f"{queue.name}:out", 0, -1)) == (False, ["1", "2"])
 
 
+@only_python
+def test_a_batch_that_stops_for_a_cancelled_job_in_a_child_returns_the_others(backlog, queue) -> None:
+    backlog.add(1, at_signal="nothing")
+    backlog.add(3)
+    worker = backlog.worker("--drain", size=4, processes=1)
+    worker.wait_for("batch")
+    queue.job("0").cancel()
+    worker.finish()
+    assert (sorted(backlog.commits()), backlog.retries()) == ([1, 2, 3], [])
+
+
 def test_middleware_is_refused_even_if_it_is_added_later(queue) -> None:
     queue.batch_worker(print)
     queue.middleware(lambda job: (yield))

@@ -14,6 +14,8 @@ from ._window import JOBS_MAX
 
 Errors: TypeAlias = dict[Job[Any], BaseException]
 
+INTERRUPTED = "another job of its batch was cancelled, or lost its lease"
+
 
 class BatchHandler(Handler):
     def __init__(self, function: Callable[..., object], size: int, wait: Duration) -> None:
@@ -47,7 +49,7 @@ class BatchHandler(Handler):
 
     def keep_results(self, jobs: list[Job[Any]], outcomes: object) -> Errors:
         if outcomes is None:
-            return {}
+            return dict.fromkeys(jobs, RetryAfter("0s", INTERRUPTED)) if may_have_stopped_early(jobs) else {}
         rule = "a batch handler must return None, or a list with one outcome per job"
         if not isinstance(outcomes, Sequence) or isinstance(outcomes, str | bytes):
             raise TypeError(f"{rule}; got {type(outcomes).__name__}")
@@ -69,8 +71,15 @@ class BatchHandler(Handler):
         return errors
 
 
+def may_have_stopped_early(jobs: list[Job[Any]]) -> bool:
+    """Whether the handler may have seen a job's signal. Only its outcomes then show which jobs it has finished."""
+    return any(job._is_watched and job._signal().is_set() for job in jobs)
+
+
 def share_error(title: str, jobs: list[Job[Any]], error: BaseException) -> Errors:
-    if len(jobs) > 1:
+    if may_have_stopped_early(jobs) and not isinstance(error, RetryAfter):
+        error = RetryAfter("0s", INTERRUPTED)
+    elif len(jobs) > 1:
         error = BatchFailed(error)
         if error.result.action == "FAIL" and not all(job._is_over for job in jobs):
             message = "%s: a batch of %d jobs failed, starting with %r; they are retried one by one"

@@ -79,6 +79,8 @@ class Job(Generic[T]):
         self._destinations: set[Stream] = set()
         self._written_bytes = 0
         self._is_over = False
+        self._is_watched = False
+        """Whether the handler has used `cancelled`. The library itself uses `_signal`."""
         self._notes: dict[str, bytes] = {}
         """Other threads read it, so it is replaced and never changed."""
         self._inputs: list[JobStatus[Any]] = []
@@ -108,13 +110,18 @@ class Job(Generic[T]):
     @property
     def cancelled(self) -> threading.Event:
         """Set by `cancel`, a lost lease, or the end of the timeout or of a shutdown's grace. The result is then ignored."""
-        # An event is costly to create, and few jobs need one. `setdefault` is atomic.
-        event: threading.Event = vars(self).get("_cancelled") or vars(self).setdefault("_cancelled", threading.Event())
-        return event
+        self._is_watched = True
+        return self._signal()
 
     @cancelled.setter
     def cancelled(self, event: threading.Event) -> None:
+        self._is_watched = True
         self._cancelled = event
+
+    def _signal(self) -> threading.Event:
+        # An event is costly to create, and few jobs need one. `setdefault` is atomic.
+        event: threading.Event = vars(self).get("_cancelled") or vars(self).setdefault("_cancelled", threading.Event())
+        return event
 
     def __repr__(self) -> str:
         identity = f"record_id={self.record_id!r}" if self.record_id else f"id={self.id!r}"
