@@ -21,6 +21,8 @@ const REPLY_MS = 2500;
 const ABANDONED_MAX = 100;
 const OLD_SERVER_MS = 60_000;
 const POLICY_AGE_MS_MAX = 1000;
+/** How an older release rejects RETRIES, and how a cluster or a shard at a lower level does. */
+const LACKS_RETRIES = /^ERR syntax error|format level 10/;
 
 export class Taker {
   readonly consumer = `${hostname()}-${process.pid}-${randomUUID().slice(0, 8)}`;
@@ -32,6 +34,8 @@ export class Taker {
   #countMax = Infinity;
   /** Until then, the server is assumed to lack SUSPECTS. */
   #oldServerUntil = 0;
+  /** Until then, the server is assumed to lack RETRIES. */
+  #lacksRetriesUntil = 0;
   #cloggedAt: number | undefined;
 
   constructor(
@@ -104,7 +108,20 @@ export class Taker {
     );
   }
 
+  /** Lets new jobs take turns with retries. If the server cannot do that, repeats the take without the option. */
   async #request(demand: Demand): Promise<Attempt[]> {
+    if (performance.now() >= this.#lacksRetriesUntil) {
+      try {
+        return await this.#send(demand, true);
+      } catch (error) {
+        if (!lacksRetries(error)) throw error;
+        this.#lacksRetriesUntil = performance.now() + OLD_SERVER_MS;
+      }
+    }
+    return this.#send(demand, false);
+  }
+
+  async #send(demand: Demand, alternates: boolean): Promise<Attempt[]> {
     const { jobs } = this;
     const { count } = demand;
     const sent = performance.now();
@@ -113,6 +130,7 @@ export class Taker {
     const suspects =
       limitsSuspects && count > 0 && !jobs.definition.processes ? Number(shared.suspects.ask(jobs)) : count;
     if (limitsSuspects) take.push("SUSPECTS", suspects);
+    if (alternates) take.push("RETRIES", "ALTERNATE");
     // After an error, the take and the results are retried separately, so that neither holds up the other.
     const done = this.#inDoubt ? [] : this.results.planForTake();
     const blockMs = done.length > 0 ? 0 : this.#blockMs(demand, suspects);
@@ -124,8 +142,9 @@ export class Taker {
     if (done.length > 0) replies = await this.results.acknowledgeWith([take, ...lookup], done);
     else replies = await (blockMs > 0 ? this.#block(take, blockMs, lookup) : jobs.send(take, ...lookup));
     if (isLong && Array.isArray(replies[0])) replies.push(...(await jobs.send(jobs.policyLookup)));
-    this.#inDoubt = undefined;
     const [reply, policy] = replies;
+    if (alternates && lacksRetries(reply)) throw reply;
+    this.#inDoubt = undefined;
     this.#isIdle = blockMs > 0 && reply === null;
     jobs.updatePolicy(policy);
     if (reply instanceof ServerError) await this.#recover(reply, demand, limitsSuspects);
@@ -202,4 +221,8 @@ export class Taker {
     linkRuns(attempts);
     return attempts;
   }
+}
+
+function lacksRetries(error: unknown): error is QueueError {
+  return error instanceof QueueError && LACKS_RETRIES.test(error.message);
 }

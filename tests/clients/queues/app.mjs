@@ -49,6 +49,10 @@ async function handle(job) {
   if (data.sleep && attempt === 1 && !lastError) {
     await sleep(data.sleep * 1000, null, data.deaf ? {} : { signal: job.signal }).catch(() => emit({ event: "cancelled" }));
   }
+  if (data.postpone) {
+    await sleep(data.busy * 1000);
+    throw new RetryAfter(data.postpone);
+  }
   if (data.deaf) emit({ event: "end" });
   if (await data.block) {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, data.block * 1000);

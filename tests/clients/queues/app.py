@@ -82,6 +82,9 @@ def conclude(job):
         raise Fatal(job.data["fatal"])
     if "retry_after" in job.data and not job.last_error:
         raise RetryAfter(job.data["retry_after"])
+    if "postpone" in job.data:
+        time.sleep(job.data["busy"])
+        raise RetryAfter(job.data["postpone"])
     if "needs_file" in job.data and not os.path.exists(job.data["needs_file"]):
         raise Fatal("no file")
     if "gather" in job.data:

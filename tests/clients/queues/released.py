@@ -1,13 +1,19 @@
-"""The libraries and scenarios of release 0.1.3, from the git history."""
+"""The libraries and scenarios of release 0.1.3, from the git history, and the data of released nodes."""
 
+import contextlib
 import json
 import os
 import subprocess
+import tarfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from programs import ROOT, Program, Programs
+import redis
+from lib.testbed import Cluster
+from local_cluster import PLAIN
+from programs import ROOT, Program, Programs, until
 
 COMMIT = "b58f5454"
 
@@ -30,6 +36,24 @@ def build(tree: Path) -> Path:
     path.write_text(json.dumps(config))
     subprocess.run(["node", "build.mjs"], cwd=tree / "client/typescript", check=True)
     return tree
+
+
+@contextlib.contextmanager
+def upgraded_node(weir: Path, directory: Path, release: str) -> Iterator[Cluster]:
+    """Runs a node on the data of a release. The upgrade is not finalized, so it keeps that format level."""
+    with tarfile.open(ROOT / f"tests/data/release-{release}/node.tar.gz") as archive:
+        archive.extractall(directory, filter="data")
+    with contextlib.closing(Cluster(weir, directory, 1, plain_ports=True)) as node:
+        node.spawn(1)
+        with redis.Redis("127.0.0.1", node.port(1) + PLAIN, db=1) as client:
+
+            def is_ready() -> bool:
+                with contextlib.suppress(redis.RedisError):
+                    return bool(client.set("probe", 1))
+                return False
+
+            until(is_ready)
+        yield node
 
 
 class ReleasedPrograms(Programs):

@@ -1,10 +1,8 @@
 """No order of starts and rollbacks loses a job or a dead letter, even with workers of release 0.1.3."""
 
-import contextlib
 import itertools
 import json
 import subprocess
-import tarfile
 import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,7 +13,7 @@ import redis
 import released
 from lib.testbed import Cluster
 from local_cluster import PLAIN
-from programs import ROOT, Programs, entries, once_per_package, until
+from programs import Programs, entries, once_per_package, until
 from weir_queue import NewJob, Queue
 from weir_queue._scripts import MANAGE, SETUP
 
@@ -45,20 +43,12 @@ def operate(weir: Path, cluster: Cluster) -> Call:
 @pytest.fixture
 def level_8(weir: Path, tmp_path: Path) -> Iterator[Call]:
     """A node that was upgraded from 0.1.3, and is not finalized."""
-    with tarfile.open(ROOT / "tests/data/release-0.1.3/node.tar.gz") as archive:
-        archive.extractall(tmp_path, filter="data")
-    with contextlib.closing(Cluster(weir, tmp_path, 1, plain_ports=True)) as node:
-        node.spawn(1)
-        with redis.Redis("127.0.0.1", node.port(1) + PLAIN, db=1, protocol=3, decode_responses=True) as client:
-            client.response_callbacks.clear()
-
-            def is_ready() -> bool:
-                with contextlib.suppress(redis.RedisError):
-                    return bool(client.execute_command("SET", "probe", 1))
-                return False
-
-            until(is_ready)
-            yield client.execute_command
+    with (
+        released.upgraded_node(weir, tmp_path, "0.1.3") as node,
+        redis.Redis("127.0.0.1", node.port(1) + PLAIN, db=1, protocol=3, decode_responses=True) as client,
+    ):
+        client.response_callbacks.clear()
+        yield client.execute_command
 
 
 class Group:

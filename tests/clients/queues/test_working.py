@@ -35,6 +35,26 @@ def test_failures_are_retried_recorded_and_dead_lettered(app, db, queue):
     assert db("XINFO", "CONSUMERS", app.name, "workers") == []
 
 
+@pytest.mark.parametrize(
+    "options",
+    [
+        pytest.param({"concurrency": 1}, id="plain"),
+        pytest.param({"concurrency": 1, "take_ahead": True}, id="ahead", marks=pytest.mark.slow),
+        pytest.param({"concurrency": 1, "size": 5}, id="batches", marks=pytest.mark.slow),
+        pytest.param({"processes": 1}, id="processes", marks=pytest.mark.slow),
+    ],
+)
+def test_jobs_that_are_postponed_for_ever_do_not_starve_a_new_one(app, queue, options):
+    """Thirty jobs take longer than their delay, so one of them is always due."""
+    queue.add_many(NewJob({"n": number, "busy": 0.1, "postpone": "2s"}) for number in range(30))
+    healthy = queue.submit({"n": 30})
+    worker = app.worker(options=options)
+    until(lambda: healthy.status().state == "done")
+    worker.process.terminate()
+    summary = worker.summary()
+    assert (summary.keys(), summary["done"]) == ({"done", "returned"}, 1)
+
+
 @pytest.mark.slow
 def test_a_blocking_handler_keeps_its_lease(app, queue, language):
     queue.add({"block": 5} if language == "asyncio" else {"sleep": 5, "deaf": True})

@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import re
 import secrets
 import time
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 from ._admission import Admission
 from ._attempt import RETURNED, Attempt, Result
 from ._connection import SOCKET_SECONDS, Command, as_map, log
-from ._errors import QueueError, ServerError
+from ._errors import QueueError, ServerError, UnavailableError
 from ._executor import Executor
 from ._group import Group, is_removal
 from ._held import TICK_SECONDS, HeldJobs
@@ -27,6 +28,8 @@ OLD_SERVER_SECONDS = 60
 POLICY_SECONDS = 1.0
 # Each cancelled handler that does not return keeps a thread or a task. A higher `concurrency` raises this limit.
 ABANDONED_MAX = 100
+# How an older release rejects RETRIES, and how a cluster or a shard at a lower level does.
+LACKS_RETRIES = re.compile("^ERR syntax error|format level 10")
 
 
 class Taker:
@@ -47,6 +50,7 @@ class Taker:
         self.stuck_at = math.inf
         self.poll_suspects_at = 0.0
         self.old_server_until = 0.0
+        self.lacks_retries_until = 0.0
         self.read_policy_at = time.monotonic() + POLICY_SECONDS
 
     def take(self) -> None:
@@ -109,10 +113,10 @@ class Taker:
         take: Command = ["XTAKE", *self.group.words, self.group.consumer, "COUNT", count, "TOKEN", self.token, *options]
         sent, self.is_in_doubt = time.monotonic(), True
         # A job must know whether this is its last attempt, and an operator may have changed that limit.
-        lookup = [["XINFO", "POLICY", *self.group.words]] if sent >= self.read_policy_at else []
+        lookup: list[Command] = [["XINFO", "POLICY", *self.group.words]] if sent >= self.read_policy_at else []
         interrupt = self.interrupt if self.is_idle else None
         self.is_idle = False
-        reply, *policies = self.group.send([take, *lookup], SOCKET_SECONDS, interrupt)
+        reply, *policies = self._send(take, lookup, interrupt)
         self.is_in_doubt = False
         if policies and isinstance(policies[0], list):
             self.group.update(as_map(policies[0]))
@@ -128,6 +132,19 @@ class Taker:
             self._accept(jobs, sent)
         self.is_idle = not jobs and "BLOCK" in options and not self.group.has_retries
         return jobs
+
+    def _send(self, take: Command, lookup: list[Command], interrupt: Interrupt | None) -> list[Any]:
+        """Lets new jobs take turns with retries. If the server cannot do that, repeats the take without the option."""
+        if time.monotonic() >= self.lacks_retries_until:
+            try:
+                replies = self.group.send([[*take, "RETRIES", "ALTERNATE"], *lookup], SOCKET_SECONDS, interrupt)
+                if not (isinstance(replies[0], ServerError) and LACKS_RETRIES.search(str(replies[0]))):
+                    return replies
+            except UnavailableError as error:
+                if not LACKS_RETRIES.search(str(error)):
+                    raise
+            self.lacks_retries_until = time.monotonic() + OLD_SERVER_SECONDS
+        return self.group.send([take, *lookup], SOCKET_SECONDS, interrupt)
 
     def _recover(self, error: ServerError, options: Command) -> None:
         if is_removal(error):
