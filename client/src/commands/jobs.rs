@@ -134,6 +134,12 @@ impl XTake {
         self
     }
 
+    /// Adds `RETRIES ALTERNATE`, with which new jobs take turns with due retries. It needs format level 10.
+    pub(crate) fn alternate_retries(mut self) -> Self {
+        self.cmd.args.push("RETRIES").push("ALTERNATE");
+        self
+    }
+
     /// Replaces the call's random token, so that a later call can recover the jobs after [`Error::Unknown`].
     ///
     /// Keep a token until a call returns jobs, and then choose a new one.

@@ -118,7 +118,8 @@ impl Client {
     /// If the policy has an `ack_wait`, the worker uses [`Client::xtake`] and [`Client::xsettle`]. A late handler then
     /// cannot affect a later attempt, the server records the text of a handler's error, and a handler can
     /// [attach](Delivery::attach) writes that commit exactly once. From format level 9, a process retries the jobs of a
-    /// crashed worker one at a time, so that only the job that causes the crash runs out of attempts.
+    /// crashed worker one at a time, so that only the job that causes the crash runs out of attempts. From level
+    /// 10, new jobs take turns with due retries, so jobs that keep failing cannot starve them.
     ///
     /// Below format level 8, or if the user may not run both commands, the worker uses `XREADGROUP`, `XACK` and `XNACK`
     /// instead, and tries again every minute. [`WorkerBuilder::require_receipts`] prevents that.
@@ -545,6 +546,7 @@ mod tests {
     use crate::Observer;
     use crate::testing::{Act, World, say, slots};
     use parking_lot::Mutex;
+    use std::collections::BTreeSet;
 
     const POLICY: &str = concat!(
         "%9|+ackwait|:9000|+maxdeliver|:0|+maxpending|:0|+consumerttl|:0|",
@@ -637,9 +639,49 @@ mod tests {
                 _ => say("*0|"),
             });
             let count = run_for_90_seconds(&world).await;
-            assert_eq!((count("SUSPECTS"), count("XREADGROUP")), (2, 0));
+            // Each minute, the worker first tries with `RETRIES`, and then without.
+            assert_eq!((count("SUSPECTS"), count("RETRIES"), count("XREADGROUP")), (4, 2, 0));
             assert!(count("XTAKE") > 80);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_cannot_alternate_is_asked_once_a_minute_and_still_limits_suspects() {
+        for rejection in ["-ERR syntax error, use XTAKE key|", "-ERR XTAKE needs format level 10|"] {
+            let world = World::default();
+            world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), move |words| match words[0].as_str() {
+                "XGROUP" => say("+OK|"),
+                "XINFO" => say(POLICY),
+                "XSETTLE" => say("*1|+stale|"),
+                "XTAKE" if words.iter().any(|word| word == "RETRIES") => say(rejection),
+                "XTAKE" => Act::Late(Duration::from_secs(1), "*0\r\n"),
+                _ => say("*0|"),
+            });
+            let count = run_for_90_seconds(&world).await;
+            assert_eq!((count("RETRIES ALTERNATE"), count("XREADGROUP")), (2, 0));
+            assert_eq!(count("SUSPECTS"), count("XTAKE"));
+            assert!(count("XTAKE") > 80);
+            let tokens =
+                world.log().into_iter().filter_map(|line| Some(line.split_once("TOKEN")?.1.to_owned()));
+            assert_eq!(BTreeSet::from_iter(tokens).len(), 1);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_that_does_not_switch_to_level_10_still_delivers() {
+        let world = World::default();
+        world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), |words| match words[0].as_str() {
+            "XGROUP" => say("+OK|"),
+            "XINFO" => say(POLICY),
+            "XSETTLE" => say("*1|+stale|"),
+            "XTAKE" if words.iter().any(|word| word == "RETRIES") => {
+                say("-TRYAGAIN the shard has not switched to format level 10 yet|")
+            }
+            "XTAKE" => Act::Late(Duration::from_secs(1), "*0\r\n"),
+            _ => say("*0|"),
+        });
+        let count = run_for_90_seconds(&world).await;
+        assert!(count("SUSPECTS") - count("RETRIES") > 60);
     }
 
     #[tokio::test(start_paused = true)]

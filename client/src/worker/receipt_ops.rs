@@ -132,6 +132,14 @@ pub(super) fn is_unknown_option(error: &Error) -> bool {
     })
 }
 
+/// Whether the release, the cluster's format level or the shard's may lack `XTAKE ... RETRIES`.
+pub(super) fn lacks_retries(error: &Error) -> bool {
+    match error {
+        Error::Unavailable { last, .. } => last.contains("format level 10"),
+        _ => is_unknown_option(error),
+    }
+}
+
 /// Whether the group, or its `ACKWAIT`, has been removed.
 pub(super) fn is_removal(error: &Error) -> bool {
     let kind = error.server().map(ServerError::kind);

@@ -6,8 +6,8 @@ use crate::client_commands::{LossyProxy, plain_address};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
 use weir_client::{Client, Delivery, EntryId, EntryState, Error, GroupStart, Nack, Policy};
 use weir_harness::operator::Running;
 use weir_harness::process::example_binary;
@@ -33,6 +33,34 @@ async fn a_handler_chooses_its_retry_and_its_error_is_recorded() -> Outcome {
     driven.expect(id, 1).await.delivery.retry_after(Duration::MAX);
     assert_eq!(driven.worker.stop().await?.failures, 4);
     assert!(client.xinfo_entry("s", "g", id).await?.until_ms > Some(id.ms + 364 * 86_400_000));
+    Ok(())
+}
+
+#[tokio::test]
+async fn jobs_that_are_postponed_for_ever_do_not_starve_a_new_one() -> Outcome {
+    let (_cluster, client) = setup(Some(attempts(9))).await;
+    for _ in 0..30 {
+        add(&client).await;
+    }
+    let healthy = add(&client).await;
+    let (finished, mut has_finished) = watch::channel(false);
+    // The thirty jobs take longer than their delay, so one of them is always due.
+    let handler = move |job: Delivery| {
+        let finished = finished.clone();
+        async move {
+            if job.entry.id == healthy {
+                finished.send_replace(true);
+                return Ok(());
+            }
+            sleep(10 * MS).await;
+            job.postpone(100 * MS);
+            Err("later")
+        }
+    };
+    let worker = client.worker("s", "g", "c").run(handler).await?;
+    timeout(PATIENCE, has_finished.changed()).await??;
+    assert_eq!(worker.stop().await?.acknowledged, 1);
+    assert_eq!(client.xpending("s", "g").await?.count, 30);
     Ok(())
 }
 

@@ -19,6 +19,10 @@ pub(super) struct Taker {
     token: Option<Bytes>,
     /// Whether a lost reply may have delivered jobs under that token.
     is_in_doubt: bool,
+    /// Whether the last take had `RETRIES ALTERNATE`.
+    has_sent_retries: bool,
+    /// Until then, the server is assumed to lack that option.
+    lacks_retries_until: Option<Instant>,
     demand: Demand,
     takeover: Takeover,
     has_warned_of_no_buffer: bool,
@@ -97,7 +101,12 @@ impl Taker {
         let Portions { count, ahead, run } = plan.portions;
         let token = self.token.get_or_insert_with(|| cx.client.random_token());
         let take = cx.client.xtake(stream, group, consumer).token(token);
-        let take = take.count(count as u64).ahead(ahead, run);
+        let mut take = take.count(count as u64).ahead(ahead, run);
+        // The order of a partition relies on retries going before new entries.
+        self.has_sent_retries = !cx.config.exclusive && self.lacks_retries_until.is_none_or(|at| at <= now);
+        if self.has_sent_retries {
+            take = take.alternate_retries();
+        }
         let mut block = cx.block_time(now);
         if let Some(at) = plan.batch_deadline.filter(|at| *at > now) {
             block = block.min(at - now);
@@ -164,7 +173,9 @@ impl Taker {
         cx.is_reading = false;
         drop(self.takeover.take_permit());
         self.is_in_doubt |= error.fate() == Fate::Unknown;
-        if self.demand.note_rejection(error) {
+        if self.has_sent_retries && receipt_ops::lacks_retries(error) {
+            self.lacks_retries_until = Some(Instant::now() + CHECK_REJECTED_EVERY);
+        } else if self.demand.note_rejection(error) {
             self.warn_of_no_buffer(&cx.config);
         } else if !suspects.note_rejection(sent, error) {
             self.handle_error(cx, policy, error);
