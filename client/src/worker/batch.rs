@@ -1,9 +1,12 @@
 //! Handlers that get many jobs at once.
 
+use super::delivery::Requests;
 use super::{BatchHandler, Delivery, Handler, HandlerError, Worker, WorkerBuilder};
-use crate::Error;
+use crate::{Error, Settle};
+use parking_lot::Mutex;
 use std::fmt::Display;
 use std::ops::Deref;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -82,6 +85,9 @@ impl WorkerBuilder {
     /// list of another length fails all its jobs. [`Delivery::give_up`] is then ignored, unless the batch has only one.
     /// Each retry is a batch of its own, so a bad job costs the others at most one attempt.
     ///
+    /// Once the handler has seen that one job is [lost or cancelled](Delivery::lease_lost), only one `Result` per job
+    /// finishes the others. After `Ok(())` or `Err`, they return to the queue with no attempt spent.
+    ///
     /// With [`runs`](Self::runs), a batch can have consecutive jobs of an ordering key. Those after a failed one
     /// return to the queue.
     ///
@@ -99,10 +105,14 @@ impl WorkerBuilder {
     {
         let handler: BatchHandler = Arc::new(move |jobs: Vec<Delivery>| {
             let size = jobs.len();
+            let requests = BatchRequests::of(&jobs);
             let run = handler(jobs.into());
-            Box::pin(
-                async move { one_per_job(run.await.map_err(HandlerError::new)?.into_failures(size), size) },
-            )
+            Box::pin(async move {
+                let outcome = run.await.map_err(HandlerError::new)?;
+                // `()` stands for this many successes, whereas a list has its own length.
+                let implied = if requests.has_seen_loss() { 0 } else { size };
+                one_per_job(outcome.into_failures(implied), size)
+            })
         });
         self.run_boxed_batches(handler).await
     }
@@ -117,6 +127,11 @@ impl WorkerBuilder {
                 "a batch handler cannot have prefetch or take_ahead; raise batch_size or concurrency instead";
             return Err(Error::Invalid(why.into()));
         }
+        let handler: BatchHandler = Arc::new(move |jobs: Vec<Delivery>| {
+            let requests = BatchRequests::of(&jobs);
+            let run = handler(jobs);
+            Box::pin(async move { run.await.map_err(|error| requests.excuse_after_loss(error)) })
+        });
         let shared = handler.clone();
         let single: Handler = Arc::new(move |job: Delivery| {
             let run = shared(vec![job]);
@@ -128,6 +143,30 @@ impl WorkerBuilder {
             })
         });
         self.require_receipts().launch(single, Some(handler), Handle::current()).await
+    }
+}
+
+/// What a handler has asked for and seen, for each job of its batch.
+struct BatchRequests(Vec<Arc<AssertUnwindSafe<Mutex<Requests>>>>);
+
+impl BatchRequests {
+    fn of(jobs: &[Delivery]) -> BatchRequests {
+        BatchRequests(jobs.iter().map(|job| job.requests.clone()).collect())
+    }
+
+    fn has_seen_loss(&self) -> bool {
+        self.0.iter().any(|requests| requests.lock().has_seen_loss)
+    }
+
+    /// Spares the jobs their attempts, if the handler may have stopped because one of them was lost.
+    fn excuse_after_loss(&self, error: HandlerError) -> HandlerError {
+        if !self.has_seen_loss() {
+            return error;
+        }
+        for requests in &self.0 {
+            requests.lock().on_error.get_or_insert((Settle::Silent, None));
+        }
+        HandlerError::new(format!("a job of the batch was cancelled, or lost its lease: {}", error.message))
     }
 }
 

@@ -45,6 +45,8 @@ pub(super) struct Requests {
     pub(super) on_error: Option<(Settle, Option<Duration>)>,
     /// Whether it has read its receipt, or has seen that its lease is lost. It may then succeed without doing its work.
     pub(super) depends_on_lease: bool,
+    /// Whether it has seen that its lease is lost. It may then skip the other jobs of its batch.
+    pub(super) has_seen_loss: bool,
     /// Whether the call already has a result.
     pub(super) closed: bool,
 }
@@ -52,6 +54,11 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) fn last_progress(&self) -> Option<Bytes> {
         self.progress.as_ref()?.borrow().clone()
+    }
+
+    fn note_loss(&mut self) {
+        self.depends_on_lease = true;
+        self.has_seen_loss = true;
     }
 
     /// Takes the requests of a handler that has finished.
@@ -67,7 +74,9 @@ impl Delivery {
     /// longer than the lease. Detection is delayed, so `true` does not guarantee ownership.
     pub fn is_ours(&self) -> bool {
         let is_lost = self.ownership.is_lost();
-        self.requests.lock().depends_on_lease |= is_lost;
+        if is_lost {
+            self.requests.lock().note_loss();
+        }
         !is_lost
     }
 
@@ -80,7 +89,7 @@ impl Delivery {
         loop {
             let changed = self.ownership.changed.notified();
             if self.ownership.is_lost() || self.ownership.is_overdue() {
-                self.requests.lock().depends_on_lease = true;
+                self.requests.lock().note_loss();
                 return;
             }
             changed.await;

@@ -547,6 +547,7 @@ mod tests {
     use crate::testing::{Act, World, say, slots};
     use parking_lot::Mutex;
     use std::collections::BTreeSet;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     const POLICY: &str = concat!(
         "%9|+ackwait|:9000|+maxdeliver|:0|+maxpending|:0|+consumerttl|:0|",
@@ -682,6 +683,78 @@ mod tests {
         });
         let count = run_for_90_seconds(&world).await;
         assert!(count("SUSPECTS") - count("RETRIES") > 60);
+    }
+
+    /// A node that delivers the jobs 1-1 and 2-1 once, and then rejects the receipt of the first.
+    fn node_that_takes_back_a_job() -> World {
+        let world = World::default();
+        let has_delivered = AtomicBool::new(false);
+        let job = |n: u8| {
+            format!(
+                "%6|+id|$3|{n}-1|+receipt|$5|{n}-1:{n}|+attempt|:1|+lease|:9000|+error|_|\
+                 +fields|*2|$1|n|$1|{n}|"
+            )
+        };
+        world.cluster_node("a:1", slots(&[(0, 16383, "a", 1)]), move |words| match words[0].as_str() {
+            "XGROUP" | "MULTI" => say("+OK|"),
+            "XINFO" => say(POLICY),
+            "EXEC" => say("*1|*1|+stale|"),
+            "XSETTLE" if words.iter().any(|word| word == "GUARD") => say("+QUEUED|"),
+            "XSETTLE" => {
+                let receipts = words.iter().filter(|word| word.contains(':') && !word.contains(' '));
+                let verdict = |receipt: &String| if receipt == "2-1:2" { "+ok|" } else { "+stale|" };
+                let verdicts = Vec::from_iter(receipts.map(verdict));
+                say(format!("*{}|{}", verdicts.len(), verdicts.concat()))
+            }
+            "XTAKE" if has_delivered.swap(true, Ordering::Relaxed) => {
+                Act::Late(Duration::from_secs(1), "*0\r\n")
+            }
+            "XTAKE" => say(format!("*2|{}{}", job(1), job(2))),
+            _ => say("*0|"),
+        });
+        world
+    }
+
+    /// Returns the action that settles job 2-1, if its batch ends with `outcome` after job 1-1 was lost.
+    async fn action_after_a_loss<T>(watches: bool, outcome: Result<T, &'static str>) -> String
+    where
+        T: BatchOutcome + Clone + Send + Sync + 'static,
+    {
+        let world = node_that_takes_back_a_job();
+        let client = world.connect(&["a:1"]).await.unwrap();
+        let handler = move |jobs: Batch| {
+            let outcome = outcome.clone();
+            async move {
+                if watches {
+                    jobs[0].lease_lost().await;
+                } else {
+                    tokio::time::sleep(Duration::from_secs(5)).await;
+                }
+                outcome
+            }
+        };
+        let worker = client.worker("s", "g", "c").batch_size(2).run_batches(handler).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        worker.stop().await.unwrap();
+        let log = world.log();
+        let settlement = log.iter().rfind(|line| line.contains("2-1:2")).expect("a settlement");
+        settlement.split(' ').nth(4).unwrap().to_owned()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_that_stops_for_one_job_returns_the_others() {
+        let actions = [
+            action_after_a_loss(true, Ok(())).await,
+            action_after_a_loss(true, Err::<(), _>("stopped")).await,
+            action_after_a_loss(true, Ok(vec![Ok::<(), &str>(())])).await,
+        ];
+        assert_eq!(actions, ["SILENT"; 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_that_continues_after_losing_one_job_finishes_the_others() {
+        assert_eq!(action_after_a_loss(true, Ok(vec![Ok::<(), &str>(()); 2])).await, "DONE");
+        assert_eq!(action_after_a_loss(false, Ok(())).await, "DONE");
     }
 
     #[tokio::test(start_paused = true)]
