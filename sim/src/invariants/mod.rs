@@ -160,7 +160,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const RAFT_GROUP: &str = "raft_group";
 
 /// Name and description of each invariant that only the simulator checks.
-pub(crate) const WORDS: [(&str, &str); 114] = [
+pub(crate) const WORDS: [(&str, &str); 115] = [
     (one_leader_per_term::NAME, "at most one node leads a group in a term"),
     (equal_state_at_equal_index::NAME, "replicas that applied the same index have the same state"),
     (tables_agree::NAME, "a replica's counters and indexes equal a recount, and each job is in one place"),
