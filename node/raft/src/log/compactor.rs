@@ -70,6 +70,7 @@ impl Drop for Compactor {
 
 impl Compactor {
     pub(crate) async fn run(self) {
+        self.wait_for_loaded_snapshot().await;
         // How far the log is purged once no follower needs it.
         let mut target = None;
         let (mut shrunk_since, mut obsolete_since) = (None, None);
@@ -97,6 +98,14 @@ impl Compactor {
                 () = sleep_until(self.peers.next_tick(TICK)) => {}
             }
         }
+    }
+
+    /// The first status names no snapshot. A compaction round that began during the start would therefore purge
+    /// nothing, and the disk budget would conclude that further rounds are pointless.
+    async fn wait_for_loaded_snapshot(&self) {
+        let loaded = self.shared.sizes.lock().installed_index;
+        let mut status = self.status.clone();
+        let _ = status.wait_for(|status| status.snapshot >= loaded || status.stopped.is_some()).await;
     }
 
     fn has_shrunk(&self) -> bool {

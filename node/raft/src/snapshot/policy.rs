@@ -48,6 +48,8 @@ pub(crate) struct Sizes {
     pub(crate) threshold_min: u64,
     /// The last entry handed to the machine.
     pub(crate) index: u64,
+    /// The last entry of the latest snapshot that was loaded or received.
+    pub(crate) installed_index: u64,
     /// Log applied since the start.
     applied: u64,
     /// The part of `applied` that the snapshot covers.
@@ -233,6 +235,7 @@ impl Compaction {
     pub(crate) fn installed(&self, index: u64, bytes: u64, state_bytes: Option<u64>) {
         let mut sizes = self.sizes.lock();
         (sizes.covered, sizes.snapshot, sizes.state_peak) = (sizes.applied, bytes, 0);
+        sizes.installed_index = index;
         drop(sizes);
         self.applied(index, 0, state_bytes);
         let mut sizes = self.sizes.lock();

@@ -22,6 +22,8 @@ struct Gate {
     boots: AtomicU64,
     /// Whether allocating space for a file fails.
     full: AtomicBool,
+    /// Whether the volume reports no free space, although writes succeed.
+    looks_full: AtomicBool,
 }
 
 /// Clones share the gate.
@@ -54,6 +56,11 @@ impl SlowDisk {
     /// Sets whether allocating space for new files fails.
     pub(super) fn fill(&self, full: bool) {
         self.gate.full.store(full, Ordering::Relaxed);
+    }
+
+    /// From now on the volume reports no free space.
+    pub(super) fn report_no_space(&self) {
+        self.gate.looks_full.store(true, Ordering::Relaxed);
     }
 
     /// Power failed and came back.
@@ -116,7 +123,7 @@ impl Disk for SlowDisk {
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
-        self.real.free_bytes(path)
+        if self.gate.looks_full.load(Ordering::Relaxed) { Ok(0) } else { self.real.free_bytes(path) }
     }
 }
 

@@ -49,6 +49,20 @@ async fn the_log_is_purged_by_bytes_and_a_restart_reads_snapshot_and_tail() {
     }
 }
 
+#[tokio::test]
+async fn a_node_that_starts_on_a_full_disk_purges_the_log_behind_its_snapshot() {
+    let mut cluster = Cluster::start_with(Settings { nodes: 1, ..Settings::default() }).await;
+    fill(&cluster, 1, 100, 1000).await;
+    let node = &cluster.nodes[&1];
+    node.group.shorten_start(50_000).await;
+    let snapshot = node.status().snapshot;
+    assert!(node.wal.group(GROUP).state().purged.is_none_or(|purged| purged.index < snapshot));
+    let list = cluster.stop(1).await;
+    cluster.disks[&1].report_no_space();
+    cluster.restart(1, list).await;
+    cluster.nodes[&1].wait_purged_through(snapshot).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_replaces_a_long_log_before_shutdown() {
     let mut cluster =
