@@ -186,7 +186,8 @@ fn postpone_job(rng: &mut StdRng) -> Vec<Step> {
         return 'ok'";
     let policies = [
         Write("XGROUP POLICY KEY g ACKWAIT 3600000", "OK"),
-        Write("XGROUP POLICY KEY g ACKWAIT 3600000 KEYFIELD absent", "OK"),
+        // In lower case, because `KEY` is replaced wherever it occurs.
+        Write("XGROUP POLICY KEY g ACKWAIT 3600000 keyfield absent", "OK"),
     ];
     vec![
         Write("XGROUP CREATE KEY g 0 MKSTREAM", "OK"),

@@ -26,7 +26,7 @@ const VERSIONS: [[u8; 3]; NEWEST_LEVEL as usize] = [
     [16, 11, 7],
     [18, 12, 7],
     [20, 13, 7],
-    [20, 13, 7],
+    [20, 14, 7],
 ];
 /// Each command with the version of its batch.
 const COMMANDS: [(&str, u8); 7] = [
