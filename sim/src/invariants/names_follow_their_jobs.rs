@@ -52,7 +52,9 @@ fn check_sample(history: &History, sample: &Sample) -> Result<(), Evidence> {
     for (place, one) in unfinished.iter().enumerate() {
         for other in unfinished[..place].iter().filter(|other| share_name(history, one.id, other.id)) {
             let may_wait = matches!(history.submissions[one.id].rule, Rule::Debounce(_))
-                || [one.state, other.state].contains(&State::Cancelling);
+                || [one.state, other.state].contains(&State::Cancelling)
+                || came_after_expiry(one, other)
+                || came_after_expiry(other, one);
             let is_behind = may_wait && one.state.is_held() != other.state.is_held();
             if !(is_behind || history.is_replayed(one.id) || history.is_replayed(other.id)) {
                 return Err(history.blame(one.id, format!("was {:?} with the name of {other:?}", one.state)));
@@ -60,6 +62,12 @@ fn check_sample(history: &History, sample: &Sample) -> Result<(), Evidence> {
         }
     }
     Ok(())
+}
+
+/// Whether `waiting` was submitted when the running `holder` had expired. From format level 10, it is then not merged.
+fn came_after_expiry(waiting: &Record, holder: &Record) -> bool {
+    holder.state == State::Running
+        && holder.expires_ms.is_some_and(|expires_ms| Some(expires_ms) <= waiting.submitted_ms)
 }
 
 /// The submission whose fields the job must have. The journal has all debounced ones, and repeats do not count.
@@ -101,6 +109,13 @@ mod tests {
         assert!(passes(&DEBOUNCED, [State::Running, State::Scheduled]));
         assert!(!passes(&UNIQUE, [State::Running, State::Scheduled]));
         assert!(!passes(&UNIQUE, [State::Cancelling, State::Waiting]));
+    }
+
+    #[test]
+    fn a_job_may_wait_behind_a_running_one_only_if_that_had_expired() {
+        let holder = Record { state: State::Running, expires_ms: Some(10), ..Record::default() };
+        let waiting = |at_ms| Record { submitted_ms: Some(at_ms), ..Record::default() };
+        assert_eq!([9, 10].map(|at_ms| came_after_expiry(&waiting(at_ms), &holder)), [false, true]);
     }
 
     #[test]
