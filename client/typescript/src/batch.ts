@@ -4,10 +4,12 @@ import { AsyncResource } from "node:async_hooks";
 import type { Attempt } from "./attempt.js";
 import { callAsHandler } from "./call-stack.js";
 import { type BatchHandler, Fatal, RetryAfter, type RunningJob } from "./job.js";
-import { isError } from "./result.js";
+import { describe, isError } from "./result.js";
 import type { Starter } from "./starting.js";
 
 const INTERRUPTED = "another job of its batch was cancelled, or lost its lease";
+
+type Warn = (text: string) => void;
 
 interface Member {
   attempt: Attempt;
@@ -37,10 +39,10 @@ export async function runBatch(starter: Starter, attempts: Attempt[], handler: B
     if (attempt.result || attempt.isCut) member?.resolve(undefined);
     else if (member) members.push(member);
   }
-  if (members.length > 0) await call(handler, members);
+  if (members.length > 0) await call(handler, members, (text) => starter.jobs.definition.warn(text));
 }
 
-async function call(handler: BatchHandler<unknown>, members: Member[]): Promise<void> {
+async function call(handler: BatchHandler<unknown>, members: Member[], warn: Warn): Promise<void> {
   const jobs = members.map(({ job }) => job);
   try {
     const returned = await new AsyncResource("weir-queue").runInAsyncScope(() => callAsHandler(() => handler(jobs)));
@@ -51,7 +53,7 @@ async function call(handler: BatchHandler<unknown>, members: Member[]): Promise<
     }
     for (const [index, member] of members.entries()) conclude(member, outcomes[index]);
   } catch (cause) {
-    const error = sharedError(cause, members);
+    const error = sharedError(cause, members, warn);
     for (const { reject } of members) reject(error);
   }
 }
@@ -61,8 +63,13 @@ function mayHaveStoppedEarly(members: Member[]): boolean {
   return members.some(({ attempt: { controller } }) => controller.isWatched && controller.signal.aborted);
 }
 
-function sharedError(cause: unknown, members: Member[]): unknown {
-  if (mayHaveStoppedEarly(members) && !(cause instanceof RetryAfter)) return new RetryAfter("0s", INTERRUPTED);
+function sharedError(cause: unknown, members: Member[], warn: Warn): unknown {
+  if (mayHaveStoppedEarly(members) && !(cause instanceof RetryAfter)) {
+    const error = describe(cause);
+    const hasOthers = members.some(({ attempt }) => !attempt.result);
+    if (hasOthers) warn(`a batch failed after a job's signal; its other jobs run again: ${error}`);
+    return new RetryAfter("0s", `${INTERRUPTED}: ${error}`);
+  }
   // The retries run alone, and so find the job that is to blame.
   const isShared = cause instanceof Fatal && members.length > 1;
   return isShared ? new Error(`a batch of ${members.length} jobs failed: ${cause.message}`, { cause }) : cause;

@@ -97,6 +97,7 @@ def test_a_batch_that_stops_for_a_cancelled_job_returns_the_others(backlog, queu
     assert worker.summary() == {"done": 3, "returned": 4}
     assert (sorted(backlog.commits()), backlog.retries()) == ([1, 2, 3], [])
     assert queue.job("0").status().state == "cancelled"
+    assert ending == "nothing" or "a batch failed after a job's signal" in worker.log
 
 
 def test_a_batch_that_stops_for_a_lost_lease_returns_the_others(app, backlog, db):

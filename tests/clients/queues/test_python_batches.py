@@ -186,6 +186,21 @@ def test_a_batch_that_stops_for_a_cancelled_job_in_a_child_returns_the_others(ba
     assert (sorted(backlog.commits()), backlog.retries()) == ([1, 2, 3], [])
 
 
+def test_a_batch_that_has_found_no_signal_set_runs_once(queue) -> None:
+    calls = []
+
+    @queue.batch_worker(size=3, wait="1h")
+    def handle(jobs):
+        calls.append([job.data for job in jobs if not job.cancelled.is_set()])
+        queue.job("0").cancel()
+        until(jobs[0]._is_cancelled)
+        queue.stop()
+
+    for number in range(3):
+        queue.submit(number, id=str(number))
+    assert (queue.run().done, calls) == (2, [[0, 1, 2]])
+
+
 def test_middleware_is_refused_even_if_it_is_added_later(queue) -> None:
     queue.batch_worker(print)
     queue.middleware(lambda job: (yield))

@@ -73,12 +73,15 @@ class BatchHandler(Handler):
 
 def may_have_stopped_early(jobs: list[Job[Any]]) -> bool:
     """Whether the handler may have seen a job's signal. Only its outcomes then show which jobs it has finished."""
-    return any(job._is_watched and job._signal().is_set() for job in jobs)
+    return any(job._may_have_seen_signal() for job in jobs)
 
 
 def share_error(title: str, jobs: list[Job[Any]], error: BaseException) -> Errors:
     if may_have_stopped_early(jobs) and not isinstance(error, RetryAfter):
-        error = RetryAfter("0s", INTERRUPTED)
+        if not all(job._is_over for job in jobs):
+            message = "%s: a batch failed after a job's signal, starting with %r; its other jobs run again"
+            log.warning(message, title, jobs[0], exc_info=error)
+        error = RetryAfter("0s", f"{INTERRUPTED}: {type(error).__name__}: {error}")
     elif len(jobs) > 1:
         error = BatchFailed(error)
         if error.result.action == "FAIL" and not all(job._is_over for job in jobs):

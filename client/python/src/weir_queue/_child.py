@@ -114,7 +114,7 @@ def await_handler(
             return errors.get(timeout=TICK_SECONDS if len(jobs) > 1 or jobs[0].record_id else None)
         except queue.Empty:
             for index in pipe.recv() if len(jobs) > 1 and pipe.poll() else ():
-                jobs[index]._signal().set()
+                jobs[index].cancelled.set()
         finally:
             if changed := {index: job._notes for index, job in enumerate(jobs) if job._notes != sent.get(index, {})}:
                 pipe.send(changed)

@@ -167,7 +167,7 @@ def receive(child: Child, attempt: Attempt) -> Reply | None:
                 return message
             for index, notes in message.items():
                 members[index].job._notes = notes
-        cancelled = {index for index, each in enumerate(members) if each.job._signal().is_set()} - announced
+        cancelled = {index for index, each in enumerate(members) if each.job._is_cancelled()} - announced
         if cancelled and not is_cancelled(attempt) and not child.pipe.poll():
             child.pipe.send(cancelled)
             announced |= cancelled

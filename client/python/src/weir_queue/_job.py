@@ -58,6 +58,23 @@ class RetryAfter(Exception):
         return str(reason or delay)
 
 
+class Signal(threading.Event):
+    """A job's `cancelled`. It records whether the handler has found it set."""
+
+    was_seen = False
+
+    def is_set(self) -> bool:
+        return self._note(super().is_set())
+
+    def wait(self, timeout: float | None = None) -> bool:
+        return self._note(super().wait(timeout))
+
+    def _note(self, is_set: bool) -> bool:
+        if is_set:
+            self.was_seen = True
+        return is_set
+
+
 class Destination(Generic[T]):
     """A queue, as far as a job needs to know it."""
 
@@ -79,8 +96,6 @@ class Job(Generic[T]):
         self._destinations: set[Stream] = set()
         self._written_bytes = 0
         self._is_over = False
-        self._is_watched = False
-        """Whether the handler has used `cancelled`. The library itself uses `_signal`."""
         self._notes: dict[str, bytes] = {}
         """Other threads read it, so it is replaced and never changed."""
         self._inputs: list[JobStatus[Any]] = []
@@ -110,18 +125,21 @@ class Job(Generic[T]):
     @property
     def cancelled(self) -> threading.Event:
         """Set by `cancel`, a lost lease, or the end of the timeout or of a shutdown's grace. The result is then ignored."""
-        self._is_watched = True
-        return self._signal()
+        # An event is costly to create, and few jobs need one. `setdefault` is atomic.
+        event: threading.Event = vars(self).get("_cancelled") or vars(self).setdefault("_cancelled", Signal())
+        return event
 
     @cancelled.setter
     def cancelled(self, event: threading.Event) -> None:
-        self._is_watched = True
         self._cancelled = event
 
-    def _signal(self) -> threading.Event:
-        # An event is costly to create, and few jobs need one. `setdefault` is atomic.
-        event: threading.Event = vars(self).get("_cancelled") or vars(self).setdefault("_cancelled", threading.Event())
-        return event
+    def _is_cancelled(self) -> bool:
+        """Reads `cancelled` for the library, which does not count as the handler seeing it."""
+        return threading.Event.is_set(self.cancelled)
+
+    def _may_have_seen_signal(self) -> bool:
+        event: threading.Event | None = vars(self).get("_cancelled")
+        return event.was_seen if isinstance(event, Signal) else event is not None and event.is_set()
 
     def __repr__(self) -> str:
         identity = f"record_id={self.record_id!r}" if self.record_id else f"id={self.id!r}"

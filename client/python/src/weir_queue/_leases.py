@@ -31,7 +31,7 @@ class Leases:
                 log.info("%s: %r was cancelled", self.group.title, attempt.job)
             else:
                 log.warning("%s: cancelled %r: %s", self.group.title, attempt.job, result.error)
-            attempt.job._signal().set()
+            attempt.job.cancelled.set()
         if cancelled and all(each.result for each in cancelled[0].members):
             self.executor.cancel(cancelled[0].lead)
 

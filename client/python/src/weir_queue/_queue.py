@@ -96,7 +96,7 @@ class BaseQueue(Destination[T]):
         It returns None, or one outcome per job: an exception fails that job, and anything else is its result. If it
         raises, all jobs fail, and are retried one by one. `concurrency` and `timeout` apply to batches.
 
-        If it watches a job's `cancelled` and that is set, only a full list of outcomes finishes the other jobs.
+        If it has found a job's `cancelled` set, only a full list of outcomes finishes the other jobs.
         Otherwise they return to the queue with no attempt spent.
         """
         if handler is None:

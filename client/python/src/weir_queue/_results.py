@@ -123,7 +123,7 @@ class Results:
                 verdicts[attempt] = is_accepted = True
             elif is_accepted and attempt in alarming:
                 log.error("%s: giving up on %r; `weir dlq list` shows dead jobs", self.group.title, attempt.job)
-            elif not is_accepted and not attempt.job._signal().is_set():
+            elif not is_accepted and not attempt.job._is_cancelled():
                 log.warning("%s: the result of %r came too late, and was discarded", self.group.title, attempt.job)
             self.outcomes[OUTCOMES[concluded(attempt).action] if is_accepted else "lost"] += 1
         self.held.release(verdicts)
