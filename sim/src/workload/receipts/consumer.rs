@@ -70,7 +70,7 @@ impl Consumer {
         let (prefix, token, first_sent_us) = (&pipeline.prefix, recorder.token(), recorder.now());
         let name = format!("{}.{}", self.me.name, self.generation);
         let mut suspects: Option<usize> = *pick(self.me.client.rng(), &[None, Some(0), Some(1)]);
-        let mut alternates = token % 2 == 0;
+        let (mut alternates, mut has_reply) = (token % 2 == 0, false);
         loop {
             let rng = self.me.client.rng();
             let block =
@@ -87,9 +87,10 @@ impl Consumer {
             let fate = self.me.client.attempt(prefix, &command(&line)).await;
             // This take may still arrive and become the consumer's last one, so the next token gets a new consumer.
             self.generation += u32::from(matches!(fate, Fate::Unknown(_)));
-            // The cluster may be below format level 10.
-            alternates &= !matches!(fate, Fate::Refused(_));
+            // The cluster may be below format level 10. The option adds a field, which a repeated reply must have too.
+            alternates &= has_reply || !matches!(fate, Fate::Refused(_));
             let Some(reply) = conclude(&self.me, &line, fate).await else { continue };
+            has_reply = true;
             let Some(attempts) = protocol::attempts(&reply) else {
                 unexpected(&self.me, &line, &reply);
                 continue;
