@@ -85,6 +85,32 @@ async fn compaction_waits_if_the_measured_free_space_is_gone() {
     assert_eq!(idle.read(0..1, 0).await.unwrap(), large);
 }
 
+/// The number of appends varies how much room the tail has left.
+#[tokio::test(start_paused = true)]
+async fn a_purge_frees_a_full_disk_although_an_idle_group_has_an_entry_in_the_oldest_segment() {
+    for appends in 100..120 {
+        let (disk, options) = (FaultDisk::default(), options(Durability::Always));
+        let entry_bytes = options.segment_bytes as usize / 8;
+        let wal = Wal::open(&disk.env(), Path::new(DIR), options).await.unwrap();
+        let (idle, busy) = (wal.group(GroupId(0)), wal.group(GroupId(1)));
+        let first = entries(idle.id(), 1, 0, 0, 10);
+        append(&idle, first.clone()).await.unwrap().unwrap();
+        for at in 0..appends {
+            append(&busy, entries(busy.id(), 1, at, at, entry_bytes)).await.unwrap().unwrap();
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let capacity = disk.used();
+        disk.limit(Some(capacity));
+        // An idle writer does not measure the volume.
+        busy.save_vote(vec![1].into()).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        busy.purge(LogPosition::new(1, appends - 1)).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(disk.used() < capacity / 2, "{} of {capacity} bytes after {appends} appends", disk.used());
+        assert_eq!(idle.read(0..1, 0).await.unwrap(), first);
+    }
+}
+
 fn segment(disk: &dyn Disk, name: &str, bytes: u64) -> PathBuf {
     disk.create_dir_all(Path::new(DIR)).unwrap();
     let path = Path::new(DIR).join(name);

@@ -169,13 +169,14 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether there is space to copy `bytes`. On a full disk, they must fit into the tail without using up the
-    /// reserve.
+    /// Whether there is space to copy `bytes`. On a full disk, they must fit into the tail or a spare file, and leave room
+    /// for votes there. The segment that the copy frees then replaces that file.
     fn has_room_to_copy(&self, bytes: u64) -> bool {
+        let spares = &self.shared.spares;
+        let allocated = self.tail.room().max(spares.smallest_bytes());
         let budget = self.shared.budget.lock();
-        let segment_bytes = self.shared.spares.segment_bytes();
-        self.tail.room() >= bytes + segment_bytes / 4
-            || (!budget.files.no_space && budget.unclaimed() >= bytes + segment_bytes)
+        allocated >= bytes + spares.segment_bytes() / 4
+            || (!budget.files.no_space && budget.unclaimed() >= bytes + spares.segment_bytes())
     }
 
     fn is_worth_copying(&self, number: u64, info: &SegmentInfo) -> bool {
