@@ -42,9 +42,7 @@ impl Binding {
 
     /// Whether `view` shows no reason for the leader of `shard` to refuse the session.
     pub(crate) fn is_current(&self, view: &View, shard: ShardId) -> bool {
-        !view.map.level().has(Feature::Level10)
-            || self.claim(shard).term == view.leadership(shard).term
-                && self.migration == view.map.last_migration()
+        self.claim(shard).term == view.leadership(shard).term && self.migration == view.map.last_migration()
     }
 
     /// Whether the session may propose a change of the users, functions or settings that is based on `map`.

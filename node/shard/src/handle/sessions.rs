@@ -4,7 +4,6 @@ use crate::handle::ShardHandle;
 use crate::planted;
 use crate::request::sessions::SessionId;
 use crate::request::{Answer, ReadMode};
-use weir_cluster::level::Feature;
 use weir_env::time::{Duration, sleep};
 use weir_stream::{Query, Reply, Slot};
 
@@ -26,11 +25,13 @@ pub struct SessionClaim {
 impl ShardHandle {
     /// Returns the handle through which to submit the session's writes, or `None` if the session has ended for this shard.
     /// A revocation waits for that handle, so drop it once they are submitted.
+    ///
+    /// This does not depend on the format level, because a node that knows of a finalize can revoke a session at once.
     #[doc(hidden)]
     pub fn for_session(&self, claim: SessionClaim) -> Option<ShardHandle> {
         let core = &self.0.core;
         let map = core.node.services()?.topology.map();
-        if !map.level().has(Feature::Level10) || planted::admits_ended_sessions() {
+        if planted::admits_ended_sessions() {
             return Some(self.clone());
         }
         // An earlier leader, or another owner of the slot, may have revoked it.

@@ -60,7 +60,6 @@ impl Forwarder {
         let is_patient = session.is_none()
             && work.iter().any(|work| work.blocks_until().is_some())
             && !planted::gives_up_blocked_commands();
-        let session = session.filter(|_| level.has(Feature::Level10));
         // The new owner of a slot may not know yet that the migration has ended.
         if session.is_some_and(|session| session.migration < view.map.last_migration()) {
             return Attempt::all(&work, || Tried::Answered(binding::expired()));

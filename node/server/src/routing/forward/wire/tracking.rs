@@ -13,7 +13,7 @@ pub(in crate::routing::forward) struct Tracking {
     /// Whether the caller has no replica that watches for the receipts. `Request` encodes it.
     #[serde(skip)]
     pub(in crate::routing::forward) lacks_replica: bool,
-    /// The session of the client whose writes these are. `Request` encodes it, from format level 10 on.
+    /// The session of the client whose writes these are. `Request` encodes it, and versions before 0.1.5 ignore it.
     #[serde(skip)]
     pub(in crate::routing::forward) session: Option<SessionClaim>,
     /// How many of the leader's stalls the caller knows of. `Request` encodes it. Versions before 0.1.5 send none.
