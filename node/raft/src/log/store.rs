@@ -112,14 +112,21 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (next, after_last) = self.clip(&range);
-        // Do not clip an explicit end to the log. If a disk failure kept a committed entry from being appended here,
-        // apply must get an error and not mistake the gap for the end of the log.
+        // Do not clip explicit bounds to the log. If a disk failure kept a committed entry from being appended here, or
+        // the replica was deleted meanwhile, apply must get an error and not skip the gap.
+        let start = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(start) => start + 1,
+            Bound::Unbounded => next,
+        };
         let end = match range.end_bound() {
             Bound::Included(end) => end + 1,
             Bound::Excluded(end) => *end,
             Bound::Unbounded => after_last,
         };
-        let (entries, error) = match self.read_within(next, end, 0).await {
+        let read =
+            if start < next.min(end) { Err(missing(start)) } else { self.read_within(next, end, 0).await };
+        let (entries, error) = match read {
             Ok(entries) => {
                 let found_end = next + entries.len() as u64;
                 (entries, (found_end < end).then(|| missing(found_end)))
@@ -335,6 +342,10 @@ mod tests {
         // A stream for apply returns an error when it reaches a missing entry.
         let applied: Vec<_> = store.entries_stream(8..11).await.collect().await;
         assert_eq!(applied.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, true, false]);
+        for purged in [2..4, 4..7] {
+            let applied: Vec<_> = store.entries_stream(purged).await.collect().await;
+            assert_eq!(applied.iter().map(Result::is_ok).collect::<Vec<_>>(), [false]);
+        }
         wal.close().await.unwrap();
     }
 }
