@@ -1,5 +1,6 @@
 //! A request that its client has given up on does not take effect later.
 
+use crate::upgrade::unpack;
 use anyhow::Result;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -11,7 +12,8 @@ use weir_harness::gate::Gates;
 use weir_harness::process::Cluster;
 use weir_harness::proxy::{Action, serve_gated};
 use weir_harness::testing::{
-    ask, ask_until, assert_has, connect, leader_of, metric, plain, receive, script, start, wait_until,
+    PLAIN, ask, ask_until, assert_has, connect, leader_of, metric, plain, prepare, receive, script, start,
+    wait_until,
 };
 
 const SETTINGS: &str = "--shards 1 --plain-port {plain-port}";
@@ -322,6 +324,26 @@ async fn delay_one_call(
         () = serve_gated(&listener, server, 64, &gates, (0, 1), rules) => panic!("the proxy ended"),
         result = scenario => result,
     }
+}
+
+#[tokio::test]
+async fn a_revocation_ends_a_command_that_was_blocked_before_the_finalize() -> Result<()> {
+    let mut cluster = prepare(1, PLAIN);
+    unpack(9, cluster.dir.path())?;
+    cluster.start_all().await?;
+    let (mut worker, mut producer) = (plain(&cluster, 0).await, plain(&cluster, 0).await);
+    let session = ask(&mut worker, "CLIENT SESSION").await;
+    worker.send(&words("BLPOP late 0")).await?;
+    ask_until(&mut producer, "INFO clients", |info| info.contains("blocked_clients:1")).await;
+    cluster.operate(0, "upgrade finalize").await?;
+    let slot = weir_client::key_slot("late");
+    script(
+        &mut producer,
+        &format!("CLIENT REVOKE {session} {slot} => OK\nRPUSH late job => 1\nLPOP late => job"),
+    )
+    .await;
+    assert_has(&receive(&mut worker).await, "-NOSESSION");
+    Ok(())
 }
 
 #[tokio::test]
